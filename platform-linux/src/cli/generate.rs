@@ -8,22 +8,7 @@ use std::path::{Path, PathBuf};
 use clap_complete::Shell;
 
 use super::Exit;
-
-/// The systemd units for `mount`, `run` and `etcd`, with one instance for each file in /etc/ostrakon.
-const UNITS: [(&str, &str); 3] = [
-    (
-        "ostrakon@.service",
-        include_str!("../../packaging/ostrakon@.service"),
-    ),
-    (
-        "ostrakon-run@.service",
-        include_str!("../../packaging/ostrakon-run@.service"),
-    ),
-    (
-        "ostrakon-etcd@.service",
-        include_str!("../../packaging/ostrakon-etcd@.service"),
-    ),
-];
+use super::daemon::Daemon;
 
 /// Write man pages, shell completions and systemd units to a folder.
 #[derive(clap::Args, Debug)]
@@ -45,7 +30,7 @@ fn generate(root: &Path) -> io::Result<()> {
         fs::create_dir_all(&folder)?;
         Ok(folder)
     };
-    for (name, unit) in UNITS {
+    for (name, unit) in Daemon::ALL.map(|daemon| (daemon.unit(""), daemon.unit_text())) {
         fs::write(made("usr/lib/systemd/system")?.join(name), unit)?;
     }
     clap_mangen::generate_to(super::command(), made("usr/share/man/man1")?)?;

@@ -20,7 +20,10 @@ const COMMAND_GROUPS: [(&str, &[&str]); 6] = [
         &["status", "move", "standby", "maintenance", "cleanup", "drill"],
     ),
     ("Store", &["kv", "lock"]),
-    ("Volume", &["grow", "upgrade", "seat", "set-quorum-count"]),
+    (
+        "Volume",
+        &["grow", "upgrade", "seat", "rekey", "set-quorum-count"],
+    ),
     (
         "Recovery",
         &["fence", "fence-kill", "dump", "clear-log", "rescue-journal"],
@@ -30,7 +33,7 @@ const COMMAND_GROUPS: [(&str, &[&str]); 6] = [
 const MOUNT: &str = "\
 Run a node: join a volume's cluster until SIGTERM or ctrl-c. A second signal makes it exit immediately.
 
-With --server-addr the node is a voter, and serves at that address when elected. Otherwise it is a plain client.
+With --server-addr the node is a voter, and serves at that address when elected. Otherwise it is a plain client. With a NAME, the options come from /etc/ostrakon/NAME.toml.
 
 FENCING. A `format --no-fence` volume needs --seat, and a replicated one also --copy. On any other volume, every voter needs --fence to stop a former leader from writing:
   agent:PROGRAM   a fence agent powers its host off, given --fence-map's pairs and ostrakon_rid

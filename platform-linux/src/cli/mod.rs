@@ -2,6 +2,7 @@
 
 mod check;
 mod clear_log;
+mod daemon;
 mod dump;
 mod etcd;
 mod exit;
@@ -11,6 +12,7 @@ mod format;
 mod generate;
 mod grow;
 mod help;
+mod host_name;
 mod kv;
 mod metadata;
 mod mirror;
@@ -39,7 +41,9 @@ use rustix::process::DumpableBehavior;
 use crate::fence::coverage;
 use crate::net::reporter;
 use crate::program;
-use crate::sys::kernel;
+use crate::setup::{Cause, Failure};
+use crate::sys::{kernel, temp_dir};
+use daemon::Daemon;
 use service::file::ServiceFile;
 
 pub use crate::report::{Description, Narrator};
@@ -77,14 +81,15 @@ enum Command {
     Run(Box<run::Args>),
     /// Check this host's setup and suggest fixes.
     ///
-    /// Pass the name of a service or unit, or the arguments of `run`, `mount` or `etcd`. Run it as root
+    /// Pass the NAME of a configuration to check it as its systemd unit will see it, or
+    /// the arguments of `run`, `mount` or `etcd`. Run it as root
     /// on every host.
     ///
     /// Each finding is good, a warning or a refusal. Fence agents are queried for each host's status,
     /// but nothing is powered off or changed.
     ///
     /// After a refusal, the exit code is the one that `run` would return. It is 1 if failover would not
-    /// work.
+    /// work. The cluster need not run, so 0 does not mean that it is healthy: `status` reports that.
     Check(Box<run::Args>),
     Status(status::Args),
     #[command(flatten)]
@@ -107,7 +112,6 @@ enum Command {
     FenceKill(fence_kill::Args),
     #[command(hide = true)]
     Generate(generate::Args),
-    #[command(hide = true)]
     Rekey(rekey::Args),
 }
 
@@ -120,60 +124,54 @@ pub fn main() -> ExitCode {
     if let Err(exit) = forbid_core_dumps() {
         return exit.into();
     }
-    let arguments = etcd::expand(std::env::args_os().collect()).map_err(|why| Exit::Usage.because(why));
-    let arguments = match arguments.and_then(check::expand) {
-        Ok(arguments) => arguments,
-        Err(exit) => return exit.into(),
-    };
-    let (arguments, file) = match expand_service_file(arguments) {
-        Ok(expanded) => expanded,
-        Err(why) => return check::refuse_arguments(&why).into(),
-    };
+    dispatch(std::env::args_os().collect()).unwrap_or_else(ExitCode::from)
+}
+
+/// Prints the help or the mistake, if the arguments are no command.
+fn parse(arguments: &[OsString], file: &ServiceFile) -> Result<Cli, Exit> {
     let parsed = help::shorten(command())
-        .try_get_matches_from(&arguments)
+        .try_get_matches_from(arguments)
         .and_then(|matches| Cli::from_arg_matches(&matches));
-    let cli = match parsed {
-        Ok(cli) => cli,
-        Err(error)
-            if error.use_stderr()
-                && let Some(file) = &file =>
+    parsed.map_err(|error| {
+        if error.use_stderr() && file.name().is_some() {
+            return check::refuse(&Cause::Options.because(file.locate(&etcd::first_paragraph(&error))));
+        }
+        if !error.use_stderr()
+            && let Err(why) = kv::hyphens::refuse_stray_help(&command(), &arguments[1..])
         {
-            let text = error.to_string();
-            let words = text
-                .trim_start_matches("error: ")
-                .split("\n\n")
-                .next()
-                .unwrap_or_default();
-            let words = Vec::from_iter(words.split_whitespace()).join(" ");
-            return check::refuse_arguments(&file.locate(&words)).into();
+            return Exit::Usage.because(why);
         }
-        Err(error) => {
-            if !error.use_stderr()
-                && let Err(why) = kv::hyphens::refuse_stray_help(&command(), &arguments[1..])
-            {
-                return Exit::Usage.because(why).into();
-            }
-            // Help and version also come as errors. clap knows which stream each belongs on.
-            let _ = error.print();
-            return if error.use_stderr() {
-                Exit::Usage
-            } else {
-                Exit::Done
-            }
-            .into();
+        // Help and version also come as errors. clap knows which stream each belongs on.
+        let _ = error.print();
+        if error.use_stderr() {
+            Exit::Usage
+        } else {
+            Exit::Done
         }
-    };
+    })
+}
+
+fn dispatch(arguments: Vec<OsString>) -> Result<ExitCode, Exit> {
+    if let [_, command, words @ ..] = &arguments[..]
+        && command == "check"
+        && !asks_for_help(words)
+    {
+        return check::run(words).map(ExitCode::from);
+    }
+    let (arguments, file) = expand(arguments).map_err(|failure| check::refuse(&failure))?;
+    let for_clap = etcd::expand(arguments.clone()).map_err(|why| Exit::Usage.because(file.locate(&why)))?;
+    let cli: Cli = parse(&for_clap, &file)?;
     let exit = match cli.command {
         Command::Format(args) => format::run(&args),
-        Command::Mount(args) => return mount::run(args.options(), &ServiceFile::default()),
-        Command::Run(args) => return run::run(&args, &file.unwrap_or_default()),
-        Command::Check(args) => check::run(&args, &file.unwrap_or_default()),
+        Command::Mount(args) => return Ok(mount::run(args.options(), &file)),
+        Command::Run(args) => return Ok(run::run(&args, &file)),
+        Command::Check(_) => check::run(&arguments[2..])?,
         Command::Steer(command) => service::commands::run(&command).unwrap_or_else(|exit| exit),
         Command::Drill(args) => service::drill::run(&args).err().unwrap_or(Exit::Done),
         Command::Status(args) => status::run(&args),
         Command::Kv(command) => kv::run(&command),
-        Command::Lock(args) => return kv::lock::run(&args),
-        Command::Etcd(_) => return etcd::run().unwrap_or_else(|code| code),
+        Command::Lock(args) => return Ok(kv::lock::run(&args)),
+        Command::Etcd(_) => return Ok(etcd::run(&arguments[2..], &file).unwrap_or_else(|code| code)),
         Command::Mirror(command) => mirror::run(&command),
         Command::Seat(args) => seat::run(&args).unwrap_or_else(|exit| exit),
         Command::Dump(args) => dump::run(&args),
@@ -181,13 +179,13 @@ pub fn main() -> ExitCode {
         Command::ClearLog(args) => clear_log::run(&args),
         Command::Upgrade(args) => upgrade::run(&args),
         Command::Grow(args) => grow::run(&args),
-        Command::Rekey(args) => rekey::run(&args),
+        Command::Rekey(args) => rekey::run(&args)?,
         Command::RescueJournal(args) => rescue_journal::run(&args),
         Command::Fence(args) => fence::run(&args),
         Command::Generate(args) => generate::run(&args),
-        Command::FenceKill(args) => return fence_kill::run(&args),
+        Command::FenceKill(args) => return Ok(fence_kill::run(&args)),
     };
-    exit.into()
+    Ok(exit.into())
 }
 
 /// Must run before there are other threads.
@@ -196,6 +194,7 @@ fn prepare_process() {
     // A kernel without this function lets users delay a leader, as docs/security.md says.
     let _ = kernel::hide_arguments();
     kernel::keep_exit_codes();
+    temp_dir::select();
 }
 
 /// Every command reads the volume's key, which must not get into a core dump. Programs that a
@@ -205,31 +204,35 @@ fn forbid_core_dumps() -> Result<(), Exit> {
         .map_err(|errno| Exit::Failed.because(format_args!("core dumps cannot be switched off: {errno}")))
 }
 
-/// Replaces a service after `run` or `check` by the arguments that its file stands for.
-fn expand_service_file(arguments: Vec<OsString>) -> Result<(Vec<OsString>, Option<ServiceFile>), String> {
-    if let [_, command, service, given @ ..] = &arguments[..]
-        && (command == "run" || command == "check")
-        && let Some(mut file) = ServiceFile::find(service)?
+fn asks_for_help(words: &[OsString]) -> bool {
+    let mut options = words.iter().take_while(|word| *word != "--");
+    options.any(|word| word == "--help" || word == "-h")
+}
+
+/// Replaces the name of a daemon's configuration by its options, and host names by their addresses.
+fn expand(mut arguments: Vec<OsString>) -> Result<(Vec<OsString>, ServiceFile), Failure> {
+    if let [_, command, words @ ..] = &mut arguments[..]
+        && !asks_for_help(words)
     {
-        return Ok(([&arguments[..2], &file.arguments(given)?].concat(), Some(file)));
+        if let Some(daemon) = Daemon::ALL
+            .into_iter()
+            .find(|daemon| *command == *daemon.to_string())
+        {
+            let (words, file) = daemon.expand(words, daemon.find_file(words)?)?;
+            return Ok(([&arguments[..2], &words].concat(), file));
+        } else if command == "seat" {
+            host_name::resolve(words)?;
+        }
     }
-    if let [_, command, service, given @ ..] = &arguments[..]
-        && (command == "run" || command == "check")
-        && let Some(missing) = ServiceFile::missing(service)
-        // Only a command line with a fence or a seat can do without a file.
-        && !given.iter().any(|word| ["--fence", "--seat", "--help", "-h"].iter().any(|start| word.to_string_lossy().starts_with(start)))
-    {
-        return Err(missing);
-    }
-    Ok((arguments, None))
+    Ok((arguments, ServiceFile::default()))
 }
 
 /// The options with which `ostrakon run` would run this service.
 fn options_of(service: &std::ffi::OsStr) -> Result<crate::setup::Options, Exit> {
-    let expanded = expand_service_file(vec!["ostrakon".into(), "run".into(), service.into()]);
-    let (arguments, file) = expanded.map_err(|why| Exit::Usage.because(why))?;
-    match (Cli::try_parse_from(arguments).map(|cli| cli.command), file) {
-        (Ok(Command::Run(args)), Some(file)) => args.options(&file),
+    let expanded = expand(vec!["ostrakon".into(), "run".into(), service.into()]);
+    let (arguments, file) = expanded.map_err(|failure| check::refuse(&failure))?;
+    match Cli::try_parse_from(arguments).map(|cli| cli.command) {
+        Ok(Command::Run(args)) if file.name().is_some() => args.options(&file),
         _ => Err(Exit::Usage.because(format_args!(
             "{}: expected a service whose file `ostrakon check` accepts",
             service.display()
@@ -260,11 +263,9 @@ fn as_helper() -> Option<u8> {
 /// The definition of the command line, from which documents are made.
 pub fn command() -> clap::Command {
     let coverage = format!("{}\n\n{EXIT_CODES}", coverage::table());
-    let for_service = |run: clap::Command| run.mut_args(explain_for_service);
     let cli = Cli::command()
-        .mut_subcommand("run", for_service)
         .mut_subcommand("check", |check| {
-            for_service(check).mut_arg("json", |json| {
+            check.mut_arg("json", |json| {
                 json.help("Print the findings as JSON").long_help(None)
             })
         })
@@ -285,17 +286,6 @@ fn explain_kv_exits(command: clap::Command) -> clap::Command {
     command
         .after_help(kv::EXIT_CODES)
         .mut_subcommands(explain_kv_exits)
-}
-
-/// Some arguments of `mount` need other words for `run`.
-fn explain_for_service(argument: clap::Arg) -> clap::Arg {
-    match argument.get_id().as_str() {
-        "device" => argument.value_name("SERVICE|DEVICE").help(
-            "The name of a service in /etc/ostrakon, or its file *.toml: this must be the first argument. Or a block \
-             device or image file",
-        ),
-        _ => argument,
-    }
 }
 
 #[cfg(test)]

@@ -70,13 +70,15 @@ use crate::sys::root::Root;
 /// happen. A voter with only a lease cannot take over from a leader without one.
 #[derive(clap::Args, Debug)]
 pub(super) struct Args {
-    /// Block device or image file
+    /// The name of a configuration in /etc/ostrakon, or its file *.toml: this must be the first argument.
+    /// Or a block device or image file
+    #[arg(value_name = "NAME|DEVICE")]
     device: PathBuf,
     /// Take part in elections, and serve at this address.
     ///
     /// All other hosts must reach this host by it. Choose a port below 512, because other users and
-    /// the NFS client do not take these.
-    #[arg(long, value_name = "IP:PORT", value_parser = parse_server_addr)]
+    /// the NFS client do not take these. A host name is resolved at startup, and must have exactly one address.
+    #[arg(long, value_name = "HOST:PORT", value_parser = parse_server_addr)]
     server_addr: Option<SocketAddr>,
     /// Fencing method: agent:PROGRAM, script:PROGRAM, scsi, scsi:volatile or lease.
     ///
@@ -95,7 +97,7 @@ pub(super) struct Args {
     #[arg(long, value_name = "FILE", requires = "seat")]
     copy: Option<PathBuf>,
     /// This host's address for the replication link [default: the port above --server-addr]
-    #[arg(long, value_name = "IP:PORT", requires = "copy", value_parser = parse_server_addr)]
+    #[arg(long, value_name = "HOST:PORT", requires = "copy", value_parser = parse_server_addr)]
     copy_addr: Option<SocketAddr>,
     /// Plug of this host at its power switch or hypervisor.
     ///
@@ -213,7 +215,7 @@ pub(super) struct Args {
 
 pub(super) fn parse_server_addr(text: &str) -> Result<SocketAddr, String> {
     text.parse().map_err(|_| {
-        "expected an IP address and a port, as in 10.0.0.1:340 or [fd00::1]:340; host names are not accepted"
+        "expected an IP address or host name and a port, as in 10.0.0.1:340, [fd00::1]:340 or db1:340"
             .to_owned()
     })
 }

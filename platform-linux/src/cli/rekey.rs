@@ -1,30 +1,69 @@
-//! `ostrakon rekey`, for scripts of the first release.
+//! `ostrakon rekey`.
 
 use std::path::PathBuf;
 
 use super::Exit;
+use super::exit::store_refusal;
+use super::seat::Stopped;
+use super::service::file::ServiceFile;
+use super::service::unit_file::UnitFile;
 use super::show::print_line;
 use crate::disk::Access;
-use crate::offline::Volume;
+use crate::kv::TOKENS_SLOT;
+use crate::offline::exclusive::write_durably;
+use crate::offline::store::rewrite;
+use crate::offline::{Volume, mirror};
 
-/// Change nothing: each election changes the key of the connections.
+/// Replace the cluster key, and revoke all etcd auth tokens.
+///
+/// Run this once, after a disk, a disk image or a host has left your control. Keys, leases, history and
+/// users are kept. Stop all nodes first. If the command is interrupted, run it again.
+///
+/// On a replicated volume, run it on the host that stopped last. It also replaces the replication
+/// link's key. Details: docs/security.md.
 #[derive(clap::Args, Debug)]
 pub(super) struct Args {
-    /// Block device or image file
+    /// The name of a configuration in /etc/ostrakon, or its file. Or a block device, image file or witness
+    #[arg(value_name = "NAME|DEVICE")]
     device: PathBuf,
+    /// This host's replica, if DEVICE is a witness
+    #[arg(long, value_name = "FILE")]
+    copy: Option<PathBuf>,
+    #[command(flatten)]
+    stopped: Stopped,
 }
 
-pub(super) fn run(args: &Args) -> Exit {
-    match Volume::open(&args.device, Access::Read) {
-        Ok(volume) if volume.mirror().is_some() => Exit::Refused.because(
-            "the link key of a replicated volume cannot be changed. For a new one, run `ostrakon mirror create`, and move the keys \
-             with `ostrakon kv export` and `import`",
-        ),
-        Ok(_) => print_line(&format!(
-            "{}: nothing to do, because each election changes the key. A copy of the device is shut out when the next \
-             leader serves",
-            args.device.display()
-        )),
-        Err(error) => Exit::of(&error).because(error),
+impl Args {
+    /// The device, and this host's replica if it has one.
+    fn paths(&self) -> Result<(PathBuf, Option<PathBuf>), String> {
+        let unit: Option<UnitFile> = UnitFile::find(self.device.as_os_str())?;
+        let (file, device) =
+            ServiceFile::with_device(unit.as_ref().map_or(Ok(&*self.device), UnitFile::subject)?)?;
+        let replica: Option<PathBuf> = (self.copy.clone())
+            .or_else(|| unit?.value("--copy").map(PathBuf::from))
+            .or_else(|| file?.values("copy").next().map(PathBuf::from));
+        Ok((device, replica))
     }
+}
+
+pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
+    let (device, replica) = args.paths().map_err(|why| Exit::Usage.because(why))?;
+    let (name, voters) = (device.display(), args.stopped.voters());
+    let next_step: &str = if let Some(replica) = replica {
+        mirror::rekey(&device, &replica, voters, TOKENS_SLOT, &mut write_durably)
+            .map_err(|error| super::mirror::refusal(&error))?;
+        "The replication link uses the new key too. Start both voters while the witness is reachable"
+    } else if Volume::open(&device, Access::Read).is_ok_and(|volume| volume.mirror().is_some()) {
+        return Err(Exit::Refused.because(format_args!(
+            "{name} belongs to a replicated volume. Name the witness, and pass this host's replica to --copy"
+        )));
+    } else {
+        rewrite::rekey(&device, voters, TOKENS_SLOT, &mut write_durably)
+            .map_err(|error| store_refusal(&device, error))?;
+        "Start the nodes again"
+    };
+    Ok(print_line(&format!(
+        "{name}: the cluster key is replaced, and all etcd auth tokens are revoked. {next_step}.\n\
+         etcd passwords are unchanged, and old copies of the store contain their hashes."
+    )))
 }

@@ -9,7 +9,8 @@ use crate::offline::StoreHead;
 
 /// What the command line has found out about the front.
 pub(crate) struct Front {
-    pub(crate) listeners: Vec<SocketAddr>,
+    /// Each address with its option.
+    pub(crate) listeners: Vec<(&'static str, SocketAddr)>,
     /// Whether the front's program is there, and can use its certificates.
     pub(crate) files: Result<(), String>,
     /// The options that have no effect.
@@ -38,7 +39,8 @@ impl Front {
             );
         } else {
             match &self.files {
-                Ok(()) => about.good("the gateway is installed, and can use each file that its options name"),
+                Ok(()) => about
+                    .good("the gateway is installed, and the files that its options name have valid content"),
                 Err(why) => about.refuse_error(Cause::Host, why, "Correct that file, or its option"),
             }
         }
@@ -46,15 +48,15 @@ impl Front {
             about.warn_error(note, "Leave it out");
         }
         let runs_here = volume.is_some_and(|volume| rehearsal::runs_here(options, volume.state().volume));
-        for addr in &self.listeners {
-            let taken = format!("--listen-client-urls: another program listens at {addr}");
+        for (option, addr) in &self.listeners {
+            let taken = format!("{option}: another program listens at {addr}");
             let end_it =
                 "Unless that is this front, end it or choose another port. `ss -tanp` names the program";
             match TcpListener::bind(addr) {
                 Ok(_) => about.good(format!("the gateway could listen at {addr}")),
                 Err(error) if error.kind() != ErrorKind::AddrInUse => about.refuse(
                     Cause::Host,
-                    format!("--listen-client-urls: the gateway cannot listen at {addr}: {error}"),
+                    format!("{option}: the gateway cannot listen at {addr}: {error}"),
                     "Choose an address from `ip address`",
                 ),
                 Err(_) if runs_here => {

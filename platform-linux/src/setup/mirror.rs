@@ -216,9 +216,9 @@ fn examine_places(
                 "Compare it with `ip address`",
             );
         }
-        _ => findings.about(Topic::Port).good(format!(
-            "the other replica can reach this one at {addr}, unless a firewall blocks it"
-        )),
+        _ => findings
+            .about(Topic::Port)
+            .good(format!("this host can listen for the replication link at {addr}")),
     }
     let filesystem = |path: &Path| {
         path.metadata()

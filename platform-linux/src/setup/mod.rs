@@ -11,6 +11,7 @@
 //! - `seat`: a volume without a fence.
 //! - `mirror`, `replica`: a replicated volume.
 //! - `front`: the ports and files of `ostrakon etcd`.
+//! - `own_unit`: the sandbox and the environment of ostrakon's own systemd unit.
 //! - `power`, `head`, `trial_write`: questions to the fence agents, and to the disks.
 //! - `network`: the link, the addresses that a leader must reach, and a visit to the leader.
 //! - `rehearsal`: the port, the watchdog and the files that a start takes.
@@ -29,6 +30,7 @@ mod head;
 mod mirror;
 mod network;
 mod options;
+mod own_unit;
 mod port;
 mod power;
 mod rehearsal;
@@ -45,6 +47,7 @@ pub(crate) use finding::{Cause, Failure, Finding, Findings, Level, Topic};
 pub(crate) use front::Front;
 pub(crate) use mirror::COPY_ADDR;
 pub(crate) use options::{Fence, Options, Pretence, ServiceOptions};
+pub(crate) use own_unit::{Need, OwnUnit, UnitProblem, Usage};
 pub(crate) use port::{hold_port, hold_port_of};
 #[cfg(test)]
 pub(crate) use service::judge_namespaces;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{Cause, Findings, Options, Topic};
 use crate::host::Part;
 use crate::offline::Volume;
-use crate::placement::roster::{Caller, Silence, rival};
+use crate::placement::roster::{Caller, Silence, greets, rival};
 use crate::sys::address::HostAddress;
 use crate::sys::echo::Echo;
 use crate::sys::netlink::Link;
@@ -86,10 +86,16 @@ pub(super) fn leader(options: &Options, volume: &Volume, findings: &mut Findings
         );
         return about.refuse_error(Cause::Unusable, why, "");
     }
-    // A host sees its own writes on any disk.
     let named = volume.view().live_server().and(volume.state().server_addr);
     let Some(addr) = named.filter(|&addr| Some(addr) != options.server_addr) else {
-        return;
+        // A host sees its own writes on any disk.
+        return match named.is_some_and(greets) {
+            true => about.good("this host leads, so only a check on another host can show that the disk is shared"),
+            false => about.warn(
+                format!("no leader answers, so it was not checked that the hosts reach each other and share {device}"),
+                "This is expected before the first start. Check again when a host leads",
+            ),
+        };
     };
     let caller = Caller::of(&options.device);
     let unknown = format!("so this host cannot tell whether {device} is the leader's disk or a copy");

@@ -6,7 +6,7 @@
 //! - Network: `address` and `tcp`, on top of `netlink`. `echo` pings.
 //! - Processes: `processes` lists them, and `child` runs one with a time limit.
 //! - `durable` syncs a new file, and `memory_lock` keeps this process in memory.
-//! - `bounded` limits the wait for a path that hangs.
+//! - `bounded` limits the wait for a path that hangs, and `temp_dir` finds a place for temporary files.
 //! - `inspect` reads files despite a shortage of descriptors. `kernel` has the unsafe system calls.
 
 pub(crate) mod address;
@@ -31,3 +31,4 @@ pub(crate) mod room;
 pub(crate) mod root;
 pub(crate) mod signature;
 pub(crate) mod tcp;
+pub(crate) mod temp_dir;

@@ -1,36 +1,89 @@
 //! `ostrakon check`: prints the examination. It has no check of its own.
 
-mod front;
+mod subject;
 #[cfg(test)]
 mod tests;
 
+use std::ffi::OsString;
+
 use serde_json::{Value, json};
 
-pub(super) use self::front::expand;
+use self::subject::{Subject, split_program};
+use super::daemon::Daemon;
 use super::service::file::ServiceFile;
 use super::service::plan;
-use super::{Exit, run, show};
-use crate::setup::{Finding, Findings, Level, Setup, Topic, left_to_operator};
+use super::{Command, Exit, etcd, show};
+use crate::setup::{
+    Cause, Failure, Finding, Findings, Front, Level, Need, Options, Setup, Topic, Usage, left_to_operator,
+};
 use crate::untrusted::{printable, printable_json};
 
-pub(super) fn run(args: &run::Args, file: &ServiceFile) -> Exit {
-    let options = match args.options_of_run_or_mount(file) {
-        Ok(options) => options,
-        Err(why) => return refuse_arguments(&why),
+/// `typed` follows `ostrakon check`.
+pub(super) fn run(typed: &[OsString]) -> Result<Exit, Exit> {
+    let subject = Subject::of(typed).map_err(|failure| refuse(&failure))?;
+    let files = subject.file.paths().flat_map(std::path::absolute);
+    let mut needs = Vec::from_iter(files.map(|path| Need::new("the file", &path, Usage::Read)));
+    let (options, front) = match subject.daemon {
+        Daemon::Etcd => {
+            gateway_options(&subject, &mut needs).map(|(options, front)| (options, Some(front)))?
+        }
+        Daemon::Mount | Daemon::Run => (node_options(&subject)?, None),
     };
-    // The key of a service file is about events.
-    let as_json = options.json && !file.has("json");
-    let (setup, findings) = Setup::examine_all(options);
+    let (setup, mut findings) = Setup::examine_all(options);
+    if let Some(front) = front {
+        front.examine(&setup.options, &mut findings);
+    }
+    if let Some(unit) = &subject.unit {
+        unit.examine(&setup.options, needs, &mut findings);
+    }
     let report = Report {
         setup,
         findings,
-        file,
+        file: &subject.file,
     };
-    report.print(as_json)
+    // In a configuration, this option is about events.
+    Ok(report.print(split_program(typed).0.iter().any(|word| word == "--json")))
 }
 
-/// Ends any command whose arguments are wrong. `check --json` still prints its document.
-pub(super) fn refuse_arguments(why: &str) -> Exit {
+fn node_options(subject: &Subject) -> Result<Options, Exit> {
+    let arguments: Vec<OsString> = [&["ostrakon".into(), "check".into()], &subject.words[..]].concat();
+    let Command::Check(args) = super::parse(&arguments, &subject.file)?.command else {
+        unreachable!("the second word selects the command");
+    };
+    let options = match subject.daemon {
+        Daemon::Run => args.options_of_run_or_mount(&subject.file),
+        Daemon::Mount | Daemon::Etcd => args.options_of_run_or_mount(&ServiceFile::default()),
+    };
+    options.map_err(|why| refuse(&Cause::Options.because(why)))
+}
+
+fn gateway_options(subject: &Subject, needs: &mut Vec<Need>) -> Result<(Options, Front), Exit> {
+    let parsed =
+        etcd::parse(&subject.words, &subject.variables).map_err(|why| refuse(&subject.explain(&why)))?;
+    let settings = &parsed.settings;
+    needs.extend(
+        settings
+            .files()
+            .map(|(option, path)| Need::new(option, path, Usage::Read)),
+    );
+    needs.extend(
+        settings
+            .listeners()
+            .filter_map(|(option, url)| Some(Need::new(option, url.path()?, Usage::Create))),
+    );
+    let front = Front {
+        listeners: settings
+            .listeners()
+            .filter_map(|(option, url)| Some((option, url.addr()?)))
+            .collect(),
+        files: etcd::examine_front(&subject.words, &subject.variables),
+        notes: parsed.notes,
+    };
+    Ok((parsed.options, front))
+}
+
+/// Ends any command whose arguments cannot be used. `check --json` still prints its document.
+pub(super) fn refuse(Failure { cause, why }: &Failure) -> Exit {
     let mut words = std::env::args_os().skip(1).take_while(|word| word != "--");
     if words.next().is_some_and(|word| word == "check") && words.any(|word| word == "--json") {
         let finding = json!({
@@ -44,7 +97,7 @@ pub(super) fn refuse_arguments(why: &str) -> Exit {
             json!({ "ok": false, "would_start": false, "plan": null, "findings": [finding], "confirm": [] });
         show::print_line(&printable_json(&document.to_string()));
     }
-    Exit::Usage.because(why)
+    Exit::from(*cause).because(why)
 }
 
 struct Report<'a> {

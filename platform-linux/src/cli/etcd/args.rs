@@ -1,6 +1,7 @@
 //! The arguments of `ostrakon etcd`, and of `kv import --from-etcd`.
 
-use std::path::PathBuf;
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{ArgAction, Command};
@@ -8,6 +9,7 @@ use ostrakon_core::store::LIST_LENGTH_MAX;
 
 use super::url::{Scheme, Url};
 use crate::cli::{help, mount_args, time};
+use crate::sys::root::Root;
 
 /// Shorter times would only keep the front busy.
 const TIME_MIN: Duration = Duration::from_millis(10);
@@ -31,7 +33,7 @@ runs only the etcd gateway. Run it on each host, and point each client at its lo
 The gateway is the program `ostrakon-etcd`, which serves gRPC and JSON on one port. It stops with the \
 voter, and is restarted if it dies.
 
-etcd's own options and ETCD_ variables are recognized. The log lists those that have no effect here. \
+With a NAME, the options come from /etc/ostrakon/NAME.toml. etcd's own options and ETCD_ variables are recognized. The log lists those that have no effect here. \
 Details: docs/etcd.md, and docs/etcd-options.md for the options that are not shown below.";
 
 // A doc comment would give way to that of `mount`: see `explain`.
@@ -57,8 +59,8 @@ pub(in crate::cli) fn explain(command: Command) -> Command {
 #[non_exhaustive]
 #[allow(missing_docs)]
 pub struct Settings {
-    /// Comma-separated URLs to listen on, such as http://127.0.0.1:2379
-    #[arg(long, help_heading = help::CLIENTS, value_name = "URLS", required = true, value_delimiter = ',')]
+    /// Comma-separated URLs to listen on
+    #[arg(long, help_heading = help::CLIENTS, value_name = "URLS", default_value = "http://localhost:2379", value_delimiter = ',')]
     pub listen_client_urls: Vec<Url>,
     /// URLs to show in the member list [default: --listen-client-urls]
     #[arg(long, help_heading = help::CLIENTS, value_name = "URLS", value_delimiter = ',')]
@@ -176,11 +178,25 @@ fn parse_interval(text: &str) -> Result<Duration, String> {
     parse_time(if is_zero { PROGRESS_INTERVAL } else { text })
 }
 
-fn parse_switch(text: &str) -> Result<bool, &'static str> {
+pub(super) fn parse_switch(text: &str) -> Result<bool, &'static str> {
     match text.to_lowercase().as_str() {
-        "true" | "t" | "1" | "yes" | "on" => Ok(true),
-        "false" | "f" | "0" | "no" | "off" => Ok(false),
+        "true" | "t" | "1" | "yes" | "y" | "on" => Ok(true),
+        "false" | "f" | "0" | "no" | "n" | "off" => Ok(false),
         _ => Err("expected true or false"),
+    }
+}
+
+/// Whether a socket at `[::]` also accepts IPv4.
+fn is_dual_stack() -> bool {
+    Root::default().text("/proc/sys/net/ipv6/bindv6only") == "0"
+}
+
+fn remove_covered(urls: &mut Vec<Url>, covers: impl Fn(&Url, &Url) -> bool) {
+    for url in std::mem::take(urls) {
+        if !urls.iter().any(|kept| covers(kept, &url)) {
+            urls.retain(|kept| !covers(&url, kept));
+            urls.push(url);
+        }
     }
 }
 
@@ -207,7 +223,7 @@ impl Settings {
     }
 
     /// Each URL to listen at, with its option.
-    fn listeners(&self) -> impl Iterator<Item = (&'static str, &Url)> {
+    pub(in crate::cli) fn listeners(&self) -> impl Iterator<Item = (&'static str, &Url)> {
         let lists = [
             ("--listen-client-urls", &self.listen_client_urls),
             ("--listen-client-http-urls", &self.listen_client_http_urls),
@@ -218,13 +234,40 @@ impl Settings {
             .flat_map(|(option, urls)| urls.iter().map(move |url| (option, url)))
     }
 
+    /// Each file that the gateway reads, with its option.
+    pub(in crate::cli) fn files(&self) -> impl Iterator<Item = (&'static str, &Path)> {
+        [
+            ("--config-file", &self.config_file),
+            ("--cert-file", &self.cert_file),
+            ("--key-file", &self.key_file),
+            ("--trusted-ca-file", &self.trusted_ca_file),
+            ("--client-crl-file", &self.client_crl_file),
+        ]
+        .into_iter()
+        .filter_map(|(option, path)| Some((option, path.as_deref()?)))
+    }
+
+    /// Drops each URL that another one of the same option already serves.
+    pub(super) fn remove_redundant_urls(&mut self) {
+        let is_dual_stack: bool = is_dual_stack();
+        for urls in [
+            &mut self.listen_client_urls,
+            &mut self.listen_client_http_urls,
+            &mut self.listen_metrics_urls,
+        ] {
+            remove_covered(urls, |one, other| {
+                one.scheme == other.scheme && one.covers(other, is_dual_stack)
+            });
+        }
+        remove_covered(&mut self.advertise_client_urls, Url::eq);
+    }
+
     fn check_urls(&self) -> Result<(), String> {
+        let is_dual_stack: bool = is_dual_stack();
         for (index, (option, url)) in self.listeners().enumerate() {
             let is_open = !url.is_local() && !url.scheme.has_tls() && option != METRICS_OPTION;
-            let is_same = |(_, other): (_, &Url)| {
-                url.port != 0 && other.addr() == url.addr()
-                    || url.path().is_some() && other.path() == url.path()
-            };
+            let is_same =
+                |(_, other): (_, &Url)| url.covers(other, is_dual_stack) || other.covers(url, is_dual_stack);
             let why = if url.addr().is_none() && url.path().is_none() {
                 "expected an IP address or localhost. Give names to --advertise-client-urls"
             } else if is_open && !self.allow_plain_http {
@@ -292,6 +335,19 @@ impl Settings {
         if restricts_tls && self.cert_file.is_none() {
             notes
                 .push("--cipher-suites and --tls-min-version have no effect without an https URL".to_owned());
+        }
+        for (option, url) in self.listeners() {
+            let for_ipv6 = Url {
+                host: "::".to_owned(),
+                ..url.clone()
+            };
+            if url.addr().is_some_and(|addr| addr.ip() == Ipv4Addr::UNSPECIFIED)
+                && self.listeners().all(|(_, other)| *other != for_ipv6)
+            {
+                notes.push(format!(
+                    "{option} {url} serves only IPv4, unlike in etcd. To serve IPv6 too, add {for_ipv6}"
+                ));
+            }
         }
         notes
     }

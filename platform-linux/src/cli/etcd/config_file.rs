@@ -1,5 +1,7 @@
 //! etcd's `--config-file`: its options as YAML or JSON.
 
+use std::collections::HashMap;
+use std::ops::Range;
 use std::path::Path;
 
 use yaml_rust2::parser::{Event, Parser};
@@ -9,6 +11,13 @@ use super::front::read_text;
 use crate::untrusted::printable;
 
 const CLIENT_SECURITY: &str = "client-transport-security";
+
+/// Limits of a file with its aliases expanded. etcd's sample file has fewer than 200 events.
+const EVENTS_MAX: usize = 20_000;
+const TEXT_BYTES_MAX: usize = 4 << 20;
+const DEPTH_MAX: usize = 16;
+
+const MERGE_KEY: &str = "<<";
 
 /// The sections, and what stands before their keys in the names of options.
 const SECTIONS: [(&str, &str); 4] = [
@@ -47,16 +56,61 @@ pub(super) fn read(path: &Path) -> Result<Vec<Key>, String> {
     keys.map_err(|why| format!("--config-file {}: {why}", path.display()))
 }
 
-/// Reads events and builds no tree, so that neither aliases nor depth can use up the memory.
-struct Reader<'a> {
-    parser: Parser<std::str::Chars<'a>>,
+/// The events of a text with their lines. Each alias is replaced by the events of its anchor.
+fn expand_aliases(text: &str) -> Result<Vec<(Event, usize)>, String> {
+    let mut parser = Parser::new_from_str(text);
+    let mut events: Vec<(Event, usize)> = Vec::new();
+    let mut anchors: HashMap<usize, Range<usize>> = HashMap::new();
+    // The anchor and the first event of each unfinished collection.
+    let mut open: Vec<(usize, usize)> = Vec::new();
+    let mut text_bytes: usize = 0;
+    while !matches!(events.last(), Some((Event::StreamEnd, _))) {
+        let (event, place) = parser.next_token().map_err(|error| {
+            format!(
+                "line {}: expected YAML: {}",
+                error.marker().line(),
+                printable(error.info())
+            )
+        })?;
+        let (line, index) = (place.line(), events.len());
+        match event {
+            Event::MappingStart(anchor, _) | Event::SequenceStart(anchor, _) => open.push((anchor, index)),
+            Event::MappingEnd | Event::SequenceEnd => {
+                anchors.extend(open.pop().map(|(anchor, start)| (anchor, start..index + 1)))
+            }
+            Event::Scalar(_, _, anchor, _) => drop(anchors.insert(anchor, index..index + 1)),
+            _ => {}
+        }
+        if let Event::Alias(anchor) = event {
+            let recursive = || format!("line {line}: found an alias inside its own anchor");
+            events.extend_from_within(anchors.get(&anchor).ok_or_else(recursive)?.clone());
+        } else {
+            events.push((event, line));
+        }
+        for (event, _) in &events[index..] {
+            if let Event::Scalar(text, ..) = event {
+                text_bytes += text.len();
+            }
+        }
+        if events.len() > EVENTS_MAX || text_bytes > TEXT_BYTES_MAX || open.len() > DEPTH_MAX {
+            return Err(format!(
+                "line {line}: expected at most {EVENTS_MAX} items, {} MiB and {DEPTH_MAX} levels, with aliases expanded",
+                TEXT_BYTES_MAX >> 20
+            ));
+        }
+    }
+    Ok(events)
+}
+
+struct Reader {
+    events: std::vec::IntoIter<(Event, usize)>,
     line: usize,
     keys: Vec<Key>,
 }
 
 fn parse(text: &str) -> Result<Vec<Key>, String> {
     let mut reader = Reader {
-        parser: Parser::new_from_str(text),
+        events: expand_aliases(text)?.into_iter(),
         line: 1,
         keys: Vec::new(),
     };
@@ -71,17 +125,38 @@ fn parse(text: &str) -> Result<Vec<Key>, String> {
     }
 }
 
-impl Reader<'_> {
+impl Reader {
     fn next(&mut self) -> Result<Event, String> {
-        let (event, place) = self.parser.next_token().map_err(|error| {
-            format!(
-                "line {}: expected YAML: {}",
-                error.marker().line(),
-                printable(error.info())
-            )
-        })?;
-        self.line = place.line();
+        let (event, line) = self.events.next().ok_or_else(|| self.expected("more lines"))?;
+        self.line = line;
         Ok(event)
+    }
+
+    /// Skips to the end of the collection that has just begun.
+    fn skip_collection(&mut self) -> Result<(), String> {
+        let mut depth: usize = 1;
+        while depth > 0 {
+            match self.next()? {
+                Event::MappingStart(..) | Event::SequenceStart(..) => depth += 1,
+                Event::MappingEnd | Event::SequenceEnd => depth -= 1,
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads the value of `<<`, which is a mapping or a list of them.
+    fn merge(&mut self, prefix: Option<&str>) -> Result<(), String> {
+        let mut is_list: bool = false;
+        loop {
+            match self.next()? {
+                Event::SequenceStart(..) if !is_list => is_list = true,
+                Event::MappingStart(..) if is_list => self.mapping(prefix)?,
+                Event::MappingStart(..) => return self.mapping(prefix),
+                Event::SequenceEnd => return Ok(()),
+                _ => return Err(self.expected("the alias of a mapping after <<")),
+            }
+        }
     }
 
     fn expected(&self, what: &str) -> String {
@@ -90,9 +165,21 @@ impl Reader<'_> {
 
     /// `prefix` is that of the section, if this is one.
     fn mapping(&mut self, prefix: Option<&str>) -> Result<(), String> {
+        // The keys that follow a merge override it.
+        let (mut merged, mut merged_at): (Vec<Key>, usize) = (Vec::new(), 0);
         loop {
             let key = match self.next()? {
-                Event::MappingEnd => return Ok(()),
+                Event::MappingEnd => {
+                    merged.retain(|key| self.keys[merged_at..].iter().all(|own| own.option != key.option));
+                    self.keys.append(&mut merged);
+                    return Ok(());
+                }
+                Event::Scalar(key, ..) if key == MERGE_KEY => {
+                    merged_at = self.keys.len();
+                    self.merge(prefix)?;
+                    merged.extend(self.keys.drain(merged_at..));
+                    continue;
+                }
                 Event::Scalar(key, ..) => key.to_lowercase(),
                 _ => return Err(self.expected("the name of an option")),
             };
@@ -107,16 +194,19 @@ impl Reader<'_> {
                     }
                     continue;
                 }
-                (Event::Scalar(text, TScalarStyle::Plain, ..), _) if ["~", "null"].contains(&&*text) => {
+                (Event::Scalar(text, TScalarStyle::Plain, ..), _)
+                    if ["~", "null", "Null", "NULL"].contains(&&*text) =>
+                {
                     continue;
                 }
                 (Event::Scalar(text, ..), _) => text,
                 (Event::SequenceStart(..), None) => self.list()?,
+                // A template for aliases. Its key is reported as unknown.
+                (Event::MappingStart(1.., _), None) if !super::is_gateway_option(&key) => {
+                    self.skip_collection().map(|()| "{...}".to_owned())?
+                }
                 _ => {
-                    return Err(self.expected(&format!(
-                        "a value or a list for {}, without an alias",
-                        printable(key)
-                    )));
+                    return Err(self.expected(&format!("a value or a list for {}", printable(key))));
                 }
             };
             self.add(format!("{}{key}", prefix.unwrap_or_default()), value, line);
@@ -176,12 +266,33 @@ mod tests {
     fn what_could_hide_an_option_is_refused_with_its_line() {
         for text in [
             "name: a\nclient-security: {client-cert-auth: true}",
-            "name: &a b\ncert-file: *a",
+            "name: a\ncors: &a [*a]",
+            "name: a\ncert-file: &a {b: c}",
             "name: a\ncors: [[a]]",
             "name: a\ncors: 'a",
             "\nETCD_NAME=a",
         ] {
             assert!(parse(text).unwrap_err().starts_with("line 2: "), "{text}");
         }
+    }
+
+    #[test]
+    fn aliases_and_merges_are_expanded_within_limits() {
+        let text = "x-tls: &tls {cert-file: &c a, key-file: b}\nname: *c\npeer-transport-security: *tls\n\
+                    client-transport-security:\n  <<: [*tls]\n  key-file: own\n";
+        let keys = parse(text).unwrap().into_iter().skip(1);
+        assert_eq!(
+            Vec::from_iter(keys.map(|key| format!("{}={}", key.option, key.value))),
+            [
+                "name=a",
+                "peer-cert-file=a",
+                "peer-key-file=b",
+                "key-file=own",
+                "cert-file=a"
+            ]
+        );
+        let doubling = (0..40).map(|n| format!("k: &a{} [*a{n}, *a{n}]\n", n + 1));
+        let why: String = parse(&format!("k: &a0 x\n{}", String::from_iter(doubling))).unwrap_err();
+        assert!(why.contains("at most"), "{why}");
     }
 }

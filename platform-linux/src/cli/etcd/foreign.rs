@@ -64,7 +64,7 @@ pub(super) fn instead(name: &str) -> Option<&'static str> {
 
 /// Why the front must not start with this value, although the option is otherwise harmless.
 pub(super) fn refusal(name: &str, value: &str, has_certificate: bool) -> Option<&'static str> {
-    let is_on = !["false", "f", "0"].contains(&value.to_lowercase().as_str());
+    let is_on = super::args::parse_switch(value) != Ok(false);
     match name {
         "auto-tls" if is_on && !has_certificate => Some(
             "the gateway does not generate certificates. Create one with `openssl req -x509`, and give --cert-file and --key-file",
@@ -73,7 +73,7 @@ pub(super) fn refusal(name: &str, value: &str, has_certificate: bool) -> Option<
             "the gateway has its own token type, valid on every endpoint. Leave this option out, and set \
              the time with --auth-token-ttl",
         ),
-        "proxy" if value != "off" => Some(
+        "proxy" if is_on => Some(
             "the gateway is not a v2 proxy. Leave this option out. Without --server-addr, a gateway runs alone",
         ),
         _ => None,

@@ -17,8 +17,9 @@ use std::process::{Command, ExitCode, Stdio};
 
 pub(super) use args::{Args, Source, explain};
 use clap::{Args as _, FromArgMatches};
-pub(super) use sources::is_for_front;
+pub(super) use sources::{gateway_options, is_gateway_option, mentions_restriction, option_name};
 
+use super::service::file::ServiceFile;
 use super::{Exit, mount};
 use crate::disk::Access;
 use crate::node::{self, Companion, NoCompanion};
@@ -55,7 +56,10 @@ pub(super) fn parse(words: &[OsString], variables: &[(OsString, OsString)]) -> R
         .and_then(|matches| Args::from_arg_matches(&matches));
     let args = args
         .map_err(|error| first_paragraph(&error))
-        .and_then(|args| args.check().map(|()| args));
+        .and_then(|mut args| {
+            args.front.remove_redundant_urls();
+            args.check().map(|()| args)
+        });
     let args = args.map_err(|why| match &taken[..] {
         [] => why,
         taken => format!("{why} (with options from {})", taken.join(", ")),
@@ -89,7 +93,7 @@ pub(super) fn expand(arguments: Vec<OsString>) -> Result<Vec<OsString>, String> 
     }
 }
 
-fn first_paragraph(error: &clap::Error) -> String {
+pub(super) fn first_paragraph(error: &clap::Error) -> String {
     let text = error.to_string();
     let paragraph = text
         .trim_start_matches("error: ")
@@ -134,10 +138,12 @@ fn installed_front() -> Result<Command, String> {
 
 /// The program `ostrakon-etcd`, with the command line of this process.
 pub(super) fn front_program() -> Result<Command, String> {
+    front_with(std::env::args_os().skip(1))
+}
+
+fn front_with(arguments: impl Iterator<Item = OsString>) -> Result<Command, String> {
     let mut command = installed_front()?;
-    command
-        .args(std::env::args_os().skip(1))
-        .env(node::PAUSE_VARIABLE, "0");
+    command.args(arguments).env(node::PAUSE_VARIABLE, "0");
     Ok(command)
 }
 
@@ -153,22 +159,27 @@ fn examine_device(setup: &Setup) -> Result<(), Failure> {
     }
 }
 
-pub(super) fn run() -> Result<ExitCode, ExitCode> {
+/// `words` include the options from `file`. The gateway gets them too, so its restart depends neither on
+/// that file nor on DNS.
+pub(super) fn run(words: &[OsString], file: &ServiceFile) -> Result<ExitCode, ExitCode> {
+    let refused = |failure: Failure| mount::failed(failure.cause.because(file.locate(&failure.why)));
     let Parsed {
         options,
         notes,
         taken,
         ..
-    } = parse_own().map_err(|why| Exit::Usage.because(why))?;
+    } = parse(words, &Vec::from_iter(std::env::vars_os()))
+        .map_err(|why| Exit::Usage.because(file.locate(&why)))?;
     if !taken.is_empty() {
         front::log(format_args!("options are taken from {}", taken.join(", ")));
     }
     notes.iter().for_each(front::warn);
-    let (setup, warnings) = node::prepare(options).map_err(mount::failed)?;
+    let (setup, warnings) = node::prepare(options).map_err(refused)?;
     if setup.options.is_voter() {
-        examine_device(&setup).map_err(mount::failed)?;
+        examine_device(&setup).map_err(refused)?;
     }
-    let program = front_program().map_err(|why| Exit::Failed.because(why))?;
+    let program = front_with(std::iter::once("etcd".into()).chain(words.iter().cloned()))
+        .map_err(|why| Exit::Failed.because(why))?;
     // The front comes first, so that a wrong port or certificate causes no election.
     let front = Companion::start(program).map_err(|failure| match failure {
         NoCompanion::CannotStart(error) => Exit::Failed.because(cannot_start(&error)).into(),
@@ -186,5 +197,62 @@ pub(super) fn run() -> Result<ExitCode, ExitCode> {
     match front.finish() {
         true => Ok(mount::exit_code(outcome)),
         false => Err(Exit::Failed.into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parsed(line: &str) -> Parsed {
+        let words = ["DEVICE"].into_iter().chain(line.split_whitespace());
+        parse(&Vec::from_iter(words.map(OsString::from)), &[]).unwrap()
+    }
+
+    #[test]
+    fn harmless_forms_of_options_give_one_listener() {
+        for line in [
+            "",
+            "--listen-client-urls http://127.0.0.1:2379,http://localhost:2379/",
+            "--listen-client-urls http://127.0.0.1:2379 --listen-client-urls http://127.0.0.1:2379",
+            "--auto-tls --auto-tls=no --proxy=Off --auth-token-ttl 0",
+            "--client-cert-auth=false --client-cert-auth=0",
+        ] {
+            let urls: Vec<front::Url> = parsed(line).settings.listen_client_urls;
+            assert_eq!(
+                Vec::from_iter(urls.iter().map(front::Url::addr)),
+                ["127.0.0.1:2379".parse().ok()],
+                "{line}"
+            );
+        }
+        assert_eq!(parsed("--name a -name b").settings.name.as_deref(), Some("b"));
+    }
+
+    #[test]
+    fn the_ipv4_wildcard_stays_ipv4_and_points_to_the_other_one() {
+        let line = "--allow-plain-http --listen-client-urls http://127.0.0.1:1,http://0.0.0.0:1";
+        let Parsed { settings, notes, .. } = parsed(line);
+        assert_eq!(settings.listen_client_urls, ["http://0.0.0.0:1".parse().unwrap()]);
+        assert!(notes[0].ends_with("add http://[::]:1"), "{notes:?}");
+        assert!(parsed(&format!("{line},http://[::]:1")).notes.is_empty());
+    }
+
+    #[test]
+    fn the_static_pod_has_valid_options_and_probes_the_port_that_they_open() {
+        let pod =
+            yaml_rust2::YamlLoader::load_from_str(include_str!("../../../packaging/ostrakon-etcd.yaml"))
+                .unwrap();
+        let container = &pod[0]["spec"]["containers"][0];
+        let options = container["args"].as_vec().unwrap()[2..]
+            .iter()
+            .map(|word| word.as_str().unwrap());
+        let Parsed { settings, notes, .. } = parsed(&Vec::from_iter(options).join(" "));
+        assert!(notes.is_empty(), "{notes:?}");
+        for probe in ["startupProbe", "livenessProbe", "readinessProbe"] {
+            assert_eq!(
+                container[probe]["httpGet"]["port"].as_i64(),
+                Some(settings.listen_metrics_urls[0].port.into())
+            );
+        }
     }
 }

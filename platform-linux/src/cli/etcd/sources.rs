@@ -5,19 +5,19 @@ use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
+use std::sync::LazyLock;
 
 use clap::{Arg, Args, Command};
 
-use super::args::Settings;
+use super::args::{Settings, parse_switch};
 use super::config_file;
 use super::foreign::{self, Form};
 use crate::untrusted::printable;
 
 const CONFIG_FILE: &str = "config-file";
-const LISTEN: &str = "listen-client-urls";
 
-/// Where etcd listens if its file does not say so.
-const LISTEN_DEFAULT: &str = "http://localhost:2379";
+/// etcd takes 0 for the default of these.
+const ZERO_IS_DEFAULT: [&str; 2] = ["auth-token-ttl", "bcrypt-cost"];
 
 /// If two sources differ in one of these, either could be the stricter one.
 const RESTRICTING: [&str; 11] = [
@@ -53,8 +53,6 @@ struct Given {
 }
 
 struct Joiner {
-    /// Has the options of the front.
-    own: Command,
     /// The first source of each option of the front.
     chosen: BTreeMap<String, Given>,
     foreign: Vec<Given>,
@@ -75,34 +73,58 @@ fn split(word: &OsStr) -> Option<(&str, Option<&OsStr>)> {
     ))
 }
 
-fn own_options() -> Command {
-    Settings::augment_args(Command::new("etcd"))
-}
+/// The options of the gateway.
+static OWN: LazyLock<Command> = LazyLock::new(|| Settings::augment_args(Command::new("etcd")));
 
-fn find<'a>(own: &'a Command, name: &str) -> Option<&'a Arg> {
+fn find(name: &str) -> Option<&'static Arg> {
     let has_name = |option: &&Arg| {
         option.get_long() == Some(name)
             || option
                 .get_all_aliases()
                 .is_some_and(|names| names.contains(&name))
     };
-    own.get_arguments().find(has_name)
+    OWN.get_arguments().find(has_name)
 }
 
-/// Whether a command line has an option that only `ostrakon etcd` takes.
-pub(in crate::cli) fn is_for_front(words: &[OsString]) -> bool {
-    let own = own_options();
-    let mut names = words
-        .iter()
-        .take_while(|word| *word != "--")
-        .filter_map(|word| split(word));
-    names.any(|(name, _)| find(&own, name).is_some())
+/// The name of the option in a word of a command line.
+pub(in crate::cli) fn option_name(word: &OsStr) -> Option<&str> {
+    split(word).map(|(name, _)| name)
+}
+
+/// Whether only `ostrakon etcd` takes this option.
+pub(in crate::cli) fn is_gateway_option(name: &str) -> bool {
+    find(name).is_some() || foreign::form(name).is_some()
+}
+
+/// The options that the gateway obeys.
+pub(in crate::cli) fn gateway_options<'a>() -> impl Iterator<Item = &'a str> {
+    let own: &Command = &OWN;
+    own.get_arguments().filter_map(Arg::get_long)
+}
+
+/// Whether a text names an option or a variable that restricts access.
+pub(in crate::cli) fn mentions_restriction(text: &str) -> bool {
+    let text: String = text.to_lowercase().replace('_', "-");
+    let mut names = RESTRICTING.iter().chain(&[CONFIG_FILE]);
+    names.any(|name| text.contains(&format!("etcd-{name}")) || text.contains(&format!("--{name}")))
+}
+
+fn means_default(name: &str, value: &OsStr) -> bool {
+    value.is_empty() || value == "0" && ZERO_IS_DEFAULT.contains(&name)
+}
+
+fn means_the_same(option: &Arg, one: &OsStr, other: &OsStr) -> bool {
+    let truth = |value: &OsStr| parse_switch(value.to_str()?).ok();
+    match option.get_long() {
+        Some(name) if name.ends_with("-file") => one == other,
+        _ if option.is_require_equals_set() => truth(one) == truth(other),
+        _ => one.eq_ignore_ascii_case(other),
+    }
 }
 
 /// `words` follow `ostrakon etcd`.
 pub(in crate::cli) fn join(words: &[OsString], variables: &[(OsString, OsString)]) -> Result<Joined, String> {
     let mut joiner = Joiner {
-        own: own_options(),
         chosen: BTreeMap::new(),
         foreign: Vec::new(),
         unknown: Vec::new(),
@@ -119,9 +141,6 @@ pub(in crate::cli) fn join(words: &[OsString], variables: &[(OsString, OsString)
         joiner.take_file(path.as_ref())?;
     }
     variables.into_iter().try_for_each(|given| joiner.take(given))?;
-    if file.is_some() && !joiner.chosen.contains_key(LISTEN) {
-        joiner.pass_on(LISTEN, LISTEN_DEFAULT.as_ref());
-    }
     joiner.joined.words.extend_from_slice(rest);
     joiner.finish()
 }
@@ -144,7 +163,7 @@ impl Joiner {
         {
             words = rest;
             let (name, attached) = split(word).unwrap_or_default();
-            let own = find(&self.own, name);
+            let own = find(name);
             let form = own.map(|own| {
                 if own.is_require_equals_set() {
                     Form::Switch
@@ -170,24 +189,46 @@ impl Joiner {
                 value: value.to_owned(),
                 label: format!("--{name}"),
             };
-            match own.and_then(Arg::get_long).map(str::to_owned) {
-                None => self.foreign.push(given),
-                // As in etcd, that is the default.
-                Some(_) if value.is_empty() => {}
-                Some(name) => {
-                    self.pass_on(&name, value);
-                    self.chosen.insert(name, given);
+            match own {
+                None => {
+                    self.foreign.retain(|earlier| earlier.name != name);
+                    self.foreign.push(given);
                 }
+                Some(_) if means_default(name, value) => {}
+                Some(option) => self.take_flag(option, given)?,
             }
         }
         Ok(words)
     }
 
+    /// A repeated list adds its items. Otherwise the last value counts, as in etcd.
+    fn take_flag(&mut self, option: &Arg, given: Given) -> Result<(), String> {
+        let name: &str = option.get_long().unwrap_or_default();
+        if let Some(earlier) = self
+            .chosen
+            .get(name)
+            .filter(|_| option.get_value_delimiter().is_none())
+        {
+            if !means_the_same(option, &earlier.value, &given.value) {
+                let conflict: String = format!("--{name} is given twice with different values");
+                if RESTRICTING.contains(&name) {
+                    return Err(format!("{conflict}, and restricts access. Remove one of them"));
+                }
+                self.joined
+                    .notes
+                    .push(format!("{conflict}, and the last one counts. Remove the other"));
+            }
+            self.joined.words.retain(|word| option_name(word) != Some(name));
+        }
+        self.pass_on(name, &given.value);
+        self.chosen.insert(name.to_owned(), given);
+        Ok(())
+    }
+
     fn take_file(&mut self, path: &Path) -> Result<(), String> {
         for key in config_file::read(path)? {
             let label = format!("{} ({}:{})", printable(&key.option), path.display(), key.line);
-            let is_known = find(&self.own, &key.option).is_some() || foreign::form(&key.option).is_some();
-            if key.is_of_client_security && !is_known && !key.value.is_empty() {
+            if key.is_of_client_security && !is_gateway_option(&key.option) && !key.value.is_empty() {
                 return Err(format!(
                     "{label}: the gateway does not know this key, which may restrict access. Correct or remove it"
                 ));
@@ -205,10 +246,10 @@ impl Joiner {
 
     /// Takes an option that is not from the command line.
     fn take(&mut self, given: Given) -> Result<(), String> {
-        if given.value.is_empty() {
+        if means_default(&given.name, &given.value) {
             return Ok(());
         }
-        let Some(option) = find(&self.own, &given.name) else {
+        let Some(option) = find(&given.name) else {
             match foreign::form(&given.name) {
                 Some(_) => self.foreign.push(given),
                 None => self.unknown.push(given.label),
@@ -217,8 +258,7 @@ impl Joiner {
         };
         let (name, label) = (option.get_long().unwrap_or_default().to_owned(), &given.label);
         match self.chosen.get(&name) {
-            Some(first) if first.value.eq_ignore_ascii_case(&given.value) && !name.ends_with("-file") => {}
-            Some(first) if first.value == given.value => {}
+            Some(first) if means_the_same(option, &first.value, &given.value) => {}
             Some(first) if RESTRICTING.contains(&name.as_str()) => {
                 return Err(format!(
                     "{} and {label} have different values. Remove one of them",
@@ -318,7 +358,7 @@ mod tests {
         let path = file.path().display();
         let variables = format!("ETCD_MAX_TXN_OPS=6 ETCD_CLIENT_CERT_AUTH=1\r ETCD_CONFIG_FILE={path}");
         let (words, notes) = joined("--name line", &variables).unwrap();
-        let taken = "--max-txn-ops=5 --client-cert-auth=1 --listen-client-urls=http://localhost:2379";
+        let taken = "--max-txn-ops=5 --client-cert-auth=1";
         assert_eq!(words, format!("--name=line --config-file={path} {taken}"));
         assert!(
             notes.contains(":1) has no effect, because --name") && notes.contains("ETCD_MAX_TXN_OPS has no")
@@ -355,6 +395,7 @@ mod tests {
                 "ETCD_CLIENT_CERT_AUTH: invalid value 'sure'",
             ),
             ("DEVICE", "ETCD_AUTH_TOKEN=jwt,ttl=1m", "--auth-token-ttl"),
+            ("--trusted-ca-file=a --trusted-ca-file=b", "", "given twice"),
             ("--auto-tls", "", "does not generate certificates"),
             ("--trusted-ca-file --seat 1", "", "lacks its value"),
             ("--config-file /nonexistent", "", "No such file"),

@@ -57,6 +57,17 @@ impl Url {
                 .is_some_and(|addr| addr.ip().to_canonical().is_loopback())
     }
 
+    /// Whether a listener at this URL gets all connections for `other`.
+    pub(super) fn covers(&self, other: &Self, is_dual_stack: bool) -> bool {
+        let (Some(own), Some(theirs)) = (self.addr(), other.addr()) else {
+            return self.path().is_some() && self.path() == other.path();
+        };
+        let has_family: bool = own.is_ipv4() == theirs.is_ipv4() || own.is_ipv6() && is_dual_stack;
+        own.port() != 0
+            && own.port() == theirs.port()
+            && (own == theirs || own.ip().is_unspecified() && has_family)
+    }
+
     /// The address, unless the host is a name that must be looked up.
     pub fn addr(&self) -> Option<SocketAddr> {
         let ip: IpAddr = match self.host.as_str() {

@@ -60,10 +60,9 @@ impl Cluster {
             .map_or(Ok(argument), UnitFile::subject)
             .map_err(wrong)?;
         let (file, device) = ServiceFile::with_device(subject).map_err(wrong)?;
-        let has_service = file.is_some()
-            || unit
-                .as_ref()
-                .map_or_else(|| may_have_service(&device), UnitFile::has_service);
+        let has_service = (file.as_ref().and_then(ServiceFile::has_service))
+            .or(unit.as_ref().map(UnitFile::has_service))
+            .unwrap_or_else(|| may_have_service(&device));
         let orders = Orders::default();
         let listens = node::obey_signals(orders.clone(), false, None, None);
         listens.map_err(|error| Exit::Failed.because(format_args!("cannot listen to signals: {error}")))?;

@@ -8,13 +8,14 @@
 //! - `commands`: move, standby, maintenance and cleanup.
 //! - `standby`: brings a standby to its host.
 //! - `drill`: tries the moves and the fence.
-//! - `unit_file`: the arguments of a packaged unit.
+//! - `unit_file`, `environment_file`: the arguments and variables of a packaged unit.
 //! - `voters`: status, move and drill without a service.
 
 pub(super) mod args;
 mod cluster;
 pub(super) mod commands;
 pub(super) mod drill;
+pub(super) mod environment_file;
 pub(super) mod file;
 pub(super) mod plan;
 mod standby;

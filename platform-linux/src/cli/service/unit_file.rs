@@ -1,16 +1,13 @@
-//! `/etc/ostrakon/NAME.conf`, from which the packaged units take their arguments.
-//!
-//! systemd reads it as an `EnvironmentFile=`, and so does this module: see systemd.exec(5).
+//! `/etc/ostrakon/NAME.conf`, the environment of a packaged unit. Its `OSTRAKON_ARGS` takes the place
+//! of `NAME.toml`.
 
 use std::ffi::{OsStr, OsString};
-use std::iter::Peekable;
 use std::path::{Path, PathBuf};
-use std::str::Chars;
 
+use super::environment_file::EnvironmentFile;
 use super::file::{self, FOLDER};
-use crate::text_file;
 
-const ARGUMENTS: &str = "OSTRAKON_ARGS";
+pub(in crate::cli) const ARGUMENTS: &str = "OSTRAKON_ARGS";
 
 /// With one of these words, the arguments are those of `ostrakon run`.
 const OF_A_SERVICE: [&str; 4] = ["--", "--ocf", "--unit", "--address"];
@@ -20,58 +17,89 @@ pub(in crate::cli) struct UnitFile {
     pub(in crate::cli) path: PathBuf,
     /// The words after `ostrakon etcd`, `mount` or `run`.
     pub(in crate::cli) arguments: Vec<OsString>,
-    pub(in crate::cli) variables: Vec<(OsString, OsString)>,
+    pub(in crate::cli) environment: EnvironmentFile,
 }
 
 impl UnitFile {
-    /// Reads the file that this argument names: `*.conf`, or a name in `/etc/ostrakon` that has no
-    /// service file. `None` for any other argument.
+    /// Like [`load`](Self::load), for commands that only need the device. They fall back on `NAME.toml`.
     pub(in crate::cli) fn find(argument: &OsStr) -> Result<Option<Self>, String> {
+        match (Self::load(argument), file::path_of(argument)) {
+            (unit, Some(_)) => Ok(unit
+                .ok()
+                .flatten()
+                .filter(|unit| unit.environment.variables.contains_key(ARGUMENTS))),
+            (unit, None) => unit,
+        }
+    }
+
+    /// Reads the file that this argument names: `*.conf`, or a name in `/etc/ostrakon`. `None` for any
+    /// other argument.
+    pub(in crate::cli) fn load(argument: &OsStr) -> Result<Option<Self>, String> {
         let named = argument
             .to_str()
             .filter(|name| !name.contains('/') && !name.starts_with('-'));
         let path = match named {
             _ if argument.as_encoded_bytes().ends_with(b".conf") => PathBuf::from(argument),
-            Some(name) if file::path_of(argument).is_none() => {
+            Some(name) => {
                 let path = Path::new(FOLDER).join(format!("{name}.conf"));
                 // A file here that has this name was a device in every earlier release.
-                if !file::is_there(&path) || Path::new(name).exists() && !Path::new(name).is_dir() {
+                let is_device = || {
+                    file::path_of(argument).is_none() && Path::new(name).exists() && !Path::new(name).is_dir()
+                };
+                if !file::is_there(&path) || is_device() {
                     return Ok(None);
                 }
                 path
             }
-            _ => return Ok(None),
+            None => return Ok(None),
         };
-        let parsed = Self::parse(&path, &file::read(&path)?);
-        parsed
-            .map(Some)
-            .map_err(|why| format!("{}: {why}", path.display()))
+        Self::parse(&path, &file::read(&path)?).map(Some)
     }
 
     fn parse(path: &Path, bytes: &[u8]) -> Result<Self, String> {
-        let text = text_file::decode(bytes).map_err(|why| why.to_string())?;
-        // The unit would start without its arguments.
-        if bytes.contains(&0) || bytes.starts_with(format!("\u{feff}{ARGUMENTS}").as_bytes()) {
-            return Err(
-                "systemd cannot read UTF-16 or a byte order mark. Save the file as plain UTF-8".to_owned(),
-            );
-        }
-        let variables = variables(&text);
-        let (_, line) = variables
-            .iter()
-            .rfind(|(name, _)| name == ARGUMENTS)
-            .ok_or(format!(
-                "expected a line {ARGUMENTS}=DEVICE OPTIONS, without `export`"
-            ))?;
-        let words = words(line).ok_or(format!("{ARGUMENTS} has a quote that is not closed"))?;
+        let environment = EnvironmentFile::parse(path, bytes)?;
+        let (name, toml) = (path.display(), path.with_extension("toml"));
+        let arguments: Vec<OsString> = match environment.variables.get(ARGUMENTS) {
+            Some(line) => {
+                let words =
+                    words(line).ok_or(format!("{name}: {ARGUMENTS} has a quote that is not closed"))?;
+                words.into_iter().map(OsString::from).collect()
+            }
+            None if file::is_there(&toml) => vec![toml.into()],
+            None => {
+                return Err(
+                    match environment
+                        .skipped
+                        .iter()
+                        .find(|line| line.text.contains(ARGUMENTS))
+                    {
+                        Some(line) => line.message.clone(),
+                        None => format!(
+                            "{name}: expected a line {ARGUMENTS}=DEVICE OPTIONS, or a file {}",
+                            toml.display()
+                        ),
+                    },
+                );
+            }
+        };
         Ok(Self {
             path: path.to_owned(),
-            arguments: words.into_iter().map(OsString::from).collect(),
-            variables: variables
-                .into_iter()
-                .map(|(name, value)| (name.into(), value.into()))
-                .collect(),
+            arguments,
+            environment,
         })
+    }
+
+    /// The value of an option such as `--copy`.
+    pub(in crate::cli) fn value(&self, option: &str) -> Option<&str> {
+        let mut words = self
+            .arguments
+            .iter()
+            .filter_map(|word| word.to_str())
+            .take_while(|word| *word != "--");
+        let word: &str = words.find(|word| word.split('=').next() == Some(option))?;
+        word.split_once('=')
+            .map(|(_, value)| value)
+            .or_else(|| words.next())
     }
 
     pub(in crate::cli) fn has_service(&self) -> bool {
@@ -102,53 +130,6 @@ impl UnitFile {
             }
         }
         Err(format!("{}: {ARGUMENTS} names no device", self.path.display()))
-    }
-}
-
-/// The assignments of an environment file, in order.
-fn variables(text: &str) -> Vec<(String, String)> {
-    let (mut letters, mut all) = (text.chars().peekable(), Vec::new());
-    while letters.peek().is_some() {
-        let name = String::from_iter(std::iter::from_fn(|| {
-            letters.next_if(|letter| !"=\n".contains(*letter))
-        }));
-        if name.trim_start().starts_with(['#', ';']) {
-            letters.find(|&letter| letter == '\n');
-        } else if letters.next() == Some('=') {
-            all.push((name.trim().to_owned(), value(&mut letters)));
-        }
-    }
-    all
-}
-
-/// Reads a value up to the end of its line. A quote counts only before the first plain letter.
-fn value(letters: &mut Peekable<Chars<'_>>) -> String {
-    let (mut value, mut quote, mut is_plain) = (String::new(), None, false);
-    while let Some(letter) = letters.next() {
-        match (quote, letter) {
-            (Some(open), _) if open == letter => quote = None,
-            (None, '\n') => break,
-            (None, '\'' | '"') if !is_plain => quote = Some(letter),
-            (None, ' ' | '\t') if !is_plain => {}
-            (None | Some('"'), '\\') => {
-                let next = letters.next().filter(|&next| next != '\n');
-                value.extend(
-                    next.filter(|&next| quote.is_some() && !"\"\\`$".contains(next))
-                        .map(|_| '\\'),
-                );
-                value.extend(next);
-                is_plain = quote.is_none();
-            }
-            _ => {
-                value.push(letter);
-                is_plain = quote.is_none();
-            }
-        }
-    }
-    if is_plain {
-        value.trim_end().to_owned()
-    } else {
-        value
     }
 }
 

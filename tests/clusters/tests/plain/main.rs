@@ -12,6 +12,7 @@ mod common;
 mod agents;
 mod clear_log;
 mod cluster;
+mod configuration;
 mod device;
 mod directives;
 mod fence_kill;

@@ -135,7 +135,7 @@ fn the_first_layout_is_whole_after_its_upgrade() {
     let dump = lines(&trial.run("dump IMAGE fences --json").unwrap());
     assert!(dump[0]["fences"][0]["victim"].is_string());
     assert_holds(&dump[0]["fences"], &trial.status().unwrap()["fences"], "dump");
-    assert!(trial.run("rekey IMAGE").unwrap().contains("each election"));
+    assert!(trial.run("rekey IMAGE").unwrap().contains("key is replaced"));
     assert!(refusal(&trial, "upgrade IMAGE", 0).contains("already"));
     assert_elects(&mut trial);
 }

@@ -11,6 +11,7 @@ use std::process::Command;
 use clap::Parser;
 
 use super::*;
+use crate::cli::run;
 use crate::disk::Access;
 use crate::offline::Volume;
 use crate::offline::format::{FormatOptions, format};

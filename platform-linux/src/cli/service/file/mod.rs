@@ -1,4 +1,4 @@
-//! Service files. Each key becomes an option of `ostrakon run`, so both have one definition.
+//! Configuration files. Each key becomes an option of `run`, `mount` or `etcd`, so both have one definition.
 
 mod parser;
 
@@ -9,20 +9,21 @@ use std::path::{Path, PathBuf};
 
 use serde_json::json;
 
+use crate::cli::daemon::Daemon;
 use crate::complain::complain;
 use crate::runtime::RuntimeDir;
 use crate::sys::device_tag;
 use parser::parse;
 
 /// The folder of service files that are called by their name.
-pub(super) const FOLDER: &str = "/etc/ostrakon";
+pub(in crate::cli) const FOLDER: &str = "/etc/ostrakon";
 
 /// Longest service file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The keys that are not options, but the first and the last arguments.
 const DEVICE: &str = "device";
-const PROGRAM: &str = "exec";
+pub(in crate::cli) const PROGRAM: &str = "exec";
 
 /// One value of an option, and where it was written.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -58,8 +59,14 @@ impl ServiceFile {
             .to_str()
             .filter(|name| !name.contains('/') && !name.starts_with('-'))?;
         let is_lost_witness = || RuntimeDir::default_dir().mirror_of(name.as_ref()).is_some();
+        let rest: String = match is_there(&Path::new(FOLDER).join(format!("{name}.conf"))) {
+            true => format!(
+                "{name}.conf counts only in a unit, through a line OSTRAKON_ARGS=... without `export`"
+            ),
+            false => format!("There is no {name}.conf either, and {name} is no device"),
+        };
         (path_of(argument).is_none() && !is_lost_witness() && !is_there(name.as_ref()))
-            .then(|| format!("{FOLDER}/{name}.toml: no such service file. There is no {name}.conf either, and {name} is no device"))
+            .then(|| format!("{FOLDER}/{name}.toml: no such service file. {rest}"))
     }
 
     fn load(
@@ -95,7 +102,7 @@ impl ServiceFile {
             ..
         } in &mut file.settings
         {
-            if let (DEVICE | "disk", Some(name)) = (option.as_str(), value) {
+            if let (DEVICE | "disk" | "copy", Some(name)) = (option.as_str(), value) {
                 *name = device_tag::resolve(name).map_err(|why| format!("{origin}: {why}"))?;
             }
         }
@@ -139,6 +146,51 @@ impl ServiceFile {
         Some(self.path.file_stem()?.to_string_lossy().into_owned())
     }
 
+    /// The shared file, and this host's if it exists.
+    pub(in crate::cli) fn paths(&self) -> impl Iterator<Item = PathBuf> + use<> {
+        [self.path.clone(), self.path.with_extension("host.toml")]
+            .into_iter()
+            .filter(|path| is_there(path))
+    }
+
+    /// The settings that have a line in a file, unlike the default of a service.
+    fn written(&self) -> impl Iterator<Item = &Setting> + Clone {
+        self.settings
+            .iter()
+            .filter(|setting| setting.origin != self.path.to_string_lossy())
+    }
+
+    /// The daemon that the keys are meant for. `None` if they suit all three.
+    pub(in crate::cli) fn daemon(&self) -> Option<Daemon> {
+        Daemon::implied_by(self.written().map(|setting| &*setting.option))
+    }
+
+    /// `None` if the keys do not tell, because the program may be on the command line.
+    pub(in crate::cli) fn has_service(&self) -> Option<bool> {
+        let by_daemon: Option<bool> = self.daemon().map(|daemon| daemon == Daemon::Run);
+        by_daemon.or(self.has("seat").then_some(false))
+    }
+
+    /// Refuses the keys of another daemon, and drops its defaults.
+    pub(in crate::cli) fn restrict_to(&mut self, daemon: Daemon) -> Result<(), String> {
+        let other_owner =
+            |setting: &Setting| Daemon::owning(&setting.option).filter(|&owner| owner != daemon);
+        if let Some((setting, owner)) = self
+            .written()
+            .find_map(|setting| Some((setting, other_owner(setting)?)))
+        {
+            return Err(format!(
+                "{}: {} is a setting of `ostrakon {owner}`, not of `ostrakon {daemon}`. Remove it, or use that command and \
+                 its unit {}",
+                setting.origin,
+                setting.option.trim_end_matches("-ms"),
+                owner.unit(&self.name().unwrap_or_default())
+            ));
+        }
+        self.settings.retain(|setting| other_owner(setting).is_none());
+        Ok(())
+    }
+
     /// Whether this option comes from the file, and not from the command line.
     pub(in crate::cli) fn has(&self, option: &str) -> bool {
         self.settings.iter().any(|setting| setting.option == option)
@@ -162,7 +214,7 @@ impl ServiceFile {
         self.values(DEVICE).next().ok_or_else(missing)
     }
 
-    /// The arguments of `ostrakon run`. Those in `given` replace the same options of the file.
+    /// The arguments of the daemon. Those in `given` replace the same options of the file.
     pub(in crate::cli) fn arguments(&mut self, given: &[OsString]) -> Result<Vec<OsString>, String> {
         let (options, program) =
             given.split_at(given.iter().position(|word| word == "--").unwrap_or(given.len()));
@@ -233,7 +285,7 @@ impl ServiceFile {
 }
 
 /// The service file that an argument names. `None` for a device.
-pub(super) fn path_of(argument: &OsStr) -> Option<PathBuf> {
+pub(in crate::cli) fn path_of(argument: &OsStr) -> Option<PathBuf> {
     if argument
         .as_encoded_bytes()
         .to_ascii_lowercase()
@@ -491,6 +543,37 @@ fall = 2
             ServiceFile::find(path.as_os_str())
                 .unwrap_err()
                 .contains("pg.host.toml: No such file")
+        );
+    }
+
+    #[test]
+    fn the_keys_decide_which_daemon_takes_a_file() {
+        let shared =
+            b"device = '/dev/v'\ncors = ['a', 'b']\nenable-grpc-gateway = false\nsnapshot-count = 1_000";
+        let (_folder, path) = written(shared, "seat = 2");
+        let mut found: ServiceFile = ServiceFile::find(path.as_os_str()).unwrap().unwrap();
+        assert_eq!(
+            (found.daemon(), found.has_service()),
+            (Some(Daemon::Etcd), Some(false))
+        );
+        for other in [Daemon::Mount, Daemon::Run] {
+            let why: String = found.restrict_to(other).unwrap_err();
+            assert!(
+                why.contains("pg.toml:2: cors is a setting of `ostrakon etcd`"),
+                "{why}"
+            );
+        }
+        found.restrict_to(Daemon::Etcd).unwrap();
+        assert_eq!(
+            found.arguments(&[]).unwrap().join(OsStr::new(" ")),
+            "/dev/v --cors=a,b --enable-grpc-gateway=false --snapshot-count=1000 --seat=2"
+        );
+        assert_eq!(file(PG).unwrap().has_service(), Some(true));
+        assert_eq!(file("fence = 'lease'").unwrap().has_service(), None);
+        assert!(
+            file("ETCD_CERT_FILE = 'a'")
+                .unwrap_err()
+                .ends_with("Write it as cert-file")
         );
     }
 }

@@ -6,7 +6,8 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::{DEVICE, PROGRAM, Setting};
-use crate::cli::time;
+use crate::cli::daemon::run_options;
+use crate::cli::{etcd, time};
 use crate::text_file;
 use crate::untrusted::shell_line;
 
@@ -148,13 +149,22 @@ impl Parser<'_> {
             ("filesystem" | "address", _) => {
                 Err(self.error(value, format!("expected [[{key}]], with two brackets")))
             }
+            ("etcd" | "mount" | "run" | "client-transport-security", DeValue::Table(_)) => Err(self.error(
+                value,
+                format!("there is no table [{key}]. Write its keys at the top level"),
+            )),
+            _ if etcd::is_gateway_option(key) => self.gateway_option(key, value),
             _ => {
                 let options = plain_options();
                 let option = options
                     .iter()
                     .find(|option| key == *option || key == key_of(option));
                 let tables = ["[[filesystem]]", "[[address]]", "[program]", "[check]"];
-                let keys = options.iter().map(|option| key_of(option)).chain(tables);
+                let keys = options
+                    .iter()
+                    .map(|option| key_of(option))
+                    .chain(etcd::gateway_options())
+                    .chain(tables);
                 let option = option.ok_or_else(|| self.unknown(key, value, keys))?;
                 if key.ends_with("-ms") && value.get_ref().is_integer() {
                     self.push(option, Some(self.text_of(value)?), value);
@@ -166,11 +176,27 @@ impl Parser<'_> {
     }
 
     fn unknown<'k>(&self, key: &str, at: &Value<'_>, keys: impl Iterator<Item = &'k str>) -> String {
-        let keys = Vec::from_iter(keys).join(", ");
+        let (keys, spelled) = (Vec::from_iter(keys), key.to_lowercase().replace('_', "-"));
+        let meant: &str = spelled.trim_start_matches('-').trim_start_matches("etcd-");
+        if keys.contains(&meant) {
+            return self.error(at, format!("unknown key {key:?}. Write it as {meant}"));
+        }
+        let keys: String = keys.join(", ");
         self.error(
             at,
             format!("unknown key {key:?} at this place (general keys stand above all tables); expected one of: {keys}"),
         )
+    }
+
+    /// etcd's switches take a value, since some are on by default, and its lists have commas.
+    fn gateway_option(&mut self, option: &str, value: &Value<'_>) -> Result<(), String> {
+        let items: &[Value<'_>] = match value.get_ref() {
+            DeValue::Array(items) => items,
+            _ => std::slice::from_ref(value),
+        };
+        let texts: Result<Vec<String>, String> = items.iter().map(|item| self.text_of(item)).collect();
+        self.push(option, Some(texts?.join(",")), value);
+        Ok(())
     }
 
     fn option(&mut self, option: &str, value: &Value<'_>) -> Result<(), String> {
@@ -276,22 +302,12 @@ fn key_of(option: &str) -> &str {
 }
 
 fn is_switch(option: &str) -> bool {
-    let command = crate::cli::command();
-    let mut arguments = command
-        .find_subcommand("run")
-        .into_iter()
-        .flat_map(clap::Command::get_arguments);
-    arguments.any(|argument| argument.get_long() == Some(option) && !argument.get_action().takes_values())
+    run_options().any(|argument| argument.get_long() == Some(option) && !argument.get_action().takes_values())
 }
 
 /// The options of `ostrakon run` that are in no table.
 fn plain_options() -> Vec<String> {
-    let command = crate::cli::command();
-    let arguments = command
-        .find_subcommand("run")
-        .into_iter()
-        .flat_map(clap::Command::get_arguments);
-    let options = arguments
+    let options = run_options()
         .filter(|argument| !argument.is_hide_set())
         .filter_map(clap::Arg::get_long);
     let is_plain = |option: &&str| {

@@ -3,12 +3,14 @@
 //! - `commands`: set-up, conversion, and what is refused.
 //! - `losses`: lost, old and damaged parts.
 //! - `paths`: a hung witness, swapped disks, locks, and planned moves.
+//! - `rekey`: a new key for all three devices.
 //! - `resync`: the undo file, restarts and split brain.
 //! - `signals`: what `status`, `check`, `drill` and the metrics say.
 
 mod commands;
 mod losses;
 mod paths;
+mod rekey;
 mod resync;
 mod signals;
 

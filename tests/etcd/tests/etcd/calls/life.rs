@@ -67,16 +67,7 @@ fn options_that_cannot_work_or_would_open_the_store_are_refused() {
         let (_, error) = bench.expect(2, &Vec::from_iter(line.split(' ')));
         assert!(error.contains(words), "{arguments}: {error}");
     }
-    assert!(
-        bench
-            .expect(2, &["etcd", "IMAGE"])
-            .1
-            .contains("--listen-client-urls")
-    );
-    let (_, error) = bench.expect(
-        4,
-        &["etcd", "IMAGE", "--listen-client-urls", "http://127.0.0.1:0"],
-    );
+    let (_, error) = bench.expect(4, &["etcd", "IMAGE"]);
     assert!(error.contains("grow --store"), "{error}");
 }
 

@@ -333,3 +333,39 @@ mod timed {
         members(0).await;
     }
 }
+
+#[tokio::test]
+async fn a_rekey_revokes_tokens_and_keeps_users_leases_and_history() {
+    let bench = store("8M");
+    let mut front = Front::with_voter(&bench, &[QUICK_HASHES]);
+    let nobody: Client = front.client().await;
+    enable(&nobody).await;
+    let old: Client = nobody.log_in("root", "secret").await;
+    old.call("lease/grant", json!({ "ID": 7, "TTL": 3600 })).await;
+    let revision: i64 = old.put("a", "first").await;
+    old.call("kv/put", json!({ "key": encoded("a"), "lease": 7 }))
+        .await;
+    bench.expect(3, &["rekey", "IMAGE"]);
+    front.command.signal(Signal::TERM);
+    assert!(front.command.end().success());
+    bench.expect(0, &["rekey", "IMAGE"]);
+
+    let front = Front::with_voter(&bench, &[QUICK_HASHES]);
+    let nobody: Client = front.client().await;
+    let stale: Client = nobody.like(&old);
+    assert_eq!(refusal(&stale, "kv/range", &key("a")).await, INVALID);
+    let root: Client = nobody.log_in("root", "secret").await;
+    assert_eq!(refusal(&stale, "kv/range", &key("a")).await, INVALID);
+    let past: Value = root
+        .call("kv/range", json!({ "key": encoded("a"), "revision": revision }))
+        .await;
+    assert_eq!(past["kvs"][0]["value"], encoded("first"));
+    let lease: Value = root
+        .call("lease/timetolive", json!({ "ID": 7, "keys": true }))
+        .await;
+    assert_eq!(lease["keys"], json!([encoded("a")]));
+    assert_eq!(root.put("b", "").await, revision + 2);
+
+    stale.try_call("lease/keepalive", json!({ "ID": 7 })).await;
+    front.wait_for_log("Patroni up to 4.1.0");
+}

@@ -1,0 +1,201 @@
+//! What `check` examines: a command line, or a configuration as its systemd unit will see it.
+
+use std::ffi::{OsStr, OsString};
+use std::path::{Path, PathBuf};
+
+use crate::cli::daemon::Daemon;
+use crate::cli::etcd;
+use crate::cli::service::environment_file::{EnvironmentFile, SkippedLine};
+use crate::cli::service::file::{self, FOLDER, ServiceFile};
+use crate::cli::service::unit_file::{ARGUMENTS, UnitFile};
+use crate::setup::{Cause, Failure, OwnUnit, UnitProblem};
+use crate::sys::root::Root;
+
+/// `systemctl enable` links the packaged units here.
+const ENABLED_UNITS: &str = "/etc/systemd/system/multi-user.target.wants";
+
+pub(super) struct Subject {
+    pub(super) daemon: Daemon,
+    /// The daemon's arguments, with those from its file.
+    pub(super) words: Vec<OsString>,
+    pub(super) file: ServiceFile,
+    pub(super) variables: Vec<(OsString, OsString)>,
+    /// `None` for a plain command line.
+    pub(super) unit: Option<OwnUnit>,
+}
+
+fn invalid(why: String) -> Failure {
+    Cause::Options.because(why)
+}
+
+impl Subject {
+    /// `typed` follows `ostrakon check`.
+    pub(super) fn of(typed: &[OsString]) -> Result<Self, Failure> {
+        let first: &OsStr = typed.first().map_or("".as_ref(), OsString::as_os_str);
+        let mut conf: Option<UnitFile> = UnitFile::load(first).map_err(invalid)?;
+        let words: Vec<OsString> = conf.as_ref().map_or(typed.to_vec(), |conf| {
+            let (options, program) = split_program(&conf.arguments);
+            [options, &typed[1..], program].concat()
+        });
+        let by_words: Option<Daemon> = implied_by(&words);
+        let file: Option<ServiceFile> = by_words.unwrap_or(Daemon::Run).find_file(&words)?;
+        let path: Option<PathBuf> = conf
+            .as_ref()
+            .map(|conf| conf.path.clone())
+            .or_else(|| file.as_ref()?.paths().next());
+        let Some(path) = path.and_then(|path| std::path::absolute(path).ok()) else {
+            let daemon: Daemon = by_words.unwrap_or(Daemon::Mount);
+            let (words, file) = daemon.expand(&words, file)?;
+            return Ok(Self {
+                daemon,
+                words,
+                file,
+                variables: std::env::vars_os().collect(),
+                unit: None,
+            });
+        };
+        let (conf_path, is_installed) = (
+            path.with_extension("conf"),
+            path.parent() == Some(FOLDER.as_ref()),
+        );
+        // Elsewhere, a file of that name may belong to the service itself.
+        if conf.is_none() && is_installed && conf_path.exists() {
+            conf = UnitFile::load(conf_path.as_os_str()).map_err(invalid)?;
+        }
+        let instance = path.file_stem().unwrap_or_default().to_string_lossy();
+        let is_enabled = |daemon: &Daemon| {
+            is_installed && Path::new(ENABLED_UNITS).join(daemon.unit(&instance)).is_symlink()
+        };
+        let enabled: Vec<Daemon> = Daemon::ALL.into_iter().filter(is_enabled).collect();
+        let daemon: Daemon = (file.as_ref().and_then(ServiceFile::daemon))
+            .or(by_words)
+            .or(enabled.last().copied())
+            .or(conf
+                .as_ref()
+                .is_some_and(has_etcd_variables)
+                .then_some(Daemon::Etcd))
+            .unwrap_or(Daemon::Mount);
+        let mut unit = OwnUnit::new(
+            &Root::default(),
+            daemon.unit(&instance),
+            daemon.unit_text(),
+            &path,
+            is_installed,
+        );
+        unit.ignored.extend(conf.as_ref().and_then(overridden_toml));
+        for other in enabled.into_iter().filter(|&other| other != daemon) {
+            unit.ignored.push(UnitProblem {
+                message: format!(
+                    "{} is enabled, but these settings are for {}. Disable it",
+                    other.unit(&instance),
+                    unit.name
+                ),
+                is_fatal: false,
+            });
+        }
+        let environment: EnvironmentFile = environment_of(&unit, conf).map_err(invalid)?;
+        unit.ignored.extend(
+            environment
+                .skipped
+                .into_iter()
+                .map(|SkippedLine { text, message }| UnitProblem {
+                    is_fatal: text.contains(ARGUMENTS)
+                        || text.trim_start().starts_with('-')
+                        || daemon == Daemon::Etcd && etcd::mentions_restriction(&text),
+                    message,
+                }),
+        );
+        let (words, file) = daemon.expand(&words, file)?;
+        let variables = environment
+            .variables
+            .into_iter()
+            .map(|(name, value)| (name.into(), value.into()));
+        Ok(Self {
+            daemon,
+            words,
+            file,
+            variables: variables.collect(),
+            unit: Some(unit),
+        })
+    }
+
+    /// Adds the place to a mistake in the options, and the ignored lines that may have caused it.
+    pub(super) fn explain(&self, why: &str) -> Failure {
+        let mut text: String = match (&self.unit, self.file.name()) {
+            (Some(unit), None) => format!("{}: {why}", unit.configuration.display()),
+            _ => self.file.locate(why),
+        };
+        text.extend(
+            self.unit
+                .iter()
+                .flat_map(|unit| &unit.ignored)
+                .map(|ignored| format!(". Also, {}", ignored.message)),
+        );
+        invalid(text)
+    }
+}
+
+/// The words before `--`, and the rest.
+pub(super) fn split_program(words: &[OsString]) -> (&[OsString], &[OsString]) {
+    words.split_at(words.iter().position(|word| word == "--").unwrap_or(words.len()))
+}
+
+fn implied_by(words: &[OsString]) -> Option<Daemon> {
+    let (options, program) = split_program(words);
+    let names = options.iter().filter_map(|word| etcd::option_name(word));
+    Daemon::implied_by(names.chain(program.first().map(|_| file::PROGRAM)))
+}
+
+fn has_etcd_variables(conf: &UnitFile) -> bool {
+    let EnvironmentFile { variables, skipped } = &conf.environment;
+    variables.keys().any(|name| name.starts_with("ETCD_"))
+        || skipped
+            .iter()
+            .any(|line| line.text.contains("ETCD_") || etcd::mentions_restriction(&line.text))
+}
+
+fn overridden_toml(conf: &UnitFile) -> Option<UnitProblem> {
+    let toml: PathBuf = conf.path.with_extension("toml").canonicalize().ok()?;
+    let used: Option<PathBuf> = conf
+        .arguments
+        .first()
+        .and_then(|first| file::path_of(first)?.canonicalize().ok());
+    (used.as_ref() != Some(&toml)).then(|| UnitProblem {
+        message: format!(
+            "the unit ignores {}, because {} sets {ARGUMENTS}. Remove one of the two",
+            toml.display(),
+            conf.path.display()
+        ),
+        is_fatal: false,
+    })
+}
+
+/// As in systemd, files override `Environment=`, and the files of drop-ins come last.
+fn environment_of(unit: &OwnUnit, conf: Option<UnitFile>) -> Result<EnvironmentFile, String> {
+    let mut files: Vec<EnvironmentFile> = conf.map(|conf| conf.environment).into_iter().collect();
+    for (path, is_optional) in unit
+        .environment_files()
+        .filter(|(path, _)| *path != unit.configuration.with_extension("conf"))
+    {
+        match etcd::front::read_bytes(path) {
+            Ok(bytes) => files.push(EnvironmentFile::parse(path, &bytes)?),
+            Err(_) if is_optional => {}
+            Err(error) => {
+                return Err(format!(
+                    "{}, an EnvironmentFile of {}: {error}",
+                    path.display(),
+                    unit.name
+                ));
+            }
+        }
+    }
+    let mut all = EnvironmentFile {
+        variables: unit.environment().collect(),
+        skipped: Vec::new(),
+    };
+    for file in files {
+        all.variables.extend(file.variables);
+        all.skipped.extend(file.skipped);
+    }
+    Ok(all)
+}

@@ -1,0 +1,128 @@
+//! The three daemons, and the command line that a configuration file gives each of them.
+
+use std::ffi::OsString;
+use std::fmt;
+use std::path::Path;
+use std::sync::LazyLock;
+
+use clap::{Arg, Args as _, Command};
+
+use super::service::file::{self, ServiceFile};
+use super::{etcd, host_name, mount_args, run};
+use crate::setup::{Cause, Failure};
+
+static MOUNT: LazyLock<Command> = LazyLock::new(|| mount_args::Args::augment_args(Command::new("mount")));
+static RUN: LazyLock<Command> = LazyLock::new(|| run::Args::augment_args(Command::new("run")));
+
+/// Any of these options makes a configuration that of a service.
+const SERVICE_PARTS: [&str; 5] = [file::PROGRAM, "ocf", "unit", "filesystem", "address"];
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Daemon {
+    Mount,
+    Run,
+    Etcd,
+}
+
+/// The options of `ostrakon run`, which include those of `mount`.
+pub(super) fn run_options() -> impl Iterator<Item = &'static Arg> {
+    RUN.get_arguments()
+}
+
+impl Daemon {
+    pub(super) const ALL: [Self; 3] = [Self::Mount, Self::Run, Self::Etcd];
+
+    /// The only daemon that takes this option. `None` if all do, or none.
+    pub(super) fn owning(option: &str) -> Option<Self> {
+        let takes = |command: &Command| {
+            command
+                .get_arguments()
+                .any(|known| known.get_long() == Some(option))
+        };
+        if option == file::PROGRAM || takes(&RUN) && !takes(&MOUNT) {
+            return Some(Self::Run);
+        }
+        etcd::is_gateway_option(option).then_some(Self::Etcd)
+    }
+
+    /// The daemon that these options are meant for. `None` if they suit all three.
+    pub(super) fn implied_by<'a>(options: impl Iterator<Item = &'a str> + Clone) -> Option<Self> {
+        if options.clone().any(|option| SERVICE_PARTS.contains(&option)) {
+            return Some(Self::Run);
+        }
+        options
+            .filter_map(Self::owning)
+            .max_by_key(|&owner| owner == Self::Etcd)
+    }
+
+    /// The name of its systemd unit for this instance.
+    pub(super) fn unit(self, instance: &str) -> String {
+        match self {
+            Self::Mount => format!("ostrakon@{instance}.service"),
+            Self::Run | Self::Etcd => format!("ostrakon-{self}@{instance}.service"),
+        }
+    }
+
+    /// The text of its packaged unit.
+    pub(super) const fn unit_text(self) -> &'static str {
+        match self {
+            Self::Mount => include_str!("../../packaging/ostrakon@.service"),
+            Self::Run => include_str!("../../packaging/ostrakon-run@.service"),
+            Self::Etcd => include_str!("../../packaging/ostrakon-etcd@.service"),
+        }
+    }
+
+    /// Reads the configuration file that the first word names. `None` if that is a device.
+    pub(super) fn find_file(self, words: &[OsString]) -> Result<Option<ServiceFile>, Failure> {
+        let [name, given @ ..] = words else {
+            return Ok(None);
+        };
+        if let Some(path) = file::path_of(name) {
+            // `mount` and `etcd` have always taken a file in the working directory for the device.
+            let is_device = || Path::new(name).metadata().is_ok_and(|found| !found.is_dir());
+            return match self != Self::Run && path != *name && is_device() {
+                true => Ok(None),
+                false => ServiceFile::find(name).map_err(|why| Cause::Options.because(why)),
+            };
+        }
+        let mut options = given.iter().filter_map(|word| etcd::option_name(word));
+        let (needs_file, cause) = match self {
+            Self::Run => (
+                !options.any(|option| option.starts_with("fence") || option == "seat"),
+                Cause::Options,
+            ),
+            Self::Mount | Self::Etcd => (given.is_empty(), Cause::Host),
+        };
+        match needs_file.then(|| ServiceFile::missing(name)).flatten() {
+            Some(missing) => Err(cause.because(missing)),
+            None => Ok(None),
+        }
+    }
+
+    /// Replaces the name of `file`, which is the first word, by its options, and resolves host names.
+    pub(super) fn expand(
+        self,
+        words: &[OsString],
+        file: Option<ServiceFile>,
+    ) -> Result<(Vec<OsString>, ServiceFile), Failure> {
+        let (mut words, file) = match file {
+            Some(mut file) => {
+                let expanded = file.restrict_to(self).and_then(|()| file.arguments(&words[1..]));
+                (expanded.map_err(|why| Cause::Options.because(why))?, file)
+            }
+            None => (words.to_vec(), ServiceFile::default()),
+        };
+        host_name::resolve(&mut words).map_err(|failure| failure.cause.because(file.locate(&failure.why)))?;
+        Ok((words, file))
+    }
+}
+
+impl fmt::Display for Daemon {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Mount => "mount",
+            Self::Run => "run",
+            Self::Etcd => "etcd",
+        })
+    }
+}

@@ -1,0 +1,157 @@
+//! Reads a file as systemd's `EnvironmentFile=` does: see systemd.exec(5).
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::str::Chars;
+
+use crate::text_file;
+
+const LINE_ENDS: [char; 2] = ['\n', '\r'];
+const WHITESPACE: [char; 4] = [' ', '\t', '\n', '\r'];
+
+#[derive(Debug, Default)]
+pub(in crate::cli) struct EnvironmentFile {
+    pub(in crate::cli) variables: BTreeMap<String, String>,
+    pub(in crate::cli) skipped: Vec<SkippedLine>,
+}
+
+/// A line that is meant to set something, and that systemd ignores.
+#[derive(Debug)]
+pub(in crate::cli) struct SkippedLine {
+    /// It may contain a password, so it is never printed.
+    pub(in crate::cli) text: String,
+    /// The place, the cause, and the remedy as a second sentence.
+    pub(in crate::cli) message: String,
+}
+
+impl EnvironmentFile {
+    pub(in crate::cli) fn parse(path: &Path, bytes: &[u8]) -> Result<Self, String> {
+        if bytes.contains(&0) || text_file::decode(bytes).is_err() {
+            return Err(format!(
+                "{}: systemd cannot read UTF-16 or a legacy encoding. Save the file as plain UTF-8",
+                path.display()
+            ));
+        }
+        let (text, mut file) = (String::from_utf8_lossy(bytes), Self::default());
+        let (mut rest, mut line, mut continues_comment): (&str, usize, bool) = (&text, 1, false);
+        while !rest.is_empty() {
+            let is_comment: bool = rest
+                .trim_start_matches([' ', '\t', '\u{feff}'])
+                .starts_with(['#', ';']);
+            let name_bytes = rest.find(|letter| LINE_ENDS.contains(&letter) || letter == '=' && !is_comment);
+            let (name, tail) = rest.split_at(name_bytes.unwrap_or(rest.len()));
+            let (name, mut letters) = (name.trim_matches(WHITESPACE), tail.chars());
+            let assigned: Option<(String, bool)> = (letters.next() == Some('=')).then(|| value(&mut letters));
+            let entry: &str;
+            (entry, rest) = rest.split_at(rest.len() - letters.as_str().len());
+            let problem: Option<String> = match assigned {
+                Some((value, is_unclosed)) if is_variable_name(name) => {
+                    file.variables.insert(name.to_owned(), value);
+                    let unclosed = is_unclosed.then(|| {
+                        format!("a quote in {name} is not closed, so systemd skips all later lines. Close it")
+                    });
+                    unclosed.or(continues_comment.then(|| {
+                        format!("systemd before version 254 skips {name}, because the comment above ends with a backslash. Remove that")
+                    }))
+                }
+                _ if is_comment || entry.trim_start_matches('\u{feff}').trim().is_empty() => None,
+                _ => Some(why_skipped(name)),
+            };
+            file.skipped.extend(problem.map(|why| SkippedLine {
+                text: entry.to_owned(),
+                message: format!("{}:{line}: {why}", path.display()),
+            }));
+            continues_comment = is_comment && entry.ends_with("\\\n");
+            line += entry.matches('\n').count();
+        }
+        Ok(file)
+    }
+}
+
+fn is_variable_name(name: &str) -> bool {
+    name.starts_with(|first: char| !first.is_ascii_digit())
+        && name
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+}
+
+fn why_skipped(name: &str) -> String {
+    if let Some(name) = name.strip_prefix('\u{feff}') {
+        return format!("systemd skips {name} after a byte order mark. Save the file as plain UTF-8");
+    }
+    match Vec::from_iter(name.split_whitespace())[..] {
+        ["export", name, ..] => format!("systemd skips `export {name}`. Write the line without `export`"),
+        [option, ..] if option.starts_with('-') => format!(
+            "systemd skips the line with {option}. End the line above with a backslash, followed by no space or carriage return"
+        ),
+        _ => {
+            "systemd skips this line. Write NAME=VALUE, with only letters, digits and underscores in the name"
+                .to_owned()
+        }
+    }
+}
+
+/// Reads a value up to the end of its line. A quote counts only before the first plain letter.
+/// Also returns whether a quote is still open at the end of the file.
+fn value(letters: &mut Chars<'_>) -> (String, bool) {
+    let (mut value, mut quote, mut is_plain) = (String::new(), None, false);
+    while let Some(letter) = letters.next() {
+        match (quote, letter) {
+            (Some(open), _) if open == letter => quote = None,
+            (None, '\n' | '\r') => break,
+            (None, '\'' | '"') if !is_plain => quote = Some(letter),
+            (None, ' ' | '\t') if !is_plain => {}
+            (None | Some('"'), '\\') => {
+                let next = letters
+                    .next()
+                    .filter(|&next| next != '\n' && (next != '\r' || quote.is_some()));
+                value.extend(
+                    next.filter(|&next| quote.is_some() && !"\"\\`$".contains(next))
+                        .map(|_| '\\'),
+                );
+                value.extend(next);
+                is_plain = quote.is_none();
+            }
+            _ => {
+                value.push(letter);
+                is_plain = quote.is_none();
+            }
+        }
+    }
+    (
+        if is_plain {
+            value.trim_end().to_owned()
+        } else {
+            value
+        },
+        quote.is_some(),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_line_that_systemd_skips_is_reported_with_its_cause() {
+        for (text, expected) in [
+            ("A=0\nA=1\nexport B=2", "f:3: systemd skips `export B`"),
+            ("\u{feff}B=2\nA=1", "f:1: systemd skips B after a byte order mark"),
+            (
+                "A=1 \\\r\n  --flag\r\n",
+                "f:2: systemd skips the line with --flag",
+            ),
+            ("A=1 \\ \n  --flag=2", "f:2: systemd skips the line with --flag"),
+            ("# B=2 \\\nA=1", "f:2: systemd before version 254 skips A"),
+            ("A=1\n\n. /etc/default/etcd", "f:3: systemd skips this line"),
+            ("A='1", "f:1: a quote in A is not closed"),
+        ] {
+            let file = EnvironmentFile::parse("f".as_ref(), text.as_bytes()).unwrap();
+            assert_eq!(file.variables, [("A".into(), "1".into())].into(), "{text:?}");
+            assert!(
+                matches!(&file.skipped[..], [line] if line.message.starts_with(expected)),
+                "{file:?}"
+            );
+        }
+    }
+}

@@ -1,0 +1,54 @@
+use std::fs;
+
+use ostrakon_harness::failure::Result;
+use ostrakon_harness::mirrored::Device;
+use ostrakon_harness::wait::until;
+use ostrakon_linux::disk::Access;
+use ostrakon_linux::offline::Volume;
+
+use super::{has_town, paired, says};
+
+const REKEY: &str = "rekey WITNESS --copy COPY --voters-are-stopped";
+
+#[test]
+fn a_rekey_on_one_host_reaches_all_devices_even_if_it_ends_after_the_witness() -> Result<()> {
+    let (mut hosts, last) = paired()?;
+    let first: usize = 1 - last;
+    let (witness, replica) = (hosts.path(last, Device::Witness), hosts.path(last, Device::Copy));
+    let devices = [&witness, &replica, &hosts.path(first, Device::Copy)];
+    let keys = || {
+        devices.map(|path| {
+            Volume::open(path, Access::Read)
+                .ok()
+                .map(|volume| volume.state().key)
+        })
+    };
+    let [old, ..] = keys();
+    hosts.stop(first)?;
+    hosts.run(last, "kv put WITNESS town Delphi")?;
+    says(&hosts, first, 3, REKEY, "is still running")?;
+    hosts.stop(last)?;
+    says(&hosts, first, 3, REKEY, "Run this command on the other host")?;
+    says(
+        &hosts,
+        last,
+        3,
+        &REKEY.replace("WITNESS", "COPY"),
+        "not the witness",
+    )?;
+    assert_eq!(keys(), [old; 3]);
+
+    hosts.run(last, REKEY)?;
+    let ([second, own, _], interrupted) = (keys(), fs::read(&replica).unwrap());
+    assert!(second != old && own == second);
+    hosts.run(last, REKEY)?;
+    fs::write(&replica, interrupted).unwrap();
+    let [third, ..] = keys();
+    assert!(third.is_some() && third != second);
+
+    hosts.start(first)?;
+    hosts.start(last)?;
+    hosts.wait_for_two_copies()?;
+    until("the new key on all devices", || keys() == [third; 3]);
+    has_town(&hosts, first, "Delphi")
+}
