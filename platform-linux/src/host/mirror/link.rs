@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 
 use mio::net::{TcpListener, TcpStream};
 use mio::{Interest, Registry, Token};
+use ostrakon_core::VolumeKey;
 use ostrakon_core::platform::net::Closed;
 use ostrakon_core::platform::time::{Duration, Instant};
 use ostrakon_core::store::SeatNumber;
@@ -147,6 +148,15 @@ impl Link {
             && let Ok(stream) = TcpStream::connect(to)
         {
             self.add(now, stream, Tunnel::connected(&self.settings, entropy::bytes()));
+        }
+    }
+
+    /// Ends all connections that have proved another key. A voter that starts without the witness learns
+    /// only later of a rekey on the other host.
+    pub(super) fn use_key(&mut self, key: VolumeKey) {
+        if std::mem::replace(&mut self.settings.state.key, key) != key {
+            self.candidates.clear();
+            self.is_broken |= self.open.take().is_some();
         }
     }
 

@@ -147,6 +147,9 @@ impl Mirrored {
     /// Passes all that has come to the mirror, and its answers to the mount.
     pub(super) fn take_input<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>) {
         let now = clock::now();
+        if let Some(view) = mount.super_view() {
+            self.link.use_key(view.state.key);
+        }
         self.link.take_input(now, &mut self.mirror);
         self.copy.take_input(now, &mut self.mirror);
         self.witness.take_input(now, &mut self.mirror);

@@ -1,6 +1,6 @@
 //! Replaces the secrets of a replicated volume.
 //!
-//! A starting voter takes the key from the witness, and copies it to its replica. So the other host
+//! A voter takes the key from the witness, and copies it to its replica. So the other host
 //! needs no command, and the witness decides which key an interrupted run leaves.
 
 use std::net::{SocketAddr, TcpStream};

@@ -1,5 +1,6 @@
 use std::fs;
 
+use ostrakon_harness::cluster::log::Mark;
 use ostrakon_harness::failure::Result;
 use ostrakon_harness::mirrored::Device;
 use ostrakon_harness::wait::until;
@@ -46,7 +47,12 @@ fn a_rekey_on_one_host_reaches_all_devices_even_if_it_ends_after_the_witness() -
     let [third, ..] = keys();
     assert!(third.is_some() && third != second);
 
+    // This host starts with the old key, because the witness is late.
+    let hidden = witness.with_extension("hidden");
+    fs::rename(&witness, &hidden).unwrap();
     hosts.start(first)?;
+    hosts.wait_for(first, Mark::START, "impaired", |event| event["part"] == "witness")?;
+    fs::rename(&hidden, &witness).unwrap();
     hosts.start(last)?;
     hosts.wait_for_two_copies()?;
     until("the new key on all devices", || keys() == [third; 3]);
