@@ -9,6 +9,8 @@ use clap::{Arg, Args as _, Command};
 
 use super::service::file::{self, ServiceFile};
 use super::{etcd, host_name, mount_args, run};
+use crate::disk::Access;
+use crate::offline::Volume;
 use crate::setup::{Cause, Failure};
 
 static MOUNT: LazyLock<Command> = LazyLock::new(|| mount_args::Args::augment_args(Command::new("mount")));
@@ -27,6 +29,38 @@ pub(super) enum Daemon {
 /// The options of `ostrakon run`, which include those of `mount`.
 pub(super) fn run_options() -> impl Iterator<Item = &'static Arg> {
     RUN.get_arguments()
+}
+
+/// The position of the first word that is neither an option nor its value: a device, or a NAME.
+pub(super) fn subject_index(words: &[OsString]) -> Option<usize> {
+    let mut words = words
+        .iter()
+        .take_while(|word| *word != "--")
+        .enumerate()
+        .peekable();
+    while let Some((index, word)) = words.next() {
+        match etcd::option_name(word) {
+            None => return Some(index),
+            Some(name) if word.as_encoded_bytes().contains(&b'=') || is_switch(name) => {}
+            Some(_) => drop(words.next_if(|(_, value)| !value.as_encoded_bytes().starts_with(b"--"))),
+        }
+    }
+    None
+}
+
+/// Whether an option of any daemon needs no value.
+pub(super) fn is_switch(name: &str) -> bool {
+    etcd::is_switch(name)
+        || run_options().any(|option| option.get_long() == Some(name) && !option.get_action().takes_values())
+}
+
+/// Moves the device or the NAME before the options.
+pub(super) fn subject_first(words: &[OsString]) -> Vec<OsString> {
+    let mut words: Vec<OsString> = words.to_vec();
+    if let Some(index) = subject_index(&words) {
+        words[..=index].rotate_right(1);
+    }
+    words
 }
 
 impl Daemon {
@@ -78,8 +112,8 @@ impl Daemon {
             return Ok(None);
         };
         if let Some(path) = file::path_of(name) {
-            // `mount` and `etcd` have always taken a file in the working directory for the device.
-            let is_device = || Path::new(name).metadata().is_ok_and(|found| !found.is_dir());
+            // `mount` and `etcd` have always taken a volume in the working directory for the device.
+            let is_device = || Volume::open(Path::new(name), Access::Read).is_ok();
             return match self != Self::Run && path != *name && is_device() {
                 true => Ok(None),
                 false => ServiceFile::find(name).map_err(|why| Cause::Options.because(why)),

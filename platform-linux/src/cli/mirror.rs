@@ -140,7 +140,8 @@ impl Paths {
 
     fn next_steps(&self) -> String {
         format!(
-            "Start this host with\n  {}\nand the other one, which creates its replica automatically, with\n  {}",
+            "Start this host with\n  {}\nand the other one, which creates its replica automatically, with\n  {}\n\
+             For the systemd unit, put these options into /etc/ostrakon/NAME.toml: see docs/two-copies.md",
             self.start("1"),
             self.start("2")
         )

@@ -218,6 +218,7 @@ fn expand(mut arguments: Vec<OsString>) -> Result<(Vec<OsString>, ServiceFile), 
             .into_iter()
             .find(|daemon| *command == *daemon.to_string())
         {
+            let words: &[OsString] = &daemon::subject_first(words);
             let (words, file) = daemon.expand(words, daemon.find_file(words)?)?;
             return Ok(([&arguments[..2], &words].concat(), file));
         } else if command == "seat" {

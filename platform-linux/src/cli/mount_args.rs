@@ -70,8 +70,7 @@ use crate::sys::root::Root;
 /// happen. A voter with only a lease cannot take over from a leader without one.
 #[derive(clap::Args, Debug)]
 pub(super) struct Args {
-    /// The name of a configuration in /etc/ostrakon, or its file *.toml: this must be the first argument.
-    /// Or a block device or image file
+    /// The name of a configuration in /etc/ostrakon, or its file *.toml. Or a block device or image file
     #[arg(value_name = "NAME|DEVICE")]
     device: PathBuf,
     /// Take part in elections, and serve at this address.

@@ -60,8 +60,8 @@ impl fmt::Display for OfflineError {
             Self::Io { path, block, error } => write!(f, "{}: block {block}: {error}", path.display()),
             Self::NotAVolume(path) if is_configuration(path) => write!(
                 f,
-                "{} looks like a configuration file; expected a device. NAME.toml must be the first argument of a \
-                 command that takes a NAME, and etcd's YAML file goes to --config-file: see docs/configuration.md",
+                "{} looks like a configuration file; expected a device. Give the device that it names. Daemons and \
+                 cluster commands also take NAME.toml, and etcd's YAML file goes to --config-file: see docs/configuration.md",
                 path.display()
             ),
             Self::NotAVolume(path) => write!(

@@ -28,7 +28,7 @@ pub(crate) struct OwnUnit {
     pub(crate) name: String,
     /// The absolute path of `NAME.toml` or `NAME.conf`.
     pub(crate) configuration: PathBuf,
-    pub(crate) ignored: Vec<UnitProblem>,
+    pub(crate) problems: Vec<UnitProblem>,
     /// Whether the configuration is where the unit reads it. Otherwise it is a draft, or a trial by hand.
     is_installed: bool,
     properties: Answer,
@@ -121,10 +121,18 @@ impl OwnUnit {
                 .filter(|shown| shown.value("LoadState") == "loaded")
                 .unwrap_or_else(|| Answer(packaged.to_owned())),
             configuration: configuration.to_owned(),
-            ignored: Vec::new(),
+            problems: Vec::new(),
             is_installed,
             name,
         }
+    }
+
+    /// The second sentence of `message` is the remedy.
+    pub(crate) fn warn(&mut self, message: String) {
+        self.problems.push(UnitProblem {
+            message,
+            is_fatal: false,
+        });
     }
 
     fn list(&self, property: &'static str) -> impl Iterator<Item = String> {
@@ -155,7 +163,7 @@ impl OwnUnit {
     pub(crate) fn examine(&self, options: &Options, mut needs: Vec<Need>, findings: &mut Findings) {
         let (name, starts_by_hand) = (&self.name, findings.accept().is_ok());
         let mut about = findings.about(Topic::Unit);
-        self.ignored
+        self.problems
             .iter()
             .for_each(|obstacle| obstacle.report(Cause::Options, &mut about));
         needs.extend(needs_of(options));
@@ -218,8 +226,8 @@ impl OwnUnit {
             ),
             Some((real, true)) => {
                 let why: String = format!(
-                    "runs as root without CAP_DAC_OVERRIDE, and has no permission to {} {}. Make root its owner, and let \
-                     root enter each directory above it",
+                    "runs as root without CAP_DAC_OVERRIDE, and has no permission to {} {}. Grant that to the user or the \
+                     group root, and let root enter each directory above it",
                     if need.usage == Usage::Read {
                         "read"
                     } else {

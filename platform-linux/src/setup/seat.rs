@@ -61,7 +61,22 @@ pub(super) fn examine(options: &Options, volume: &Volume, findings: &mut Finding
         }
         return;
     };
-    match Seats::tenants(volume).map(|tenants| refusal(&options.device, (seat, holder), tenants?)) {
+    let tenants = Seats::tenants(volume);
+    let recorded: Option<SeatHolder> = tenants
+        .as_ref()
+        .ok()
+        .and_then(|tenants| (*tenants)?[seat.index() as usize].name_of(holder));
+    match tenants.map(|tenants| refusal(&options.device, (seat, holder), tenants?)) {
+        Ok(None) if recorded.is_some_and(|recorded| recorded != holder) => about.warn(
+            format!(
+                "seat {seat} was claimed without a machine ID, so any machine with the address {} can use it",
+                holder.addr
+            ),
+            format!(
+                "To bind it to this machine, stop this voter and run `{}`",
+                seat_command(&options.device, seat, holder)
+            ),
+        ),
         Ok(None) => about.good(format!("seat {seat} is that of this host, or is free")),
         Ok(Some((why, remedy))) => about.refuse(Cause::Unusable, why, remedy),
         Err(error) => about.refuse_error(
@@ -72,6 +87,23 @@ pub(super) fn examine(options: &Options, volume: &Volume, findings: &mut Finding
     }
 }
 
+fn seat_command(device: &Path, seat: SeatNumber, holder: SeatHolder) -> String {
+    let (device, number, addr) = (
+        device.to_string_lossy(),
+        seat.to_string(),
+        holder.addr.to_string(),
+    );
+    shell_line(&[
+        "ostrakon",
+        "seat",
+        &device,
+        &number,
+        "--server-addr",
+        &addr,
+        "--old-host-is-off",
+    ])
+}
+
 /// Why a host may not use a seat, and what to do.
 fn refusal(
     device: &Path,
@@ -80,10 +112,10 @@ fn refusal(
 ) -> Option<(String, String)> {
     let (own, index) = (Tenant::Host(holder), seat.index() as usize);
     let other = SeatNumber::ALL[1 - index];
-    let (number, addr) = (seat.to_string(), holder.addr.to_string());
-    let device = device.to_string_lossy();
-    let command = shell_line(&["ostrakon", "seat", &device, &number, "--server-addr", &addr]);
-    let hand_over = format!("switch the old host off, and run `{command} --old-host-is-off` here");
+    let hand_over = format!(
+        "switch the old host off, and run `{}` here",
+        seat_command(device, seat, holder)
+    );
     match (tenants[index], tenants[1 - index]) {
         (tenant, _) if tenant.name_of(holder).is_some() => None,
         (_, tenant) if tenant.name_of(holder).is_some() => Some((

@@ -3,7 +3,7 @@
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 
-use crate::cli::daemon::Daemon;
+use crate::cli::daemon::{Daemon, subject_first};
 use crate::cli::etcd;
 use crate::cli::service::environment_file::{EnvironmentFile, SkippedLine};
 use crate::cli::service::file::{self, FOLDER, ServiceFile};
@@ -31,11 +31,12 @@ fn invalid(why: String) -> Failure {
 impl Subject {
     /// `typed` follows `ostrakon check`.
     pub(super) fn of(typed: &[OsString]) -> Result<Self, Failure> {
+        let typed: &[OsString] = &subject_first(typed);
         let first: &OsStr = typed.first().map_or("".as_ref(), OsString::as_os_str);
         let mut conf: Option<UnitFile> = UnitFile::load(first).map_err(invalid)?;
         let words: Vec<OsString> = conf.as_ref().map_or(typed.to_vec(), |conf| {
             let (options, program) = split_program(&conf.arguments);
-            [options, &typed[1..], program].concat()
+            [&subject_first(options), &typed[1..], program].concat()
         });
         let by_words: Option<Daemon> = implied_by(&words);
         let file: Option<ServiceFile> = by_words.unwrap_or(Daemon::Run).find_file(&words)?;
@@ -63,18 +64,18 @@ impl Subject {
             conf = UnitFile::load(conf_path.as_os_str()).map_err(invalid)?;
         }
         let instance = path.file_stem().unwrap_or_default().to_string_lossy();
-        let is_enabled = |daemon: &Daemon| {
-            is_installed && Path::new(ENABLED_UNITS).join(daemon.unit(&instance)).is_symlink()
+        let enabled: Vec<Daemon> = if is_installed {
+            enabled_daemons(&instance)
+        } else {
+            Vec::new()
         };
-        let enabled: Vec<Daemon> = Daemon::ALL.into_iter().filter(is_enabled).collect();
-        let daemon: Daemon = (file.as_ref().and_then(ServiceFile::daemon))
+        let suggests_etcd: bool =
+            conf.as_ref().is_some_and(has_etcd_variables) || file.is_some() && instance.contains("etcd");
+        let known: Option<Daemon> = (file.as_ref().and_then(ServiceFile::daemon))
             .or(by_words)
             .or(enabled.last().copied())
-            .or(conf
-                .as_ref()
-                .is_some_and(has_etcd_variables)
-                .then_some(Daemon::Etcd))
-            .unwrap_or(Daemon::Mount);
+            .or(suggests_etcd.then_some(Daemon::Etcd));
+        let daemon: Daemon = known.unwrap_or(Daemon::Mount);
         let mut unit = OwnUnit::new(
             &Root::default(),
             daemon.unit(&instance),
@@ -82,30 +83,30 @@ impl Subject {
             &path,
             is_installed,
         );
-        unit.ignored.extend(conf.as_ref().and_then(overridden_toml));
-        for other in enabled.into_iter().filter(|&other| other != daemon) {
-            unit.ignored.push(UnitProblem {
-                message: format!(
-                    "{} is enabled, but these settings are for {}. Disable it",
-                    other.unit(&instance),
-                    unit.name
-                ),
-                is_fatal: false,
-            });
+        if known.is_none() {
+            unit.warn(format!(
+                "no setting names an etcd gateway or a program, so this was checked only for {}. If that is not the \
+                 intended unit, add listen-client-urls or [program]",
+                unit.name
+            ));
         }
-        let environment: EnvironmentFile = environment_of(&unit, conf).map_err(invalid)?;
-        unit.ignored.extend(
-            environment
-                .skipped
-                .into_iter()
-                .map(|SkippedLine { text, message }| UnitProblem {
-                    is_fatal: text.contains(ARGUMENTS)
-                        || text.trim_start().starts_with('-')
-                        || daemon == Daemon::Etcd && etcd::mentions_restriction(&text),
-                    message,
-                }),
-        );
+        for other in enabled.into_iter().filter(|&other| other != daemon) {
+            unit.warn(format!(
+                "{} is enabled, but these settings are for {}. Disable it",
+                other.unit(&instance),
+                unit.name
+            ));
+        }
+        let environment: EnvironmentFile = examine_environment(&mut unit, conf, daemon).map_err(invalid)?;
         let (words, file) = daemon.expand(&words, file)?;
+        let is_voter: bool = words
+            .iter()
+            .any(|word| etcd::option_name(word) == Some("server-addr"));
+        if !is_voter && file.paths().count() == 1 {
+            unit.warn(file.locate(
+                "there is no server-addr, so this host neither votes nor leads. Unless that is intended, set it in NAME.host.toml",
+            ));
+        }
         let variables = environment
             .variables
             .into_iter()
@@ -128,8 +129,8 @@ impl Subject {
         text.extend(
             self.unit
                 .iter()
-                .flat_map(|unit| &unit.ignored)
-                .map(|ignored| format!(". Also, {}", ignored.message)),
+                .flat_map(|unit| &unit.problems)
+                .map(|problem| format!(". Also, {}", problem.message)),
         );
         invalid(text)
     }
@@ -146,6 +147,44 @@ fn implied_by(words: &[OsString]) -> Option<Daemon> {
     Daemon::implied_by(names.chain(program.first().map(|_| file::PROGRAM)))
 }
 
+fn enabled_daemons(instance: &str) -> Vec<Daemon> {
+    let is_enabled = |daemon: &Daemon| Path::new(ENABLED_UNITS).join(daemon.unit(instance)).is_symlink();
+    Daemon::ALL.into_iter().filter(is_enabled).collect()
+}
+
+/// Returns the unit's environment, and notes the settings that it skips or overrides.
+fn examine_environment(
+    unit: &mut OwnUnit,
+    conf: Option<UnitFile>,
+    daemon: Daemon,
+) -> Result<EnvironmentFile, String> {
+    unit.problems.extend(conf.as_ref().and_then(overridden_toml));
+    let checked: Option<String> = conf
+        .as_ref()
+        .and_then(|conf| conf.environment.variables.get(ARGUMENTS).cloned());
+    let environment: EnvironmentFile = environment_of(unit, conf)?;
+    for SkippedLine { text, message } in &environment.skipped {
+        unit.problems.push(UnitProblem {
+            is_fatal: text.contains(ARGUMENTS)
+                || text.trim_start().starts_with('-')
+                || daemon == Daemon::Etcd && etcd::mentions_restriction(text),
+            message: message.clone(),
+        });
+    }
+    let is_checked = |used: &String| match &checked {
+        Some(checked) => used == checked,
+        None => used == "%i" || daemon.unit(used) == unit.name,
+    };
+    if !environment.variables.get(ARGUMENTS).is_none_or(is_checked) {
+        unit.warn(format!(
+            "a drop-in of {} sets {ARGUMENTS}, so the unit will not use the settings that were checked. Remove that line, \
+             or pass its arguments to `ostrakon check`",
+            unit.name
+        ));
+    }
+    Ok(environment)
+}
+
 fn has_etcd_variables(conf: &UnitFile) -> bool {
     let EnvironmentFile { variables, skipped } = &conf.environment;
     variables.keys().any(|name| name.starts_with("ETCD_"))
@@ -157,16 +196,19 @@ fn has_etcd_variables(conf: &UnitFile) -> bool {
 fn overridden_toml(conf: &UnitFile) -> Option<UnitProblem> {
     let toml: PathBuf = conf.path.with_extension("toml").canonicalize().ok()?;
     let used: Option<PathBuf> = conf
-        .arguments
-        .first()
-        .and_then(|first| file::path_of(first)?.canonicalize().ok());
+        .subject()
+        .ok()
+        .and_then(|name| file::path_of(name.as_os_str())?.canonicalize().ok());
     (used.as_ref() != Some(&toml)).then(|| UnitProblem {
         message: format!(
             "the unit ignores {}, because {} sets {ARGUMENTS}. Remove one of the two",
             toml.display(),
             conf.path.display()
         ),
-        is_fatal: false,
+        is_fatal: ServiceFile::find(conf.path.with_extension("toml").as_os_str())
+            .ok()
+            .flatten()
+            .is_none_or(|ignored| ignored.restricts_access()),
     })
 }
 

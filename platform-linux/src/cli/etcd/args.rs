@@ -130,7 +130,7 @@ pub struct Settings {
     pub max_request_bytes: usize,
     #[arg(long, hide = true, value_name = "N")]
     pub max_concurrent_streams: Option<u32>,
-    #[arg(long, hide = true, value_name = "SECONDS", default_value_t = 300, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, hide = true, value_name = "SECONDS", default_value_t = 300, value_parser = parse_seconds)]
     pub auth_token_ttl: u32,
     #[arg(long, hide = true, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(4..=31))]
     pub bcrypt_cost: u32,
@@ -169,6 +169,17 @@ fn parse_time(text: &str) -> Result<Duration, String> {
     match time::parse(text)? {
         time if time < TIME_MIN => Err(format!("expected at least {TIME_MIN:?}")),
         time => Ok(time),
+    }
+}
+
+/// etcd takes a bare number, and NAME.toml has units elsewhere.
+fn parse_seconds(text: &str) -> Result<u32, String> {
+    match text
+        .parse()
+        .or_else(|_| time::parse(text).map(|time| time.as_secs() as u32))?
+    {
+        0 => Err("expected at least 1 second".to_owned()),
+        seconds => Ok(seconds),
     }
 }
 

@@ -165,13 +165,16 @@ impl Reader {
 
     /// `prefix` is that of the section, if this is one.
     fn mapping(&mut self, prefix: Option<&str>) -> Result<(), String> {
-        // The keys that follow a merge override it.
+        // The keys that follow a merge override it, and so does an earlier mapping in its list.
         let (mut merged, mut merged_at): (Vec<Key>, usize) = (Vec::new(), 0);
         loop {
             let key = match self.next()? {
                 Event::MappingEnd => {
-                    merged.retain(|key| self.keys[merged_at..].iter().all(|own| own.option != key.option));
-                    self.keys.append(&mut merged);
+                    for key in merged {
+                        if self.keys[merged_at..].iter().all(|own| own.option != key.option) {
+                            self.keys.push(key);
+                        }
+                    }
                     return Ok(());
                 }
                 Event::Scalar(key, ..) if key == MERGE_KEY => {

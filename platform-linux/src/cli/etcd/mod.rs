@@ -17,7 +17,9 @@ use std::process::{Command, ExitCode, Stdio};
 
 pub(super) use args::{Args, Source, explain};
 use clap::{Args as _, FromArgMatches};
-pub(super) use sources::{gateway_options, is_gateway_option, mentions_restriction, option_name};
+pub(super) use sources::{
+    gateway_options, is_gateway_option, is_switch, mentions_restriction, option_name, takes_one_value,
+};
 
 use super::service::file::ServiceFile;
 use super::{Exit, mount};

@@ -93,7 +93,23 @@ pub(in crate::cli) fn option_name(word: &OsStr) -> Option<&str> {
 
 /// Whether only `ostrakon etcd` takes this option.
 pub(in crate::cli) fn is_gateway_option(name: &str) -> bool {
-    find(name).is_some() || foreign::form(name).is_some()
+    form(name).is_some()
+}
+
+fn form(name: &str) -> Option<Form> {
+    match find(name) {
+        Some(own) if own.is_require_equals_set() => Some(Form::Switch),
+        Some(_) => Some(Form::WithValue),
+        None => foreign::form(name),
+    }
+}
+
+pub(in crate::cli) fn is_switch(name: &str) -> bool {
+    form(name) == Some(Form::Switch)
+}
+
+pub(in crate::cli) fn takes_one_value(name: &str) -> bool {
+    find(name).is_some_and(|own| own.get_value_delimiter().is_none())
 }
 
 /// The options that the gateway obeys.
@@ -163,15 +179,7 @@ impl Joiner {
         {
             words = rest;
             let (name, attached) = split(word).unwrap_or_default();
-            let own = find(name);
-            let form = own.map(|own| {
-                if own.is_require_equals_set() {
-                    Form::Switch
-                } else {
-                    Form::WithValue
-                }
-            });
-            let value = match (form.or_else(|| foreign::form(name)), attached, words) {
+            let value = match (form(name), attached, words) {
                 (None, ..) => {
                     self.joined.words.push(word.clone());
                     continue;
@@ -189,7 +197,7 @@ impl Joiner {
                 value: value.to_owned(),
                 label: format!("--{name}"),
             };
-            match own {
+            match find(name) {
                 None => {
                     self.foreign.retain(|earlier| earlier.name != name);
                     self.foreign.push(given);
@@ -204,29 +212,41 @@ impl Joiner {
     /// A repeated list adds its items. Otherwise the last value counts, as in etcd.
     fn take_flag(&mut self, option: &Arg, given: Given) -> Result<(), String> {
         let name: &str = option.get_long().unwrap_or_default();
-        if let Some(earlier) = self
+        let is_list: bool = !takes_one_value(name);
+        if self
             .chosen
             .get(name)
-            .filter(|_| option.get_value_delimiter().is_none())
+            .is_some_and(|earlier| !means_the_same(option, &earlier.value, &given.value))
         {
-            if !means_the_same(option, &earlier.value, &given.value) {
-                let conflict: String = format!("--{name} is given twice with different values");
-                if RESTRICTING.contains(&name) {
+            let conflict: String = format!("--{name} is given twice with different values");
+            self.joined.notes.push(match is_list {
+                true => format!("{conflict}: both count, whereas etcd takes only the last. Give it once"),
+                false if RESTRICTING.contains(&name) => {
                     return Err(format!("{conflict}, and restricts access. Remove one of them"));
                 }
-                self.joined
-                    .notes
-                    .push(format!("{conflict}, and the last one counts. Remove the other"));
-            }
-            self.joined.words.retain(|word| option_name(word) != Some(name));
+                false => format!("{conflict}, and the last one counts. Remove the other"),
+            });
         }
+        self.joined
+            .words
+            .retain(|word| is_list || option_name(word) != Some(name));
         self.pass_on(name, &given.value);
         self.chosen.insert(name.to_owned(), given);
         Ok(())
     }
 
     fn take_file(&mut self, path: &Path) -> Result<(), String> {
-        for key in config_file::read(path)? {
+        let keys: Vec<config_file::Key> = config_file::read(path)?;
+        for (index, key) in keys.iter().enumerate() {
+            // As in etcd, the last of two equal keys counts, unless that could open a port or lift a restriction.
+            let may_yield: bool = !key.option.starts_with("listen-") && !RESTRICTING.contains(&&*key.option);
+            if may_yield
+                && keys[index + 1..]
+                    .iter()
+                    .any(|later| later.option == key.option && !later.value.is_empty())
+            {
+                continue;
+            }
             let label = format!("{} ({}:{})", printable(&key.option), path.display(), key.line);
             if key.is_of_client_security && !is_gateway_option(&key.option) && !key.value.is_empty() {
                 return Err(format!(
@@ -234,8 +254,8 @@ impl Joiner {
                 ));
             }
             self.take(Given {
-                name: key.option,
-                value: key.value.into(),
+                name: key.option.clone(),
+                value: (&key.value).into(),
                 label,
             })?;
         }
@@ -354,7 +374,11 @@ mod tests {
     #[test]
     fn the_command_line_counts_before_the_file_and_that_before_a_variable() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(&file, "\u{feff}name: file\r\nmax-txn-ops: 5\r\n").unwrap();
+        std::fs::write(
+            &file,
+            "\u{feff}name: file\r\nmax-txn-ops: 4\r\nmax-txn-ops: 5\r\n",
+        )
+        .unwrap();
         let path = file.path().display();
         let variables = format!("ETCD_MAX_TXN_OPS=6 ETCD_CLIENT_CERT_AUTH=1\r ETCD_CONFIG_FILE={path}");
         let (words, notes) = joined("--name line", &variables).unwrap();

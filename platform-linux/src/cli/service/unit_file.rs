@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use super::environment_file::EnvironmentFile;
 use super::file::{self, FOLDER};
+use crate::cli::daemon;
 
 pub(in crate::cli) const ARGUMENTS: &str = "OSTRAKON_ARGS";
 
@@ -112,24 +113,9 @@ impl UnitFile {
 
     /// The first word that is neither an option nor its value: a device, or the name of a service.
     pub(in crate::cli) fn subject(&self) -> Result<&Path, String> {
-        let all = crate::cli::command();
-        let commands = ["run", "etcd"]
-            .into_iter()
-            .filter_map(|name| all.find_subcommand(name));
-        let options = Vec::from_iter(commands.flat_map(clap::Command::get_arguments));
-        let is_switch = |name: &str| {
-            let named = options.iter().find(|option| option.get_long() == Some(name));
-            named.is_some_and(|option| !option.get_action().takes_values() || option.is_require_equals_set())
-        };
-        let mut words = self.arguments.iter().take_while(|word| *word != "--").peekable();
-        while let Some(word) = words.next() {
-            match word.to_str().and_then(|word| word.strip_prefix("--")) {
-                None => return Ok(Path::new(word)),
-                Some(name) if name.contains('=') || is_switch(name) => {}
-                Some(_) => drop(words.next_if(|value| !value.as_encoded_bytes().starts_with(b"--"))),
-            }
-        }
-        Err(format!("{}: {ARGUMENTS} names no device", self.path.display()))
+        let index = daemon::subject_index(&self.arguments)
+            .ok_or_else(|| format!("{}: {ARGUMENTS} names no device", self.path.display()))?;
+        Ok(Path::new(&self.arguments[index]))
     }
 }
 

@@ -62,7 +62,7 @@ fn one_file_serves_the_daemon_and_the_commands() {
     ] {
         let (bench, file) = configured(&keys);
         says(&bench, 0, &["check", &file], "no leader answers");
-        let mut node = Mount::start(bench.command(&[daemon, &file]));
+        let mut node = Mount::start(bench.command(&[daemon, "--seat", "1", &file]));
         node.wait("store_ready");
         until("a working store", || {
             bench.run(&["status", &file]).status.success()
@@ -83,7 +83,7 @@ fn one_file_serves_the_daemon_and_the_commands() {
 
 #[test]
 fn check_reports_the_settings_that_the_unit_would_ignore() {
-    let (bench, _) = configured(&listen_key());
+    let (bench, file) = configured(&listen_key());
     for (line, code, words) in [
         ("export ETCD_NAME=a", 0, "a.conf:1: systemd skips"),
         (
@@ -100,6 +100,11 @@ fn check_reports_the_settings_that_the_unit_would_ignore() {
     ] {
         says(&bench, code, &["check", &write(&bench, "a.conf", line)], words);
     }
+    let conf: String = file.replace(".toml", ".conf");
+    let host_file: String = write(&bench, "a.host.toml", "client-cert-auth = true");
+    says(&bench, 2, &["check", &conf], "the unit ignores");
+    fs::remove_file(host_file).unwrap();
+    says(&bench, 0, &["check", &file], "a.host.toml, which does not exist");
 }
 
 #[test]

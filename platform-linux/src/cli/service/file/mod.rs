@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use serde_json::json;
 
 use crate::cli::daemon::Daemon;
+use crate::cli::etcd;
 use crate::complain::complain;
 use crate::runtime::RuntimeDir;
 use crate::sys::device_tag;
@@ -63,10 +64,10 @@ impl ServiceFile {
             true => format!(
                 "{name}.conf counts only in a unit, through a line OSTRAKON_ARGS=... without `export`"
             ),
-            false => format!("There is no {name}.conf either, and {name} is no device"),
+            false => format!("There is no {name}.conf either, and {name} is not a device"),
         };
         (path_of(argument).is_none() && !is_lost_witness() && !is_there(name.as_ref()))
-            .then(|| format!("{FOLDER}/{name}.toml: no such service file. {rest}"))
+            .then(|| format!("{FOLDER}/{name}.toml: no such configuration file. {rest}"))
     }
 
     fn load(
@@ -171,6 +172,11 @@ impl ServiceFile {
         by_daemon.or(self.has("seat").then_some(false))
     }
 
+    pub(in crate::cli) fn restricts_access(&self) -> bool {
+        self.written()
+            .any(|setting| etcd::mentions_restriction(&format!("--{}", setting.option)))
+    }
+
     /// Refuses the keys of another daemon, and drops its defaults.
     pub(in crate::cli) fn restrict_to(&mut self, daemon: Daemon) -> Result<(), String> {
         let other_owner =
@@ -218,9 +224,7 @@ impl ServiceFile {
     pub(in crate::cli) fn arguments(&mut self, given: &[OsString]) -> Result<Vec<OsString>, String> {
         let (options, program) =
             given.split_at(given.iter().position(|word| word == "--").unwrap_or(given.len()));
-        let names = options
-            .iter()
-            .filter_map(|word| word.to_str()?.strip_prefix("--")?.split('=').next());
+        let names = options.iter().filter_map(|word| etcd::option_name(word));
         let replaced = Vec::from_iter(names.chain((!program.is_empty()).then_some(PROGRAM)));
         self.settings
             .retain(|setting| !replaced.contains(&&*setting.option));
@@ -240,6 +244,13 @@ impl ServiceFile {
         if self.settings.is_empty() {
             return message.to_owned();
         }
+        let hint: &str = match message.contains("not provided: --server-addr")
+            || message.contains("not provided: --seat")
+        {
+            true => ". Set this host's keys in NAME.host.toml",
+            false => "",
+        };
+        let message: String = [message, hint].concat();
         let own = self.path.with_extension("host.toml");
         let state = if is_there(&own) {
             ""
@@ -313,7 +324,7 @@ pub(super) fn read(path: &Path) -> Result<Vec<u8>, String> {
     }
     if found.len() > FILE_BYTES_MAX {
         return Err(format!(
-            "{}: found {} bytes, expected a service file of at most 1 MiB",
+            "{}: found {} bytes, expected a configuration file of at most 1 MiB",
             path.display(),
             found.len()
         ));

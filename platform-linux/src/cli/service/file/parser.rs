@@ -6,7 +6,7 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::{DEVICE, PROGRAM, Setting};
-use crate::cli::daemon::run_options;
+use crate::cli::daemon::{is_switch, run_options};
 use crate::cli::{etcd, time};
 use crate::text_file;
 use crate::untrusted::shell_line;
@@ -178,7 +178,8 @@ impl Parser<'_> {
     fn unknown<'k>(&self, key: &str, at: &Value<'_>, keys: impl Iterator<Item = &'k str>) -> String {
         let (keys, spelled) = (Vec::from_iter(keys), key.to_lowercase().replace('_', "-"));
         let meant: &str = spelled.trim_start_matches('-').trim_start_matches("etcd-");
-        if keys.contains(&meant) {
+        let is_meant = |known: &&&str| known.trim_end_matches('s') == meant.trim_end_matches('s');
+        if let Some(meant) = keys.iter().find(is_meant) {
             return self.error(at, format!("unknown key {key:?}. Write it as {meant}"));
         }
         let keys: String = keys.join(", ");
@@ -191,6 +192,12 @@ impl Parser<'_> {
     /// etcd's switches take a value, since some are on by default, and its lists have commas.
     fn gateway_option(&mut self, option: &str, value: &Value<'_>) -> Result<(), String> {
         let items: &[Value<'_>] = match value.get_ref() {
+            DeValue::Array(items) if items.is_empty() && option == "listen-client-urls" => {
+                return Err(self.error(value, "expected at least one URL"));
+            }
+            DeValue::Array(items) if items.len() > 1 && etcd::takes_one_value(option) => {
+                return Err(self.error(value, format!("found a list, expected one value for {option}")));
+            }
             DeValue::Array(items) => items,
             _ => std::slice::from_ref(value),
         };
@@ -299,10 +306,6 @@ impl Parser<'_> {
 /// The key of an option. A time has its unit in the value.
 fn key_of(option: &str) -> &str {
     option.trim_end_matches("-ms")
-}
-
-fn is_switch(option: &str) -> bool {
-    run_options().any(|argument| argument.get_long() == Some(option) && !argument.get_action().takes_values())
 }
 
 /// The options of `ostrakon run` that are in no table.

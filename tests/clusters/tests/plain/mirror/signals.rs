@@ -80,7 +80,7 @@ fn a_lost_witness_is_told_with_its_remedy() -> Result<()> {
             .arg(witness.file_name().unwrap())
             .current_dir(witness.parent().unwrap());
         let said = String::from_utf8(command.output().unwrap().stderr).unwrap();
-        assert!(!said.contains("no such service file"), "{said}");
+        assert!(!said.contains("no such configuration file"), "{said}");
     }
     has_town(&hosts, leader, "Athens")
 }
