@@ -15,6 +15,9 @@ use crate::host::{HeapMemory, HostEvent, Steer, Steering};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
+/// How long a slow leader may take to admit a switchover, or to complete its reply to any command.
+pub(super) const SLOW_LEADER_TIME: Duration = Duration::from_secs(10);
+
 /// The next step of a command, after a bulletin.
 #[derive(Debug)]
 pub enum Progress<T> {
@@ -94,9 +97,11 @@ pub(super) struct Poller {
     outbox: Option<Message>,
     /// Whether the reply has changed since the command last saw it.
     has_news: bool,
-    pub(super) reply: Option<LeaderReply>,
+    reply: Option<LeaderReply>,
     /// When the visit ends without a result. Never, once the mount leaves.
-    pub(super) until: Instant,
+    until: Instant,
+    /// Since when a leader that has admitted the visit owes a reply.
+    owed_since: Option<Instant>,
     /// How long the visit may take after the first complete reply.
     patience: Option<Duration>,
 }
@@ -110,6 +115,7 @@ impl Poller {
             outbox: None,
             has_news: false,
             reply: None,
+            owed_since: None,
             until,
             patience: Some(patience),
         }
@@ -125,6 +131,30 @@ impl Poller {
             self.roster.meet_new_server();
         }
         self.roster.hear(event) || self.bulletin.hear(event)
+    }
+
+    /// The last reply. One that ran out of time must not pass for that of an old release, or of a
+    /// leader without the service.
+    pub(super) fn into_reply(self) -> Option<LeaderReply> {
+        self.reply.filter(|reply| match &reply.roster {
+            None => self.roster.is_unknown(),
+            Some(roster) => {
+                reply.edition.is_some() || roster.leading().is_none_or(|it| it.role != Role::Service)
+            }
+        })
+    }
+
+    /// The end of the visit, which a reply that is still owed postpones.
+    fn deadline(&mut self, now: Instant, is_complete: bool) -> Instant {
+        let is_owed = self.reply.as_ref().is_some_and(|reply| {
+            let leader = reply.roster.as_ref().and_then(Roster::leading);
+            self.outbox.is_some() || !is_complete && leader.is_none_or(|it| it.role == Role::Service)
+        });
+        // The public `Visitor` promises its own deadlines.
+        self.owed_since =
+            (is_owed && self.subject != Subject::Bulletin).then(|| self.owed_since.unwrap_or(now));
+        self.owed_since
+            .map_or(self.until, |since| self.until.max(since + SLOW_LEADER_TIME))
     }
 
     /// Takes the responses, and returns whether the reply is complete.
@@ -183,7 +213,8 @@ impl Poller {
         if self.until == Instant::NEVER {
             return Steering::default();
         }
-        let is_due = self.receive(now, mount) == Some(true) && self.has_news && self.outbox.is_none();
+        let is_complete = self.receive(now, mount) == Some(true);
+        let is_due = is_complete && self.has_news && self.outbox.is_none();
         if let Some(reply) = self.reply.as_ref().filter(|_| is_due) {
             self.has_news = false;
             self.until = self.patience.take().map_or(self.until, |patience| now + patience);
@@ -193,22 +224,48 @@ impl Poller {
                 Progress::Done(done) => (*result, self.until) = (Some(done), now),
             }
         }
-        let next_turn = if now >= self.until || self.subject == Subject::Voters && self.roster.is_unknown() {
+        let deadline = self.deadline(now, is_complete);
+        let next_turn = if now >= deadline || self.subject == Subject::Voters && self.roster.is_unknown() {
             self.until = Instant::NEVER;
             mount.unmount(now);
             Some(now)
         } else if self.outbox.is_some() {
-            Some(if is_due { now } else { self.until })
+            Some(if is_due { now } else { deadline })
         } else {
             let roster = self.reply.as_ref().and_then(|reply| reply.roster.as_ref());
             let has_service = self.subject != Subject::Voters || roster.is_some_and(Roster::has_service);
             let bulletin = has_service.then(|| self.bulletin.send(now, mount));
             let roster = (self.subject != Subject::Bulletin).then(|| self.roster.send(now, mount));
-            earliest(&[bulletin.flatten(), roster.flatten(), Some(self.until)])
+            earliest(&[bulletin.flatten(), roster.flatten(), Some(deadline)])
         };
         Steering {
             next_turn,
             ..Steering::default()
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ostrakon_core::format::ids::{Rid, Term};
+
+    use super::*;
+
+    #[test]
+    fn a_slow_leader_gets_more_time_and_is_not_taken_for_an_old_release() {
+        let (now, rid) = (Instant(5), Rid::new(1).unwrap());
+        let mut poller = Poller::new(Subject::Voters, now, Duration::ZERO);
+        assert_eq!(poller.deadline(now, false), now, "not admitted");
+        let server = Ballot { term: Term(1), rid };
+        poller.reply = Some(LeaderReply {
+            server,
+            quorum: 1,
+            roster: None,
+            edition: None,
+            shares_disk: None,
+        });
+        let end = now + SLOW_LEADER_TIME;
+        assert_eq!([now, end].map(|at| poller.deadline(at, false)), [end; 2]);
+        assert!(poller.into_reply().is_none());
     }
 }

@@ -133,7 +133,11 @@ impl Cluster {
     }
 
     pub(super) fn health(&self) -> Result<Health<'_>, Exit> {
-        Health::check(&self.name, &self.file, self.open(Access::Read)?, &self.caller()).map_err(failed)
+        self.health_through(&self.caller())
+    }
+
+    pub(super) fn health_through(&self, caller: &Caller<'_>) -> Result<Health<'_>, Exit> {
+        Health::check(&self.name, &self.file, self.open(Access::Read)?, caller).map_err(failed)
     }
 
     pub(super) fn fail_if_interrupted(&self) -> Result<(), Exit> {

@@ -142,7 +142,10 @@ fn switch_over(cluster: &Cluster, host: Option<&str>, patience: Duration, is_rep
     let resynced = is_replicated.then(|| replicas::await_running_resync(cluster, patience));
     // A refusal of the target is more specific than a failed resync, so it goes first.
     match (
-        cluster.caller().switch_over(host, ARRIVAL_TIME, patience),
+        cluster
+            .caller()
+            .patient()
+            .switch_over(host, ARRIVAL_TIME, patience),
         resynced,
     ) {
         (Err(MoveError::Refused(why)), _) => return Err((Exit::Refused, why)),

@@ -32,7 +32,7 @@ fn can_resync(roster: &Roster) -> bool {
 }
 
 fn watch(cluster: &Cluster, patience: Duration, until: impl Fn(&Roster) -> bool) -> Result<Roster, String> {
-    let seen = cluster.caller().look_until(patience, until)?;
+    let seen = cluster.caller().patient().look_until(patience, until)?;
     seen.and_then(|seen| seen.roster)
         .ok_or_else(|| "no leader answers".to_owned())
 }

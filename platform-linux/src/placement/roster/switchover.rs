@@ -124,6 +124,8 @@ impl Caller<'_> {
 /// # Errors
 /// Why that voter does not lead, for the operator.
 pub fn hand_over(device: &Path, to: SocketAddr) -> Result<(), String> {
-    let moved = Caller::of(device).switch_over(Some(&to.to_string()), ARRIVAL_TIME, HAND_OVER_TIME);
+    let moved = Caller::of(device)
+        .patient()
+        .switch_over(Some(&to.to_string()), ARRIVAL_TIME, HAND_OVER_TIME);
     moved.map(drop).map_err(String::from)
 }

@@ -14,7 +14,7 @@ use crate::clock;
 use crate::disk::Access;
 use crate::host::{HeapMemory, Host, HostEvent, HostOptions, Orders, Steer, Steering};
 use crate::offline::{Table, Volume};
-use crate::placement::visitor::Poller;
+use crate::placement::visitor::{Poller, SLOW_LEADER_TIME};
 use crate::placement::{ClusterView, LeaderReply, MountId, Progress, StandbyOrder, Subject};
 
 /// A leader that has not answered after this time counts as silent.
@@ -62,6 +62,14 @@ impl<'a> Caller<'a> {
             orders: Orders::default(),
             wait: ANSWER_TIME,
             silence: Cell::default(),
+        }
+    }
+
+    /// For a switchover, which should not fail because the leader is slow.
+    pub(crate) fn patient(self) -> Self {
+        Self {
+            wait: SLOW_LEADER_TIME,
+            ..self
         }
     }
 
@@ -125,10 +133,11 @@ impl<'a> Caller<'a> {
             _ => {}
         });
         ended.map_err(|error| error.to_string())?;
-        if let Some(reply) = &mut visit.poller.reply {
+        let mut reply = visit.poller.into_reply();
+        if let Some(reply) = &mut reply {
             reply.shares_disk = visit.shares_disk.flatten();
         }
-        Ok((visit.poller.reply, visit.result))
+        Ok((reply, visit.result))
     }
 }
 
@@ -158,7 +167,6 @@ impl<T> Steer<NoService> for Visit<'_, T> {
     fn turn(&mut self, now: Instant, mount: &mut Mount<HeapMemory, NoService>, _acts: bool) -> Steering {
         if self.shares_disk.is_none() && mount.connected_to().is_some() {
             self.shares_disk = Some(has_record(self.device, mount.rid().value()));
-            self.poller.until = self.poller.until.max(clock::now() + ARRIVAL_TIME);
         }
         self.poller.turn(now, mount, &mut *self.decide, &mut self.result)
     }

@@ -65,7 +65,7 @@ pub(in crate::cli) fn run(args: &Args) -> Result<(), Exit> {
         patience: Duration::from_millis(args.wait_ms),
         cluster,
     };
-    let health = drill.cluster.health()?;
+    let health = drill.cluster.health_through(&drill.cluster.caller().patient())?;
     drill.cluster.fail_if_interrupted()?;
     show::print_line(&(health.text() + "\n"));
     match (target, health.view().edition) {
@@ -93,6 +93,7 @@ impl Drill {
         self.await_replicas().map_err(refused)?;
         let reply = cluster
             .caller()
+            .patient()
             .await_target(None, ARRIVAL_TIME)
             .map_err(|why| refused(why.into()))?;
         let view = reply.view();
@@ -140,7 +141,10 @@ impl Drill {
 
     /// Moves to one host, and prints the times.
     fn move_to(&self, name: &str, key: Option<&TrialKey>) -> Result<(), String> {
-        let (caller, value) = (self.cluster.caller(), key.map(TrialKey::write).transpose()?);
+        let (caller, value) = (
+            self.cluster.caller().patient(),
+            key.map(TrialKey::write).transpose()?,
+        );
         let times = match (
             caller.switch_over(Some(name), RETURN_TIME, self.patience)?,
             key.zip(value),
