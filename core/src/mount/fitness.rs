@@ -5,6 +5,7 @@ use super::Mount;
 use super::sharing::Sharing;
 use crate::format::ids::Ballot;
 use crate::format::wire::Readiness;
+use crate::platform::detection::PeerSignal;
 use crate::platform::disk::{DiskOutcome, DiskRequest, IoId};
 use crate::platform::event::{DiskTrouble, Event, Spares};
 use crate::platform::spares::SpareCount;
@@ -58,6 +59,14 @@ impl<M: Memory, S: Service> Mount<M, S> {
             (fitness.hand_over_at, fitness.hand_overs) = (Instant(0), 0);
             election.set_cut_off(now, !reachable);
             self.has_input = true;
+        }
+    }
+
+    /// Sets what the hardware says about the other board. When that changes from alive to down, a
+    /// standby rings the doorbell without waiting for a ping to time out.
+    pub fn set_peer_signal(&mut self, now: Instant, signal: PeerSignal) {
+        if let Some(election) = &mut self.election {
+            self.has_input |= election.set_peer_signal(now, signal);
         }
     }
 
@@ -116,6 +125,9 @@ impl<M: Memory, S: Service> Mount<M, S> {
         let Some(election) = &mut self.election else {
             return;
         };
+        if election.take_eviction(now) && !self.client.is_leaving() && self.client.ended().is_none() {
+            self.client.end_evicted();
+        }
         if election.watch_disk(now) {
             self.client.look(now);
         }
@@ -208,7 +220,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             match event {
                 // A connected or leaving mount has other ways to end.
                 Event::Evicted if server.is_some() || self.client.is_leaving() => {}
-                Event::Evicted => self.client.end_evicted(),
+                Event::Evicted => election.note_eviction(),
                 event => election.tell(event),
             }
         }

@@ -133,6 +133,7 @@ fn random_options(rules: Rules, seed: u64) -> (Options, Dice) {
     if rules == Rules::Electors {
         options.draw_for_electors(seed, &mut dice);
     }
+    options.draw_tunings(seed);
     (options, dice)
 }
 
@@ -223,6 +224,7 @@ impl World {
             }
             self.expect_calm();
             self.expect_store_answers();
+            self.expect_false_alarms_to_pass();
             self.expect_everybody_leaves();
         }
     }
@@ -496,7 +498,7 @@ impl World {
             let outside = Some(proc.host) == server || self.is_parted_from_the_server(proc.host);
             // An elector reads the heartbeat, and the super block after a beat that it has missed.
             let allowed = match self.is_of_electors() {
-                true => 3 * WATCH / BEAT_INTERVAL.0,
+                true => self.elector_reads_max(proc.host),
                 false => u64::from(proc.voter) * self.idle_reads_max(),
             };
             if !outside && proc.requests > before + allowed {
@@ -515,6 +517,25 @@ impl World {
             let name = proc.name.clone();
             stall!(self, "{name} was not answered");
         }
+    }
+
+    /// Most readings of a slow heartbeat are missed beats, and a damaged copy takes two passes.
+    fn elector_reads_max(&self, host: usize) -> u64 {
+        // An elector reads without a pause just before a 32-bit clock would wrap.
+        let now = self.hosts[host].clock.local(self.now).0;
+        if [1_u64 << 32, 1_000 << 32]
+            .iter()
+            .any(|wrap| wrap.abs_diff(now) <= WATCH)
+        {
+            return u64::from(u32::MAX);
+        }
+        let interval = BEAT_INTERVAL
+            .0
+            .min(self.options.tuning(host).silence_max_ms * 1_000 / 6);
+        let is_slow = self
+            .server()
+            .is_some_and(|leader| self.options.tuning(leader).slow_heartbeat);
+        (3 * WATCH / interval).max(u64::from(is_slow) * 6 * WATCH / BEAT_INTERVAL.0)
     }
 
     /// The reads of an idle voter during [`WATCH`]. It tries its disk, once a second after trouble,

@@ -6,7 +6,7 @@ use core::mem::offset_of;
 use ::ostrakon_kit::{BlockingDisk, Board, Clock, CounterClock, Driver, Error, Kit, LinkState, Order};
 use ostrakon_core::{
     Ballot, DiskError, DiskOutcome, Duration, Event, FenceOutcome, FenceParam, FenceRequest, Instant,
-    Leadership, Remains,
+    Leadership, PeerSignal, Remains,
 };
 
 use super::error::{Code, KitOutcome};
@@ -151,6 +151,7 @@ impl ostrakon_board {
         let calls = BoardCalls {
             board: self,
             link_changed: link.and_then(|link| Some((link.changed?, link.context))),
+            peer_signal: None,
             reachable: None,
         };
         Ok(Kit::new(
@@ -214,6 +215,7 @@ pub(super) struct BoardCalls {
         unsafe extern "C" fn(*mut c_void, ostrakon_link_state),
         *mut c_void,
     )>,
+    pub(super) peer_signal: Option<PeerSignal>,
     /// For the next turn. A whole `Order` would not fit into `OSTRAKON_KIT_BASE_BYTES`.
     pub(super) reachable: Option<bool>,
 }
@@ -240,6 +242,10 @@ impl Board for BoardCalls {
 
     fn next_order(&mut self, _now: Instant) -> Option<Order> {
         self.reachable.take().map(Order::Reachable)
+    }
+
+    fn peer_signal(&mut self) -> Option<PeerSignal> {
+        self.peer_signal
     }
 
     fn guard(&mut self, now: Instant, until: Option<Instant>) {
