@@ -1,16 +1,22 @@
-//! A command of the operator. It joins the cluster as a plain client, and leaves when it is done.
+//! An operator's command. It joins the cluster as a plain client, polls the roster and the bulletin
+//! over one connection, and leaves when it is done.
 
+use ostrakon_core::format::ids::Ballot;
 use ostrakon_core::mount::Mount;
+use ostrakon_core::platform::event::Event;
 use ostrakon_core::platform::time::{Duration, Instant, earliest};
 use ostrakon_core::server::service::NoService;
 
 use super::edition::AnnexMessage;
 use super::exchange::Exchange;
-use super::{Bulletin, Edition, Message, StandbyOrder};
+use super::roster::{self, Role, Roster};
+use super::{Bulletin, ClusterView, Edition, Message, StandbyOrder};
 use crate::host::{HeapMemory, HostEvent, Steer, Steering};
 
-/// Pause between two questions for a new bulletin.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// How long a slow leader may take to admit a switchover, or to complete its reply to any command.
+pub(super) const SLOW_LEADER_TIME: Duration = Duration::from_secs(10);
 
 /// The next step of a command, after a bulletin.
 #[derive(Debug)]
@@ -26,11 +32,7 @@ pub enum Progress<T> {
 /// Shows each new bulletin to a function, until that is done.
 pub struct Visitor<F, T> {
     decide: F,
-    exchange: Exchange,
-    /// When the visit ends without a result. Never, once the mount leaves.
-    until: Instant,
-    /// How long the visit may take after the first bulletin.
-    patience: Option<Duration>,
+    poller: Poller,
     /// `None` if the time is over.
     pub result: Option<T>,
 }
@@ -38,85 +40,260 @@ pub struct Visitor<F, T> {
 impl<F: FnMut(&Bulletin) -> Progress<T>, T> Visitor<F, T> {
     /// The first bulletin must come before `until`, and the result within `patience` after it.
     pub const fn new(decide: F, until: Instant, patience: Duration) -> Self {
-        Self::with(decide, until, patience)
+        Self {
+            decide,
+            poller: Poller::new(Subject::Bulletin, until, patience),
+            result: None,
+        }
     }
 }
 
 impl<F: FnMut(&Bulletin) -> Progress<T>, T> Steer<NoService> for Visitor<F, T> {
     fn hear(&mut self, event: &HostEvent) -> bool {
-        self.exchange.hear(event)
+        self.poller.hear(event)
     }
 
     fn turn(&mut self, now: Instant, mount: &mut Mount<HeapMemory, NoService>, _acts: bool) -> Steering {
-        self.visit(now, mount, |decide, edition| decide(&edition.bulletin))
+        let decide = |view: &ClusterView<'_>| view.bulletin().map_or(Progress::Wait, &mut self.decide);
+        self.poller.turn(now, mount, decide, &mut self.result)
     }
 }
 
-/// A visitor that also sees the annex.
-pub(crate) struct Visit<F, T>(pub(crate) Visitor<F, T>);
+/// What a command asks the leader about.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Subject {
+    /// The roster, and the bulletin only if the roster shows a service. The leader may be firmware,
+    /// to which the bulletin's commands mean something else.
+    Voters,
+    /// Both, from a leader that runs the service.
+    Service,
+    /// The same without the roster.
+    Bulletin,
+}
 
-impl<F: FnMut(&Edition) -> Progress<T>, T> Visit<F, T> {
-    /// Like [`Visitor::new`]. The first edition is from after the arrival of the order.
-    pub(crate) fn new(order: Option<StandbyOrder>, decide: F, until: Instant, patience: Duration) -> Self {
-        let mut visitor = Visitor::with(decide, until, patience);
-        if let Some(order) = order {
-            visitor.exchange.post(&AnnexMessage::Standby(order));
-        }
-        Self(visitor)
+/// What a leader has reported.
+#[derive(Clone, Debug)]
+pub(crate) struct LeaderReply {
+    pub(crate) server: Ballot,
+    quorum: usize,
+    pub(crate) roster: Option<Roster>,
+    pub(crate) edition: Option<Edition>,
+    /// Whether this host's device shows the client record that the leader has written for the
+    /// command. `None` if that is unknown.
+    pub(crate) shares_disk: Option<bool>,
+}
+
+impl LeaderReply {
+    pub(crate) fn view(&self) -> ClusterView<'_> {
+        ClusterView::new(self.quorum, self.roster.as_ref(), self.edition.as_ref())
     }
 }
 
-impl<F: FnMut(&Edition) -> Progress<T>, T> Steer<NoService> for Visit<F, T> {
-    fn hear(&mut self, event: &HostEvent) -> bool {
-        self.0.exchange.hear(event)
-    }
-
-    fn turn(&mut self, now: Instant, mount: &mut Mount<HeapMemory, NoService>, _acts: bool) -> Steering {
-        self.0.visit(now, mount, |decide, edition| decide(edition))
-    }
+pub(super) struct Poller {
+    subject: Subject,
+    roster: Exchange,
+    bulletin: Exchange,
+    /// A message that waits for the request in flight.
+    outbox: Option<Message>,
+    /// Whether the reply has changed since the command last saw it.
+    has_news: bool,
+    reply: Option<LeaderReply>,
+    /// When the visit ends without a result. Never, once the mount leaves.
+    until: Instant,
+    /// Since when a leader that has admitted the visit owes a reply.
+    owed_since: Option<Instant>,
+    /// How long the visit may take after the first complete reply.
+    patience: Option<Duration>,
 }
 
-impl<F, T> Visitor<F, T> {
-    const fn with(decide: F, until: Instant, patience: Duration) -> Self {
+impl Poller {
+    pub(super) const fn new(subject: Subject, until: Instant, patience: Duration) -> Self {
         Self {
-            decide,
-            exchange: Exchange::new(POLL_INTERVAL),
+            subject,
+            roster: Exchange::of(roster::COMMANDS, POLL_INTERVAL),
+            bulletin: Exchange::new(POLL_INTERVAL),
+            outbox: None,
+            has_news: false,
+            reply: None,
+            owed_since: None,
             until,
             patience: Some(patience),
-            result: None,
         }
     }
 
-    fn visit(
+    /// Sends this before the first poll.
+    pub(super) fn begin_with(&mut self, order: StandbyOrder) {
+        self.bulletin.post(&AnnexMessage::Standby(order));
+    }
+
+    pub(super) fn hear(&mut self, event: &HostEvent) -> bool {
+        if let HostEvent::Mount(Event::Connected { .. }) = event {
+            self.roster.meet_new_server();
+        }
+        self.roster.hear(event) || self.bulletin.hear(event)
+    }
+
+    /// The last reply. One that ran out of time must not pass for that of an old release, or of a
+    /// leader without the service.
+    pub(super) fn into_reply(self) -> Option<LeaderReply> {
+        self.reply.filter(|reply| match &reply.roster {
+            None => self.roster.is_unknown(),
+            Some(roster) => {
+                reply.edition.is_some() || roster.leading().is_none_or(|it| it.role != Role::Service)
+            }
+        })
+    }
+
+    /// The end of the visit, which a reply that is still owed postpones.
+    fn deadline(&mut self, now: Instant, is_complete: bool) -> Instant {
+        let is_owed = self.reply.as_ref().is_some_and(|reply| {
+            let leader = reply.roster.as_ref().and_then(Roster::leading);
+            self.outbox.is_some() || !is_complete && leader.is_none_or(|it| it.role == Role::Service)
+        });
+        // The public `Visitor` promises its own deadlines.
+        self.owed_since =
+            (is_owed && self.subject != Subject::Bulletin).then(|| self.owed_since.unwrap_or(now));
+        self.owed_since
+            .map_or(self.until, |since| self.until.max(since + SLOW_LEADER_TIME))
+    }
+
+    /// Takes the responses, and returns whether the reply is complete.
+    fn receive(&mut self, now: Instant, mount: &Mount<HeapMemory, NoService>) -> Option<bool> {
+        let text = self.roster.receive_text(now, mount);
+        let roster = text.and_then(|text| serde_json::from_slice::<Roster>(&text).ok());
+        let edition = self.bulletin.receive(now, mount);
+        if let Some((server, _)) = mount.connected_to() {
+            self.reply.take_if(|reply| reply.server != server);
+            let quorum = mount.super_view()?.state.quorum_count.into();
+            self.reply.get_or_insert(LeaderReply {
+                server,
+                quorum,
+                roster: None,
+                edition: None,
+                shares_disk: None,
+            });
+        }
+        let reply = self.reply.as_mut()?;
+        self.has_news |= roster.is_some() || edition.is_some();
+        reply.roster = roster.or(reply.roster.take());
+        // A new leader first has to hear from its own host.
+        let edition = edition.filter(|edition| edition.bulletin.leading().is_some());
+        reply.edition = edition.or(reply.edition.take());
+        let is_free = self.roster.is_free() && self.bulletin.is_free();
+        match self.outbox.take_if(|_| is_free) {
+            Some(Message::Move(to)) if self.subject == Subject::Voters => {
+                self.roster.post(&roster::Message::HandOver(to));
+                reply.roster = None;
+            }
+            Some(message) => {
+                self.bulletin.post(&message);
+                reply.edition = None;
+            }
+            None => {}
+        }
+        Some(match self.subject {
+            Subject::Voters => {
+                reply.roster.as_ref()?.leading()?.role != Role::Service || reply.edition.is_some()
+            }
+            Subject::Service => {
+                reply.edition.is_some() && (reply.roster.is_some() || self.roster.is_unknown())
+            }
+            Subject::Bulletin => reply.edition.is_some(),
+        })
+    }
+
+    /// Shows each new view to `decide`.
+    pub(super) fn turn<T>(
         &mut self,
         now: Instant,
         mount: &mut Mount<HeapMemory, NoService>,
-        show: impl FnOnce(&mut F, &Edition) -> Progress<T>,
+        decide: impl FnOnce(&ClusterView<'_>) -> Progress<T>,
+        result: &mut Option<T>,
     ) -> Steering {
         if self.until == Instant::NEVER {
             return Steering::default();
         }
-        // A new server first has to hear from its own host.
-        let edition = self.exchange.receive(now, mount);
-        if let Some(edition) = edition.filter(|edition| edition.bulletin.leading().is_some()) {
+        let is_complete = self.receive(now, mount) == Some(true);
+        let is_due = is_complete && self.has_news && self.outbox.is_none();
+        if let Some(reply) = self.reply.as_ref().filter(|_| is_due) {
+            self.has_news = false;
             self.until = self.patience.take().map_or(self.until, |patience| now + patience);
-            match show(&mut self.decide, &edition) {
-                Progress::Send(message) => self.exchange.post(&message),
+            match decide(&reply.view()) {
+                Progress::Send(message) => self.outbox = Some(message),
                 Progress::Wait => {}
-                Progress::Done(result) => (self.result, self.until) = (Some(result), now),
+                Progress::Done(done) => (*result, self.until) = (Some(done), now),
             }
         }
-        if now >= self.until {
+        let deadline = self.deadline(now, is_complete);
+        let next_turn = if now >= deadline || self.subject == Subject::Voters && self.roster.is_unknown() {
             self.until = Instant::NEVER;
             mount.unmount(now);
-            return Steering {
-                next_turn: Some(now),
-                ..Steering::default()
-            };
-        }
+            Some(now)
+        } else if self.outbox.is_some() {
+            Some(if is_due { now } else { deadline })
+        } else {
+            let roster = self.reply.as_ref().and_then(|reply| reply.roster.as_ref());
+            let has_service = self.subject != Subject::Voters || roster.is_some_and(Roster::has_service);
+            let bulletin = has_service.then(|| self.bulletin.send(now, mount));
+            let roster = (self.subject != Subject::Bulletin).then(|| self.roster.send(now, mount));
+            earliest(&[bulletin.flatten(), roster.flatten(), Some(deadline)])
+        };
         Steering {
-            next_turn: earliest(&[self.exchange.send(now, mount), Some(self.until)]),
+            next_turn,
             ..Steering::default()
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ostrakon_core::format::ids::{Rid, Term};
+
+    use super::*;
+
+    #[test]
+    fn a_slow_leader_gets_more_time_and_is_not_taken_for_an_old_release() {
+        let (now, rid) = (Instant(5), Rid::new(1).unwrap());
+        let mut poller = Poller::new(Subject::Voters, now, Duration::ZERO);
+        assert_eq!(poller.deadline(now, false), now, "not admitted");
+        let server = Ballot { term: Term(1), rid };
+        poller.reply = Some(LeaderReply {
+            server,
+            quorum: 1,
+            roster: None,
+            edition: None,
+            shares_disk: None,
+        });
+        let end = now + SLOW_LEADER_TIME;
+        assert_eq!([now, end].map(|at| poller.deadline(at, false)), [end; 2]);
+        assert!(poller.into_reply().is_none());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ostrakon_core::format::ids::{Rid, Term};
+
+    use super::*;
+
+    #[test]
+    fn a_slow_leader_gets_time_and_is_not_taken_for_an_old_release() {
+        let (admitted_at, until): (Instant, Instant) = (Instant(900), Instant(1_000));
+        let mut poller: Poller = Poller::new(Subject::Voters, until, POLL_INTERVAL);
+        assert_eq!(poller.deadline(Instant(0), false), until);
+        poller.reply = Some(LeaderReply {
+            server: Ballot {
+                term: Term(1),
+                rid: Rid::new(1).expect("not 0"),
+            },
+            quorum: 1,
+            roster: None,
+            edition: None,
+            shares_disk: None,
+        });
+        for now in [admitted_at, until] {
+            assert_eq!(poller.deadline(now, false), admitted_at + SLOW_LEADER_TIME);
+        }
+        assert!(poller.into_reply().is_none());
     }
 }

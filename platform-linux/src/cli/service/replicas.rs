@@ -3,9 +3,8 @@
 use ostrakon_core::platform::time::Duration;
 
 use crate::cli::service::cluster::Cluster;
-use crate::cli::service::commands::ARRIVAL_TIME;
 use crate::host::{Copies, Part};
-use crate::placement::roster::{Roster, Voter};
+use crate::placement::roster::{ARRIVAL_TIME, Roster, Voter};
 
 /// A leader pauses for up to 16 s before it retries a resync.
 const RESYNC_START_TIME: Duration = Duration::from_secs(20);
@@ -33,7 +32,7 @@ fn can_resync(roster: &Roster) -> bool {
 }
 
 fn watch(cluster: &Cluster, patience: Duration, until: impl Fn(&Roster) -> bool) -> Result<Roster, String> {
-    let seen = cluster.caller().look_until(patience, until)?;
+    let seen = cluster.caller().patient().look_until(patience, until)?;
     seen.and_then(|seen| seen.roster)
         .ok_or_else(|| "no leader answers".to_owned())
 }

@@ -1,0 +1,243 @@
+//! What `check` examines: a command line, or a configuration as its systemd unit will see it.
+
+use std::ffi::{OsStr, OsString};
+use std::path::{Path, PathBuf};
+
+use crate::cli::daemon::{Daemon, subject_first};
+use crate::cli::etcd;
+use crate::cli::service::environment_file::{EnvironmentFile, SkippedLine};
+use crate::cli::service::file::{self, FOLDER, ServiceFile};
+use crate::cli::service::unit_file::{ARGUMENTS, UnitFile};
+use crate::setup::{Cause, Failure, OwnUnit, UnitProblem};
+use crate::sys::root::Root;
+
+/// `systemctl enable` links the packaged units here.
+const ENABLED_UNITS: &str = "/etc/systemd/system/multi-user.target.wants";
+
+pub(super) struct Subject {
+    pub(super) daemon: Daemon,
+    /// The daemon's arguments, with those from its file.
+    pub(super) words: Vec<OsString>,
+    pub(super) file: ServiceFile,
+    pub(super) variables: Vec<(OsString, OsString)>,
+    /// `None` for a plain command line.
+    pub(super) unit: Option<OwnUnit>,
+}
+
+fn invalid(why: String) -> Failure {
+    Cause::Options.because(why)
+}
+
+impl Subject {
+    /// `typed` follows `ostrakon check`.
+    pub(super) fn of(typed: &[OsString]) -> Result<Self, Failure> {
+        let typed: &[OsString] = &subject_first(typed);
+        let first: &OsStr = typed.first().map_or("".as_ref(), OsString::as_os_str);
+        let mut conf: Option<UnitFile> = UnitFile::load(first).map_err(invalid)?;
+        let words: Vec<OsString> = conf.as_ref().map_or(typed.to_vec(), |conf| {
+            let (options, program) = split_program(&conf.arguments);
+            [&subject_first(options), &typed[1..], program].concat()
+        });
+        let by_words: Option<Daemon> = implied_by(&words);
+        let file: Option<ServiceFile> = by_words.unwrap_or(Daemon::Run).find_file(&words)?;
+        let path: Option<PathBuf> = conf
+            .as_ref()
+            .map(|conf| conf.path.clone())
+            .or_else(|| file.as_ref()?.paths().next());
+        let Some(path) = path.and_then(|path| std::path::absolute(path).ok()) else {
+            let daemon: Daemon = by_words.unwrap_or(Daemon::Mount);
+            let (words, file) = daemon.expand(&words, file)?;
+            return Ok(Self {
+                daemon,
+                words,
+                file,
+                variables: std::env::vars_os().collect(),
+                unit: None,
+            });
+        };
+        let (conf_path, is_installed) = (
+            path.with_extension("conf"),
+            path.parent() == Some(FOLDER.as_ref()),
+        );
+        // Elsewhere, a file of that name may belong to the service itself.
+        if conf.is_none() && is_installed && conf_path.exists() {
+            conf = UnitFile::load(conf_path.as_os_str()).map_err(invalid)?;
+        }
+        let instance = path.file_stem().unwrap_or_default().to_string_lossy();
+        let enabled: Vec<Daemon> = if is_installed {
+            enabled_daemons(&instance)
+        } else {
+            Vec::new()
+        };
+        let suggests_etcd: bool =
+            conf.as_ref().is_some_and(has_etcd_variables) || file.is_some() && instance.contains("etcd");
+        let known: Option<Daemon> = (file.as_ref().and_then(ServiceFile::daemon))
+            .or(by_words)
+            .or(enabled.last().copied())
+            .or(suggests_etcd.then_some(Daemon::Etcd));
+        let daemon: Daemon = known.unwrap_or(Daemon::Mount);
+        let mut unit = OwnUnit::new(
+            &Root::default(),
+            daemon.unit(&instance),
+            daemon.unit_text(),
+            &path,
+            is_installed,
+        );
+        if known.is_none() {
+            unit.warn(format!(
+                "no setting names an etcd gateway or a program, so this was checked only for {}. If that is not the \
+                 intended unit, add listen-client-urls or [program]",
+                unit.name
+            ));
+        }
+        for other in enabled.into_iter().filter(|&other| other != daemon) {
+            unit.warn(format!(
+                "{} is enabled, but these settings are for {}. Disable it",
+                other.unit(&instance),
+                unit.name
+            ));
+        }
+        let environment: EnvironmentFile = examine_environment(&mut unit, conf, daemon).map_err(invalid)?;
+        let (words, file) = daemon.expand(&words, file)?;
+        let is_voter: bool = words
+            .iter()
+            .any(|word| etcd::option_name(word) == Some("server-addr"));
+        if !is_voter && file.paths().count() == 1 {
+            unit.warn(file.locate(
+                "there is no server-addr, so this host neither votes nor leads. Unless that is intended, set it in NAME.host.toml",
+            ));
+        }
+        let variables = environment
+            .variables
+            .into_iter()
+            .map(|(name, value)| (name.into(), value.into()));
+        Ok(Self {
+            daemon,
+            words,
+            file,
+            variables: variables.collect(),
+            unit: Some(unit),
+        })
+    }
+
+    /// Adds the place to a mistake in the options, and the ignored lines that may have caused it.
+    pub(super) fn explain(&self, why: &str) -> Failure {
+        let mut text: String = match (&self.unit, self.file.name()) {
+            (Some(unit), None) => format!("{}: {why}", unit.configuration.display()),
+            _ => self.file.locate(why),
+        };
+        text.extend(
+            self.unit
+                .iter()
+                .flat_map(|unit| &unit.problems)
+                .map(|problem| format!(". Also, {}", problem.message)),
+        );
+        invalid(text)
+    }
+}
+
+/// The words before `--`, and the rest.
+pub(super) fn split_program(words: &[OsString]) -> (&[OsString], &[OsString]) {
+    words.split_at(words.iter().position(|word| word == "--").unwrap_or(words.len()))
+}
+
+fn implied_by(words: &[OsString]) -> Option<Daemon> {
+    let (options, program) = split_program(words);
+    let names = options.iter().filter_map(|word| etcd::option_name(word));
+    Daemon::implied_by(names.chain(program.first().map(|_| file::PROGRAM)))
+}
+
+fn enabled_daemons(instance: &str) -> Vec<Daemon> {
+    let is_enabled = |daemon: &Daemon| Path::new(ENABLED_UNITS).join(daemon.unit(instance)).is_symlink();
+    Daemon::ALL.into_iter().filter(is_enabled).collect()
+}
+
+/// Returns the unit's environment, and notes the settings that it skips or overrides.
+fn examine_environment(
+    unit: &mut OwnUnit,
+    conf: Option<UnitFile>,
+    daemon: Daemon,
+) -> Result<EnvironmentFile, String> {
+    unit.problems.extend(conf.as_ref().and_then(overridden_toml));
+    let checked: Option<String> = conf
+        .as_ref()
+        .and_then(|conf| conf.environment.variables.get(ARGUMENTS).cloned());
+    let environment: EnvironmentFile = environment_of(unit, conf)?;
+    for SkippedLine { text, message } in &environment.skipped {
+        unit.problems.push(UnitProblem {
+            is_fatal: text.contains(ARGUMENTS)
+                || text.trim_start().starts_with('-')
+                || daemon == Daemon::Etcd && etcd::mentions_restriction(text),
+            message: message.clone(),
+        });
+    }
+    let is_checked = |used: &String| match &checked {
+        Some(checked) => used == checked,
+        None => used == "%i" || daemon.unit(used) == unit.name,
+    };
+    if !environment.variables.get(ARGUMENTS).is_none_or(is_checked) {
+        unit.warn(format!(
+            "a drop-in of {} sets {ARGUMENTS}, so the unit will not use the settings that were checked. Remove that line, \
+             or pass its arguments to `ostrakon check`",
+            unit.name
+        ));
+    }
+    Ok(environment)
+}
+
+fn has_etcd_variables(conf: &UnitFile) -> bool {
+    let EnvironmentFile { variables, skipped } = &conf.environment;
+    variables.keys().any(|name| name.starts_with("ETCD_"))
+        || skipped
+            .iter()
+            .any(|line| line.text.contains("ETCD_") || etcd::mentions_restriction(&line.text))
+}
+
+fn overridden_toml(conf: &UnitFile) -> Option<UnitProblem> {
+    let toml: PathBuf = conf.path.with_extension("toml").canonicalize().ok()?;
+    let used: Option<PathBuf> = conf
+        .subject()
+        .ok()
+        .and_then(|name| file::path_of(name.as_os_str())?.canonicalize().ok());
+    (used.as_ref() != Some(&toml)).then(|| UnitProblem {
+        message: format!(
+            "the unit ignores {}, because {} sets {ARGUMENTS}. Remove one of the two",
+            toml.display(),
+            conf.path.display()
+        ),
+        is_fatal: ServiceFile::find(conf.path.with_extension("toml").as_os_str())
+            .ok()
+            .flatten()
+            .is_none_or(|ignored| ignored.restricts_access()),
+    })
+}
+
+/// As in systemd, files override `Environment=`, and the files of drop-ins come last.
+fn environment_of(unit: &OwnUnit, conf: Option<UnitFile>) -> Result<EnvironmentFile, String> {
+    let mut files: Vec<EnvironmentFile> = conf.map(|conf| conf.environment).into_iter().collect();
+    for (path, is_optional) in unit
+        .environment_files()
+        .filter(|(path, _)| *path != unit.configuration.with_extension("conf"))
+    {
+        match etcd::front::read_bytes(path) {
+            Ok(bytes) => files.push(EnvironmentFile::parse(path, &bytes)?),
+            Err(_) if is_optional => {}
+            Err(error) => {
+                return Err(format!(
+                    "{}, an EnvironmentFile of {}: {error}",
+                    path.display(),
+                    unit.name
+                ));
+            }
+        }
+    }
+    let mut all = EnvironmentFile {
+        variables: unit.environment().collect(),
+        skipped: Vec::new(),
+    };
+    for file in files {
+        all.variables.extend(file.variables);
+        all.skipped.extend(file.skipped);
+    }
+    Ok(all)
+}
