@@ -269,31 +269,3 @@ mod tests {
         assert!(poller.into_reply().is_none());
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use ostrakon_core::format::ids::{Rid, Term};
-
-    use super::*;
-
-    #[test]
-    fn a_slow_leader_gets_time_and_is_not_taken_for_an_old_release() {
-        let (admitted_at, until): (Instant, Instant) = (Instant(900), Instant(1_000));
-        let mut poller: Poller = Poller::new(Subject::Voters, until, POLL_INTERVAL);
-        assert_eq!(poller.deadline(Instant(0), false), until);
-        poller.reply = Some(LeaderReply {
-            server: Ballot {
-                term: Term(1),
-                rid: Rid::new(1).expect("not 0"),
-            },
-            quorum: 1,
-            roster: None,
-            edition: None,
-            shares_disk: None,
-        });
-        for now in [admitted_at, until] {
-            assert_eq!(poller.deadline(now, false), admitted_at + SLOW_LEADER_TIME);
-        }
-        assert!(poller.into_reply().is_none());
-    }
-}
