@@ -231,7 +231,10 @@ impl<'a> Look<'a> {
             leader.sealed && !leader.gave_up && !check.silent_up_to.covers(**ballot)
         }) {
             let host = self.world.procs[self.world.process_named(ballot.rid).expect("it lived")].host;
-            let known = items(&self.status["log"]).find(|entry| rid_of(&entry["rid"]) == ballot.rid);
+            // Old blocks may still list an earlier ballot of the same mount. The highest counts (R1).
+            let known = items(&self.status["log"])
+                .filter(|entry| rid_of(&entry["rid"]) == ballot.rid)
+                .max_by_key(|entry| entry["term"].as_u64());
             let true_of_it = known.is_some_and(|entry| {
                 entry["term"] == ballot.term.0 && entry["addr"] == self.world.hosts[host].addr.to_string()
             });
