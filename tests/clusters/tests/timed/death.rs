@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use ostrakon_harness::bench::{Bench, Mount, free_addr};
 use ostrakon_harness::processes::children;
+use ostrakon_harness::wait;
 use rustix::process::Signal;
 
 /// Silence shows a death after 1.2 s at the earliest.
@@ -39,13 +40,19 @@ fn a_leader_that_is_killed_is_succeeded_at_once() {
 #[test]
 fn a_leader_that_is_made_to_leave_is_succeeded_at_once() {
     let bench = Bench::formatted("1");
-    let addr = free_addr();
-    let deaf = "trap '' TERM; while :; do sleep 0.1; done";
-    let leads = ["run", "IMAGE", "--json", "--disk=none", "--server-addr", &addr];
-    let fences = ["--fence", "agent:ostrakon fence-kill", "--", "sh", "-c", deaf];
-    let mut leader = Mount::start_run(bench.command(&[&leads[..], &fences].concat()));
-    leader.wait("program_started");
-    let mut voter = bench.voter(&[]);
+    // Both run the service: a voter without it first leaves the election to the others.
+    let start = || -> Mount {
+        let addr = free_addr();
+        let deaf = "trap '' TERM; touch \"$0.deaf\"; while :; do sleep 0.1; done";
+        let leads = ["run", "IMAGE", "--json", "--disk=none", "--server-addr", &addr];
+        let fences = ["--fence", "agent:ostrakon fence-kill"];
+        let program = ["--", "sh", "-c", deaf, "IMAGE"];
+        Mount::start_run(bench.command(&[&leads[..], &fences, &program].concat()))
+    };
+    let mut leader = start();
+    let marker = bench.image().with_extension("deaf");
+    wait::until("the program ignores SIGTERM", || marker.exists());
+    let mut voter = start();
     voter.wait("connected");
     leader.signal(Signal::TERM);
     leader.wait("unmounting");
