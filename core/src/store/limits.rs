@@ -3,8 +3,22 @@
 
 use crate::bounds::BLOCK_BYTES;
 
-/// Bytes of the longest key. The shortest has one byte. A store of format 1 allows only 512.
+/// Bytes of the longest key in formats 2 and 3, and so in firmware. The shortest has one byte.
+/// [`Layout::key_bytes`](super::Layout::key_bytes) has the limit of a volume.
 pub const KEY_BYTES_MAX: usize = 592;
+
+/// Bytes of the longest key that a volume of format 4 can allow.
+pub const LARGE_KEY_BYTES_MAX: usize = 4096;
+
+/// The longest list of a transaction that a volume of format 4 can allow.
+pub const LARGE_LIST_LENGTH_MAX: usize = 1024;
+
+/// The longest request that a volume of format 4 can allow: 10 MiB of keys and values, and the
+/// encoding of the longest lists.
+pub const LARGE_REQUEST_BYTES_LIMIT: usize = (10 << 20) + (128 << 10);
+
+/// Whether this build can lead a store of format 4.
+pub(super) const SERVES_LARGE: bool = cfg!(feature = "store-large");
 
 /// The version of a store's bytes. It stands in the label.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -14,13 +28,31 @@ pub(super) enum Format {
     Two = 2,
     /// Adds private values, and parts the copies of the label, the roots and the log.
     Three = 3,
+    /// Adds longer keys, lists and requests, and history in free space. Not for firmware.
+    Four = 4,
 }
 
+/// The highest limits that a label of each format may have.
 impl Format {
     pub(super) const fn key_bytes(self) -> usize {
         match self {
             Self::One => 512,
             Self::Two | Self::Three => KEY_BYTES_MAX,
+            Self::Four => LARGE_KEY_BYTES_MAX,
+        }
+    }
+
+    pub(super) const fn list_length(self) -> usize {
+        match self {
+            Self::Four => LARGE_LIST_LENGTH_MAX,
+            _ => LIST_LENGTH_MAX,
+        }
+    }
+
+    pub(super) const fn request_bytes(self) -> usize {
+        match self {
+            Self::Four => LARGE_REQUEST_BYTES_LIMIT,
+            _ => REQUEST_BYTES_LIMIT,
         }
     }
 }
@@ -35,10 +67,10 @@ pub(super) const LEASES_PER_REVISION: u64 = 512;
 /// More records than any log holds.
 pub const LOG_RECORDS_MAX: u64 = 1 << 21;
 
-/// The longest request that a volume can allow. It has room for a value of 1.5 MiB.
+/// The longest request that a volume before format 4 can allow. It has room for a value of 1.5 MiB.
 pub const REQUEST_BYTES_LIMIT: usize = 400 * BLOCK_BYTES;
 
-/// Compares of a transaction, and operations in each of its two lists.
+/// Compares of a transaction, and operations in each of its two lists, before format 4.
 pub const LIST_LENGTH_MAX: usize = 128;
 
 /// The private values of a store. Their slots count from 0.
@@ -94,7 +126,7 @@ pub(super) const NONE: u32 = u32::MAX;
 /// One block in memory.
 pub type Block = [u8; BLOCK_BYTES];
 
-const _: () = assert!(REQUEST_BYTES_LIMIT / CHUNK_BYTES < u16::MAX as usize);
+const _: () = assert!(LARGE_REQUEST_BYTES_LIMIT / CHUNK_BYTES < u16::MAX as usize);
 const _: () = assert!(2 * READS_LIMIT <= u8::MAX as usize);
 const _: () = assert!(LIST_LENGTH_MAX <= u8::MAX as usize && LANES_MAX <= u64::BITS as usize);
 const _: () = assert!(

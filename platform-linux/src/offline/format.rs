@@ -70,19 +70,16 @@ impl StoreOptions {
             0
         };
         let blocks = self.blocks(geometry).saturating_sub(seats);
-        let planned = match self.request_bytes {
-            Some(bytes) => Layout::plan_for(blocks, bytes),
-            None => Layout::plan(blocks),
+        let planned = match (leaders, self.request_bytes) {
+            (Leaders::Linux | Leaders::Seats, bytes) => Layout::plan_large(blocks, bytes),
+            (Leaders::Firmware, Some(bytes)) => Layout::plan_for(blocks, bytes),
+            (Leaders::Firmware, None) => Layout::plan(blocks),
         };
         let layout = planned.map_err(|expected| FormatError::StoreTooSmall {
             found: self.blocks(geometry),
             expected: expected + seats,
             others: geometry.reserved.0,
         })?;
-        let layout = match leaders {
-            Leaders::Linux | Leaders::Seats => layout.for_large_caches(),
-            Leaders::Firmware => layout,
-        };
         let layout = if geometry.has_seats() {
             layout.with_seats()
         } else {

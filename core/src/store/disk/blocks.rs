@@ -10,7 +10,7 @@ use crate::format::ids::{BlockNo, VolumeId};
 use crate::format::{Kind, SuperBlock};
 use crate::platform::checksum::{Checksum, all_zero};
 use crate::store::counters::Counters;
-use crate::store::limits::{Block, Format};
+use crate::store::limits::{Block, Format, KEY_BYTES_MAX, LIST_LENGTH_MAX};
 use crate::store::protocol::bytes::{Input, Output};
 use crate::store::rules::{Generation, LogName, RootName};
 use crate::store::tree::Link;
@@ -29,6 +29,9 @@ const SMALL_CACHES: u32 = 2;
 
 /// The flag of a store without a fence.
 const SEATS: u32 = 4;
+
+/// The flag of a store whose history may use free space. Only format 4 has it.
+const ELASTIC_HISTORY: u32 = 8;
 
 /// The content of a copy of the label.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -105,8 +108,12 @@ impl Headers {
             if layout.format >= Format::Two {
                 let flags = u32::from(is_closed) * CLOSED
                     + u32::from(layout.has_small_caches) * SMALL_CACHES
-                    + u32::from(layout.has_seats) * SEATS;
+                    + u32::from(layout.has_seats) * SEATS
+                    + u32::from(layout.has_elastic_history()) * ELASTIC_HISTORY;
                 out.u32(layout.maps_from).u32(layout.pages_from).u32(flags);
+            }
+            if layout.is_large() {
+                out.u32(layout.key_bytes.into()).u32(layout.list_length.into());
             }
         });
     }
@@ -120,11 +127,18 @@ impl Headers {
 
     pub(super) fn read_any_label(&self, bytes: &[u8], at: u64) -> Option<Label> {
         self.read(bytes, (Kind::StoreLabel, at), |input| {
-            let version = input.u32()?;
+            let format = match input.u32()? {
+                1 => Format::One,
+                2 => Format::Two,
+                3 => Format::Three,
+                4 => Format::Four,
+                _ => return None,
+            };
             let mut layout = Layout {
-                format: [Format::One, Format::Two, Format::Three]
-                    .into_iter()
-                    .find(|&format| format as u32 == version)?,
+                format,
+                key_bytes: format.key_bytes() as u16,
+                list_length: LIST_LENGTH_MAX as u16,
+                has_elastic_history: false,
                 pages: input.u32()?,
                 zone_pages: input.u32()?,
                 ring_blocks: input.u32()?,
@@ -138,11 +152,19 @@ impl Headers {
             let mut is_closed = false;
             match layout.format {
                 Format::One => layout = layout.with_pages_behind_rings()?,
-                Format::Two | Format::Three => {
+                Format::Two | Format::Three | Format::Four => {
                     (layout.maps_from, layout.pages_from) = (input.u32()?, input.u32()?);
-                    let flags = input
-                        .u32()
-                        .filter(|flags| flags & !(CLOSED | SMALL_CACHES | SEATS) == 0)?;
+                    let flags = input.u32()?;
+                    let mut known = CLOSED | SMALL_CACHES | SEATS;
+                    if format == Format::Four {
+                        known |= ELASTIC_HISTORY;
+                        layout.has_elastic_history = flags & ELASTIC_HISTORY != 0;
+                        layout.key_bytes = limit(input, KEY_BYTES_MAX, format.key_bytes())?;
+                        layout.list_length = limit(input, LIST_LENGTH_MAX, format.list_length())?;
+                    }
+                    if flags & !known != 0 {
+                        return None;
+                    }
                     (is_closed, layout.has_small_caches) = (flags & CLOSED != 0, flags & SMALL_CACHES != 0);
                     layout.has_seats = flags & SEATS != 0;
                 }
@@ -239,6 +261,13 @@ impl Headers {
         let block: &LogBlock = transmute_ref!(self.verify(bytes, Kind::StoreLog, at)?);
         (block.continued <= block.used && usize::from(block.used.get()) <= LOG_BYTES).then_some(block)
     }
+}
+
+fn limit(input: &mut Input<'_>, low: usize, high: usize) -> Option<u16> {
+    let limit: u32 = input.u32()?;
+    (low as u32..=high as u32)
+        .contains(&limit)
+        .then_some(limit as u16)
 }
 
 pub(super) fn counter(input: &mut Input<'_>) -> Option<u64> {

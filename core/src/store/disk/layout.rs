@@ -1,11 +1,13 @@
 //! Where the parts of a store lie. Blocks count from the first block of the store.
 
+mod large;
+
 use super::blocks::{LOG_BYTES, MAP_BYTES};
 use super::log::RecordHead;
 use crate::bounds::BLOCK_BYTES;
 use crate::clamp;
 use crate::store::limits::{
-    DEPTH_LIMIT, Format, PAGES_LIMIT, REQUEST_BYTES_LIMIT, SMALL_REQUEST_BYTES, cache_pages_for,
+    DEPTH_LIMIT, Format, PAGES_LIMIT, SERVES_LARGE, SMALL_REQUEST_BYTES, cache_pages_for,
 };
 use crate::store::rules::{SLOTS, TURNS};
 use crate::store::tree::map_bytes;
@@ -68,7 +70,7 @@ impl Scale {
                 zone_pages: 1024,
                 ring_blocks: 2048,
             },
-            Format::Two | Format::Three => Self {
+            Format::Two | Format::Three | Format::Four => Self {
                 zone_pages: 16_384,
                 ring_blocks: 16_384,
             },
@@ -91,6 +93,10 @@ pub struct Layout {
     pub(super) ring_blocks: u32,
     /// The longest request.
     pub(in crate::store) request_bytes: u32,
+    pub(super) key_bytes: u16,
+    pub(super) list_length: u16,
+    /// The history may exceed `history_bytes` while the store has free space.
+    pub(super) has_elastic_history: bool,
     /// Above this size, the store compacts its history by itself.
     pub(in crate::store) history_bytes: u64,
     /// The first block of the maps, which the rings follow.
@@ -103,7 +109,8 @@ impl Layout {
     /// The blocks that seats add to a store.
     pub const SEAT_BLOCKS: u64 = SEATS_END - MAPS;
 
-    /// Lays out a store in at most this many blocks. The longest request is a 32nd of that.
+    /// Lays out a store that firmware can lead, in at most this many blocks. The longest request is a
+    /// 32nd of that.
     ///
     /// # Errors
     /// The number of blocks needed, if there are fewer.
@@ -128,21 +135,11 @@ impl Layout {
                 Some(bytes) => bytes as u64,
                 None => (tried / 32).saturating_mul(BLOCK_BYTES as u64),
             };
-            match Self::fit(tried, request_bytes, Scale::SMALL) {
+            match Self::fit(tried, request_bytes, Scale::SMALL, Format::Three) {
                 Some(layout) if tried == blocks => return Ok(layout),
                 None if tried < u64::MAX => tried += 1,
                 _ => return Err(tried),
             }
-        }
-    }
-
-    /// Plans the same blocks again, for servers with a cache of about 30 MiB. A store above 128 MiB
-    /// then makes fewer checkpoints. A server with a small cache would need seconds to recover it.
-    #[must_use]
-    pub fn for_large_caches(self) -> Self {
-        Self {
-            has_small_caches: false,
-            ..Self::fit(self.blocks(), self.request_bytes.into(), Scale::LARGE).unwrap_or(self)
         }
     }
 
@@ -173,10 +170,13 @@ impl Layout {
         self.has_small_caches
     }
 
-    const fn fit(blocks: u64, request_bytes: u64, scale: Scale) -> Option<Self> {
+    const fn fit(blocks: u64, request_bytes: u64, scale: Scale, format: Format) -> Option<Self> {
         let share = blocks / 64;
         let mut layout = Self {
-            format: Format::Three,
+            format,
+            key_bytes: format.key_bytes() as u16,
+            list_length: format.list_length() as u16,
+            has_elastic_history: matches!(format, Format::Four),
             has_small_caches: true,
             has_seats: false,
             pages: clamp(blocks, 0, PAGES_LIMIT as u64) as u32,
@@ -185,13 +185,14 @@ impl Layout {
             request_bytes: clamp(
                 request_bytes,
                 REQUEST_BYTES_MIN as u64,
-                REQUEST_BYTES_LIMIT as u64,
+                format.request_bytes() as u64,
             ) as u32,
             history_bytes: 0,
             maps_from: MAPS as u32,
             pages_from: 0,
         };
-        layout.ring_blocks = clamp(share, layout.ring_blocks_min() as u64, scale.ring_blocks as u64) as u32;
+        let ring_blocks = clamp(share, 0, scale.ring_blocks as u64);
+        layout.ring_blocks = clamp(ring_blocks, layout.ring_blocks_min() as u64, u64::MAX) as u32;
         layout.pages = clamp(blocks.saturating_sub(layout.rings_end()), 0, PAGES_LIMIT as u64) as u32;
         layout.history_bytes = layout.default_history_bytes();
         layout.with_pages_behind_rings()
@@ -212,6 +213,13 @@ impl Layout {
         clamp(share, 0, HISTORY_BYTES_DEFAULT_MAX)
     }
 
+    const fn has_default_history(&self) -> bool {
+        match self.format {
+            Format::Four => self.has_elastic_history,
+            _ => self.history_bytes == self.default_history_bytes(),
+        }
+    }
+
     /// This store in more blocks, with the zone, the ring and the longest request of `like`. Each
     /// page knows its block, so the pages stay, and the maps and rings move behind them. `None` if
     /// that gives no more room.
@@ -228,23 +236,38 @@ impl Layout {
             maps_from: 0,
             pages_from: self.pages_from,
             has_seats: self.has_seats,
-            format: self.format,
-            ..*like
+            key_bytes: self.key_bytes,
+            list_length: self.list_length,
+            has_elastic_history: self.has_elastic_history,
+            ..like.in_format(self.format)
         };
         grown.pages = left.checked_sub(grown.rings_end())?.min(PAGES_LIMIT.into()) as u32;
         grown.maps_from = grown.pages_from.checked_add(grown.pages + gap as u32)?;
-        grown.history_bytes = match self.history_bytes == self.default_history_bytes() {
+        grown.history_bytes = match self.has_default_history() {
             true => grown.default_history_bytes(),
             false => self.history_bytes,
         };
         (grown.is_valid() && grown.pages >= self.pages && grown.room() > self.room()).then_some(grown)
     }
 
-    /// The same layout with another size of the history.
+    /// The same layout with a fixed size of the history.
     #[must_use]
     pub const fn with_history(self, history_bytes: u64) -> Self {
         Self {
             history_bytes,
+            has_elastic_history: false,
+            ..self
+        }
+    }
+
+    /// The same blocks in another format, with the limits of that format.
+    const fn in_format(self, format: Format) -> Self {
+        Self {
+            format,
+            key_bytes: format.key_bytes() as u16,
+            list_length: format.list_length() as u16,
+            request_bytes: clamp(self.request_bytes as u64, 0, format.request_bytes() as u64) as u32,
+            has_elastic_history: false,
             ..self
         }
     }
@@ -252,22 +275,23 @@ impl Layout {
     /// The same new store in format 1, if that can describe it. Tests need such stores.
     #[doc(hidden)]
     pub fn in_first_format(self) -> Option<Self> {
-        Self {
-            format: Format::One,
-            ..self
-        }
-        .with_pages_behind_rings()
-        .filter(|_| !self.has_seats)
+        self.in_format(Format::One)
+            .with_pages_behind_rings()
+            .filter(|_| !self.has_seats)
     }
 
     /// The same new store in format 2. Tests need such stores.
     #[doc(hidden)]
     #[must_use]
     pub const fn in_second_format(self) -> Self {
-        Self {
-            format: Format::Two,
-            ..self
-        }
+        self.in_format(Format::Two)
+    }
+
+    /// The same new store in format 3. Tests need such stores.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn in_third_format(self) -> Self {
+        self.in_format(Format::Three)
     }
 
     /// The version of the store's format.
@@ -275,9 +299,9 @@ impl Layout {
         self.format as u32
     }
 
-    /// Whether no upgrade is due.
+    /// Whether no upgrade is due. The newest format for firmware is 3.
     pub const fn has_newest_format(&self) -> bool {
-        matches!(self.format, Format::Three)
+        self.version() >= self.newest_format() as u32
     }
 
     /// Whether the store has [private values](crate::store::Extension::SetPrivate).
@@ -287,7 +311,23 @@ impl Layout {
 
     /// The longest key.
     pub const fn key_bytes(&self) -> usize {
-        self.format.key_bytes()
+        self.key_bytes as usize
+    }
+
+    /// The most compares of a transaction, and the most operations in each of its two lists.
+    pub const fn list_length(&self) -> usize {
+        self.list_length as usize
+    }
+
+    /// Whether the store has format 4. It is a constant `false` without the feature `store-large`,
+    /// so firmware has no code that depends on it.
+    pub const fn is_large(&self) -> bool {
+        SERVES_LARGE && matches!(self.format, Format::Four)
+    }
+
+    /// Whether the history may use free space. Otherwise it has a fixed size.
+    pub const fn has_elastic_history(&self) -> bool {
+        self.is_large() && self.has_elastic_history
     }
 
     /// The longest request.
@@ -334,8 +374,11 @@ impl Layout {
 
     const fn has_valid_sizes(&self) -> bool {
         let limit = Scale::limit(self.format);
-        matches!(self.request_bytes(), REQUEST_BYTES_MIN..=REQUEST_BYTES_LIMIT)
-            && is_within(self.zone_pages, ZONE_PAGES_MIN, limit.zone_pages)
+        is_within(
+            self.request_bytes,
+            REQUEST_BYTES_MIN as u32,
+            self.format.request_bytes() as u32,
+        ) && is_within(self.zone_pages, ZONE_PAGES_MIN, limit.zone_pages)
             && is_within(self.ring_blocks, self.ring_blocks_min(), limit.ring_blocks)
             && is_within(
                 self.pages,
@@ -374,7 +417,7 @@ impl Layout {
         [0, OLD_LABEL, LAST_LABEL, self.page(0)].into_iter().take(count)
     }
 
-    /// What block [`OLD_LABEL`] of a store in format 3 shows to releases before 0.4.0. Their clients
+    /// What block [`OLD_LABEL`] shows to releases that do not know the format. Their clients
     /// find the limits in it, and can use the store. Their leaders and tools refuse it, because its
     /// maps lie behind the end of the volume. `None` if the volume is too large for that.
     pub(super) fn for_older_clients(&self, reserved_blocks: u64) -> Option<Self> {
@@ -410,7 +453,7 @@ impl Layout {
     pub(super) const fn log_copies(&self) -> u64 {
         match self.format {
             Format::One => 1,
-            Format::Two | Format::Three => COPIES,
+            Format::Two | Format::Three | Format::Four => COPIES,
         }
     }
 

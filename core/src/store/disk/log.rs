@@ -37,7 +37,7 @@ impl RecordHead {
     pub(super) const fn bytes(format: Format) -> usize {
         match format {
             Format::One => 29 + Outcome::BYTES,
-            Format::Two | Format::Three => 45 + Outcome::BYTES,
+            Format::Two | Format::Three | Format::Four => 45 + Outcome::BYTES,
         }
     }
 

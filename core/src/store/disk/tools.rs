@@ -18,7 +18,7 @@ use super::{Context, Wave};
 use crate::bounds::COUNTER_MAX;
 use crate::format::{Kind, SuperBlock};
 use crate::platform::checksum::Checksum;
-use crate::store::limits::{Block, Format};
+use crate::store::limits::Block;
 use crate::store::protocol::bytes::Input;
 use crate::store::rules::{Generation, LogName, Marker, RootName, Rules, SLOTS, TURNS};
 use crate::store::tree::Link;
@@ -96,7 +96,7 @@ impl Codec {
     /// The same store in the newest format. Its pages stay, but it has fewer [`places`](Self::places).
     #[must_use]
     pub const fn upgraded(mut self) -> Self {
-        self.layout.format = Format::Three;
+        self.layout = self.layout.upgraded();
         self
     }
 

@@ -1,0 +1,93 @@
+//! Plans and upgrades stores for hosts with ample memory: format 4.
+
+use super::{LOG_BYTES, Layout, RecordHead, Scale};
+use crate::bounds::BLOCK_BYTES;
+use crate::clamp;
+use crate::store::limits::{Format, LARGE_REQUEST_BYTES_LIMIT, REQUEST_BYTES_LIMIT, SERVES_LARGE};
+
+/// A build plans only what it can lead.
+const FORMAT: Format = if SERVES_LARGE { Format::Four } else { Format::Three };
+
+/// The rings take eight times the longest request. So the share falls from a 32nd to a 48th of the
+/// store once etcd's default fits, and a volume of 512 MiB reaches the highest limit.
+const fn default_request_bytes(blocks: u64) -> u64 {
+    let small: u64 = clamp(blocks / 32, 0, (REQUEST_BYTES_LIMIT / BLOCK_BYTES) as u64);
+    clamp(
+        blocks / 48,
+        small,
+        (LARGE_REQUEST_BYTES_LIMIT / BLOCK_BYTES) as u64,
+    ) * BLOCK_BYTES as u64
+}
+
+impl Layout {
+    /// Lays out a store [for large caches](Self::for_large_caches) in at most this many blocks.
+    /// `request_bytes` is kept within [`LARGE_REQUEST_BYTES_LIMIT`]. By default it follows the size.
+    ///
+    /// # Errors
+    /// The number of blocks needed, if there are fewer.
+    pub fn plan_large(blocks: u64, request_bytes: Option<usize>) -> Result<Self, u64> {
+        let fit = |blocks: u64| {
+            let bytes: u64 = request_bytes.map_or(default_request_bytes(blocks), |bytes| bytes as u64);
+            Self::fit_large(blocks, bytes)
+        };
+        fit(blocks).ok_or_else(|| {
+            (blocks..u64::MAX)
+                .find(|&more| fit(more).is_some())
+                .unwrap_or(u64::MAX)
+        })
+    }
+
+    /// Plans the same blocks again, for servers with a cache of about 30 MiB. A store above 128 MiB
+    /// then makes fewer checkpoints. A server with a small cache would need seconds to recover it.
+    /// With the feature `store-large`, the store has format 4, which firmware cannot lead.
+    #[must_use]
+    pub fn for_large_caches(self) -> Self {
+        Self::fit_large(self.blocks(), self.request_bytes.into()).unwrap_or(Self {
+            has_small_caches: false,
+            ..self
+        })
+    }
+
+    fn fit_large(blocks: u64, request_bytes: u64) -> Option<Self> {
+        Some(Self {
+            has_small_caches: false,
+            ..Self::fit(blocks, request_bytes, Scale::LARGE, FORMAT)?
+        })
+    }
+
+    pub(super) const fn newest_format(&self) -> Format {
+        if self.has_small_caches {
+            Format::Three
+        } else {
+            FORMAT
+        }
+    }
+
+    /// The same blocks in the newest format. A request limit that was the highest of the old format
+    /// rises to what the rings hold.
+    pub(in crate::store::disk) const fn upgraded(self) -> Self {
+        if self.has_newest_format() {
+            return self;
+        }
+        let mut new: Self = self.in_format(self.newest_format());
+        new.has_elastic_history = new.is_large() && self.has_default_history();
+        if self.request_bytes() == REQUEST_BYTES_LIMIT {
+            new.request_bytes = new.request_bytes_in_place() as u32;
+        }
+        new
+    }
+
+    /// The highest request limit that needs no larger rings.
+    pub const fn request_bytes_in_place(&self) -> usize {
+        let by_ring: u32 = self.record_blocks() + (self.ring_blocks - self.ring_blocks_min()) / 2;
+        let by_pages: u32 = (self.pages - 8 * self.zone_pages) / 4;
+        let blocks: u64 = clamp(by_ring as u64, 0, by_pages as u64);
+        let bytes: u64 = blocks * LOG_BYTES as u64 - RecordHead::bytes(Format::One) as u64;
+        let whole: u64 = bytes - bytes % BLOCK_BYTES as u64;
+        clamp(
+            whole,
+            self.request_bytes as u64,
+            self.format.request_bytes() as u64,
+        ) as usize
+    }
+}
