@@ -13,7 +13,7 @@ use super::{HeapMemory, HostEvent, Notice, Steer, Steering};
 
 const CACHE_PAGES: usize = 7_424;
 const LOG_BYTES: usize = 1 << 20;
-const REQUESTS_BYTES: usize = 4 << 20;
+const REQUESTS_BYTES: usize = 12 << 20;
 const CALLS: usize = 2_048;
 
 const _: () = assert!(REQUESTS_BYTES >= REQUEST_BYTES_LIMIT);
@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_largest_store_fits_into_48_mib_and_a_store_that_is_off_has_no_memory() {
+    fn the_largest_store_fits_into_56_mib_and_a_store_that_is_off_has_no_memory() {
         let layout = ostrakon_core::store::Layout::plan(u64::MAX >> 16).unwrap();
         let needs = Needs {
             map_bytes: 2 * layout.map_bytes(),
@@ -136,7 +136,7 @@ mod tests {
         let mut heap = StoreHeap::default();
         heap.prepare(&needs);
         assert!(heap.areas().meets(&needs));
-        assert!(bytes(&heap) <= 48 << 20, "{}", bytes(&heap));
+        assert!(bytes(&heap) <= 56 << 20, "{}", bytes(&heap));
         heap.release();
         assert!(!heap.areas().meets(&needs));
         assert_eq!(bytes(&heap), 0);
