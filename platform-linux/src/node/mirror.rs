@@ -56,6 +56,7 @@ pub(super) fn mirror_options(
         witness: options.device.clone(),
         // Without them, the election begins as if nobody were mounted.
         front: mirror::read(volume.device(), BlockNo(0), state.geometry.reserved.0).unwrap_or_default(),
+        io_delay: options.pretence.io_delay,
         stall_files: [
             options.pretence.copy_stall_file.clone(),
             options.pretence.io_stall_file.clone(),

@@ -64,6 +64,8 @@ pub(crate) struct MirrorOptions {
     pub(crate) front: Vec<u8>,
     /// For tests: see [`DeviceFile::set_stall`]. The first one is for the copy.
     pub(crate) stall_files: [Option<PathBuf>; 2],
+    /// For benchmarks: see [`DeviceFile::set_delay`].
+    pub(crate) io_delay: std::time::Duration,
     pub(crate) liaison: Arc<Liaison>,
 }
 
@@ -92,6 +94,7 @@ impl Mirrored {
             witness,
             front,
             stall_files,
+            io_delay,
             liaison,
         } = options;
         let (now, time) = (clock::now(), clock::std_duration(settings.write_time_max));
@@ -107,6 +110,7 @@ impl Mirrored {
                         .map_err(|error| error.to_string())?,
                 };
                 file.set_stall(stall.clone());
+                file.set_delay(io_delay);
                 Ok(file)
             };
             Drive::start(device, &path, Box::new(open), time, Arc::clone(wake))
