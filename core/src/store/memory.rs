@@ -72,6 +72,10 @@ impl Areas<'_> {
 pub trait StoreMemory {
     /// This mount leads a volume that has a store. The platform may allocate now.
     fn prepare(&mut self, _needs: &Needs) {}
+    /// Like [`prepare`](Self::prepare), for a platform that sizes its cache by the store.
+    fn prepare_for(&mut self, _layout: &Layout, needs: &Needs) {
+        self.prepare(needs);
+    }
     /// The memory. From `prepare` to `release` it must stay the same, and only the store may change it.
     fn areas(&mut self) -> Areas<'_>;
     /// The store has stopped. The platform may free the memory.

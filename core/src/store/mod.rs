@@ -270,7 +270,7 @@ impl<M: StoreMemory> Store<M> {
             }
         }
         let needs = Needs::of(&layout, opening.site.clients);
-        self.memory.prepare(&needs);
+        self.memory.prepare_for(&layout, &needs);
         if !self.memory.areas().has(layout.cache_pages_min(), &needs) {
             self.memory.release();
             self.notices.tell(Notice::LacksMemory(needs));

@@ -1,9 +1,11 @@
-//! Begins to read the pages that a range needs next. Otherwise the range would wait for the device
-//! at each page.
+//! Begins to read the pages that a range or a watch needs next. Otherwise it would wait for the
+//! device at each page.
 
 use super::Data;
-use super::rows::{self, Stamp};
-use crate::store::protocol::request::{Detail, Range};
+use super::rows::{self, Change, Stamp, Table};
+use super::shortcut::Past;
+use crate::store::limits::SERVES_LARGE;
+use crate::store::protocol::request::{Detail, Keys, Range, Watch};
 use crate::store::tree::{Flow, Link, RowKey, Scanned, Stall, pass};
 
 /// A leaf that is not read yet counts as this many keys of a range's limit.
@@ -37,19 +39,43 @@ impl<'d, 'a, 'b> Lookout<'d, 'a, 'b> {
         }
     }
 
-    /// Asks for the rest of a value, and then for `keys_left` keys from the cursor on. Returns
-    /// whether a later search may find more to read.
+    /// Asks for the rest of a value, and then for `keys_left` keys from the cursor on, as they were
+    /// before the stamp. Returns whether a later search may find more to read.
     pub(super) fn search(
         mut self,
-        range: &Range<'_>,
+        query: (&Range<'_>, Stamp),
         rest: Option<ChunkOf>,
         cursor: RowKey,
         keys_left: u64,
     ) -> bool {
         if rest.is_none_or(|rest| self.ask_for_value(rest).is_some()) {
-            self.ask_for_keys(range, cursor, keys_left);
+            self.ask_for_keys(query, cursor, keys_left);
         }
         self.has_missed
+    }
+
+    /// Like [`search`](Self::search), for a range that needs only the leaves of its keys.
+    pub(super) fn search_leaves(self, keys: Keys<'_>, cursor: RowKey, keys_left: u64) -> bool {
+        let within = |row: &[u8]| Table::Keys.within(row).is_some_and(|key| !keys.ends_before(key));
+        let leaves = keys_left.div_ceil(KEYS_PER_LEAF).min(self.leaves_left as u64) as usize;
+        self.data.tree.read_leaves_ahead(cursor, &within, leaves, leaves)
+    }
+
+    /// The same for a watch. It looks for further long values only while it sends one.
+    pub(super) fn search_history(
+        mut self,
+        watch: &Watch<'_>,
+        rest: Option<ChunkOf>,
+        mut cursor: RowKey,
+    ) -> bool {
+        if rest.is_some_and(|rest| self.ask_for_value(rest).is_some()) {
+            self.ask_for_changes(watch, &mut cursor);
+        }
+        let (within, leaves) = (
+            |row: &[u8]| Table::History.within(row).is_some(),
+            self.leaves_left,
+        );
+        self.data.tree.read_leaves_ahead(cursor, &within, leaves, leaves) || self.has_missed
     }
 
     /// `None` ends the search, here and below.
@@ -60,17 +86,27 @@ impl<'d, 'a, 'b> Lookout<'d, 'a, 'b> {
         (has_reads && self.leaves_left > 0).then_some(())
     }
 
-    fn ask_for_keys(&mut self, range: &Range<'_>, mut cursor: RowKey, mut keys_left: u64) -> Option<()> {
+    fn ask_for_keys(
+        &mut self,
+        (range, before): (&Range<'_>, Stamp),
+        mut cursor: RowKey,
+        mut keys_left: u64,
+    ) -> Option<()> {
         while keys_left > 0 {
             self.step()?;
             let mut value = None;
             let scanned = self.data.scan_keys(range.keys, &mut cursor, |_, version| {
                 keys_left = keys_left.saturating_sub(version.exists().into());
                 let has_chunks = range.detail == Detail::Values && version.chunks() > 0;
-                value = has_chunks.then_some((version.stamp, version.value_bytes));
-                if has_chunks { Flow::Stop } else { Flow::Next }
+                let stops = has_chunks || SERVES_LARGE && version.stamp >= before;
+                value = stops.then_some((version.stamp, version.value_bytes));
+                if stops { Flow::Stop } else { Flow::Next }
             });
             match (scanned, value) {
+                (Ok(Scanned::Stopped), Some((stamp, _))) if SERVES_LARGE && stamp >= before => {
+                    self.ask_for_old_version((range, before), &cursor, stamp)?;
+                    pass(&mut cursor);
+                }
                 (Ok(Scanned::Stopped), Some(value)) => {
                     pass(&mut cursor);
                     self.ask_for_value((value, 0))?;
@@ -84,6 +120,60 @@ impl<'d, 'a, 'b> Lookout<'d, 'a, 'b> {
             }
         }
         None
+    }
+
+    fn ask_for_old_version(
+        &mut self,
+        (range, before): (&Range<'_>, Stamp),
+        row: &[u8],
+        mut stamp: Stamp,
+    ) -> Option<()> {
+        let keys = range.keys;
+        self.leaves_left -= 1;
+        while let Ok(reached) = self.data.shortcut(Past { keys, before }, row, stamp) {
+            match reached.replaced {
+                Some(value) if range.detail == Detail::Values => return self.ask_for_value((value, 0)),
+                None if reached.stamp < stamp => stamp = reached.stamp,
+                _ => return Some(()),
+            }
+            self.step()?;
+        }
+        self.has_missed = true;
+        Some(())
+    }
+
+    /// Asks for the long values that a watch reports after the change at the cursor.
+    fn ask_for_changes(&mut self, watch: &Watch<'_>, cursor: &mut RowKey) -> Option<()> {
+        Table::History.within(cursor)?;
+        cursor.push(0).ok()?;
+        loop {
+            self.step()?;
+            let mut values: [Option<(Stamp, u32)>; 2] = [None; 2];
+            let scanned = self.data.tree.scan(cursor, &mut |row, value| {
+                if let Some(change) =
+                    Change::decode(row, value).filter(|change| watch.keys.contains(change.key))
+                {
+                    values =
+                        [(watch.previous, change.old), (true, change.new)].map(|(is_wanted, version)| {
+                            (is_wanted && version.chunks() > 0)
+                                .then_some((version.stamp, version.value_bytes))
+                        });
+                }
+                Some(if values == [None; 2] {
+                    Flow::Next
+                } else {
+                    Flow::Stop
+                })
+            });
+            match scanned.ok()? {
+                Scanned::Stopped => pass(cursor),
+                Scanned::More => self.leaves_left -= 1,
+                Scanned::End => return None,
+            }
+            for value in values.into_iter().flatten() {
+                self.ask_for_value((value, 0))?;
+            }
+        }
     }
 
     fn ask_for_value(&mut self, ((stamp, value_bytes), first): ChunkOf) -> Option<()> {

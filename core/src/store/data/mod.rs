@@ -7,7 +7,8 @@
 //! - `compare`: the conditions of a transaction.
 //! - `apply`: carries out a record of the log.
 //! - `answer`: reads the pieces of an answer, at the revision of its request.
-//! - `ahead`: begins to read the pages that a range needs next.
+//! - `ahead`: begins to read the pages that a range or a watch needs next.
+//! - `shortcut`: finds an old version without undoing every later change.
 //! - `leases`: their time.
 //! - `private`: the values that are no keys.
 //! - `sieve`: spares idle watches the reading.
@@ -26,6 +27,7 @@ mod leases;
 pub(super) mod mend;
 mod private;
 mod rows;
+mod shortcut;
 mod sieve;
 mod sweep;
 pub(super) mod tools;

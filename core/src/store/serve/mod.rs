@@ -198,11 +198,7 @@ impl Run {
         let tree = Tree {
             root: &mut tree.root,
             birth: &mut tree.birth,
-            cache: Cache {
-                state: &mut tree.cache,
-                frames,
-                pages,
-            },
+            cache: Cache::new(&mut tree.cache, frames, pages),
             space: Space {
                 state: &mut tree.space,
                 map,

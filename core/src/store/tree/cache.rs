@@ -1,14 +1,18 @@
 //! The pages in memory. Each has a *frame* that says what it is.
 
+use super::hints::{Hints, tree_pages};
 use super::page::{Link, Page};
 use super::{End, Stall};
-use crate::store::limits::{Block, CACHE_PAGES_MIN, NONE, READS_LIMIT, cache_pages_for};
+use crate::store::limits::{Block, CACHE_PAGES_MIN, NONE, READS_LIMIT, SERVES_LARGE, cache_pages_for};
 
 /// Frames that changes leave to readers.
 const FRAMES_FOR_READERS: usize = 8;
 
 /// An inner page that is not used stays up to this many times as long as a leaf.
 const INNER_PASSES_MAX: usize = 16;
+
+/// Writes alone fill no more frames than this, so that a larger cache takes memory only when reads miss.
+const FRAMES_FOR_WRITES: usize = 7_168;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum State {
@@ -101,6 +105,8 @@ struct Load {
 #[repr(C)]
 pub(in crate::store) struct CacheState {
     empty: u32,
+    /// The frames from here on were never used. They end the list of empty frames.
+    untouched: u32,
     dirty: List,
     frozen: List,
     /// The next frozen frame to write.
@@ -125,9 +131,11 @@ impl CacheState {
         for (frame, index) in frames.iter_mut().zip(0_u32..) {
             (frame.state, frame.bucket, frame.next) = (State::Empty, NONE, index + 1);
         }
-        frames.last_mut().into_iter().for_each(|last| last.next = NONE);
+        let last = frames.get_mut(tree_pages(frames.len()).wrapping_sub(1));
+        last.into_iter().for_each(|last| last.next = NONE);
         Self {
             empty: 0,
+            untouched: 0,
             dirty: List::EMPTY,
             frozen: List::EMPTY,
             unwritten: NONE,
@@ -172,7 +180,21 @@ pub(in crate::store) struct Cache<'a> {
     pub(in crate::store) pages: &'a mut [Block],
 }
 
-impl Cache<'_> {
+impl<'a> Cache<'a> {
+    pub(in crate::store) fn new(
+        state: &'a mut CacheState,
+        frames: &'a mut [Frame],
+        pages: &'a mut [Block],
+    ) -> Self {
+        let (frames, _) = frames.split_at_mut(tree_pages(frames.len()));
+        Self { state, frames, pages }
+    }
+
+    /// `None` in a small cache.
+    pub(in crate::store) fn hints(&mut self) -> Option<Hints<'_>> {
+        Hints::of(self.pages.get_mut(self.frames.len()..)?)
+    }
+
     pub(super) fn page(&self, frame: u32) -> &Page {
         Page::of(&self.pages[frame as usize])
     }
@@ -239,7 +261,7 @@ impl Cache<'_> {
         if self.spare() == 0 || self.state.reads_left() == 0 {
             return;
         }
-        let (frame, stage, follower) = (self.evict(), LoadStage::Due, None);
+        let (frame, stage, follower) = (self.evict(true), LoadStage::Due, None);
         self.enter(frame, link, State::Loading);
         let free = self.state.loads.iter_mut().find(|load| load.is_none());
         *free.expect("reads are counted") = Some(Load {
@@ -257,7 +279,7 @@ impl Cache<'_> {
         if self.state.loading == 0 {
             return None;
         }
-        let (first, place, stage) = self.issue(|stage, _| stage != LoadStage::Issued)?;
+        let (mut first, mut place, stage) = self.issue(|stage, _| stage != LoadStage::Issued)?;
         let (mut last, mut count) = (first, 1);
         while stage == LoadStage::Due
             && (count as usize) < pages_max
@@ -265,6 +287,15 @@ impl Cache<'_> {
         {
             self.state.loads[usize::from(last)].as_mut()?.follower = Some(next);
             (last, count) = (next, count + 1);
+        }
+        // The history takes its places in descending order.
+        while SERVES_LARGE
+            && stage == LoadStage::Due
+            && (count as usize) < pages_max
+            && let Some((lower, ..)) = self.issue(|stage, at| stage == LoadStage::Due && at + 1 == place)
+        {
+            self.state.loads[usize::from(lower)].as_mut()?.follower = Some(first);
+            (first, place, count) = (lower, place - 1, count + 1);
         }
         Some((first, place, count))
     }
@@ -401,7 +432,9 @@ impl Cache<'_> {
 
     /// Makes a dirty frame for a new page. It evicts a clean page if no frame is empty.
     pub(super) fn add(&mut self, link: Link, end: End) -> u32 {
-        let frame = self.evict();
+        let touched = self.state.untouched as usize;
+        let pinned = self.frames.len() - self.spare();
+        let frame = self.evict(touched < FRAMES_FOR_WRITES.max(pinned + FRAMES_FOR_WRITES / 8));
         self.enter_dirty(frame, link, end);
         frame
     }
@@ -530,14 +563,23 @@ impl Cache<'_> {
     }
 
     /// Takes an empty frame, or evicts a page that was not used lately.
-    fn evict(&mut self) -> u32 {
+    fn evict(&mut self, may_grow: bool) -> u32 {
         assert!(self.spare() > 0, "a change checks its room first");
-        if let Some(frame) = self.frames.get(self.state.empty as usize) {
+        let grows = SERVES_LARGE && self.state.empty == self.state.untouched;
+        if (may_grow || !grows)
+            && let Some(frame) = self.frames.get(self.state.empty as usize)
+        {
+            self.state.untouched += u32::from(grows);
             return core::mem::replace(&mut self.state.empty, frame.next);
         }
+        let touched = if grows {
+            self.state.untouched as usize
+        } else {
+            self.frames.len()
+        };
         loop {
             let index = self.state.hand;
-            self.state.hand = (index + 1) % self.frames.len();
+            self.state.hand = (index + 1) % touched;
             let frame = &mut self.frames[index];
             if matches!(frame.state, State::Clean | State::Damaged) {
                 let Some(passes) = frame.passes.checked_sub(1) else {

@@ -4,14 +4,18 @@
 //!
 //! - `page`: one page.
 //! - `cache`: the pages in memory.
+//! - `hints`: a lossy hash table beside them.
+//! - `ahead`: reads consecutive leaves ahead.
 //! - `space`: which places are used, and which ones this server may write.
 //! - `change`: inserts and removes rows.
 //! - `pack`: closes the gaps in leaves.
 //! - `prune`: takes damaged pages out of the tree.
 //! - `tools`: single pages, for programs that work without a leader.
 
+mod ahead;
 mod cache;
 mod change;
+mod hints;
 mod pack;
 mod page;
 mod prune;
@@ -20,6 +24,7 @@ pub(super) mod tools;
 
 pub use cache::Frame;
 pub(super) use cache::{Cache, CacheState};
+pub(super) use hints::Hint;
 pub(super) use pack::Packer;
 pub(super) use page::{Link, Page, ROOM, ROW_BYTES_MAX, RowTest, row_bytes};
 pub(super) use prune::Walk;

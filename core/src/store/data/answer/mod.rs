@@ -4,12 +4,14 @@
 //! with the history. So an answer is only a position, however long it is and however slowly it is
 //! taken.
 
+mod ahead;
 mod private;
 mod watch;
 
-use super::ahead::Lookout;
 use super::rows::{self, Change, Stamp, Table, Version};
+use super::shortcut::Past;
 use super::{Data, Halt};
+use crate::store::limits::SERVES_LARGE;
 use crate::store::protocol::answer::{Failure, Piece, Role};
 use crate::store::protocol::bytes::{Input, Output};
 use crate::store::protocol::extension::Extension;
@@ -276,40 +278,6 @@ impl Answer {
         }
     }
 
-    /// Reads ahead after a frame that waits for a page, and again while pages are missing.
-    pub(in crate::store) fn read_ahead(
-        &mut self,
-        data: &mut Data<'_, '_>,
-        request: &Parsed<'_>,
-        waits: bool,
-    ) {
-        let is_due = waits || self.ahead_in == 1;
-        self.ahead_in = self.ahead_in.saturating_sub(1);
-        if is_due
-            && let Parsed::Txn(txn) = request
-            && let Some((op, _)) = txn.ops(self.outcome().succeeded).at(self.offset)
-            && let Some(Query { range, .. }) = self.query(op)
-        {
-            let rest = match self.stage {
-                Stage::Chunk(value, index) => Some((value, index)),
-                Stage::Scan => None,
-                _ => return,
-            };
-            let mut cursor = self.cursor.clone();
-            if self.items > 0 {
-                pass(&mut cursor);
-            }
-            let keys_left = if range.limit == 0 {
-                u64::MAX
-            } else {
-                range.limit - self.count
-            };
-            // A leaf fills about four frames, so a quarter of the leaves are given by then.
-            let frames = data.tree.cache.state.leaves_ahead() as u8;
-            self.ahead_in = frames * u8::from(Lookout::new(data).search(&range, rest, cursor, keys_left));
-        }
-    }
-
     fn give(&mut self, out: &mut Output<'_>, piece: &Piece<'_>, then: Stage) -> Read {
         if !self.place.give(out, piece) {
             return Read::Full;
@@ -438,6 +406,11 @@ impl Answer {
         stamp: Stamp,
         out: &mut Output<'_>,
     ) -> Result<Read, Stall> {
+        let (keys, before) = (query.range.keys, query.before);
+        let stamp = match SERVES_LARGE {
+            true => data.shortcut(Past { keys, before }, &self.cursor, stamp)?.stamp,
+            false => stamp,
+        };
         let (row, state) = (
             stamp.history(&self.cursor[1..]),
             (&mut self.place, &mut self.count),

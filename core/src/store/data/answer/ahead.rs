@@ -1,0 +1,53 @@
+//! Decides when an answer reads ahead, and from where.
+
+use super::{Answer, Query, Stage};
+use crate::store::data::Data;
+use crate::store::data::ahead::Lookout;
+use crate::store::limits::SERVES_LARGE;
+use crate::store::protocol::request::{Detail, Parsed};
+use crate::store::tree::pass;
+
+impl Answer {
+    /// Reads ahead after a frame that waits for a page, and again while pages are missing.
+    pub(in crate::store) fn read_ahead(
+        &mut self,
+        data: &mut Data<'_, '_>,
+        request: &Parsed<'_>,
+        waits: bool,
+    ) {
+        let is_due = waits || self.ahead_in == 1;
+        self.ahead_in = self.ahead_in.saturating_sub(1);
+        let (rest, is_undoing) = match self.stage {
+            _ if !is_due => return,
+            Stage::Chunk(value, index) => (Some((value, index)), false),
+            Stage::Scan => (None, false),
+            Stage::Before(_) if SERVES_LARGE => (None, true),
+            _ => return,
+        };
+        // A leaf fills about four frames, so a quarter of the leaves are given by then. An answer
+        // that sends nothing passes many leaves per frame.
+        let frames = data.tree.cache.state.leaves_ahead() as u8;
+        let frames_if = |sends: bool| if sends { frames } else { 1 };
+        let (lookout, mut cursor) = (Lookout::new(data), self.cursor.clone());
+        if SERVES_LARGE && let Parsed::Watch(watch) = request {
+            self.ahead_in = frames_if(self.count > 0) * u8::from(lookout.search_history(watch, rest, cursor));
+        } else if let Parsed::Txn(txn) = request
+            && let Some((op, _)) = txn.ops(self.outcome().succeeded).at(self.offset)
+            && let Some(Query { range, before, .. }) = self.query(op)
+        {
+            if self.items > 0 {
+                pass(&mut cursor);
+            }
+            let keys_left = match range.limit {
+                0 => u64::MAX,
+                limit => limit - self.count,
+            };
+            self.ahead_in = if SERVES_LARGE && range.detail != Detail::Values && !is_undoing {
+                frames_if(range.detail == Detail::Keys)
+                    * u8::from(lookout.search_leaves(range.keys, cursor, keys_left))
+            } else {
+                frames * u8::from(lookout.search((&range, before), rest, cursor, keys_left))
+            };
+        }
+    }
+}

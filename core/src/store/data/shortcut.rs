@@ -1,0 +1,153 @@
+//! Speeds up reads at an old revision.
+//!
+//! A key's old version is in the history row of its first change after that revision. Walking back
+//! from the newest change finds that row quickly if the key seldom changes. Scanning the history
+//! forward finds it quickly if the key changes often. So each backward hop that falls short pays for
+//! a little forward scanning, and both leave their findings in the cache's hints.
+
+use super::Data;
+use super::rows::{Change, Stamp, Table};
+use crate::store::limits::KEY_BYTES_MAX;
+use crate::store::protocol::bytes::{Input, Output};
+use crate::store::protocol::request::Keys;
+use crate::store::tree::{Flow, Hint, Scanned, Stall};
+
+/// Cached leaves that the forward scan passes per hop.
+const LEAVES_PER_HOP: usize = 8;
+/// Reads that it starts per hop.
+const READS_PER_HOP: usize = 2;
+/// The first changes that it collects before it writes their hints.
+const FINDS_MAX: usize = 32;
+
+/// Some keys as they were before a stamp.
+#[derive(Clone, Copy)]
+pub(super) struct Past<'a> {
+    pub(super) keys: Keys<'a>,
+    pub(super) before: Stamp,
+}
+
+/// A change of a key, not before the stamp of a [`Past`].
+#[derive(Clone, Copy)]
+pub(super) struct Reached {
+    pub(super) stamp: Stamp,
+    /// If it is known to be the first such change: the stamp and length of the value that it replaced.
+    pub(super) replaced: Option<(Stamp, u32)>,
+}
+
+impl Past<'_> {
+    fn name(&self, parts: &[&[u8]]) -> u64 {
+        let mix = |hash: u64, word: u64| {
+            let product = (hash ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+            product ^ (product >> 32)
+        };
+        let word = |bytes: &[u8]| bytes.iter().fold(0, |word, &byte| (word << 8) | u64::from(byte));
+        let seed = mix(mix(0, self.before.revision), self.before.op.into());
+        parts.iter().fold(seed, |hash, part| {
+            mix(part.chunks(8).map(word).fold(hash, mix), part.len() as u64)
+        })
+    }
+
+    /// Names the position of the forward scan.
+    fn scan_name(&self) -> u64 {
+        match self.keys {
+            Keys::One(key) => self.name(&[key, key]),
+            Keys::Between(start, end) => self.name(&[start, end]),
+            Keys::From(start) => self.name(&[start, &[]]),
+            Keys::Prefix(prefix) => self.name(&[&[], prefix]),
+        }
+    }
+}
+
+impl Data<'_, '_> {
+    /// Gets closer to the first change of the key of this row, starting at its change `stamp`.
+    pub(super) fn shortcut(&mut self, past: Past<'_>, row: &[u8], stamp: Stamp) -> Result<Reached, Stall> {
+        let unknown = |stamp: Stamp| Reached {
+            stamp,
+            replaced: None,
+        };
+        let key = Table::Keys.within(row).filter(|key| key.len() <= KEY_BYTES_MAX);
+        let (Some(_), Some(key)) = (self.tree.cache.hints(), key) else {
+            return Ok(unknown(stamp));
+        };
+        let name = past.name(&[key]);
+        let hint = self.hint(name).filter(|hint| (past.before..stamp).contains(hint));
+        let nearest = hint.unwrap_or(stamp);
+        let row = nearest.history(key);
+        let replaced = self.row(&row, |value| {
+            Change::decode(&row, value).map(|Change { old, .. }| (old.stamp, old.value_bytes))
+        });
+        match replaced {
+            Ok(Some((earlier, _))) if earlier >= past.before => {
+                self.set_hint(name, earlier);
+                self.scan_forward(past);
+                Ok(unknown(earlier))
+            }
+            Ok(replaced @ Some(_)) => Ok(Reached {
+                stamp: nearest,
+                replaced,
+            }),
+            Err(Stall::Wait) => Err(Stall::Wait),
+            // The hint is wrong, or the plain walk will report the damage.
+            Ok(None) | Err(Stall::Damaged(_)) => Ok(unknown(stamp)),
+        }
+    }
+
+    fn scan_forward(&mut self, past: Past<'_>) {
+        let name = past.scan_name();
+        let from = self
+            .hint(name)
+            .map_or(past.before, |stamp| stamp.max(past.before));
+        let (mut cursor, mut position) = (from.history(&[]), from);
+        let mut scanned = Ok(Scanned::More);
+        for _ in 0..LEAVES_PER_HOP {
+            let mut finds = heapless::Vec::<(u64, Stamp), FINDS_MAX>::new();
+            scanned = self.tree.scan(&mut cursor, &mut |row, value| {
+                let Some(Change { key, new, old }) = Change::decode(row, value) else {
+                    return Some(Flow::Next);
+                };
+                position = new.stamp;
+                let is_first = old.stamp < past.before && past.keys.contains(key);
+                let is_full = is_first && finds.push((past.name(&[key]), new.stamp)).is_err();
+                Some(if is_full { Flow::Stop } else { Flow::Next })
+            });
+            for (name, stamp) in finds {
+                self.set_hint(name, stamp);
+            }
+            if matches!(scanned, Ok(Scanned::End) | Err(_)) {
+                break;
+            }
+        }
+        match scanned {
+            Err(Stall::Wait) => {
+                let leaves = self.tree.cache.state.leaves_ahead();
+                self.tree
+                    .read_leaves_ahead(cursor, &|_| true, leaves, READS_PER_HOP);
+            }
+            // A stamp cannot name a position inside a large deletion.
+            Ok(Scanned::More | Scanned::Stopped) if position == from => {
+                position = Stamp::after(from.revision)
+            }
+            _ => {}
+        }
+        self.set_hint(name, position);
+    }
+
+    fn hint(&mut self, name: u64) -> Option<Stamp> {
+        let hint = self.tree.cache.hints()?.get(name)?;
+        let mut input = Input(&hint);
+        Some(Stamp {
+            revision: input.u64()?,
+            op: input.u16()? as _,
+        })
+    }
+
+    fn set_hint(&mut self, name: u64, stamp: Stamp) {
+        let mut hint = Hint::default();
+        Output::new(&mut hint)
+            .u64(stamp.revision)
+            .bytes(&stamp.op.to_le_bytes());
+        if let Some(mut hints) = self.tree.cache.hints() {
+            hints.set(name, hint);
+        }
+    }
+}

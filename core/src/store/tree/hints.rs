@@ -1,0 +1,58 @@
+//! A lossy hash table in the last pages of a large cache. Its initial bytes are arbitrary, and
+//! names can collide, so whoever uses a hint must verify it.
+
+use crate::store::limits::{Block, SERVES_LARGE};
+
+/// A smaller cache needs all its pages.
+const CACHE_PAGES_MIN: usize = 256;
+/// One in this many pages holds hints.
+const SHARE: usize = 32;
+
+const TAG_BYTES: usize = 6;
+const HINT_BYTES: usize = 10;
+const ENTRY_BYTES: usize = TAG_BYTES + HINT_BYTES;
+/// Entries per bucket, newest first.
+const WAYS: usize = 4;
+
+pub(in crate::store) type Hint = [u8; HINT_BYTES];
+
+pub(in crate::store) struct Hints<'a>(&'a mut [[[u8; ENTRY_BYTES]; WAYS]]);
+
+/// How many of a cache's pages hold the tree.
+pub(super) const fn tree_pages(cache_pages: usize) -> usize {
+    match SERVES_LARGE && cache_pages >= CACHE_PAGES_MIN {
+        true => cache_pages - cache_pages / SHARE,
+        false => cache_pages,
+    }
+}
+
+impl<'a> Hints<'a> {
+    pub(super) fn of(pages: &'a mut [Block]) -> Option<Self> {
+        let entries = pages.as_flattened_mut().as_chunks_mut().0;
+        (SERVES_LARGE && !entries.is_empty()).then_some(Self(entries.as_chunks_mut().0))
+    }
+
+    /// The bucket of a name, and the name's index in it.
+    fn find(&self, name: u64) -> (usize, Option<usize>) {
+        let bucket = (((name >> 32) * self.0.len() as u64) >> 32) as usize;
+        let tag = &name.to_le_bytes()[..TAG_BYTES];
+        (
+            bucket,
+            self.0[bucket].iter().position(|entry| entry.starts_with(tag)),
+        )
+    }
+
+    /// `name` is a hash, here and below.
+    pub(in crate::store) fn get(&self, name: u64) -> Option<Hint> {
+        let (bucket, index) = self.find(name);
+        self.0[bucket][index?].last_chunk().copied()
+    }
+
+    pub(in crate::store) fn set(&mut self, name: u64, hint: Hint) {
+        let (bucket, index) = self.find(name);
+        let entries = &mut self.0[bucket];
+        entries.copy_within(..index.unwrap_or(WAYS - 1), 1);
+        entries[0][..TAG_BYTES].copy_from_slice(&name.to_le_bytes()[..TAG_BYTES]);
+        entries[0][TAG_BYTES..].copy_from_slice(&hint);
+    }
+}
