@@ -28,6 +28,8 @@ pub(super) struct Fitness {
     hand_over_at: Instant,
     /// The hand-overs since this voter was last connected, up to [`HAND_OVER_DOUBLINGS_MAX`].
     hand_overs: u8,
+    /// The backend cannot serve this volume.
+    is_backend_unfit: bool,
     spares: SpareCount,
     sharing: Sharing,
 }
@@ -37,9 +39,14 @@ impl Fitness {
         cut_off_at: Instant::NEVER,
         hand_over_at: Instant(0),
         hand_overs: 0,
+        is_backend_unfit: false,
         spares: SpareCount::NEW,
         sharing: Sharing::NEW,
     };
+
+    const fn is_backend_unfit(&self) -> bool {
+        cfg!(feature = "store") && self.is_backend_unfit
+    }
 }
 
 impl<M: Memory, S: Service> Mount<M, S> {
@@ -113,7 +120,10 @@ impl<M: Memory, S: Service> Mount<M, S> {
         let sees_writes = self.shares_disk().unwrap_or(self.served.is_some());
         if !sees_writes || election.disk_trouble().is_some() {
             Readiness::Unfit
-        } else if election.is_willing(now) && (!self.has_seats() || election.may_use_seat()) {
+        } else if election.is_willing(now)
+            && !self.fitness.is_backend_unfit()
+            && (!self.has_seats() || election.may_use_seat())
+        {
             Readiness::Leads
         } else {
             Readiness::Votes
@@ -145,8 +155,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
     }
 
-    /// Counts the spares of a leader, and hands over if it is unreachable. A leader has several
-    /// turns a second, so this needs no deadline.
+    /// Counts the spares of a leader, and hands over if it is unreachable or cannot serve. A leader
+    /// has several turns a second, so this needs no deadline.
     pub(super) fn watch_spares(&mut self, now: Instant) {
         let serves =
             self.served.is_some_and(|served| served.stays()) && self.server.state() == State::Serving;
@@ -160,12 +170,21 @@ impl<M: Memory, S: Service> Mount<M, S> {
                 election.tell(Event::Spares(found));
             }
         }
-        if now < fitness.cut_off_at.max(fitness.hand_over_at) {
+        #[cfg(feature = "store")]
+        if let Some(backend) = self.server.service().backend() {
+            fitness.is_backend_unfit = backend.is_unfit();
+        }
+        let unfit_at: Instant = if fitness.is_backend_unfit() {
+            Instant(0)
+        } else {
+            fitness.cut_off_at
+        };
+        if now < unfit_at.max(fitness.hand_over_at) {
             return;
         }
         // An older ping says nothing, because the same cut may have hit its sender. This mount votes
         // for its heir.
-        if election.has_heir() || self.server.spares(fitness.cut_off_at, needed - 1).suffice() {
+        if election.has_heir() || self.server.spares(unfit_at, needed - 1).suffice() {
             election.tell(Event::HandingOver);
             fitness.hand_over_at = now + HAND_OVER_INTERVAL.times(1 << fitness.hand_overs);
             fitness.hand_overs = HAND_OVER_DOUBLINGS_MAX.min(fitness.hand_overs + 1);

@@ -127,7 +127,7 @@ pub enum Event {
     DiskReturned,
     /// This voter has now seen a write of the leader, after [`Fault::DiskNotShared`].
     DiskShared,
-    /// This leader is not reachable, and another voter is. This leader resigns.
+    /// This leader is not reachable or cannot serve the store, and another voter is ready. This leader resigns.
     HandingOver,
     /// The other voters of this leader. This comes soon after it begins to lead, and then with each
     /// change.

@@ -110,6 +110,11 @@ pub trait Backend {
     fn has_seat(&self) -> bool {
         false
     }
+    /// Whether the last start has shown that this host cannot serve the volume. Its mount then hands
+    /// over as soon as another voter can take over, and counts as no standby.
+    fn is_unfit(&self) -> bool {
+        false
+    }
     /// The leader stops cleanly, and no more frames come or go. Returns whether the backend has last
     /// writes to make. It is then polled until it is [`Phase::Off`], but only for a moment.
     fn finish(&mut self) -> bool {

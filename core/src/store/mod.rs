@@ -102,7 +102,8 @@ pub enum Notice {
         /// The records that were applied from the log.
         records: u64,
     },
-    /// The platform's memory is too small for this volume. The store stays off.
+    /// The platform's memory is too small for this volume, or its format needs the feature
+    /// `store-large`. The store stays off, and the mount hands over to any voter that is ready.
     LacksMemory(Needs),
     /// The volume has a store, but both copies of its label are damaged, or are of another version.
     /// Or only one of store and leader has seats. The store stays off.
@@ -163,6 +164,8 @@ pub struct Store<M> {
     parallel: Parallel,
     rules: Rules,
     seat: Option<OwnSeat>,
+    /// The last volume was too large for this build or its memory.
+    is_unfit: bool,
     notices: Notices,
     life: Life,
 }
@@ -175,6 +178,7 @@ impl<M: StoreMemory> Store<M> {
             parallel,
             rules: Rules::ALL,
             seat: None,
+            is_unfit: false,
             notices: Notices(heapless::Deque::new()),
             life: Life::Off,
         }
@@ -271,7 +275,8 @@ impl<M: StoreMemory> Store<M> {
         }
         let needs = Needs::of(&layout, opening.site.clients);
         self.memory.prepare_for(&layout, &needs);
-        if !self.memory.areas().has(layout.cache_pages_min(), &needs) {
+        self.is_unfit = !layout.is_supported() || !self.memory.areas().has(layout.cache_pages_min(), &needs);
+        if self.is_unfit {
             self.memory.release();
             self.notices.tell(Notice::LacksMemory(needs));
             return Life::Off;
@@ -312,6 +317,10 @@ impl<M: StoreMemory> Backend for Store<M> {
 
     fn has_seat(&self) -> bool {
         self.seat.is_some()
+    }
+
+    fn is_unfit(&self) -> bool {
+        self.is_unfit
     }
 
     fn finish(&mut self) -> bool {

@@ -109,10 +109,10 @@ impl Headers {
                 let flags = u32::from(is_closed) * CLOSED
                     + u32::from(layout.has_small_caches) * SMALL_CACHES
                     + u32::from(layout.has_seats) * SEATS
-                    + u32::from(layout.has_elastic_history()) * ELASTIC_HISTORY;
+                    + u32::from(layout.has_elastic_history) * ELASTIC_HISTORY;
                 out.u32(layout.maps_from).u32(layout.pages_from).u32(flags);
             }
-            if layout.is_large() {
+            if layout.format == Format::Four {
                 out.u32(layout.key_bytes.into()).u32(layout.list_length.into());
             }
         });

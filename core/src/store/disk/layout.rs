@@ -417,15 +417,16 @@ impl Layout {
         [0, OLD_LABEL, LAST_LABEL, self.page(0)].into_iter().take(count)
     }
 
-    /// What block [`OLD_LABEL`] shows to releases that do not know the format. Their clients
+    /// What block [`OLD_LABEL`] of a store in format 3 shows to releases before 0.4.0. Their clients
     /// find the limits in it, and can use the store. Their leaders and tools refuse it, because its
     /// maps lie behind the end of the volume. `None` if the volume is too large for that.
+    /// Format 4 shows nothing: an older gateway would report long keys as missing.
     pub(super) fn for_older_clients(&self, reserved_blocks: u64) -> Option<Self> {
         let shown = Self {
             maps_from: u32::MAX,
             ..self.in_second_format()
         };
-        (self.has_parted_copies() && shown.blocks() > reserved_blocks).then_some(shown)
+        (self.format == Format::Three && shown.blocks() > reserved_blocks).then_some(shown)
     }
 
     /// The copies of the root in a slot. Slots count through all turns.

@@ -100,6 +100,12 @@ impl Codec {
         self
     }
 
+    /// The same store, marked as one for firmware. Format 4 cannot become that.
+    pub const fn for_small_caches(mut self) -> Option<Self> {
+        self.layout.has_small_caches = true;
+        if self.layout.is_large() { None } else { Some(self) }
+    }
+
     /// The same store in up to this many blocks, with the limits of `like`. `None` if that gives no
     /// more room.
     pub fn grown(self, blocks: u64, like: &Layout, history_bytes: Option<u64>) -> Option<Self> {

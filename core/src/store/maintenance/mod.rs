@@ -201,6 +201,10 @@ impl<M: StoreMemory> Backend for Maintained<M> {
         self.store.has_seat()
     }
 
+    fn is_unfit(&self) -> bool {
+        self.store.is_unfit()
+    }
+
     fn finish(&mut self) -> bool {
         self.site = None;
         matches!(self.task, Task::None) && self.store.finish()

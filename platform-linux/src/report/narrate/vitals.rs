@@ -59,7 +59,7 @@ pub(super) fn of_core(event: &Event) -> Option<Description> {
         Event::HandingOver => say(
             "handing_over",
             json!({ "to": "any other host" }),
-            "to a host that has its network",
+            "to a host that has its network and can serve",
         ),
         Event::Spares(spares) => say(
             "spares",

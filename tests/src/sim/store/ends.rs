@@ -113,6 +113,10 @@ impl Backend for Watched {
     fn has_seat(&self) -> bool {
         self.store.has_seat()
     }
+    fn is_unfit(&self) -> bool {
+        self.store.is_unfit()
+    }
+
     fn finish(&mut self) -> bool {
         self.store.finish()
     }

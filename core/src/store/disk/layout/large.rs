@@ -8,12 +8,16 @@ use crate::store::limits::{Format, LARGE_REQUEST_BYTES_LIMIT, REQUEST_BYTES_LIMI
 /// A build plans only what it can lead.
 const FORMAT: Format = if SERVES_LARGE { Format::Four } else { Format::Three };
 
-/// The rings take eight times the longest request. So the share falls from a 32nd to a 48th of the
-/// store once etcd's default fits, and a volume of 512 MiB reaches the highest limit.
+/// A request limit up to this one has no room for transactions with long keys. Only firmware
+/// needs it, and earlier releases let firmware lead such a store without a further option.
+const FIRMWARE_REQUEST_BYTES_MAX: u32 = 32 << 10;
+
+/// The rings take eight times the longest request. So the share falls from a 32nd to a 64th of the
+/// store once etcd's default fits. A full store of format 3 then still restores to the same size.
 const fn default_request_bytes(blocks: u64) -> u64 {
     let small: u64 = clamp(blocks / 32, 0, (REQUEST_BYTES_LIMIT / BLOCK_BYTES) as u64);
     clamp(
-        blocks / 48,
+        blocks / 64,
         small,
         (LARGE_REQUEST_BYTES_LIMIT / BLOCK_BYTES) as u64,
     ) * BLOCK_BYTES as u64
@@ -55,8 +59,27 @@ impl Layout {
         })
     }
 
+    /// Whether the store is for firmware, and so stays in format 3: it was planned for small caches,
+    /// or has a fence and requests of at most 32 KiB.
+    pub const fn is_for_firmware(&self) -> bool {
+        self.has_small_caches || self.request_bytes <= FIRMWARE_REQUEST_BYTES_MAX && !self.has_seats
+    }
+
+    /// Whether the request limit is about what `format` or `upgrade` gives a store of this size.
+    pub fn has_default_request_bytes(&self) -> bool {
+        let is_near = |usual: Self| usual.request_bytes().abs_diff(self.request_bytes()) <= BLOCK_BYTES;
+        let upgraded = |old: Self| old.for_large_caches().in_third_format().upgraded();
+        Self::plan_large(self.blocks(), None).is_ok_and(is_near)
+            || Self::plan(self.blocks()).is_ok_and(|old| is_near(old) || is_near(upgraded(old)))
+    }
+
+    /// Whether this build has the code to lead the store.
+    pub(in crate::store) const fn is_supported(&self) -> bool {
+        self.version() <= FORMAT as u32
+    }
+
     pub(super) const fn newest_format(&self) -> Format {
-        if self.has_small_caches {
+        if self.is_for_firmware() {
             Format::Three
         } else {
             FORMAT
