@@ -1,6 +1,7 @@
 //! Why a call fails. Clients match on etcd's codes and texts, so these are the same.
 
-use ostrakon_core::store::{Failure, KEY_BYTES_MAX};
+use ostrakon_core::store::{Failure, Layout};
+use ostrakon_linux::cli::front::Limit;
 use ostrakon_linux::kv;
 use tonic::{Code, Status};
 
@@ -43,8 +44,10 @@ pub(crate) enum Error {
     BadTransferee,
     Auth(AuthError),
     // etcd does not have the following ones.
-    /// With the length of the key.
-    KeyTooLong(usize),
+    /// The options allow the request, but the store does not. With the limit and its remedy.
+    OverLimit(Limit, String),
+    /// The leader takes requests of at most this many bytes.
+    TooLongForStore(usize),
     /// A change was made, but its answer is too long or was compacted.
     AnswerLost,
     /// The private values have changed, and the request has had no effect. No client sees this.
@@ -133,7 +136,7 @@ impl From<AuthError> for Error {
 impl From<kv::Error> for Error {
     fn from(error: kv::Error) -> Self {
         match error {
-            kv::Error::Store(Failure::TooLong(_)) => Self::RequestTooLarge,
+            kv::Error::Store(Failure::TooLong(max)) => Self::TooLongForStore(max as usize),
             kv::Error::Store(Failure::Full) => Self::NoSpace,
             kv::Error::Store(Failure::Compacted(oldest)) => Self::Compacted(oldest),
             kv::Error::Store(Failure::STALE) => Self::Outdated,
@@ -150,6 +153,26 @@ impl From<kv::Error> for Error {
 }
 
 impl Error {
+    pub(crate) fn over_limit(limit: Limit, found: usize, allowed: usize, layout: &Layout) -> Self {
+        let what: String = match limit {
+            Limit::Key => format!("a key of {found} bytes"),
+            Limit::Request => format!("{found} bytes"),
+            _ => found.to_string(),
+        };
+        let remedy: String = limit.remedy(layout, found);
+        Self::OverLimit(
+            limit,
+            format!("found {what}, expected at most {allowed}. {remedy}"),
+        )
+    }
+
+    pub(crate) fn check_limit(limit: Limit, found: usize, layout: &Layout) -> Result<()> {
+        match limit.of(layout) {
+            allowed if found > allowed => Err(Self::over_limit(limit, found, allowed, layout)),
+            _ => Ok(()),
+        }
+    }
+
     pub(crate) fn status(&self) -> Status {
         use Code::{
             FailedPrecondition, InvalidArgument, OutOfRange, ResourceExhausted, Unavailable, Unknown,
@@ -209,10 +232,17 @@ impl Error {
                     "grpc: received message larger than max ({max} bytes)"
                 ));
             }
-            Self::KeyTooLong(bytes) => {
-                return Status::invalid_argument(format!(
-                    "etcdserver: request is too large: found a key of {bytes} bytes, expected at most {KEY_BYTES_MAX}"
-                ));
+            Self::OverLimit(limit, why) => {
+                let usual: Self = if *limit == Limit::List {
+                    Self::TooManyOps
+                } else {
+                    Self::RequestTooLarge
+                };
+                return Status::invalid_argument(format!("{}: {why}", usual.status().message()));
+            }
+            Self::TooLongForStore(max) => {
+                let why = format!("this store allows {max} bytes. See `ostrakon grow --store-request-max`");
+                return Self::OverLimit(Limit::Request, why).status();
             }
             Self::Unimplemented(remedy) => return Status::unimplemented(format!("ostrakon: {remedy}")),
             Self::Invalid(why) => return Status::invalid_argument(format!("ostrakon: {why}")),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::select_all;
-use ostrakon_linux::cli::front::{REQUEST_BYTES_MAX, Settings, Target, Url, ignores_hangups, log};
+use ostrakon_linux::cli::front::{Limit, REQUEST_BYTES_MAX, Settings, Target, Url, ignores_hangups, log};
 use tokio::net::UnixStream;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -36,7 +36,8 @@ pub(crate) async fn run(mut settings: Settings, target: Target) -> Result<(), St
         }
     }
     let mut stop = Stop::new().map_err(|error| format!("cannot listen to `ostrakon etcd`: {error}"))?;
-    let link = Link::open(target.device.clone(), target.term).map_err(|error| error.to_string())?;
+    let link =
+        Link::open(target.device.clone(), target.term, target.layout).map_err(|error| error.to_string())?;
     let front = Arc::new(Front::new(settings, &target, link));
     let server = Server::new(Arc::clone(&front));
     for port in ports {
@@ -82,9 +83,10 @@ fn greet(settings: &Settings, target: &Target) {
         log(format_args!("serving clients at {url}{warning}"));
     }
     let allowed = target.layout.request_bytes();
-    if allowed < REQUEST_BYTES_MAX {
+    if settings.max_request_bytes == REQUEST_BYTES_MAX && allowed < REQUEST_BYTES_MAX {
         log(format_args!(
-            "this store takes requests of {allowed} bytes, and etcd takes 1.5 MiB. `ostrakon grow` can raise that"
+            "this store takes requests of {allowed} bytes, and etcd takes 1.5 MiB. {}",
+            Limit::Request.remedy(&target.layout, REQUEST_BYTES_MAX)
         ));
     }
 }

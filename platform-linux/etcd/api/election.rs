@@ -96,7 +96,7 @@ pub(crate) async fn observe(caller: &Caller, mut requests: Inbound, outbox: &Out
                 })
                 .await?;
         }
-        let span = leader.map_or_else(|| queue.span(), |leader| Span::One(leader.key));
+        let span = leader.map_or_else(|| queue.span(caller), |leader| Span::One(leader.key));
         let change = caller.subscribe().until(&span, revision, Some::<Event>);
         (revision, leader) = match access::keeping_token(caller, change).await {
             Ok(event) if !event.is_deletion() => (event.revision(), Some(event.kv)),

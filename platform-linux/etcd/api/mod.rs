@@ -142,6 +142,11 @@ impl Caller {
         }
     }
 
+    /// The longest key of the store.
+    fn key_bytes(&self) -> usize {
+        self.store().link.layout().key_bytes()
+    }
+
     fn stamped(&self, registry: &Registry) -> Self {
         Self {
             stamp: Some(registry.stamp),

@@ -38,8 +38,8 @@ impl Queue {
         }
     }
 
-    pub(super) fn span(&self) -> Span {
-        Span::new(self.prefix.clone(), self.end.clone())
+    pub(super) fn span(&self, caller: &Caller) -> Span {
+        Span::new(self.prefix.clone(), self.end.clone(), caller.key_bytes())
     }
 
     fn one(&self, order: SortOrder) -> RangeRequest {

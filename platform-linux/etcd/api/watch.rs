@@ -172,7 +172,7 @@ impl Stream<'_> {
             }
             id => id,
         };
-        let span = Span::new(key, request.range_end);
+        let span = Span::new(key, request.range_end, self.caller.key_bytes());
         self.subscription
             .add(id, &span, from, request.prev_kv, revision)
             .map_err(reason)?;

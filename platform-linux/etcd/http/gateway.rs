@@ -10,13 +10,10 @@ use tonic::Code;
 
 use super::body::{self, JSON, Request, Response};
 use super::call::Call;
-use super::grpc::STREAMED_BYTES_MAX;
+use super::grpc::{STREAMED_BYTES_MAX, message_bytes_max};
 use super::routes::Handler;
 use crate::error::{Error, Result};
 use crate::wire::Incoming;
-
-/// The longest request of gRPC, in base64.
-const BODY_BYTES_MAX: usize = 3 << 20;
 
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
@@ -68,8 +65,9 @@ pub(super) async fn answer(call: Call, request: Request) -> Result<Response> {
     match call.route.handler {
         Handler::Unary(handler) => {
             let read = async {
-                let (bytes, claim) =
-                    body::read(request.into_body(), BODY_BYTES_MAX, &call.caller.account).await?;
+                // The longest request of gRPC, in base64.
+                let bytes_max: usize = message_bytes_max(&call.caller) / 2 * 3;
+                let (bytes, claim) = body::read(request.into_body(), bytes_max, &call.caller.account).await?;
                 let object = match unmarked(&bytes).trim_ascii() {
                     [] => json!({}),
                     text => serde_json::from_slice(text).map_err(no_json)?,

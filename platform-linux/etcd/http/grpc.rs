@@ -2,7 +2,6 @@
 
 use std::future::ready;
 use std::pin::pin;
-use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 use futures_util::future::BoxFuture;
@@ -11,20 +10,22 @@ use http_body_util::Full;
 use hyper::HeaderMap;
 use hyper::body::{Frame, Incoming as Body};
 use hyper::header::{CONTENT_TYPE, HeaderValue};
+use ostrakon_linux::cli::front::{Limit, REQUEST_BYTES_MAX};
 use tonic::codec::{BufferSettings, CompressionEncoding, DecodeBuf, Decoder};
 use tonic::{Code, Status, Streaming};
 
 use super::body::{self, Request, Response};
 use super::call::Call;
 use super::routes::{self, Handler};
+use crate::api::Caller;
 use crate::error::{Error, Result};
-use crate::limits::{Account, Claim};
+use crate::limits::Claim;
 use crate::wire::{GRPC_PREFIX_BYTES, Incoming};
 
 const KIND: &str = "application/grpc";
 
-/// etcd's default.
-const MESSAGE_BYTES_MAX: usize = 2 << 20;
+/// As in etcd, a message may exceed `--max-request-bytes` by this much before it is refused unread.
+const MESSAGE_MARGIN_BYTES: usize = 512 << 10;
 
 /// The requests of streams have two keys at most.
 pub(super) const STREAMED_BYTES_MAX: usize = 16 << 10;
@@ -43,6 +44,12 @@ impl Decoder for Undecoded {
     fn buffer_settings(&self) -> BufferSettings {
         BufferSettings::new(256, 0)
     }
+}
+
+/// The longest message of a unary call.
+pub(super) fn message_bytes_max(caller: &Caller) -> usize {
+    let asked: usize = caller.front.settings.max_request_bytes;
+    asked.clamp(REQUEST_BYTES_MAX, Limit::Request.ceiling()) + MESSAGE_MARGIN_BYTES
 }
 
 pub(super) fn is_grpc(request: &Request) -> bool {
@@ -97,7 +104,7 @@ pub(super) fn answer(call: Result<Call>, request: Request) -> BoxFuture<'static,
     let body = request.into_body();
     match call.route.handler {
         Handler::Unary(handler) => Box::pin(async move {
-            let request = pin!(only_message(body, compression, &call.caller.account));
+            let request = pin!(only_message(body, compression, &call.caller));
             let answer = call.unary(handler, request).await;
             finish(answer.map(|answer| body::in_frames(KIND, stream::iter([Frame::data(answer), done()]))))
         }),
@@ -111,24 +118,24 @@ pub(super) fn answer(call: Result<Call>, request: Request) -> BoxFuture<'static,
 async fn only_message(
     body: Body,
     compression: Option<CompressionEncoding>,
-    account: &Arc<Account>,
+    caller: &Caller,
 ) -> Result<(Incoming, Claim)> {
-    let (mut bytes, mut claim) = body::read(body, GRPC_PREFIX_BYTES + MESSAGE_BYTES_MAX, account).await?;
+    let bytes_max: usize = message_bytes_max(caller);
+    let (mut bytes, mut claim) = body::read(body, GRPC_PREFIX_BYTES + bytes_max, &caller.account).await?;
     match bytes.split_first_chunk() {
         // One whole message that is not compressed.
         Some((&[0, a, b, c, d], message)) if u32::from_be_bytes([a, b, c, d]) as usize == message.len() => {
             bytes.advance(GRPC_PREFIX_BYTES);
         }
-        _ => bytes = Box::pin(unpack(bytes, compression)).await?,
+        _ => bytes = Box::pin(unpack(bytes, compression, bytes_max)).await?,
     }
     claim.grow(bytes.len().saturating_sub(claim.amount()))?;
     Ok((Incoming::Protobuf(bytes), claim))
 }
 
-async fn unpack(body: Bytes, compression: Option<CompressionEncoding>) -> Result<Bytes> {
-    let mut messages =
-        Streaming::new_request(Undecoded, Full::new(body), compression, Some(MESSAGE_BYTES_MAX));
-    let unreadable = |status| unreadable(status, MESSAGE_BYTES_MAX);
+async fn unpack(body: Bytes, compression: Option<CompressionEncoding>, bytes_max: usize) -> Result<Bytes> {
+    let mut messages = Streaming::new_request(Undecoded, Full::new(body), compression, Some(bytes_max));
+    let unreadable = |status| unreadable(status, bytes_max);
     let first = messages.message().await.map_err(unreadable)?;
     match (first, messages.message().await.map_err(unreadable)?) {
         (Some(first), None) => Ok(first),

@@ -5,7 +5,7 @@ use std::io::{self, BufWriter, Read};
 use std::os::unix::fs::FileExt;
 
 use bytes::Bytes;
-use ostrakon_core::store::REQUEST_BYTES_LIMIT;
+use ostrakon_core::store::LARGE_REQUEST_BYTES_LIMIT;
 use ostrakon_linux::cli::front::{Sorter, Users};
 use prost::Message;
 use ring::digest::{Context, SHA256};
@@ -179,10 +179,10 @@ fn users(reader: &Reader<'_>) -> io::Result<Users> {
     ] {
         each_of(reader, bucket, |item| {
             bytes += item.key.len() + item.value.len();
-            if bytes > REQUEST_BYTES_LIMIT {
+            if bytes > LARGE_REQUEST_BYTES_LIMIT {
                 let why = format!(
                     "no store takes more than {} KiB of users and roles: delete some in etcd",
-                    REQUEST_BYTES_LIMIT >> 10
+                    LARGE_REQUEST_BYTES_LIMIT >> 10
                 );
                 return Err(io::Error::other(why));
             }

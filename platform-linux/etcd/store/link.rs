@@ -2,15 +2,16 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use ostrakon_core::format::ids::Ballot;
+use ostrakon_core::store::Layout;
 use ostrakon_linux::cli::front::{log, warn};
 use ostrakon_linux::disk::Access;
 use ostrakon_linux::kv::{self, Connection};
-use ostrakon_linux::offline::Volume;
+use ostrakon_linux::offline::{StoreHead, Volume};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -62,6 +63,7 @@ pub(crate) struct Link {
     /// No leader was reached for the time of `--no-leader-timeout`.
     is_leaderless: watch::Sender<bool>,
     term: AtomicU64,
+    layout: Arc<Mutex<Layout>>,
     pub(crate) alarms: Alarms,
     pub(crate) leaders_seen: Counter,
     pub(crate) leaders_lost: Counter,
@@ -70,7 +72,7 @@ pub(crate) struct Link {
 }
 
 impl Link {
-    pub(crate) fn open(device: PathBuf, term: u64) -> Result<Self, kv::Error> {
+    pub(crate) fn open(device: PathBuf, term: u64, layout: Layout) -> Result<Self, kv::Error> {
         let (connection, mount) = Connection::open_polled(&device)?;
         Ok(Self {
             connection: watch::Sender::new(Arc::new(connection)),
@@ -78,11 +80,34 @@ impl Link {
             device,
             is_leaderless: watch::Sender::new(false),
             term: AtomicU64::new(term),
+            layout: Arc::new(Mutex::new(layout)),
             alarms: Alarms::default(),
             leaders_seen: Counter::default(),
             leaders_lost: Counter::default(),
             located: Arc::default(),
         })
+    }
+
+    /// The store's format, with its limits on keys and lists. The size and the request limit may
+    /// have grown since: only the leader knows them.
+    pub(crate) fn layout(&self) -> Layout {
+        *self.layout.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// A gateway without a voter can outlive an upgrade, which always ends with a new leader.
+    fn follow_upgrade(&self) {
+        // A read that hangs keeps its reference, so threads do not pile up.
+        if self.layout().has_newest_format() || Arc::strong_count(&self.layout) > 1 {
+            return;
+        }
+        let (known, device) = (Arc::clone(&self.layout), self.device.clone());
+        tokio::task::spawn_blocking(move || {
+            let volume: Option<Volume> = Volume::open(&device, Access::Read).ok();
+            let found: Option<Layout> = volume.and_then(|volume| StoreHead::read(&volume)?.layout());
+            if let Some(found) = found.filter(Layout::has_newest_format) {
+                *known.lock().unwrap_or_else(PoisonError::into_inner) = found;
+            }
+        });
     }
 
     fn current(&self) -> Arc<Connection> {
@@ -160,9 +185,11 @@ impl Link {
             tokio::time::sleep(LOOK_INTERVAL).await;
             let alone_time = solitude.look(self.has_leader());
             told_leader = self.tell_leader(told_leader, alone_time);
-            if let Some(leader) = self.leader() {
-                self.leaders_seen
-                    .add((counted_leader.replace(leader) != Some(leader)).into());
+            if let Some(leader) = self.leader()
+                && counted_leader.replace(leader) != Some(leader)
+            {
+                self.leaders_seen.add(1);
+                self.follow_upgrade();
             }
             self.tell_leaderless(alone_time >= no_leader_time, no_leader_time);
             let Some(ended) = self

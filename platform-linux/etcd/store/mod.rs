@@ -23,6 +23,7 @@ use gets::Gets;
 pub(crate) use link::Link;
 use meters::{Meters, Proposal, Stopwatch};
 use ostrakon_core::store::LANES_MAX;
+use ostrakon_linux::cli::front::Limit;
 use ostrakon_linux::kv::{
     self, Answer, Connection, Control, Entry, Extension, Failure, Keys, Lease, Op, Part, Range, Request,
     StoreStatus, Usage,
@@ -295,6 +296,14 @@ impl Store {
         reply: Result<Reply>,
         request_bytes: usize,
     ) -> Result<Reply> {
+        if let Err(Error::TooLongForStore(allowed)) = reply {
+            return Err(Error::over_limit(
+                Limit::Request,
+                request_bytes,
+                allowed,
+                &self.link.layout(),
+            ));
+        }
         if matches!(reply, Err(Error::NoSpace))
             && let Ok((_, usage)) = Box::pin(self.usage(account)).await
         {

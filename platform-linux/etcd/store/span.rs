@@ -1,7 +1,6 @@
 //! etcd's `key` and `range_end`, as a set of the store's keys.
 
 use bytes::Bytes;
-use ostrakon_core::store::KEY_BYTES_MAX;
 use ostrakon_linux::kv::Keys;
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -17,18 +16,20 @@ pub(crate) const NO_END: &[u8] = &[0];
 impl Span {
     const NONE: Self = Self::Between(Bytes::new(), Bytes::new());
 
-    /// The bounds may be longer than any key of the store.
-    pub(crate) fn new(key: Bytes, range_end: Bytes) -> Self {
+    /// The bounds may be longer than `key_bytes`, the store's limit.
+    pub(crate) fn new(key: Bytes, range_end: Bytes, key_bytes: usize) -> Self {
         if range_end.is_empty() {
-            return if key.len() <= KEY_BYTES_MAX {
+            return if key.len() <= key_bytes {
                 Self::One(key)
             } else {
                 Self::NONE
             };
         }
         match (
-            shorten(key),
-            Some(range_end).filter(|end| end != NO_END).and_then(shorten),
+            shorten(key, key_bytes),
+            Some(range_end)
+                .filter(|end| end != NO_END)
+                .and_then(|end| shorten(end, key_bytes)),
         ) {
             (None, _) => Self::NONE,
             (Some(start), None) => Self::From(start),
@@ -76,10 +77,11 @@ impl Span {
 }
 
 /// A bound that the store takes, and that has the same keys on each side. `None` is above all keys.
-fn shorten(bound: Bytes) -> Option<Bytes> {
-    match bound.len() {
-        ..=KEY_BYTES_MAX => Some(bound),
-        _ => above_prefix(&bound[..KEY_BYTES_MAX]),
+fn shorten(bound: Bytes, key_bytes: usize) -> Option<Bytes> {
+    if bound.len() <= key_bytes {
+        Some(bound)
+    } else {
+        above_prefix(&bound[..key_bytes])
     }
 }
 
@@ -91,6 +93,8 @@ pub(crate) fn above_prefix(prefix: &[u8]) -> Option<Bytes> {
 
 #[cfg(test)]
 mod tests {
+    use ostrakon_core::store::KEY_BYTES_MAX;
+
     use super::*;
 
     #[test]
@@ -106,7 +110,7 @@ mod tests {
         };
         for _ in 0..20_000 {
             let (start, end, key) = (word(2), word(2), word(0));
-            let span = Span::new(start.clone(), end.clone());
+            let span = Span::new(start.clone(), end.clone(), KEY_BYTES_MAX);
             assert!(span.keys().longest_bytes() <= KEY_BYTES_MAX);
             assert_eq!(
                 span.keys().contains(&key),
@@ -114,7 +118,9 @@ mod tests {
             );
             assert!(!span.keys().contains(&key) || key.starts_with(span.stem()));
             assert_eq!(
-                Span::new(start.clone(), Bytes::new()).keys().contains(&key),
+                Span::new(start.clone(), Bytes::new(), KEY_BYTES_MAX)
+                    .keys()
+                    .contains(&key),
                 key == start
             );
         }

@@ -81,7 +81,7 @@ mod tests {
     #[test]
     fn a_key_finds_exactly_its_watches() {
         let spans = [("ab", ""), ("a", "b"), ("ab", "ad"), ("ac", "\0"), ("ab", "")];
-        let spans = spans.map(|(key, end)| Span::new(key.into(), end.into()));
+        let spans = spans.map(|(key, end)| Span::new(key.into(), end.into(), usize::MAX));
         let mut index = Index::default();
         let serials = Vec::from_iter(
             spans

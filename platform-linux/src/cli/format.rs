@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 
 use ostrakon_core::bounds::{CLIENTS_DEFAULT, CLIENTS_LIMIT, VOTERS_MAX};
-use ostrakon_core::store::{Layout, REQUEST_BYTES_LIMIT};
+use ostrakon_core::store::{LARGE_REQUEST_BYTES_LIMIT, Layout, REQUEST_BYTES_LIMIT};
 
 use super::Exit;
 use super::show::print_line;
@@ -55,14 +55,16 @@ pub(super) struct StoreArgs {
     /// Maximum store size [default: the rest of the device, up to 32G]
     #[arg(long, value_name = "S", value_parser = parse_size)]
     store_size: Option<u64>,
-    /// Maximum request size, including keys and values [default: 1/32 of the store, up to 1600K]
+    /// Maximum request size, including keys and values: up to 10368K, or 1600K for firmware. The log
+    /// takes eight times as much [default: 1/32 of the store up to 1600K, or 1/64 if that is more]
     #[arg(long, value_name = "S", value_parser = parse_request_size)]
     store_request_max: Option<usize>,
     /// History size above which old revisions are compacted [default: about 1/8 of the store, up to
     /// 256M]
     #[arg(long, value_name = "S", value_parser = parse_size)]
     store_history: Option<u64>,
-    /// Keep the recovery short for a leader with little memory. A large store is then slower
+    /// Let firmware lead the store. It is limited to keys of 592 bytes and 128 operations, and a large
+    /// store is slower
     #[arg(long)]
     store_for_firmware: bool,
 }
@@ -88,8 +90,8 @@ impl StoreArgs {
 fn parse_request_size(text: &str) -> Result<usize, String> {
     let bytes = usize::try_from(parse_size(text)?).ok();
     bytes
-        .filter(|&bytes| bytes <= REQUEST_BYTES_LIMIT)
-        .ok_or_else(|| format!("expected at most {}K", REQUEST_BYTES_LIMIT >> 10))
+        .filter(|&bytes| bytes <= LARGE_REQUEST_BYTES_LIMIT)
+        .ok_or_else(|| format!("expected at most {}K", LARGE_REQUEST_BYTES_LIMIT >> 10))
 }
 
 pub(super) fn run(args: &Args) -> Exit {
@@ -110,6 +112,12 @@ pub(super) fn run(args: &Args) -> Exit {
     }
     if args.store && args.clients_max == 0 {
         return Exit::Usage.because("--store needs a server, and a volume with --clients-max 0 has none");
+    }
+    if args.limits.store_for_firmware && args.limits.store_request_max > Some(REQUEST_BYTES_LIMIT) {
+        return Exit::Usage.because(format_args!(
+            "--store-request-max: expected at most {}K with --store-for-firmware",
+            REQUEST_BYTES_LIMIT >> 10
+        ));
     }
     let leaders = if args.no_fence {
         Leaders::Seats
@@ -155,9 +163,11 @@ pub(super) fn run(args: &Args) -> Exit {
 
 pub(super) fn describe(layout: &Layout) -> String {
     format!(
-        "store with room for {} KiB, requests of up to {} bytes",
+        "store with room for {} KiB, requests of up to {} bytes, keys of up to {} bytes, transactions of up to {} operations",
         layout.capacity_bytes() >> 10,
-        layout.request_bytes()
+        layout.request_bytes(),
+        layout.key_bytes(),
+        layout.list_length()
     )
 }
 

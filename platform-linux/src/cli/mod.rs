@@ -28,6 +28,7 @@ mod set_quorum_count;
 mod show;
 mod size;
 mod status;
+mod target;
 mod time;
 mod upgrade;
 

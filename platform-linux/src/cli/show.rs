@@ -174,6 +174,8 @@ pub(super) fn store_label(layout: &Layout) -> Value {
         "size_bytes": layout.blocks() * BLOCK_BYTES as u64,
         "used_bytes_max": layout.capacity_bytes(),
         "request_bytes_max": layout.request_bytes(),
+        "key_bytes_max": layout.key_bytes(),
+        "txn_ops_max": layout.list_length(),
     })
 }
 

@@ -1,25 +1,36 @@
 //! `ostrakon upgrade`.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use super::Exit;
 use super::exit::{refusal, store_refusal};
+use super::format::describe;
 use super::seat::Stopped;
 use super::show::print_line;
+use super::target::{Target, refuse_replicated};
+use crate::disk::Access;
 use crate::offline::change::ChangeError;
 use crate::offline::exclusive::write_durably;
-use crate::offline::store::rewrite::{self, Voters};
+use crate::offline::format::Leaders;
+use crate::offline::store::rewrite;
 use crate::offline::upgrade::{Idle, Upgrade, upgrade};
+use crate::offline::{StoreHead, Volume, mirror};
 
 /// Convert a volume to the current on-disk format.
 ///
 /// Install this release on all hosts first, because older ones cannot serve the result, and stop all
 /// nodes. The volume ID, quorum count, terms, revisions and history are preserved. If the command is
 /// interrupted, run it again.
+///
+/// On a replicated volume, run it on the host that stopped last. The other replica is converted by its
+/// next resync. Details: docs/upgrading.md.
 #[derive(clap::Args, Debug)]
 pub(super) struct Args {
-    /// Block device or image file
-    device: PathBuf,
+    #[command(flatten)]
+    target: Target,
+    /// Keep the store in a format that firmware can lead
+    #[arg(long, conflicts_with = "copy")]
+    store_for_firmware: bool,
     /// For a volume from before 0.1.0 that names mounts: confirm that ostrakon runs on no host
     #[arg(long)]
     confirmed: bool,
@@ -28,33 +39,58 @@ pub(super) struct Args {
 }
 
 pub(super) fn run(args: &Args) -> Exit {
+    convert(args).unwrap_or_else(|exit| exit)
+}
+
+fn convert(args: &Args) -> Result<Exit, Exit> {
+    let (device, replica) = args.target.paths().map_err(|why| Exit::Usage.because(why))?;
+    let (name, voters) = (device.display(), args.stopped.voters());
+    let is_converted: bool = if let Some(replica) = &replica {
+        mirror::upgrade(&device, replica, voters, &mut write_durably)
+            .map_err(|error| super::mirror::refusal(&error))?
+    } else {
+        refuse_replicated(&device)?;
+        let volume: Upgrade = upgrade_volume(&device, args)?;
+        let leaders = if args.store_for_firmware {
+            Leaders::Firmware
+        } else {
+            Leaders::Linux
+        };
+        rewrite::upgrade(&device, voters, leaders, &mut write_durably)
+            .map_err(|error| store_refusal(&device, error))?
+            || volume == Upgrade::Converted
+    };
+    if !is_converted {
+        return Ok(print_line(&format!("{name} has the newest format already")));
+    }
+    let layout = Volume::open(&device, Access::Read)
+        .ok()
+        .and_then(|volume| StoreHead::read(&volume)?.layout());
+    let mut text: String = format!("{name}: converted to the newest format");
+    text.extend(layout.map(|layout| format!("\n{name}: {}", describe(&layout))));
+    text.extend(replica.map(|_| "\nStart both voters. The other replica is converted by its resync"));
+    Ok(print_line(&text))
+}
+
+/// Converts all but the store.
+fn upgrade_volume(path: &Path, args: &Args) -> Result<Upgrade, Exit> {
     let idle = if args.confirmed {
         Idle::Confirmed
     } else {
         Idle::ShownByDevice
     };
-    let device = args.device.display();
-    let found = match upgrade(&args.device, idle) {
-        Ok(volume) => return upgrade_store(&args.device, args.stopped.voters(), volume),
+    let device = path.display();
+    let found = match upgrade(path, idle) {
+        Ok(volume) => return Ok(volume),
         Err(ChangeError::ServerLive(leader) | ChangeError::EntryLive(leader)) => {
             format!("leader {leader} has not stopped cleanly, and may still run")
         }
         Err(ChangeError::Mounted(count)) => format!("mounted clients: {count}"),
         Err(ChangeError::Damaged(what)) => format!("{what}, which could hide a mount"),
-        Err(error) => return refusal(&args.device, error),
+        Err(error) => return Err(refusal(path, error)),
     };
-    Exit::Refused.because(format_args!(
+    Err(Exit::Refused.because(format_args!(
         "{device}: {found}; expected a volume that all hosts have left. Stop ostrakon on every host. If this message \
          stays, add --confirmed"
-    ))
-}
-
-fn upgrade_store(device: &Path, voters: Voters, volume: Upgrade) -> Exit {
-    match rewrite::upgrade(device, voters, &mut write_durably) {
-        Ok(false) if volume == Upgrade::Needless => {
-            print_line(&format!("{} has the newest format already", device.display()))
-        }
-        Ok(_) => print_line(&format!("{}: converted to the newest format", device.display())),
-        Err(error) => store_refusal(device, error),
-    }
+    )))
 }

@@ -80,6 +80,11 @@ impl StoreOptions {
             expected: expected + seats,
             others: geometry.reserved.0,
         })?;
+        let layout = if layout.is_for_firmware() && !geometry.has_seats() {
+            layout.in_third_format()
+        } else {
+            layout
+        };
         let layout = if geometry.has_seats() {
             layout.with_seats()
         } else {

@@ -6,6 +6,7 @@ use std::net::{SocketAddr, TcpListener};
 use super::{Cause, Findings, Options, Topic, rehearsal};
 use crate::disk::Access;
 use crate::offline::StoreHead;
+use crate::offline::store::limit::Limit;
 
 /// What the command line has found out about the front.
 pub(crate) struct Front {
@@ -13,6 +14,8 @@ pub(crate) struct Front {
     pub(crate) listeners: Vec<(&'static str, SocketAddr)>,
     /// Whether the front's program is there, and can use its certificates.
     pub(crate) files: Result<(), String>,
+    /// The options that set a limit, with their values.
+    pub(crate) limits: Vec<(&'static str, Limit, usize)>,
     /// The options that have no effect.
     pub(crate) notes: Vec<String>,
 }
@@ -42,6 +45,14 @@ impl Front {
                 Ok(()) => about
                     .good("the gateway is installed, and the files that its options name have valid content"),
                 Err(why) => about.refuse_error(Cause::Host, why, "Correct that file, or its option"),
+            }
+        }
+        let layout = volume
+            .as_ref()
+            .and_then(|volume| StoreHead::read(volume)?.layout());
+        for &(option, limit, asked) in &self.limits {
+            if let Some(warning) = layout.and_then(|layout| limit.warning(option, asked, &layout)) {
+                about.warn_error(warning, "Lower it");
             }
         }
         for note in &self.notes {

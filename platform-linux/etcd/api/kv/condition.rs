@@ -28,7 +28,7 @@ pub(super) enum Operand {
 
 impl Condition {
     /// `None` if the compare holds for every store.
-    pub(super) fn check(compare: Compare) -> Result<Option<Self>> {
+    pub(super) fn check(compare: Compare, key_bytes: usize) -> Result<Option<Self>> {
         demand_key(&compare.key)?;
         let unknown = |error| Error::Invalid(format!("a compare has an {error}"));
         let relation = match CompareResult::try_from(compare.result).map_err(unknown)? {
@@ -47,7 +47,7 @@ impl Condition {
             CompareTarget::Lease => Some(Operand::Lease(lease_id::in_store(compare.lease))),
             CompareTarget::Value => Some(Operand::Value(compare.value)),
         };
-        let span = Span::new(compare.key, compare.range_end);
+        let span = Span::new(compare.key, compare.range_end, key_bytes);
         Ok(match operand {
             Some(operand) => Some(Self {
                 span,

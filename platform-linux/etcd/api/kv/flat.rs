@@ -1,7 +1,8 @@
 //! Sends a transaction whose lists are decided, and builds etcd's response from the answer.
 
 use bytes::Bytes;
-use ostrakon_core::store::LIST_LENGTH_MAX;
+use ostrakon_core::store::Layout;
+use ostrakon_linux::cli::front::Limit;
 use ostrakon_linux::kv::{self, LeaseId, Op};
 
 use super::condition::Condition;
@@ -55,7 +56,8 @@ impl<'a> Plan<'a> {
         })
     }
 
-    fn ops(&self) -> Result<(Vec<Op<'_>>, Counting)> {
+    fn ops(&self, layout: &Layout) -> Result<(Vec<Op<'_>>, Counting)> {
+        let mut length: usize = 0;
         for counting in [Counting::Apart, Counting::ByReading] {
             let mut ops = Vec::with_capacity(self.0.len());
             for action in &self.0 {
@@ -74,11 +76,17 @@ impl<'a> Plan<'a> {
                     Action::Nested { .. } => {}
                 }
             }
-            if ops.len() <= LIST_LENGTH_MAX {
+            length = ops.len();
+            if length <= layout.list_length() {
                 return Ok((ops, counting));
             }
         }
-        Err(Error::TooManyOps)
+        Err(Error::over_limit(
+            Limit::List,
+            length,
+            layout.list_length(),
+            layout,
+        ))
     }
 }
 
@@ -87,11 +95,10 @@ pub(super) async fn run(
     conditions: &[Condition],
     plans: [&Plan<'_>; 2],
 ) -> Result<TxnResponse> {
-    if conditions.len() > LIST_LENGTH_MAX {
-        return Err(Error::TooManyOps);
-    }
+    let layout: Layout = caller.store().link.layout();
+    Error::check_limit(Limit::List, conditions.len(), &layout)?;
     let compares = Vec::from_iter(conditions.iter().map(Condition::in_store));
-    let lists = [plans[0].ops()?, plans[1].ops()?];
+    let lists = [plans[0].ops(&layout)?, plans[1].ops(&layout)?];
     let reply = caller
         .store()
         .txn(caller.asker(), &compares, [&lists[0].0, &lists[1].0])

@@ -14,7 +14,7 @@ pub(super) fn is_get(caller: &Caller, request: &RangeRequest) -> bool {
         key: request.key.clone(),
         ..RangeRequest::default()
     };
-    // A transaction checks the length of a request.
+    // A transaction checks the length of a request, and of a key that not every store takes.
     let is_short = 2 * KEY_BYTES_MAX <= caller.front.settings.max_request_bytes;
     is_short && (1..=KEY_BYTES_MAX).contains(&request.key.len()) && *request == get
 }

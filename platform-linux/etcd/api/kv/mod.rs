@@ -20,9 +20,10 @@ mod read;
 mod request;
 mod stream;
 
+use std::sync::Once;
 use std::sync::atomic::Ordering;
 
-use ostrakon_linux::cli::front::REQUEST_BYTES_MAX;
+use ostrakon_linux::cli::front::warn;
 use ostrakon_linux::kv::{self, Control, LeaseId};
 use prost::Message;
 
@@ -89,10 +90,22 @@ async fn alone(caller: &Caller, op: RequestOp) -> Result<(u64, ResponseOp)> {
 
 pub(crate) async fn txn(caller: &Caller, request: TxnRequest) -> Result<TxnResponse> {
     let settings = &caller.front.settings;
-    let is_too_large = request.encoded_len() > settings.max_request_bytes.min(REQUEST_BYTES_MAX);
+    let is_too_large = request.encoded_len() > settings.max_request_bytes;
     let needs = &Needs::of(&request);
-    let txn = &Txn::check(request, settings.max_txn_ops.max(1))?;
+    let txn = &Txn::check(
+        request,
+        settings.max_txn_ops.max(1),
+        &caller.store().link.layout(),
+    )
+    .inspect_err(|error| {
+        if matches!(error, Error::TooManyOps) {
+            static LOGGED: Once = Once::new();
+            log_refusal(&LOGGED, "--max-txn-ops", settings.max_txn_ops);
+        }
+    })?;
     if is_too_large {
+        static LOGGED: Once = Once::new();
+        log_refusal(&LOGGED, "--max-request-bytes", settings.max_request_bytes);
         return Err(Error::RequestTooLarge);
     }
     access::permitted(caller, move |pass| async move {
@@ -102,9 +115,22 @@ pub(crate) async fn txn(caller: &Caller, request: TxnRequest) -> Result<TxnRespo
     .await
 }
 
+/// Clients match on etcd's exact error text, so only the log can name the option.
+fn log_refusal(logged: &Once, option: &str, value: usize) {
+    logged.call_once(|| {
+        warn(format_args!(
+            "a request exceeded {option} {value}. Raise that option to allow it. This is logged only once"
+        ));
+    });
+}
+
 /// For what the front does on its own behalf. It checks no rights.
 pub(super) async fn own_txn(caller: &Caller, request: TxnRequest) -> Result<TxnResponse> {
-    run(caller, &Txn::check(request, usize::MAX)?).await
+    run(
+        caller,
+        &Txn::check(request, usize::MAX, &caller.store().link.layout())?,
+    )
+    .await
 }
 
 async fn run(caller: &Caller, txn: &Txn) -> Result<TxnResponse> {

@@ -37,7 +37,7 @@ fn bounds(min: i64, max: i64) -> RangeInclusive<i64> {
 }
 
 impl Read {
-    pub(super) fn check(request: RangeRequest) -> Result<Self> {
+    pub(super) fn check(request: RangeRequest, key_bytes: usize) -> Result<Self> {
         demand_key(&request.key)?;
         let unknown = |_| Error::InvalidSortOption;
         Ok(Self {
@@ -52,7 +52,7 @@ impl Read {
             target: request.sort_target.try_into().map_err(unknown)?,
             created: bounds(request.min_create_revision, request.max_create_revision),
             modified: bounds(request.min_mod_revision, request.max_mod_revision),
-            span: Span::new(request.key, request.range_end),
+            span: Span::new(request.key, request.range_end, key_bytes),
         })
     }
 

@@ -1,7 +1,8 @@
 //! A transaction that has passed etcd's checks.
 
 use bytes::Bytes;
-use ostrakon_core::store::{KEY_BYTES_MAX, LIST_LENGTH_MAX};
+use ostrakon_core::store::Layout;
+use ostrakon_linux::cli::front::Limit;
 use ostrakon_linux::kv::LeaseId;
 
 use super::condition::Condition;
@@ -45,29 +46,43 @@ pub(super) fn demand_key(key: &[u8]) -> Result<()> {
 }
 
 impl Txn {
-    pub(super) fn check(request: TxnRequest, length_max: usize) -> Result<Self> {
+    pub(super) fn check(request: TxnRequest, length_max: usize, layout: &Layout) -> Result<Self> {
         let mut parts = 0;
-        let txn = Self::check_level(request, length_max.min(LIST_LENGTH_MAX), &mut parts)?;
+        let txn = Self::check_level(request, length_max, layout, &mut parts)?;
         overlap::check(&txn.success).and_then(|()| overlap::check(&txn.failure))?;
         Ok(txn)
     }
 
     /// As in etcd, the longest list of each level uses up a part of `length_max`.
-    fn check_level(request: TxnRequest, length_max: usize, parts: &mut usize) -> Result<Self> {
+    fn check_level(
+        request: TxnRequest,
+        length_max: usize,
+        layout: &Layout,
+        parts: &mut usize,
+    ) -> Result<Self> {
         let lengths = [
             request.compare.len(),
             request.success.len(),
             request.failure.len(),
         ];
         *parts += lengths.iter().sum::<usize>();
-        let left = length_max.checked_sub(lengths.into_iter().fold(0, usize::max));
-        let left = left.filter(|_| *parts <= PARTS_MAX).ok_or(Error::TooManyOps)?;
+        let longest: usize = lengths.into_iter().fold(0, usize::max);
+        let left: usize = length_max.checked_sub(longest).ok_or(Error::TooManyOps)?;
+        Error::check_limit(Limit::List, longest, layout)?;
+        if *parts > PARTS_MAX {
+            let why = format!(
+                "expected at most {PARTS_MAX} compares and operations on all levels. Split the transaction"
+            );
+            return Err(Error::OverLimit(Limit::List, why));
+        }
         let conditions = request
             .compare
             .into_iter()
-            .filter_map(|compare| Condition::check(compare).transpose());
+            .filter_map(|compare| Condition::check(compare, layout.key_bytes()).transpose());
         let mut steps = |ops: Vec<RequestOp>| -> Result<Vec<Step>> {
-            ops.into_iter().map(|op| Step::check(op, left, parts)).collect()
+            ops.into_iter()
+                .map(|op| Step::check(op, left, layout, parts))
+                .collect()
         };
         Ok(Self {
             conditions: conditions.collect::<Result<_>>()?,
@@ -78,17 +93,17 @@ impl Txn {
 }
 
 impl Step {
-    fn check(op: RequestOp, length_max: usize, parts: &mut usize) -> Result<Self> {
+    fn check(op: RequestOp, length_max: usize, layout: &Layout, parts: &mut usize) -> Result<Self> {
         match (
             op.request_range,
             op.request_put,
             op.request_delete_range,
             op.request_txn,
         ) {
-            (Some(range), None, None, None) => Read::check(*range).map(Self::Read),
-            (None, Some(put), None, None) => Put::check(*put).map(Self::Put),
-            (None, None, Some(delete), None) => Delete::check(*delete).map(Self::Delete),
-            (None, None, None, Some(txn)) => Txn::check_level(*txn, length_max, parts).map(Self::Txn),
+            (Some(range), None, None, None) => Read::check(*range, layout.key_bytes()).map(Self::Read),
+            (None, Some(put), None, None) => Put::check(*put, layout).map(Self::Put),
+            (None, None, Some(delete), None) => Delete::check(*delete, layout.key_bytes()).map(Self::Delete),
+            (None, None, None, Some(txn)) => Txn::check_level(*txn, length_max, layout, parts).map(Self::Txn),
             (None, None, None, None) => Err(Error::KeyNotFound),
             _ => Err(Error::Invalid(
                 "found several requests in one operation, expected one".to_owned(),
@@ -98,15 +113,14 @@ impl Step {
 }
 
 impl Put {
-    fn check(request: PutRequest) -> Result<Self> {
+    fn check(request: PutRequest, layout: &Layout) -> Result<Self> {
         demand_key(&request.key)?;
         if request.ignore_value && !request.value.is_empty() {
             return Err(Error::ValueProvided);
         } else if request.ignore_lease && request.lease != 0 {
             return Err(Error::LeaseProvided);
-        } else if request.key.len() > KEY_BYTES_MAX {
-            return Err(Error::KeyTooLong(request.key.len()));
         }
+        Error::check_limit(Limit::Key, request.key.len(), layout)?;
         Ok(Self {
             key: request.key,
             value: (!request.ignore_value).then_some(request.value),
@@ -121,10 +135,10 @@ impl Put {
 }
 
 impl Delete {
-    fn check(request: DeleteRequest) -> Result<Self> {
+    fn check(request: DeleteRequest, key_bytes: usize) -> Result<Self> {
         demand_key(&request.key)?;
         Ok(Self {
-            span: Span::new(request.key, request.range_end),
+            span: Span::new(request.key, request.range_end, key_bytes),
             previous: request.prev_kv,
         })
     }

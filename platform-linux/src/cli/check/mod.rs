@@ -77,6 +77,7 @@ fn gateway_options(subject: &Subject, needs: &mut Vec<Need>) -> Result<(Options,
             .filter_map(|(option, url)| Some((option, url.addr()?)))
             .collect(),
         files: etcd::examine_front(&subject.words, &subject.variables),
+        limits: settings.chosen_limits(),
         notes: parsed.notes,
     };
     Ok((parsed.options, front))

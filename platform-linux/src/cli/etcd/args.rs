@@ -9,6 +9,7 @@ use ostrakon_core::store::LIST_LENGTH_MAX;
 
 use super::url::{Scheme, Url};
 use crate::cli::{help, mount_args, time};
+use crate::offline::store::limit::Limit;
 use crate::sys::root::Root;
 
 /// Shorter times would only keep the front busy.
@@ -332,16 +333,21 @@ impl Settings {
         })
     }
 
+    /// The options that the store may limit, unless they have etcd's defaults.
+    pub(in crate::cli) fn chosen_limits(&self) -> Vec<(&'static str, Limit, usize)> {
+        let ops =
+            (self.max_txn_ops != LIST_LENGTH_MAX).then_some(("--max-txn-ops", Limit::List, self.max_txn_ops));
+        let bytes = (self.max_request_bytes != REQUEST_BYTES_MAX).then_some((
+            "--max-request-bytes",
+            Limit::Request,
+            self.max_request_bytes,
+        ));
+        ops.into_iter().chain(bytes).collect()
+    }
+
     /// What the options ask for in vain.
     pub(super) fn notes(&self) -> Vec<String> {
-        let limits = [
-            ("--max-txn-ops", self.max_txn_ops, LIST_LENGTH_MAX),
-            ("--max-request-bytes", self.max_request_bytes, REQUEST_BYTES_MAX),
-        ];
-        let too_high = limits.into_iter().filter(|(_, asked, limit)| asked > limit);
-        let mut notes = Vec::from_iter(
-            too_high.map(|(option, _, limit)| format!("{option} has no effect above {limit}")),
-        );
+        let mut notes: Vec<String> = Vec::new();
         let restricts_tls = !self.cipher_suites.is_empty() || self.tls_min_version > TlsVersion::V12;
         if restricts_tls && self.cert_file.is_none() {
             notes

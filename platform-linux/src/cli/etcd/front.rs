@@ -18,6 +18,7 @@ pub use crate::cli::kv::sorted::{Sorted, Sorter};
 pub use crate::cli::kv::users::Users;
 use crate::cli::{self, Cli, Command, Exit, kv};
 use crate::complain::{self, Priority};
+pub use crate::offline::store::limit::Limit;
 pub use crate::placement::roster::hand_over;
 use crate::{clock, disk, machine, node, text_file};
 
@@ -129,6 +130,9 @@ fn begin_to_serve() -> Result<Job, Exit> {
     // A unit protects the voter from a lack of memory. The front should be killed first.
     let _ = std::fs::write("/proc/self/oom_score_adj", "0");
     let (state, layout) = kv::newest_store(&options.device)?;
+    for (option, limit, asked) in settings.chosen_limits() {
+        limit.warning(option, asked, &layout).into_iter().for_each(warn);
+    }
     let target = Target {
         device: options.device,
         number: number_of(&state.volume.0),

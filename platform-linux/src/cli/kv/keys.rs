@@ -84,7 +84,7 @@ pub(super) fn get(args: &Get) -> Result<Exit, Stop> {
 pub(in crate::cli) struct Put {
     #[command(flatten)]
     target: Target,
-    /// The key: 1 to 592 bytes
+    /// The key: 1 to 4,096 bytes, or up to 592 in an older store or one for firmware
     key: OsString,
     /// The value. Without it, the value is read from standard input
     #[arg(allow_negative_numbers = true)]

@@ -1,11 +1,10 @@
 //! Names the limit that a request passes. The server only says that it is invalid.
 
-use ostrakon_core::store::{KEY_BYTES_MAX, LIST_LENGTH_MAX, Layout};
+use ostrakon_core::store::Layout;
 
 use crate::kv::{Op, Request};
-
-/// The remedy for what only the newest format can do.
-pub(super) const UPGRADE: &str = "stop all mounts, and run `ostrakon upgrade`";
+use crate::offline::store::limit::Limit;
+pub(super) use crate::offline::store::limit::UPGRADE;
 
 /// `layout` is that of the store, if its label can be read.
 pub(super) fn check(request: &Request<'_>, layout: Option<Layout>) -> Result<(), String> {
@@ -23,11 +22,8 @@ pub(super) fn check(request: &Request<'_>, layout: Option<Layout>) -> Result<(),
         (then.len(), "--then"),
         (otherwise.len(), "--else"),
     ] {
-        if count > LIST_LENGTH_MAX {
-            return Err(format!(
-                "found {option} {count} times, expected at most {LIST_LENGTH_MAX}: split the transaction"
-            ));
-        }
+        check_limit(Limit::List, count, layout)
+            .map_err(|why| format!("found {option} {count} times, {why}"))?;
     }
     compares
         .iter()
@@ -47,11 +43,22 @@ pub(super) fn check_key(key: &[u8], layout: Option<Layout>) -> Result<(), String
 }
 
 fn check_length(bytes: usize, layout: Option<Layout>) -> Result<(), String> {
-    let limit = layout.map_or(KEY_BYTES_MAX, |layout| layout.key_bytes());
-    let found = format!("found a key of {bytes} bytes, expected at most {limit}");
-    match bytes {
-        _ if bytes <= limit => Ok(()),
-        ..=KEY_BYTES_MAX => Err(format!("{found}. For up to {KEY_BYTES_MAX}, {UPGRADE}")),
-        _ => Err(format!("{found}: choose a shorter one")),
+    check_limit(Limit::Key, bytes, layout).map_err(|why| format!("found a key of {bytes} bytes, {why}"))
+}
+
+pub(super) fn check_request_bytes(bytes: usize, layout: Option<Layout>) -> Result<(), String> {
+    check_limit(Limit::Request, bytes, layout)
+        .map_err(|why| format!("the request is too long: found {bytes} bytes, {why}"))
+}
+
+fn check_limit(limit: Limit, found: usize, layout: Option<Layout>) -> Result<(), String> {
+    let allowed: usize = layout.map_or(limit.ceiling(), |layout| limit.of(&layout));
+    match layout {
+        _ if found <= allowed => Ok(()),
+        Some(layout) => Err(format!(
+            "expected at most {allowed}. {}",
+            limit.remedy(&layout, found)
+        )),
+        None => Err(format!("expected at most {allowed}")),
     }
 }

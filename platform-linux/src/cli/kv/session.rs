@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock, mpsc};
 use std::time::Duration;
 
 use ostrakon_core::format::SuperBlock;
-use ostrakon_core::store::{Layout, REQUEST_BYTES_LIMIT};
+use ostrakon_core::store::{LARGE_REQUEST_BYTES_LIMIT, Layout};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM};
 use signal_hook::iterator::Signals;
 
@@ -96,7 +96,10 @@ impl Volume {
 
     /// Refuses a request that passes a fixed limit.
     pub(super) fn check(&self, request: &Request<'_>) -> Result<(), Stop> {
-        limits::check(request, self.layout()?).map_err(|why| Stop::Because(Exit::Usage, why))
+        let layout: Option<Layout> = self.layout()?;
+        limits::check(request, layout).map_err(|why| Stop::Because(Exit::Usage, why))?;
+        let (Ok(bytes) | Err(bytes)) = request.encode(&mut []);
+        limits::check_request_bytes(bytes, layout).map_err(|why| Stop::Because(Exit::Refused, why))
     }
 
     /// Like [`join`](Self::join), for requests that a store of format 1 does not know.
@@ -251,11 +254,11 @@ fn exit_of(error: &Error) -> Exit {
 pub(super) fn read_value() -> Result<Vec<u8>, Stop> {
     let mut value = Vec::new();
     let read = io::stdin()
-        .take(REQUEST_BYTES_LIMIT as u64)
+        .take(LARGE_REQUEST_BYTES_LIMIT as u64)
         .read_to_end(&mut value);
     read.map_err(|error| Stop::failed("cannot read the value from standard input", &error))?;
-    if value.len() == REQUEST_BYTES_LIMIT {
-        let why = format!("the value is too long: no store takes {REQUEST_BYTES_LIMIT} bytes or more");
+    if value.len() == LARGE_REQUEST_BYTES_LIMIT {
+        let why = format!("the value is too long: no store takes {LARGE_REQUEST_BYTES_LIMIT} bytes or more");
         return Err(Stop::Because(Exit::Refused, why));
     }
     Ok(value)

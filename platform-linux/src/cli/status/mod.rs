@@ -316,9 +316,13 @@ fn store_line(store: &Value) -> Option<String> {
         (Value::Null, _) => "its label cannot be used; `ostrakon kv verify` says why".to_owned(),
         (_, Value::Null) => "it has no valid root".to_owned(),
         _ => format!(
-            "{} KiB in format {}; last checkpoint: {} of {} KiB used, revision {}, generation {}",
+            "{} KiB in format {}; limits: key {} bytes, request {} bytes, {} operations; \
+             last checkpoint: {} of {} KiB used, revision {}, generation {}",
             kib(&label["size_bytes"]),
             label["version"],
+            label["key_bytes_max"],
+            label["request_bytes_max"],
+            label["txn_ops_max"],
             kib(&root["used_bytes"]),
             kib(&label["used_bytes_max"]),
             root["revision"],

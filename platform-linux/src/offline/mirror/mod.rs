@@ -6,6 +6,7 @@
 //! - `rekey`: replaces the secrets.
 //! - `rollback`: the state from before an interrupted resync.
 //! - `undo`: converts back, and goes on with an older copy.
+//! - `upgrade`: converts the store to the newest format.
 
 mod content;
 mod location;
@@ -13,6 +14,7 @@ mod make;
 mod rekey;
 mod rollback;
 mod undo;
+mod upgrade;
 
 use std::fmt;
 use std::io;
@@ -30,6 +32,7 @@ pub(crate) use make::{Creation, convert, create, renew_witness};
 pub(crate) use rekey::rekey;
 pub(crate) use rollback::saved_blocks;
 pub(crate) use undo::{REVISIONS_SKIPPED, promote, undo};
+pub(crate) use upgrade::upgrade;
 
 use super::change::{ChangeError, io_error};
 use super::format::FormatError;

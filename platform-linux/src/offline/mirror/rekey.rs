@@ -3,21 +3,17 @@
 //! A voter takes the key from the witness, and copies it to its replica. So the other host
 //! needs no command, and the witness decides which key an interrupted run leaves.
 
-use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
-use std::time::Duration;
 
 use ostrakon_core::format::SuperBlock;
 use ostrakon_core::format::ids::Mark;
 
+use super::Result;
 use super::content::open_exclusive;
 use super::undo::Held;
-use super::{Content, MirrorError, Result};
 use crate::offline::Volume;
 use crate::offline::exclusive::{Write, super_copies, write_all};
 use crate::offline::store::rewrite::{self, Voters};
-
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// `replica` must be the only up-to-date one.
 pub(crate) fn rekey(
@@ -28,23 +24,7 @@ pub(crate) fn rekey(
     write: &mut Write<'_>,
 ) -> Result<()> {
     let mut held = Held::take(witness, replica)?;
-    let is_witness = |_: &_| matches!(Content::of(witness, None), Ok(Content::Witness(..)));
-    let Some(cards) = held.cards.filter(is_witness) else {
-        return Err(MirrorError::Refused(format!(
-            "{} is unreadable, or is not the witness of this replica. The other host gets the new key from the \
-             witness, so restore access to it, or run `ostrakon mirror witness`",
-            witness.display()
-        )));
-    };
-    let listens = |addr: &SocketAddr| {
-        !addr.ip().is_unspecified() && TcpStream::connect_timeout(addr, CONNECT_TIMEOUT).is_ok()
-    };
-    if let Some(addr) = cards.iter().flatten().map(|card| card.addr).find(listens) {
-        return Err(MirrorError::Refused(format!(
-            "the voter with the replication address {addr} is still running. Stop both voters first"
-        )));
-    }
-    voters.check(&held.volume)?;
+    held.require_stopped(witness, voters)?;
     held.require_alone()?;
     let witness = Volume::on(open_exclusive(witness)?)?;
     held.write_head(held.label.head)?;

@@ -1,20 +1,22 @@
 //! Makes the current copy an ordinary volume again, or an older copy the current one.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
 use std::path::Path;
+use std::time::Duration;
 
 use ostrakon_core::format::ids::BlockNo;
-use ostrakon_mirror::blocks::{Card, CopyLabel, Identity, Label, card_block, other};
-use ostrakon_mirror::rules::{Head, Rank, Rules, Standing};
+use ostrakon_mirror::blocks::{Card, CopyLabel, Identity, Label, SLOTS, card_block, other, slot_block};
+use ostrakon_mirror::rules::{Head, Rank, Reading, Rules, Slot, Standing};
 
 use super::content::{make_room, open_exclusive, take};
 use super::make::{copy_store, idle, not_a_copy, write_election, write_supers};
 use super::rollback::{roll_back, saved_blocks};
-use super::{Content, MirrorError, Result, codec, failed, flush, write, write_labels};
+use super::{Content, MirrorError, Result, codec, failed, flush, read, write, write_labels};
 use crate::disk::{DeviceFile, SavedBlocks, UndoFile};
 use crate::offline::exclusive::write_durably;
 use crate::offline::seats::Seats;
-use crate::offline::store::{Source, rewrite};
+use crate::offline::store::Source;
+use crate::offline::store::rewrite::{self, Voters};
 use crate::offline::{Volume, content, witness};
 
 /// The lost copy may have given out revisions that this one has never seen. At 10,000 changes a second,
@@ -27,13 +29,15 @@ const EPOCHS_SKIPPED: u64 = 1_024;
 /// The address on a card whose host has not written one yet.
 const NOWHERE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 1);
 
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// A copy that no voter uses.
 pub(super) struct Held {
     pub(super) volume: Volume,
     identity: Identity,
     pub(super) label: CopyLabel,
     /// Those on the witness, if that can be read.
-    pub(super) cards: Option<[Option<Card>; 2]>,
+    cards: Option<[Option<Card>; 2]>,
     /// The highest rank on them.
     newest: Option<Rank>,
 }
@@ -57,6 +61,69 @@ impl Held {
             identity,
             label,
         })
+    }
+
+    /// For a command that changes both this replica and the witness.
+    pub(super) fn require_stopped(&self, witness: &Path, voters: Voters) -> Result<()> {
+        let is_witness = |_: &_| matches!(Content::of(witness, None), Ok(Content::Witness(..)));
+        let Some(cards) = self.cards.filter(is_witness) else {
+            return Err(MirrorError::Refused(format!(
+                "{} is unreadable, or is not the witness of this replica. The other host learns of the change from \
+                 the witness, so restore access to it, or run `ostrakon mirror witness`",
+                witness.display()
+            )));
+        };
+        let listens = |addr: &SocketAddr| {
+            !addr.ip().is_unspecified() && TcpStream::connect_timeout(addr, CONNECT_TIMEOUT).is_ok()
+        };
+        if let Some(addr) = cards.iter().flatten().map(|card| card.addr).find(listens) {
+            return Err(MirrorError::Refused(format!(
+                "the voter with the replication address {addr} is still running. Stop both voters first"
+            )));
+        }
+        Ok(voters.check(&self.volume)?)
+    }
+
+    /// Makes an in-sync replica the only up-to-date one, as a new leader would (C4). Does nothing to
+    /// any other replica, or if the claim is lost.
+    pub(super) fn claim(&mut self, witness: &Path) -> Result<()> {
+        let head: Head = self.label.head;
+        let is_in_sync: bool = head.standing == Standing::Paired && !self.is_stale() && !self.has_diverged();
+        let (true, Some(seat), Some(id)) = (is_in_sync, self.label.seat, head.witness) else {
+            return Ok(());
+        };
+        let (device, codec) = (open_exclusive(witness)?, codec(self.identity));
+        let index: u64 = Rules::ALL.slot(head.epoch, SLOTS);
+        let [ours, theirs] =
+            [seat, other(seat)].map(|seat| slot_block(&self.volume.state().geometry, seat, index));
+        let passes = |reading: Reading| -> Result<bool> {
+            let bytes: Vec<u8> = read(&device, theirs, 1).map_err(|error| failed(&device, theirs, error))?;
+            Ok(codec
+                .read_slot(theirs, &bytes)
+                .is_some_and(|found| Rules::ALL.passes(reading, &head, found)))
+        };
+        if passes(Reading::Before)? {
+            write(
+                &device,
+                ours,
+                &codec.slot(
+                    ours,
+                    Slot {
+                        witness: id,
+                        epoch: head.epoch,
+                    },
+                ),
+            )?;
+            flush(&device)?;
+            if passes(Reading::After)? {
+                self.write_head(head.with(Standing::Alone))?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn is_stale(&self) -> bool {
+        self.label.head.standing == Standing::Behind || self.label.head.rank() < self.newest
     }
 
     fn is_alone(&self) -> bool {
@@ -112,7 +179,7 @@ impl Held {
     }
 
     /// Leaves the rank of this copy on the witness, so that an older copy finds it there (C10).
-    fn write_card(&self, witness: &Path) -> Result<()> {
+    pub(super) fn write_card(&self, witness: &Path) -> Result<()> {
         let (Some(cards), Some(seat), Some(rank)) = (self.cards, self.label.seat, self.label.head.rank())
         else {
             return Ok(());

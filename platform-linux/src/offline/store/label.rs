@@ -1,6 +1,6 @@
 //! Finds the layout of a store whose first blocks have no valid label.
 //!
-//! Format 3 has a last copy of the label at the beginning of its pages. For an older store, each
+//! Formats 3 and 4 have a last copy of the label at the beginning of its pages. For an older store, each
 //! layout that `format` and one `grow` could have made is tried against the maps and the pages.
 
 use ostrakon_core::bounds::BLOCK_BYTES;
@@ -17,7 +17,7 @@ use crate::offline::checksum;
 const TRACE_BLOCKS: u64 = 1024;
 
 /// The pages of any store begin below this block.
-const PAGES_FROM_MAX: u64 = 20_000;
+const PAGES_FROM_MAX: u64 = 25_000;
 
 const MIB_BLOCKS: u64 = (1 << 20) / BLOCK_BYTES as u64;
 
@@ -74,7 +74,12 @@ fn candidates<'a>(device: &Device<'a>) -> impl Iterator<Item = Codec> + 'a {
             request_bytes.map_or_else(|| Layout::plan(blocks), |bytes| Layout::plan_for(blocks, bytes));
         let both = small
             .into_iter()
-            .flat_map(|small| [small.for_large_caches(), small]);
+            .flat_map(|small| [small.for_large_caches(), small])
+            .chain(
+                Layout::plan_large(blocks, None)
+                    .ok()
+                    .filter(|_| request_bytes.is_none()),
+            );
         both.map(move |layout| if seats > 0 { layout.with_seats() } else { layout })
             .filter_map(|layout| Codec::of_layout(state, checksum, layout.in_second_format()))
     };
@@ -92,7 +97,8 @@ fn candidates<'a>(device: &Device<'a>) -> impl Iterator<Item = Codec> + 'a {
     of_device.chain(of_chosen_size).chain(grown)
 }
 
-/// The same store in the format that its blocks show.
+/// The same store in the format that its blocks show. Formats 3 and 4 have the same layout, and only
+/// format 4 is safe for the rows of both.
 fn with_format(source: &Source<'_>) -> Result<Codec> {
     let (codec, newest) = (source.codec, source.codec.upgraded());
     for at in newest.root_blocks().filter(|at| !Codec::ROOTS.contains(at)) {

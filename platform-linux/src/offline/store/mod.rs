@@ -3,6 +3,7 @@
 //! - `head`: the label, the markers and the roots.
 //! - `source`: reads blocks, also those that exist only in memory.
 //! - `label`: finds the layout of a store whose first blocks are lost.
+//! - `limit`: the limits in the label, and how to raise them.
 //! - `logs`: the records in all rings.
 //! - `rescue`: makes a lost root again, from a map.
 //! - `survey`: walks through the store, and finds each `flaw`.
@@ -14,6 +15,7 @@ mod draft;
 mod flaw;
 mod head;
 mod label;
+pub(crate) mod limit;
 mod logs;
 mod mend;
 mod replay;
@@ -50,6 +52,7 @@ pub(crate) enum StoreError {
     Beyond(BlockNo),
     NeedsRepair(BlockNo),
     NeedsUpgrade,
+    NotForFirmware,
     ForElectors,
     /// The store gains room only on a device of this many bytes.
     GrownTooLittle(u64),
@@ -71,6 +74,7 @@ impl fmt::Display for StoreError {
             Self::Beyond(block) => write!(f, "the newest state of the store is unknown, because block {block} and its copy cannot be used: {RESTORE}"),
             Self::NeedsRepair(block) => write!(f, "block {block} is damaged: run `ostrakon kv repair` first"),
             Self::NeedsUpgrade => f.write_str("the store has format 1, which cannot grow: run `ostrakon upgrade` first"),
+            Self::NotForFirmware => f.write_str("the store has format 4, which firmware cannot lead: import its keys into a volume that is formatted with --store-for-firmware"),
             Self::ForElectors => f.write_str("a store needs a server, and a volume with --clients-max 0 has none"),
             Self::GrownTooLittle(bytes) => write!(f, "the store changes only if it gains room, and its log must move for that: enlarge the device to at least {} MiB", bytes.div_ceil(1 << 20)),
             Self::MayBePaused => f.write_str("the volume has no fence, so a paused voter could write over the change. End the voter on the hosts of both seats, or switch them off. Then give --voters-are-stopped"),

@@ -162,6 +162,11 @@ impl Held {
         )
     }
 
+    fn upgrade(&self, leaders: Leaders, write: &mut Write<'_>) -> Result<()> {
+        let mut source = Source::open(&self.volume)?;
+        plan_upgrade(&source, leaders)?.map_or(Ok(()), |new| self.convert(&mut source, new, write))
+    }
+
     /// Removes the token signing key. A gateway generates a new one at the next login.
     fn revoke_tokens(&self, tokens_slot: u8, write: &mut Write<'_>) -> Result<()> {
         let mut source: Source<'_> = match Source::open(&self.volume) {
@@ -289,19 +294,37 @@ pub(crate) fn leap(volume: Volume, revisions: u64, write: &mut Write<'_>) -> Res
     Ok((held.volume, [last, draft.revision()]))
 }
 
-/// Converts the store of a volume to the newest format. Returns whether there was anything to do.
-pub(crate) fn upgrade(path: &Path, voters: Voters, write: &mut Write<'_>) -> Result<bool> {
+/// The store after an upgrade. `None` if there is nothing to do.
+pub(in crate::offline) fn plan_upgrade(source: &Source<'_>, leaders: Leaders) -> Result<Option<Codec>> {
+    let new: Codec = match leaders {
+        Leaders::Firmware => source
+            .codec
+            .for_small_caches()
+            .ok_or(StoreError::NotForFirmware)?,
+        Leaders::Linux | Leaders::Seats => source.codec,
+    }
+    .upgraded();
+    Ok((new.layout() != source.codec.layout() || is_unfinished(source)?).then_some(new))
+}
+
+/// Converts the store in a replica that the caller holds.
+pub(in crate::offline) fn upgrade_replica(volume: Volume, write: &mut Write<'_>) -> Result<Volume> {
+    let region = Region::read(&volume);
+    let held = Held { volume, region };
+    held.upgrade(Leaders::Seats, write).map(|()| held.volume)
+}
+
+/// Converts the store of a volume to the newest format that these leaders can serve. Returns whether
+/// there was anything to do.
+pub(crate) fn upgrade(path: &Path, voters: Voters, leaders: Leaders, write: &mut Write<'_>) -> Result<bool> {
     match Source::open(&Volume::open(path, Access::Read)?) {
         Err(StoreError::NoStore) => return Ok(false),
-        Ok(source) if source.codec.layout().has_newest_format() && !is_unfinished(&source)? => {
+        Ok(source) if plan_upgrade(&source, leaders)?.is_none() => {
             return Ok(false);
         }
         other => drop(other?),
     }
-    let held = Held::take(path, voters)?;
-    let mut source = Source::open(&held.volume)?;
-    let new = source.codec.upgraded();
-    held.convert(&mut source, new, write).map(|()| true)
+    Held::take(path, voters)?.upgrade(leaders, write).map(|()| true)
 }
 
 /// What `grow` is asked for.

@@ -7,7 +7,7 @@ use ostrakon_core::format::ids::BlockNo;
 use ostrakon_harness::released;
 use tempfile::NamedTempFile;
 
-use super::rewrite::{Growth, Voters, grow, rekey, repair, upgrade};
+use super::rewrite::{Growth, Voters, grow, rekey, repair};
 use super::*;
 use crate::disk::{Access, IoError};
 use crate::offline::exclusive::{Write, write_durably};
@@ -27,6 +27,10 @@ fn image(bytes: &[u8]) -> NamedTempFile {
 
 fn stored(name: &str) -> NamedTempFile {
     image(&released::stored(&format!("{name}.img")).unwrap())
+}
+
+fn upgrade(path: &Path, voters: Voters, write: &mut Write<'_>) -> Result<bool> {
+    rewrite::upgrade(path, voters, crate::offline::format::Leaders::Linux, write)
 }
 
 fn upgraded() -> NamedTempFile {
@@ -137,7 +141,7 @@ fn an_upgrade_survives_a_power_cut_at_any_write() {
     survives_power_cuts(&file, |path, write| upgrade(path, Voters::Unknown, write));
     let (found, _, after) = read(file.path());
     assert!(found == content && after.root.counters == draft.root.counters);
-    assert_eq!(open_layouts(file.path())[0].version(), 3);
+    assert_eq!(open_layouts(file.path())[0].version(), 4);
 }
 
 #[test]
@@ -384,14 +388,14 @@ fn killed(release: &str) -> (Vec<u8>, usize) {
 }
 
 #[test]
-fn an_upgrade_of_format_2_survives_a_power_cut_at_any_write() {
-    for release in ["0.2.0", "0.3.0"] {
+fn an_upgrade_of_format_2_or_3_survives_a_power_cut_at_any_write() {
+    for release in ["0.2.0", "0.3.0", "0.4.0"] {
         let file = image(&killed(release).0);
         let (content, _, draft) = read(file.path());
         survives_power_cuts(&file, |path, write| upgrade(path, Voters::Stopped, write));
         let (found, _, after) = read(file.path());
         assert!(found == content && after.root.counters == draft.root.counters);
-        assert_eq!(open_layouts(file.path())[0].version(), 3);
+        assert_eq!(open_layouts(file.path())[0].version(), 4);
     }
 }
 

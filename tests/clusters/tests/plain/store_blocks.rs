@@ -12,7 +12,7 @@ use rustix::process::Signal;
 use serde_json::json;
 
 /// Blocks of the store, as in `docs/internals/store.md`.
-const LABELS: [u64; 2] = [0, 21];
+const LABELS: [u64; 3] = [0, 1, 21];
 const MARKERS: u64 = 2;
 const FIRST_ROOT: u64 = 6;
 const FIRST_MAP: u64 = 22;

@@ -5,14 +5,14 @@ use std::cell::Cell;
 use std::fmt;
 use std::io::{self, BufRead, BufReader, Read};
 
-use ostrakon_core::store::REQUEST_BYTES_LIMIT;
+use ostrakon_core::store::LARGE_REQUEST_BYTES_LIMIT;
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 
 use crate::text_file::Utf8Stream;
 
 /// An escape of JSON takes six bytes for one.
-const OBJECT_BYTES_MAX: usize = 7 * REQUEST_BYTES_LIMIT;
+const OBJECT_BYTES_MAX: usize = 7 * LARGE_REQUEST_BYTES_LIMIT;
 
 /// A value takes far more memory than its text. So only this many fields of an object are read, and
 /// only this many of an object within it are kept.

@@ -11,6 +11,7 @@ use crate::cli::kv::users::Users;
 use crate::kv::{
     Connection, Detail, Entry, Error, Extension, Keys, LeaseId, Op, Part, Range, Request, USERS_SLOT,
 };
+use crate::offline::store::limit::Limit;
 use crate::untrusted::printable;
 
 /// The length of a request that puts only this key.
@@ -35,7 +36,8 @@ fn check_request(needed: usize, layout: Layout) -> Result<(), String> {
     match layout.request_bytes() {
         allowed if needed <= allowed => Ok(()),
         allowed => Err(format!(
-            "it needs a request of {needed} bytes, but this store allows {allowed}: give `format` or `grow` a larger --store-request-max"
+            "it needs a request of {needed} bytes, but this store allows {allowed}. {}",
+            Limit::Request.remedy(&layout, needed)
         )),
     }
 }

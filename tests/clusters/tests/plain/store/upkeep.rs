@@ -179,13 +179,13 @@ mod timed {
         assert_eq!(keeper.end(), Some(3));
         site.complains(
             2,
-            &format!("kv get IMAGE {}", "k".repeat(593)),
-            "593 bytes, expected at most 592",
+            &format!("kv get IMAGE {}", "k".repeat(4097)),
+            "4097 bytes, expected at most 4096",
         );
         site.complains(
             2,
-            &format!("kv txn IMAGE{}", " --else get k".repeat(129)),
-            "--else 129 times",
+            &format!("kv txn IMAGE{}", " --else get k".repeat(1025)),
+            "--else 1025 times",
         );
     }
 }

@@ -37,9 +37,9 @@ async fn bad_requests_get_an_error_that_names_the_cause() {
         ),
         (
             "kv/put",
-            put(&"k".repeat(593), ""),
+            put(&"k".repeat(4097), ""),
             400,
-            "593 bytes, expected at most 592",
+            "4097 bytes, expected at most 4096",
         ),
         (
             "kv/put",
@@ -80,8 +80,8 @@ async fn bad_requests_get_an_error_that_names_the_cause() {
         (client.get("v3/kv/range").await.0, client.get("v2/keys").await.0),
         (405, 404)
     );
-    assert_eq!(client.put(&"k".repeat(592), "").await, 2);
-    assert!(client.read(&"k".repeat(593)).await.is_null());
+    assert_eq!(client.put(&"k".repeat(4096), "").await, 2);
+    assert!(client.read(&"k".repeat(4097)).await.is_null());
 }
 
 #[tokio::test]

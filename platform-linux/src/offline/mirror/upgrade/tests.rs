@@ -1,0 +1,87 @@
+use std::fs;
+use std::path::PathBuf;
+
+use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_harness::released;
+use tempfile::TempDir;
+
+use super::*;
+use crate::disk::{Access, IoError};
+use crate::offline::exclusive::write_durably;
+use crate::offline::store::{Draft, Scope, Survey};
+
+const NAMES: [&str; 3] = ["witness", "copy1", "copy2"];
+
+/// A witness and two replicas that were in sync when both hosts were killed.
+fn images() -> [Vec<u8>; 3] {
+    NAMES.map(|name| released::stored(&format!("0.5.0/{name}.img")).unwrap())
+}
+
+fn unpack(images: &[Vec<u8>; 3]) -> (TempDir, [PathBuf; 3]) {
+    let folder = TempDir::new_in("/dev/shm").or_else(|_| TempDir::new()).unwrap();
+    let paths = NAMES.map(|name| folder.path().join(name));
+    for (path, bytes) in paths.iter().zip(images) {
+        fs::write(path, bytes).unwrap();
+    }
+    (folder, paths)
+}
+
+fn run(witness: &Path, replica: &Path) -> Result<bool> {
+    upgrade(witness, replica, Voters::Stopped, &mut write_durably)
+}
+
+fn version(path: &Path) -> u32 {
+    let head = StoreHead::read(&Volume::open(path, Access::Read).unwrap()).unwrap();
+    assert_eq!(head.damaged().count(), 0);
+    head.layout().unwrap().version()
+}
+
+/// The revision of a store without flaws.
+fn revision(path: &Path) -> u64 {
+    let volume = Volume::open(path, Access::Read).unwrap();
+    let mut source = Source::open(&volume).unwrap();
+    let survey = Survey::settled(&source, Scope::Everything, &mut |_, _| {}).unwrap();
+    assert!(survey.flaws.is_empty(), "{:?}", survey.flaws);
+    Draft::of(&mut source, &survey).unwrap().revision()
+}
+
+#[test]
+fn an_upgrade_of_replicas_survives_a_power_cut_at_any_write() {
+    let images = images();
+    let expected: u64 = revision(&unpack(&images).1[1]);
+    let completes = |&cut: &usize| {
+        let ((_folder, [witness, ours, theirs]), mut left) = (unpack(&images), 0..cut);
+        let outcome = upgrade(
+            &witness,
+            &ours,
+            Voters::Stopped,
+            &mut |device, at, block| match left.next() {
+                Some(_) => write_durably(device, at, block),
+                None => write_durably(device, at, &[0x5a; BLOCK_BYTES]).and(Err(IoError::Medium)),
+            },
+        );
+        assert!(!matches!(run(&witness, &theirs), Ok(true)), "{cut}");
+        assert_eq!(run(&witness, &ours).unwrap(), outcome.is_err(), "{cut}");
+        assert_eq!(
+            (version(&witness), version(&ours), revision(&ours)),
+            (4, 4, expected),
+            "{cut}"
+        );
+        assert!(
+            !run(&witness, &theirs).unwrap() && fs::read(theirs).unwrap() == images[2],
+            "{cut}"
+        );
+        outcome.is_ok()
+    };
+    assert!((0..200).find(completes) > Some(10));
+}
+
+#[test]
+fn a_replica_whose_peer_has_claimed_the_witness_is_not_converted() {
+    let images = images();
+    let (_folder, [witness, ours, theirs]) = unpack(&images);
+    // The peer dies before its card shows the claim.
+    Held::take(&witness, &theirs).unwrap().claim(&witness).unwrap();
+    assert!(run(&witness, &ours).is_err() && fs::read(ours).unwrap() == images[1]);
+    assert!(run(&witness, &theirs).unwrap());
+}

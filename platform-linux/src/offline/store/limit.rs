@@ -1,0 +1,121 @@
+//! The limits of a store, and how an operator raises them.
+
+use ostrakon_core::store::{
+    KEY_BYTES_MAX, LARGE_KEY_BYTES_MAX, LARGE_LIST_LENGTH_MAX, LARGE_REQUEST_BYTES_LIMIT, LIST_LENGTH_MAX,
+    Layout, REQUEST_BYTES_LIMIT,
+};
+
+/// The remedy for what only the newest format can do.
+pub(crate) const UPGRADE: &str = "stop all mounts, and run `ostrakon upgrade`";
+
+/// A limit that the label of a store sets.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Limit {
+    /// Bytes of a key.
+    Key,
+    /// Compares of a transaction, or operations in one of its branches.
+    List,
+    /// Bytes of a request.
+    Request,
+}
+
+impl Limit {
+    /// Its value in this store.
+    pub const fn of(self, layout: &Layout) -> usize {
+        match self {
+            Self::Key => layout.key_bytes(),
+            Self::List => layout.list_length(),
+            Self::Request => layout.request_bytes(),
+        }
+    }
+
+    /// Its highest value in any store.
+    pub const fn ceiling(self) -> usize {
+        match self {
+            Self::Key => LARGE_KEY_BYTES_MAX,
+            Self::List => LARGE_LIST_LENGTH_MAX,
+            Self::Request => LARGE_REQUEST_BYTES_LIMIT,
+        }
+    }
+
+    const fn firmware_ceiling(self) -> usize {
+        match self {
+            Self::Key => KEY_BYTES_MAX,
+            Self::List => LIST_LENGTH_MAX,
+            Self::Request => REQUEST_BYTES_LIMIT,
+        }
+    }
+
+    /// A sentence that says how to raise the limit of this store to `needed`, or that nothing can.
+    pub fn remedy(self, layout: &Layout, needed: usize) -> String {
+        if needed > self.ceiling() {
+            return format!("No store allows more than {}", self.ceiling());
+        }
+        let needs_format_4: bool = needed > self.firmware_ceiling() && !layout.is_large();
+        let grow = format!(
+            "enlarge the device, and run `ostrakon grow --store-request-max {}K`",
+            needed.div_ceil(1024)
+        );
+        match self {
+            _ if needs_format_4 && layout.is_for_firmware() => {
+                "This store is for firmware: import its keys into one that is formatted without \
+                 --store-for-firmware, and without a --store-request-max of 32K or less"
+                    .to_owned()
+            }
+            Self::Request if needs_format_4 || layout.version() == 1 => {
+                format!("To raise the limit, {UPGRADE}. If it is still too low, {grow}")
+            }
+            Self::Request => format!("To raise the limit, {grow}"),
+            Self::Key | Self::List => format!("To raise the limit, {UPGRADE}"),
+        }
+    }
+
+    /// The warning for an option that asks for more than this store allows.
+    pub(crate) fn warning(self, option: &str, asked: usize, layout: &Layout) -> Option<String> {
+        let allowed: usize = self.of(layout);
+        (asked > allowed).then(|| {
+            let needed: usize = if allowed < self.ceiling() {
+                asked.min(self.ceiling())
+            } else {
+                asked
+            };
+            format!(
+                "{option} is {asked}, but this store allows only {allowed}. {}",
+                self.remedy(layout, needed)
+            )
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_remedy_fits_the_store() {
+        let (new, firmware) = (
+            Layout::plan_large(4096, None).unwrap(),
+            Layout::plan(4096).unwrap(),
+        );
+        let old: Layout = new.in_third_format();
+        for (limit, layout, needed, expected) in [
+            (Limit::Key, new, 4097, &["No store"][..]),
+            (Limit::Key, old, 593, &["upgrade"]),
+            (Limit::List, firmware, 129, &["firmware"]),
+            (Limit::Request, firmware, 1 << 20, &["grow"]),
+            (Limit::Request, old, 1 << 20, &["grow"]),
+            (Limit::Request, old, 2 << 20, &["upgrade", "grow"]),
+            (Limit::Request, new, 10 << 20, &["grow"]),
+            (Limit::Request, new, 11 << 20, &["No store"]),
+        ] {
+            let remedy: String = limit.remedy(&layout, needed);
+            let words = ["No store", "firmware", "upgrade", "grow"].into_iter();
+            assert_eq!(
+                Vec::from_iter(words.filter(|word| remedy.contains(word))),
+                expected,
+                "{remedy}"
+            );
+        }
+    }
+}
