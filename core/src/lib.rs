@@ -113,6 +113,7 @@
 //! | `store` | The key-value store and its client: see `docs/internals/store.md` |
 //! | `log`, `defmt` | Each event also goes to the crate of that name |
 //! | `small` | The hash of the handshake takes less code and more time |
+//! | `store-large` | Leads stores of format 4, with longer keys, lists and requests. Not for firmware |
 //! | `key-table` | A table of 30 KiB makes the key of a connection three times as fast |
 //! | `wide` | Faster encryption on a processor with 64 bits and vector registers |
 //! | `rules-off` | Tests can switch safety rules off. Never use it with a real device |
