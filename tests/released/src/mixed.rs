@@ -196,8 +196,23 @@ fn store_host_by_host(old: &Path, new: &Path) -> Result<()> {
     }
     trial.leave(&[client, leader])?;
     trial.run("upgrade IMAGE")?;
+    old.clone_into(&mut trial.program);
+    refuses_newest_store(&trial)?;
+    new.clone_into(&mut trial.program);
     trial.elect(2)?;
     has_keys(&trial, puts)
+}
+
+/// The tools of an older release do not change a store of format 4.
+fn refuses_newest_store(trial: &Trial) -> Result<()> {
+    let image = || fs::read(trial.cluster.image()).during("reading the image");
+    let before: Vec<u8> = image()?;
+    for line in ["kv repair IMAGE", "grow IMAGE --store"] {
+        ensure(trial.run(line).is_err() && image()? == before, || {
+            format!("{line} takes format 4")
+        })?;
+    }
+    Ok(())
 }
 
 fn has_keys(trial: &Trial, expected: u32) -> Result<()> {

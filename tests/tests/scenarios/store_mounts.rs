@@ -1,5 +1,6 @@
 //! Whole mounts with a store. `src/sim/store/` checks every answer and every write.
 
+use ostrakon_core::Event;
 use ostrakon_core::format::Kind;
 use ostrakon_tests::sim::disk::{Area, Plot};
 use ostrakon_tests::sim::machine::Rules;
@@ -202,5 +203,22 @@ fn a_lock_outlives_the_leader_and_ends_with_its_mount() {
         world.run_for(100);
         ask(world, next, Ask::Lock);
         assert!(world.holds_lock(next));
+    });
+}
+
+#[test]
+fn leaders_that_cannot_serve_the_store_hand_over_once_each() {
+    voters(3).store().seeds(2).play(|world| {
+        let leader = settled(world);
+        (0..3)
+            .filter(|&host| host != leader)
+            .for_each(|host| world.starve_store(host));
+        world.unmount(leader);
+        world.run_for(20_000);
+        assert_eq!(world.told_by_anybody(|event| *event == Event::HandingOver), 1);
+        assert!(world.restart(leader));
+        world.expect("a leader with memory", |world| world.server() == Some(leader));
+        world.expect_connected_all();
+        ask(world, leader, Ask::Count(0));
     });
 }

@@ -15,7 +15,6 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use bytes::Bytes;
 use ostrakon_harness::cluster::{Cluster, Options};
 use ostrakon_harness::failure::{Failure, Result, ensure};
 use ostrakon_harness::fronts::{Fronts, Role, wait_healthy};
@@ -26,7 +25,7 @@ use crate::messages::{Compact, Delete, Event, Filter, Op, Put, RangeAnswer, Revo
 use crate::requests::{UNBOUNDED, bytes, delete, get_all, put_together};
 use answer::{ask, brief};
 pub use random::Mix;
-use random::{KEYS, LEASES, Random, Request};
+use random::{LARGE_OPS, LEASES, Random, Request};
 
 /// Random requests in each half of a round.
 const HALF_REQUESTS: usize = 50;
@@ -70,7 +69,7 @@ pub fn run(binary: &Path, seeds: std::ops::Range<u64>, mix: Mix) -> Result<Tally
                 let clients = [etcd, front, Client::connect(servers.fronts.addr(1))?];
                 users::play(clients, random, &mut tally)
             }
-            Mix::All | Mix::Nested => {
+            Mix::All | Mix::Nested | Mix::Large => {
                 let (clients, keys) = ([etcd, front], RangeAnswer::default());
                 Round {
                     clients,
@@ -107,17 +106,22 @@ struct Servers {
 impl Servers {
     fn start(binary: &Path, mix: Mix) -> Result<Self> {
         let mut fronts = Fronts::start(binary, &scratch::folder(), "64M", &[])?;
-        fronts.add(Role::Both, &QUICK_HASHES)?;
+        let large: String = format!("--max-txn-ops={LARGE_OPS}");
+        let options: Vec<&str> = QUICK_HASHES
+            .into_iter()
+            .chain((mix == Mix::Large).then_some(&*large))
+            .collect();
+        fronts.add(Role::Both, &options)?;
         if mix == Mix::Users {
             fronts.add(Role::Front, &QUICK_HASHES)?;
         }
-        let etcd = start_etcd(&mut fronts.cluster)?;
+        let etcd = start_etcd(&mut fronts.cluster, &options)?;
         Ok(Self { fronts, etcd })
     }
 }
 
 /// Starts one member, which ends with the cluster.
-fn start_etcd(cluster: &mut Cluster) -> Result<SocketAddr> {
+fn start_etcd(cluster: &mut Cluster, options: &[&str]) -> Result<SocketAddr> {
     let addr = cluster.free_addr()?;
     let (clients, peers) = (
         format!("http://{addr}"),
@@ -140,7 +144,7 @@ fn start_etcd(cluster: &mut Cluster) -> Result<SocketAddr> {
         .args(["--initial-cluster", &format!("default={peers}")])
         // Even a lone member waits for an election.
         .args(["--heartbeat-interval", "10", "--election-timeout", "100"])
-        .args(QUICK_HASHES)
+        .args(options)
         .arg("--data-dir")
         .arg(cluster.folder().join("etcd"))
         .stdin(Stdio::null())
@@ -173,8 +177,8 @@ impl Round<'_> {
             self.send(&request)?;
         }
         // Each watch gets an event of one of the last two changes, and so knows its end.
-        let puts = KEYS.map(|key| Put {
-            key: Bytes::from_static(key),
+        let puts = self.random.last_keys().into_iter().map(|key| Put {
+            key,
             ..Put::default()
         });
         self.send(&Request::Op(Op::Range(get_all())))?;

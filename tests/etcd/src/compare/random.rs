@@ -1,5 +1,7 @@
 //! Random requests. Few keys, values and leases make most of them meet earlier ones.
 
+use std::iter::repeat_n;
+
 use bytes::Bytes;
 use fastrand::Rng;
 
@@ -11,7 +13,7 @@ use crate::messages::{
 use crate::requests::{UNBOUNDED, bytes, compare, steps};
 
 /// In ascending order. Go sorts up to 12 items stably, so etcd's order of ties is known.
-pub(super) const KEYS: [&[u8]; 10] = [
+const KEYS: [&[u8]; 10] = [
     b"a",
     b"a\0",
     b"a/1",
@@ -37,6 +39,13 @@ const TTL_TOO_LONG_SECONDS: i64 = 9_000_000_001;
 
 const DEPTH_MAX: usize = 3;
 
+/// The `--max-txn-ops` of [`Mix::Large`].
+pub(super) const LARGE_OPS: usize = 1024;
+
+/// The length of a shared prefix, and how often each byte of a key is repeated behind it. The keys
+/// then end around the boundaries of the store's rows, or at its limit.
+const STRETCHES: [(usize, usize); 6] = [(590, 1), (4093, 1), (1, 1365), (80, 512), (1102, 1), (0, 300)];
+
 /// The kinds of requests in a run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
 pub enum Mix {
@@ -46,6 +55,8 @@ pub enum Mix {
     Nested,
     /// Changes of users and roles, and the requests of those users
     Users,
+    /// Every kind, with keys of up to 4 KiB and transactions of up to 1,024 operations
+    Large,
 }
 
 #[derive(Clone, Debug)]
@@ -62,6 +73,7 @@ pub(super) enum Request {
 pub(super) struct Random {
     rng: Rng,
     mix: Mix,
+    stretch: (usize, usize),
     /// The store's revision. Requests name revisions near it.
     pub(super) now: i64,
 }
@@ -69,7 +81,85 @@ pub(super) struct Random {
 impl Random {
     pub(super) fn new(seed: u64, mix: Mix) -> Self {
         let rng = Rng::with_seed(seed);
-        Self { rng, mix, now: 0 }
+        let stretch = if mix == Mix::Large {
+            STRETCHES[seed as usize % STRETCHES.len()]
+        } else {
+            (0, 1)
+        };
+        Self {
+            rng,
+            mix,
+            stretch,
+            now: 0,
+        }
+    }
+
+    /// Lengthens a key of up to three bytes. This keeps the order of keys.
+    fn stretched(&self, key: &[u8]) -> Bytes {
+        let (shared, times) = self.stretch;
+        repeat_n(b'p', shared)
+            .chain(key.iter().flat_map(|&byte| repeat_n(byte, times)))
+            .collect()
+    }
+
+    /// The keys that random requests put, in ascending order.
+    fn all_keys(&self) -> [Bytes; KEYS.len()] {
+        KEYS.map(|key| self.stretched(key))
+    }
+
+    /// The keys of a round's last transaction. No sorted range follows, so they may be many.
+    pub(super) fn last_keys(&mut self) -> Vec<Bytes> {
+        let mut keys: Vec<Bytes> = self.all_keys().into();
+        if self.mix == Mix::Large {
+            keys.extend((keys.len()..LARGE_OPS).map(|number| {
+                let key: [u8; 3] = [b'a', 1 + (number >> 8) as u8, number as u8];
+                if number % 16 == 0 {
+                    self.stretched(&key)
+                } else {
+                    Bytes::copy_from_slice(&key)
+                }
+            }));
+            self.rng.shuffle(&mut keys);
+        }
+        keys
+    }
+
+    /// Some puts and ranges, at random places among many gets. It may be one too long.
+    fn large_txn(&mut self) -> Txn {
+        let length: usize = self.pick(&[129, 257, 700, LARGE_OPS, LARGE_OPS + 1]);
+        let [success, failure] = [(); 2].map(|()| {
+            let mut ops: Vec<Op> = Vec::new();
+            for key in self.all_keys() {
+                let (value, prev_kv) = (bytes(self.pick(&VALUES)), self.rng.bool());
+                ops.push(Op::Put(Put {
+                    key,
+                    value,
+                    prev_kv,
+                    ..Put::default()
+                }));
+                ops.push(Op::Range(Range {
+                    revision: 0,
+                    ..self.range()
+                }));
+            }
+            ops.resize(
+                length,
+                Op::Range(Range {
+                    key: bytes("absent"),
+                    ..Range::default()
+                }),
+            );
+            self.rng.shuffle(&mut ops);
+            steps(ops)
+        });
+        let mut compares: Vec<Compare> =
+            vec![compare("absent", Relation::Equal, Operand::Version(0)); length - 1];
+        compares.push(self.compare());
+        Txn {
+            compare: compares,
+            success,
+            failure,
+        }
     }
 
     pub(super) fn one_in(&mut self, times: u32) -> bool {
@@ -92,6 +182,9 @@ impl Random {
     pub(super) fn request(&mut self, may_compact: bool) -> Request {
         if self.mix == Mix::Nested && !self.one_in(3) {
             return Request::Op(Op::Txn(self.outer_txn()));
+        }
+        if self.mix == Mix::Large && self.one_in(25) {
+            return Request::Op(Op::Txn(self.large_txn()));
         }
         let id = self.pick(&LEASES);
         match self.rng.u32(..100) {
@@ -143,7 +236,10 @@ impl Random {
     fn key(&mut self) -> Bytes {
         match self.one_in(200) {
             true => Bytes::new(),
-            false => Bytes::from_static(self.pick(&KEYS)),
+            false => {
+                let key: &[u8] = self.pick(&KEYS);
+                self.stretched(key)
+            }
         }
     }
 
@@ -155,7 +251,9 @@ impl Random {
         match self.rng.u32(..6) {
             0 | 1 => (bytes(UNBOUNDED), bytes(UNBOUNDED)),
             2 => (self.key(), bytes(UNBOUNDED)),
-            3 => (bytes("a"), bytes("b")),
+            3 => (self.stretched(b"a"), self.stretched(b"b")),
+            // A paged list continues like this, with a bound that may be longer than any key.
+            4 if self.mix == Mix::Large => ([&self.key()[..], &[0]].concat().into(), self.key()),
             _ => (self.key(), self.key()),
         }
     }
@@ -276,9 +374,13 @@ impl Random {
             // At the compacted revision itself, etcd 3.4 loses deletions.
             _ => self.revision().min(self.now + 1).max(compacted + 1),
         };
+        let [key, range_end] = [key, range_end].map(|bound| match bound {
+            [] | [0] => Bytes::from_static(bound),
+            key => self.stretched(key),
+        });
         Watch {
-            key: Bytes::from_static(key),
-            range_end: Bytes::from_static(range_end),
+            key,
+            range_end,
             start_revision,
             filters: self.rarely(3, |this| {
                 vec![this.pick(&[Filter::NoPut, Filter::NoDelete]).into()]

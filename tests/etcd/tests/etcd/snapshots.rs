@@ -14,13 +14,14 @@ use serde_json::Value;
 
 use crate::{binary, has};
 
-/// Enough keys for branches, a value of many pages, history, deletions at the end, a lease without keys,
-/// and two members of a lock whose names sort against their age.
+/// Enough keys for branches, the longest keys, a value of many pages, history, deletions at the end, a lease
+/// without keys, and two members of a lock whose names sort against their age.
 const FILL: &str = r"
     for round in 1 2 3; do { echo; seq -f $round'%0200g' 120 | sed 's/.*/put & &/'; echo; echo; } | etcdctl txn; done
     head -c 200000 /dev/zero | tr '\0' '\377' | etcdctl put long
     etcdctl put empty ''; etcdctl put town Delphi; etcdctl put town Athens
     etcdctl put back 1; etcdctl del back; etcdctl put back 2
+    for last in 2 1; do etcdctl put $(printf 'k%04095d' $last) $last; done
     etcdctl lease grant 700
     for name in z a; do etcdctl put lock/$name x --lease $(etcdctl lease grant 600 | cut -d' ' -f2); done
     etcdctl del --prefix 2";
@@ -93,7 +94,7 @@ fn etcd_verifies_and_restores_a_snapshot_of_the_front_and_works_on_it() -> Resul
     let (restored, restored_leases) = content(&fronts, etcd.addr)?;
     assert_eq!(
         (&restored["count"], &restored["header"]["revision"]),
-        (&246.into(), revision)
+        (&248.into(), revision)
     );
     assert!(restored["kvs"] == keys["kvs"]);
     assert_eq!((restored_leases.lines().count(), &restored_leases), (3, &leases));
@@ -126,7 +127,7 @@ fn a_snapshot_of_an_empty_store_is_an_empty_etcd() -> Result<()> {
 fn a_snapshot_of_etcd_is_imported_whole_or_changes_nothing() -> Result<()> {
     let Some(mut fronts) = front()? else { return Ok(()) };
     let etcd = Etcd::start(&mut fronts.cluster, "etcd", None)?;
-    let too_long = "key=$(seq -f %0600g 1); etcdctl put $key v; etcdctl del $key";
+    let too_long = "key=$(seq -f %05000g 1); etcdctl put $key v; etcdctl del $key";
     script(&fronts.cluster, etcd.addr, &format!("{too_long}; {FILL}"))?;
     let ((keys, leases), snapshot) = (content(&fronts, etcd.addr)?, save(&fronts, etcd.addr, "")?);
 
@@ -149,7 +150,7 @@ fn a_snapshot_of_etcd_is_imported_whole_or_changes_nothing() -> Result<()> {
 
     let imported = import(&fronts, &["snap.db"], b"");
     assert!(
-        imported.stdout.starts_with(b"keys imported: 246;"),
+        imported.stdout.starts_with(b"keys imported: 248;"),
         "{imported:?}"
     );
     let again = import(

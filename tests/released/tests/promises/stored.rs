@@ -198,13 +198,13 @@ fn a_store_of_format_1_keeps_its_history_through_an_upgrade_and_a_growth() {
         .unwrap();
     let label = trial.status().unwrap()["store"]["label"].take();
     assert!(
-        label["version"] == 3 && label["used_bytes_max"].as_u64() > Some(12 << 20),
+        label["version"] == 4 && label["used_bytes_max"].as_u64() > Some(12 << 20),
         "{label}"
     );
     assert_elects(&mut trial);
     assert_keys_and_history(&trial, "c2783ba9");
     trial
-        .run(&format!("kv put IMAGE {} value", "k".repeat(592)))
+        .run(&format!("kv put IMAGE {} value", "k".repeat(4096)))
         .unwrap();
 }
 
@@ -285,11 +285,15 @@ fn assert_users(trial: &mut Trial, options: &str) {
 
 #[test]
 fn stores_of_0_5_0_keep_their_keys_history_leases_and_users() {
-    for (image, role) in [
+    let volumes = [
         ("fenced", "--fence agent:false"),
         ("seats", "--seat 2"),
         ("witness", "--seat 2 --copy copy"),
-    ] {
+    ];
+    for ((image, role), upgrades) in volumes
+        .into_iter()
+        .flat_map(|volume| [(volume, false), (volume, true)])
+    {
         let name = format!("e92dfa57/{image}");
         let mut trial = open(&name);
         if image == "witness" {
@@ -298,6 +302,12 @@ fn stores_of_0_5_0_keep_their_keys_history_leases_and_users() {
                 .unwrap();
         } else {
             assert_status(&trial, &name, &[]);
+        }
+        if upgrades {
+            let replica: &str = if image == "witness" { "--copy copy" } else { "" };
+            trial
+                .run(&format!("upgrade IMAGE --voters-are-stopped {replica}"))
+                .unwrap();
         }
         // A replica listens on the next port.
         let [addr, _] = [(); 2].map(|()| trial.cluster.free_addr().unwrap());
@@ -313,8 +323,29 @@ fn stores_of_0_5_0_keep_their_keys_history_leases_and_users() {
             );
         }
         assert!(trial.run("kv lease list IMAGE").unwrap().starts_with("1267\t"));
+        let long = trial.run(&format!("kv put IMAGE {} value", "k".repeat(4096)));
+        assert_eq!(
+            long.err()
+                .map(|why| why.to_string().contains("`ostrakon upgrade`")),
+            (!upgrades).then_some(true)
+        );
+        assert_eq!(
+            trial.status().unwrap()["store"]["label"]["version"],
+            if upgrades { 4 } else { 3 }
+        );
         trial.run("kv put IMAGE town Delphi").unwrap();
     }
+}
+
+#[test]
+fn a_store_that_is_upgraded_for_firmware_stays_in_format_3() {
+    let trial = open("0.2.0/store");
+    trial.run("upgrade IMAGE --store-for-firmware").unwrap();
+    assert!(refusal(&trial, "upgrade IMAGE", 0).contains("already"));
+    assert_eq!(trial.status().unwrap()["store"]["label"]["version"], 3);
+    let trial = open("0.2.0/store");
+    trial.run("upgrade IMAGE").unwrap();
+    assert!(refusal(&trial, "upgrade IMAGE --store-for-firmware", 3).contains("format 4"));
 }
 
 #[test]

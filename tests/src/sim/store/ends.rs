@@ -60,6 +60,10 @@ pub struct Smallest {
 }
 
 impl Smallest {
+    pub const fn is_starved(&self) -> bool {
+        self.calls.is_empty()
+    }
+
     pub fn new(more_calls: usize) -> Self {
         Self {
             calls: vec![CallSlot::EMPTY; CALLS_MIN + more_calls],

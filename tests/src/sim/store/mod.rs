@@ -175,6 +175,15 @@ impl World {
         false
     }
 
+    /// Leaves the store of a standby too little memory to lead.
+    pub fn starve_store(&mut self, host: usize) {
+        let ends = self.hosts[host]
+            .process
+            .as_mut()
+            .and_then(|process| process.mount.store());
+        *ends.expect("the host has a store").backend.store.memory() = ends::Smallest::default();
+    }
+
     /// Checks what the store and the client of a process did in its last turn.
     pub(super) fn check_store(&mut self, process: &mut Process, had_right: bool) {
         let Some(ends) = process.mount.store() else {
@@ -190,6 +199,7 @@ impl World {
             match notice {
                 Notice::Recovered { records, .. } => self.check.counts.replayed += records,
                 Notice::Unreadable(_) if lacks_label => {}
+                Notice::LacksMemory(_) if ends.backend.store.memory().is_starved() => {}
                 Notice::Unwritable(_) => {}
                 Notice::Superseded if self.procs[process.id].cut || self.options.has_seats() => {}
                 _ => violate!(self, "the store of {name} reports {notice:?}"),

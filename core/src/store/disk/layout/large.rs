@@ -114,3 +114,49 @@ impl Layout {
         ) as usize
     }
 }
+
+#[cfg(all(test, feature = "store-large"))]
+mod tests {
+    use super::*;
+
+    const MIB_BLOCKS: u64 = 256;
+
+    #[test]
+    fn new_and_upgraded_stores_are_valid_and_lose_no_limit_and_little_room() {
+        for mib in (2..2100).chain([40_000]) {
+            let old: Layout = Layout::plan(mib * MIB_BLOCKS)
+                .unwrap()
+                .for_large_caches()
+                .in_third_format();
+            let (new, upgraded) = (
+                Layout::plan_large(mib * MIB_BLOCKS, None).unwrap(),
+                old.upgraded(),
+            );
+            for layout in [new, upgraded] {
+                assert!(
+                    layout.is_valid() && layout.has_elastic_history() && layout.has_default_request_bytes(),
+                    "{layout:?}"
+                );
+                assert!(layout.request_bytes() >= old.request_bytes(), "{layout:?}");
+                assert!(100 * layout.room() >= 92 * old.room(), "{layout:?}");
+            }
+            assert_eq!(upgraded.in_third_format(), old);
+            assert_eq!(new.request_bytes() >= 10 << 20, mib >= 640);
+        }
+    }
+
+    #[test]
+    fn an_upgrade_keeps_chosen_limits_and_leaves_a_store_to_firmware() {
+        let plan = |bytes: usize| {
+            Layout::plan_large(256 * MIB_BLOCKS, Some(bytes))
+                .unwrap()
+                .in_third_format()
+        };
+        let chosen: Layout = plan(100_000).with_history(5).upgraded();
+        assert!(chosen.is_large() && !chosen.has_elastic_history());
+        assert_eq!((chosen.request_bytes(), chosen.history_bytes), (100_000, 5));
+        for firmware in [plan(4096), Layout::plan(256 * MIB_BLOCKS).unwrap()] {
+            assert_eq!(firmware.in_second_format().upgraded(), firmware);
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! The limits of a volume, and the options that ask for them.
+
+use ostrakon_harness::bench::Bench;
+use serde_json::{Value, json};
+
+use super::client::{Client, encoded, number};
+use super::front::{Front, store};
+
+const RAISED: [&str; 2] = ["--max-request-bytes=10485760", "--max-txn-ops=1024"];
+
+fn store_with(options: &str) -> Bench {
+    let (bench, line) = (
+        Bench::empty(),
+        format!("format IMAGE --quorum-count 1 --store {options}"),
+    );
+    bench.expect(0, &Vec::from_iter(line.split(' ')));
+    bench
+}
+
+fn put(key: &str, value_bytes: usize) -> Value {
+    json!({ "key": encoded(key), "value": "dnZ2".repeat(value_bytes / 3) })
+}
+
+fn puts(count: usize) -> Value {
+    json!({ "success": Vec::from_iter((0..count).map(|key| json!({ "request_put": put(&key.to_string(), 0) }))) })
+}
+
+async fn refusal(client: &Client, path: &str, body: Value) -> String {
+    let (status, answer) = client.try_call(path, body).await;
+    assert_eq!(status, 400, "{answer}");
+    answer["message"].as_str().unwrap().to_owned()
+}
+
+#[tokio::test]
+async fn the_options_raise_the_limits_of_their_gateway() {
+    let bench = store_with("--size 144M --store-request-max 10M");
+    let (front, plain) = (Front::with_voter(&bench, &RAISED), Front::alone(&bench, &[]));
+    let (client, other, large) = (
+        front.client().await,
+        plain.client().await,
+        put("k", (10 << 20) - 100),
+    );
+    client.call("kv/put", large.clone()).await;
+    client.call("kv/txn", puts(1024)).await;
+    assert!(other.read("k").await["value"] == large["value"]);
+    assert_eq!(number(&other.read("1023").await["mod_revision"]), 3);
+    assert!(!front.log().contains("allows only"), "{}", front.log());
+
+    assert_eq!(
+        refusal(&other, "kv/put", put("k", 1_600_000)).await,
+        "etcdserver: request is too large"
+    );
+    assert_eq!(
+        refusal(&other, "kv/txn", puts(129)).await,
+        "etcdserver: too many operations in txn request"
+    );
+    plain.wait_for_log("exceeded --max-request-bytes 1572864");
+    plain.wait_for_log("exceeded --max-txn-ops 128");
+}
+
+#[tokio::test]
+async fn a_lower_limit_of_the_store_is_named_at_the_start_by_check_and_in_each_refusal() {
+    let bench = store_with("--size 8M --store-request-max 16K");
+    let front = Front::with_voter(&bench, &RAISED);
+    let checked = bench
+        .command(&[
+            "check",
+            "IMAGE",
+            "--listen-client-urls",
+            &format!("http://{}", front.addr),
+        ])
+        .args(RAISED)
+        .output()
+        .unwrap();
+    let checked = String::from_utf8(checked.stdout).unwrap();
+    for warning in [
+        "is 10485760, but this store allows only 16384",
+        "is 1024, but this store allows only 128",
+    ] {
+        front.wait_for_log(warning);
+        assert!(checked.contains(warning), "{checked}");
+    }
+    let (client, long) = (front.client().await, "k".repeat(593));
+    for (path, body, limit, remedy) in [
+        (
+            "kv/put",
+            put("k", 20_000),
+            "at most 16384",
+            "grow --store-request-max 20K",
+        ),
+        ("kv/put", put(&long, 0), "at most 592", "for firmware"),
+        ("kv/txn", puts(129), "at most 128", "for firmware"),
+    ] {
+        let said: String = refusal(&client, path, body).await;
+        assert!(said.contains(limit) && said.contains(remedy), "{said}");
+    }
+    assert!(client.read(&long).await.is_null());
+}
+
+#[tokio::test]
+async fn locks_and_permissions_tell_long_keys_apart_by_their_last_bytes() {
+    let bench = store("16M");
+    let front = Front::with_voter(&bench, &["--bcrypt-cost=4"]);
+    let client = front.client().await;
+    let [ours, theirs] = ["a", "b"].map(|last| "k".repeat(4000) + last);
+    for (name, lease) in [(&ours, 1), (&theirs, 2)] {
+        client.grant(lease).await;
+        let held = client
+            .call("lock/lock", json!({ "name": encoded(name), "lease": lease }))
+            .await;
+        assert_eq!(held["key"], encoded(format!("{name}/{lease}")));
+    }
+    let permission = json!({ "permType": "READWRITE", "key": encoded(&ours), "range_end": encoded(&theirs) });
+    for name in ["root", "ann"] {
+        client
+            .call("auth/user/add", json!({ "name": name, "password": "word" }))
+            .await;
+        client.call("auth/role/add", json!({ "name": name })).await;
+        client
+            .call("auth/user/grant", json!({ "user": name, "role": name }))
+            .await;
+    }
+    client
+        .call("auth/role/grant", json!({ "name": "ann", "perm": permission }))
+        .await;
+    client.call("auth/enable", json!({})).await;
+    let ann = client.log_in("ann", "word").await;
+    for (key, lease, status) in [(&ours, 1, 200), (&theirs, 2, 403)] {
+        assert_eq!(ann.try_call("kv/put", put(key, 3)).await.0, status);
+        assert_eq!(
+            ann.try_call("lease/revoke", json!({ "ID": lease })).await.0,
+            status
+        );
+    }
+}
