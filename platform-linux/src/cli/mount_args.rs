@@ -10,6 +10,7 @@ use ostrakon_core::store::SeatNumber;
 
 use crate::cli::help;
 use crate::cli::seat::parse_seat;
+use crate::cli::size::parse_size;
 use crate::fence::{FenceAgent, Volatile, fence_param};
 use crate::setup::{Fence, Options, Pretence};
 use crate::sys::root::Root;
@@ -98,6 +99,12 @@ pub(super) struct Args {
     /// This host's address for the replication link [default: the port above --server-addr]
     #[arg(long, value_name = "HOST:PORT", requires = "copy", value_parser = parse_server_addr)]
     copy_addr: Option<SocketAddr>,
+    /// Maximum size of the store's page cache while this node leads, from 4M to 8G.
+    ///
+    /// The default is a 32nd of the store or of the host's memory, whichever is less, and at least 30M.
+    /// Beyond 30M, the cache grows only when reads miss it.
+    #[arg(long, value_name = "SIZE", requires = "server_addr", value_parser = parse_store_cache)]
+    store_cache: Option<u64>,
     /// Plug of this host at its power switch or hypervisor.
     ///
     /// Some agents need it: NAME, plug=NAME, port=NAME or nodename=NAME, at most 40 bytes.
@@ -220,6 +227,12 @@ pub(super) fn parse_server_addr(text: &str) -> Result<SocketAddr, String> {
     })
 }
 
+/// A new leader sets up the cache's index in its event loop, which a larger cache would stall.
+fn parse_store_cache(text: &str) -> Result<u64, String> {
+    let bytes = Some(parse_size(text)?).filter(|bytes| (4 << 20..=8 << 30).contains(bytes));
+    bytes.ok_or_else(|| "expected a size from 4M to 8G, such as 256M".to_owned())
+}
+
 fn parse_must_reach(text: &str) -> Result<IpAddr, String> {
     let Ok(ip) = text.trim().parse().map(|ip: IpAddr| ip.to_canonical()) else {
         return Err(
@@ -290,6 +303,7 @@ impl Args {
             on_deposed: self.on_deposed.clone(),
             on_connected: self.on_connected.clone(),
             named_disks: (!self.disk.is_empty()).then(|| disks.cloned().collect()),
+            store_cache_bytes: self.store_cache,
             metrics_file: self.metrics_file.clone(),
             events_file: None,
             json: self.json,

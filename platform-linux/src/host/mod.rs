@@ -43,6 +43,7 @@ pub use orders::{Order, Orders};
 pub use part::{Copies, CopyStanding, Fill, Part};
 pub(crate) use steer::Both;
 pub use steer::{Course, Steer, Steering};
+pub(crate) use store::CacheSize;
 pub use store::{StoreHeap, StoreNews, WithStore, with_store};
 pub use waits::{Wait, Waiting};
 pub use watchdog::{Watchdog, WatchdogError};

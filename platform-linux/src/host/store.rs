@@ -6,12 +6,17 @@ use ostrakon_core::mount::Mount;
 use ostrakon_core::platform::time::Instant;
 use ostrakon_core::server::service::Service;
 use ostrakon_core::store::{
-    Areas, CallSlot, Frame, Needs, Parallel, REQUEST_BYTES_LIMIT, SeatSlot, Store, StoreMemory, WithStreams,
+    Areas, CallSlot, Frame, Layout, Needs, Parallel, REQUEST_BYTES_LIMIT, SeatSlot, Store, StoreMemory,
+    WithStreams,
 };
 
 use super::{HeapMemory, HostEvent, Notice, Steer, Steering};
 
-const CACHE_PAGES: usize = 7_424;
+/// Holds the pages that change in two checkpoints.
+const AUTOMATIC_CACHE_BYTES_MIN: u64 = 30 << 20;
+/// An automatic cache gets this fraction of the store, and at most as much of the host's memory.
+const AUTOMATIC_CACHE_SHARE: u64 = 32;
+
 const LOG_BYTES: usize = 1 << 20;
 const REQUESTS_BYTES: usize = 12 << 20;
 const CALLS: usize = 2_048;
@@ -40,9 +45,37 @@ pub fn with_store<S>(service: S) -> WithStore<S> {
     }
 }
 
-/// The memory of the store: about 40 MiB while it runs, and none otherwise.
+/// The maximum size of the page cache.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum CacheSize {
+    Bytes(u64),
+    Automatic { memory_bytes: u64 },
+}
+
+impl Default for CacheSize {
+    fn default() -> Self {
+        Self::Bytes(AUTOMATIC_CACHE_BYTES_MIN)
+    }
+}
+
+impl CacheSize {
+    fn pages(self, store_bytes: u64) -> usize {
+        let bytes = match self {
+            Self::Bytes(bytes) => bytes.min(store_bytes.max(AUTOMATIC_CACHE_BYTES_MIN)),
+            Self::Automatic { memory_bytes } => {
+                (store_bytes.min(memory_bytes) / AUTOMATIC_CACHE_SHARE).max(AUTOMATIC_CACHE_BYTES_MIN)
+            }
+        };
+        // A 32-bit host lacks the address space for more.
+        bytes.min(usize::MAX as u64 / 4) as usize / BLOCK_BYTES
+    }
+}
+
+/// The memory of the store: its cache and buffers while it runs, and none otherwise.
 #[derive(Debug, Default)]
 pub struct StoreHeap {
+    pub(crate) cache_size: CacheSize,
+    store_bytes: u64,
     /// Cache, log, requests and maps. The kernel provides each page at its first use, also in a
     /// process that has locked its memory. `None` if the kernel has refused the mapping.
     bytes: Option<MmapMut>,
@@ -52,17 +85,24 @@ pub struct StoreHeap {
 }
 
 impl StoreMemory for StoreHeap {
+    fn prepare_for(&mut self, layout: &Layout, needs: &Needs) {
+        self.store_bytes = layout.blocks() * BLOCK_BYTES as u64;
+        self.prepare(needs);
+    }
+
     fn prepare(&mut self, needs: &Needs) {
-        let length = CACHE_PAGES * BLOCK_BYTES + LOG_BYTES + REQUESTS_BYTES + needs.map_bytes;
+        let pages = self.cache_size.pages(self.store_bytes);
+        let length = pages * BLOCK_BYTES + LOG_BYTES + REQUESTS_BYTES + needs.map_bytes;
         // Without the mapping, the store reports that it lacks memory.
         if let Ok(bytes) = MmapMut::map_anon(length) {
             // Huge pages save a fault for each page that the recovery reads. They are optional.
-            let _ = bytes.advise_range(Advice::HugePage, 0, CACHE_PAGES * BLOCK_BYTES);
+            let _ = bytes.advise_range(Advice::HugePage, 0, pages * BLOCK_BYTES);
             *self = Self {
                 bytes: Some(bytes),
-                frames: vec![Frame::EMPTY; CACHE_PAGES],
+                frames: vec![Frame::EMPTY; pages],
                 calls: vec![CallSlot::EMPTY; CALLS],
                 seats: vec![SeatSlot::EMPTY; needs.seats],
+                ..*self
             };
         }
     }
@@ -71,7 +111,7 @@ impl StoreMemory for StoreHeap {
         let mut rest = self.bytes.as_deref_mut().unwrap_or_default();
         let mut take = |length| rest.split_off_mut(..length).unwrap_or_default();
         Areas {
-            pages: take(CACHE_PAGES * BLOCK_BYTES).as_chunks_mut().0,
+            pages: take(self.frames.len() * BLOCK_BYTES).as_chunks_mut().0,
             log: take(LOG_BYTES).as_chunks_mut().0,
             requests: take(REQUESTS_BYTES),
             maps: rest,
@@ -82,7 +122,10 @@ impl StoreMemory for StoreHeap {
     }
 
     fn release(&mut self) {
-        *self = Self::default();
+        *self = Self {
+            cache_size: self.cache_size,
+            ..Self::default()
+        };
     }
 }
 
@@ -120,6 +163,36 @@ impl<S: Service, T: Steer<WithStore<S>>> Steer<WithStore<S>> for StoreNews<'_, T
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_cache_follows_the_store_the_host_and_the_setting_in_each_leadership() {
+        let automatic = |gib: u64| CacheSize::Automatic {
+            memory_bytes: gib << 30,
+        };
+        for (cache_size, store_mib, cache_mib) in [
+            (automatic(64), 64, 30),
+            (automatic(64), 4_096, 128),
+            (automatic(2), 4_096, 64),
+            (CacheSize::Bytes(4 << 20), 4_096, 4),
+            (CacheSize::Bytes(1 << 30), 64, 64),
+        ] {
+            let layout = Layout::plan((store_mib << 20) / BLOCK_BYTES as u64).unwrap();
+            let needs = Needs {
+                map_bytes: 0,
+                request_bytes: 0,
+                seats: 1,
+            };
+            let mut heap = StoreHeap {
+                cache_size,
+                ..StoreHeap::default()
+            };
+            for _ in 0..2 {
+                heap.prepare_for(&layout, &needs);
+                assert_eq!(size_of_val(heap.areas().pages).div_ceil(1 << 20), cache_mib);
+                heap.release();
+            }
+        }
+    }
 
     #[test]
     fn the_largest_store_fits_into_56_mib_and_a_store_that_is_off_has_no_memory() {

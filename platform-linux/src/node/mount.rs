@@ -202,6 +202,7 @@ impl Node {
         let reservation = host.means.as_ref().and_then(|means| means.reservation.clone());
         host.heartbeat = heartbeat().map_err(failed("no thread to watch the loop"))?;
         let mut service = with_store(Board::default());
+        service.backend.memory().cache_size = self.setup.options.cache_size();
         let of_copy = mirror
             .as_ref()
             .map(|mirror| (mirror.settings.seat, holder(mirror.settings.seat)));

@@ -13,6 +13,7 @@ use ostrakon_core::format::ids::VolumeId;
 use super::{Finding, Findings, Options, Setup, Topic};
 use super::{
     advice, boot_mounts, device, fence, head, mirror, network, power, rehearsal, rules, seat, service,
+    store_cache,
 };
 use crate::disk::Access;
 use crate::entropy;
@@ -38,6 +39,7 @@ impl Setup {
             program.namespaces = service::has_namespaces(&options, &program.service, &mut findings);
         }
         boot_mounts::examine(&options, &mut findings);
+        store_cache::examine(&options, &mut findings);
         network::may_ping(&options, &mut findings);
         let setup = Self {
             hooks: options.hooks(),

@@ -38,6 +38,7 @@ mod replica;
 mod rules;
 mod seat;
 mod service;
+mod store_cache;
 mod trial_write;
 mod unit;
 

@@ -50,6 +50,7 @@ pub(crate) struct Options {
     pub(crate) on_connected: Option<String>,
     /// The disks of --disk. Empty for "none", and `None` without the option.
     pub(crate) named_disks: Option<Vec<PathBuf>>,
+    pub(crate) store_cache_bytes: Option<u64>,
     pub(crate) metrics_file: Option<PathBuf>,
     pub(crate) events_file: Option<PathBuf>,
     pub(crate) json: bool,

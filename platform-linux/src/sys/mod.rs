@@ -5,7 +5,8 @@
 //! - Mounts: `mount_table` parses, `mounted` sums up, and `boot_mounts` lists those of a boot.
 //! - Network: `address` and `tcp`, on top of `netlink`. `echo` pings.
 //! - Processes: `processes` lists them, and `child` runs one with a time limit.
-//! - `durable` syncs a new file, and `memory_lock` keeps this process in memory.
+//! - `durable` syncs a new file, and `memory_lock` keeps this process in memory. `memory_size`
+//!   tells how much it may use.
 //! - `bounded` limits the wait for a path that hangs, and `temp_dir` finds a place for temporary files.
 //! - `inspect` reads files despite a shortage of descriptors. `kernel` has the unsafe system calls.
 
@@ -23,6 +24,7 @@ pub(crate) mod environment;
 pub(crate) mod inspect;
 pub(crate) mod kernel;
 pub(crate) mod memory_lock;
+pub(crate) mod memory_size;
 pub(crate) mod mount_table;
 pub(crate) mod mounted;
 pub(crate) mod netlink;

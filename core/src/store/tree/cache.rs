@@ -12,7 +12,7 @@ const FRAMES_FOR_READERS: usize = 8;
 const INNER_PASSES_MAX: usize = 16;
 
 /// Writes alone fill no more frames than this, so that a larger cache takes memory only when reads miss.
-const FRAMES_FOR_WRITES: usize = 7_168;
+const FRAMES_FOR_WRITES: usize = 7_424;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum State {

@@ -59,6 +59,18 @@ fn a_virtual_machine_needs_the_agent_of_its_hypervisor() {
 }
 
 #[test]
+fn the_store_cache_fits_into_the_memory_of_host_and_container() {
+    let host = Host::new();
+    host.sh("put proc/meminfo 'MemTotal: 4194304 kB'");
+    host.differs("refusal machine: at most 2048M", "--store-cache [2049M|2G]");
+    host.sh("put proc/self/cgroup 0::/a/b; put sys/fs/cgroup/a/b/memory.max max");
+    host.sh("put sys/fs/cgroup/a/memory.max 268435456");
+    host.differs("refusal machine: at most 128M", "--store-cache [129M|128M]");
+    host.sh("put proc/self/cgroup 4:memory:/c; put sys/fs/cgroup/memory/memory.limit_in_bytes 134217728");
+    host.differs("refusal machine: at most 64M", "--store-cache [65M|64M]");
+}
+
+#[test]
 fn address_and_port() {
     let host = Host::new();
     host.differs(

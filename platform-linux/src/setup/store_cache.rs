@@ -1,0 +1,31 @@
+//! The size of the store's cache.
+
+use super::{Cause, Findings, Options, Topic};
+use crate::host::CacheSize;
+use crate::sys::memory_size::usable_bytes;
+
+impl Options {
+    pub(crate) fn cache_size(&self) -> CacheSize {
+        let automatic = || CacheSize::Automatic {
+            memory_bytes: usable_bytes(&self.root).unwrap_or(0),
+        };
+        self.store_cache_bytes.map_or_else(automatic, CacheSize::Bytes)
+    }
+}
+
+/// The cache fills only in a leader, so a wrong size would show only after a failover.
+pub(super) fn examine(options: &Options, findings: &mut Findings) {
+    if let Some(bytes) = options.store_cache_bytes
+        && let Some(usable) = usable_bytes(&options.root).filter(|usable| bytes > usable / 2)
+    {
+        findings.about(Topic::Machine).refuse(
+            Cause::Host,
+            format!(
+                "--store-cache is {} MiB, more than half of the {} MiB of memory that this process can use",
+                bytes >> 20,
+                usable >> 20
+            ),
+            format!("Set at most {}M, or omit the option", usable >> 21),
+        );
+    }
+}
