@@ -183,7 +183,7 @@ impl Etcd {
         let request = hyper::Request::post(format!("{}/etcdserverpb.{method}", self.url))
             .header("content-type", "application/grpc")
             .header("te", "trailers")
-            .body(Full::from(Wire::Grpc.encode(request)))
+            .body(Full::from(Wire::Grpc.encode(request).to_vec()))
             .map_err(|error| broken(&error))?;
         let answered = async {
             let response = self

@@ -1,10 +1,12 @@
 //! Messages on their way: in protobuf for gRPC, or in JSON.
 
+use std::ops::Deref;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
+use memmap2::{Advice, MmapMut};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use crate::error::{Error, Result};
@@ -16,6 +18,9 @@ const UNSENT_BYTES_MAX: usize = 256 * 1024;
 
 /// What a message costs beside its bytes.
 const OVERHEAD_BYTES: usize = 256;
+
+/// From this length on, page faults would cost more than the encoding.
+const HUGE_BYTES_MIN: usize = 4 << 20;
 
 /// The flag of compression, and the length.
 pub(crate) const GRPC_PREFIX_BYTES: usize = 5;
@@ -49,30 +54,59 @@ pub(crate) async fn only<M: Message>(mut requests: Inbound) -> Result<M> {
     requests.next().await.unwrap_or(Err(none))?.decode()
 }
 
+/// The bytes of a response.
+pub(crate) enum Encoded {
+    Heap(Vec<u8>),
+    HugePages(MmapMut),
+}
+
+impl Deref for Encoded {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        match self {
+            Self::Heap(bytes) => bytes,
+            Self::HugePages(bytes) => bytes,
+        }
+    }
+}
+
+fn write_grpc(message: &impl Message, length: usize, mut buffer: impl BufMut) {
+    buffer.put_u8(0);
+    buffer.put_u32(length as u32);
+    message.encode(&mut buffer).expect("the length was measured");
+}
+
 impl Wire {
     /// Each message gets a buffer of its own, so that its bytes count until they are sent.
-    pub(crate) fn encode(self, message: &impl Message) -> Vec<u8> {
+    pub(crate) fn encode(self, message: &impl Message) -> Encoded {
         match self {
             Self::Grpc => {
                 let length = message.encoded_len();
+                if length >= HUGE_BYTES_MIN
+                    && let Ok(mut bytes) = MmapMut::map_anon(GRPC_PREFIX_BYTES + length)
+                {
+                    // Small pages work too.
+                    let _ = bytes.advise(Advice::HugePage);
+                    write_grpc(message, length, &mut bytes[..]);
+                    return Encoded::HugePages(bytes);
+                }
                 let mut bytes = Vec::with_capacity(GRPC_PREFIX_BYTES + length);
-                bytes.put_u8(0);
-                bytes.put_u32(length as u32);
-                message.encode(&mut bytes).expect("a vector grows");
-                bytes
+                write_grpc(message, length, &mut bytes);
+                Encoded::Heap(bytes)
             }
             Self::Json => {
                 let mut text = String::new();
                 message.write(&mut text, &[]);
-                text.into_bytes()
+                Encoded::Heap(text.into_bytes())
             }
         }
     }
 }
 
 /// Bytes that keep `held` until they are sent or dropped.
-pub(crate) fn holding(bytes: Vec<u8>, held: impl Send + 'static) -> Bytes {
-    struct Holding<T>(Vec<u8>, #[allow(dead_code)] T);
+pub(crate) fn holding(bytes: Encoded, held: impl Send + 'static) -> Bytes {
+    struct Holding<T>(Encoded, #[allow(dead_code)] T);
     impl<T> AsRef<[u8]> for Holding<T> {
         fn as_ref(&self) -> &[u8] {
             &self.0
@@ -132,7 +166,9 @@ impl Outbox {
     ) -> Result<()> {
         let bytes = match self.wire {
             Wire::Grpc => self.wire.encode(&response),
-            Wire::Json => [&b"{\"result\":"[..], &self.wire.encode(&response), b"}\n"].concat(),
+            Wire::Json => {
+                Encoded::Heap([&b"{\"result\":"[..], &self.wire.encode(&response), b"}\n"].concat())
+            }
         };
         claim.overdraw((bytes.len() + OVERHEAD_BYTES).saturating_sub(claim.amount()));
         self.queue

@@ -27,6 +27,9 @@ const TTL_MAX_SECONDS: i64 = 9_000_000_000;
 /// The keep-alives of one stream that share a write of the log.
 const RENEWALS_AT_ONCE: usize = 16;
 
+/// The leases of a list whose permissions are checked concurrently.
+const CHECKS_AT_ONCE: usize = 16;
+
 /// The store would choose small ids, which clients like to choose too. So each front counts on
 /// from a random one between 2^61 and 2^62.
 pub(super) fn first_id() -> u64 {
@@ -76,36 +79,25 @@ pub(crate) async fn grant(caller: &Caller, request: GrantRequest) -> Result<Leas
     }
 }
 
-/// The next keys of a lease. `None` if it has ended.
-async fn keys_above(
-    caller: &Caller,
-    lanes: Lanes,
-    lease: LeaseId,
-    above: &[u8],
-) -> Result<Option<(Vec<Bytes>, bool)>> {
-    let reply = match caller
-        .store()
-        .extension(caller.asker(), lanes, Extension::KeysOf { lease, above })
-        .await
-    {
-        Err(Error::LeaseNotFound) => return Ok(None),
-        reply => reply?,
-    };
-    let has_more = reply.has_more();
-    let entries = reply.results.into_iter().flat_map(|found| found.entries);
-    Ok(Some((entries.map(|entry| entry.key.into()).collect(), has_more)))
-}
-
 /// Fails unless the client has a name, and this right on each key of the lease.
 pub(super) async fn demand_keys(pass: &Pass, lanes: Lanes, lease: LeaseId, right: Right) -> Result<()> {
     pass.rights().demand_name()?;
-    let (mut above, mut has_more) = (Bytes::new(), !pass.rights().is_unlimited());
-    while has_more && let Some((keys, goes_on)) = keys_above(&pass.caller, lanes, lease, &above).await? {
-        keys.iter()
-            .try_for_each(|key| pass.rights().demand(&right.on(key, &Bytes::new())))?;
-        (above, has_more) = (keys.last().cloned().unwrap_or(above), goes_on);
+    if pass.rights().is_unlimited() {
+        return Ok(());
     }
-    Ok(())
+    let mut attached = pass.caller.store().keys_of(pass.caller.asker(), lanes, lease);
+    loop {
+        let keys = match Box::pin(attached.next()).await {
+            Ok(None) | Err(Error::LeaseNotFound) => return Ok(()),
+            keys => keys?,
+        };
+        for key in keys.iter().flatten() {
+            match pass.rights().demand_from(right, key)? {
+                Some(forbidden) => attached.skip_to(forbidden),
+                None => return Ok(()),
+            }
+        }
+    }
 }
 
 /// Revokes or renews a lease, which concerns all its keys.
@@ -215,19 +207,22 @@ async fn describe(pass: Pass, request: &TimeToLiveRequest) -> Result<TimeToLiveR
         ..TimeToLiveResponse::default()
     };
     let Some(lease) = found else { return Ok(ended) };
-    let (mut keys, mut has_more) = (Vec::<Bytes>::new(), request.keys);
+    let mut keys = Vec::<Bytes>::new();
     let mut memory = caller.account.open(Resource::AnswerBytes);
-    while has_more {
-        let above = keys.last().cloned().unwrap_or_default();
-        let Some((next, goes_on)) = keys_above(caller, Lanes::Ordinary, lease.id, &above).await? else {
-            return Ok(ended);
+    let mut attached = request
+        .keys
+        .then(|| caller.store().keys_of(caller.asker(), Lanes::Ordinary, lease.id));
+    while let Some(attached) = &mut attached {
+        let next = match attached.next().await {
+            Err(Error::LeaseNotFound) => return Ok(ended),
+            next => next?,
         };
+        let Some(next) = next else { break };
         for key in next {
             pass.rights().demand(&Right::Read.on(&key, &Bytes::new()))?;
             memory.grow(size_of::<Bytes>() + key.len())?;
             keys.push(key);
         }
-        has_more = goes_on;
     }
     Ok(TimeToLiveResponse {
         ttl: seconds(lease.left_ms),
@@ -258,8 +253,13 @@ async fn list(pass: Pass) -> Result<LeasesResponse> {
             break reply.revision;
         }
     };
-    for lease in &all {
-        demand_keys(&pass, Lanes::Ordinary, lease.id, Right::Read).await?;
+    for leases in all.chunks(CHECKS_AT_ONCE) {
+        try_join_all(
+            leases
+                .iter()
+                .map(|lease| demand_keys(&pass, Lanes::Ordinary, lease.id, Right::Read)),
+        )
+        .await?;
     }
     all.sort_by_key(|lease| lease.left_ms);
     let leases = Vec::from_iter(all.iter().map(|lease| LeaseName {

@@ -243,10 +243,10 @@ impl Stream<'_> {
             .get_mut(&id)
             .expect("only a watch that exists is behind");
         let (is_backlog, fragments) = (watch.backlog_through.is_some(), watch.fragments);
-        let mut batch = self
-            .subscription
-            .read(id, horizon, if is_backlog { BACKLOG } else { BatchSize::USUAL })
-            .await?;
+        let size = if is_backlog { BACKLOG } else { BatchSize::USUAL };
+        let Some(mut batch) = self.subscription.read(id, horizon, size)? else {
+            return Ok(());
+        };
         let filter_of = |event: &Event| {
             if event.is_deletion() {
                 Filter::NoDelete

@@ -68,9 +68,15 @@ impl KeySet {
         Self(intervals)
     }
 
+    /// The end of the interval that has this key.
+    fn end_around(&self, key: &Bytes) -> Option<&End> {
+        let (_, end) = self.0[..self.0.partition_point(|(start, _)| start <= key)].last()?;
+        (End::At(key.clone()) < *end).then_some(end)
+    }
+
     fn covers(&self, key: &Bytes, range_end: &Bytes) -> bool {
-        let around = self.0[..self.0.partition_point(|(start, _)| start <= key)].last();
-        around.is_some_and(|(_, end)| End::At(key.clone()) < *end && end_of(key, range_end) <= *end)
+        self.end_around(key)
+            .is_some_and(|end| end_of(key, range_end) <= *end)
     }
 }
 
@@ -164,6 +170,20 @@ impl<'a> Rights<'a> {
 
     pub(crate) fn is_unlimited(self) -> bool {
         self.demand_root().is_ok()
+    }
+
+    /// Demands a right on one key. Returns the next key that lacks this right, if there is one.
+    pub(crate) fn demand_from(self, right: Right, key: &Bytes) -> Result<Option<&'a Bytes>, AuthError> {
+        self.demand_name()?;
+        let end = match self {
+            _ if self.is_unlimited() => return Ok(None),
+            Self::Of(users, Who::User(index)) => users.keys_of(index, right).end_around(key),
+            _ => None,
+        };
+        match end.ok_or(AuthError::Denied)? {
+            End::At(end) => Ok(Some(end)),
+            End::Open => Ok(None),
+        }
     }
 
     pub(crate) fn demand(self, need: &Need) -> Result<(), AuthError> {

@@ -155,6 +155,18 @@ fn of_leader(page: &mut Page, store: &Store) {
             &meters.changes,
         );
     }
+    page.counter(
+        "ostrakon_etcd_history_scans_total",
+        "",
+        "Scans of the history for watches that were behind",
+        meters.history_scans.get(),
+    );
+    page.counter(
+        "ostrakon_etcd_counted_keys_total",
+        "",
+        "Keys that the leader has counted for pages of lists",
+        meters.counted_keys.get(),
+    );
     let pending = meters.changes_begun.get() - meters.changes_ended.get();
     page.gauge(
         "etcd_server_proposals_pending",

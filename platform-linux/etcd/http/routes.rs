@@ -6,9 +6,9 @@ use crate::api::{
     Caller, access, auth, cluster, election, health, kv, lease, lock, maintenance, snapshot, watch,
 };
 use crate::error::Result;
-use crate::wire::{Inbound, Incoming, Outbox, Wire};
+use crate::wire::{Encoded, Inbound, Incoming, Outbox, Wire};
 
-pub(super) type Unary = for<'a> fn(&'a Caller, Incoming, Wire) -> BoxFuture<'a, Result<Vec<u8>>>;
+pub(super) type Unary = for<'a> fn(&'a Caller, Incoming, Wire) -> BoxFuture<'a, Result<Encoded>>;
 pub(super) type Streaming = for<'a> fn(&'a Caller, Inbound, &'a Outbox) -> BoxFuture<'a, Result<()>>;
 
 #[derive(Clone, Copy)]

@@ -16,6 +16,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::alarms::Alarms;
+use super::bookmarks::Epoch;
 use super::turns;
 use crate::meters::Counter;
 
@@ -125,6 +126,11 @@ impl Link {
 
     pub(super) fn leader(&self) -> Option<Ballot> {
         self.connection.borrow().server()
+    }
+
+    pub(super) fn epoch(&self) -> Option<Epoch> {
+        let connection = self.connection.borrow();
+        Some((connection.own_lease(), connection.server()?))
     }
 
     pub(crate) fn has_leader(&self) -> bool {

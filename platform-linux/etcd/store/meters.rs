@@ -17,6 +17,8 @@ pub(crate) struct Meters {
     pub(crate) changes_begun: Counter,
     pub(crate) changes_ended: Counter,
     pub(crate) changes_failed: Counter,
+    pub(crate) history_scans: Counter,
+    pub(crate) counted_keys: Counter,
     pub(crate) traffic: Traffic,
 }
 

@@ -2,16 +2,21 @@
 //!
 //! - `link`, `turns`: the mount, and its task.
 //! - `gets`: one request for many gets of a key.
+//! - `pages`, `bookmarks`: lists that count their keys only once.
+//! - `lease_keys`: the keys of a lease.
 //! - `alarms`: a full or a damaged store.
 //! - `meters`: the times of requests.
 //! - `private`: the values that are no keys.
 //! - `span`, `lease_id`: etcd's keys and leases in the store's terms.
 
 mod alarms;
+mod bookmarks;
 mod gets;
 pub(crate) mod lease_id;
+mod lease_keys;
 mod link;
 mod meters;
+mod pages;
 mod private;
 mod span;
 mod turns;
@@ -19,6 +24,7 @@ mod turns;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use bookmarks::Bookmarks;
 use gets::Gets;
 pub(crate) use link::Link;
 use meters::{Meters, Proposal, Stopwatch};
@@ -60,6 +66,7 @@ pub(crate) struct Store {
     urgent: Semaphore,
     catch_up: Semaphore,
     gets: Gets,
+    bookmarks: Mutex<Bookmarks>,
     revision: AtomicU64,
     usage: Mutex<Option<Usage>>,
 }
@@ -157,6 +164,7 @@ impl Store {
             urgent: Semaphore::new(URGENT_LANES),
             catch_up: Semaphore::new(CATCH_UP_LANES),
             gets: Gets::default(),
+            bookmarks: Mutex::default(),
             revision: AtomicU64::new(0),
             usage: Mutex::new(None),
         }

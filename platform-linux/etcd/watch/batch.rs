@@ -1,5 +1,10 @@
 //! The events that a watch reads at once, within its size and the memory that is free.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use tokio::sync::{Mutex, OwnedMutexGuard};
+
 use crate::error::{Error, Result};
 use crate::limits::{Claim, REVISION_BYTES_MAX};
 use crate::proto::Event;
@@ -18,6 +23,34 @@ impl BatchSize {
     };
 }
 
+/// The batches that the watches of one stream read in the background. Together they get the size of
+/// one batch, so that a slow client holds no more with many watches than with one.
+#[derive(Clone, Default)]
+pub(super) struct Backlog {
+    bytes: Arc<AtomicUsize>,
+    overdraft: Arc<Mutex<()>>,
+}
+
+impl Backlog {
+    /// Only one batch of a stream may exceed the memory limits.
+    pub(super) async fn overdraft(&self) -> OwnedMutexGuard<()> {
+        Arc::clone(&self.overdraft).lock_owned().await
+    }
+}
+
+/// A batch's part of its [`Backlog`].
+struct Share {
+    total: Arc<AtomicUsize>,
+    total_max: usize,
+    bytes: usize,
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        self.total.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}
+
 /// All events of a watch from its position on, up to a revision.
 pub(crate) struct Batch {
     pub(crate) events: Vec<Event>,
@@ -27,7 +60,8 @@ pub(crate) struct Batch {
     bytes: usize,
     claim: Claim,
     /// The watch has waited for memory, so its first revision may pass the limits.
-    has_waited: bool,
+    pub(super) overdraft: Option<OwnedMutexGuard<()>>,
+    share: Option<Share>,
     is_short: bool,
 }
 
@@ -39,27 +73,55 @@ impl Batch {
             through: horizon,
             left: size,
             bytes: 0,
-            has_waited: claim.amount() > 0,
+            overdraft: None,
+            share: None,
             claim,
             is_short: false,
         }
     }
 
+    /// Call this while the batch is empty.
+    pub(super) fn count_in(&mut self, backlog: &Backlog) {
+        self.share = Some(Share {
+            total: Arc::clone(&backlog.bytes),
+            total_max: self.left.bytes,
+            bytes: 0,
+        });
+    }
+
+    fn is_full(&self) -> bool {
+        let is_used_up = |share: &Share| share.total.load(Ordering::Relaxed) >= share.total_max;
+        self.left.revisions == 0 || self.left.bytes == 0 || self.share.as_ref().is_some_and(is_used_up)
+    }
+
+    /// Drops the last revision if it is this one, because it is incomplete and will come again.
+    pub(super) fn drop_from(&mut self, revision: u64) {
+        let whole = self.events.partition_point(|event| event.revision() < revision);
+        let bytes: usize = self.events.drain(whole..).map(|event| event.bytes()).sum();
+        self.left.revisions += usize::from(bytes > 0);
+        (self.left.bytes, self.bytes) = (self.left.bytes + bytes, self.bytes - bytes);
+    }
+
     /// Returns whether the batch takes more. The events come in order.
-    pub(super) fn add(&mut self, event: Event) -> Result<bool> {
+    pub(super) fn add(&mut self, event: &Event, previous: bool) -> Result<bool> {
         let revision = event.revision();
         if self.events.last().is_none_or(|last| last.revision() < revision) {
-            if self.left.revisions == 0 || self.left.bytes == 0 || revision > self.through {
+            if self.is_full() || revision > self.through {
                 self.through = self.through.min(revision - 1);
                 return Ok(false);
             }
             self.left.revisions -= 1;
         }
+        let event = Event {
+            kind: event.kind,
+            kv: event.kv.clone(),
+            prev_kv: event.prev_kv.as_ref().filter(|_| previous).cloned(),
+        };
         self.bytes += event.bytes();
         let more = self.bytes.saturating_sub(self.claim.amount());
         if more > 0 && self.claim.grow(more).is_err() {
             let whole = self.events.partition_point(|taken| taken.revision() < revision);
-            if whole > 0 || !self.has_waited {
+            if whole > 0 || self.overdraft.is_none() {
                 self.events.truncate(whole);
                 (self.through, self.is_short) = (revision - 1, whole == 0);
                 return Ok(false);
@@ -69,6 +131,10 @@ impl Batch {
             self.claim.overdraw(more);
         }
         self.left.bytes = self.left.bytes.saturating_sub(event.bytes());
+        if let Some(share) = &mut self.share {
+            share.bytes += event.bytes();
+            share.total.fetch_add(event.bytes(), Ordering::Relaxed);
+        }
         self.events.push(event);
         Ok(true)
     }

@@ -13,7 +13,11 @@ pub(super) enum Change {
     Through(u64),
 }
 
-pub(super) struct Changes<'a>(Asked<'a>);
+pub(super) struct Changes<'a> {
+    asked: Asked<'a>,
+    /// The previous value of the next event.
+    prev_kv: Option<KeyValue>,
+}
 
 impl<'a> Changes<'a> {
     pub(super) async fn begin(
@@ -22,11 +26,10 @@ impl<'a> Changes<'a> {
         lanes: Lanes,
         watch: Watch<'_>,
     ) -> Self {
-        Self(
-            store
-                .begin(account, lanes, |store| store.send(&Request::Watch(watch)))
-                .await,
-        )
+        let asked = store
+            .begin(account, lanes, |store| store.send(&Request::Watch(watch)))
+            .await;
+        Self { asked, prev_kv: None }
     }
 
     pub(super) async fn of_all_keys(store: &'a Store, account: &'a Account, from: u64) -> Self {
@@ -38,13 +41,13 @@ impl<'a> Changes<'a> {
         Self::begin(store, account, Lanes::Feed, watch).await
     }
 
+    /// Nothing is lost if the future is dropped.
     pub(super) async fn next(&mut self) -> Result<Change, kv::Error> {
-        let mut prev_kv: Option<KeyValue> = None;
         loop {
-            let (kind, entry) = match self.0.next().await.ok_or(kv::Error::BadAnswer)?? {
+            let (kind, entry) = match self.asked.next().await.ok_or(kv::Error::BadAnswer)?? {
                 Part::Through(revision) => return Ok(Change::Through(revision)),
                 Part::Entry(Role::Previous, entry) => {
-                    prev_kv = Some(key_value(entry));
+                    self.prev_kv = Some(key_value(entry));
                     continue;
                 }
                 Part::Entry(Role::Put, entry) => (EventType::Put, entry),
@@ -54,7 +57,7 @@ impl<'a> Changes<'a> {
             return Ok(Change::Event(Event {
                 kind: kind.into(),
                 kv: key_value(entry),
-                prev_kv,
+                prev_kv: self.prev_kv.take(),
             }));
         }
     }

@@ -11,6 +11,7 @@ use tokio::task::AbortHandle;
 
 use super::WatchId;
 use super::changes::{Change, Changes};
+use super::history::History;
 use super::index::{Index, Serial};
 use super::ring::{HOLD_LOOK_INTERVAL, Ring, Wanted};
 use crate::limits::Account;
@@ -47,7 +48,8 @@ pub(super) struct Interest {
 
 #[derive(Debug)]
 pub(crate) struct Feed {
-    pub(super) store: Arc<Store>,
+    store: Arc<Store>,
+    pub(super) history: Arc<History>,
     account: Arc<Account>,
     state: Mutex<State>,
     /// Rings while the ring holds more than its size.
@@ -70,6 +72,7 @@ pub(super) struct State {
 impl Feed {
     pub(crate) fn new(store: Arc<Store>, account: Arc<Account>) -> Arc<Self> {
         Arc::new(Self {
+            history: History::new(Arc::clone(&store), Arc::clone(&account)),
             store,
             account,
             state: Mutex::default(),

@@ -7,12 +7,17 @@
 //! - `index`: finds the watches that a key concerns.
 //! - `ring`, `feed`: the newest events, and who must read them.
 //! - `batch`: what a watch reads at once.
+//! - `group`, `history`: one scan of the history for many watches.
+//! - `reader`: chooses between ring and history.
 //! - `subscription`: the watches of one stream.
 
 mod batch;
 mod changes;
 mod feed;
+mod group;
+mod history;
 mod index;
+mod reader;
 mod ring;
 mod subscription;
 

@@ -3,23 +3,23 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use ostrakon_linux::kv;
+use tokio::sync::oneshot;
 
 use super::WatchId;
-use super::batch::{Batch, BatchSize};
-use super::changes::{Change, Changes};
-use super::feed::{Feed, Inbox, Interest, RETRY_PAUSE};
+use super::batch::{Backlog, Batch, BatchSize};
+use super::feed::{Feed, Inbox, Interest};
 use super::index::Serial;
+use super::reader::Reader;
 use crate::error::{Error, Result};
 use crate::limits::{Account, Claim, Resource};
 use crate::proto::Event;
-use crate::store::{Lanes, Span};
+use crate::store::Span;
 
 struct Watched {
-    span: Span,
-    previous: bool,
+    reader: Reader,
     serial: Serial,
-    joined: u64,
+    /// The batch that is being read in the background. Dropping this cancels the read.
+    pending: Option<oneshot::Receiver<Result<Batch>>>,
     _claim: Claim,
 }
 
@@ -27,6 +27,7 @@ pub(crate) struct Subscription {
     feed: Arc<Feed>,
     account: Arc<Account>,
     inbox: Arc<Inbox>,
+    backlog: Backlog,
     watches: HashMap<WatchId, Watched>,
 }
 
@@ -36,6 +37,7 @@ impl Subscription {
             feed,
             account,
             inbox: Arc::default(),
+            backlog: Backlog::default(),
             watches: HashMap::new(),
         }
     }
@@ -65,10 +67,15 @@ impl Subscription {
         self.watches.insert(
             id,
             Watched {
-                span,
-                previous,
+                reader: Reader {
+                    feed: Arc::clone(&self.feed),
+                    account: Arc::clone(&self.account),
+                    span,
+                    previous,
+                    joined,
+                },
                 serial,
-                joined,
+                pending: None,
                 _claim: claim,
             },
         );
@@ -77,7 +84,7 @@ impl Subscription {
 
     pub(crate) fn remove(&mut self, id: WatchId) {
         if let Some(watch) = self.watches.remove(&id) {
-            self.feed.remove(&watch.span, watch.serial);
+            self.feed.remove(&watch.reader.span, watch.serial);
             self.inbox.due().remove(&id);
         }
     }
@@ -102,9 +109,23 @@ impl Subscription {
         self.inbox.due().get(&id).is_some_and(|&due| due <= horizon)
     }
 
-    /// Returns when a watch is behind the horizon.
+    /// Returns when a watch is behind the horizon, and does not wait for a background read.
     pub(crate) async fn news(&self) {
-        self.horizon_at(|| self.inbox.due().values().copied().min()).await;
+        let is_ready = |id: &WatchId| {
+            self.watches[id]
+                .pending
+                .as_ref()
+                .is_none_or(|batch| !batch.is_empty())
+        };
+        let first_due = || {
+            self.inbox
+                .due()
+                .iter()
+                .filter(|(id, _)| is_ready(id))
+                .map(|(_, &due)| due)
+                .min()
+        };
+        self.horizon_at(first_due).await;
     }
 
     /// Returns when the horizon has reached a revision of the store. There must be a watch.
@@ -125,73 +146,40 @@ impl Subscription {
         }
     }
 
-    /// The next events of a watch that is behind this horizon. Waits while memory is short.
-    pub(crate) async fn read(&self, id: WatchId, horizon: u64, size: BatchSize) -> Result<Batch> {
-        let (watch, from) = (&self.watches[&id], self.inbox.due()[&id]);
-        let mut lacked_bytes = None;
-        let batch = loop {
-            let claim = match lacked_bytes {
-                Some(bytes) => self.account.reserve(Resource::EventBytes, bytes).await,
-                None => self.account.open(Resource::EventBytes),
-            };
-            let mut batch = Batch::new(horizon, size, claim);
-            if !self.read_ring(watch, from, &mut batch)? {
-                match self.read_store(watch, from, &mut batch).await {
-                    Err(Error::ConnectionLost | Error::Unavailable(_)) => {
-                        drop(batch);
-                        tokio::time::sleep(RETRY_PAUSE).await;
-                        continue;
-                    }
-                    read => read?,
-                }
-            }
-            lacked_bytes = batch.lacked_bytes();
-            if lacked_bytes.is_none() {
-                break batch;
-            }
-        };
-        self.feed.state().settle(&self.inbox, id, batch.through + 1);
-        Ok(batch)
-    }
-
-    /// Returns whether the ring has the events.
-    fn read_ring(&self, watch: &Watched, from: u64, batch: &mut Batch) -> Result<bool> {
-        let feed = self.feed.state();
-        let Some(events) = feed.ring.events_from(from, watch.joined) else {
-            return Ok(false);
-        };
-        for event in events.filter(|event| watch.span.keys().contains(&event.kv.key)) {
-            let prev_kv = event.prev_kv.as_ref().filter(|_| watch.previous).cloned();
-            if !batch.add(Event {
-                kind: event.kind,
-                kv: event.kv.clone(),
-                prev_kv,
-            })? {
-                break;
-            }
+    /// The next events of a watch that is behind this horizon. `None` while it waits for the history
+    /// or for memory; [`news`](Self::news) tells when to ask again.
+    pub(crate) fn read(&mut self, id: WatchId, horizon: u64, size: BatchSize) -> Result<Option<Batch>> {
+        let watch = self
+            .watches
+            .get_mut(&id)
+            .expect("only a watch that exists is behind");
+        if watch.pending.as_ref().is_some_and(oneshot::Receiver::is_empty) {
+            return Ok(None);
         }
-        Ok(true)
-    }
-
-    async fn read_store(&self, watch: &Watched, from: u64, batch: &mut Batch) -> Result<()> {
-        let watch = kv::Watch {
-            keys: watch.span.keys(),
-            from,
-            previous: watch.previous,
+        let from = self.inbox.due()[&id];
+        let batch = match watch.pending.take() {
+            Some(mut batch) => Some(batch.try_recv().unwrap_or(Err(Error::Stopped))?),
+            None => watch.reader.try_read(from, horizon, size)?,
         };
-        let mut changes = Changes::begin(&self.feed.store, &self.account, Lanes::CatchUp, watch).await;
-        loop {
-            let takes_more = match changes.next().await? {
-                Change::Event(event) => batch.add(event)?,
-                Change::Through(revision) => {
-                    batch.through = batch.through.min(revision.max(from - 1));
-                    false
-                }
-            };
-            if !takes_more {
-                return Ok(());
-            }
+        if let Some(batch) = batch {
+            self.feed.state().settle(&self.inbox, id, batch.through + 1);
+            return Ok(Some(batch));
         }
+        let (mut done, pending) = oneshot::channel();
+        watch.pending = Some(pending);
+        let (reader, backlog, inbox) = (
+            watch.reader.clone(),
+            self.backlog.clone(),
+            Arc::clone(&self.inbox),
+        );
+        tokio::spawn(async move {
+            tokio::select! {
+                batch = reader.read(from, horizon, size, &backlog) => drop(done.send(batch)),
+                () = done.closed() => {}
+            }
+            inbox.bell.notify_one();
+        });
+        Ok(None)
     }
 
     /// Watches some keys behind a revision of the store, until `look` finds something in an event.
@@ -204,8 +192,8 @@ impl Subscription {
         self.add(0, span, revision + 1, false, revision)?;
         loop {
             self.news().await;
-            let batch = self.read(0, self.horizon(), BatchSize::USUAL).await?;
-            if let Some(found) = batch.events.into_iter().find_map(&look) {
+            let batch = self.read(0, self.horizon(), BatchSize::USUAL)?;
+            if let Some(found) = batch.and_then(|batch| batch.events.into_iter().find_map(&look)) {
                 return Ok(found);
             }
         }
@@ -216,7 +204,7 @@ impl Drop for Subscription {
     fn drop(&mut self) {
         self.watches
             .values()
-            .for_each(|watch| self.feed.remove(&watch.span, watch.serial));
+            .for_each(|watch| self.feed.remove(&watch.reader.span, watch.serial));
         self.feed.state().dismiss(&self.inbox);
     }
 }

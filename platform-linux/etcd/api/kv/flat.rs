@@ -99,10 +99,11 @@ pub(super) async fn run(
     Error::check_limit(Limit::List, conditions.len(), &layout)?;
     let compares = Vec::from_iter(conditions.iter().map(Condition::in_store));
     let lists = [plans[0].ops(&layout)?, plans[1].ops(&layout)?];
-    let reply = caller
-        .store()
-        .txn(caller.asker(), &compares, [&lists[0].0, &lists[1].0])
-        .await?;
+    let (store, asker) = (caller.store(), caller.asker());
+    let reply = match (conditions, &plans[0].0[..], &lists[0].0[..]) {
+        ([], [Action::Read(_)], &[Op::Range(page), _count]) => Box::pin(store.page(asker, page)).await?,
+        _ => store.txn(asker, &compares, [&lists[0].0, &lists[1].0]).await?,
+    };
     let chosen = usize::from(!reply.succeeded);
     let (ops, counting) = &lists[chosen];
     let has_changed = ops

@@ -85,12 +85,14 @@ pub(crate) async fn range_stream(caller: &Caller, requests: Inbound, outbox: &Ou
             chunk = read(caller, &request).await?;
             continue;
         }
+        // Unlike a plain count, a page can reuse what earlier pages have counted.
         let left = match chunk.is_cut {
             true => {
                 super::range(
                     caller,
                     RangeRequest {
-                        count_only: true,
+                        keys_only: true,
+                        limit: 1,
                         ..request
                     },
                 )

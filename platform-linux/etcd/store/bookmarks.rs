@@ -1,0 +1,98 @@
+//! Remembers how many keys were left after recent pages of lists.
+
+use std::collections::VecDeque;
+
+use ostrakon_core::format::ids::Ballot;
+use ostrakon_linux::kv::LeaseId;
+
+/// About 2,000 bookmarks with usual keys. The oldest ones go first.
+const BYTES_MAX: usize = 256 << 10;
+
+/// The gateway's mount and its leader. A restore, a repair or a rollback changes at least one of
+/// them, and may reuse revisions.
+pub(super) type Epoch = (LeaseId, Ballot);
+
+/// At `revision`, there were `count` keys from `key` up to `end`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Bookmark {
+    pub(super) key: Vec<u8>,
+    pub(super) end: Option<Vec<u8>>,
+    pub(super) revision: u64,
+    pub(super) count: u64,
+}
+
+impl Bookmark {
+    fn bytes(&self) -> usize {
+        size_of::<Self>() + self.key.len() + self.end.as_ref().map_or(0, Vec::len)
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Bookmarks {
+    epoch: Option<Epoch>,
+    marks: VecDeque<Bookmark>,
+    bytes: usize,
+}
+
+impl Bookmarks {
+    pub(super) fn add(&mut self, epoch: Epoch, mark: Bookmark) {
+        if self.epoch.replace(epoch) != Some(epoch) {
+            (self.marks, self.bytes) = (VecDeque::new(), 0);
+        }
+        self.bytes += mark.bytes();
+        self.marks.push_back(mark);
+        while self.bytes > BYTES_MAX
+            && let Some(oldest) = self.marks.pop_front()
+        {
+            self.bytes -= oldest.bytes();
+        }
+    }
+
+    /// The bookmarks of lists with this end, from `start` backward.
+    pub(super) fn before(
+        &self,
+        epoch: Epoch,
+        start: &[u8],
+        end: Option<&[u8]>,
+    ) -> impl Iterator<Item = &Bookmark> {
+        let marks = (self.epoch == Some(epoch))
+            .then_some(&self.marks)
+            .into_iter()
+            .flatten();
+        marks.filter(move |mark| mark.end.as_deref() == end && *mark.key <= *start)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ostrakon_core::format::ids::{Rid, Term};
+
+    use super::*;
+
+    #[test]
+    fn bookmarks_are_bounded_and_hold_only_for_their_mount_and_leader() {
+        let rid = Rid::new(1).unwrap();
+        let epoch = |mount: u64, term: u64| {
+            (
+                LeaseId(mount),
+                Ballot {
+                    term: Term(term),
+                    rid,
+                },
+            )
+        };
+        let mark = Bookmark {
+            key: vec![b'a'; 1024],
+            end: None,
+            revision: 2,
+            count: 5,
+        };
+        let mut marks = Bookmarks::default();
+        (0..1000).for_each(|_| marks.add(epoch(1, 1), mark.clone()));
+        let found =
+            [epoch(1, 1), epoch(2, 1), epoch(1, 2)].map(|epoch| marks.before(epoch, b"b", None).count());
+        assert_eq!(found, [BYTES_MAX / mark.bytes(), 0, 0]);
+        marks.add(epoch(2, 1), mark);
+        assert_eq!(marks.before(epoch(2, 1), b"b", None).count(), 1);
+    }
+}

@@ -1,0 +1,135 @@
+//! Lists the keys of a lease. The store returns at most seven per request, so neighbouring keys
+//! come from ranges, and a permission check skips the intervals that it has accepted.
+
+use bytes::Bytes;
+use ostrakon_linux::kv::{Detail, Entry, Extension, Keys, LeaseId, Op, Range};
+
+use super::{Asker, Lanes, Store};
+use crate::error::{Error, Result};
+
+/// A range doubles its length between these bounds while it pays off.
+const RANGE_KEYS_MIN: u64 = 64;
+const RANGE_KEYS_MAX: u64 = 4_096;
+/// It pays off if one in this many keys has the lease.
+const SPARSENESS_MAX: u64 = 16;
+/// Plain requests before the first range, and after one that has not paid off.
+const PLAIN_REQUESTS: u32 = 8;
+
+/// A position may be padded to this length, which every store allows.
+const PADDED_BYTES: usize = 64;
+
+pub(crate) struct LeaseKeys<'a> {
+    store: &'a Store,
+    asker: Asker<'a>,
+    lanes: Lanes,
+    lease: LeaseId,
+    /// The keys up to here are done. `None` after the last one.
+    position: Option<Vec<u8>>,
+    plain_requests: u32,
+    range_keys: u64,
+}
+
+impl Store {
+    pub(crate) const fn keys_of<'a>(
+        &'a self,
+        asker: Asker<'a>,
+        lanes: Lanes,
+        lease: LeaseId,
+    ) -> LeaseKeys<'a> {
+        LeaseKeys {
+            store: self,
+            asker,
+            lanes,
+            lease,
+            position: Some(Vec::new()),
+            plain_requests: PLAIN_REQUESTS,
+            range_keys: RANGE_KEYS_MIN,
+        }
+    }
+}
+
+impl LeaseKeys<'_> {
+    /// The next keys in order, perhaps none, or `None` at the end. Fails if the lease has ended.
+    pub(crate) async fn next(&mut self) -> Result<Option<Vec<Bytes>>> {
+        let Some(above) = self.position.clone() else {
+            return Ok(None);
+        };
+        // Ranges use ordinary lanes, for which a keep-alive must not wait.
+        let entries = match self.plain_requests == 0 && self.lanes == Lanes::Ordinary {
+            true => self.read_range(&above).await?,
+            false => self.read_attached(&above).await?,
+        };
+        Ok(Some(entries.into_iter().map(|entry| entry.key.into()).collect()))
+    }
+
+    /// Leaves out keys below `end`. A few of them may still come.
+    pub(crate) fn skip_to(&mut self, end: &[u8]) {
+        if let Some(position) = &mut self.position {
+            *position = just_below(end, position.len().max(PADDED_BYTES)).max(std::mem::take(position));
+        }
+    }
+
+    async fn read_attached(&mut self, above: &[u8]) -> Result<Vec<Entry>> {
+        let request = Extension::KeysOf {
+            lease: self.lease,
+            above,
+        };
+        let mut reply = self.store.extension(self.asker, self.lanes, request).await?;
+        let found = reply.results.pop().unwrap_or_default();
+        self.position = found
+            .more
+            .then(|| found.entries.last().map_or(above, |last| &last.key).to_vec());
+        self.plain_requests = self.plain_requests.saturating_sub(1);
+        Ok(found.entries)
+    }
+
+    async fn read_range(&mut self, above: &[u8]) -> Result<Vec<Entry>> {
+        let range = Range {
+            limit: self.range_keys,
+            detail: Detail::Keys,
+            ..Range::of(Keys::From(above))
+        };
+        let mut entries = match self.store.txn(self.asker, &[], [&[Op::Range(range)], &[]]).await {
+            // The damage may concern only other keys.
+            Err(Error::Corrupt) => Vec::new(),
+            reply => reply?.results.pop().unwrap_or_default().entries,
+        };
+        self.position = Some(entries.last().map_or(above, |last| &last.key).to_vec());
+        entries.retain(|entry| entry.lease == self.lease && *entry.key > *above);
+        (self.range_keys, self.plain_requests) =
+            match entries.len() as u64 * SPARSENESS_MAX >= self.range_keys {
+                true => (RANGE_KEYS_MAX.min(2 * self.range_keys), 0),
+                false => (RANGE_KEYS_MIN, PLAIN_REQUESTS),
+            };
+        Ok(entries)
+    }
+}
+
+/// The highest key of up to this length that is below `end`, or nothing.
+fn just_below(end: &[u8], length: usize) -> Vec<u8> {
+    let mut key = end.to_vec();
+    if let Some(last @ 1..) = key.pop() {
+        key.push(last - 1);
+        key.resize(length, u8::MAX);
+    }
+    key.truncate(length);
+    key
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_skip_never_reaches_the_first_key_behind_a_permission() {
+        for (end, below) in [
+            (&b"b"[..], &b"a\xff\xff"[..]),
+            (b"b\0", b"b"),
+            (b"abc", b"abb"),
+            (b"abcd", b"abc"),
+            (b"\0", b""),
+        ] {
+            assert_eq!(just_below(end, 3), below);
+        }
+    }
+}

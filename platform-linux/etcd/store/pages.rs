@@ -1,0 +1,172 @@
+//! One page of a list. etcd reports how many keys are left, and counting them for every page would
+//! make a list quadratic. So a page derives its count from the bookmark of an earlier page.
+
+use std::sync::{MutexGuard, PoisonError};
+
+use ostrakon_linux::kv::{self, Detail, Keys, Op, Part, Range, Request, Role, Watch};
+
+use super::bookmarks::{Bookmark, Bookmarks, Epoch};
+use super::{Asker, Lanes, Question, Reply, Store};
+use crate::error::{Error, Result};
+
+/// A bookmark is useless if more keys than this lie between it and the page.
+const GAP_KEYS_MAX: u64 = 16_384;
+
+/// The cost of updating a bookmark from the history, in counted keys: once, and per revision.
+const UPDATE_COST: u64 = 1_024;
+const REVISION_COST: u64 = 16;
+/// Receiving this much of a value costs about as much as counting a key.
+const VALUE_BYTES_PER_COST: u64 = 64;
+
+fn is_worth_updating(mark: &Bookmark, revision: u64) -> bool {
+    let revisions = revision.checked_sub(mark.revision);
+    revisions.is_some_and(|revisions| revisions < mark.count.saturating_sub(UPDATE_COST) / REVISION_COST)
+}
+
+impl Store {
+    /// Answers like a transaction of this range and a count of all its keys.
+    pub(crate) async fn page(&self, asker: Asker<'_>, page: Range<'_>) -> Result<Reply> {
+        let (start, end) = match page.keys {
+            Keys::Between(start, end) if start < end => (start, Some(end)),
+            Keys::From(start) => (start, None),
+            keys => return self.read_and_count(asker, page, keys, 0).await,
+        };
+        let epoch = self.link.epoch();
+        let derived = match epoch.and_then(|epoch| self.nearest(epoch, (start, end), page.revision)) {
+            Some(mark) => match self.page_after(asker, page, &mark).await {
+                // These may concern only what lies between the bookmark and the page.
+                Err(Error::Compacted(_) | Error::Corrupt | Error::TooManyRequests) => None,
+                derived => derived?,
+            },
+            None => None,
+        };
+        let reply = match derived.filter(|_| self.link.epoch() == epoch) {
+            Some(reply) => reply,
+            None => self.read_and_count(asker, page, page.keys, 0).await?,
+        };
+        if let (Some(epoch), [found, all]) = (epoch, &reply.results[..])
+            && found.more
+            && self.link.epoch() == Some(epoch)
+        {
+            // The last entry only shows that there are more, so the next page starts just before it.
+            let shown = found.entries.iter().enumerate().nth_back(1);
+            for (passed, key) in [(0, start)]
+                .into_iter()
+                .chain(shown.map(|(index, entry)| (index, &*entry.key)))
+            {
+                let mark = Bookmark {
+                    key: key.to_vec(),
+                    end: end.map(<[u8]>::to_vec),
+                    revision: revision_read(&page, &reply),
+                    count: all.count.saturating_sub(passed as u64),
+                };
+                self.bookmarks().add(epoch, mark);
+            }
+        }
+        Ok(reply)
+    }
+
+    fn bookmarks(&self) -> MutexGuard<'_, Bookmarks> {
+        self.bookmarks.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn nearest(&self, epoch: Epoch, (start, end): (&[u8], Option<&[u8]>), revision: u64) -> Option<Bookmark> {
+        let expected = if revision == 0 {
+            self.known_revision()
+        } else {
+            revision
+        };
+        let marks = self.bookmarks();
+        marks
+            .before(epoch, start, end)
+            .filter(|mark| mark.revision == revision || is_worth_updating(mark, expected))
+            .max_by_key(|&mark| (mark.revision == revision, &mark.key, mark.revision))
+            .cloned()
+    }
+
+    async fn read_and_count(
+        &self,
+        asker: Asker<'_>,
+        page: Range<'_>,
+        keys: Keys<'_>,
+        limit: u64,
+    ) -> Result<Reply> {
+        let count = Range {
+            keys,
+            limit,
+            detail: Detail::Count,
+            ..page
+        };
+        let reply = self.txn(asker, &[], [&[page, count].map(Op::Range), &[]]).await?;
+        let counted = reply.results.last().map_or(0, |counted| counted.count);
+        self.meters.counted_keys.add(counted as usize);
+        Ok(reply)
+    }
+
+    /// `None` if the bookmark turns out to be too far away.
+    async fn page_after(&self, asker: Asker<'_>, page: Range<'_>, mark: &Bookmark) -> Result<Option<Reply>> {
+        let (Keys::Between(start, _) | Keys::From(start)) = page.keys else {
+            return Ok(None);
+        };
+        let mut reply = self
+            .read_and_count(asker, page, Keys::Between(&mark.key, start), GAP_KEYS_MAX)
+            .await?;
+        let revision = revision_read(&page, &reply);
+        let [found, gap] = &mut reply.results[..] else {
+            return Err(kv::Error::BadAnswer.into());
+        };
+        let count = if !found.more {
+            Some(found.count)
+        } else if gap.more {
+            None
+        } else {
+            let from_mark = self.count_at(asker, mark, revision).await?;
+            from_mark.and_then(|count| count.checked_sub(gap.count))
+        };
+        let Some(count) = count else { return Ok(None) };
+        (gap.count, gap.more) = (count, false);
+        Ok(Some(reply))
+    }
+
+    /// A bookmark's count at its own revision or a later one. `None` if counting again is cheaper.
+    async fn count_at(&self, asker: Asker<'_>, mark: &Bookmark, revision: u64) -> Result<Option<u64>> {
+        if revision == mark.revision {
+            return Ok(Some(mark.count));
+        } else if !is_worth_updating(mark, revision) {
+            return Ok(None);
+        }
+        let watch = Request::Watch(Watch {
+            keys: mark
+                .end
+                .as_ref()
+                .map_or(Keys::From(&mark.key), |end| Keys::Between(&mark.key, end)),
+            from: mark.revision + 1,
+            previous: false,
+        });
+        let mut changes = self
+            .ask(asker, Lanes::Ordinary, Question::Request(&watch))
+            .await?;
+        let (mut count, mut cost) = (mark.count, 0);
+        while cost < mark.count {
+            match changes.next().await.ok_or(kv::Error::BadAnswer)?? {
+                Part::Through(through) => return Ok((through >= revision).then_some(count)),
+                Part::Entry(_, entry) if entry.modified > revision => return Ok(Some(count)),
+                Part::Entry(role, entry) => {
+                    count = (count + u64::from(entry.version == 1))
+                        .saturating_sub((role == Role::Deleted).into());
+                    cost += 1 + entry.value.len() as u64 / VALUE_BYTES_PER_COST;
+                }
+                _ => return Err(kv::Error::BadAnswer.into()),
+            }
+        }
+        Ok(None)
+    }
+}
+
+const fn revision_read(page: &Range<'_>, reply: &Reply) -> u64 {
+    if page.revision == 0 {
+        reply.revision
+    } else {
+        page.revision
+    }
+}

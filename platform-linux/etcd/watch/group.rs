@@ -1,0 +1,214 @@
+//! The watches that share one scan of the history. This file does no I/O.
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use tokio::sync::oneshot;
+
+use super::batch::Batch;
+use super::index::Index;
+use crate::error::{Error, Result};
+use crate::proto::Event;
+use crate::store::{Span, above_prefix};
+
+/// Watches that are at most this many revisions apart always share a scan.
+const NEAR_REVISIONS: u64 = 64;
+
+/// For the leader, skipping an event costs about as much as sending this many bytes.
+const SKIP_BYTES: usize = 512;
+
+/// A group may waste this much before it splits.
+const WASTE_BYTES_MAX: usize = 1 << 20;
+
+/// A watch that needs a batch from the history.
+pub(super) struct Member {
+    pub(super) span: Span,
+    pub(super) previous: bool,
+    /// The first revision that the batch lacks.
+    pub(super) from: u64,
+    pub(super) batch: Batch,
+    pub(super) done: oneshot::Sender<Result<Batch>>,
+}
+
+impl Member {
+    fn finish(self, result: Result<()>) {
+        // The watch may have been cancelled.
+        let _ = self.done.send(result.map(|()| self.batch));
+    }
+}
+
+/// How the remaining members continue after a scan has stopped.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Continue {
+    Together,
+    Separately,
+    AfterPause,
+}
+
+pub(super) struct Group {
+    /// Covers the keys of all members.
+    pub(super) span: Span,
+    pub(super) previous: bool,
+    /// All events below this revision have come.
+    pub(super) revision: u64,
+    /// The last revision that a member wants.
+    last: u64,
+    /// Ordered by `from`. Finished members are `None`.
+    members: Vec<Option<Member>>,
+    index: Index<usize>,
+    /// The first member that has not finished, and how many have not.
+    first: usize,
+    unfinished: usize,
+    /// What separate scans would have cost, and the events that nobody wanted.
+    saved_bytes: usize,
+    wasted_bytes: usize,
+}
+
+fn covering(one: Span, other: Span) -> Span {
+    if one == other {
+        return one;
+    }
+    let bounds = |span: Span| -> (Bytes, Option<Bytes>) {
+        match span {
+            Span::One(key) => (key.clone(), above_prefix(&key)),
+            Span::Between(start, end) => (start, Some(end)),
+            Span::From(start) => (start, None),
+        }
+    };
+    match (bounds(one), bounds(other)) {
+        ((start, Some(end)), (other, Some(other_end))) => Span::Between(start.min(other), end.max(other_end)),
+        ((start, _), (other, _)) => Span::From(start.min(other)),
+    }
+}
+
+impl Group {
+    /// A watch that is slightly behind does not wait for one that is far behind. Each group starts
+    /// four times closer to the present than the last, so together they add a third at most.
+    pub(super) fn by_position(mut members: Vec<Member>) -> Vec<Self> {
+        members.sort_by_key(|member| member.from);
+        let mut groups: Vec<Self> = Vec::new();
+        while let Some(first) = members.first() {
+            let lag = first.batch.through.saturating_sub(first.from);
+            let reach = first.from + (lag - lag / 4).max(NEAR_REVISIONS);
+            let later = members.split_off(members.partition_point(|member| member.from <= reach));
+            groups.extend(Self::of(std::mem::replace(&mut members, later)));
+        }
+        groups
+    }
+
+    fn of(members: Vec<Member>) -> Option<Self> {
+        let mut index: Index<usize> = Index::default();
+        for (number, member) in members.iter().enumerate() {
+            index.add(&member.span, number);
+        }
+        Some(Self {
+            span: members
+                .iter()
+                .map(|member| member.span.clone())
+                .reduce(covering)?,
+            previous: members.iter().any(|member| member.previous),
+            revision: members.first()?.from,
+            last: members.iter().map(|member| member.batch.through).max()?,
+            index,
+            first: 0,
+            unfinished: members.len(),
+            saved_bytes: 0,
+            wasted_bytes: 0,
+            members: members.into_iter().map(Some).collect(),
+        })
+    }
+
+    pub(super) fn take(&mut self, event: &Event) -> ControlFlow<Continue> {
+        let revision = event.revision();
+        if revision > self.last {
+            return ControlFlow::Break(self.complete(self.last));
+        } else if std::mem::replace(&mut self.revision, revision) < revision {
+            if self.unfinished <= self.members.len() / 2 {
+                // The others may need far fewer keys.
+                return ControlFlow::Break(Continue::Together);
+            } else if self.wasted_bytes > self.saved_bytes.saturating_add(WASTE_BYTES_MAX) {
+                return ControlFlow::Break(Continue::Separately);
+            }
+        }
+        let mut wasted_bytes = event.bytes();
+        for &number in self.index.concerned_by(&event.kv.key) {
+            let slot = &mut self.members[number];
+            let Some(member) = slot.as_mut().filter(|member| member.from <= revision) else {
+                continue;
+            };
+            wasted_bytes = 0;
+            let added = member.batch.add(event, member.previous);
+            if let Some(member) = slot.take_if(|_| !matches!(added, Ok(true))) {
+                member.finish(added.map(drop));
+                self.unfinished -= 1;
+            }
+        }
+        self.wasted_bytes = self.wasted_bytes.saturating_add(wasted_bytes);
+        self.saved_bytes = self.saved_bytes.saturating_add(self.unfinished * SKIP_BYTES);
+        self.stop_if_unused()
+    }
+
+    pub(super) fn drop_cancelled(&mut self) -> ControlFlow<Continue> {
+        for slot in &mut self.members {
+            self.unfinished -= usize::from(slot.take_if(|member| member.done.is_closed()).is_some());
+        }
+        self.stop_if_unused()
+    }
+
+    fn stop_if_unused(&mut self) -> ControlFlow<Continue> {
+        self.first += self.members[self.first..]
+            .iter()
+            .take_while(|slot| slot.is_none())
+            .count();
+        match self.members.get(self.first) {
+            Some(Some(first)) if first.from <= self.revision => ControlFlow::Continue(()),
+            _ => ControlFlow::Break(Continue::Together),
+        }
+    }
+
+    /// All events up to this revision have come, and the scan ends.
+    pub(super) fn complete(&mut self, through: u64) -> Continue {
+        for mut member in self.members.drain(..).flatten() {
+            member.batch.through = member.batch.through.min(through.max(member.from - 1));
+            member.finish(Ok(()));
+        }
+        Continue::Together
+    }
+
+    /// Fails only the members whose own scan would have failed.
+    pub(super) fn fail(&mut self, error: &Error) -> Continue {
+        let spared_from = match *error {
+            Error::ConnectionLost | Error::Unavailable(_) => return Continue::AfterPause,
+            Error::Corrupt if self.members.len() > 1 => return Continue::Separately,
+            Error::Compacted(oldest) if oldest > self.revision => oldest,
+            _ => u64::MAX,
+        };
+        for slot in &mut self.members {
+            if let Some(member) = slot.take_if(|member| member.from < spared_from) {
+                member.finish(Err(error.clone()));
+            }
+        }
+        Continue::Together
+    }
+
+    /// The groups that continue at the last revision, which may have been incomplete.
+    pub(super) fn regroup(self, how: Continue) -> Vec<Self> {
+        let waiting = self
+            .members
+            .into_iter()
+            .flatten()
+            .filter(|member| !member.done.is_closed());
+        let rest = waiting.map(|mut member| {
+            member.from = member.from.max(self.revision);
+            member.batch.drop_from(member.from);
+            member
+        });
+        match how {
+            Continue::Separately => rest.filter_map(|member| Self::of(vec![member])).collect(),
+            Continue::Together | Continue::AfterPause => Self::by_position(rest.collect()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,175 @@
+use std::sync::Arc;
+
+use super::*;
+use crate::limits::{Account, Resource};
+use crate::proto::KeyValue;
+use crate::watch::BatchSize;
+use crate::watch::batch::Backlog;
+
+const HORIZON: u64 = 300;
+
+type Done = oneshot::Receiver<Result<Batch>>;
+
+fn key(byte: u8) -> Bytes {
+    Bytes::from(vec![byte])
+}
+
+/// Each revision changes these keys, also beyond the horizon.
+fn history(keys: &[u8], value_bytes: usize) -> Vec<Event> {
+    let value = Bytes::from(vec![0; value_bytes]);
+    let event = |mod_revision: i64, byte: u8| Event {
+        kind: 0,
+        kv: KeyValue {
+            key: key(byte),
+            mod_revision,
+            value: value.clone(),
+            ..KeyValue::default()
+        },
+        prev_kv: Some(KeyValue::default()),
+    };
+    let revisions = 2..=HORIZON as i64 + 1;
+    revisions
+        .flat_map(|revision| keys.iter().map(move |&byte| event(revision, byte)))
+        .collect()
+}
+
+fn member(span: Span, from: u64, revisions: usize) -> (Member, Done) {
+    let claim = Account::new(Arc::default()).open(Resource::EventBytes);
+    let batch = Batch::new(
+        HORIZON,
+        BatchSize {
+            revisions,
+            ..BatchSize::USUAL
+        },
+        claim,
+    );
+    let ((done, result), previous) = (oneshot::channel(), from.is_multiple_of(2));
+    (
+        Member {
+            span,
+            previous,
+            from,
+            batch,
+            done,
+        },
+        result,
+    )
+}
+
+fn watching(watches: impl IntoIterator<Item = (u8, u64)>) -> (Vec<Member>, Vec<Done>) {
+    watches
+        .into_iter()
+        .map(|(byte, from)| member(Span::One(key(byte)), from, usize::MAX))
+        .unzip()
+}
+
+/// Plays the leader. Returns the number of scans, and of the events sent.
+fn serve(
+    members: Vec<Member>,
+    history: &[Event],
+    mut fault: impl FnMut(&Event) -> Option<Error>,
+) -> (usize, usize) {
+    let (mut groups, mut scans, mut sent) = (Group::by_position(members), 0, 0);
+    while let Some(mut group) = groups.pop() {
+        let (span, from) = (group.span.clone(), group.revision);
+        let is_asked = |event: &&Event| event.revision() >= from && span.keys().contains(&event.kv.key);
+        let stop = history.iter().filter(is_asked).try_for_each(|event| {
+            sent += 1;
+            match fault(event) {
+                Some(error) => ControlFlow::Break(group.fail(&error)),
+                None => group.take(event),
+            }
+        });
+        let how = stop.break_value().unwrap_or_else(|| group.complete(HORIZON + 1));
+        groups.extend(group.regroup(how));
+        scans += 1;
+    }
+    (scans, sent)
+}
+
+#[test]
+fn each_member_gets_exactly_its_events_although_scans_break_within_a_revision() {
+    let (history, mut random) = (history(&[1, 3, 4, 255], 0), fastrand::Rng::with_seed(1));
+    for _ in 0..100 {
+        let watches = Vec::from_iter((0..random.usize(1..8)).map(|_| {
+            let (start, end) = (
+                key(random.choice([1, 2, 3, 4, 255]).unwrap()),
+                key(random.u8(4..6)),
+            );
+            let spans = [
+                Span::One(start.clone()),
+                Span::From(start.clone()),
+                Span::Between(start, end),
+            ];
+            (
+                random.choice(spans).unwrap(),
+                random.u64(2..=HORIZON),
+                random.usize(1..200),
+            )
+        }));
+        let (members, results): (Vec<Member>, Vec<Done>) = watches
+            .iter()
+            .map(|(span, from, size)| member(span.clone(), *from, *size))
+            .unzip();
+        serve(members, &history, |_| {
+            (random.u8(..) < 4).then_some(Error::ConnectionLost)
+        });
+        for ((span, from, _), mut result) in watches.into_iter().zip(results) {
+            let batch = result.try_recv().unwrap().unwrap();
+            let mut expected = history.clone();
+            expected.retain_mut(|event| {
+                event.prev_kv.take_if(|_| !from.is_multiple_of(2));
+                (from..=batch.through).contains(&event.revision()) && span.keys().contains(&event.kv.key)
+            });
+            assert!((from..=HORIZON).contains(&batch.through) && batch.events == expected);
+        }
+    }
+}
+
+#[test]
+fn quiet_watches_share_one_scan_unless_long_values_lie_between_their_keys() {
+    let quiet = || watching((0..30).map(|number| (2 * number, 2 + u64::from(number))));
+    let (members, _results) = quiet();
+    assert_eq!(serve(members, &history(&[7], 300), |_| None), (1, 300));
+    let (members, _results) = quiet();
+    assert_eq!(serve(members, &history(&[7], 1 << 20), |_| None), (31, 3));
+}
+
+#[test]
+fn compaction_and_damage_fail_only_the_watches_that_they_concern() {
+    let faults: [fn(&Event) -> Option<Error>; 2] = [
+        |event| (event.revision() < 10).then_some(Error::Compacted(10)),
+        |event| (event.revision() == 50 && event.kv.key == key(1)).then_some(Error::Corrupt),
+    ];
+    for fault in faults {
+        let (members, mut results) = watching([(1, 9), (2, 10)]);
+        serve(members, &history(&[1, 2], 0), fault);
+        assert!(results[0].try_recv().unwrap().is_err());
+        assert_eq!(results[1].try_recv().unwrap().unwrap().events.len(), 291);
+    }
+}
+
+#[test]
+fn the_watches_of_one_stream_hold_about_one_batch_together() {
+    let ((mut members, results), backlog) = (watching([(1, 2); 50]), Backlog::default());
+    members
+        .iter_mut()
+        .for_each(|member| member.batch.count_in(&backlog));
+    serve(members, &history(&[1], 10_000), |_| None);
+    let events = results
+        .into_iter()
+        .flat_map(|mut result| result.try_recv().unwrap().unwrap().events);
+    let bytes: usize = events.map(|event| event.bytes()).sum();
+    assert!(bytes.abs_diff(BatchSize::USUAL.bytes) < 20_000, "{bytes}");
+}
+
+#[test]
+fn a_scan_stops_when_its_watches_are_cancelled() {
+    let (members, mut results) = watching([(1, 2), (2, 2)]);
+    let mut group = Group::by_position(members).remove(0);
+    for stops in [false, true] {
+        results.pop();
+        assert_eq!(group.drop_cancelled().is_break(), stops);
+    }
+    assert!(group.regroup(Continue::Together).is_empty());
+}

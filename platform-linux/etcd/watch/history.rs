@@ -1,0 +1,138 @@
+//! Scans the store's history for the watches that are behind the ring, in groups.
+
+use std::fmt;
+use std::ops::ControlFlow;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use ostrakon_linux::kv::Watch;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, interval, sleep};
+
+use super::batch::Batch;
+use super::changes::{Change, Changes};
+use super::feed::RETRY_PAUSE;
+use super::group::{Continue, Group, Member};
+use crate::error::{Error, Result};
+use crate::limits::Account;
+use crate::store::{Lanes, Span, Store};
+
+/// Clients resume their watches one by one. A scan starts when none has arrived for this long.
+const QUIET_TIME: Duration = Duration::from_millis(2);
+
+/// The longest wait for further watches. Each running scan adds as much, up to `BUSY_SCANS`.
+const GATHER_TIME: Duration = Duration::from_millis(100);
+const BUSY_SCANS: u32 = 8;
+
+/// How often a scan checks whether its watches still exist.
+const CANCEL_INTERVAL: Duration = Duration::from_millis(100);
+
+pub(super) struct History {
+    store: Arc<Store>,
+    account: Arc<Account>,
+    waiting: Mutex<Vec<Member>>,
+    running: AtomicU32,
+}
+
+impl fmt::Debug for History {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("History").finish_non_exhaustive()
+    }
+}
+
+impl History {
+    pub(super) fn new(store: Arc<Store>, account: Arc<Account>) -> Arc<Self> {
+        Arc::new(Self {
+            store,
+            account,
+            waiting: Mutex::default(),
+            running: AtomicU32::new(0),
+        })
+    }
+
+    fn waiting(&self) -> MutexGuard<'_, Vec<Member>> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Fills a batch from this revision on. It waits through failovers.
+    pub(super) async fn fill(
+        self: &Arc<Self>,
+        span: Span,
+        previous: bool,
+        from: u64,
+        batch: Batch,
+    ) -> Result<Batch> {
+        let (done, filled) = oneshot::channel();
+        self.enqueue(Member {
+            span,
+            previous,
+            from,
+            batch,
+            done,
+        });
+        filled.await.unwrap_or(Err(Error::Stopped))
+    }
+
+    fn enqueue(self: &Arc<Self>, member: Member) {
+        let mut waiting = self.waiting();
+        if waiting.is_empty() {
+            tokio::spawn(Arc::clone(self).gather());
+        }
+        waiting.push(member);
+    }
+
+    async fn gather(self: Arc<Self>) {
+        let began = Instant::now();
+        loop {
+            let before = self.waiting().len();
+            sleep(QUIET_TIME).await;
+            let more_arrive = self.waiting().len() > before;
+            let reasons = self.running.load(Ordering::Relaxed).min(BUSY_SCANS) + u32::from(more_arrive);
+            if began.elapsed() >= GATHER_TIME * reasons {
+                break;
+            }
+        }
+        self.start(Group::by_position(std::mem::take(&mut *self.waiting())));
+    }
+
+    fn start(self: &Arc<Self>, groups: Vec<Group>) {
+        for mut group in groups {
+            let history = Arc::clone(self);
+            history.running.fetch_add(1, Ordering::Relaxed);
+            tokio::spawn(async move {
+                let how = history.scan(&mut group).await;
+                if how == Continue::AfterPause {
+                    sleep(RETRY_PAUSE).await;
+                }
+                history.start(group.regroup(how));
+                history.running.fetch_sub(1, Ordering::Relaxed);
+            });
+        }
+    }
+
+    async fn scan(&self, group: &mut Group) -> Continue {
+        let watch = Watch {
+            keys: group.span.keys(),
+            from: group.revision,
+            previous: group.previous,
+        };
+        let mut changes = Changes::begin(&self.store, &self.account, Lanes::CatchUp, watch).await;
+        self.store.meters.history_scans.add(1);
+        let mut checks = interval(CANCEL_INTERVAL);
+        loop {
+            let flow = tokio::select! {
+                biased;
+                change = changes.next() => match change {
+                    Ok(Change::Event(event)) => group.take(&event),
+                    Ok(Change::Through(revision)) => return group.complete(revision),
+                    Err(error) => return group.fail(&error.into()),
+                },
+                _ = checks.tick() => group.drop_cancelled(),
+            };
+            if let ControlFlow::Break(how) = flow {
+                return how;
+            }
+        }
+    }
+}

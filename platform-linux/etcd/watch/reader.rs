@@ -1,0 +1,72 @@
+//! Reads the batches of one watch, from the ring or from the history.
+
+use std::sync::Arc;
+
+use super::batch::{Backlog, Batch, BatchSize};
+use super::feed::Feed;
+use crate::error::Result;
+use crate::limits::{Account, Resource};
+use crate::store::Span;
+
+#[derive(Clone)]
+pub(super) struct Reader {
+    pub(super) feed: Arc<Feed>,
+    pub(super) account: Arc<Account>,
+    pub(super) span: Span,
+    pub(super) previous: bool,
+    /// The first revision that entered the ring with regard to this watch.
+    pub(super) joined: u64,
+}
+
+impl Reader {
+    /// `None` if the ring lacks the events, or memory is short.
+    pub(super) fn try_read(&self, from: u64, horizon: u64, size: BatchSize) -> Result<Option<Batch>> {
+        let mut batch = Batch::new(horizon, size, self.account.open(Resource::EventBytes));
+        Ok((self.read_ring(from, &mut batch)? && batch.lacked_bytes().is_none()).then_some(batch))
+    }
+
+    pub(super) async fn read(
+        &self,
+        from: u64,
+        horizon: u64,
+        size: BatchSize,
+        backlog: &Backlog,
+    ) -> Result<Batch> {
+        let mut batch = Batch::new(horizon, size, self.account.open(Resource::EventBytes));
+        loop {
+            if !self.read_ring(from, &mut batch)? {
+                batch.count_in(backlog);
+                batch = self
+                    .feed
+                    .history
+                    .fill(self.span.clone(), self.previous, from, batch)
+                    .await?;
+            }
+            let Some(bytes) = batch.lacked_bytes() else {
+                return Ok(batch);
+            };
+            drop(batch);
+            let overdraft = backlog.overdraft().await;
+            batch = Batch::new(
+                horizon,
+                size,
+                self.account.reserve(Resource::EventBytes, bytes).await,
+            );
+            batch.overdraft = Some(overdraft);
+        }
+    }
+
+    /// Returns whether the ring has the events.
+    fn read_ring(&self, from: u64, batch: &mut Batch) -> Result<bool> {
+        let feed = self.feed.state();
+        let Some(events) = feed.ring.events_from(from, self.joined) else {
+            return Ok(false);
+        };
+        for event in events.filter(|event| self.span.keys().contains(&event.kv.key)) {
+            if !batch.add(event, self.previous)? {
+                break;
+            }
+        }
+        Ok(true)
+    }
+}
