@@ -2,9 +2,9 @@
 //! connections and servers.
 
 use super::limits::LANES_MAX;
-use super::protocol::answer::{Failure, Piece};
+use super::protocol::answer::{Failure, KeyPart, Piece};
 use super::protocol::bytes::Input;
-use super::protocol::frames::{Down, Mark, PART_BYTES, Up};
+use super::protocol::frames::{Down, Mark, PART_BYTES, TAKES_LONG_KEYS, Up};
 use super::protocol::request::{OPEN, Parsed};
 use crate::format::ids::BlockNo;
 use crate::server::stream::{BadFrame, Caller, FrameBuffer};
@@ -21,6 +21,14 @@ pub trait Application {
     fn piece(&mut self, lane: Lane, piece: Piece<'_>);
     /// The answer is complete, or the request has failed. The lane is free again.
     fn ended(&mut self, lane: Lane, result: Result<(), Failure>);
+    /// Whether the application implements [`key_part`](Self::key_part). If not, an answer ends as
+    /// [`Failure::Malformed`] at the first key above [`KEY_BYTES_MAX`](super::KEY_BYTES_MAX).
+    fn takes_long_keys(&self) -> bool {
+        false
+    }
+    /// Takes the bytes of a long key from this offset on. The parts come in order, and offset 0 begins
+    /// a new key. If the next item has an empty key, the parts are its key. Otherwise they are void.
+    fn key_part(&mut self, _lane: Lane, _offset: usize, _bytes: &[u8]) {}
 }
 
 /// A client with `LANES` lanes. The server carries out each request once. Requests on different
@@ -40,6 +48,8 @@ pub struct Client<A, const LANES: usize> {
     session: Session,
     /// The server has got the greeting on this stream.
     has_greeted: bool,
+    /// The next frame says that the application takes long keys.
+    announces_long_keys: bool,
     renews_sessions: bool,
 }
 
@@ -87,6 +97,7 @@ impl<A: Application, const LANES: usize> Client<A, LANES> {
             next: 0,
             session: Session::Unopened,
             has_greeted: false,
+            announces_long_keys: false,
             renews_sessions: false,
         }
     }
@@ -231,9 +242,13 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
     }
 
     fn give(&mut self, frame: &mut FrameBuffer) -> Option<usize> {
+        if self.application.takes_long_keys() && core::mem::take(&mut self.announces_long_keys) {
+            return Some(TAKES_LONG_KEYS.encode(0, frame));
+        }
         while self.due != 0 {
             let lane = (self.next + self.due.rotate_right(self.next).trailing_zeros()) % u64::BITS;
             if self.lanes[lane as usize].is_busy && !core::mem::replace(&mut self.has_greeted, true) {
+                self.announces_long_keys = self.application.takes_long_keys();
                 return Some(Up::Greeting.encode(0, frame));
             }
             let request = || self.application.request(Lane(lane as u8));
@@ -257,8 +272,8 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
             }
             Down::Pieces { ticket, pieces, .. } if open == Some(ticket) && state.opens => {
                 let mut number = None;
-                each_piece(pieces, |piece| {
-                    if let Piece::Lease { id, .. } = piece {
+                each_piece(pieces, false, |piece| {
+                    if let Received::Piece(Piece::Lease { id, .. }) = piece {
                         number = Some(id.0);
                     }
                 })?;
@@ -292,12 +307,16 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
             }
             Down::Pieces { ticket, mark, pieces } if open == Some(ticket) => {
                 // The whole frame is checked first, so that the mark covers all that was delivered.
-                each_piece(pieces, |piece| {
-                    if let Piece::Lost(block) = piece {
+                let has_key_parts: bool = self.application.takes_long_keys();
+                each_piece(pieces, has_key_parts, |piece| {
+                    if let Received::Piece(Piece::Lost(block)) = piece {
                         state.lost = Some(block);
                     }
                 })?;
-                each_piece(pieces, |piece| self.application.piece(lane, piece))?;
+                each_piece(pieces, has_key_parts, |piece| match piece {
+                    Received::Piece(piece) => self.application.piece(lane, piece),
+                    Received::Key(part) => self.application.key_part(lane, part.offset, part.bytes),
+                })?;
                 state.mark = mark;
                 if mark.is_none() {
                     self.end(lane, Ok(()));
@@ -321,10 +340,23 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
     }
 }
 
-fn each_piece<'a>(pieces: &'a [u8], mut take: impl FnMut(Piece<'a>)) -> Result<(), BadFrame> {
+enum Received<'a> {
+    Piece(Piece<'a>),
+    Key(KeyPart<'a>),
+}
+
+fn each_piece<'a>(
+    pieces: &'a [u8],
+    has_key_parts: bool,
+    mut take: impl FnMut(Received<'a>),
+) -> Result<(), BadFrame> {
     let mut input = Input(pieces);
     while !input.0.is_empty() {
-        take(Piece::decode(&mut input).ok_or(BadFrame)?);
+        if has_key_parts && let Some(part) = KeyPart::decode(&mut input) {
+            take(Received::Key(part));
+        } else {
+            take(Received::Piece(Piece::decode(&mut input).ok_or(BadFrame)?));
+        }
     }
     Ok(())
 }

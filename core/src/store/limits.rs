@@ -82,7 +82,7 @@ pub const LANES_MAX: usize = 64;
 /// Pages of the largest store: 32 GiB. Each checkpoint writes one bit for each page.
 pub const PAGES_LIMIT: u32 = 1 << 23;
 
-/// A cache of this many pages serves any store. A small store needs only
+/// A cache of this many pages serves any store before format 4. The need of one store is
 /// [`Layout::cache_pages_min`](super::Layout::cache_pages_min).
 pub const CACHE_PAGES_MIN: usize = 40;
 
@@ -95,7 +95,8 @@ pub const CALLS_MIN: usize = 3;
 /// Pages that a server can read at once.
 pub const READS_LIMIT: usize = 64;
 
-/// A request of up to this length needs no memory besides its call slot. Every watch fits.
+/// A request of up to this length needs no memory besides its call slot. Every watch on keys
+/// of up to [`KEY_BYTES_MAX`] fits.
 pub const SMALL_REQUEST_BYTES: usize = 2 * KEY_BYTES_MAX + 32;
 
 /// A value of up to this length stands in the row of its key. A longer one is cut into chunks.
@@ -104,8 +105,25 @@ pub(super) const INLINE_BYTES_MAX: usize = 320;
 /// Bytes of a chunk. One chunk fits into a frame, and four into a page.
 pub(super) const CHUNK_BYTES: usize = 944;
 
-/// The longest key of a row: table, stamp and key.
-pub(super) const ROW_KEY_BYTES_MAX: usize = 10 + KEY_BYTES_MAX;
+/// The longest key of a row: table, stamp and key. Format 4 adds a byte to stamps, and one to branches.
+pub(super) const ROW_KEY_BYTES_MAX: usize = 10 + KEY_BYTES_MAX + 2 * SERVES_LARGE as usize;
+
+/// Behind its first [`KEY_BYTES_MAX`] bytes, a key is cut into segments of this length.
+pub(super) const SEGMENT_BYTES: usize = 512;
+
+/// The memory in which a scan puts a long key together.
+pub(super) const KEY_BUFFER_BYTES: usize = LARGE_KEY_BYTES_MAX + SEGMENT_BYTES;
+
+/// The longest watch request of format 4.
+pub(super) const LONG_WATCH_BYTES: usize = 2 * LARGE_KEY_BYTES_MAX + 32;
+
+/// What a store of format 4 takes of [`Areas::requests`](super::Areas::requests) for each call slot.
+/// Only keys above [`KEY_BYTES_MAX`] touch this memory.
+pub const LONG_KEY_CALL_BYTES: usize = LONG_WATCH_BYTES + KEY_BUFFER_BYTES;
+
+/// A step on a long key needs up to seven paths, and half of the cache may be dirty. So format 4
+/// needs this many times the cache of [`cache_pages_for`].
+pub(super) const LONG_KEY_CACHE_FACTOR: usize = 5;
 
 /// Levels of the deepest tree.
 pub(super) const DEPTH_LIMIT: usize = 12;
@@ -128,7 +146,8 @@ pub type Block = [u8; BLOCK_BYTES];
 
 const _: () = assert!(LARGE_REQUEST_BYTES_LIMIT / CHUNK_BYTES < u16::MAX as usize);
 const _: () = assert!(2 * READS_LIMIT <= u8::MAX as usize);
-const _: () = assert!(LIST_LENGTH_MAX <= u8::MAX as usize && LANES_MAX <= u64::BITS as usize);
+const _: () =
+    assert!(LIST_LENGTH_MAX <= 1 << 7 && LARGE_LIST_LENGTH_MAX <= 1 << 15 && LANES_MAX <= u64::BITS as usize);
 const _: () = assert!(
     CACHE_PAGES_MIN > 3 * DEPTH_LIMIT,
     "a path, its copies and its splits"

@@ -1,7 +1,7 @@
 //! The memory of the store, which the platform supplies.
 
 use super::disk::Layout;
-use super::limits::{Block, CACHE_PAGES_MIN, CALLS_MIN, LOG_BLOCKS_MIN};
+use super::limits::{Block, CACHE_PAGES_MIN, CALLS_MIN, LOG_BLOCKS_MIN, LONG_KEY_CALL_BYTES};
 use super::serve::{CallSlot, SeatSlot};
 use super::tree::Frame;
 
@@ -20,7 +20,8 @@ impl Needs {
     pub(super) const fn of(layout: &Layout, clients: u32) -> Self {
         Self {
             map_bytes: 2 * layout.map_bytes(),
-            request_bytes: layout.request_bytes(),
+            request_bytes: layout.request_bytes()
+                + layout.is_large() as usize * CALLS_MIN * LONG_KEY_CALL_BYTES,
             seats: clients as usize,
         }
     }
@@ -37,7 +38,9 @@ pub struct Areas<'a> {
     pub log: &'a mut [Block],
     /// Two copies of the map of used pages.
     pub maps: &'a mut [u8],
-    /// The requests that do not fit into their call slots.
+    /// The requests that do not fit into their call slots. A store of format 4 also takes
+    /// [`LONG_KEY_CALL_BYTES`] for each call slot, and leaves the slots unused that have no such room.
+    /// [`Needs::request_bytes`] covers [`CALLS_MIN`] slots.
     pub requests: &'a mut [u8],
     /// One slot for each request under way, and at least [`CALLS_MIN`]. Further requests wait.
     /// Watches may take three quarters of the slots.
@@ -47,7 +50,7 @@ pub struct Areas<'a> {
 }
 
 impl Areas<'_> {
-    /// Whether this memory is enough for any store with these needs.
+    /// Whether this memory is enough for any store before format 4 with these needs.
     pub const fn meets(&self, needs: &Needs) -> bool {
         self.has(CACHE_PAGES_MIN, needs)
     }

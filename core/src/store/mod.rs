@@ -43,8 +43,8 @@ pub use client::{Application, Client, Lane};
 pub use disk::{HeadBlock, Layout, NewStore, RootSummary, SeatHolder, SeatNumber};
 pub use limits::{
     Block, CACHE_PAGES_MIN, CALLS_MIN, KEY_BYTES_MAX, LANES_MAX, LARGE_KEY_BYTES_MAX, LARGE_LIST_LENGTH_MAX,
-    LARGE_REQUEST_BYTES_LIMIT, LIST_LENGTH_MAX, LOG_BLOCKS_MIN, PAGES_LIMIT, PRIVATE_SLOTS, READS_LIMIT,
-    REQUEST_BYTES_LIMIT, SMALL_REQUEST_BYTES,
+    LARGE_REQUEST_BYTES_LIMIT, LIST_LENGTH_MAX, LOG_BLOCKS_MIN, LONG_KEY_CALL_BYTES, PAGES_LIMIT,
+    PRIVATE_SLOTS, READS_LIMIT, REQUEST_BYTES_LIMIT, SMALL_REQUEST_BYTES,
 };
 pub use maintenance::Maintained;
 pub use memory::{Areas, Needs, StoreMemory};

@@ -6,8 +6,8 @@ use ostrakon_core::mount::Mount;
 use ostrakon_core::platform::time::Instant;
 use ostrakon_core::server::service::Service;
 use ostrakon_core::store::{
-    Areas, CallSlot, Frame, Layout, Needs, Parallel, REQUEST_BYTES_LIMIT, SeatSlot, Store, StoreMemory,
-    WithStreams,
+    Areas, CallSlot, Frame, LONG_KEY_CALL_BYTES, Layout, Needs, Parallel, REQUEST_BYTES_LIMIT, SeatSlot,
+    Store, StoreMemory, WithStreams,
 };
 
 use super::{HeapMemory, HostEvent, Notice, Steer, Steering};
@@ -79,6 +79,8 @@ pub struct StoreHeap {
     /// Cache, log, requests and maps. The kernel provides each page at its first use, also in a
     /// process that has locked its memory. `None` if the kernel has refused the mapping.
     bytes: Option<MmapMut>,
+    /// The part of the requests' memory that only long keys touch.
+    long_key_bytes: usize,
     frames: Vec<Frame>,
     calls: Vec<CallSlot>,
     seats: Vec<SeatSlot>,
@@ -87,12 +89,13 @@ pub struct StoreHeap {
 impl StoreMemory for StoreHeap {
     fn prepare_for(&mut self, layout: &Layout, needs: &Needs) {
         self.store_bytes = layout.blocks() * BLOCK_BYTES as u64;
+        self.long_key_bytes = usize::from(layout.is_large()) * CALLS * LONG_KEY_CALL_BYTES;
         self.prepare(needs);
     }
 
     fn prepare(&mut self, needs: &Needs) {
         let pages = self.cache_size.pages(self.store_bytes);
-        let length = pages * BLOCK_BYTES + LOG_BYTES + REQUESTS_BYTES + needs.map_bytes;
+        let length = pages * BLOCK_BYTES + LOG_BYTES + REQUESTS_BYTES + self.long_key_bytes + needs.map_bytes;
         // Without the mapping, the store reports that it lacks memory.
         if let Ok(bytes) = MmapMut::map_anon(length) {
             // Huge pages save a fault for each page that the recovery reads. They are optional.
@@ -113,7 +116,7 @@ impl StoreMemory for StoreHeap {
         Areas {
             pages: take(self.frames.len() * BLOCK_BYTES).as_chunks_mut().0,
             log: take(LOG_BYTES).as_chunks_mut().0,
-            requests: take(REQUESTS_BYTES),
+            requests: take(REQUESTS_BYTES + self.long_key_bytes),
             maps: rest,
             frames: &mut self.frames,
             calls: &mut self.calls,

@@ -46,6 +46,8 @@ pub(super) struct Call {
     silent_since: Option<Instant>,
     /// An entry whose value is not complete, and the length of that value.
     open: Option<(Role, Entry, usize)>,
+    /// The parts of the next entry's key, if that is long.
+    long_key: Vec<u8>,
 }
 
 impl Call {
@@ -66,6 +68,7 @@ impl Call {
             holds: false,
             silent_since: None,
             open: None,
+            long_key: Vec::new(),
         }
     }
 
@@ -73,7 +76,11 @@ impl Call {
         self.silent_since = None;
         Some(match piece {
             Piece::Item(item) => {
-                self.open = Some((item.role, entry(&item), item.value_bytes as usize));
+                self.open = Some((
+                    item.role,
+                    entry(&item, std::mem::take(&mut self.long_key)),
+                    item.value_bytes as usize,
+                ));
                 return self.fill(item.value);
             }
             Piece::Value(bytes) => return self.fill(bytes),
@@ -104,9 +111,13 @@ impl Drop for Call {
     }
 }
 
-fn entry(item: &Item<'_>) -> Entry {
+fn entry(item: &Item<'_>, long_key: Vec<u8>) -> Entry {
     Entry {
-        key: item.key.to_vec(),
+        key: if item.key.is_empty() {
+            long_key
+        } else {
+            item.key.to_vec()
+        },
         value: Vec::with_capacity((item.value_bytes as usize).min(REQUEST_BYTES_LIMIT)),
         created: item.created,
         modified: item.modified,
@@ -136,6 +147,17 @@ impl Application for Calls {
             && let Some(part) = call.take(piece)
         {
             call.parts.push(part);
+        }
+    }
+
+    fn takes_long_keys(&self) -> bool {
+        true
+    }
+
+    fn key_part(&mut self, lane: Lane, offset: usize, bytes: &[u8]) {
+        if let Some(call) = self.on(lane) {
+            call.long_key.truncate(offset);
+            call.long_key.extend_from_slice(bytes);
         }
     }
 

@@ -2,13 +2,14 @@
 //!
 //! A checkpoint may begin between any two steps, so the recovery may find a part of a record in the
 //! tree. Each step is safe to repeat. The row of a key is changed after all rows that it relies on,
-//! and its stamp shows that the change is done.
+//! and its stamp shows that the change is done. Only the branches of a new long key follow that row.
 
+use super::long::names;
 use super::private::GUARD_SLOT;
-use super::rows::{self, Change, Kept, Lease, Stamp, Table, VERSION_BYTES_MAX, Version};
+use super::rows::{self, Change, Kept, Lease, OpIndex, Stamp, Table, VERSION_BYTES_MAX, Version};
 use super::{Data, revoked};
 use crate::store::disk::RecordHead;
-use crate::store::limits::{CHUNK_BYTES, Format, LEASES_PER_REVISION};
+use crate::store::limits::{CHUNK_BYTES, Format, LEASES_PER_REVISION, SERVES_LARGE};
 use crate::store::protocol::bytes::Output;
 use crate::store::protocol::extension::Extension;
 use crate::store::protocol::request::{Chore, Control, Keys, LeaseId, Op, Parsed};
@@ -39,11 +40,17 @@ enum Row {
 #[derive(Clone, Debug, Default)]
 struct KeyChange {
     next: Row,
+    /// The levels of branches that are still due above the last row, if the key is long.
+    branches: u8,
     /// The version before the change. It is empty if there is none.
     old: heapless::Vec<u8, VERSION_BYTES_MAX>,
 }
 
 impl KeyChange {
+    fn is_done(&self) -> bool {
+        self.next == Row::Old && !(SERVES_LARGE && self.branches > 0)
+    }
+
     /// Returns whether the change is done.
     fn step(
         &mut self,
@@ -52,14 +59,30 @@ impl KeyChange {
         stamp: Stamp,
         deed: Deed<'_>,
     ) -> Result<bool, Stall> {
-        if self.next == Row::Old {
+        if self.is_done() {
             let read = |value: &[u8]| Version::of_key(value).and_then(|_| value.try_into().ok());
             self.old = data.row(&Table::Keys.key(&[key]), read)?.unwrap_or_default();
         }
         let old = Version::of_key(&self.old).unwrap_or_default();
         let (new, value) = successor(&old, stamp, deed);
-        let attachment = |lease: LeaseId| Table::Attached.key(&[&lease.0.to_be_bytes(), key]);
+        let attachment = |lease: LeaseId, key: &[u8]| Table::Attached.key(&[&lease.0.to_be_bytes(), key]);
+        if SERVES_LARGE && let Some(level) = self.branches.checked_sub(1) {
+            match self.next {
+                Row::History => data.link(&attachment(new.lease, &[]), key, level)?,
+                Row::Key => data.link(&stamp.history(&[]), key, level)?,
+                Row::Detach => data.link(Table::KEYS, key, level)?,
+                Row::Old | Row::Chunk(_) => data.unlink(&attachment(old.lease, &[]), key, level)?,
+            }
+            self.branches = level;
+            return Ok(self.is_done());
+        }
+        let levels: u8 = names::levels(key.len());
         self.next = match self.next {
+            // The checkpoint may have the row of the key, and lack its branches.
+            Row::Old if levels > 0 && old.stamp == stamp && old.number == 1 => {
+                self.branches = levels;
+                Row::Detach
+            }
             Row::Old if old.stamp >= stamp || !applies(deed, &old) => return Ok(true),
             Row::Old => Row::Chunk(0),
             Row::Chunk(index) if index < new.chunks() => {
@@ -70,7 +93,8 @@ impl KeyChange {
             }
             Row::Chunk(_) => {
                 if new.lease != LeaseId::NONE && new.lease != old.lease {
-                    data.tree.put(&attachment(new.lease), &[])?;
+                    data.tree.put(&attachment(new.lease, key), &[])?;
+                    self.branches = levels;
                 }
                 Row::History
             }
@@ -78,19 +102,24 @@ impl KeyChange {
                 if put_versions(data, End::High, &stamp.history(key), &[new, old])? {
                     data.counters.history_bytes += Change { key, new, old }.history_bytes();
                 }
+                self.branches = levels;
                 Row::Key
             }
             Row::Key => {
-                put_versions(data, End::Low, &Table::Keys.key(&[key]), &[new]).map(|_| Row::Detach)?
+                if put_versions(data, End::Low, &Table::Keys.key(&[key]), &[new])? {
+                    self.branches = levels;
+                }
+                Row::Detach
             }
             Row::Detach => {
                 if old.lease != LeaseId::NONE && old.lease != new.lease {
-                    data.tree.remove(&attachment(old.lease))?;
+                    data.tree.remove(&attachment(old.lease, key))?;
+                    self.branches = levels;
                 }
                 Row::Old
             }
         };
-        Ok(self.next == Row::Old)
+        Ok(self.is_done())
     }
 }
 
@@ -164,7 +193,7 @@ pub(in crate::store) struct Applier {
     stage: Stage,
     /// The offset and the index of the operation.
     offset: u32,
-    op: u8,
+    op: OpIndex,
     cursor: RowKey,
     change: KeyChange,
 }
@@ -172,7 +201,7 @@ pub(in crate::store) struct Applier {
 impl Applier {
     /// Whether a key is half changed. The history of this record must not be swept then.
     pub(in crate::store) fn is_within_key(&self) -> bool {
-        self.change.next != Row::Old
+        !self.change.is_done()
     }
 
     /// Returns whether the record is wholly in the tree.
@@ -257,8 +286,9 @@ impl Applier {
         stamp: Stamp,
         keys: Keys<'_>,
     ) -> Result<Option<Stage>, Stall> {
-        match self.stage {
-            Stage::Begin => self.cursor = Table::Keys.key(&[keys.start()]),
+        let stage: Stage = self.stage;
+        match stage {
+            Stage::Begin => data.start_at(&mut self.cursor, Table::KEYS, keys.start()),
             Stage::Find => {
                 let is_due = |version: Version<'_>| version.exists() && version.stamp < stamp;
                 let visit =
@@ -269,10 +299,22 @@ impl Applier {
                     Scanned::End => return Ok(None),
                 }
             }
-            _ if self.change.step(data, &self.cursor[1..], stamp, Deed::Delete)? => pass(&mut self.cursor),
+            _ if self.change_at_cursor(data, Table::KEYS, stamp, Deed::Delete)? => pass(&mut self.cursor),
             _ => return Ok(Some(Stage::Delete)),
         }
         Ok(Some(Stage::Find))
+    }
+
+    fn change_at_cursor(
+        &mut self,
+        data: &mut Data<'_, '_>,
+        prefix: &[u8],
+        stamp: Stamp,
+        deed: Deed<'_>,
+    ) -> Result<bool, Stall> {
+        data.with_row(&self.cursor, |data, row| {
+            self.change.step(data, &row[prefix.len()..], stamp, deed)
+        })
     }
 
     fn revoke(
@@ -283,6 +325,9 @@ impl Applier {
         request: &Parsed<'_>,
     ) -> Result<Stage, Stall> {
         let prefix = Table::Attached.key(&[&lease.0.to_be_bytes()]);
+        if self.stage == Stage::Find {
+            data.unlink_at(&self.cursor)?;
+        }
         Ok(match (self.stage, request) {
             (Stage::Begin, _) => {
                 self.cursor = prefix;
@@ -296,15 +341,10 @@ impl Applier {
                     Stage::Owner
                 }
             },
-            (Stage::Delete, _) => {
-                match self
-                    .change
-                    .step(data, &self.cursor[prefix.len()..], stamp, Deed::Revoke(lease))?
-                {
-                    true => Stage::Detach,
-                    false => Stage::Delete,
-                }
-            }
+            (Stage::Delete, _) => match self.change_at_cursor(data, &prefix, stamp, Deed::Revoke(lease))? {
+                true => Stage::Detach,
+                false => Stage::Delete,
+            },
             (Stage::Detach, _) => data.tree.remove(&self.cursor).map(|_| Stage::Find)?,
             (_, Parsed::Chore(Chore::Forget(rid))) => self.forget(data, rid.value())?,
             _ => data.tree.remove(&Lease::key(lease)).map(|_| Stage::Result)?,

@@ -59,7 +59,7 @@ impl Comparer {
                 }
             }
             _ => {
-                *cursor = Table::Keys.key(&[compare.keys.start()]);
+                data.start_at(cursor, Table::KEYS, compare.keys.start());
                 *self = Self::Scan {
                     has_seen_a_key: false,
                 };

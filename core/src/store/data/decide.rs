@@ -4,6 +4,7 @@
 
 use super::answer::Answer;
 use super::compare::Comparer;
+use super::long::{is_long, names};
 use super::private::GUARD_SLOT;
 use super::rows::{Kept, Lease, Stamp, Table, Version};
 use super::{Data, Halt, revoked};
@@ -71,6 +72,8 @@ pub(in crate::store) struct Decider {
     spare_pages: u32,
     /// The lane has no kept result yet.
     adds_result: bool,
+    /// The branches of a new long key that were read.
+    branches: u8,
     /// The id that a grant gets.
     pub(in crate::store) lease: LeaseId,
     /// The revision that the store advances to.
@@ -208,13 +211,22 @@ impl Decider {
                 if lease != LeaseId::NONE && !is_own {
                     data.lease(lease)?.ok_or(Failure::NoSuchLease)?;
                 }
-                data.newest(key, |_| ())?;
+                let is_new: bool = data.newest(key, |version| version.exists())? != Some(true);
+                if is_long(key) {
+                    if is_new && self.branches < names::levels(key.len()) {
+                        data.visit_branch(key, self.branches)?;
+                        self.branches += 1;
+                        return Ok(None);
+                    }
+                    self.branches = 0;
+                    self.new_pages += usize::from(names::levels(key.len()));
+                }
                 self.new_pages += 2 + value.len() / (BLOCK_BYTES / 2);
                 self.changes = true;
             }
             Op::Delete { keys, .. } => {
                 if self.cursor.is_empty() {
-                    self.cursor = Table::Keys.key(&[keys.start()]);
+                    data.start_at(&mut self.cursor, Table::KEYS, keys.start());
                 }
                 let scanned = data.scan_keys(keys, &mut self.cursor, |_, version| {
                     self.changes |= version.exists();
@@ -369,14 +381,18 @@ impl Decider {
             if !lease.is_of_mount() {
                 data.lease(lease)?.ok_or(Failure::NoSuchLease)?;
             }
-            self.cursor = Table::Attached.key(&[&lease.0.to_be_bytes(), above, &[0]]);
+            data.start_at(&mut self.cursor, &prefix, above);
+            pass(&mut self.cursor);
         }
         match data.seek(&mut self.cursor, &prefix)? {
             Scanned::More => {}
             Scanned::End => return Ok(Some(Verdict::Answer)),
-            Scanned::Stopped
-                if self.has_lease(data, lease)? && !answer.add_key(&self.cursor[prefix.len()..]) =>
-            {
+            Scanned::Stopped if !self.has_lease(data, lease)? => pass(&mut self.cursor),
+            Scanned::Stopped if data.tail_at(&self.cursor).is_some() => {
+                answer.end_at_long_key(&self.cursor);
+                return Ok(Some(Verdict::Answer));
+            }
+            Scanned::Stopped if !answer.add_key(&self.cursor[prefix.len()..]) => {
                 return Ok(Some(Verdict::Answer));
             }
             Scanned::Stopped => pass(&mut self.cursor),
@@ -433,8 +449,10 @@ impl Decider {
 
     /// Whether the key that the row at the cursor attaches still has this lease.
     fn has_lease(&self, data: &mut Data<'_, '_>, lease: LeaseId) -> Result<bool, Halt> {
-        let (_, key) = Table::Attached.number(&self.cursor).unwrap_or_default();
-        Ok(data.newest(key, |version| version.exists() && version.lease == lease)? == Some(true))
+        data.with_row(&self.cursor, |data, row| {
+            let (_, key) = Table::Attached.number(row).unwrap_or_default();
+            Ok(data.newest(key, |version| version.exists() && version.lease == lease)? == Some(true))
+        })
     }
 
     fn check_attachment(&mut self, data: &mut Data<'_, '_>, lease: LeaseId) -> Decided {

@@ -1,12 +1,16 @@
 //! Makes the rows agree with one another, after some were lost. A leader runs this on its tree, and
 //! `ostrakon kv repair` on its draft. A run that was interrupted can begin again.
+//!
+//! The mender sees only the last row of a long key. `ostrakon kv repair` mends its branches and attachments.
 
+use super::long::names::{NODES, Tail};
 use super::private::PrivatePart;
 use super::rows::{Kept, Lease, Table};
 use super::tools::{LongValue, Row};
+use crate::store::limits::SERVES_LARGE;
 use crate::store::protocol::frames::Outcome;
 use crate::store::protocol::request::LeaseId;
-use crate::store::tree::{RowKey, pass};
+use crate::store::tree::{RowKey, pass, set_key};
 
 /// A lease whose row is lost gets ten years, because any shorter time could end it early.
 const LOST_LEASE_MS: u64 = 10 * 365 * 86_400_000;
@@ -151,6 +155,11 @@ impl Mender {
         Table::Keys.within(&self.cursor).unwrap_or_default()
     }
 
+    /// The row of that key. A long key has no other name here.
+    pub fn row(&self) -> &[u8] {
+        &self.cursor
+    }
+
     /// Does one step. `room` is not empty, and stays untouched between the steps.
     ///
     /// # Errors
@@ -171,6 +180,7 @@ impl Mender {
             Task::RemovePrivate(slot) if remove_part(rows, &PrivatePart::key(slot, 0))? => self.task,
             Task::RemovePrivate(_) => Task::Next,
             Task::Chunks(_, 0, LeaseId::NONE) => self.pass(Task::Next),
+            Task::Chunks(_, 0, lease) if Tail::of(&self.cursor).is_some() => Task::FindLease(lease),
             Task::Chunks(_, 0, lease) => Task::Attach(lease),
             Task::Chunks(name, below, lease) if has(rows, &name.chunk(below - 1))? => {
                 Task::Chunks(name, below - 1, lease)
@@ -296,7 +306,10 @@ impl Mender {
                 ((name, false), self.candidates + 1, name.chunk(u16::MAX));
             return Ok(self.pass(Task::Gather));
         }
-        self.cursor = Table::Keys.key(&[]);
+        set_key(
+            &mut self.cursor,
+            &[if SERVES_LARGE { &NODES } else { Table::KEYS }],
+        );
         Ok(if self.candidates == 0 {
             Task::Done
         } else {

@@ -3,6 +3,7 @@
 //! All work is done in *steps*. A step changes one row at most, and changes nothing if it stalls.
 //!
 //! - `rows`: the tables.
+//! - `long`: keys that do not fit into one row.
 //! - `decide`: decides a request, without a change.
 //! - `compare`: the conditions of a transaction.
 //! - `apply`: carries out a record of the log.
@@ -24,6 +25,7 @@ mod chores;
 mod compare;
 mod decide;
 mod leases;
+mod long;
 pub(super) mod mend;
 mod private;
 mod rows;
@@ -46,6 +48,7 @@ use super::limits::Format;
 use super::protocol::answer::Failure;
 use super::protocol::request::{Keys, LeaseId, Parsed};
 use super::tree::{Flow, RowKey, Scanned, Stall, Tree};
+use long::names::{Tail, branch_bytes};
 use rows::{Stamp, Table, Version};
 
 /// The tree, and all that its rows depend on.
@@ -56,6 +59,8 @@ pub(super) struct Data<'a, 'b> {
     times: Times,
     /// The place of a page that is known to be damaged, or 0.
     damaged: u32,
+    /// Without it, scans show a branch in place of the long keys below it.
+    key_buffer: &'a mut [u8],
 }
 
 /// Why a step of a request has not gone on.
@@ -92,6 +97,7 @@ impl<'a, 'b> Data<'a, 'b> {
             context,
             times,
             damaged,
+            key_buffer: &mut [],
         }
     }
 
@@ -132,42 +138,65 @@ impl<'a, 'b> Data<'a, 'b> {
         mut visit: impl FnMut(&[u8], Version<'_>) -> Flow,
     ) -> Result<Scanned, Stall> {
         let within = |row: &[u8]| Table::Keys.within(row).is_some_and(|key| !keys.ends_before(key));
+        let (key_bytes, is_large) = (self.key_bytes_max(), self.context.layout.is_large());
+        let skips_branches: bool = is_large && !self.follows_branches();
         self.scan_while(cursor, within, |row, value| {
-            let key = row.get(1..).filter(|key| key.len() <= super::KEY_BYTES_MAX)?;
+            if skips_branches && branch_bytes(row).is_some() {
+                return Some(Flow::Next);
+            }
+            let key = row.get(1..).filter(|key| key.len() <= key_bytes)?;
             Some(visit(key, Version::of_key(value)?))
         })
     }
 
     /// Visits the rows of one leaf from the cursor on. The scan ends at the first position that is
-    /// not `within`.
+    /// not `within`. Both closures get whole keys, also where the cursor has only a segment.
     fn scan_while(
         &mut self,
         cursor: &mut RowKey,
         within: impl Fn(&[u8]) -> bool,
         mut visit: impl FnMut(&[u8], &[u8]) -> Option<Flow>,
     ) -> Result<Scanned, Stall> {
+        if Tail::of(cursor).is_some() {
+            return self.scan_node(cursor, &within, &mut visit);
+        }
         if !within(cursor) {
             return Ok(Scanned::End);
         }
+        let follows_branches: bool = self.follows_branches();
+        let is_followed = |row: &[u8]| follows_branches && branch_bytes(row).is_some();
         let mut visit = |row: &[u8], value: &[u8]| {
-            if within(row) {
+            if within(row) && !is_followed(row) {
                 visit(row, value)
             } else {
                 Some(Flow::Stop)
             }
         };
         let scanned = self.tree.scan(cursor, &mut visit)?;
-        Ok(if within(cursor) { scanned } else { Scanned::End })
+        Ok(match scanned {
+            _ if !within(cursor) => Scanned::End,
+            Scanned::Stopped if is_followed(cursor) => self.enter_trie(cursor),
+            _ => scanned,
+        })
     }
 
     /// Moves the cursor towards the next row that begins with `prefix`.
     fn seek(&mut self, cursor: &mut RowKey, prefix: &[u8]) -> Result<Scanned, Stall> {
-        let is_valid = |row: &[u8]| row.len() <= prefix.len() + super::KEY_BYTES_MAX;
+        let key_bytes: usize = self.key_bytes_max();
+        let is_valid = |row: &[u8]| row.len() <= prefix.len() + key_bytes;
         self.scan_while(
             cursor,
             |row| row.starts_with(prefix),
             |row, _| is_valid(row).then_some(Flow::Stop),
         )
+    }
+
+    /// A row with a longer key is invalid.
+    const fn key_bytes_max(&self) -> usize {
+        match self.follows_branches() {
+            true => super::LARGE_KEY_BYTES_MAX,
+            false => super::KEY_BYTES_MAX,
+        }
     }
 
     const fn format(&self) -> Format {

@@ -1,7 +1,8 @@
 //! The rows of the tree. The first byte of a row's key names its table. Numbers in keys are
 //! big-endian, so that their bytes are in their order.
 
-use crate::store::limits::{CHUNK_BYTES, INLINE_BYTES_MAX, ROW_KEY_BYTES_MAX};
+use super::long::{is_long, names};
+use crate::store::limits::{CHUNK_BYTES, INLINE_BYTES_MAX, ROW_KEY_BYTES_MAX, SERVES_LARGE};
 use crate::store::protocol::answer::{Item, Role};
 use crate::store::protocol::bytes::{Input, Output};
 use crate::store::protocol::frames::Outcome;
@@ -12,7 +13,7 @@ use crate::store::tree::{ROW_BYTES_MAX, RowKey, row_bytes, set_key};
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub(super) enum Table {
-    /// Slot, index: a [`PrivatePart`](super::private::PrivatePart).
+    /// Slot, index: a [`PrivatePart`](super::private::PrivatePart). The nodes of long keys follow.
     Private = 0,
     /// Lease, key: nothing. The key may have lost that lease since.
     Attached,
@@ -29,8 +30,16 @@ pub(super) enum Table {
 }
 
 impl Table {
-    /// The key of a row of this table.
+    /// What precedes a key in [`Table::Keys`].
+    pub(super) const KEYS: &[u8] = &[Self::Keys as u8];
+
+    /// The key of a row of this table. If the last part is a long key, that row is in a node.
     pub(super) fn key(self, parts: &[&[u8]]) -> RowKey {
+        if let [prefix @ .., key] = parts
+            && is_long(key)
+        {
+            return names::row_of(&self.key(prefix), key);
+        }
         let mut key = RowKey::new();
         set_key(&mut key, &[&[self as u8]]);
         for part in parts {
@@ -56,7 +65,30 @@ impl Table {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub(super) struct Stamp {
     pub(super) revision: u64,
-    pub(super) op: u8,
+    pub(super) op: OpIndex,
+}
+
+#[cfg(feature = "store-large")]
+pub(super) type OpIndex = u16;
+#[cfg(not(feature = "store-large"))]
+pub(super) type OpIndex = u8;
+
+/// From this index on, an operation takes two bytes, and the first has this bit. The order stays.
+const WIDE_OP: u8 = 0x80;
+
+fn with_op_bytes<T>(op: OpIndex, take: impl FnOnce(&[u8]) -> T) -> T {
+    let [.., high, low] = u32::from(op).to_be_bytes();
+    let is_narrow: bool = !SERVES_LARGE || high == 0 && low < WIDE_OP;
+    take(&[high | WIDE_OP, low][usize::from(is_narrow)..])
+}
+
+fn decode_op(input: &mut Input<'_>) -> Option<OpIndex> {
+    let op: u32 = match input.u8()? {
+        high @ WIDE_OP.. if SERVES_LARGE => Some(u32::from_be_bytes([0, 0, high - WIDE_OP, input.u8()?]))
+            .filter(|&op| op >= WIDE_OP.into())?,
+        narrow => narrow.into(),
+    };
+    Some(op as OpIndex)
 }
 
 impl Stamp {
@@ -67,18 +99,28 @@ impl Stamp {
     }
 
     pub(super) fn history(self, key: &[u8]) -> RowKey {
-        Table::History.key(&[&self.revision.to_be_bytes(), &[self.op], key])
+        self.row(Table::History, key)
+    }
+
+    fn row(self, table: Table, rest: &[u8]) -> RowKey {
+        with_op_bytes(self.op, |op| table.key(&[&self.revision.to_be_bytes(), op, rest]))
     }
 
     /// The reverse of [`history`](Self::history).
     pub(super) fn of_history(row: &[u8]) -> Option<(Self, &[u8])> {
-        let (revision, rest) = Table::History.number(row)?;
-        let (&op, key) = rest.split_first()?;
-        Some((Self { revision, op }, key))
+        Self::of_row(Table::History, row)
+    }
+
+    /// The stamp that the key of a row of this table begins with, and the rest.
+    pub(super) fn of_row(table: Table, row: &[u8]) -> Option<(Self, &[u8])> {
+        let (revision, rest) = table.number(row)?;
+        let mut rest = Input(rest);
+        let op: OpIndex = decode_op(&mut rest)?;
+        Some((Self { revision, op }, rest.0))
     }
 
     pub(super) fn chunk(self, index: u16) -> RowKey {
-        Table::Chunks.key(&[&self.revision.to_be_bytes(), &[self.op], &index.to_be_bytes()])
+        self.row(Table::Chunks, &index.to_be_bytes())
     }
 }
 
@@ -95,7 +137,9 @@ pub(super) struct Version<'a> {
     pub(super) inline: &'a [u8],
 }
 
-pub(super) const VERSION_BYTES_MAX: usize = 37 + INLINE_BYTES_MAX;
+/// A version without its value, if its stamp is narrow.
+pub(super) const FIELDS_BYTES: usize = 37;
+pub(super) const VERSION_BYTES_MAX: usize = FIELDS_BYTES + SERVES_LARGE as usize + INLINE_BYTES_MAX;
 
 const _: () = assert!(row_bytes(ROW_KEY_BYTES_MAX, 2 * VERSION_BYTES_MAX) <= ROW_BYTES_MAX);
 
@@ -122,10 +166,9 @@ impl<'a> Version<'a> {
     }
 
     pub(super) fn encode(&self, out: &mut Output<'_>) {
-        out.u64(self.stamp.revision)
-            .u8(self.stamp.op)
-            .u64(self.created)
-            .u64(self.number);
+        out.u64(self.stamp.revision);
+        with_op_bytes(self.stamp.op, |op| _ = out.bytes(op));
+        out.u64(self.created).u64(self.number);
         out.u64(self.lease.0).u32(self.value_bytes).bytes(self.inline);
     }
 
@@ -133,7 +176,7 @@ impl<'a> Version<'a> {
         let mut version = Self {
             stamp: Stamp {
                 revision: input.u64()?,
-                op: input.u8()?,
+                op: decode_op(input)?,
             },
             created: input.u64()?,
             number: input.u64()?,
@@ -181,6 +224,10 @@ pub(super) struct Change<'a> {
 impl<'a> Change<'a> {
     pub(super) fn decode(row: &'a [u8], value: &'a [u8]) -> Option<Self> {
         let (stamp, key) = Stamp::of_history(row)?;
+        Self::at(stamp, key, value)
+    }
+
+    pub(super) fn at(stamp: Stamp, key: &'a [u8], value: &'a [u8]) -> Option<Self> {
         let mut input = Input(value);
         let (new, old) = (Version::decode(&mut input)?, Version::decode(&mut input)?);
         // The order of the stamps ends every walk into the past.
@@ -189,7 +236,12 @@ impl<'a> Change<'a> {
 
     /// About the bytes that a compaction of this change frees.
     pub(super) const fn history_bytes(&self) -> u64 {
-        let row = row_bytes(10 + self.key.len(), 2 * (VERSION_BYTES_MAX - INLINE_BYTES_MAX));
+        self.history_bytes_for(self.key.len())
+    }
+
+    pub(super) const fn history_bytes_for(&self, key_bytes: usize) -> u64 {
+        let nodes: usize = names::levels(key_bytes) as usize * row_bytes(names::NODE_BYTES + 1, 0);
+        let row = row_bytes(10 + key_bytes, 2 * FIELDS_BYTES) + nodes;
         (row + self.new.inline.len()) as u64 + self.old.value_bytes as u64
     }
 }

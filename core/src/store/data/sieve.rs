@@ -1,6 +1,7 @@
 //! Finds the watches that new changes cannot concern, so that these need not read them.
 
 use super::Data;
+use super::long::head;
 use super::rows::{Stamp, Table};
 use crate::store::protocol::request::Keys;
 use crate::store::tree::{Flow, Scanned};
@@ -36,9 +37,9 @@ impl Mesh {
     }
 }
 
-/// The mesh of each beginning of a key, by its length from 1.
+/// The mesh of each beginning of a key, by its length from 1. A long key counts as its head.
 fn meshes(key: &[u8]) -> impl Iterator<Item = Mesh> {
-    key.iter().scan(1_u32, |hash, &byte| {
+    head(key).iter().scan(1_u32, |hash, &byte| {
         *hash = (hash.rotate_left(5) ^ u32::from(byte)).wrapping_mul(0x9e37_79b1);
         Some(Mesh((*hash >> (u32::BITS - BITS.ilog2())) as u16))
     })
@@ -77,7 +78,7 @@ impl Sieve {
     fn add(&mut self, key: &[u8]) {
         let noted = meshes(key)
             .zip(1..)
-            .filter(|&(_, length)| is_noted(length) || length == key.len());
+            .filter(|&(_, length)| is_noted(length) || length == head(key).len());
         for Mesh(bit) in noted.map(|(mesh, _)| mesh).chain([Mesh::ANY]) {
             self.0[usize::from(bit / 8)] |= 1 << (bit % 8);
         }

@@ -1,6 +1,7 @@
 //! Removes the oldest history. The log has no record of this, because no answer depends on it.
 
 use super::Data;
+use super::long::{is_long, names};
 use super::rows::{Change, Stamp, Table};
 use crate::bounds::BLOCK_BYTES;
 use crate::store::tree::{Flow, RowKey, Scanned, Stall, set_key};
@@ -17,6 +18,8 @@ pub(in crate::store) struct Sweeper {
     oldest: u64,
     /// A replaced value, and the number of its chunks that were removed.
     removed: (Stamp, u16),
+    /// The levels of branches that were checked above a long key, after its deletion was removed.
+    unlinked: u8,
     /// Where a step that waits for a page goes on. So it needs only one path to the history in the cache.
     row: RowKey,
 }
@@ -69,20 +72,28 @@ impl Sweeper {
         } else {
             0
         };
-        let key = &row[change.stamp.history(&[]).len()..];
-        if removed < chunks {
-            unless_damaged(data.tree.remove(&value.chunk(removed)))?;
-            self.removed = (value, removed + 1);
-        } else if change.is_deletion
-            && unless_damaged(data.newest(key, |version| version.stamp))? == Some(change.stamp)
-        {
-            data.tree.remove(&Table::Keys.key(&[key]))?;
-        } else {
-            data.tree.remove(row)?;
-            data.counters.history_bytes = data.counters.history_bytes.saturating_sub(change.bytes);
-            self.removed = Default::default();
-        }
-        Ok(true)
+        data.with_row(row, |data, whole| {
+            let key = &whole[change.stamp.history(&[]).len()..];
+            if removed < chunks {
+                unless_damaged(data.tree.remove(&value.chunk(removed)))?;
+                self.removed = (value, removed + 1);
+            } else if change.is_deletion
+                && unless_damaged(data.newest(key, |version| version.stamp))? == Some(change.stamp)
+            {
+                data.tree.remove(&Table::Keys.key(&[key]))?;
+            } else if change.is_deletion
+                && is_long(key)
+                && let Some(level) = names::levels(key.len()).checked_sub(self.unlinked + 1)
+            {
+                unless_damaged(data.unlink(Table::KEYS, key, level))?;
+                self.unlinked += 1;
+            } else {
+                data.tree.remove(row)?;
+                data.counters.history_bytes = data.counters.history_bytes.saturating_sub(change.bytes);
+                (self.removed, self.unlinked) = Default::default();
+            }
+            Ok(true)
+        })
     }
 }
 
@@ -104,7 +115,7 @@ fn remove_leaf(data: &mut Data<'_, '_>, row: &[u8], below: u64) -> Result<bool, 
     Ok(is_removed)
 }
 
-/// Moves the cursor to the first change. That is in the cursor's leaf, or in the next one.
+/// Moves the cursor to the first change. On its way, it removes the branches of swept changes.
 fn oldest(data: &mut Data<'_, '_>, cursor: &mut RowKey) -> Result<Option<Oldest>, Stall> {
     let mut found = None;
     let mut visit = |row: &[u8], value: &[u8]| {
@@ -119,8 +130,12 @@ fn oldest(data: &mut Data<'_, '_>, cursor: &mut RowKey) -> Result<Option<Oldest>
     };
     let mut skips = 0..DAMAGED_LEAVES_MAX;
     loop {
-        let scanned = match data.tree.scan(cursor, &mut visit) {
-            Err(Stall::Damaged(_)) if skips.next().is_some() => data.tree.skip_damage(cursor),
+        unless_damaged(data.unlink_at(cursor))?;
+        let scanned = match data.scan_while(cursor, |_| true, &mut visit) {
+            // Many branches may lead to one damaged leaf, so those do not count.
+            Err(Stall::Damaged(_)) if data.tail_at(cursor).is_some() || skips.next().is_some() => {
+                data.skip_damage(cursor)
+            }
             scanned => scanned?,
         };
         if scanned != Scanned::More {

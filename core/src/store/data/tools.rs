@@ -1,9 +1,11 @@
 //! What single rows mean, outside a running store.
 
+pub use super::long::names::{COPIES, NODES, Tail, attachment_rows, branch_bytes, copy_of, node_below};
+use super::long::names::{NODE_BYTES, levels, stem_bytes};
 pub use super::private::{GUARD_SLOT, PrivatePart};
-use super::rows::{self, Change, Kept, Lease, Stamp, Table, VERSION_BYTES_MAX, Version};
+use super::rows::{self, Change, FIELDS_BYTES, Kept, Lease, Stamp, Table, Version};
 use crate::bounds::BLOCK_BYTES;
-use crate::store::limits::INLINE_BYTES_MAX;
+use crate::store::limits::{ROW_KEY_BYTES_MAX, SERVES_LARGE};
 use crate::store::protocol::answer::{Item, Role};
 use crate::store::protocol::request::LeaseId;
 use crate::store::tree::{ROOM, RowKey, row_bytes};
@@ -23,7 +25,8 @@ impl LongValue {
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub enum Row<'a> {
-    /// A key that exists, the name of its value, and the number of its chunks.
+    /// A key that exists, the name of its value, and the number of its chunks. In a [`Tail`], the item
+    /// has an empty key.
     Key(Item<'a>, LongValue, u16),
     /// A lease.
     Lease(LeaseId),
@@ -33,13 +36,21 @@ pub enum Row<'a> {
     Change(LongValue, u64),
     /// A part of a private value, with its slot and its index.
     Private(u8, u16, PrivatePart<'a>),
-    /// A deleted key, an attachment to a lease, or a result.
+    /// A deleted key, an attachment to a lease, a branch, or a result.
     Other,
 }
 
 impl<'a> Row<'a> {
     /// `None` if the row is invalid.
     pub fn decode(key: &'a [u8], value: &'a [u8]) -> Option<Self> {
+        let copied: &[u8] = key.strip_prefix(&COPIES).filter(|_| SERVES_LARGE).unwrap_or(key);
+        if branch_bytes(copied).is_some() {
+            return value.is_empty().then_some(Self::Other);
+        }
+        let (key, long_bytes) = match Tail::of(key) {
+            Some(tail) => (tail.prefix, Some(tail.key_bytes()?)),
+            None => (key, None),
+        };
         Some(if let Some(key) = Table::Keys.within(key) {
             let version = Version::of_key(value).filter(|_| key.len() <= crate::store::KEY_BYTES_MAX)?;
             let row = Self::Key(
@@ -50,8 +61,8 @@ impl<'a> Row<'a> {
             if version.exists() { row } else { Self::Other }
         } else if let Some((id, [])) = Table::Leases.number(key) {
             Lease::decode(value).map(|_| Self::Lease(LeaseId(id)))?
-        } else if let Some((revision, &[op, high, low])) = Table::Chunks.number(key) {
-            Self::Chunk(LongValue(Stamp { revision, op }), u16::from_be_bytes([high, low]))
+        } else if let Some((stamp, &[high, low])) = Stamp::of_row(Table::Chunks, key) {
+            Self::Chunk(LongValue(stamp), u16::from_be_bytes([high, low]))
         } else if let Some(&[slot, high, low]) = Table::Private.within(key) {
             let index = u16::from_be_bytes([high, low]);
             Self::Private(slot, index, PrivatePart::decode(index, value)?)
@@ -61,13 +72,17 @@ impl<'a> Row<'a> {
             Self::Other
         } else {
             let change = Change::decode(key, value)?;
-            Self::Change(LongValue(change.old.stamp), change.history_bytes())
+            Self::Change(
+                LongValue(change.old.stamp),
+                change.history_bytes_for(long_bytes.unwrap_or(change.key.len())),
+            )
         })
     }
 }
 
 /// The revision that has made a row of a key or of the history.
 pub fn revision_of_row(key: &[u8], value: &[u8]) -> Option<u64> {
+    let key: &[u8] = Tail::of(key).map_or(key, |tail| tail.prefix);
     let version = Table::Keys.within(key).and_then(|_| Version::of_key(value));
     let stamp = version.map(|version| version.stamp);
     Some(stamp.or(Stamp::of_history(key).map(|(stamp, _)| stamp))?.revision)
@@ -104,10 +119,22 @@ pub struct Packing {
 impl Packing {
     /// Adds a key. `shared_bytes` is the beginning that it has in common with the key before.
     pub fn add(&mut self, key_bytes: usize, shared_bytes: usize, value_bytes: u32) {
-        const FIELDS_BYTES: usize = VERSION_BYTES_MAX - INLINE_BYTES_MAX;
         let (chunks, stamp_bytes) = (rows::chunks(value_bytes), Stamp::default().chunk(0).len());
         let version_bytes = FIELDS_BYTES + if chunks == 0 { value_bytes as usize } else { 0 };
-        self.add_row(0, row_bytes(1 + key_bytes, version_bytes), 2 + shared_bytes);
+        let mut last_row_bytes: usize = 1 + key_bytes;
+        for level in 0..levels(key_bytes) {
+            self.add_row(
+                0,
+                row_bytes(ROW_KEY_BYTES_MAX, 0),
+                (NODE_BYTES + shared_bytes).min(ROW_KEY_BYTES_MAX),
+            );
+            last_row_bytes = NODE_BYTES + key_bytes - stem_bytes(level);
+        }
+        self.add_row(
+            0,
+            row_bytes(last_row_bytes, version_bytes),
+            (2 + shared_bytes).min(ROW_KEY_BYTES_MAX),
+        );
         for index in 0..chunks {
             self.add_row(
                 1,

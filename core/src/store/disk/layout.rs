@@ -7,7 +7,8 @@ use super::log::RecordHead;
 use crate::bounds::BLOCK_BYTES;
 use crate::clamp;
 use crate::store::limits::{
-    DEPTH_LIMIT, Format, PAGES_LIMIT, SERVES_LARGE, SMALL_REQUEST_BYTES, cache_pages_for,
+    DEPTH_LIMIT, Format, LONG_KEY_CACHE_FACTOR, PAGES_LIMIT, SERVES_LARGE, SMALL_REQUEST_BYTES,
+    cache_pages_for,
 };
 use crate::store::rules::{SLOTS, TURNS};
 use crate::store::tree::map_bytes;
@@ -342,6 +343,7 @@ impl Layout {
 
     /// The smallest cache that serves this store, in pages: 14 for the smallest store, 17 for 4 MiB,
     /// 20 for 8 MiB, and never more than [`CACHE_PAGES_MIN`](crate::store::CACHE_PAGES_MIN).
+    /// Format 4 needs five times as many.
     pub const fn cache_pages_min(&self) -> usize {
         // With the longest keys, an inner page splits at its seventh child, and each half keeps at
         // least three. So a sixth level needs 7 subtrees of 1 + 3 + 9 + 27 pages.
@@ -349,7 +351,7 @@ impl Layout {
         while levels < DEPTH_LIMIT && 7 * subtree_pages < self.room() {
             (levels, subtree_pages) = (levels + 1, 3 * subtree_pages + 1);
         }
-        cache_pages_for(levels)
+        cache_pages_for(levels) * if self.is_large() { LONG_KEY_CACHE_FACTOR } else { 1 }
     }
 
     /// Blocks that the store takes.

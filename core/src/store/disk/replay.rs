@@ -5,7 +5,7 @@ use super::recovery::Stage;
 use super::{Context, Disk};
 use crate::store::limits::Format;
 use crate::store::protocol::bytes::Input;
-use crate::store::protocol::request::Parsed;
+use crate::store::protocol::request::{Limits, Parsed};
 use crate::store::rules::LogName;
 use crate::store::tree::Tree;
 
@@ -115,7 +115,7 @@ impl Disk<'_> {
         loop {
             match replay.next(&self.log, request) {
                 Ok(Some(head)) if head.index <= applied => continue,
-                Ok(Some(head)) if head.index == applied + 1 && is_valid(&head, request) => {
+                Ok(Some(head)) if head.index == applied + 1 && is_valid(&head, request, replay.format) => {
                     return Some((head, replay.begins));
                 }
                 Ok(None) if replay.block < self.log.state.end => {}
@@ -162,8 +162,12 @@ impl Disk<'_> {
     }
 }
 
-fn is_valid(head: &RecordHead, request: &[u8]) -> bool {
+fn is_valid(head: &RecordHead, request: &[u8], format: Format) -> bool {
+    let limits = Limits {
+        key_bytes: format.key_bytes(),
+        list_length: format.list_length(),
+    };
     let request = request.get(..head.request_bytes as usize);
     head.outcome.revision.max(head.clock) <= crate::bounds::COUNTER_MAX
-        && request.and_then(Parsed::check).is_some()
+        && request.and_then(|bytes| Parsed::check(bytes, limits)).is_some()
 }

@@ -5,7 +5,10 @@ use core::fmt;
 use super::bytes::{Input, Output};
 use super::request::LeaseId;
 use crate::format::ids::BlockNo;
-use crate::store::limits::{KEY_BYTES_MAX, LIST_LENGTH_MAX};
+use crate::store::limits::{KEY_BYTES_MAX, LARGE_KEY_BYTES_MAX, LARGE_LIST_LENGTH_MAX, LIST_LENGTH_MAX};
+
+/// Bytes of a [`Piece::Item`] without its key and value.
+pub(in crate::store) const ITEM_HEAD_BYTES: usize = 42;
 
 /// A part of an answer.
 ///
@@ -61,7 +64,7 @@ pub enum Piece<'a> {
 pub struct Item<'a> {
     /// Why the answer has this item.
     pub role: Role,
-    /// The key.
+    /// The key. It is empty if it has come in [parts](crate::store::Application::key_part).
     pub key: &'a [u8],
     /// The revision that created the key.
     pub created: u64,
@@ -116,7 +119,8 @@ pub enum Failure {
     /// if an earlier leader has received it, or if the store has just begun to run. This is also the
     /// answer to a mount whose session has ended, because an earlier leader has evicted it.
     NoStore,
-    /// The request breaks a fixed limit, or is invalid.
+    /// The request is invalid, or has a longer key or list than the volume allows. Or the answer has a
+    /// longer key than the [application takes](crate::store::Application::takes_long_keys).
     Malformed,
     /// The request is longer than this many bytes.
     TooLong(u64),
@@ -151,8 +155,9 @@ impl fmt::Display for Failure {
             }
             Self::Malformed => write!(
                 f,
-                "invalid request: expected keys of 1 to {KEY_BYTES_MAX} bytes, lists of at most {LIST_LENGTH_MAX} \
-                 elements, and leases of at least 1 ms"
+                "invalid request, or a key too long for this client: expected keys of 1 to {KEY_BYTES_MAX} bytes, \
+                 lists of at most {LIST_LENGTH_MAX} elements ({LARGE_KEY_BYTES_MAX} and {LARGE_LIST_LENGTH_MAX} in store format 4), \
+                 and leases of at least 1 ms"
             ),
             Self::TooLong(max) => write!(f, "the request is too long: this volume allows {max} bytes"),
             Self::Full => f.write_str("the store is full: delete keys, and then compact"),
@@ -216,6 +221,38 @@ impl Failure {
                 revision,
             },
             _ => return None,
+        })
+    }
+}
+
+/// A part of the next item's key. It is no [`Piece`], because only some clients get it.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::store) struct KeyPart<'a> {
+    pub(in crate::store) offset: usize,
+    pub(in crate::store) bytes: &'a [u8],
+}
+
+impl<'a> KeyPart<'a> {
+    const KIND: u8 = 9;
+    const HEAD_BYTES: usize = 5;
+
+    pub(in crate::store) fn encode_if_fits(&self, out: &mut Output<'_>) -> bool {
+        let fits: bool = Self::HEAD_BYTES + self.bytes.len() <= out.room();
+        if fits {
+            out.u8(Self::KIND)
+                .bytes(&(self.offset as u16).to_le_bytes())
+                .short(self.bytes);
+        }
+        fits
+    }
+
+    /// Leaves the input as it is, unless it begins with a valid part.
+    pub(in crate::store) fn decode(input: &mut Input<'a>) -> Option<Self> {
+        let mut rest = Input(input.0.strip_prefix(&[Self::KIND])?);
+        let (offset, bytes) = (usize::from(rest.u16()?), rest.short()?);
+        (offset + bytes.len() <= LARGE_KEY_BYTES_MAX).then(|| {
+            *input = rest;
+            Self { offset, bytes }
         })
     }
 }

@@ -3,7 +3,7 @@
 use super::bytes::{Input, Output};
 use super::request::LeaseId;
 use crate::format::ids::BlockNo;
-use crate::store::limits::{ADVANCE_MAX, Format, KEY_BYTES_MAX, PRIVATE_SLOTS};
+use crate::store::limits::{ADVANCE_MAX, Format, PRIVATE_SLOTS};
 
 /// A request beside [`Request`](super::request::Request). A store of too old a format refuses it as
 /// [`Malformed`](super::answer::Failure::Malformed).
@@ -166,7 +166,7 @@ impl<'a> Extension<'a> {
             },
             (KEYS_OF, lease) => Self::KeysOf {
                 lease,
-                above: rest.short().filter(|key| key.len() <= KEY_BYTES_MAX)?,
+                above: rest.short()?,
             },
             (ADVANCE, _) if number <= ADVANCE_MAX => Self::Advance(number),
             (STATUS, _) if number == 0 => Self::Status,

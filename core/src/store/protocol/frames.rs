@@ -3,7 +3,7 @@
 //! A *call* is one request with its answer. A client has several *lanes*, and one call at a time on
 //! each. The *ticket* numbers the calls of a lane.
 
-use super::answer::Failure;
+use super::answer::{Failure, ITEM_HEAD_BYTES};
 use super::bytes::{Input, Output};
 use crate::format::wire::BODY_BYTES_MAX;
 use crate::store::limits::{CHUNK_BYTES, INLINE_BYTES_MAX, KEY_BYTES_MAX, LANES_MAX};
@@ -55,6 +55,12 @@ pub(in crate::store) enum Up<'a> {
 /// The offset by which a frame of further bytes is a greeting.
 const GREETING: u32 = u32::MAX;
 
+/// Says that the client takes long keys in parts. Older servers ignore it like the greeting.
+pub(in crate::store) const TAKES_LONG_KEYS: Up<'static> = Up::More {
+    offset: GREETING - 1,
+    bytes: &[],
+};
+
 /// A frame of the server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::store) enum Down<'a> {
@@ -78,9 +84,12 @@ pub(in crate::store) const PIECES_FROM: usize = 10 + MARK_BYTES;
 /// Bytes of a request in one frame.
 pub(in crate::store) const PART_BYTES: usize = BODY_BYTES_MAX - (23 + MARK_BYTES);
 
-const _: () = assert!(PIECES_FROM + 3 + CHUNK_BYTES <= BODY_BYTES_MAX, "a chunk fits");
 const _: () = assert!(
-    PIECES_FROM + 42 + KEY_BYTES_MAX + INLINE_BYTES_MAX <= BODY_BYTES_MAX,
+    PIECES_FROM + 5 + CHUNK_BYTES <= BODY_BYTES_MAX,
+    "a chunk or a part of a key fits"
+);
+const _: () = assert!(
+    PIECES_FROM + ITEM_HEAD_BYTES + KEY_BYTES_MAX + INLINE_BYTES_MAX <= BODY_BYTES_MAX,
     "an item fits"
 );
 

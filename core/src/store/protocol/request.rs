@@ -6,7 +6,14 @@ use core::marker::PhantomData;
 use super::bytes::{Input, Output};
 use super::extension::{Extension, split_precondition};
 use crate::format::ids::Rid;
-use crate::store::limits::{Format, KEY_BYTES_MAX, LIST_LENGTH_MAX};
+use crate::store::limits::{Format, KEY_BYTES_MAX, LARGE_KEY_BYTES_MAX, SERVES_LARGE};
+
+/// What a store allows in a request.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::store) struct Limits {
+    pub(in crate::store) key_bytes: usize,
+    pub(in crate::store) list_length: usize,
+}
 
 /// A request to the store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -268,11 +275,10 @@ impl<'a> Keys<'a> {
     }
 
     fn decode(input: &mut Input<'a>) -> Option<Self> {
-        let key = |input: &mut Input<'a>| input.short().filter(|key| key.len() <= KEY_BYTES_MAX);
-        Some(match (input.u8()?, key(input)?) {
+        Some(match (input.u8()?, input.short()?) {
             (0, one) => Self::One(one),
             (1, prefix) => Self::Prefix(prefix),
-            (2, start) => Self::Between(start, key(input)?),
+            (2, start) => Self::Between(start, input.short()?),
             (3, start) => Self::From(start),
             _ => return None,
         })
@@ -281,11 +287,16 @@ impl<'a> Keys<'a> {
 
 /// An element of a list. Each begins with its keys.
 pub(in crate::store) trait Element<'a>: Sized {
+    fn keys(&self) -> Keys<'a>;
     fn encode(&self, out: &mut Output<'_>);
     fn decode(input: &mut Input<'a>) -> Option<Self>;
 }
 
 impl<'a> Element<'a> for Compare<'a> {
+    fn keys(&self) -> Keys<'a> {
+        self.keys
+    }
+
     fn encode(&self, out: &mut Output<'_>) {
         self.keys.encode(out);
         out.u8(self.relation as u8);
@@ -315,6 +326,10 @@ impl<'a> Element<'a> for Compare<'a> {
 }
 
 impl<'a> Element<'a> for Op<'a> {
+    fn keys(&self) -> Keys<'a> {
+        Op::keys(self)
+    }
+
     fn encode(&self, out: &mut Output<'_>) {
         self.keys().encode(out);
         match *self {
@@ -373,10 +388,15 @@ impl<'a, T: Element<'a>> List<'a, T> {
         core::iter::from_fn(move || T::decode(&mut input))
     }
 
-    fn is_valid(&self) -> bool {
-        let mut input = Input(self.0);
-        let mut read = || input.0.is_empty() || T::decode(&mut input).is_some();
-        (0..LIST_LENGTH_MAX).all(|_| read()) && input.0.is_empty()
+    fn is_valid(&self, limits: Limits) -> bool {
+        let (mut input, mut places) = (Input(self.0), 0..limits.list_length);
+        while !input.0.is_empty() {
+            let element: Option<T> = places.next().and_then(|_| T::decode(&mut input));
+            if element.is_none_or(|element| element.keys().longest_bytes() > limits.key_bytes) {
+                return false;
+            }
+        }
+        true
     }
 }
 
@@ -497,10 +517,14 @@ impl Chore {
 }
 
 impl<'a> Parsed<'a> {
-    /// Reads a request, and checks each element of its lists.
-    pub(in crate::store) fn check(bytes: &'a [u8]) -> Option<Self> {
+    /// Reads a request, and checks its keys and each element of its lists.
+    pub(in crate::store) fn check(bytes: &'a [u8], limits: Limits) -> Option<Self> {
         Self::read(bytes).filter(|parsed| match parsed {
-            Self::Txn(txn) => txn.compares.is_valid() && txn.then.is_valid() && txn.otherwise.is_valid(),
+            Self::Txn(txn) => {
+                txn.compares.is_valid(limits) && txn.then.is_valid(limits) && txn.otherwise.is_valid(limits)
+            }
+            Self::Watch(watch) => watch.keys.longest_bytes() <= limits.key_bytes,
+            Self::Extension(Extension::KeysOf { above, .. }) => above.len() <= limits.key_bytes,
             _ => true,
         })
     }
@@ -564,17 +588,10 @@ impl<'a> Parsed<'a> {
 
     /// Whether every release that serves this format could read the request in the log.
     pub(in crate::store) fn fits(&self, format: Format) -> bool {
-        let fits = |keys: Keys<'_>| keys.longest_bytes() <= format.key_bytes();
         match self {
             Self::Extension(extension) => format >= extension.format(),
-            _ if format > Format::One => true,
-            Self::Txn(txn) => {
-                txn.compares.iter().all(|compare| fits(compare.keys))
-                    && txn.all_ops().all(|op| fits(op.keys()))
-            }
-            Self::Watch(watch) => fits(watch.keys),
-            Self::Control(_) | Self::Chore(_) => true,
-            Self::Open => false,
+            Self::Open => format > Format::One,
+            _ => true,
         }
     }
 
@@ -582,6 +599,13 @@ impl<'a> Parsed<'a> {
     pub(in crate::store) fn first_key(bytes: &'a [u8]) -> Option<&'a [u8]> {
         let mut input = Input(split_precondition(bytes).1.strip_prefix(&[TXN])?);
         input.u64()?;
-        Keys::decode(&mut input).map(|keys| keys.start())
+        let key_bytes: usize = if SERVES_LARGE {
+            LARGE_KEY_BYTES_MAX
+        } else {
+            KEY_BYTES_MAX
+        };
+        Keys::decode(&mut input)
+            .map(|keys| keys.start())
+            .filter(|key| key.len() <= key_bytes)
     }
 }

@@ -146,14 +146,27 @@ impl Parts<'_> {
     }
 
     fn read(&mut self, call: u32, out: &mut Output<'_>) -> Result<Read, Halt> {
-        let (bytes, answer) = self.calls.slots[call as usize].open(self.calls.long);
+        let slot = &mut self.calls.slots[call as usize];
+        if self.disk.context.layout.is_large() && self.calls.seats[slot.seat as usize].takes_long_keys {
+            slot.answer.allow_long_keys();
+        }
+        let (bytes, answer) = slot.open(self.calls.long);
         let request = Parsed::read(bytes).ok_or(Failure::Malformed)?;
-        let mut data = Data::new(&mut self.disk, self.counters, self.work.times);
+        let mut data = Data::new(&mut self.disk, self.counters, self.work.times)
+            .with_key_buffer(self.calls.key_buffers.of_call(call));
         let read = (0..STEPS_PER_FRAME)
             .map(|_| answer.step(&mut data, (&request, self.work.confirmed), out))
             .find(|read| *read != Ok(Read::More))
             .unwrap_or(Ok(Read::More));
-        answer.read_ahead(&mut data, &request, read == Err(Halt::Stall(Stall::Wait)));
+        if answer.is_refused() {
+            return Err(Failure::Malformed.into());
+        }
+        // The key buffer belongs to the cursor of the answer.
+        answer.read_ahead(
+            &mut data.with_key_buffer(&mut []),
+            &request,
+            read == Err(Halt::Stall(Stall::Wait)),
+        );
         read
     }
 }

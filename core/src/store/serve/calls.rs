@@ -1,8 +1,9 @@
 //! The calls of a server. Each is in exactly one queue, which says what it waits for.
 
+use super::key_room::KeyBuffers;
 use super::requests::{Extent, RequestRoom};
 use crate::store::data::{Answer, Asker, Mesh};
-use crate::store::limits::{Format, NONE, SMALL_REQUEST_BYTES};
+use crate::store::limits::{NONE, SMALL_REQUEST_BYTES};
 use crate::store::protocol::answer::Failure;
 
 /// The slot for the server's own requests.
@@ -132,6 +133,7 @@ pub struct SeatSlot {
     next_lane: u32,
     first: u32,
     pub(super) has_greeted: bool,
+    pub(super) takes_long_keys: bool,
 }
 
 impl SeatSlot {
@@ -142,6 +144,7 @@ impl SeatSlot {
         next_lane: 0,
         first: 0,
         has_greeted: false,
+        takes_long_keys: false,
     };
 }
 
@@ -156,16 +159,10 @@ pub(super) struct CallsState {
     next_refused: usize,
     pub(super) watches: usize,
     pub(super) room: RequestRoom,
-    pub(super) format: Format,
 }
 
 impl CallsState {
-    pub(super) fn new(
-        slots: &mut [CallSlot],
-        seats: &mut [SeatSlot],
-        long_bytes: usize,
-        format: Format,
-    ) -> Self {
+    pub(super) fn new(slots: &mut [CallSlot], seats: &mut [SeatSlot], long_bytes: usize) -> Self {
         seats.fill(SeatSlot {
             first: NONE,
             ..SeatSlot::EMPTY
@@ -183,7 +180,6 @@ impl CallsState {
             next_refused: 0,
             watches: 0,
             room: RequestRoom::new(long_bytes),
-            format,
         }
     }
 
@@ -198,6 +194,7 @@ pub(super) struct Calls<'a> {
     pub(super) seats: &'a mut [SeatSlot],
     /// The memory for long requests.
     pub(super) long: &'a mut [u8],
+    pub(super) key_buffers: KeyBuffers<'a>,
 }
 
 impl Calls<'_> {
@@ -370,7 +367,7 @@ impl Calls<'_> {
         let Some(slot) = self.seats.get_mut(seat as usize) else {
             return;
         };
-        slot.has_greeted = false;
+        (slot.has_greeted, slot.takes_long_keys) = (false, false);
         self.state.refused -= core::mem::take(&mut slot.refused).count_ones() as usize;
         while self.seats[seat as usize].first != NONE {
             self.cancel(self.seats[seat as usize].first);

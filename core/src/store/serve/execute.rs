@@ -102,7 +102,8 @@ impl Parts<'_> {
         let slot = &mut self.calls.slots[call as usize];
         let asker = slot.asker;
         let (bytes, answer) = slot.open(self.calls.long);
-        let mut data = Data::new(&mut self.disk, self.counters, self.work.times);
+        let mut data = Data::new(&mut self.disk, self.counters, self.work.times)
+            .with_key_buffer(self.calls.key_buffers.of_call(call));
         let request = Parsed::read(bytes).expect("the request was checked");
         let mut steps = (0..STEPS_IN_A_ROW).map(|_| decider.step(&mut data, (asker, &request), answer));
         let decided = steps.find_map(Result::transpose);
@@ -173,7 +174,8 @@ impl Parts<'_> {
             };
             let request = Parsed::read(bytes).expect("the request was checked");
             match applier.step(
-                &mut Data::new(&mut self.disk, self.counters, self.work.times),
+                &mut Data::new(&mut self.disk, self.counters, self.work.times)
+                    .with_key_buffer(self.calls.key_buffers.of_call(call.unwrap_or(CHORE))),
                 head,
                 &request,
             ) {

@@ -60,7 +60,8 @@ impl Parts<'_> {
     }
 
     fn sweep_below(&mut self, revision: u64) -> Result<bool, Stall> {
-        let mut data = Data::new(&mut self.disk, self.counters, self.work.times);
+        let mut data = Data::new(&mut self.disk, self.counters, self.work.times)
+            .with_key_buffer(self.calls.key_buffers.of_sweep());
         self.work.sweep.sweeper.step(&mut data, revision)
     }
 

@@ -326,9 +326,10 @@ impl Inspection {
             }
             (Purpose::Check, Visit::Damaged(_))
                 if self.repairs && disk.tree.rewrite(&self.walk, is_valid_row)? => {}
-            // Its roots cannot say that a repair is unfinished.
+            // A root of format 1 cannot say that a repair is unfinished, and long keys need the offline repair.
             (Purpose::Check, Visit::Damaged(link))
-                if self.repairs && disk.context.layout.format == Format::One =>
+                if self.repairs
+                    && (disk.context.layout.format == Format::One || disk.context.layout.is_large()) =>
             {
                 return Ok(self.give_up(disk.context.page_block(link.place)));
             }

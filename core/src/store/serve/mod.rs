@@ -2,6 +2,7 @@
 //!
 //! - `calls`: the slots of the calls, and their queues.
 //! - `requests`: receives requests.
+//! - `key_room`: the memory for long keys.
 //! - `execute`: carries them out, one at a time.
 //! - `bypass`: lets reads and keep-alives pass a request that takes long.
 //! - `stuck`: tries again after damage has stopped the store.
@@ -17,6 +18,7 @@ mod clock;
 mod execute;
 mod history;
 mod inspection;
+mod key_room;
 mod pause;
 mod requests;
 mod stuck;
@@ -138,6 +140,7 @@ pub(super) struct Parts<'a> {
 
 impl Run {
     pub(super) fn new(context: Context, recovery: Recovery, areas: Areas<'_>, reads_max: usize) -> Self {
+        let shared_bytes: usize = key_room::shared_bytes(&areas, &context.layout);
         Self {
             phase: Phase::Running,
             context,
@@ -155,12 +158,7 @@ impl Run {
             checkpoint: Checkpoint::default(),
             recovery,
             reads: Reads::default(),
-            calls: CallsState::new(
-                areas.calls,
-                areas.seats,
-                areas.requests.len(),
-                context.layout.format,
-            ),
+            calls: CallsState::new(areas.calls, areas.seats, shared_bytes),
             work: Work {
                 mode: Mode::Recovering,
                 closing: Closing::No,
@@ -191,7 +189,12 @@ impl Run {
     }
 
     /// `None` if the generation has failed.
-    pub(super) fn parts<'a>(&'a mut self, areas: Areas<'a>, notices: &'a mut Notices) -> Option<Parts<'a>> {
+    pub(super) fn parts<'a>(
+        &'a mut self,
+        mut areas: Areas<'a>,
+        notices: &'a mut Notices,
+    ) -> Option<Parts<'a>> {
+        let key_buffers = key_room::KeyBuffers::take(&mut areas, &self.context.layout);
         let map_bytes = self.context.layout.map_bytes();
         let (map, frozen_map) = areas.maps[..2 * map_bytes].split_at_mut(map_bytes);
         let (frames, pages, tree) = (areas.frames, areas.pages, &mut self.tree);
@@ -223,6 +226,7 @@ impl Run {
                 slots: areas.calls,
                 seats: areas.seats,
                 long: areas.requests,
+                key_buffers,
             },
             work: &mut self.work,
             notices,
@@ -482,7 +486,7 @@ impl Parts<'_> {
     pub(super) fn take(&mut self, seat: Seat, client: Rid, frame: &[u8]) -> Result<(), BadFrame> {
         self.work.is_busy = true;
         self.calls
-            .take((seat.0, client), frame, self.disk.context.layout.request_bytes())
+            .take((seat.0, client), frame, &self.disk.context.layout)
     }
 
     pub(super) fn end_stream(&mut self, seat: Seat) {

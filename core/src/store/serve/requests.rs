@@ -5,11 +5,12 @@ use super::calls::{Calls, Queue};
 use crate::format::ids::Rid;
 use crate::server::stream::BadFrame;
 use crate::store::data::Mesh;
-use crate::store::limits::{Format, SMALL_REQUEST_BYTES};
+use crate::store::disk::Layout;
+use crate::store::limits::{Format, LONG_WATCH_BYTES, SERVES_LARGE, SMALL_REQUEST_BYTES};
 use crate::store::protocol::answer::Failure;
 use crate::store::protocol::extension::{Extension, split_precondition};
-use crate::store::protocol::frames::{Mark, Up};
-use crate::store::protocol::request::Parsed;
+use crate::store::protocol::frames::{Mark, TAKES_LONG_KEYS, Up};
+use crate::store::protocol::request::{Limits, Parsed};
 
 /// The memory for long requests is handed out in at most this many units.
 const UNITS_MAX: usize = 1024;
@@ -59,7 +60,10 @@ impl RequestRoom {
     }
 
     pub(super) fn release(&mut self, extent: Extent) {
-        self.flip(extent);
+        // The room of a watch is not shared.
+        if !SERVES_LARGE || extent.offset < self.bytes {
+            self.flip(extent);
+        }
     }
 
     fn flip(&mut self, Extent { offset, length }: Extent) {
@@ -80,12 +84,12 @@ struct Begin {
 }
 
 impl Calls<'_> {
-    /// Takes a frame. No request may be longer than `length_max`.
+    /// Takes a frame. The layout has the limits of a request.
     pub(super) fn take(
         &mut self,
         (seat, client): (u32, Rid),
         frame: &[u8],
-        length_max: usize,
+        layout: &Layout,
     ) -> Result<(), BadFrame> {
         let (lane, frame) = Up::decode(frame)
             .filter(|_| (seat as usize) < self.seats.len())
@@ -110,11 +114,14 @@ impl Calls<'_> {
                     mark,
                 };
                 if let Some(call) = self.slot_for((seat, lane), old, (ticket, is_again)) {
-                    self.begin(call, begin, length_max);
-                    return self.receive(call, 0, bytes);
+                    self.begin(call, begin, layout.request_bytes());
+                    return self.receive(call, 0, bytes, layout);
                 }
             }
-            (Up::More { offset, bytes }, Some(call)) => return self.receive(call, offset as usize, bytes),
+            (TAKES_LONG_KEYS, _) if SERVES_LARGE => self.seats[seat as usize].takes_long_keys = true,
+            (Up::More { offset, bytes }, Some(call)) => {
+                return self.receive(call, offset as usize, bytes, layout);
+            }
             (Up::Hold(holds), Some(call)) => self.hold(call, holds),
             (Up::Cancel, Some(call)) => self.cancel(call),
             (Up::Cancel, None) => self.set_refused(seat, lane, false),
@@ -189,7 +196,7 @@ impl Calls<'_> {
     }
 
     /// Takes a part of a request. Parts of a request that was dropped are ignored.
-    fn receive(&mut self, call: u32, offset: usize, bytes: &[u8]) -> Result<(), BadFrame> {
+    fn receive(&mut self, call: u32, offset: usize, bytes: &[u8], layout: &Layout) -> Result<(), BadFrame> {
         let slot = &mut self.slots[call as usize];
         if slot.queue() != Queue::Receiving || slot.is_invited || slot.received != offset {
             return Ok(());
@@ -201,24 +208,33 @@ impl Calls<'_> {
         place.ok_or(BadFrame)?.copy_from_slice(bytes);
         slot.received += bytes.len();
         if slot.received == slot.length {
-            self.admit(call);
+            self.admit(call, layout);
         }
         Ok(())
     }
 
     /// Checks a whole request. Watches never end, so they leave a quarter of the slots to others.
-    fn admit(&mut self, call: u32) {
+    fn admit(&mut self, call: u32, layout: &Layout) {
         let watches_max = (self.slots.len() - 1) * 3 / 4;
         let slot = &mut self.slots[call as usize];
         let resumes = slot.resumes;
-        let (bytes, format) = (slot.open(self.long).0, self.state.format);
+        let (bytes, format) = (slot.open(self.long).0, layout.format);
         let is_possible = format >= Format::Three || split_precondition(bytes).0.is_none();
-        let request = Parsed::check(bytes).filter(|request| is_possible && request.fits(format));
+        let limits = Limits {
+            key_bytes: layout.key_bytes(),
+            list_length: layout.list_length(),
+        };
+        let request = Parsed::check(bytes, limits).filter(|request| is_possible && request.fits(format));
         let mesh = match request {
             Some(Parsed::Watch(watch)) => Mesh::of(watch.keys),
             _ => Mesh::ANY,
         };
+        // Such a list was cut within its only key. It begins again behind its outcome.
+        let restarts: bool = layout.is_large()
+            && resumes
+            && matches!(request, Some(Parsed::Extension(Extension::KeysOf { .. })));
         (slot.failure, slot.is_watch) = match request {
+            _ if restarts => (None, false),
             None | Some(Parsed::Chore(_)) => (Some(Failure::Malformed), false),
             Some(Parsed::Extension(Extension::GetPrivate { .. })) if resumes => (Some(Failure::STALE), false),
             Some(Parsed::Control(_) | Parsed::Extension(_) | Parsed::Open) if resumes => {
@@ -230,8 +246,29 @@ impl Calls<'_> {
             Some(request) => (None, matches!(request, Parsed::Watch(_))),
         };
         slot.mesh = mesh;
+        if restarts {
+            slot.resumes = false;
+            slot.answer.reset(Some(Mark {
+                pieces: 1,
+                ..slot.answer.mark()
+            }));
+        }
         self.state.watches += usize::from(slot.is_watch);
         let queue = slot.failure.map_or(Queue::Due, |_| Queue::Ready);
+        if layout.is_large() && slot.is_watch {
+            self.set_watch_aside(call);
+        }
         self.move_to(call, queue);
+    }
+
+    /// Moves a long watch request to the room of its call, so that it blocks no other request.
+    fn set_watch_aside(&mut self, call: u32) {
+        let offset: usize = self.state.room.bytes + (call as usize - 1) * LONG_WATCH_BYTES;
+        if let Some(extent) = &mut self.slots[call as usize].extent {
+            self.long
+                .copy_within(extent.offset..extent.offset + extent.length, offset);
+            self.state.room.release(*extent);
+            extent.offset = offset;
+        }
     }
 }

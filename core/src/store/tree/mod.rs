@@ -52,7 +52,7 @@ pub(super) enum Flow {
 }
 
 /// Takes the key and the value of a row. Returns `None` for an invalid row.
-type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Option<Flow>;
+pub(super) type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Option<Flow>;
 
 /// How a scan has ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -57,6 +57,8 @@ impl Args {
             let mut object = json!({ "type": "lost", "message": loss.to_string() });
             if let Loss::Value(key) = loss {
                 set_bytes(&mut object, "key", key);
+            } else if let Loss::LongKeys(prefix) = loss {
+                set_bytes(&mut object, "prefix", prefix);
             }
             self.say(&object, &format!("lost     {loss}"));
         }

@@ -158,7 +158,7 @@ fn salvage(volume: &Volume, writer: &mut Out) -> Result<Option<usize>, Stop> {
     for loss in draft
         .losses
         .iter()
-        .filter(|loss| matches!(loss, Loss::Value(_) | Loss::ChangesAfter(_)))
+        .filter(|loss| matches!(loss, Loss::Value(_) | Loss::LongKeys(_) | Loss::ChangesAfter(_)))
     {
         eprintln!("ostrakon: left out: {loss}");
     }

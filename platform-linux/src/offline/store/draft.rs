@@ -4,11 +4,12 @@
 use std::collections::{BTreeMap, HashSet};
 use std::fmt;
 
-use ostrakon_core::store::tools::{Codec, Link, LongValue, Placed, PrivatePart, Root, Row, Sheet};
+use ostrakon_core::store::tools::{Codec, Link, LongValue, Placed, PrivatePart, Root, Row, Sheet, Tail};
 use ostrakon_core::store::{Item, LeaseId, PRIVATE_SLOTS};
 
 use super::logs::Logs;
-use super::mend::{adopt, mend};
+use super::long_keys;
+use super::mend::{EditedRows, adopt, mend, mend_branches};
 use super::replay::replay;
 use super::{Flaw, Part, Result, Scope, Source, StoreError, Survey};
 use crate::offline::change::ChangeError;
@@ -20,6 +21,8 @@ pub(crate) enum Loss {
     ChangesAfter(u64),
     /// A key whose long value lacks a part.
     Value(Vec<u8>),
+    /// A lost page had rows of the long keys with this prefix. Others of them may be intact.
+    LongKeys(Vec<u8>),
     LeaseTime(LeaseId),
     Leases,
     /// The private value in this slot lacks a part.
@@ -34,6 +37,9 @@ impl fmt::Display for Loss {
         match self {
             Self::ChangesAfter(revision) => write!(f, "the changes after revision {revision}"),
             Self::Value(key) => write!(f, "key {}, whose value lacks a part", printable(key)),
+            Self::LongKeys(prefix) => {
+                write!(f, "the keys in that page that begin with {}", printable(prefix))
+            }
             Self::LeaseTime(id) => write!(
                 f,
                 "the time of lease {:x}, which now lasts until `ostrakon kv lease revoke`",
@@ -83,9 +89,10 @@ impl Draft {
             // The interrupted command has applied the log.
             return Ok(Self::as_found(survey));
         }
-        if !survey.flaws.is_empty() {
-            cover_flaws(source, survey)?;
-        }
+        let losses: Vec<Loss> = match survey.flaws.is_empty() {
+            true => Vec::new(),
+            false => cover_flaws(source, survey)?,
+        };
         replay(source)?;
         let mut draft = Self::as_found(&Survey::settled(source, Scope::Skeleton, &mut |_, _| {})?);
         for (_, leaf) in &mut draft.leaves {
@@ -94,7 +101,7 @@ impl Draft {
                 *leaf = Leaf::New(Box::new(leaf.read(source)?));
             }
         }
-        Ok(draft)
+        Ok(Self { losses, ..draft })
     }
 
     fn as_found(survey: &Survey) -> Self {
@@ -205,14 +212,23 @@ impl Draft {
         source: &Source<'_>,
         mut take: impl FnMut(&Item<'_>, &[u8]) -> std::result::Result<(), E>,
     ) -> std::result::Result<(), E> {
+        let mut give = |row: &[u8], key: &[u8], value: &[u8]| match Row::decode(row, value) {
+            Some(Row::Key(item, _, 0)) => take(&Item { key, ..item }, item.value),
+            Some(Row::Key(item, name, chunks)) => {
+                take(&Item { key, ..item }, &self.long_value(source, name, chunks)?)
+            }
+            _ => Ok(()),
+        };
+        let mut nodes = EditedRows::new(source, self, &[]);
         for (_, leaf) in &self.leaves {
-            for (key, value) in leaf.read(source)?.rows() {
-                match Row::decode(key, value) {
-                    Some(Row::Key(item, _, 0)) => take(&item, item.value)?,
-                    Some(Row::Key(item, name, chunks)) => {
-                        take(&item, &self.long_value(source, name, chunks)?)?
-                    }
-                    _ => {}
+            for (row, value) in leaf
+                .read(source)?
+                .rows()
+                .filter(|(row, _)| Tail::of(row).is_none())
+            {
+                match Row::decode(row, value) {
+                    Some(Row::Key(item, ..)) => give(row, item.key, value)?,
+                    _ => long_keys::each_below(&mut nodes, row, &[], &mut give)?,
                 }
             }
         }
@@ -303,11 +319,14 @@ pub(super) fn pack(level: u8, rows: impl IntoIterator<Item = (Vec<u8>, impl AsRe
         .collect()
 }
 
-/// Changes the store in memory, so that a recovery meets no damage.
-fn cover_flaws(source: &mut Source<'_>, survey: &Survey) -> Result<()> {
+/// Changes the store in memory, so that a recovery meets no damage. Returns the lost long keys.
+fn cover_flaws(source: &mut Source<'_>, survey: &Survey) -> Result<Vec<Loss>> {
     let (codec, mut draft) = (source.codec, Draft::as_found(survey));
     (draft.root.log_until, draft.root.damaged) = (survey.log_end, 0);
     adopt(source, &survey.orphans, &mut draft)?;
+    if codec.layout().is_large() && survey.flaws.iter().any(|flaw| flaw.part.loses_data()) {
+        mend_branches(source, &survey.flaws, &mut draft)?;
+    }
     let highest = source.highest_generation()?;
     // No other root, no other map and no closed label may raise a doubt.
     let doubts = codec.root_blocks().chain(codec.map_slots()).chain(Codec::LABELS);
@@ -322,5 +341,5 @@ fn cover_flaws(source: &mut Source<'_>, survey: &Survey) -> Result<()> {
     );
     source.change(codec.label_blocks().map(|at| codec.label(at, false)));
     source.change(Codec::MARKERS.map(|at| codec.marker(at, highest)));
-    Ok(())
+    Ok(draft.losses)
 }

@@ -87,7 +87,7 @@ impl fmt::Display for Part {
             (Self::LogCopy, _) => "one of two copies of a log block; it costs no key",
             (Self::Log, _) => "the log, with the last changes",
             (Self::Inner, _) => "an inner page of the tree; it costs no key, but needs `ostrakon kv repair`",
-            (Self::Rows(..), _) => "a page with history, leases, users or parts of long values",
+            (Self::Rows(..), _) => "a page with history, leases, users or parts of long keys or values",
             (Self::Reported, _) => "a page, as a leader has found; `ostrakon kv verify` names its keys",
         };
         f.write_str(words)

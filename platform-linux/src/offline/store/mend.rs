@@ -1,12 +1,15 @@
 //! Runs core's mender on a draft, so that its rows agree with one another after some were lost.
 
 use std::collections::hash_map::Entry;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use ostrakon_core::store::PRIVATE_SLOTS;
-use ostrakon_core::store::tools::{Candidate, Link, Mended, Mender, PrivatePart, RowVisitor, Rows, Sheet};
+use ostrakon_core::store::tools::{
+    Candidate, Link, Mended, Mender, PrivatePart, RowVisitor, Rows, Sheet, Tail,
+};
 
 use super::draft::{Leaf, pack};
+use super::long_keys;
 use super::{Draft, Flaw, Loss, Result, Source, StoreError};
 
 /// The leaves that stay in memory: 64 MiB.
@@ -22,7 +25,7 @@ const CANDIDATES_MAX: usize = 1 << 22;
 type Edits = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 
 /// The rows of a draft, with the edits so far.
-struct EditedRows<'a> {
+pub(super) struct EditedRows<'a> {
     source: &'a Source<'a>,
     draft: &'a Draft,
     flaws: &'a [Flaw],
@@ -30,7 +33,17 @@ struct EditedRows<'a> {
     sheets: HashMap<usize, Sheet>,
 }
 
-impl EditedRows<'_> {
+impl<'a> EditedRows<'a> {
+    pub(super) fn new(source: &'a Source<'a>, draft: &'a Draft, flaws: &'a [Flaw]) -> Self {
+        Self {
+            source,
+            draft,
+            flaws,
+            edits: Edits::new(),
+            sheets: HashMap::new(),
+        }
+    }
+
     /// The first row of the draft itself that is not below this key.
     fn stored_from(&mut self, from: &[u8]) -> Result<Option<(Vec<u8>, Vec<u8>)>> {
         for index in self.draft.leaf_of(from)..self.draft.leaves.len() {
@@ -87,13 +100,7 @@ impl Rows for EditedRows<'_> {
 
 pub(super) fn mend(source: &Source<'_>, flaws: &[Flaw], draft: &mut Draft) -> Result<()> {
     let (counters, mut losses) = (draft.root.counters, Vec::new());
-    let mut rows = EditedRows {
-        source,
-        draft,
-        flaws,
-        edits: Edits::new(),
-        sheets: HashMap::new(),
-    };
+    let mut rows = EditedRows::new(source, draft, flaws);
     let mut room =
         vec![Candidate::default(); (draft.leaves.len() * LONG_VALUES_PER_LEAF).clamp(1, CANDIDATES_MAX)];
     let [first, last] = [0, PRIVATE_SLOTS].map(|slot| PrivatePart::key(slot, 0));
@@ -102,18 +109,43 @@ pub(super) fn mend(source: &Source<'_>, flaws: &[Flaw], draft: &mut Draft) -> Re
     );
     losses.extend(rows.may_lack_leases().then_some(Loss::Leases));
     let mut mender = Mender::new(counters.clock);
+    let mut lost_tails: HashSet<Vec<u8>> = HashSet::new();
     let history_bytes = loop {
         match mender.step(&mut rows, &mut room)? {
             Mended::More => {}
+            Mended::LostValue if Tail::of(mender.row()).is_some() => {
+                _ = lost_tails.insert(mender.row().to_vec())
+            }
             Mended::LostValue => losses.push(Loss::Value(mender.key().to_vec())),
             Mended::LostLeaseTime(lease) => losses.push(Loss::LeaseTime(lease)),
             Mended::LostPrivate(slot) => losses.push(Loss::Private(slot)),
             Mended::Done(history_bytes) => break history_bytes,
         }
     };
+    if !lost_tails.is_empty() {
+        let keys: Vec<Vec<u8>> = long_keys::keys_of(&mut EditedRows::new(source, draft, flaws), &lost_tails)?;
+        losses.extend(keys.into_iter().map(Loss::Value));
+        long_keys::mend(&mut rows)?;
+    }
     let edits = rows.edits;
     draft.root.counters.history_bytes = history_bytes;
     draft.losses.extend(losses);
+    apply(source, draft, edits)
+}
+
+/// Mends the branches of long keys. This precedes the replay, whose deletions must find every key.
+pub(super) fn mend_branches(source: &Source<'_>, flaws: &[Flaw], draft: &mut Draft) -> Result<()> {
+    // The other flaws already say that any key may be lost.
+    let flaws = Vec::from_iter(
+        flaws
+            .iter()
+            .filter(|flaw| flaw.part.keys() != Some((&[], None)))
+            .cloned(),
+    );
+    let mut rows = EditedRows::new(source, draft, &flaws);
+    let prefixes: Vec<Vec<u8>> = long_keys::mend(&mut rows)?;
+    let edits: Edits = rows.edits;
+    draft.losses.extend(prefixes.into_iter().map(Loss::LongKeys));
     apply(source, draft, edits)
 }
 

@@ -9,6 +9,7 @@
 //! - `survey`: walks through the store, and finds each `flaw`.
 //! - `draft`: what the store holds with its log applied and without its flaws. Nothing is written for it.
 //! - `replay`, `mend`: the two steps to a draft.
+//! - `long_keys`: walks and mends the rows of keys that do not fit into one.
 //! - `rewrite`: writes a draft, to repair, upgrade or grow the store.
 
 mod draft;
@@ -17,6 +18,7 @@ mod head;
 mod label;
 pub(crate) mod limit;
 mod logs;
+mod long_keys;
 mod mend;
 mod replay;
 mod rescue;

@@ -6,7 +6,7 @@ use ostrakon_core::platform::disk::{DiskError, DiskOutcome};
 use ostrakon_core::platform::time::Instant;
 use ostrakon_core::server::stream::{Action, Backend, Phase, Site, Transfer};
 use ostrakon_core::store::tools::Codec;
-use ostrakon_core::store::{Areas, CALLS_MIN, CallSlot, Frame, Notice, Parallel, Store};
+use ostrakon_core::store::{Areas, CALLS_MIN, CallSlot, Frame, LONG_KEY_CALL_BYTES, Notice, Parallel, Store};
 
 use super::{Result, Source, StoreError};
 use crate::offline::change::ChangeError;
@@ -37,7 +37,7 @@ pub(super) fn replay(source: &mut Source<'_>) -> Result<()> {
         log,
         frames: &mut vec![Frame::EMPTY; CACHE_PAGES],
         maps: &mut vec![0; 2 * layout.map_bytes()],
-        requests: &mut vec![0; layout.request_bytes()],
+        requests: &mut vec![0; layout.request_bytes() + CALLS_MIN * LONG_KEY_CALL_BYTES],
         calls: &mut [CallSlot::EMPTY; CALLS_MIN],
         seats: &mut [],
     };

@@ -23,6 +23,8 @@ pub(crate) struct Call {
     pub(crate) result: Option<Result<(), Failure>>,
     /// The item whose value is not complete: its line, its value so far, and its length.
     pub(crate) partial: Option<(Line, Vec<u8>, usize)>,
+    /// The parts of the next item's key.
+    pub(crate) long_key: Vec<u8>,
 }
 
 /// The findings of a maintenance request.
@@ -91,6 +93,7 @@ pub(crate) struct Calls {
     pub(crate) on_lane: [usize; LANES],
     /// The highest revision that an answer has shown.
     pub(crate) seen: u64,
+    pub(crate) takes_long_keys: bool,
 }
 
 impl Application for Calls {
@@ -117,6 +120,9 @@ impl Application for Calls {
             }
             Piece::Item(item) => {
                 self.seen = self.seen.max(item.modified);
+                let long_key: Vec<u8> = std::mem::take(&mut call.long_key);
+                let key: &[u8] = if item.key.is_empty() { &long_key } else { item.key };
+                let item = Item { key, ..item };
                 call.partial = Some((item_line(&item), item.value.to_vec(), item.value_bytes as usize));
             }
             Piece::Value(bytes) => call.partial.as_mut().expect("an item").1.extend(bytes),
@@ -136,6 +142,20 @@ impl Application for Calls {
             call.lines.push(format!("{line} {}", show(&value)));
             call.value = value;
         }
+    }
+
+    fn takes_long_keys(&self) -> bool {
+        self.takes_long_keys
+    }
+
+    fn key_part(&mut self, lane: Lane, offset: usize, bytes: &[u8]) {
+        let key: &mut Vec<u8> = &mut self.all[self.on_lane[usize::from(lane.0)]].long_key;
+        assert!(
+            offset == 0 || offset == key.len(),
+            "a part is missing or repeated"
+        );
+        key.truncate(offset);
+        key.extend(bytes);
     }
 
     fn ended(&mut self, lane: Lane, result: Result<(), Failure>) {

@@ -8,7 +8,7 @@ use crate::machine::Machine;
 use crate::scenarios::{control, exists, first_format, grant, key, put, put_with, world};
 use crate::world::World;
 
-fn ask(world: &mut World, extension: Extension<'_>) -> Call {
+pub(crate) fn ask(world: &mut World, extension: Extension<'_>) -> Call {
     let mut bytes = vec![0; extension.encode(&mut []).unwrap_err()];
     extension.encode(&mut bytes).unwrap();
     let call = world.begin_bytes(0, bytes);

@@ -38,6 +38,7 @@ impl Machine {
 
 pub(crate) struct Heap {
     machine: Machine,
+    long_key_bytes: usize,
     blocks: Vec<Block>,
     frames: Vec<Frame>,
     maps: Vec<u8>,
@@ -51,6 +52,9 @@ impl Heap {
         machine.pages = machine.pages.max(layout.cache_pages_min());
         Self {
             machine,
+            long_key_bytes: usize::from(layout.is_large())
+                * (machine.calls - CALLS_MIN)
+                * LONG_KEY_CALL_BYTES,
             blocks: vec![[0xa5; BLOCK_BYTES]; machine.pages + machine.log_blocks],
             frames: vec![Frame::EMPTY; machine.pages],
             maps: Vec::new(),
@@ -64,7 +68,7 @@ impl Heap {
 impl StoreMemory for Heap {
     fn prepare(&mut self, needs: &Needs) {
         self.maps = vec![0xa5; needs.map_bytes];
-        self.requests = vec![0xa5; needs.request_bytes];
+        self.requests = vec![0xa5; needs.request_bytes + self.long_key_bytes];
         self.seats = vec![SeatSlot::EMPTY; needs.seats];
     }
 

@@ -19,6 +19,7 @@ mod image;
 mod leases;
 mod load;
 mod log_copies;
+mod long_keys;
 mod machine;
 mod oracle;
 mod patrol;

@@ -282,6 +282,33 @@ pub(crate) fn run_with_seats(seed: u64, rules: Rules) {
     play(seed, (plan, rng), rules, None);
 }
 
+/// Runs a seed with these keys in a store of format 4. See [`run`].
+pub(crate) fn run_with_keys(seed: u64, keys: Vec<Vec<u8>>, requests: usize, cut_at: Option<u64>) -> u64 {
+    let mut rng = Rng::with_seed(seed);
+    let plan = Plan::new(&mut rng);
+    let (blocks, history) = match plan.compacts {
+        true => ([600, 3000][rng.usize(..2)], [0, 30_000, 400_000][rng.usize(..3)]),
+        false => (4000, u64::MAX),
+    };
+    let layout: Layout = Layout::plan_large(blocks, Some(40_000))
+        .unwrap()
+        .with_history(history);
+    play(
+        seed,
+        (
+            Plan {
+                layout,
+                keys,
+                requests,
+                ..plan
+            },
+            rng,
+        ),
+        Rules::ALL,
+        cut_at,
+    )
+}
+
 /// The seeds of `OSTRAKON_STORE_SEEDS`, or else the usual ones.
 pub(crate) fn seeds(usual: &str) -> std::ops::Range<u64> {
     let seeds = std::env::var("OSTRAKON_STORE_SEEDS").unwrap_or_else(|_| usual.to_owned());

@@ -123,7 +123,10 @@ impl World {
             name_holders(&state, &mut device);
         }
         let user = |_| User {
-            client: Client::new(Calls::default()),
+            client: Client::new(Calls {
+                takes_long_keys: layout.is_large(),
+                ..Calls::default()
+            }),
             is_mounted: true,
             is_deaf: false,
             server: None,

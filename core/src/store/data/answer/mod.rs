@@ -5,10 +5,12 @@
 //! taken.
 
 mod ahead;
+mod long_key;
 mod private;
 mod watch;
 
-use super::rows::{self, Change, Stamp, Table, Version};
+use super::long::is_long;
+use super::rows::{self, Change, OpIndex, Stamp, Table, Version};
 use super::shortcut::Past;
 use super::{Data, Halt};
 use crate::store::limits::SERVES_LARGE;
@@ -18,6 +20,7 @@ use crate::store::protocol::extension::Extension;
 use crate::store::protocol::frames::{Mark, Outcome};
 use crate::store::protocol::request::{Detail, Keys, LeaseId, Op, Parsed, Range, Txn};
 use crate::store::tree::{Flow, RowKey, Scanned, Stall, pass};
+use long_key::LongKeys;
 
 /// Bytes of a [`Piece::Done`].
 const DONE_BYTES: usize = 10;
@@ -63,7 +66,7 @@ pub(in crate::store) struct Answer {
     /// The offset and the index of the operation, and the keys that it has counted. A watch counts
     /// its changes since the last [`Piece::Through`]. A private value has its next part and its version.
     offset: u32,
-    op: u8,
+    op: OpIndex,
     count: u64,
     /// The items of the row at the cursor that were given.
     items: u8,
@@ -84,17 +87,29 @@ struct Place {
     mark: Mark,
     /// The client has this many more pieces already.
     skip: u32,
+    /// The parts of the next item's key that were given.
+    key_parts: u8,
+    long_keys: LongKeys,
 }
 
 impl Place {
     /// Gives a piece, unless the frame is full.
     fn give(&mut self, out: &mut Output<'_>, piece: &Piece<'_>) -> bool {
+        if let Piece::Item(item) = piece
+            && is_long(item.key)
+        {
+            return self.give_in_parts(out, item);
+        }
         if self.skip == 0 && !fit(out, piece) {
             return false;
         }
+        self.count_piece();
+        true
+    }
+
+    const fn count_piece(&mut self) {
         self.skip = self.skip.saturating_sub(1);
         self.mark.pieces = self.mark.pieces.wrapping_add(1);
-        true
     }
 
     /// Moves a watch on to a later revision.
@@ -137,6 +152,8 @@ impl Answer {
                 pieces: 0,
             },
             skip: 0,
+            key_parts: 0,
+            long_keys: LongKeys::Unsupported,
         },
         offset: 0,
         op: 0,
@@ -266,7 +283,12 @@ impl Answer {
                 None => Ok(Read::Ended),
                 Some((op, next)) => self.operation(data, (op, next), out),
             },
-            (&Parsed::Extension(Extension::KeysOf { lease, .. }), _) => Ok(self.give_keys(lease, out)),
+            (&Parsed::Extension(Extension::KeysOf { lease, .. }), _) => {
+                Ok(match data.tail_at(&self.cursor) {
+                    Some(_) => self.give_long_key(data, lease, out),
+                    None => self.give_keys(lease, out),
+                })
+            }
             (&Parsed::Extension(Extension::GetPrivate { slot }), _) => self.private(data, slot, out),
             _ => {
                 let mut input = Input(&self.cursor);
@@ -352,8 +374,8 @@ impl Answer {
             Stage::Before(stamp) => self.undo(data, &query, stamp, out),
             Stage::Scan => self.scan(data, &query, out),
             _ => {
-                (self.cursor, self.items) = (Table::Keys.key(&[query.range.keys.start()]), 0);
-                self.stage = Stage::Scan;
+                data.start_at(&mut self.cursor, Table::KEYS, query.range.keys.start());
+                (self.stage, self.items) = (Stage::Scan, 0);
                 Ok(Read::More)
             }
         };
@@ -369,8 +391,8 @@ impl Answer {
         let was_scanning = self.stage == Stage::Scan;
         let read = self.give(out, &Piece::Lost(data.context.page_block(place)), Stage::Scan);
         if read == Read::More {
-            self.items = u8::from(!was_scanning);
-            if was_scanning && data.tree.skip_damage(&mut self.cursor) == Scanned::End {
+            (self.items, self.place.key_parts) = (u8::from(!was_scanning), 0);
+            if was_scanning && data.skip_damage(&mut self.cursor) == Scanned::End {
                 self.stage = Stage::Done { more: false };
             }
         }
@@ -411,13 +433,12 @@ impl Answer {
             true => data.shortcut(Past { keys, before }, &self.cursor, stamp)?.stamp,
             false => stamp,
         };
-        let (row, state) = (
-            stamp.history(&self.cursor[1..]),
-            (&mut self.place, &mut self.count),
-        );
-        let stop = data.needed_row(&row, |value| {
-            let change = Change::decode(&row, value)?;
-            Some(query.see(change.key, &change.old, state, out))
+        let state = (&mut self.place, &mut self.count);
+        let stop = data.with_row(&self.cursor, |data, row| {
+            let key: &[u8] = &row[1..];
+            data.needed_row(&stamp.history(key), |value| {
+                Some(query.see(key, &Change::at(stamp, key, value)?.old, state, out))
+            })
         })?;
         Ok(self.stop_at(stop.unwrap_or(Stop::At(Stage::Scan))))
     }

@@ -1,0 +1,87 @@
+//! Gives an item whose key does not fit into a frame: the parts of the key, and then the item without it.
+
+use super::{Answer, DONE_BYTES, Place, Read};
+use crate::store::data::Data;
+use crate::store::data::rows::{Table, Version};
+use crate::store::limits::{CHUNK_BYTES, SERVES_LARGE};
+use crate::store::protocol::answer::{ITEM_HEAD_BYTES, Item, KeyPart, Piece, Role};
+use crate::store::protocol::bytes::Output;
+use crate::store::protocol::request::LeaseId;
+use crate::store::tree::RowKey;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum LongKeys {
+    Unsupported,
+    Supported,
+    /// The answer has met one, and the client cannot take it.
+    Refused,
+}
+
+impl Place {
+    /// Goes on where the last frame was full. Each part counts as a piece, so a mark may lie in a key.
+    pub(super) fn give_in_parts(&mut self, out: &mut Output<'_>, item: &Item<'_>) -> bool {
+        if self.long_keys != LongKeys::Supported {
+            self.long_keys = LongKeys::Refused;
+            return false;
+        }
+        for (index, bytes) in item
+            .key
+            .chunks(CHUNK_BYTES)
+            .enumerate()
+            .skip(self.key_parts.into())
+        {
+            let offset: usize = index * CHUNK_BYTES;
+            if self.skip == 0 && !(KeyPart { offset, bytes }).encode_if_fits(out) {
+                return false;
+            }
+            self.count_piece();
+            self.key_parts += 1;
+        }
+        // A list of a lease's keys begins again after a lost connection, so its item comes with its end.
+        if self.skip == 0 && out.room() < ITEM_HEAD_BYTES + item.value.len() + DONE_BYTES {
+            return false;
+        }
+        self.key_parts = 0;
+        self.give(out, &Piece::Item(Item { key: &[], ..*item }))
+    }
+}
+
+impl Answer {
+    pub(in crate::store) const fn allow_long_keys(&mut self) {
+        self.place.long_keys = LongKeys::Supported;
+    }
+
+    /// Whether the answer cannot go on, because its client takes no long key.
+    pub(in crate::store) fn is_refused(&self) -> bool {
+        SERVES_LARGE && self.place.long_keys == LongKeys::Refused
+    }
+
+    /// Ends a list of a lease's keys at a long one. That is listed alone, because it stays in the key buffer.
+    pub(in crate::store::data) fn end_at_long_key(&mut self, cursor: &RowKey) {
+        if self.count == 0 {
+            self.cursor.clone_from(cursor);
+        }
+        self.items = 1;
+    }
+
+    pub(super) fn give_long_key(
+        &mut self,
+        data: &mut Data<'_, '_>,
+        lease: LeaseId,
+        out: &mut Output<'_>,
+    ) -> Read {
+        let version = Version {
+            lease,
+            ..Version::default()
+        };
+        let is_given: bool = data.with_row(&self.cursor, |_, row| {
+            let (_, key) = Table::Attached.number(row).unwrap_or_default();
+            self.place
+                .give(out, &Piece::Item(version.item(Role::Found, key, false)))
+        });
+        match is_given && self.place.give(out, &Piece::Done { count: 1, more: true }) {
+            true => Read::Ended,
+            false => Read::Full,
+        }
+    }
+}

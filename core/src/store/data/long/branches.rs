@@ -1,0 +1,79 @@
+//! Adds and removes the branches above a row, one level in a step.
+//!
+//! Both go from the row upwards, and only the branch of an empty node is removed. So the sweep may run
+//! between any two steps of a put, and never cuts off its key.
+
+use super::names::{branch_of, copy_of, node_below};
+use crate::store::data::Data;
+use crate::store::data::rows::Table;
+use crate::store::tree::{End, Flow, RowKey, Scanned, Stall, set_key};
+
+impl Data<'_, '_> {
+    /// Reads the leaves that [`link`](Self::link) needs for a new key.
+    pub(in crate::store::data) fn visit_branch(&mut self, key: &[u8], level: u8) -> Result<(), Stall> {
+        self.missing_row(branch_of(Table::KEYS, key, level)).map(drop)
+    }
+
+    /// The branch if it is missing. If another key has it already, its copy if that is missing.
+    fn missing_row(&mut self, branch: RowKey) -> Result<Option<RowKey>, Stall> {
+        if self.tree.get(&branch)?.is_none() {
+            return Ok(Some(branch));
+        }
+        let Some(copy) = copy_of(&branch) else {
+            return Ok(None);
+        };
+        Ok(self.tree.get(&copy)?.is_none().then_some(copy))
+    }
+
+    /// Adds the branch of this level above a new row.
+    pub(in crate::store::data) fn link(&mut self, prefix: &[u8], key: &[u8], level: u8) -> Result<(), Stall> {
+        let end: End = Table::History.within(prefix).map_or(End::Low, |_| End::High);
+        match self.missing_row(branch_of(prefix, key, level))? {
+            Some(row) => self.tree.put_at(end, &row, &[]).map(drop),
+            None => Ok(()),
+        }
+    }
+
+    /// Removes the branch of this level above a removed row, unless another row needs it.
+    pub(in crate::store::data) fn unlink(
+        &mut self,
+        prefix: &[u8],
+        key: &[u8],
+        level: u8,
+    ) -> Result<(), Stall> {
+        let branch: RowKey = branch_of(prefix, key, level);
+        if self.is_empty(&node_below(&branch))? {
+            if let Some(copy) = copy_of(&branch) {
+                self.tree.remove(&copy)?;
+            }
+            self.tree.remove(&branch)?;
+        }
+        Ok(())
+    }
+
+    /// Removes the branch to the cursor's node, if that is empty. A scan that removes attachments or
+    /// history calls this before each step, and so also clears what a crash has left.
+    #[inline]
+    pub(in crate::store::data) fn unlink_at(&mut self, cursor: &[u8]) -> Result<(), Stall> {
+        if let Some(tail) = self.tail_at(cursor)
+            && self.is_empty(tail.node)?
+        {
+            let branch: RowKey = self.branch_above(&tail);
+            self.tree.remove(&branch)?;
+        }
+        Ok(())
+    }
+
+    /// Reads two leaves at most, because no leaf is empty.
+    fn is_empty(&mut self, node: &[u8]) -> Result<bool, Stall> {
+        let mut cursor = RowKey::new();
+        set_key(&mut cursor, &[node]);
+        loop {
+            let scanned: Scanned = self.tree.scan(&mut cursor, &mut |_, _| Some(Flow::Stop))?;
+            let has_left: bool = scanned == Scanned::End || !cursor.starts_with(node);
+            if has_left || scanned == Scanned::Stopped {
+                return Ok(has_left);
+            }
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! The keys of the rows of a trie. A *prefix* is what precedes the key in a row of its table.
+
+use blake2::{Blake2s256, Digest};
+
+use crate::store::data::rows::{Stamp, Table};
+use crate::store::limits::{
+    KEY_BUFFER_BYTES, KEY_BYTES_MAX, LARGE_KEY_BYTES_MAX, ROW_KEY_BYTES_MAX, SEGMENT_BYTES, SERVES_LARGE,
+};
+use crate::store::protocol::request::LeaseId;
+use crate::store::tree::{RowKey, pass, set_key};
+
+/// Begins the copy of a branch that several keys share. No private value has this slot.
+pub const COPIES: [u8; 2] = [Table::Private as u8, 0xfe];
+
+/// Begins the rows of all nodes.
+pub const NODES: [u8; 2] = [Table::Private as u8, 0xff];
+
+/// A node repeats so many bytes of its first branch. They keep related nodes in the same leaves, and
+/// tell the table and the prefix of its rows.
+const ORIGIN_BYTES: usize = 48;
+
+/// Bytes of the first branch's hash that follow the origin. They keep the nodes of one head together.
+const GROUP_BYTES: usize = 4;
+
+const LEVEL_AT: usize = NODES.len() + ORIGIN_BYTES + GROUP_BYTES;
+pub(in crate::store::data) const NODE_BYTES: usize = LEVEL_AT + 1 + 32;
+const LEVELS_MAX: usize = (LARGE_KEY_BYTES_MAX - KEY_BYTES_MAX).div_ceil(SEGMENT_BYTES);
+
+const _: () = assert!(COPIES.len() + NODE_BYTES + SEGMENT_BYTES < ROW_KEY_BYTES_MAX);
+const _: () = assert!(
+    2 * (ROW_KEY_BYTES_MAX + 1) - NODE_BYTES + (LEVELS_MAX - 1) * SEGMENT_BYTES <= KEY_BUFFER_BYTES,
+    "any position in the deepest node fits"
+);
+
+/// The number of branches above a key of this length.
+pub(in crate::store::data) const fn levels(key_bytes: usize) -> u8 {
+    match SERVES_LARGE {
+        true => key_bytes.saturating_sub(KEY_BYTES_MAX).div_ceil(SEGMENT_BYTES) as u8,
+        false => 0,
+    }
+}
+
+/// The bytes of a key that lead to its node of this level.
+pub(in crate::store::data) const fn stem_bytes(level: u8) -> usize {
+    KEY_BYTES_MAX + level as usize * SEGMENT_BYTES
+}
+
+/// The prefix and the key in a row of a table that has keys.
+fn split(row: &[u8]) -> Option<(&[u8], &[u8])> {
+    let key: &[u8] = Table::Keys
+        .within(row)
+        .or_else(|| Some(Table::Attached.number(row)?.1))
+        .or_else(|| Some(Stamp::of_history(row)?.1))?;
+    Some(row.split_at(row.len() - key.len()))
+}
+
+/// A row of a node, or a position in it.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Tail<'a> {
+    /// All rows of the node begin with these bytes.
+    pub node: &'a [u8],
+    /// The rest of the row's key.
+    pub segment: &'a [u8],
+    pub(in crate::store::data) prefix: &'a [u8],
+    pub(super) level: u8,
+}
+
+impl<'a> Tail<'a> {
+    /// `None` outside the nodes.
+    #[inline]
+    pub fn of(row: &'a [u8]) -> Option<Self> {
+        if !SERVES_LARGE || !row.starts_with(&NODES) {
+            return None;
+        }
+        let (node, segment) = row.split_at_checked(NODE_BYTES)?;
+        Some(Self {
+            node,
+            segment,
+            prefix: split(&node[NODES.len()..])?.0,
+            level: Some(!node[LEVEL_AT]).filter(|&level| usize::from(level) < LEVELS_MAX)?,
+        })
+    }
+
+    /// The length of the whole key. `None` if no key can end in this row.
+    pub(in crate::store::data) fn key_bytes(&self) -> Option<usize> {
+        let bytes: usize = stem_bytes(self.level) + self.segment.len();
+        ((1..=SEGMENT_BYTES).contains(&self.segment.len()) && bytes <= LARGE_KEY_BYTES_MAX).then_some(bytes)
+    }
+}
+
+/// The head or the segment of a branch. `None` for any other row.
+///
+/// A branch is a full head or segment and a zero. So it sorts where the keys below it belong.
+#[inline]
+pub fn branch_bytes(row: &[u8]) -> Option<&[u8]> {
+    let row: &[u8] = super::is_long(row).then_some(row)?.strip_suffix(&[0])?;
+    match Tail::of(row) {
+        Some(Tail { segment, level, .. }) => {
+            (segment.len() == SEGMENT_BYTES && usize::from(level) + 1 < LEVELS_MAX).then_some(segment)
+        }
+        None => Some(split(row)?.1).filter(|head| head.len() == KEY_BYTES_MAX),
+    }
+}
+
+/// The node that a branch leads to.
+///
+/// Deeper nodes sort first, so all rows below a branch lie between that branch and its copy. A leaf
+/// that has both has nothing to lose outside itself.
+pub fn node_below(branch: &[u8]) -> RowKey {
+    let (hash, mut node) = (Blake2s256::digest(branch), RowKey::new());
+    match Tail::of(branch) {
+        Some(above) => set_key(&mut node, &[&branch[..LEVEL_AT], &[!(above.level + 1)], &hash]),
+        None => set_key(
+            &mut node,
+            &[
+                &NODES,
+                &branch[..ORIGIN_BYTES],
+                &hash[..GROUP_BYTES],
+                &[!0],
+                &hash,
+            ],
+        ),
+    }
+    node
+}
+
+/// The row that has the value for a key of any length.
+pub(in crate::store::data) fn row_of(prefix: &[u8], key: &[u8]) -> RowKey {
+    let (head, mut row) = (super::head(key), RowKey::new());
+    set_key(&mut row, &[prefix, head]);
+    for segment in key[head.len()..].chunks(SEGMENT_BYTES) {
+        pass(&mut row);
+        let node: RowKey = node_below(&row);
+        set_key(&mut row, &[&node, segment]);
+    }
+    row
+}
+
+/// The branch that leads to a key's node of this level.
+pub(super) fn branch_of(prefix: &[u8], key: &[u8], level: u8) -> RowKey {
+    let mut branch: RowKey = row_of(prefix, &key[..stem_bytes(level)]);
+    pass(&mut branch);
+    branch
+}
+
+/// The row from which a repair restores a branch. `None` outside the table of keys, because a repair
+/// rebuilds attachments and gives up the history.
+pub fn copy_of(branch: &[u8]) -> Option<RowKey> {
+    Table::Keys.within(Tail::of(branch).map_or(branch, |tail| tail.prefix))?;
+    let mut copy = RowKey::new();
+    set_key(&mut copy, &[&COPIES, branch]);
+    Some(copy)
+}
+
+/// The rows that attach a key to a lease. Their values are empty.
+pub fn attachment_rows(lease: LeaseId, key: &[u8]) -> impl Iterator<Item = RowKey> {
+    let prefix: RowKey = Table::Attached.key(&[&lease.0.to_be_bytes()]);
+    let row: RowKey = row_of(&prefix, key);
+    let branches = (0..levels(key.len())).map(move |level| branch_of(&prefix, key, level));
+    branches.chain([row])
+}

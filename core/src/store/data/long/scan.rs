@@ -1,0 +1,136 @@
+//! Scans through a trie. A cursor in a node has only the last segment of its position. The *key
+//! buffer* has the prefix and the bytes before, so it belongs to one cursor at a time.
+
+use super::is_long;
+use super::names::{Tail, branch_bytes, branch_of, node_below, row_of, stem_bytes};
+use crate::store::data::Data;
+use crate::store::limits::{SEGMENT_BYTES, SERVES_LARGE};
+use crate::store::tree::{Flow, RowKey, Scanned, Stall, Visit, pass, set_key};
+
+/// A position in this node, as if its table had the whole key.
+fn unfold<'k>(buffer: &'k mut [u8], node: &Tail<'_>, segment: &[u8]) -> &'k [u8] {
+    let from: usize = node.prefix.len() + stem_bytes(node.level);
+    buffer[from..][..segment.len()].copy_from_slice(segment);
+    &buffer[..from + segment.len()]
+}
+
+impl<'a> Data<'a, '_> {
+    /// Lets scans follow branches. The buffer is empty in a store without long keys.
+    pub(in crate::store) const fn with_key_buffer(mut self, buffer: &'a mut [u8]) -> Self {
+        self.key_buffer = buffer;
+        self
+    }
+
+    pub(in crate::store::data) const fn follows_branches(&self) -> bool {
+        SERVES_LARGE && !self.key_buffer.is_empty()
+    }
+
+    /// The node that a cursor is in.
+    pub(in crate::store::data) fn tail_at<'c>(&self, cursor: &'c [u8]) -> Option<Tail<'c>> {
+        self.follows_branches().then(|| Tail::of(cursor))?
+    }
+
+    /// Sets a cursor to a key.
+    #[inline]
+    pub(in crate::store::data) fn start_at(&mut self, cursor: &mut RowKey, prefix: &[u8], key: &[u8]) {
+        if !is_long(key) {
+            return set_key(cursor, &[prefix, key]);
+        }
+        if self.follows_branches() {
+            self.key_buffer[..prefix.len()].copy_from_slice(prefix);
+            self.key_buffer[prefix.len()..][..key.len()].copy_from_slice(key);
+        }
+        *cursor = row_of(prefix, key);
+    }
+
+    /// Lends the prefix and the whole key of the row at a cursor. `work` cannot follow branches.
+    #[inline]
+    pub(in crate::store::data) fn with_row<T>(
+        &mut self,
+        cursor: &[u8],
+        work: impl FnOnce(&mut Self, &[u8]) -> T,
+    ) -> T {
+        if SERVES_LARGE && let Some(tail) = self.tail_at(cursor) {
+            let buffer: &mut [u8] = core::mem::take(&mut self.key_buffer);
+            let result: T = work(self, unfold(buffer, &tail, tail.segment));
+            self.key_buffer = buffer;
+            return result;
+        }
+        work(self, cursor)
+    }
+
+    /// Moves a cursor from a branch in a table to the beginning of its node.
+    pub(in crate::store::data) fn enter_trie(&mut self, cursor: &mut RowKey) -> Scanned {
+        self.key_buffer[..cursor.len()].copy_from_slice(cursor);
+        *cursor = node_below(cursor);
+        Scanned::More
+    }
+
+    /// [`scan_while`](Self::scan_while) for a cursor in a node. It reads one leaf, too.
+    pub(in crate::store::data) fn scan_node(
+        &mut self,
+        cursor: &mut RowKey,
+        within: &dyn Fn(&[u8]) -> bool,
+        visit: Visit<'_>,
+    ) -> Result<Scanned, Stall> {
+        let start: RowKey = cursor.clone();
+        let Some(node) = self.tail_at(&start) else {
+            return Ok(Scanned::End);
+        };
+        let buffer: &mut [u8] = self.key_buffer;
+        if !within(unfold(buffer, &node, node.segment)) {
+            return Ok(Scanned::End);
+        }
+        let scanned: Scanned = self.tree.scan(cursor, &mut |row, value| {
+            let Some(segment) = row.strip_prefix(node.node) else {
+                return Some(Flow::Stop);
+            };
+            let whole: &[u8] = unfold(buffer, &node, segment);
+            if !within(whole) || branch_bytes(row).is_some() {
+                return Some(Flow::Stop);
+            }
+            Tail { segment, ..node }.key_bytes()?;
+            visit(whole, value)
+        })?;
+        let segment: Option<&[u8]> = cursor.strip_prefix(node.node).filter(|_| scanned != Scanned::End);
+        // All keys behind the node are above this position. So a lookup need not climb out of the trie.
+        let position: &[u8] = segment.unwrap_or(&[u8::MAX; SEGMENT_BYTES + 1]);
+        Ok(if !within(unfold(buffer, &node, position)) {
+            Scanned::End
+        } else if segment.is_none() {
+            self.leave_node(&node, cursor)
+        } else if scanned == Scanned::Stopped && branch_bytes(cursor).is_some() {
+            *cursor = node_below(cursor);
+            Scanned::More
+        } else {
+            scanned
+        })
+    }
+
+    /// The branch that has led the cursor to this node. It may have been removed since.
+    pub(super) fn branch_above(&self, node: &Tail<'_>) -> RowKey {
+        branch_of(node.prefix, &self.key_buffer[node.prefix.len()..], node.level)
+    }
+
+    fn leave_node(&self, node: &Tail<'_>, cursor: &mut RowKey) -> Scanned {
+        *cursor = self.branch_above(node);
+        pass(cursor);
+        Scanned::More
+    }
+
+    /// Moves the cursor behind the damaged page at which a scan has just stalled, or behind its node.
+    #[inline]
+    pub(in crate::store::data) fn skip_damage(&mut self, cursor: &mut RowKey) -> Scanned {
+        if !self.follows_branches() {
+            return self.tree.skip_damage(cursor);
+        }
+        let start: RowKey = cursor.clone();
+        let scanned: Scanned = self.tree.skip_damage(cursor);
+        match Tail::of(&start) {
+            Some(node) if scanned == Scanned::End || !cursor.starts_with(node.node) => {
+                self.leave_node(&node, cursor)
+            }
+            _ => scanned,
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! Walks the tries of long keys in a draft, and mends them after rows were lost.
+
+use std::collections::HashSet;
+
+use ostrakon_core::store::tools::{
+    COPIES, NODES, Row, Rows, Tail, attachment_rows, branch_bytes, copy_of, node_below,
+};
+use ostrakon_core::store::{KEY_BYTES_MAX, LeaseId};
+
+use super::mend::EditedRows;
+use super::{Result, StoreError};
+
+/// Goes through the rows that begin with some bytes. They may be edited meanwhile.
+struct Scan {
+    prefix_bytes: usize,
+    from: Vec<u8>,
+}
+
+impl Scan {
+    fn of(prefix: &[u8]) -> Self {
+        Self {
+            prefix_bytes: prefix.len(),
+            from: prefix.to_vec(),
+        }
+    }
+
+    fn next(&mut self, rows: &mut EditedRows<'_>) -> Result<Option<(Vec<u8>, Vec<u8>)>> {
+        let mut found: Option<(Vec<u8>, Vec<u8>)> = None;
+        rows.first_from(&self.from, &mut |row, value| {
+            found = row
+                .starts_with(&self.from[..self.prefix_bytes])
+                .then(|| (row.to_vec(), value.to_vec()));
+        })?;
+        Ok(found.inspect(|(row, _)| self.from = [row, &[0][..]].concat()))
+    }
+}
+
+/// If `branch` is one in the table of keys, visits the keys below it in order: the last row, the whole
+/// key, and the value of that row. `stem` leads to the branch.
+pub(super) fn each_below<E: From<StoreError>>(
+    rows: &mut EditedRows<'_>,
+    branch: &[u8],
+    stem: &[u8],
+    visit: &mut impl FnMut(&[u8], &[u8], &[u8]) -> std::result::Result<(), E>,
+) -> std::result::Result<(), E> {
+    let Some(bytes) = branch_bytes(branch).filter(|_| copy_of(branch).is_some()) else {
+        return Ok(());
+    };
+    let (stem, mut node) = ([stem, bytes].concat(), Scan::of(&node_below(branch)));
+    while let Some((row, value)) = node.next(rows)? {
+        match branch_bytes(&row) {
+            Some(_) => each_below(rows, &row, &stem, visit)?,
+            None => visit(&row, &[&stem, &row[node.prefix_bytes..]].concat(), &value)?,
+        }
+    }
+    Ok(())
+}
+
+/// The keys that end in these rows.
+pub(super) fn keys_of(rows: &mut EditedRows<'_>, tails: &HashSet<Vec<u8>>) -> Result<Vec<Vec<u8>>> {
+    let (mut keys, mut all) = (Vec::new(), Scan::of(&[]));
+    while let Some((row, _)) = all.next(rows)? {
+        if Tail::of(&row).is_none() {
+            each_below(rows, &row, &[], &mut |tail, key, _| -> Result<()> {
+                keys.extend(tails.contains(tail).then(|| key.to_vec()));
+                Ok(())
+            })?;
+        }
+    }
+    Ok(keys)
+}
+
+/// What a walk through all tries has found.
+#[derive(Default)]
+struct Walk {
+    reached: HashSet<Vec<u8>>,
+    /// The prefixes under which keys may be lost. None begins with another.
+    damaged: Vec<Vec<u8>>,
+}
+
+/// Restores shared branches from their copies, and attaches each long key to its lease. Removes the
+/// branches that lead to no row, and the rows that no branch leads to. Returns the prefixes under
+/// which keys may be lost.
+pub(super) fn mend(rows: &mut EditedRows<'_>) -> Result<Vec<Vec<u8>>> {
+    let mut copies = Scan::of(&COPIES);
+    while let Some((copy, _)) = copies.next(rows)? {
+        rows.set(&copy[COPIES.len()..], Some(&[]))?;
+    }
+    let (mut walk, mut all) = (Walk::default(), Scan::of(&[]));
+    while let Some((row, _)) = all.next(rows)? {
+        if let (None, Some(head)) = (Tail::of(&row), branch_bytes(&row)) {
+            mend_below(rows, &row, head, &mut walk)?;
+        }
+    }
+    let mut tails = Scan::of(&NODES);
+    while let Some((row, _)) = tails.next(rows)? {
+        if Tail::of(&row).is_some_and(|tail| !walk.reached.contains(tail.node)) {
+            remove(rows, &row)?;
+        }
+    }
+    Ok(walk.damaged)
+}
+
+/// Returns the number of keys below a branch.
+fn mend_below(rows: &mut EditedRows<'_>, branch: &[u8], stem: &[u8], walk: &mut Walk) -> Result<u64> {
+    let (mut node, mut keys) = (Scan::of(&node_below(branch)), 0);
+    walk.reached.insert(node.from.clone());
+    let is_reported: bool = walk.damaged.last().is_some_and(|prefix| stem.starts_with(prefix));
+    let last: Vec<u8> = [&node.from[..], &[u8::MAX; KEY_BYTES_MAX]].concat();
+    if !is_reported && copy_of(branch).is_some() && rows.may_be_lost(&node.from, &last) {
+        walk.damaged.push(stem.to_vec());
+    }
+    while let Some((row, value)) = node.next(rows)? {
+        if let Some(segment) = branch_bytes(&row) {
+            keys += mend_below(rows, &row, &[stem, segment].concat(), walk)?;
+            continue;
+        }
+        keys += 1;
+        if let Some(Row::Key(item, ..)) = Row::decode(&row, &value)
+            && item.lease != LeaseId::NONE
+        {
+            for attachment in attachment_rows(item.lease, &[stem, &row[node.prefix_bytes..]].concat()) {
+                walk.reached
+                    .extend(Tail::of(&attachment).map(|tail| tail.node.to_vec()));
+                rows.set(&attachment, Some(&[]))?;
+            }
+        }
+    }
+    match (keys, copy_of(branch)) {
+        (0, _) => remove(rows, branch)?,
+        (2.., Some(copy)) => rows.set(&copy, Some(&[]))?,
+        _ => {}
+    }
+    Ok(keys)
+}
+
+/// Removes a row, and its copy if it is a branch.
+fn remove(rows: &mut EditedRows<'_>, row: &[u8]) -> Result<()> {
+    if let Some(copy) = branch_bytes(row).and_then(|_| copy_of(row)) {
+        rows.set(&copy, None)?;
+    }
+    rows.set(row, None)
+}

@@ -1,0 +1,331 @@
+//! The long keys and the long transactions of format 4.
+
+use std::panic::catch_unwind;
+
+use fastrand::Rng;
+use ostrakon_core::Duration;
+use ostrakon_core::format::Kind;
+use ostrakon_core::store::*;
+
+use crate::answers::{Call, show};
+use crate::damage::{is_of, read_all, restart_on};
+use crate::leases::ask;
+use crate::machine::Machine;
+use crate::oracle::Oracle;
+use crate::random::{run_with_keys, seeds};
+use crate::scenarios::{control, grant, key, put, put_with};
+use crate::world::World;
+
+const ALL: Keys<'_> = Keys::From(&[]);
+const DELETE_ALL: Op<'_> = Op::Delete {
+    keys: ALL,
+    previous: false,
+};
+
+fn world(blocks: u64, request_bytes: usize, machine: Machine) -> World {
+    World::new(
+        1,
+        Layout::plan_large(blocks, Some(request_bytes)).unwrap(),
+        machine,
+        2,
+    )
+}
+
+/// Each key forks from an earlier one. Most forks and ends lie at or beside the end of a segment.
+fn family(seed: u64, count: usize) -> Vec<Vec<u8>> {
+    let (mut rng, mut keys) = (Rng::with_seed(seed), vec![vec![b'a']]);
+    let length = |rng: &mut Rng| match rng.u8(..8) {
+        0 => rng.usize(1..40),
+        1 => rng.usize(1..=LARGE_KEY_BYTES_MAX),
+        2 => LARGE_KEY_BYTES_MAX,
+        _ => KEY_BYTES_MAX - 1 + 512 * [0, 0, 1, 2, 6][rng.usize(..5)] + rng.usize(..4),
+    };
+    while keys.len() < count {
+        let mut key: Vec<u8> = keys[rng.usize(..keys.len())].clone();
+        key.truncate(length(&mut rng) - 1);
+        key.resize(
+            length(&mut rng).max(key.len() + 1),
+            [0, 1, b'a', 0xff][rng.usize(..4)],
+        );
+        if !keys.contains(&key) {
+            keys.push(key);
+        }
+    }
+    keys
+}
+
+/// The longest key, with a number at this offset.
+fn longest(number: u64, offset: usize) -> Vec<u8> {
+    let mut key: Vec<u8> = vec![b'x'; LARGE_KEY_BYTES_MAX];
+    key[offset..][..8].copy_from_slice(&number.to_be_bytes());
+    key
+}
+
+fn watch(keys: Keys<'_>) -> Watch<'_> {
+    Watch {
+        keys,
+        from: 2,
+        previous: true,
+    }
+}
+
+/// The pages that are left when all history is swept.
+fn pages_after_compaction(world: &mut World) -> u64 {
+    put(world, b"k", b"");
+    let (revision, _) = world.ask(0, &Request::of(&[])).outcome.unwrap();
+    control(world, Control::Compact(revision)).unwrap();
+    world.run_for(Duration::from_secs(12));
+    world
+        .ask(0, &Request::Control(Control::Usage))
+        .usage
+        .unwrap()
+        .used_bytes
+        / 4096
+}
+
+#[test]
+fn every_answer_with_long_keys_is_that_of_a_plain_map() {
+    let run = |seed: u64| run_with_keys(seed, family(seed, [5, 30, 150][seed as usize % 3]), 150, None);
+    let failed = Vec::from_iter(
+        seeds("0..24")
+            .filter(|&seed| catch_unwind(|| run(seed)).is_err())
+            .take(3),
+    );
+    assert!(failed.is_empty(), "these seeds fail: {failed:?}");
+}
+
+/// The zone of this store is so small that checkpoints begin between the rows of one key.
+#[test]
+fn a_power_cut_at_any_write_leaves_no_key_unreachable_and_no_branch_behind() {
+    let keys = Vec::from_iter((0..9).map(|number| longest(number, [0, 2000][number as usize % 2])));
+    for cut_at in 1.. {
+        let (mut world, mut cut) = (world(600, 40_000, Machine::SMALLEST), Some(cut_at));
+        let (lease, mut oracle) = (grant(&mut world, u64::MAX), Oracle::new());
+        let puts = Vec::from_iter(keys.iter().map(|key| Op::Put {
+            key,
+            value: b"v",
+            lease,
+            previous: false,
+        }));
+        let mut ask = |request: Request<'_>| {
+            let call: usize = world.begin(0, &request);
+            world.run_until(|world| {
+                world.call(0, call).result.is_some() || cut.is_some_and(|at| world.writes >= at)
+            });
+            cut.take_if(|at| world.writes >= *at)
+                .inspect(|_| world.fail_over());
+            world.finish(0, call)
+        };
+        let read = [Op::Range(Range::of(ALL))];
+        for ops in [&puts[..], &read] {
+            assert_eq!(ask(Request::of(ops)).lines, oracle.execute(ops), "{cut_at}");
+        }
+        assert_eq!(ask(Request::Control(Control::Revoke(lease))).result, Some(Ok(())));
+        assert_eq!(ask(Request::of(&read)).lines, ["done 0 false"], "{cut_at}");
+        assert!(pages_after_compaction(&mut world) <= 6, "{cut_at}");
+        if cut.is_some() {
+            return assert!(cut_at > 50, "{cut_at}");
+        }
+    }
+}
+
+#[test]
+fn long_keys_fill_and_leave_a_store_with_its_smallest_cache() {
+    for offset in [0, LARGE_KEY_BYTES_MAX - 8] {
+        let mut world: World = world(600, 10_000, Machine::SMALLEST);
+        let fits = |&number: &u64| {
+            put_with(
+                &mut world,
+                0,
+                &longest(number * 7919 % 10_000, offset),
+                LeaseId::NONE,
+            )
+            .is_ok()
+        };
+        let count: usize = (0..).take_while(fits).count();
+        assert!(count > 50, "{count}");
+        world.fail_over();
+        assert_eq!(
+            world.ask(0, &Request::of(&[DELETE_ALL])).lines,
+            [format!("done {count} false")]
+        );
+        let (revision, _) = world.ask(0, &Request::of(&[])).outcome.unwrap();
+        control(&mut world, Control::Compact(revision)).unwrap();
+        assert!(pages_after_compaction(&mut world) <= 16);
+    }
+}
+
+#[test]
+fn the_keys_of_a_lease_are_listed_in_order_across_failovers_within_a_key() {
+    let (mut world, mut keys) = (world(3000, 10_000, Machine::SMALLEST), family(1, 25));
+    let lease: LeaseId = grant(&mut world, u64::MAX);
+    keys.iter()
+        .for_each(|key| put_with(&mut world, 0, key, lease).unwrap());
+    put(&mut world, &keys.pop().unwrap(), b"no lease");
+    keys.sort();
+    let (mut listed, mut cuts) = (0, 0);
+    loop {
+        let above: &[u8] = keys[..listed].last().map_or(&[], |key| key);
+        let mut bytes: Vec<u8> = vec![0; 11 + above.len()];
+        Extension::KeysOf { lease, above }.encode(&mut bytes).unwrap();
+        let call: usize = world.begin_bytes(0, bytes);
+        world.run_until(|world| {
+            world.call(0, call).result.is_some() || !world.call(0, call).long_key.is_empty()
+        });
+        cuts += u32::from(world.call(0, call).result.is_none());
+        world.fail_over();
+        let Call { mut lines, .. } = world.finish(0, call);
+        let has_more: bool = lines.pop().unwrap().ends_with("true");
+        for line in lines {
+            assert!(
+                line.starts_with(&format!("Found {} ", show(&keys[listed]))),
+                "{line}"
+            );
+            listed += 1;
+        }
+        if !has_more {
+            return assert!(listed == keys.len() && cuts > 5, "{listed} {cuts}");
+        }
+    }
+}
+
+#[test]
+fn a_client_without_long_keys_gets_an_error_and_no_part_of_one() {
+    let mut world: World = world(1000, 10_000, Machine::LARGE);
+    world.users[1].client.application.takes_long_keys = false;
+    for length in [KEY_BYTES_MAX, KEY_BYTES_MAX + 1] {
+        put(&mut world, &vec![b'x'; length], b"");
+    }
+    for request in [
+        Request::of(&[Op::Range(Range::of(ALL))]),
+        Request::Watch(watch(ALL)),
+    ] {
+        let call: Call = world.ask(1, &request);
+        assert_eq!(
+            (call.result, call.lines.len()),
+            (Some(Err(Failure::Malformed)), 1)
+        );
+    }
+    assert_eq!(world.ask(1, &Request::of(&[DELETE_ALL])).lines, ["done 2 false"]);
+}
+
+#[test]
+fn watches_on_long_keys_leave_the_memory_for_long_requests_free() {
+    let mut world: World = world(1000, 10_000, Machine::LARGE);
+    let keys: [Vec<u8>; 4] = [0, 1, 2, 3].map(|number| longest(number, 4000));
+    let watches =
+        [0, 1, 2].map(|at| world.begin(1, &Request::Watch(watch(Keys::Between(&keys[at], &keys[at + 1])))));
+    world.run_for(Duration::from_secs(1));
+    keys.iter().for_each(|key| _ = put(&mut world, key, &[7; 5800]));
+    world.run_for(Duration::from_secs(1));
+    for (call, key) in watches.into_iter().zip(&keys) {
+        let lines: &[String] = &world.call(1, call).lines;
+        assert!(matches!(lines, [line] if line.contains(&show(key))), "{lines:?}");
+    }
+}
+
+#[test]
+fn each_operation_of_the_longest_transaction_sees_those_before() {
+    let mut world: World = world(8000, 400_000, Machine::LARGE);
+    let keys = Vec::from_iter(
+        (0..100)
+            .map(key)
+            .chain([vec![b'x'; KEY_BYTES_MAX], longest(0, 0)]),
+    );
+    let values = Vec::from_iter(
+        (0..LARGE_LIST_LENGTH_MAX).map(|index| vec![index as u8; [1, 320, 320, 321][index % 4]]),
+    );
+    let ops =
+        Vec::from_iter(values.iter().zip(keys.iter().cycle()).zip(0..).map(
+            |((value, key), index)| match index % 7 {
+                0 => Op::get(key),
+                1 => Op::Delete {
+                    keys: Keys::One(key),
+                    previous: true,
+                },
+                _ => Op::Put {
+                    key,
+                    value,
+                    lease: LeaseId::NONE,
+                    previous: true,
+                },
+            },
+        ));
+    let is_missing = Compare {
+        keys: Keys::One(b"k"),
+        relation: Relation::Equal,
+        field: Field::Version(0),
+    };
+    let request = Request::Txn {
+        compares: &vec![is_missing; LARGE_LIST_LENGTH_MAX],
+        then: &ops,
+        otherwise: &[],
+    };
+    let (mut oracle, call) = (Oracle::new(), world.begin(0, &request));
+    world.run_until(|world| world.call(0, call).lines.len() > 700 || world.call(0, call).result.is_some());
+    world.fail_over();
+    assert_eq!(world.finish(0, call).lines, oracle.execute(&ops));
+    let call: usize = world.begin(1, &Request::Watch(watch(ALL)));
+    world.run_until(|world| world.call(1, call).through == 2);
+    assert_eq!(world.call(1, call).lines, oracle.watch(&watch(ALL), 2));
+}
+
+#[test]
+fn a_request_past_the_limits_of_its_volume_is_refused() {
+    for layout in [
+        Layout::plan_for(1000, 40_000),
+        Layout::plan_large(1000, Some(40_000)),
+    ]
+    .map(Result::unwrap)
+    {
+        let mut world = World::new(1, layout, Machine::LARGE, 1);
+        let lease: LeaseId = grant(&mut world, u64::MAX);
+        for (excess, expected) in [(0, Some(Ok(()))), (1, Some(Err(Failure::Malformed)))] {
+            let key: Vec<u8> = vec![b'x'; layout.key_bytes() + excess];
+            let gets: Vec<Op<'_>> = vec![Op::get(b"k"); layout.list_length() + excess];
+            for ops in [
+                &gets[..],
+                &[Op::put(&key, b"")],
+                &[Op::Range(Range::of(Keys::Between(b"", &key)))],
+            ] {
+                assert_eq!(world.ask(0, &Request::of(ops)).result, expected);
+            }
+            assert_eq!(
+                ask(&mut world, Extension::KeysOf { lease, above: &key }).result,
+                expected
+            );
+        }
+        let call: Call = world.ask(
+            0,
+            &Request::Watch(watch(Keys::One(&vec![0; layout.key_bytes() + 1]))),
+        );
+        assert_eq!(call.result, Some(Err(Failure::Malformed)));
+    }
+}
+
+#[test]
+fn no_damaged_page_changes_a_long_key() {
+    let mut world: World = world(1000, 10_000, Machine::LARGE);
+    family(2, 30)
+        .iter()
+        .for_each(|key| _ = put(&mut world, key, b"v"));
+    let expected: Vec<String> = read_all(&mut world, 0, false).lines;
+    world.stop_cleanly();
+    let (whole, mut went_on) = (world.device.clone(), 0);
+    for (&at, _) in whole.blocks.iter().filter(|(_, block)| is_of(block, Kind::StorePage)) {
+        restart_on(&mut world, &whole);
+        world.device.block(at)[2000] ^= 1;
+        let call: Call = read_all(&mut world, 0, false);
+        if call.lines != expected {
+            assert!(expected.starts_with(&call.lines));
+            assert_eq!(call.result, Some(Err(Failure::Damaged(world.block_number(at)))));
+            let (salvaged, mut rest) = (read_all(&mut world, 0, true), expected.iter());
+            let found = Vec::from_iter(salvaged.lines.iter().filter(|line| line.starts_with("Found")));
+            assert!(
+                salvaged.result == Some(Ok(())) && found.iter().all(|&line| rest.any(|other| other == line))
+            );
+            went_on += u32::from(found.len() > call.lines.len());
+        }
+    }
+    assert!(went_on > 5, "{went_on}");
+}
