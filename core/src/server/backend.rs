@@ -162,7 +162,11 @@ impl<M: Memory, S: Service> Server<M, S> {
         let parts = self.parts()?;
         let (run, limit) = (&mut parts.run.backend, parts.config.write_time_max);
         let buffer = &mut buffer[..parts.config.transfer_blocks as usize * BLOCK_BYTES];
-        let transfer = run.of(parts.service)?.poll_disk(now, buffer)?;
+        let backend = run.of(parts.service)?;
+        let transfer = backend.poll_disk(now, buffer)?;
+        if cfg!(feature = "store-large") {
+            run.blocks = run.blocks.max(backend.grown_blocks());
+        }
         assert!(
             transfer.first + u64::from(transfer.count) <= run.blocks,
             "a backend stays within its blocks"

@@ -105,6 +105,11 @@ pub trait Backend {
         false
     }
 
+    /// The blocks of a backend that has grown beyond [`Site::blocks`].
+    fn grown_blocks(&self) -> u64 {
+        0
+    }
+
     /// Whether this backend is safe beside earlier leaders that still run. Only such a mount leads a
     /// volume [with seats](crate::Geometry::has_seats).
     fn has_seat(&self) -> bool {

@@ -17,8 +17,11 @@ pub const LARGE_LIST_LENGTH_MAX: usize = 1024;
 /// encoding of the longest lists.
 pub const LARGE_REQUEST_BYTES_LIMIT: usize = (10 << 20) + (128 << 10);
 
+/// How often a store can grow online. An offline growth resets the count.
+pub const ONLINE_GROWTHS_MAX: usize = 16;
+
 /// Whether this build can lead a store of format 4.
-pub(super) const SERVES_LARGE: bool = cfg!(feature = "store-large");
+pub const SERVES_LARGE: bool = cfg!(feature = "store-large");
 
 /// The version of a store's bytes. It stands in the label.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

@@ -10,6 +10,7 @@
 //! | `client` | Sends requests again until they are answered |
 //! | `serve` | Receives requests, carries them out in order, and sends the answers |
 //! | `maintenance` | Lets a leader verify, repair and reset its store |
+//! | `growth` | Lets a leader grow its store |
 //! | `data` | Keys, history, leases and results, as rows |
 //! | `tree` | Rows in pages, the cache, the map of used pages |
 //! | `disk` | The log, checkpoints, the recovery |
@@ -19,6 +20,8 @@ mod client;
 mod counters;
 mod data;
 mod disk;
+mod growth;
+mod large_only;
 mod limits;
 mod maintenance;
 mod memory;
@@ -35,16 +38,17 @@ pub mod tools {
     pub use super::data::mend::*;
     pub use super::data::tools::*;
     pub use super::disk::tools::*;
-    pub use super::limits::LOG_RECORDS_MAX;
+    pub use super::limits::{LOG_RECORDS_MAX, SERVES_LARGE};
     pub use super::tree::tools::*;
 }
 
 pub use client::{Application, Client, Lane};
 pub use disk::{HeadBlock, Layout, NewStore, RootSummary, SeatHolder, SeatNumber};
+pub use growth::{Dimensions, GrowthRefusal};
 pub use limits::{
     Block, CACHE_PAGES_MIN, CALLS_MIN, KEY_BYTES_MAX, LANES_MAX, LARGE_KEY_BYTES_MAX, LARGE_LIST_LENGTH_MAX,
-    LARGE_REQUEST_BYTES_LIMIT, LIST_LENGTH_MAX, LOG_BLOCKS_MIN, LONG_KEY_CALL_BYTES, PAGES_LIMIT,
-    PRIVATE_SLOTS, READS_LIMIT, REQUEST_BYTES_LIMIT, SMALL_REQUEST_BYTES,
+    LARGE_REQUEST_BYTES_LIMIT, LIST_LENGTH_MAX, LOG_BLOCKS_MIN, LONG_KEY_CALL_BYTES, ONLINE_GROWTHS_MAX,
+    PAGES_LIMIT, PRIVATE_SLOTS, READS_LIMIT, REQUEST_BYTES_LIMIT, SMALL_REQUEST_BYTES,
 };
 pub use maintenance::Maintained;
 pub use memory::{Areas, Needs, StoreMemory};
@@ -63,9 +67,11 @@ use crate::bounds::{BLOCK_BYTES, EVENTS_MAX};
 use crate::format::ids::{BlockNo, Rid};
 use crate::platform::disk::{DiskError, DiskOutcome};
 use crate::platform::event::Fault;
-use crate::platform::time::Instant;
+use crate::platform::time::{Instant, earliest};
 use crate::server::stream::{Backend, BadFrame, FrameBuffer, IsMounted, Phase, Seat, Site, Transfer};
 use disk::{Context, Opening, OwnSeat, Recovery, Wave};
+use growth::Growth;
+use large_only::LargeOnly;
 use rules::{Generation, Rules};
 use serve::{Parts, Run};
 
@@ -168,6 +174,7 @@ pub struct Store<M> {
     is_unfit: bool,
     notices: Notices,
     life: Life,
+    growth: LargeOnly<Growth>,
 }
 
 impl<M: StoreMemory> Store<M> {
@@ -181,6 +188,7 @@ impl<M: StoreMemory> Store<M> {
             is_unfit: false,
             notices: Notices(heapless::Deque::new()),
             life: Life::Off,
+            growth: LargeOnly::NONE,
         }
     }
 
@@ -237,6 +245,8 @@ impl<M: StoreMemory> Store<M> {
             Life::Off => Phase::Off,
             Life::Opening(opening) if opening.is_repeated() => Phase::Unavailable,
             Life::Opening(_) => Phase::Starting,
+            // The generation that a growth has closed is not the last one.
+            Life::Running(run) if self.is_paused() && run.phase() == Phase::Off => Phase::Running,
             Life::Running(run) => run.phase(),
             Life::Failed(fault) => Phase::Failed(Some(fault.clone())),
         }
@@ -273,14 +283,6 @@ impl<M: StoreMemory> Store<M> {
                 return Life::Failed(Fault::SeatTaken);
             }
         }
-        let needs = Needs::of(&layout, opening.site.clients);
-        self.memory.prepare_for(&layout, &needs);
-        self.is_unfit = !layout.is_supported() || !self.memory.areas().has(layout.cache_pages_min(), &needs);
-        if self.is_unfit {
-            self.memory.release();
-            self.notices.tell(Notice::LacksMemory(needs));
-            return Life::Off;
-        }
         let context = Context {
             headers: opening.headers,
             layout,
@@ -295,9 +297,27 @@ impl<M: StoreMemory> Store<M> {
                 blocks: self.parallel.write_blocks.max(1),
             },
         };
+        self.run(context, Recovery::new(turn), opening.site.clients)
+    }
+
+    /// Runs a generation, if its layout fits into memory.
+    #[inline(always)]
+    fn run(&mut self, context: Context, recovery: Recovery, clients: u32) -> Life {
+        let layout: Layout = context.layout;
+        let needs = Needs::of(&layout, clients);
+        self.memory.prepare_for(&layout, &needs);
+        self.is_unfit = !layout.is_supported() || !self.memory.areas().has(layout.cache_pages_min(), &needs);
+        if self.is_unfit {
+            self.memory.release();
+            self.notices.tell(Notice::LacksMemory(needs));
+            return Life::Off;
+        }
+        if let Some(growth) = self.growth.get_mut() {
+            growth.begin(&layout);
+        }
         Life::Running(Run::new(
             context,
-            Recovery::new(turn),
+            recovery,
             self.memory.areas(),
             self.parallel.reads,
         ))
@@ -312,7 +332,24 @@ impl<M> AsMut<Self> for Store<M> {
 
 impl<M: StoreMemory> Backend for Store<M> {
     fn start(&mut self, site: &Site) {
+        self.growth.set(Some(Growth::new(site)));
         self.life = Life::Opening(Opening::new(site, self.seat));
+    }
+
+    fn expect_late_writes(&mut self, until: Instant) {
+        if let Some(growth) = self.growth.get_mut() {
+            growth.quiet_at = until;
+        }
+    }
+
+    fn take_restart(&mut self) -> bool {
+        self.growth
+            .get_mut()
+            .is_some_and(|growth| core::mem::take(&mut growth.needs_restart))
+    }
+
+    fn grown_blocks(&self) -> u64 {
+        self.growth.get().map_or(0, |growth| growth.blocks)
     }
 
     fn has_seat(&self) -> bool {
@@ -328,7 +365,7 @@ impl<M: StoreMemory> Backend for Store<M> {
             return false;
         };
         run.close();
-        true
+        self.growth.get_mut().is_none_or(Growth::cancel)
     }
 
     fn stop(&mut self) {
@@ -345,6 +382,8 @@ impl<M: StoreMemory> Backend for Store<M> {
             let opening = opening.clone();
             self.life = self.open(now, &opening);
         }
+        // Also before the generation's poll, which under load begins one checkpoint after the other.
+        self.poll_growth(now);
         if let Some(mut parts) = self.parts() {
             match parts.obstacle() {
                 None => parts.poll(now, is_mounted),
@@ -354,18 +393,25 @@ impl<M: StoreMemory> Backend for Store<M> {
                 }
             }
         }
+        self.poll_growth(now);
         self.phase()
     }
 
     fn next_deadline(&self) -> Option<Instant> {
-        match &self.life {
-            Life::Off | Life::Failed(_) => None,
+        let own = match &self.life {
+            Life::Off | Life::Failed(_) => return None,
             Life::Opening(opening) => opening.next_deadline(),
             Life::Running(run) => run.next_deadline(),
-        }
+        };
+        self.growth
+            .get()
+            .map_or(own, |growth| earliest(&[own, growth.due_at]))
     }
 
     fn take(&mut self, seat: Seat, client: Rid, frame: &[u8]) -> Result<(), BadFrame> {
+        if self.is_paused() {
+            return Ok(());
+        }
         self.parts().ok_or(BadFrame)?.take(seat, client, frame)
     }
 
@@ -382,6 +428,9 @@ impl<M: StoreMemory> Backend for Store<M> {
     }
 
     fn choose_seat(&mut self, has_room: &mut dyn FnMut(Seat) -> bool) -> Option<Seat> {
+        if self.is_paused() {
+            return None;
+        }
         self.parts()?.choose_seat(has_room)
     }
 
@@ -391,13 +440,20 @@ impl<M: StoreMemory> Backend for Store<M> {
 
     fn poll_disk(&mut self, now: Instant, buffer: &mut [u8]) -> Option<Transfer> {
         let (blocks, _) = buffer.as_chunks_mut::<BLOCK_BYTES>();
-        match &mut self.life {
+        let transfer = match &mut self.life {
             Life::Opening(opening) => opening.poll_disk(now, blocks.len() as u64),
-            _ => self.parts()?.poll_disk(now, blocks),
+            _ => self.poll_disk_with_growth(now, blocks),
+        };
+        if let Some(growth) = self.growth.get_mut() {
+            growth.outstanding += u32::from(transfer.is_some());
         }
+        transfer
     }
 
     fn handle_disk(&mut self, now: Instant, tag: u8, outcome: DiskOutcome<'_>) {
+        if self.handle_growth_disk(now, tag, outcome) {
+            return;
+        }
         if let Life::Opening(opening) = &mut self.life {
             return opening.handle_disk(now, outcome);
         }

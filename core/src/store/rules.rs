@@ -98,6 +98,16 @@ pub enum Rule {
     LookBeforeRoot,
     /// S9: a log block behind the copied ones shows that its generation had a root.
     LogShowsRoot,
+    /// G1: a settled root announces a growth before any new block is written.
+    AnnounceGrowth,
+    /// G1: an announced growth is committed before any other.
+    KeepPlan,
+    /// G2: the blocks of earlier maps and rings never take a page.
+    RetireBlocks,
+    /// G3: the newest root decides the layout, and not the label.
+    RootDecidesLayout,
+    /// G4: the root that commits a growth has an empty log.
+    CommitEmptyLog,
 }
 
 impl Rule {
@@ -136,6 +146,15 @@ impl Rule {
 
     /// The rules against a disk that loses a write.
     pub const OF_LOST_WRITES: [Self; 1] = [Self::LogShowsRoot];
+
+    /// The rules of an online growth. `docs/internals/growth.md` has them.
+    pub const OF_GROWTH: [Self; 5] = [
+        Self::AnnounceGrowth,
+        Self::KeepPlan,
+        Self::RetireBlocks,
+        Self::RootDecidesLayout,
+        Self::CommitEmptyLog,
+    ];
 
     /// The further rules of a store without a fence.
     pub const OF_SEATS: [Self; 17] = [
@@ -296,6 +315,20 @@ impl Rules {
     /// next turn, or `None` if that block is invalid.
     pub fn look_succeeds(self, own: u64, marker: Option<u64>) -> bool {
         marker.is_some_and(|marker| marker <= own) || !self.hold(Rule::LookForSuccessor)
+    }
+}
+
+/// The decisions of an online growth.
+impl Rules {
+    /// Whether a growth to `wanted` may begin, if the newest root has announced `planned` (G1).
+    pub fn may_announce<L: Eq>(self, planned: Option<L>, wanted: L) -> bool {
+        planned.is_none_or(|planned| planned == wanted) || !self.hold(Rule::KeepPlan)
+    }
+
+    /// Whether the new map and its root may follow a settled root (G1, G4).
+    pub fn may_commit_growth(self, is_announced: bool, is_log_empty: bool) -> bool {
+        (is_announced || !self.hold(Rule::AnnounceGrowth))
+            && (is_log_empty || !self.hold(Rule::CommitEmptyLog))
     }
 }
 

@@ -10,10 +10,11 @@ use crate::format::ids::{BlockNo, VolumeId};
 use crate::format::{Kind, SuperBlock};
 use crate::platform::checksum::{Checksum, all_zero};
 use crate::store::counters::Counters;
-use crate::store::limits::{Block, Format, KEY_BYTES_MAX, LIST_LENGTH_MAX};
+use crate::store::large_only::LargeOnly;
+use crate::store::limits::{Block, Format, KEY_BYTES_MAX, LIST_LENGTH_MAX, SERVES_LARGE};
 use crate::store::protocol::bytes::{Input, Output};
 use crate::store::rules::{Generation, LogName, RootName};
-use crate::store::tree::Link;
+use crate::store::tree::{Link, Retired};
 
 /// Bytes of records in a log block.
 pub(super) const LOG_BYTES: usize = BLOCK_BYTES - HEADER_BYTES - 40;
@@ -41,6 +42,76 @@ pub struct Label {
     pub layout: Layout,
     /// The log is empty, and the map may still have to be written for this layout.
     pub is_closed: bool,
+}
+
+impl Label {
+    fn encode(&self, out: &mut Output<'_>) {
+        let Self { layout, is_closed } = *self;
+        out.u32(layout.version()).u32(layout.pages).u32(layout.zone_pages);
+        out.u32(layout.ring_blocks)
+            .u32(layout.request_bytes)
+            .u64(layout.history_bytes);
+        if layout.format >= Format::Two {
+            let flags = u32::from(is_closed) * CLOSED
+                + u32::from(layout.has_small_caches) * SMALL_CACHES
+                + u32::from(layout.has_seats) * SEATS
+                + u32::from(layout.has_elastic_history) * ELASTIC_HISTORY;
+            out.u32(layout.maps_from).u32(layout.pages_from).u32(flags);
+        }
+        if layout.format == Format::Four {
+            out.u32(layout.key_bytes.into()).u32(layout.list_length.into());
+            layout.retired.encode(out);
+        }
+    }
+
+    fn decode(input: &mut Input<'_>) -> Option<Self> {
+        let format = match input.u32()? {
+            1 => Format::One,
+            2 => Format::Two,
+            3 => Format::Three,
+            4 => Format::Four,
+            _ => return None,
+        };
+        let mut layout = Layout {
+            format,
+            key_bytes: format.key_bytes() as u16,
+            list_length: LIST_LENGTH_MAX as u16,
+            has_elastic_history: false,
+            pages: input.u32()?,
+            zone_pages: input.u32()?,
+            ring_blocks: input.u32()?,
+            request_bytes: input.u32()?,
+            history_bytes: input.u64()?,
+            maps_from: MAPS as u32,
+            pages_from: 0,
+            retired: Retired::NONE,
+            has_small_caches: false,
+            has_seats: false,
+        };
+        let mut is_closed = false;
+        match layout.format {
+            Format::One => layout = layout.with_pages_behind_rings()?,
+            Format::Two | Format::Three | Format::Four => {
+                (layout.maps_from, layout.pages_from) = (input.u32()?, input.u32()?);
+                let flags = input.u32()?;
+                let mut known = CLOSED | SMALL_CACHES | SEATS;
+                if format == Format::Four {
+                    known |= ELASTIC_HISTORY;
+                    layout.has_elastic_history = flags & ELASTIC_HISTORY != 0;
+                    layout.key_bytes = limit(input, KEY_BYTES_MAX, format.key_bytes())?;
+                    layout.list_length = limit(input, LIST_LENGTH_MAX, format.list_length())?;
+                    layout.retired = Retired::decode(input, layout.pages)?;
+                }
+
+                if flags & !known != 0 {
+                    return None;
+                }
+                (is_closed, layout.has_small_caches) = (flags & CLOSED != 0, flags & SMALL_CACHES != 0);
+                layout.has_seats = flags & SEATS != 0;
+            }
+        }
+        layout.is_valid().then_some(Self { layout, is_closed })
+    }
 }
 
 /// The two members of a mirror in a root. They are zero while the store has one device.
@@ -101,20 +172,7 @@ impl Headers {
             .filter(|_| at == OLD_LABEL);
         let (layout, is_closed) = (shown.unwrap_or(label.layout), label.is_closed);
         self.write(block, Kind::StoreLabel, at, |out| {
-            out.u32(layout.version()).u32(layout.pages).u32(layout.zone_pages);
-            out.u32(layout.ring_blocks)
-                .u32(layout.request_bytes)
-                .u64(layout.history_bytes);
-            if layout.format >= Format::Two {
-                let flags = u32::from(is_closed) * CLOSED
-                    + u32::from(layout.has_small_caches) * SMALL_CACHES
-                    + u32::from(layout.has_seats) * SEATS
-                    + u32::from(layout.has_elastic_history) * ELASTIC_HISTORY;
-                out.u32(layout.maps_from).u32(layout.pages_from).u32(flags);
-            }
-            if layout.format == Format::Four {
-                out.u32(layout.key_bytes.into()).u32(layout.list_length.into());
-            }
+            Label { layout, is_closed }.encode(out)
         });
     }
 
@@ -126,51 +184,7 @@ impl Headers {
     }
 
     pub(super) fn read_any_label(&self, bytes: &[u8], at: u64) -> Option<Label> {
-        self.read(bytes, (Kind::StoreLabel, at), |input| {
-            let format = match input.u32()? {
-                1 => Format::One,
-                2 => Format::Two,
-                3 => Format::Three,
-                4 => Format::Four,
-                _ => return None,
-            };
-            let mut layout = Layout {
-                format,
-                key_bytes: format.key_bytes() as u16,
-                list_length: LIST_LENGTH_MAX as u16,
-                has_elastic_history: false,
-                pages: input.u32()?,
-                zone_pages: input.u32()?,
-                ring_blocks: input.u32()?,
-                request_bytes: input.u32()?,
-                history_bytes: input.u64()?,
-                maps_from: MAPS as u32,
-                pages_from: 0,
-                has_small_caches: false,
-                has_seats: false,
-            };
-            let mut is_closed = false;
-            match layout.format {
-                Format::One => layout = layout.with_pages_behind_rings()?,
-                Format::Two | Format::Three | Format::Four => {
-                    (layout.maps_from, layout.pages_from) = (input.u32()?, input.u32()?);
-                    let flags = input.u32()?;
-                    let mut known = CLOSED | SMALL_CACHES | SEATS;
-                    if format == Format::Four {
-                        known |= ELASTIC_HISTORY;
-                        layout.has_elastic_history = flags & ELASTIC_HISTORY != 0;
-                        layout.key_bytes = limit(input, KEY_BYTES_MAX, format.key_bytes())?;
-                        layout.list_length = limit(input, LIST_LENGTH_MAX, format.list_length())?;
-                    }
-                    if flags & !known != 0 {
-                        return None;
-                    }
-                    (is_closed, layout.has_small_caches) = (flags & CLOSED != 0, flags & SMALL_CACHES != 0);
-                    layout.has_seats = flags & SEATS != 0;
-                }
-            }
-            layout.is_valid().then_some(Label { layout, is_closed })
-        })
+        self.read(bytes, (Kind::StoreLabel, at), Label::decode)
     }
 
     /// Two leaders that write the same number write the same bytes. So the late marker of one does
@@ -210,6 +224,10 @@ impl Headers {
                 .u64(last_lease)
                 .u32(root.damaged);
             out.u64(private_version).u8(is_guarded.into());
+            if SERVES_LARGE {
+                write_layout(out, root.layout.get());
+                write_layout(out, root.planned.get());
+            }
         });
     }
 
@@ -236,10 +254,16 @@ impl Headers {
                 },
                 has_mirror: !all_zero(input.bytes(MEMBERS_BYTES)?),
                 damaged: 0,
+                layout: LargeOnly::NONE,
+                planned: LargeOnly::NONE,
             };
             (root.counters.clock, root.counters.last_lease) = (counter(input)?, counter(input)?);
             root.damaged = input.u32()?;
             (root.counters.private_version, root.counters.is_guarded) = (counter(input)?, input.flag()?);
+            if SERVES_LARGE {
+                root.layout = read_layout(input)?;
+                root.planned = read_layout(input)?;
+            }
             Some(root)
         })
     }
@@ -268,6 +292,24 @@ fn limit(input: &mut Input<'_>, low: usize, high: usize) -> Option<u16> {
     (low as u32..=high as u32)
         .contains(&limit)
         .then_some(limit as u16)
+}
+
+fn write_layout(out: &mut Output<'_>, layout: Option<&Layout>) {
+    out.u8(layout.is_some().into());
+    if let Some(&layout) = layout {
+        let is_closed = false;
+        Label { layout, is_closed }.encode(out);
+    }
+}
+
+fn read_layout(input: &mut Input<'_>) -> Option<LargeOnly<Layout>> {
+    let mut found = LargeOnly::NONE;
+    if input.flag()? {
+        let label: Label =
+            Label::decode(input).filter(|label| label.layout.is_large() && !label.is_closed)?;
+        found.set(Some(label.layout));
+    }
+    Some(found)
 }
 
 pub(super) fn counter(input: &mut Input<'_>) -> Option<u64> {
@@ -311,6 +353,10 @@ pub struct Root {
     /// The place of a page that a leader has found damaged, or 0. Always 0 in format 1.
     /// See also [`UNDER_REPAIR`](Self::UNDER_REPAIR).
     pub damaged: u32,
+    /// Overrides the label, from the announcement of an online growth on (G3).
+    pub(super) layout: LargeOnly<Layout>,
+    /// The layout of a growth that is announced, and not committed yet (G1).
+    pub(super) planned: LargeOnly<Layout>,
 }
 
 impl Root {
@@ -320,6 +366,12 @@ impl Root {
 
     /// The term in the intent of an unfinished factory reset. No election has it.
     pub const RESET_TERM: u64 = u64::MAX;
+
+    /// Lets the label decide the layout again, and drops an unfinished growth. No earlier write may
+    /// be able to land.
+    pub const fn forget_growth(&mut self) {
+        (self.layout, self.planned) = (LargeOnly::NONE, LargeOnly::NONE);
+    }
 }
 
 /// A block of the log. Records run from one block into the next.

@@ -137,6 +137,8 @@ impl Disk<'_> {
             log_until: self.log.state.end,
             counters: *counters,
             has_mirror: false,
+            layout: self.checkpoint.root.layout,
+            planned: self.checkpoint.root.planned,
             damaged: self.checkpoint.damaged,
         };
     }

@@ -1,5 +1,6 @@
 //! Where the parts of a store lie. Blocks count from the first block of the store.
 
+mod growth;
 mod large;
 
 use super::blocks::{LOG_BYTES, MAP_BYTES};
@@ -11,7 +12,7 @@ use crate::store::limits::{
     cache_pages_for,
 };
 use crate::store::rules::{SLOTS, TURNS};
-use crate::store::tree::map_bytes;
+use crate::store::tree::{Retired, map_bytes};
 
 /// Copies of the label, and of each root.
 pub(super) const COPIES: u64 = 2;
@@ -79,7 +80,7 @@ impl Scale {
     }
 }
 
-/// The size and the limits of a store. Only an offline tool changes them.
+/// The size and the limits of a store. Only a growth or an upgrade changes them.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Layout {
     pub(in crate::store) format: Format,
@@ -104,6 +105,7 @@ pub struct Layout {
     pub(super) maps_from: u32,
     /// The block of place 0.
     pub(super) pages_from: u32,
+    pub(super) retired: Retired,
 }
 
 impl Layout {
@@ -191,6 +193,7 @@ impl Layout {
             history_bytes: 0,
             maps_from: MAPS as u32,
             pages_from: 0,
+            retired: Retired::NONE,
         };
         let ring_blocks = clamp(share, 0, scale.ring_blocks as u64);
         layout.ring_blocks = clamp(ring_blocks, layout.ring_blocks_min() as u64, u64::MAX) as u32;
@@ -219,36 +222,6 @@ impl Layout {
             Format::Four => self.has_elastic_history,
             _ => self.history_bytes == self.default_history_bytes(),
         }
-    }
-
-    /// This store in more blocks, with the zone, the ring and the longest request of `like`. Each
-    /// page knows its block, so the pages stay, and the maps and rings move behind them. `None` if
-    /// that gives no more room.
-    pub(super) fn grown(&self, blocks: u64, like: &Self) -> Option<Self> {
-        // The map stands in for a damaged inner page, so no damage may reach both.
-        let gap = if self.has_parted_copies() {
-            DAMAGE_BLOCKS
-        } else {
-            0
-        };
-        let left = blocks.checked_sub(u64::from(self.pages_from) + gap)?;
-        let mut grown = Self {
-            pages: left.min(PAGES_LIMIT.into()) as u32,
-            maps_from: 0,
-            pages_from: self.pages_from,
-            has_seats: self.has_seats,
-            key_bytes: self.key_bytes,
-            list_length: self.list_length,
-            has_elastic_history: self.has_elastic_history,
-            ..like.in_format(self.format)
-        };
-        grown.pages = left.checked_sub(grown.rings_end())?.min(PAGES_LIMIT.into()) as u32;
-        grown.maps_from = grown.pages_from.checked_add(grown.pages + gap as u32)?;
-        grown.history_bytes = match self.has_default_history() {
-            true => grown.default_history_bytes(),
-            false => self.history_bytes,
-        };
-        (grown.is_valid() && grown.pages >= self.pages && grown.room() > self.room()).then_some(grown)
     }
 
     /// The same layout with a fixed size of the history.
@@ -444,7 +417,7 @@ impl Layout {
     /// next checkpoint frees.
     pub(in crate::store) const fn room(&self) -> u32 {
         self.pages
-            .saturating_sub((TURNS as u32 + 1) * self.zone_pages + self.first_place())
+            .saturating_sub((TURNS as u32 + 1) * self.zone_pages + self.first_place() + self.retired.places())
     }
 
     /// Above this many pages, puts are refused. Deletions need the rest for their history.

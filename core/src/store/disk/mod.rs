@@ -4,6 +4,7 @@
 //! - `opening`, `recovery`, `replay`: how a generation begins.
 //! - `root_scan`, `log_scan`: which root and which log count, also for the offline tools.
 //! - `log`, `checkpoint`: how changes become durable.
+//! - `growth`: the writes of an online growth.
 //! - `looks`: how a generation learns of its successor.
 //! - `seat`, `seat_steps`: the blocks and the further steps of a store without a fence.
 //! - `reader`: reads for the recovery.
@@ -13,6 +14,7 @@
 
 mod blocks;
 mod checkpoint;
+mod growth;
 mod head;
 mod layout;
 mod log;
@@ -87,6 +89,9 @@ impl Context {
 
 /// The tag of the transfers of a [`Probe`] or a [`Reset`].
 pub(super) const MAINTENANCE_TAG: u8 = u8::MAX;
+
+/// The tag of the transfers of an online growth.
+pub(super) const GROWTH_TAG: u8 = MAINTENANCE_TAG - 1;
 
 /// The purpose of a transfer. Lower tags are reads of pages.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -168,7 +168,7 @@ impl Opening {
             if let Some(label @ Some(_)) = label {
                 let layout = label
                     .map(|label| label.layout)
-                    .filter(|layout| layout.blocks() <= self.site.blocks)
+                    .filter(|layout| layout.fits(self.site.blocks))
                     .filter(|layout| layout.has_seats == self.seat.is_some());
                 self.is_closed |= label.is_some_and(|label| label.is_closed);
                 self.layout = self.layout.or(layout).filter(|_| !self.is_closed);

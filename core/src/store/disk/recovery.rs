@@ -33,6 +33,8 @@ pub(super) enum Stage {
         is_issued: bool,
     },
     Roots,
+    /// The newest root names another layout, which needs other memory (G3).
+    OtherLayout,
     /// Only with a seat: waits for this look (F4).
     LookBeforeCopy(Doubt),
     /// Only with a seat: writes this copy of the newest root again (F1).
@@ -78,6 +80,14 @@ impl Recovery {
             reader: BlockReader::default(),
             roots: RootScan::NEW,
             stuck: None,
+        }
+    }
+
+    /// The recovery of a generation whose marker is durable already.
+    pub(in crate::store) fn after_marker() -> Self {
+        Self {
+            stage: Stage::Roots,
+            ..Self::new(None)
         }
     }
 
@@ -276,6 +286,10 @@ impl Disk<'_> {
             self.get_stuck_before_copy(ROOTS);
             return None;
         };
+        if self.context.other_layout(&root).is_some() {
+            self.recovery.stage = Stage::OtherLayout;
+            return None;
+        }
         // A stuck leader has answered from the tree of its first try.
         if ![root.tree, Link::default()].contains(self.tree.root) && !self.tree.cache.forget_tree() {
             self.recovery.stage = self.recovery.read_roots();

@@ -54,7 +54,10 @@ impl Disk<'_> {
     /// Whether this generation has its turn (S1), and a free slot for its next root (S4).
     pub(in crate::store) fn may_reset(&self) -> bool {
         let has_turn = self.recovery.stuck.is_some()
-            || !matches!(self.recovery.stage, Stage::Marker { .. } | Stage::Roots);
+            || !matches!(
+                self.recovery.stage,
+                Stage::Marker { .. } | Stage::Roots | Stage::OtherLayout
+            );
         has_turn && self.checkpoint.is_settled()
     }
 
@@ -76,15 +79,20 @@ impl Disk<'_> {
         let store = NewStore {
             headers,
             layout,
-            reserved_blocks,
+            reserved_blocks: if layout.is_large() {
+                reserved_blocks.max(layout.blocks())
+            } else {
+                reserved_blocks
+            },
         };
-        let root = store.root(
+        let mut root = store.root(
             RootName {
                 generation,
                 seq: self.checkpoint.root.name.seq + 2,
             },
             counters,
         );
+        root.layout = self.checkpoint.root.layout;
         Reset {
             step: Step::Intent(0),
             issued: None,

@@ -74,7 +74,7 @@ impl Codec {
     /// A store with this layout, if it fits into its volume.
     pub fn of_layout(state: &SuperBlock, checksum: Checksum, layout: Layout) -> Option<Self> {
         let reserved_blocks = state.geometry.reserved_blocks;
-        (layout.blocks() <= reserved_blocks).then_some(Self {
+        layout.fits(reserved_blocks).then_some(Self {
             headers: Headers::of(state, checksum),
             layout,
             reserved_blocks,
@@ -119,6 +119,33 @@ impl Codec {
         })
     }
 
+    /// The same store with the layout that its newest root names, if it names one (G3).
+    ///
+    /// # Errors
+    /// Those of `read`.
+    pub fn following_roots<B: AsRef<[u8]>, E>(
+        mut self,
+        mut read: impl FnMut(u64) -> Result<B, E>,
+    ) -> Result<Self, E> {
+        if self.layout.is_large() {
+            let newest: Option<Root> = self.scan_roots(&mut read)?.newest;
+            let named: Option<Layout> = newest.and_then(|root| self.context(0).other_layout(&root));
+            self.layout = named.unwrap_or(self.layout);
+        }
+        Ok(self)
+    }
+
+    fn scan_roots<B: AsRef<[u8]>, E>(
+        &self,
+        mut read: impl FnMut(u64) -> Result<B, E>,
+    ) -> Result<RootScan, E> {
+        let (context, mut roots) = (self.context(0), RootScan::NEW);
+        while let (at, 1..) = roots.next_read(&context) {
+            roots.take(&context, at, read(at)?.as_ref());
+        }
+        Ok(roots)
+    }
+
     /// The blocks of all copies of the label.
     pub fn label_blocks(&self) -> impl Iterator<Item = u64> + use<> {
         self.layout.labels()
@@ -151,10 +178,7 @@ impl Codec {
         number: u64,
         mut read: impl FnMut(u64) -> Result<B, E>,
     ) -> Result<Option<(Root, Option<LostRoot>)>, E> {
-        let (context, mut roots) = (self.context(number), RootScan::NEW);
-        while let (at, 1..) = roots.next_read(&context) {
-            roots.take(&context, at, read(at)?.as_ref());
-        }
+        let (context, roots) = (self.context(number), self.scan_roots(&mut read)?);
         let (Some(newest), mut losses) = (roots.newest, LossScan::new(&roots)) else {
             return Ok(None);
         };

@@ -195,6 +195,7 @@ impl<M: StoreMemory> Backend for Maintained<M> {
 
     fn expect_late_writes(&mut self, until: Instant) {
         self.quiet_at = until;
+        self.store.expect_late_writes(until);
     }
 
     fn has_seat(&self) -> bool {
@@ -272,7 +273,11 @@ impl<M: StoreMemory> Backend for Maintained<M> {
     }
 
     fn take_restart(&mut self) -> bool {
-        core::mem::take(&mut self.needs_restart)
+        core::mem::take(&mut self.needs_restart) | self.store.take_restart()
+    }
+
+    fn grown_blocks(&self) -> u64 {
+        self.store.grown_blocks()
     }
 
     fn accepts(&self, frame: &[u8]) -> bool {

@@ -152,6 +152,7 @@ impl Run {
                 space: SpaceState::new(
                     context.layout.first_place()..context.layout.pages,
                     context.layout.zone_pages,
+                    context.retired(),
                 ),
             },
             log: LogState::default(),
@@ -251,6 +252,10 @@ impl Run {
     pub(super) fn room(&self) -> Option<(u64, u64)> {
         let used_bytes = u64::from(self.tree.space.used) * BLOCK_BYTES as u64;
         (self.work.mode != Mode::Recovering).then_some((used_bytes, self.context.layout.capacity_bytes()))
+    }
+
+    pub(super) const fn context(&self) -> &Context {
+        &self.context
     }
 
     pub(super) const fn refusals(&self) -> u64 {
@@ -436,11 +441,16 @@ impl Parts<'_> {
         });
     }
 
-    fn checkpoint_if_due(&mut self) -> bool {
-        let log_from = match &self.work.job {
+    /// The log block in which the first record begins that is not wholly in the tree.
+    pub(super) fn log_from(&self) -> u64 {
+        match &self.work.job {
             Job::Log(record, _) | Job::Apply(record, _) => record.begins,
             Job::None | Job::Decide(_) => self.disk.log_position(),
-        };
+        }
+    }
+
+    fn checkpoint_if_due(&mut self) -> bool {
+        let log_from = self.log_from();
         let is_due = !matches!(self.work.mode, Mode::Stuck(_))
             && (self.is_log_old(log_from) || self.disk.is_checkpoint_due(log_from));
         if is_due {

@@ -2,7 +2,7 @@
 
 use super::calls::Queue;
 use super::execute::Job;
-use super::{Mode, Parts};
+use super::{Closing, Mode, Parts};
 use crate::format::ids::Rid;
 use crate::platform::time::Instant;
 use crate::server::stream::IsMounted;
@@ -61,6 +61,10 @@ impl Parts<'_> {
         self.calls.move_all(Queue::CaughtUp, Queue::Ready);
         self.work.chores.look_for_gone_mounts();
         self.work.chores.look_at_leases_by(self.work.times.now);
+    }
+
+    pub(in crate::store) fn is_serving(&self) -> bool {
+        self.work.mode == Mode::Serving && self.work.closing == Closing::No
     }
 
     /// The revision, or the block at which the store is stuck. `None` during the recovery.

@@ -19,6 +19,7 @@ mod hints;
 mod pack;
 mod page;
 mod prune;
+mod retired;
 mod space;
 pub(super) mod tools;
 
@@ -28,7 +29,8 @@ pub(super) use hints::Hint;
 pub(super) use pack::Packer;
 pub(super) use page::{Link, Page, ROOM, ROW_BYTES_MAX, RowTest, row_bytes};
 pub(super) use prune::Walk;
-pub(super) use space::{End, Space, SpaceState, map_bytes};
+pub(super) use retired::Retired;
+pub(super) use space::{End, Space, SpaceState, grown_map_byte, map_bytes};
 
 use super::limits::{DEPTH_LIMIT, DEPTH_MAX, ROW_KEY_BYTES_MAX};
 

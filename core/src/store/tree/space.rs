@@ -4,6 +4,7 @@
 //! turn may write. One bit for each place follows. It is set if the tree or a zone has the place.
 //! Place 0 is never used, and stands for an empty entry of a zone.
 
+use super::Retired;
 use crate::store::rules::TURNS;
 
 const ENTRY_BYTES: usize = 4;
@@ -11,6 +12,17 @@ const ENTRY_BYTES: usize = 4;
 /// Bytes of the map of a store.
 pub(in crate::store) const fn map_bytes(pages: u32, zone_pages: u32) -> usize {
     TURNS as usize * zone_pages as usize * ENTRY_BYTES + pages.div_ceil(8) as usize
+}
+
+/// A byte of `map` as it stands in the map of a grown store, whose zones have `new` places instead of
+/// `old`. The added entries are empty, and the added places are free.
+pub(in crate::store) fn grown_map_byte(map: &[u8], [old, new]: [u32; 2], index: usize) -> u8 {
+    let [old_zone, new_zone] = [old, new].map(|places| places as usize * ENTRY_BYTES);
+    let source: Option<usize> = match index.checked_sub(map_bytes(0, new)) {
+        Some(in_bits) => Some(map_bytes(0, old) + in_bits),
+        None => (index % new_zone < old_zone).then(|| index / new_zone * old_zone + index % new_zone),
+    };
+    source.and_then(|source| map.get(source).copied()).unwrap_or(0)
 }
 
 /// An end of the zone. History is freed in the order in which it was written. Its pages come from
@@ -27,6 +39,7 @@ pub(in crate::store) struct SpaceState {
     first: u32,
     pages: u32,
     zone_pages: u32,
+    retired: Retired,
     /// The entries of the own zone that are not used yet.
     left: core::ops::Range<usize>,
     /// Where the search for free places goes on.
@@ -40,11 +53,16 @@ pub(in crate::store) struct SpaceState {
 }
 
 impl SpaceState {
-    pub(in crate::store) const fn new(places: core::ops::Range<u32>, zone_pages: u32) -> Self {
+    pub(in crate::store) const fn new(
+        places: core::ops::Range<u32>,
+        zone_pages: u32,
+        retired: Retired,
+    ) -> Self {
         Self {
             first: places.start,
             pages: places.end,
             zone_pages,
+            retired,
             left: 0..0,
             cursor: 0,
             used: 0,
@@ -134,7 +152,7 @@ impl Space<'_> {
             self.state.zone_pages as usize,
             self.state.cursor,
         );
-        let places = self.state.first..pages;
+        let (places, retired) = (self.state.first..pages, self.state.retired);
         let (zones, bits) = self.split();
         let zone = &mut zones[turn as usize * size..][..size];
         let mut filled = 0;
@@ -149,7 +167,7 @@ impl Space<'_> {
         while filled < size && unseen > 0 {
             let (byte, bit) = (&mut bits[cursor as usize / 8], 1 << (cursor % 8));
             let step = if *byte == u8::MAX { 8 - cursor % 8 } else { 1 };
-            if *byte & bit == 0 && cursor >= places.start {
+            if *byte & bit == 0 && cursor >= places.start && !retired.contains(cursor) {
                 *byte |= bit;
                 zone[filled] = cursor.to_le_bytes();
                 filled += 1;

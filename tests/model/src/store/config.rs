@@ -87,6 +87,8 @@ pub struct Config {
     pub requests: u8,
     /// Checkpoints, besides the first root of each generation.
     pub checkpoints: u8,
+    /// Online growths that begin. Their two roots do not count as checkpoints.
+    pub growths: u8,
     /// Blocks in each ring: 2 or 3.
     pub ring: u8,
     /// Blocks that land late, whole or torn. Any number may be lost. With seats, each write of a
@@ -120,6 +122,7 @@ pub(super) const fn world(leaders: u8, requests: u8, checkpoints: u8, late: u8) 
         fleeting: 0,
         requests,
         checkpoints,
+        growths: 0,
         ring: 2,
         late,
         split: &[Kind::Log],
@@ -168,6 +171,11 @@ impl Config {
 
     pub(super) const fn losing_writes(mut self, writes: u8) -> Self {
         self.lost_writes = writes;
+        self
+    }
+
+    pub(super) const fn growing(mut self, growths: u8) -> Self {
+        self.growths = growths;
         self
     }
 

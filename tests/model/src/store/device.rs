@@ -7,6 +7,7 @@ use std::ops::Range;
 use ostrakon_core::store::rules::{Generation, LogName, Marker, Markers, RootName, SLOTS, TURNS};
 
 use super::config::Host;
+use super::growth::Shape;
 use super::search::hash;
 
 /// Blocks in the longest ring.
@@ -20,6 +21,13 @@ const MAPS: usize = ROOTS + (TURNS * SLOTS) as usize;
 const RINGS: usize = MAPS + (TURNS * SLOTS) as usize;
 const PAGES: usize = RINGS + TURNS as usize * RING_MAX;
 const BLOCKS: usize = PAGES + PLACES as usize;
+
+/// Each layout has its maps and rings in an area of its own.
+pub(super) const LAYOUTS: u8 = 3;
+const AREA_BLOCKS: usize = PAGES - MAPS;
+
+/// Only a store that grows has further blocks: one place within each area, and then the later areas.
+const LATER_AREAS: usize = BLOCKS + LAYOUTS as usize;
 
 /// The requests that were carried out, in order: up to five octal digits.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
@@ -92,6 +100,7 @@ pub(super) struct Root {
     pub(super) tree: Link,
     pub(super) log_from: u8,
     pub(super) log_until: u8,
+    pub(super) shape: Shape,
 }
 
 /// The place in the zone of each turn. A place is free if neither a zone nor the tree has it.
@@ -180,8 +189,28 @@ impl At {
         (0..BLOCKS as u8).map(Self)
     }
 
-    pub(super) const fn kind(self) -> Option<Kind> {
+    /// This block of a map or a ring, in the area of a layout.
+    pub(super) const fn in_area(self, layout: u8) -> Self {
+        match layout {
+            0 => self,
+            _ => Self(self.0 + (LATER_AREAS - MAPS) as u8 + (layout - 1) * AREA_BLOCKS as u8),
+        }
+    }
+
+    /// The layout whose area has this block, and the same block in the first layout.
+    const fn area(self) -> (Option<u8>, usize) {
         match self.0 as usize {
+            at @ MAPS..PAGES => (Some(0), at),
+            at @ LATER_AREAS.. => (
+                Some(1 + ((at - LATER_AREAS) / AREA_BLOCKS) as u8),
+                MAPS + (at - LATER_AREAS) % AREA_BLOCKS,
+            ),
+            at => (None, at),
+        }
+    }
+
+    pub(super) const fn kind(self) -> Option<Kind> {
+        match self.area().1 {
             ..ROOTS => Some(Kind::Marker),
             ROOTS..MAPS => Some(Kind::Root),
             RINGS..PAGES => Some(Kind::Log),
@@ -221,14 +250,18 @@ impl At {
 
 impl fmt::Debug for At {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (kind, index, per_turn) = match usize::from(self.0) {
+        let (kind, index, per_turn) = match self.area().1 {
             at @ ..ROOTS => return write!(out, "the marker of turn {at}"),
             at @ ROOTS..MAPS => ("root", at - ROOTS, SLOTS as usize),
             at @ MAPS..RINGS => ("map", at - MAPS, SLOTS as usize),
             at @ RINGS..PAGES => ("log block", at - RINGS, RING_MAX),
             at => return write!(out, "page {}", at - PAGES),
         };
-        write!(out, "{kind} {} of turn {}", index % per_turn, index / per_turn)
+        write!(out, "{kind} {} of turn {}", index % per_turn, index / per_turn)?;
+        match self.area().0 {
+            Some(layout @ 1..) => write!(out, " in layout {layout}"),
+            _ => Ok(()),
+        }
     }
 }
 
@@ -236,6 +269,8 @@ impl fmt::Debug for At {
 #[derive(Clone, Debug)]
 pub(super) struct Device {
     blocks: [[Block; 2]; BLOCKS],
+    /// The blocks behind these, as far as any was written.
+    further: Vec<[Block; 2]>,
     /// A hash of the blocks, which each write updates. Most steps write nothing.
     digest: u64,
 }
@@ -256,7 +291,11 @@ impl Device {
     /// An empty store, as `NewStore` lays it out. `host` gives the name in the marker of a turn.
     pub(super) fn new(host: impl Fn(u8) -> Option<Host>) -> Self {
         let (blocks, mut root) = ([[Block::Invalid; 2]; BLOCKS], Root::default());
-        let mut device = Self { blocks, digest: 0 };
+        let mut device = Self {
+            blocks,
+            further: Vec::new(),
+            digest: 0,
+        };
         root.tree.place = 1;
         let markers = (0..TURNS as u8).map(|turn| (At::marker(turn), Block::Marker(0, host(turn))));
         for (at, block) in markers.chain([
@@ -270,12 +309,15 @@ impl Device {
     }
 
     /// The first copy.
-    pub(super) const fn read(&self, at: At) -> Block {
-        self.blocks[at.0 as usize][0]
+    pub(super) fn read(&self, at: At) -> Block {
+        self.copies(at)[0]
     }
 
-    pub(super) const fn copies(&self, at: At) -> &[Block; 2] {
-        &self.blocks[at.0 as usize]
+    pub(super) fn copies(&self, at: At) -> &[Block; 2] {
+        match usize::from(at.0).checked_sub(BLOCKS) {
+            None => &self.blocks[usize::from(at.0)],
+            Some(index) => self.further.get(index).unwrap_or(&[Block::Invalid; 2]),
+        }
     }
 
     pub(super) fn write(&mut self, write: Write) {
@@ -288,7 +330,20 @@ impl Device {
     }
 
     fn change(&mut self, Write { at, copies, .. }: Write, change: impl Fn(Block) -> Block) {
-        let pair = &mut self.blocks[at.0 as usize];
+        // A page within an area may be in any of its blocks.
+        if let Some(page) = at.area().0.map(|layout| At::page(PLACES + layout))
+            && self.read(page) != Block::Invalid
+        {
+            self.write(Write::new(page, Block::Invalid));
+        }
+        let pair = match usize::from(at.0).checked_sub(BLOCKS) {
+            None => &mut self.blocks[usize::from(at.0)],
+            Some(index) => {
+                self.further
+                    .resize(self.further.len().max(index + 1), [Block::Invalid; 2]);
+                &mut self.further[index]
+            }
+        };
         self.digest ^= hash::<32>(&(at, &*pair));
         for block in &mut pair[copies.indices()] {
             *block = change(*block);
@@ -296,7 +351,7 @@ impl Device {
         self.digest ^= hash::<32>(&(at, &*pair));
     }
 
-    pub(super) const fn marker(&self, generation: u8) -> Option<u8> {
+    pub(super) fn marker(&self, generation: u8) -> Option<u8> {
         match self.read(At::marker(generation)) {
             Block::Marker(number, _) => Some(number),
             _ => None,
@@ -327,10 +382,10 @@ impl Device {
         })
     }
 
-    /// The names of all valid maps.
-    pub(super) fn maps(&self) -> impl Iterator<Item = Name> {
-        self.blocks[MAPS..RINGS]
-            .iter()
+    /// The names of all valid maps of a layout.
+    pub(super) fn maps(&self, layout: u8) -> impl Iterator<Item = Name> {
+        (MAPS as u8..RINGS as u8)
+            .map(move |at| self.copies(At(at).in_area(layout)))
             .filter_map(|[block, _]| match block {
                 Block::Map(name, _) => Some(*name),
                 _ => None,

@@ -29,6 +29,8 @@ pub(super) enum Stage {
     FirstRoot,
     Replay,
     Serving,
+    /// Writes the map and the root of a new layout, and does no more.
+    Committing,
     // The further stages occur only with seats.
     LookBeforeCopy,
     CompleteRoot,
@@ -77,12 +79,12 @@ pub(super) struct Leader {
     /// generation of another root.
     pub(super) root_copies: u8,
     pub(super) fallback: Option<u8>,
-    zones: Zones,
+    pub(super) zones: Zones,
     pub(super) tree: Link,
     /// The content of the tree in the cache.
     pub(super) history: History,
     /// Numbers of log blocks: needed from, durable below, applied below, and existing below.
-    from: u8,
+    pub(super) from: u8,
     pub(super) durable: u8,
     applied: u8,
     pub(super) end: u8,
@@ -153,6 +155,7 @@ impl Leader {
             | Stage::CompleteRoot
             | Stage::Serving
             | Stage::HandedOver
+            | Stage::Committing
             | Stage::Stopped => false,
             Stage::FirstRoot => {
                 self.durable == self.end && config.rules.may_serve(self.checkpoint == Checkpoint::Settled)
@@ -229,12 +232,13 @@ impl Leader {
             log_copies(config, device, self.old_log(config, count))
                 .any(|(name, ..)| config.rules.continues_log(expected, name.of_log()))
         };
-        device.maps().filter(is_heir).any(|heir| {
+        device.maps(self.layout(config)).filter(is_heir).any(|heir| {
             let copied = (self.root.log_from..)
                 .take(config.ring.into())
                 .take_while(is_in_log)
                 .count() as u8;
-            let at = At::log(config.rules.turn(heir.generation.into()), copied % config.ring);
+            let at = At::log(config.rules.turn(heir.generation.into()), copied % config.ring)
+                .in_area(self.layout(config));
             let shows = |block: &Block| {
                 matches!(block, Block::Log { name, has_root: true, .. }
                     if config.rules.has_served(heir.writer(), copied.into(), name.of_log()))
@@ -245,12 +249,13 @@ impl Leader {
 
     fn take_map(&mut self, config: &Config, device: &Device) -> Result<(), Violation> {
         let ((turn, slot), root) = (self.root_slot(config), self.root.name);
-        if (device.maps()).any(|map| map.generation > root.generation && map.count >= root.count + 2)
+        if (device.maps(self.layout(config)))
+            .any(|map| map.generation > root.generation && map.count >= root.count + 2)
             || self.has_heir_served(config, device)
         {
             return Err(Violation::NoRoot);
         }
-        self.zones = match device.read(At::map(turn, slot)) {
+        self.zones = match device.read(At::map(turn, slot).in_area(self.layout(config))) {
             Block::Map(name, _) if name != self.root.name => return Err(Violation::NoMap),
             Block::Map(_, zones) if config.rules.hold(Rule::KeepZones) => zones,
             Block::Map(..) => Zones::default(),
@@ -261,7 +266,7 @@ impl Leader {
     }
 
     fn old_log(&self, config: &Config, number: u8) -> At {
-        At::log(self.root_slot(config).0, number % config.ring)
+        At::log(self.root_slot(config).0, number % config.ring).in_area(self.layout(config))
     }
 
     fn take_log(&mut self, config: &Config, device: &Device, count: u8) {
@@ -313,7 +318,7 @@ impl Leader {
     }
 
     fn replay_block(&mut self, config: &Config, device: &Device) -> Result<(), Violation> {
-        let at = At::log(self.turn(config), self.applied % config.ring);
+        let at = At::log(self.turn(config), self.applied % config.ring).in_area(self.layout(config));
         let found = log_copies(config, device, at).find(|(name, ..)| *name == self.name(self.applied));
         let (.., record) = found.ok_or(Violation::LogEndsEarly)?;
         self.apply(config, replay(self.history, record)?);
@@ -350,7 +355,9 @@ impl Leader {
 
     /// The `log_from` of each checkpoint that may begin. The last block may still be open.
     pub(super) fn cuts(&self) -> impl Iterator<Item = u8> {
-        let is_due = self.checkpoint == Checkpoint::Settled && self.applied > self.from;
+        let is_due = self.checkpoint == Checkpoint::Settled
+            && self.applied > self.from
+            && self.stage != Stage::Committing;
         let first = self.applied.saturating_sub((self.durable < self.end).into());
         (first..=self.applied).filter(move |_| is_due)
     }
@@ -363,7 +370,13 @@ impl Leader {
         );
         if self.zones[turn] == 0 {
             let is_free = |place: &u8| *place != self.tree.place && !self.zones.contains(place);
-            self.zones[turn] = (1..PLACES).find(is_free).expect("a place for each zone");
+            self.zones[turn] = self
+                .root
+                .shape
+                .added_places(config)
+                .chain(1..PLACES)
+                .find(is_free)
+                .expect("a place for each zone");
         }
         self.checkpoint = Checkpoint::Pages(page, self.zones);
         self.root = Root {
@@ -371,6 +384,7 @@ impl Leader {
             tree: self.tree,
             log_from,
             log_until: self.end,
+            shape: self.root.shape,
         };
     }
 
@@ -390,7 +404,10 @@ impl Leader {
                 has_root: self.stage == Stage::Serving,
                 record: self.buffer[usize::from(number % config.ring)],
             };
-            let write = Write::new(At::log(self.turn(config), number % config.ring), block);
+            let write = Write::new(
+                At::log(self.turn(config), number % config.ring).in_area(self.layout(config)),
+                block,
+            );
             match config.rules.hold(Rule::BothLogCopies) {
                 true => write,
                 false => write.only(Copies::First),
@@ -405,7 +422,10 @@ impl Leader {
         };
         let ((turn, slot), tree) = (self.root_slot(config), self.root.tree);
         let page = page.map(|page| Write::new(At::page(tree.place), Block::Page(tree.birth, page)));
-        let map = Write::new(At::map(turn, slot), Block::Map(self.root.name, zones));
+        let map = Write::new(
+            At::map(turn, slot).in_area(self.root.shape.layout),
+            Block::Map(self.root.name, zones),
+        );
         page.into_iter().chain([map]).collect()
     }
 

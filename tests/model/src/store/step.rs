@@ -19,6 +19,8 @@ pub(super) enum Act {
     Flushes,
     CarriesOut(u8),
     BeginsCheckpoint,
+    Announces(u8),
+    BeginsCommit(u8),
     /// The look confirms this many requests, if it confirms an answer.
     Looks(Option<u8>),
     ReportsPage,
@@ -52,6 +54,8 @@ impl fmt::Display for Step {
             Act::Flushes => write!(out, "flushes"),
             Act::CarriesOut(request) => write!(out, "carries out request {request}"),
             Act::BeginsCheckpoint => write!(out, "begins a checkpoint"),
+            Act::Announces(layout) => write!(out, "begins the checkpoint that announces layout {layout}"),
+            Act::BeginsCommit(layout) => write!(out, "begins to commit layout {layout}"),
             Act::Looks(None) => write!(out, "looks"),
             Act::Looks(Some(requests)) => write!(out, "looks, and answers with {requests} requests"),
             Act::ReportsPage => write!(out, "reads its page, and reports damage"),

@@ -42,6 +42,7 @@ pub(super) struct State {
     pub(super) terms: u8,
     requests: u8,
     checkpoints: u8,
+    pub(super) growths: u8,
     pub(super) landings: u8,
     damaged: u8,
     lost_writes: u8,
@@ -62,6 +63,7 @@ impl Model for Config {
             terms: 0,
             requests: 0,
             checkpoints: 0,
+            growths: 0,
             landings: 0,
             damaged: 0,
             lost_writes: 0,
@@ -103,6 +105,7 @@ impl Model for Config {
             world.looks(index, leader);
             if index == 0 || self.seats.is_some() || self.predecessor != Predecessor::Thawed {
                 world.requests(index, leader);
+                world.growths(index, leader);
                 world.writes(index, leader);
             }
         }
@@ -199,7 +202,7 @@ impl World<'_> {
         self.out.push((step, Ok(next)));
     }
 
-    fn act(&mut self, index: usize, act: Act, change: impl FnOnce(&mut State, &mut Leader)) {
+    pub(super) fn act(&mut self, index: usize, act: Act, change: impl FnOnce(&mut State, &mut Leader)) {
         let mut leader = self.state.leaders[index].expect("the leader runs");
         self.step(Step(leader.id(), act), |state| {
             change(state, &mut leader);
@@ -216,7 +219,10 @@ impl World<'_> {
         let runs_on = |leader: &Leader| match config.predecessor {
             Predecessor::Dead => false,
             Predecessor::Thawed | Predecessor::Unfenced => {
-                matches!(leader.stage, Stage::FirstRoot | Stage::Replay | Stage::Serving)
+                matches!(
+                    leader.stage,
+                    Stage::FirstRoot | Stage::Replay | Stage::Serving | Stage::Committing
+                )
             }
             Predecessor::UnfencedFromRoots => !matches!(
                 leader.stage,

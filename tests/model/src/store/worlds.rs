@@ -117,6 +117,8 @@ const LARGE: &[(&str, Config)] = &[
         "a damaged root",
         world(3, 2, 2, 0).thawed().splitting(&[Kind::Root]).damaging(1),
     ),
+    ("two growths, thawed", world(3, 1, 1, 1).thawed().growing(2)),
+    ("two growths, the turns wrap", world(5, 0, 0, 1).growing(2)),
     ("two lost roots", world(3, 3, 2, 0).thawed().losing_writes(2)),
     (
         "the copies of a root land apart",
@@ -144,6 +146,8 @@ pub const fn needing(rule: Rule) -> (World, Violation) {
         Rule::EitherLogCopy | Rule::BothLogCopies => (world(1, 1, 0, 0).damaging(1), Violation::Lost),
         Rule::DoubtDamage => (world(2, 2, 2, 0).thawed(), Violation::FalseDamage),
         Rule::ReadLogAgain => (world(2, 2, 0, 0).unfenced(), Violation::FalseDamage),
+        Rule::RootDecidesLayout => (world(1, 0, 0, 0).growing(1), Violation::NoMap),
+        Rule::CommitEmptyLog => (world(1, 1, 0, 0).growing(1), Violation::Lost),
         Rule::LogShowsRoot => (world(1, 1, 0, 0).losing_writes(1), Violation::Lost),
         Rule::CheckSession | Rule::NumberSessions | Rule::FirstSessionNumber | Rule::EndCallsWithSession => {
             return (sessions(2, 2), Violation::Twice);
@@ -234,6 +238,7 @@ pub fn rules() -> impl Iterator<Item = Rule> {
         .chain(Rule::BUILT_IN)
         .chain(Rule::OF_LOST_WRITES)
         .chain(Rule::OF_SEATS)
+        .chain(Rule::OF_GROWTH)
 }
 
 /// Each rule left out, each assumption broken, and the safe worlds.

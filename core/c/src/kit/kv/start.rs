@@ -39,10 +39,19 @@ pub const OSTRAKON_KV_CALL_BYTES: usize = 2112;
 pub const OSTRAKON_KV_SERIAL: usize = 11520;
 
 /// The controller ends here. Then come [`Fixed`], the network, the frames, the calls and the bytes.
-const FIXED_OFFSET: usize = 1280;
+const FIXED_OFFSET: usize = 1280 + LARGE_STORE_BYTES / 8;
+
+/// Cargo may turn on core's feature `store-large` for another crate of the same build. The store is
+/// then larger than the header says, and a start with too little memory is refused.
+const LARGE_STORE_BYTES: usize = if ostrakon_core::store::tools::SERVES_LARGE {
+    4096
+} else {
+    0
+};
+const BASE_BYTES: usize = OSTRAKON_KV_BASE_BYTES + LARGE_STORE_BYTES;
 
 const _: () = {
-    assert!(FIXED_OFFSET + size_of::<Fixed>() <= OSTRAKON_KV_BASE_BYTES);
+    assert!(FIXED_OFFSET + size_of::<Fixed>() <= BASE_BYTES);
     assert!(size_of::<Frame>() + crate::OSTRAKON_BLOCK_BYTES <= OSTRAKON_KV_PAGE_BYTES);
     assert!(size_of::<CallSlot>() <= OSTRAKON_KV_CALL_BYTES);
     assert!(size_of::<LinkMemory>() <= OSTRAKON_KV_SERIAL);
@@ -74,9 +83,7 @@ impl ostrakon_kv_memory {
     fn sizes(&self) -> Option<Sizes> {
         let sizes = Sizes::new(self.volume_bytes, self.value_bytes, self.watches).ok()?;
         let slots = sizes.pages * size_of::<Frame>() + sizes.calls * size_of::<CallSlot>();
-        let needed = self
-            .network
-            .checked_add(OSTRAKON_KV_BASE_BYTES + slots + sizes.bytes)?;
+        let needed = self.network.checked_add(BASE_BYTES + slots + sizes.bytes)?;
         (needed <= self.bytes && self.network.is_multiple_of(OSTRAKON_MOUNT_ALIGN)).then_some(sizes)
     }
 
@@ -86,7 +93,7 @@ impl ostrakon_kv_memory {
         // SAFETY: the parts follow one another within the memory, aligned as the assertions above
         // say. `Fixed` has only `MaybeUninit` fields.
         unsafe {
-            let next = &mut self.start.byte_add(OSTRAKON_KV_BASE_BYTES + self.network);
+            let next = &mut self.start.byte_add(BASE_BYTES + self.network);
             Parts {
                 sizes,
                 fixed: &mut *self.start.byte_add(FIXED_OFFSET).cast(),
@@ -219,7 +226,7 @@ unsafe fn start<N: NodeNetwork>(
         // `init` clears the word behind the controller, so that word is no part of `Fixed`.
         const END: usize = FIXED_OFFSET - OSTRAKON_MOUNT_ALIGN;
         init::<END, _>((memory.start, memory.bytes), memory.bytes, &board, kit, |_| {
-            let network = network(memory.start.byte_add(OSTRAKON_KV_BASE_BYTES), memory.network)?;
+            let network = network(memory.start.byte_add(BASE_BYTES), memory.network)?;
             let node = Node::with_config(
                 board.kit(network, link)?,
                 memory.parts(sizes),

@@ -1,0 +1,105 @@
+//! The writes of an online growth: its announcement, its commit, and the labels.
+
+use super::blocks::{Label, MAP_BYTES, Root};
+use super::layout::Layout;
+use super::recovery::Stage;
+use super::{Context, Disk, GROWTH_TAG};
+use crate::server::stream::{Action, Transfer};
+use crate::store::limits::Block;
+use crate::store::rules::Rule;
+use crate::store::tree::{Retired, grown_map_byte};
+
+const fn transfer(action: Action, first: u64, count: u32) -> Transfer {
+    Transfer {
+        tag: GROWTH_TAG,
+        action,
+        first,
+        count,
+    }
+}
+
+impl Context {
+    /// The places that no zone may take (G2).
+    pub(in crate::store) fn retired(&self) -> Retired {
+        match self.rules.hold(Rule::RetireBlocks) {
+            true => self.layout.retired,
+            false => Retired::NONE,
+        }
+    }
+
+    /// The layout that this root names, unless it is the present one (G3).
+    #[inline(always)]
+    pub(super) fn other_layout(&self, root: &Root) -> Option<Layout> {
+        let named: &Layout = root.layout.get()?;
+        let differs: bool = named.is_same_store(&self.layout) && *named != self.layout;
+        (differs && self.rules.hold(Rule::RootDecidesLayout)).then_some(*named)
+    }
+
+    /// The read or the write of a copy of the label, whose content goes to `out`. `None` behind the last copy.
+    pub(in crate::store) fn label_transfer(
+        &self,
+        (copy, action): (usize, Action),
+        reserved_blocks: u64,
+        out: &mut Block,
+    ) -> Option<Transfer> {
+        let (at, layout, is_closed) = (self.layout.labels().nth(copy)?, self.layout, false);
+        self.headers
+            .write_label(out, at, Label { layout, is_closed }, reserved_blocks);
+        Some(transfer(action, at, 1))
+    }
+}
+
+impl Disk<'_> {
+    /// The layout with which the recovery must read the roots again.
+    pub(in crate::store) fn needed_layout(&self) -> Option<Layout> {
+        match self.recovery.stage {
+            Stage::OtherLayout => self.context.other_layout(self.recovery.roots.newest.as_ref()?),
+            _ => None,
+        }
+    }
+
+    pub(in crate::store) fn planned_layout(&self) -> Option<Layout> {
+        self.checkpoint.root.planned.get().copied()
+    }
+
+    /// Lets the checkpoint that has just begun, and all later ones, announce this layout (G1).
+    pub(in crate::store) fn announce(&mut self, planned: Layout) {
+        self.checkpoint.root.layout.set(Some(self.context.layout));
+        self.checkpoint.root.planned.set(Some(planned));
+    }
+
+    pub(in crate::store) fn may_commit(&self, new: &Layout) -> bool {
+        let is_announced: bool = self.checkpoint.root.planned.get() == Some(new);
+        let is_log_empty: bool = self.log.state.from == self.log.state.end;
+        self.checkpoint.is_settled() && self.context.rules.may_commit_growth(is_announced, is_log_empty)
+    }
+
+    /// The write of the commit that follows `written` durable blocks: the settled root's map in its new
+    /// place, and then the root that names it (G4). `None` at the end.
+    pub(in crate::store) fn commit_write(
+        &self,
+        new: &Layout,
+        written: u64,
+        out: &mut [Block],
+    ) -> Option<Transfer> {
+        let (context, mut root) = (self.context, self.checkpoint.root);
+        root.name.seq += 1;
+        root.layout.set(Some(*new));
+        root.planned.set(None);
+        if let Some(copy) = written.checked_sub(new.map_blocks()) {
+            let at: u64 = *context.root_copies(root.name).get(copy as usize)?;
+            context.headers.write_root(&mut out[0], at, &root);
+            return Some(transfer(Action::WriteDurably, at, 1));
+        }
+        let map: u64 = new.map(context.turn(), context.rules.slot(root.name.seq));
+        let (zones, mut count) = ([context.layout.zone_pages, new.zone_pages], 0);
+        for (block, index) in out.iter_mut().zip(written..new.map_blocks()) {
+            let part: [u8; MAP_BYTES] = core::array::from_fn(|at| {
+                grown_map_byte(self.frozen_map, zones, index as usize * MAP_BYTES + at)
+            });
+            context.headers.write_map(block, map + index, root.name, &part);
+            count += 1;
+        }
+        Some(transfer(Action::WriteDurably, map + written, count))
+    }
+}
