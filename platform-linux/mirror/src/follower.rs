@@ -5,7 +5,7 @@ use alloc::collections::BTreeMap;
 use ostrakon_core::Instant;
 use ostrakon_core::bounds::{BLOCK_BYTES, TRANSFER_BLOCKS_MAX};
 
-use crate::blocks::{blocks_in, store};
+use crate::blocks::blocks_in;
 use crate::io::Io;
 use crate::message::{Blocks, Body, Found, Opening, Reply, Ticket, Work};
 use crate::regions::Regions;
@@ -75,7 +75,7 @@ impl Follower {
         theirs: Ticket,
         work: Work,
     ) -> Option<()> {
-        let (own, blocks) = (io.ticket(), store(&io.settings.state.geometry));
+        let (own, blocks) = (io.ticket(), io.grid.store());
         let fits = |first: u64, count: u32| {
             (1..=TRANSFER_BLOCKS_MAX).contains(&count)
                 && blocks.contains(&first)

@@ -90,6 +90,8 @@ pub(crate) struct Extension {
     pub(crate) fallback: Fallback,
     /// The sender shuts down, and waits for its peer to go standalone.
     pub(crate) is_leaving: bool,
+    /// See [`CopyLabel::extent`](crate::blocks::CopyLabel::extent).
+    pub(crate) extent: u64,
 }
 
 /// A position in the order of a session's writes (C11).

@@ -40,6 +40,13 @@ impl Node {
             .is_some_and(|extension| extension.is_leaving)
     }
 
+    pub(crate) fn peer_extent(&self) -> u64 {
+        self.link
+            .peer()
+            .and_then(|peer| peer.extension)
+            .map_or(0, |extension| extension.extent)
+    }
+
     /// C14. Split brain lasts until one replica is behind, because the operator has chosen the other.
     pub(crate) fn is_split(&self) -> bool {
         let Some(head) = self.replica.head() else {
@@ -140,7 +147,10 @@ impl Node {
             _ if self.is_peer_leaving() => Redundancy::One(Degraded::Peer),
             (_, Some(percent)) => stall.map_or(Redundancy::Resyncing(percent), Redundancy::One),
             (Some(peer), _) if peer.head.is_none() || peer.is_slow => Redundancy::One(Degraded::PeerReplica),
-            _ if self.replica.is_slow() => Redundancy::One(Degraded::OwnReplica),
+            _ if self.peer_extent() < self.replica.extent() => Redundancy::One(Degraded::PeerReplica),
+            _ if self.replica.is_slow() || self.replica.extent() < self.peer_extent() => {
+                Redundancy::One(Degraded::OwnReplica)
+            }
             (Some(peer), _)
                 if [head, peer.head]
                     .iter()

@@ -11,52 +11,109 @@ pub(crate) type Regions = BTreeSet<Region>;
 /// The bitmap fits into one block.
 pub(crate) const REGIONS_MAX: u64 = 30_720;
 
-/// A region has 1 MiB, unless that would give fewer than these, or more than [`REGIONS_MAX`].
+/// A region has 1 MiB, unless that would give fewer than these, or too many.
 const REGIONS_WANTED: u64 = 128;
 const REGION_BLOCKS_MIN: u64 = 4;
 const REGION_BLOCKS_USUAL: u64 = 256;
 
-/// Maps blocks to regions. It is a part of the stored format.
+/// These regions are left for the blocks of online growths.
+const ADDED_REGIONS_MIN: u64 = 2_048;
+
+/// No store has more blocks.
+const STORE_BLOCKS_MAX: u64 = 33 << 18;
+
+/// Maps blocks to regions. It is a part of the stored format. No block changes its region when the
+/// store grows, so the marks stay valid (C15).
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Grid {
     first: u64,
     end: u64,
     region_blocks: u64,
+    /// The regions of the size in the superblock. Those behind them have `added_blocks` each.
+    base_regions: u64,
+    added_blocks: u64,
 }
 
 impl Grid {
     pub(crate) fn of(store: Range<u64>) -> Self {
         let blocks: u64 = store.end - store.start;
         let wanted: u64 = (blocks / REGIONS_WANTED).clamp(REGION_BLOCKS_MIN, REGION_BLOCKS_USUAL);
+        let region_blocks: u64 = wanted
+            .max(blocks.div_ceil(REGIONS_MAX - ADDED_REGIONS_MIN))
+            .next_power_of_two();
+        let base_regions: u64 = blocks.div_ceil(region_blocks);
+        let addable: u64 = STORE_BLOCKS_MAX.saturating_sub(blocks);
         Self {
             first: store.start,
             end: store.end,
-            region_blocks: wanted.max(blocks.div_ceil(REGIONS_MAX)).next_power_of_two(),
+            region_blocks,
+            base_regions,
+            added_blocks: addable.div_ceil(REGIONS_MAX - base_regions).next_power_of_two(),
         }
     }
 
+    /// The same regions, and further ones up to this block.
+    pub(crate) fn extended(self, extent: u64) -> Self {
+        let end: u64 = self.end.max(extent.min(self.first + STORE_BLOCKS_MAX));
+        Self { end, ..self }
+    }
+
+    pub(crate) const fn store(self) -> Range<u64> {
+        self.first..self.end
+    }
+
     pub(crate) fn all(self) -> Range<Region> {
-        self.covering(&(self.first..self.end))
+        self.covering(&self.store())
     }
 
     /// The regions that hold any of these blocks.
     pub(crate) fn covering(self, blocks: &Range<u64>) -> Range<Region> {
-        let [start, end] = [blocks.start, blocks.end].map(|at| at.clamp(self.first, self.end) - self.first);
+        let [start, end] = [blocks.start, blocks.end].map(|at| at.clamp(self.first, self.end));
         match start < end {
-            true => (start / self.region_blocks) as Region..end.div_ceil(self.region_blocks) as Region,
+            true => self.region_of(start)..self.region_of(end - 1) + 1,
             false => 0..0,
         }
     }
 
     pub(crate) fn blocks(self, region: Region) -> Range<u64> {
-        let start: u64 = self.first + u64::from(region) * self.region_blocks;
-        start..self.end.min(start + self.region_blocks)
+        self.start_of(region.into())..self.end.min(self.start_of(u64::from(region) + 1))
+    }
+
+    fn region_of(self, at: u64) -> Region {
+        match at.checked_sub(self.start_of(self.base_regions)) {
+            None => ((at - self.first) / self.region_blocks) as Region,
+            Some(added) => (self.base_regions + added / self.added_blocks) as Region,
+        }
+    }
+
+    fn start_of(self, region: u64) -> u64 {
+        let base: u64 = region.min(self.base_regions);
+        self.first + base * self.region_blocks + (region - base) * self.added_blocks
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_growth_keeps_the_region_of_each_block_and_tiles_the_rest() {
+        for blocks in [9, 4_001, 1 << 19, 28_672 * 256, 8 << 20] {
+            let old = Grid::of(100..100 + blocks);
+            let (grown, mut next) = (old.extended(u64::MAX), 100);
+            assert!(u64::from(grown.all().end) <= REGIONS_MAX);
+            assert!(
+                old.all()
+                    .all(|region| grown.covering(&old.blocks(region)) == (region..region + 1))
+            );
+            for region in grown.all() {
+                assert_eq!(grown.covering(&grown.blocks(region)), region..region + 1);
+                assert_eq!(grown.blocks(region).start, next);
+                next = grown.blocks(region).end;
+            }
+            assert_eq!(next, 100 + STORE_BLOCKS_MAX);
+        }
+    }
 
     #[test]
     fn regions_tile_a_store_of_any_size() {

@@ -7,7 +7,7 @@ use core::net::{IpAddr, Ipv6Addr, SocketAddr};
 use core::num::NonZeroU64;
 use core::ops::Range;
 
-use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_core::bounds::{BLOCK_BYTES, DEVICE_BLOCKS_LIMIT};
 use ostrakon_core::format::SUPER_COPIES;
 use ostrakon_core::format::ids::HostId;
 use ostrakon_core::platform::checksum::Checksum;
@@ -38,7 +38,7 @@ const MAGIC: [u8; 4] = *b"OSTR";
 /// A volume has version 1.
 const VERSION: u16 = 2;
 
-/// The version of the bitmap, the undo file, and the label's last two fields. Release 0.5.0 ignores
+/// The version of the bitmap, the undo file, and the label's fields for them. Release 0.5.0 ignores
 /// those fields and rewrites them as zeros, which invalidates the other two.
 const RESYNC_VERSION: u16 = 3;
 
@@ -60,7 +60,7 @@ pub(crate) fn undo_id(random: NonZeroU64) -> UndoId {
 }
 
 /// The fields of each block are numbers of 8 bytes, and fit into its first sector.
-const FIELDS: usize = 12;
+const FIELDS: usize = 13;
 const HEADER_BYTES: usize = 64;
 
 type Fields = [u64; FIELDS];
@@ -111,7 +111,7 @@ pub fn election(geometry: &Geometry) -> impl Iterator<Item = BlockNo> + use<> {
     SUPER_COPIES.into_iter().chain(rest)
 }
 
-/// The blocks that both replicas have alike.
+/// The blocks that both replicas have alike, up to the first online growth.
 pub fn store(geometry: &Geometry) -> Range<u64> {
     geometry.reserved.0..geometry.total_blocks()
 }
@@ -169,6 +169,8 @@ pub struct CopyLabel {
     pub undo: Option<UndoId>,
     /// Split brain was detected, and the operator has not chosen a replica yet (C14).
     pub has_diverged: bool,
+    /// The blocks that the replica has for online growths, or 0 if it has only those of the superblock (C15).
+    pub extent: u64,
 }
 
 impl CopyLabel {
@@ -280,6 +282,7 @@ impl Codec {
                 bitmap,
                 undo,
                 has_diverged,
+                extent,
             }) => {
                 let flags: u64 = if has_diverged { DIVERGED_FLAG } else { 0 };
                 let state: u64 = u64::from(RESYNC_VERSION) | flags | number(undo) << UNDO_ID_SHIFT;
@@ -297,7 +300,7 @@ impl Codec {
                 self.write(
                     Kind::CopyLabel,
                     at,
-                    &[&fields[..], &of_addr(peer), &[state, number(bitmap)]].concat(),
+                    &[&fields[..], &of_addr(peer), &[state, number(bitmap), extent]].concat(),
                 )
             }
         }
@@ -321,6 +324,7 @@ impl Codec {
             c,
             state,
             bitmap,
+            extent,
         ] = self.read(Kind::CopyLabel, at, bytes)?;
         let is_known: bool = u16::from(state as u8) == RESYNC_VERSION;
         Some(Label::Copy(CopyLabel {
@@ -337,6 +341,7 @@ impl Codec {
             bitmap: BitmapId::new(bitmap).filter(|_| is_known),
             undo: UndoId::new(state >> UNDO_ID_SHIFT).filter(|_| is_known),
             has_diverged: is_known && state & DIVERGED_FLAG != 0,
+            extent: (extent <= DEVICE_BLOCKS_LIMIT).then_some(extent)?,
         }))
     }
 
@@ -464,6 +469,7 @@ mod tests {
             bitmap: BitmapId::new(10),
             undo: Some(undo_id(NonZeroU64::MAX)),
             has_diverged: true,
+            extent: 11,
         })
     }
 
@@ -492,6 +498,7 @@ mod tests {
         let label: Block = CODEC.label(LABELS[0], &copy_label(1, ""));
         assert_eq!(label[8..12], [2, 0, 1, 0]);
         assert_eq!(label[144..153], [3, 1, 255, 255, 255, 255, 255, 255, 10]);
+        assert_eq!(label[160], 11);
 
         let id: NonZeroU64 = NonZeroU64::new(10).unwrap();
         let bitmap = Bitmap {

@@ -340,6 +340,10 @@ impl Leader {
         else {
             return;
         };
+        // The peer would refuse the blocks that it has yet to allocate.
+        if node.peer_extent() < node.replica.extent() {
+            return;
+        }
         let is_store_busy: bool = now.since(self.requested_at) < STORE_IDLE_TIME;
         match stage {
             Stage::Resyncing(_) => {
@@ -417,7 +421,9 @@ impl Leader {
                 && (!peer.is_slow || node.replica.is_slow())
         });
         let cannot_open = !self.has_written && now.since(self.since) > OPENING_TIME;
-        let may_pair: bool = is_fit && !node.is_split() && !node.is_peer_leaving();
+        // A resync must cover all that either replica may hold (C15).
+        let is_same_size: bool = node.peer_extent() == node.replica.extent();
+        let may_pair: bool = is_fit && is_same_size && !node.is_split() && !node.is_peer_leaving();
         if may_pair && now >= self.invite_at && (self.has_recovered || cannot_open) {
             let random: PairId = node.io.random_id();
             let invitation = node.io.rules().invitation(&head, random);

@@ -6,7 +6,6 @@ use ostrakon_core::{Duration, Instant};
 
 use super::task::Kind;
 use super::tasks::Tasks;
-use crate::blocks::store;
 use crate::io::Io;
 use crate::message::{Changes, SyncPoint};
 use crate::regions::{Grid, Region, Regions};
@@ -193,7 +192,7 @@ impl Synchronizer {
     }
 
     fn continue_scrub(&mut self, now: Instant, io: &mut Io, tasks: &mut Tasks) {
-        let (period, blocks) = (io.settings.scrub_period, store(&io.settings.state.geometry));
+        let (period, blocks) = (io.settings.scrub_period, io.grid.store());
         let chunks: u64 = (blocks.end - blocks.start).div_ceil(CHUNK_BLOCKS).max(1);
         self.scrub_at = now + SCRUB_INTERVAL.min(Duration(period.0 / (2 * chunks)));
         if now >= self.pass_at {

@@ -1,5 +1,6 @@
 //! The mirror of one host: takes all input, and keeps this host in one role (C1).
 
+mod extent;
 mod shutdown;
 #[cfg(test)]
 mod tests;
@@ -449,6 +450,7 @@ impl Mirror {
             resync_percent,
             extension: Some(Extension {
                 fallback: replica.fallback(),
+                extent: replica.extent(),
                 is_leaving,
             }),
         };

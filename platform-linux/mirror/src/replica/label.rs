@@ -9,6 +9,7 @@ use super::intent::Intent;
 use super::{Purpose, Replica};
 use crate::blocks::{self, BITMAP, CopyLabel, LABELS, Label, undo_id};
 use crate::io::{Device, Io, Settings};
+use crate::regions::Grid;
 use crate::report::ReplicaTrouble;
 use crate::rules::{Head, Occasion, Rule, Standing};
 
@@ -67,6 +68,7 @@ impl Replica {
                 (true, false) => label.undo.filter(|_| !self.undo.has_failed),
             },
             has_diverged: label.has_diverged && head.standing == Standing::Alone,
+            extent: label.extent.max(self.allocated),
         };
         assert!(
             self.change.replace((next, occasion)).is_none(),
@@ -102,7 +104,7 @@ impl Replica {
         }
         if let Some(head) = self
             .settled()
-            .filter(|_| self.undo.has_failed && self.undo_id().is_some())
+            .filter(|_| self.undo.has_failed && self.undo_id().is_some() || self.allocated > self.extent())
         {
             self.change(io, head, Occasion::Other);
         }
@@ -178,6 +180,7 @@ impl Replica {
             (Step::Write, ..) => {
                 self.label = self.change.take().map(|(label, _)| label);
                 (self.is_ready, self.trouble) = (true, None);
+                io.grid = Grid::of(blocks::store(&io.settings.state.geometry)).extended(self.extent());
                 (self.probed_at, self.written_at) = (Some(now), Some(now));
                 self.intent.set_standing(self.standing().unwrap_or_default());
                 self.remove_unused_undo(now, io);

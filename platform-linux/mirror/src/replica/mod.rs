@@ -85,6 +85,8 @@ pub(crate) struct Replica {
     /// The first and the last slow transfer since the replica was calm.
     slow: Option<(Instant, Instant)>,
     trouble: Option<ReplicaTrouble>,
+    /// The platform has allocated so many blocks since it opened the replica.
+    pub(crate) allocated: u64,
     /// The path no longer names the open file.
     pub(crate) has_vanished: bool,
     /// Blocks that the store of this host has found corrupt, and that nothing has replaced since.
@@ -118,6 +120,10 @@ impl Replica {
     /// The head, unless another one is being written. Each decision waits for this.
     pub(crate) fn settled(&self) -> Option<Head> {
         self.head().filter(|_| self.change.is_none())
+    }
+
+    pub(crate) fn extent(&self) -> u64 {
+        self.label.map_or(0, |label| label.extent)
     }
 
     pub(crate) fn standing(&self) -> Option<Standing> {
