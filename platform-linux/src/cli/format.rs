@@ -4,11 +4,12 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 
 use ostrakon_core::bounds::{CLIENTS_DEFAULT, CLIENTS_LIMIT, VOTERS_MAX};
-use ostrakon_core::store::{LARGE_REQUEST_BYTES_LIMIT, Layout, REQUEST_BYTES_LIMIT};
+use ostrakon_core::store::{LARGE_REQUEST_BYTES_LIMIT, REQUEST_BYTES_LIMIT};
 
 use super::Exit;
 use super::show::print_line;
 use super::size::parse_size;
+pub(super) use crate::offline::format::describe;
 use crate::offline::format::{Exposed, FormatError, FormatOptions, Leaders, StoreOptions, format_for};
 
 /// Create a volume on a device or image file.
@@ -159,16 +160,6 @@ pub(super) fn run(args: &Args) -> Exit {
         }
         Err(error) => exit_of(&error).because(error),
     }
-}
-
-pub(super) fn describe(layout: &Layout) -> String {
-    format!(
-        "store with room for {} KiB, requests of up to {} bytes, keys of up to {} bytes, transactions of up to {} operations",
-        layout.capacity_bytes() >> 10,
-        layout.request_bytes(),
-        layout.key_bytes(),
-        layout.list_length()
-    )
 }
 
 pub(super) fn exit_of(error: &FormatError) -> Exit {

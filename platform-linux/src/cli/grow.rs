@@ -1,47 +1,114 @@
 //! `ostrakon grow`.
 
-use std::path::PathBuf;
+use std::path::Path;
+
+use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_core::platform::time::Duration;
+use ostrakon_core::store::Layout;
 
 use super::Exit;
 use super::exit::store_refusal;
 use super::format::{StoreArgs, describe};
+use super::mount_args::milliseconds;
 use super::seat::Stopped;
+use super::service::growth::{self, Outcome, Request};
 use super::show::print_line;
+use super::size::parse_size;
+use super::target::Target;
+use crate::disk::Access;
 use crate::offline::exclusive::write_durably;
-use crate::offline::store::rewrite::{Growth, grow};
+use crate::offline::format::Leaders;
+use crate::offline::store::growth::online_obstacle;
+use crate::offline::store::rewrite::{Growth, Voters, grow};
+use crate::offline::{StoreHead, Volume};
 
-/// Expand the store after its device was enlarged.
+const UNCHANGED: &str = "no additional space to use, so the size and limits are unchanged";
+
+/// Expand the store, online or offline.
 ///
-/// Stop all nodes first, and make sure that every host sees the new size. Keys, revisions and history
-/// are preserved. If the command is interrupted, run it again.
+/// Enlarge the block device first, or give --size for files. With replicas, run this once, on either
+/// host. Clients of a running store see a short pause. If a running host cannot use the new size,
+/// nothing is changed.
+///
+/// Keys, revisions and history are preserved. If the command is interrupted, run it again.
 #[derive(clap::Args, Debug)]
 pub(super) struct Args {
-    /// Block device or image file
-    device: PathBuf,
-    /// Add a key-value store, if the volume has none
+    #[command(flatten)]
+    target: Target,
+    /// New size of the volume or of each replica, such as 4G. Files are extended [default: the size of
+    /// the device, or of the smaller replica]
+    #[arg(long, value_name = "S", value_parser = parse_size)]
+    size: Option<u64>,
+    /// Add a key-value store, if the volume has none. All nodes must be stopped
     #[arg(long)]
     store: bool,
     #[command(flatten)]
     limits: StoreArgs,
     #[command(flatten)]
     stopped: Stopped,
+    /// How long to wait for each step of an online growth
+    #[arg(long, value_name = "MS", default_value_t = 120_000, value_parser = milliseconds(1_000))]
+    wait_ms: u64,
 }
 
-pub(super) fn run(args: &Args) -> Exit {
+pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
+    let (device, _) = args.target.paths().map_err(|why| Exit::Usage.because(why))?;
     let growth = Growth {
         adds_store: args.store,
+        device_blocks: args.size.map(|bytes| bytes / BLOCK_BYTES as u64),
         options: args.limits.options(),
         leaders: args.limits.leaders(),
         voters: args.stopped.voters(),
     };
-    let words = match grow(&args.device, growth, &mut write_durably) {
-        Ok([_, None]) => "the volume has no store; --store adds one".to_owned(),
-        Ok([old, Some(new)]) if old == Some(new) => format!(
-            "no additional space to use, so the size and limits are unchanged: {}",
-            describe(&new)
-        ),
-        Ok([_, Some(new)]) => describe(&new),
-        Err(error) => return store_refusal(&args.device, error),
+    let refuse = |why: String| Exit::Refused.because(format_args!("{}: {why}", device.display()));
+    let words: String = match is_online(&device, &growth).map_err(refuse)? {
+        true => grow_online(&device, &growth, Duration::from_millis(args.wait_ms))?,
+        false => grow_offline(&device, growth)?,
     };
-    print_line(&format!("{}: {words}", args.device.display()))
+    Ok(print_line(&format!("{}: {words}", device.display())))
+}
+
+/// Whether the leader must grow the store. The offline growth reports a volume that cannot be read.
+fn is_online(device: &Path, growth: &Growth) -> Result<bool, String> {
+    let Ok(volume) = Volume::open(device, Access::Read) else {
+        return Ok(false);
+    };
+    let wants_offline: bool = growth.voters == Voters::Stopped || growth.leaders == Leaders::Firmware;
+    let is_running: bool = volume.view().live_server().is_some() && !wants_offline;
+    if volume.mirror().is_none() && !is_running {
+        return Ok(false);
+    }
+    let layout: Option<Layout> = StoreHead::read(&volume).and_then(|head| head.layout());
+    if let Some(why) = layout.as_ref().and_then(online_obstacle) {
+        Err(why)
+    } else if volume.copy_label().is_some() && !volume.stands_in() {
+        Err("this is one replica of a replicated volume. Name the witness or the configuration, and both replicas grow".to_owned())
+    } else if !is_running {
+        Err("a replicated volume grows online. Start both voters, and leave out --voters-are-stopped and --store-for-firmware".to_owned())
+    } else {
+        Ok(layout.is_some())
+    }
+}
+
+fn grow_online(device: &Path, growth: &Growth, patience: Duration) -> Result<String, Exit> {
+    let request = Request {
+        device_blocks: growth.device_blocks,
+        options: growth.options,
+        patience,
+    };
+    let Outcome { has_grown, store } = growth::grow(device, request)?;
+    Ok(match (has_grown, growth.device_blocks) {
+        (true, _) => store,
+        (false, Some(_)) => format!("{UNCHANGED}: {store}"),
+        (false, None) => format!("{UNCHANGED}: {store}. Enlarge the device, or give --size for files"),
+    })
+}
+
+fn grow_offline(device: &Path, growth: Growth) -> Result<String, Exit> {
+    match grow(device, growth, &mut write_durably) {
+        Ok([_, None]) => Ok("the volume has no store; --store adds one".to_owned()),
+        Ok([old, Some(new)]) if old == Some(new) => Ok(format!("{UNCHANGED}: {}", describe(&new))),
+        Ok([_, Some(new)]) => Ok(describe(&new)),
+        Err(error) => Err(store_refusal(device, error)),
+    }
 }

@@ -179,7 +179,7 @@ fn dispatch(arguments: Vec<OsString>) -> Result<ExitCode, Exit> {
         Command::SetQuorumCount(args) => set_quorum_count::run(&args),
         Command::ClearLog(args) => clear_log::run(&args),
         Command::Upgrade(args) => upgrade::run(&args),
-        Command::Grow(args) => grow::run(&args),
+        Command::Grow(args) => grow::run(&args)?,
         Command::Rekey(args) => rekey::run(&args)?,
         Command::RescueJournal(args) => rescue_journal::run(&args),
         Command::Fence(args) => fence::run(&args),

@@ -23,7 +23,7 @@ use crate::host::{
 };
 use crate::offline::Volume;
 use crate::placement::roster::rival;
-use crate::placement::{Board, Member, Network, Standing, StateDir, Vitals, WriteTimes};
+use crate::placement::{Board, Grower, Member, Network, Standing, StateDir, Vitals, WriteTimes};
 use crate::report::{Notify, notify};
 use crate::runtime::{MountLock, RuntimeDir};
 use crate::setup::{Cause, Failure, leader};
@@ -166,7 +166,15 @@ impl Node {
             let examination = examination(self.setup.clone(), param);
             let network = Network::watch(needs(options, addr), self.orders.clone());
             let network = network.map_err(failed("cannot watch the network"))?;
-            let vitals = Vitals::watch(volume, voter(options, addr), network, examination, &self.orders);
+            let grower = Grower::new(options.device.clone(), options.copy.clone(), &self.orders);
+            let vitals = Vitals::watch(
+                volume,
+                voter(options, addr),
+                network,
+                examination,
+                grower,
+                &self.orders,
+            );
             let vitals = self.lasting.vitals.insert(vitals);
             if options.copy.is_some() {
                 vitals.watch_mirror(Arc::clone(&self.lasting.liaison));

@@ -11,7 +11,7 @@ use rustix::fs::{FallocateFlags, FsWord, IFlags};
 use rustix::io::Errno;
 
 use super::{StoreHead, Volume};
-use crate::disk::Access;
+use crate::disk::{Access, DeviceFile};
 
 /// A filesystem with less room cannot take the largest write.
 pub(super) const FREE_BYTES_MIN: u64 = 1 << 20;
@@ -62,6 +62,24 @@ pub(super) fn allocate(path: &Path, blocks: u64) -> io::Result<()> {
             "the volume takes {} KiB, which its filesystem refuses ({errno}). Free some room, or choose a smaller size",
             bytes >> 10
         ))),
+    }
+}
+
+/// Extends an image to at least so many blocks. It never truncates, because another host may have
+/// extended the file further in the meantime.
+pub(super) fn extend_image(device: &DeviceFile, blocks: u64) -> io::Result<()> {
+    let bytes: u64 = blocks * BLOCK_BYTES as u64;
+    let is_short = || device.size().map(|found| found < bytes).map_err(io::Error::other);
+    if is_short()? {
+        allocate(device.path(), blocks)?;
+    }
+    match is_short()? {
+        true => Err(io::Error::other(format!(
+            "{} cannot be extended in place. Enlarge it to {} MiB first, a file with `truncate`",
+            device.path().display(),
+            bytes.div_ceil(1 << 20)
+        ))),
+        false => Ok(()),
     }
 }
 

@@ -96,6 +96,17 @@ impl StoreOptions {
     }
 }
 
+/// The size and the limits of a store, for the operator.
+pub(crate) fn describe(layout: &Layout) -> String {
+    format!(
+        "store with room for {} KiB, requests of up to {} bytes, keys of up to {} bytes, transactions of up to {} operations",
+        layout.capacity_bytes() >> 10,
+        layout.request_bytes(),
+        layout.key_bytes(),
+        layout.list_length()
+    )
+}
+
 /// A volume that was created.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Formatted {

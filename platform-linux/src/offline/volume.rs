@@ -8,6 +8,7 @@ use ostrakon_core::bounds::{BLOCK_BYTES, TRANSFER_BLOCKS_MAX};
 use ostrakon_core::format::ids::BlockNo;
 use ostrakon_core::format::{BlockError, SUPER_COPIES, SuperBlock};
 use ostrakon_core::platform::disk::{DiskOutcome, DiskRequest, IoId};
+use ostrakon_core::store::Layout;
 use ostrakon_core::superblock::{SuperError, SuperReader, SuperView};
 use ostrakon_mirror::blocks::{self, Identity, Label};
 
@@ -129,6 +130,23 @@ impl Volume {
     /// Whether this is a copy in place of its witness. It finds the leader, but its store may be old.
     pub(crate) const fn stands_in(&self) -> bool {
         self.stands_in
+    }
+
+    /// Fails if the device is too small for its store. The superblock does not show an online growth.
+    pub(crate) fn require_store(&self, layout: &Layout) -> Result<(), OfflineError> {
+        let (found, expected) = (
+            size_blocks(&self.device)?,
+            self.state().geometry.reserved.0 + layout.blocks(),
+        );
+        let path = self.device.path().to_owned();
+        match layout.online_growths() > 0 && expected > found {
+            true => Err(OfflineError::Truncated {
+                path,
+                found,
+                expected,
+            }),
+            false => Ok(()),
+        }
     }
 
     /// The result of reading the super block.

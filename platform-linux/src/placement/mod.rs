@@ -50,7 +50,7 @@ pub use state::StateDir;
 pub(crate) use view::{Blocker, ClusterView, HostView};
 pub(crate) use visitor::{LeaderReply, Subject};
 pub use visitor::{Progress, Visitor};
-pub(crate) use vitals::{Standing, Vitals};
+pub(crate) use vitals::{Grower, Standing, Vitals};
 pub(crate) use write_times::WriteTimes;
 
 type VoterMount = ostrakon_core::Mount<crate::host::HeapMemory, crate::host::WithStore<Board>>;

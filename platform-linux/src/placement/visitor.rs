@@ -126,6 +126,10 @@ impl Poller {
         self.bulletin.post(&AnnexMessage::Standby(order));
     }
 
+    pub(super) fn begin_with_growth(&mut self, order: roster::GrowthOrder) {
+        self.roster.post(&roster::Message::Grow(order));
+    }
+
     pub(super) fn hear(&mut self, event: &HostEvent) -> bool {
         if let HostEvent::Mount(Event::Connected { .. }) = event {
             self.roster.meet_new_server();

@@ -11,7 +11,7 @@ use super::{Cause, Failure, Findings, Options, Pretence, Setup, Topic, advice};
 use crate::clock;
 use crate::disk::{Access, DeviceFile, Disk, Hold, Stack};
 use crate::host::Notice;
-use crate::offline::{OfflineError, Region, Volume};
+use crate::offline::{OfflineError, Region, StoreHead, Volume};
 use crate::program::Disks;
 
 /// Longest time to open the volume, in I/O time-outs. It reads a few blocks, some of them twice.
@@ -80,6 +80,7 @@ impl Setup {
         let (options, mut findings) = (&self.options, Findings::default());
         if options.is_voter() && !super::mirror::examine(options, volume, &mut findings) {
             super::seat::examine(options, volume, &mut findings);
+            grown_size(volume, &mut findings);
             disks_are_named(options, &mut findings);
             sysfs(options, &mut findings);
             layers(&options.device, stack, &mut findings);
@@ -89,6 +90,17 @@ impl Setup {
             advice::scheduler(options, volume, &mut findings);
         }
         findings
+    }
+}
+
+/// A host that was away during an online growth may still see the old size.
+fn grown_size(volume: &Volume, findings: &mut Findings) {
+    if let Some(Err(error)) = StoreHead::quick_layout(volume).map(|layout| volume.require_store(&layout)) {
+        findings.about(Topic::Volume).refuse(
+            Cause::Host,
+            error.to_string(),
+            "The store has grown. Rescan the device on this host",
+        );
     }
 }
 

@@ -13,6 +13,7 @@ use super::rehearsal::may_write;
 use super::replica::{self, Expected};
 use super::{Cause, Failure, Findings, Options, Topic, head, hold_port_of};
 use crate::clock;
+use crate::offline::StoreHead;
 use crate::offline::Volume;
 use crate::offline::mirror::Location;
 use crate::offline::witness::{self, open};
@@ -89,7 +90,10 @@ pub(super) fn examine(options: &Options, volume: &Volume, findings: &mut Finding
             let is_only_current = own
                 .and_then(|card| card.own)
                 .is_some_and(|rank| rank.is_alone && Some(rank) == newest);
-            let blocks = volume.state().geometry.total_blocks();
+            let (geometry, layout) = (volume.state().geometry, StoreHead::quick_layout(volume));
+            let blocks = geometry
+                .total_blocks()
+                .max(layout.map_or(0, |layout| geometry.reserved.0 + layout.blocks()));
             examine_replica(
                 options,
                 copy,

@@ -8,6 +8,7 @@
 //! - `commands`: move, standby, maintenance and cleanup.
 //! - `standby`: brings a standby to its host.
 //! - `drill`: tries the moves and the fence.
+//! - `growth`: grows the store while it serves.
 //! - `replicas`: waits until both replicas are in sync.
 //! - `unit_file`, `environment_file`: the arguments and variables of a packaged unit.
 
@@ -17,6 +18,7 @@ pub(super) mod commands;
 pub(super) mod drill;
 pub(super) mod environment_file;
 pub(super) mod file;
+pub(super) mod growth;
 pub(super) mod health;
 pub(super) mod plan;
 mod replicas;

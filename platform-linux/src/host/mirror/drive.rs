@@ -4,6 +4,7 @@ use std::io;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ use rustix::io::Errno;
 use super::Wake;
 use crate::disk::{BlockIo, DeviceFile, IoError, Outcome, Plain, Pool};
 use crate::host::store::DISK_REQUESTS_MAX;
+use crate::offline::mirror::extend_replica;
 
 const WATCH_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -32,6 +34,8 @@ enum News {
     Opened(DeviceFile),
     Refused(String),
     Vanished,
+    /// The blocks that a replica has now.
+    Extended(Result<u64, String>),
 }
 
 /// The ring holds this file, and so its hold, until the last request has ended.
@@ -66,6 +70,9 @@ pub(super) struct Drive {
     refused: Vec<IoId>,
     /// The last error, until the device has been opened again.
     pub(super) error: Option<String>,
+    /// The blocks that the thread should give a replica, or 0. And why it cannot.
+    missing_extent: Arc<AtomicU64>,
+    pub(super) extension_error: Option<String>,
 }
 
 /// What tells a file from its successor at the same path.
@@ -77,7 +84,13 @@ fn identity(found: &Stat) -> (u64, u64) {
 }
 
 /// Runs until the drive is dropped.
-fn watch(path: &Path, open: &Opener, tell: &dyn Fn(News), reopen: &Receiver<Duration>) -> Option<()> {
+fn watch(
+    path: &Path,
+    open: &Opener,
+    tell: &dyn Fn(News),
+    reopen: &Receiver<Duration>,
+    missing_extent: &AtomicU64,
+) -> Option<()> {
     loop {
         let mut own = match open() {
             Ok(file) => {
@@ -108,6 +121,10 @@ fn watch(path: &Path, open: &Opener, tell: &dyn Fn(News), reopen: &Receiver<Dura
             if own.take_if(is_gone).is_some() {
                 tell(News::Vanished);
             }
+            if let (Some(_), blocks @ 1..) = (own, missing_extent.load(Ordering::Relaxed)) {
+                let extended = extend_replica(path, blocks).map_err(|error| error.to_string());
+                tell(News::Extended(extended.map(|()| blocks)));
+            }
         }
     }
 }
@@ -121,11 +138,13 @@ impl Drive {
         wake: Wake,
     ) -> io::Result<Self> {
         let ((tell, news), (reopen, orders)) = (mpsc::channel(), mpsc::channel());
+        let missing_extent = Arc::<AtomicU64>::default();
+        let missing = Arc::clone(&missing_extent);
         let (own, woken) = (path.to_owned(), Arc::clone(&wake));
         let tell = move |news| tell.send(news).map_or((), |()| woken());
         std::thread::Builder::new()
             .name("ostrakon-open".to_owned())
-            .spawn(move || watch(&own, &open, &tell, &orders))?;
+            .spawn(move || watch(&own, &open, &tell, &orders, &missing))?;
         Ok(Self {
             device,
             path: path.to_owned(),
@@ -136,6 +155,8 @@ impl Drive {
             write_time_max,
             refused: Vec::new(),
             error: None,
+            missing_extent,
+            extension_error: None,
         })
     }
 
@@ -165,6 +186,11 @@ impl Drive {
         self.pool
             .iter_mut()
             .for_each(|pool| pool.begin(now, registry, token));
+    }
+
+    pub(super) fn set_missing_extent(&mut self, blocks: Option<u64>) {
+        self.missing_extent.store(blocks.unwrap_or(0), Ordering::Relaxed);
+        self.extension_error.take_if(|_| blocks.is_none());
     }
 
     pub(super) fn has_work(&self) -> bool {
@@ -199,6 +225,8 @@ impl Drive {
             match news {
                 News::Opened(file) => self.open(now, file, mirror),
                 News::Refused(why) => self.error = Some(why),
+                News::Extended(Ok(blocks)) => mirror.handle_extended(blocks),
+                News::Extended(Err(why)) => self.extension_error = Some(why),
                 News::Vanished => self.vanish(now, mirror),
             }
         }

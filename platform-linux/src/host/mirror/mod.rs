@@ -14,7 +14,7 @@ mod words;
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use mio::{Registry, Token};
@@ -43,6 +43,9 @@ pub(super) type Wake = Arc<dyn Fn() + Send + Sync>;
 #[derive(Debug, Default)]
 pub(crate) struct Liaison {
     pub(crate) is_cut_off: AtomicBool,
+    /// The blocks that a growth needs, and those that both replicas have for it.
+    pub(crate) ordered_extent: AtomicU64,
+    pub(crate) shared_extent: AtomicU64,
     condition: Mutex<Condition>,
 }
 
@@ -162,6 +165,11 @@ impl Mirrored {
         }
         self.turn(mount);
         self.has_answered = false;
+        let ordered: u64 = self.liaison.ordered_extent.load(Ordering::Relaxed);
+        self.copy.set_missing_extent(self.mirror.missing_extent(ordered));
+        self.liaison
+            .shared_extent
+            .store(self.mirror.shared_extent(), Ordering::Relaxed);
         let (report, drives) = (self.mirror.report(now), [&self.copy, &self.witness]);
         if let Some(condition) = self
             .words

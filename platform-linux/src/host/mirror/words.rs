@@ -31,7 +31,7 @@ pub(super) struct Words {
     started_at: Instant,
     /// Since when the replica and the witness have had trouble.
     troubled_at: [Option<Instant>; 2],
-    last: Option<(Report, [bool; 4])>,
+    last: Option<(Report, [bool; 5])>,
     pub(super) is_stopping: bool,
 }
 
@@ -71,11 +71,18 @@ impl Words {
             ),
             now.since(self.started_at) >= LASTING_TIME || !matches!(report.replicas, Redundancy::One(_)),
             self.is_stopping,
+            copy.extension_error.is_some(),
         ];
         if self.last.replace((report, told)) == Some((report, told)) {
             return None;
         }
         let impaired = [
+            (copy.extension_error.as_ref()).map(|why| {
+                (
+                    Part::Copy,
+                    format!("the replica must grow with the store, but {why}"),
+                )
+            }),
             report
                 .mismatched
                 .filter(|_| told[0])

@@ -187,7 +187,7 @@ pub(super) fn create_if_missing(path: &Path) -> Result<()> {
 }
 
 /// Refuses a block device or a filesystem that is too small for so many blocks.
-fn require_capacity(device: &DeviceFile, blocks: u64) -> Result<()> {
+pub(crate) fn require_capacity(device: &DeviceFile, blocks: u64) -> Result<()> {
     let [found, needed] = [size_blocks(device)?, blocks].map(|blocks| blocks * BLOCK_BYTES as u64);
     match device.kind() {
         DeviceKind::Image => Location::of(device.path()).require_space(needed),
@@ -226,6 +226,10 @@ pub(super) fn make_room(device: &DeviceFile, blocks: u64) -> Result<()> {
 
 /// Refuses storage that cannot hold a replica of so many blocks. Changes nothing.
 pub(crate) fn require_storage(path: &Path, content: Content, volume: VolumeId, blocks: u64) -> Result<()> {
+    let blocks: u64 = match content {
+        Content::Copy(_, label) => blocks.max(label.extent),
+        _ => blocks,
+    };
     let location = Location::of(path);
     if content.is_vacant() {
         location.require_configured_mount()?;

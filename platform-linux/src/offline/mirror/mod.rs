@@ -1,6 +1,7 @@
 //! The devices of a replicated volume, without a mount.
 //!
 //! - `content`: what a path holds.
+//! - `growth`: the devices' part in an online growth.
 //! - `location`: the filesystem below it.
 //! - `make`: creates a mirror, converts a volume, and makes a new witness.
 //! - `rekey`: replaces the secrets.
@@ -9,6 +10,7 @@
 //! - `upgrade`: converts the store to the newest format.
 
 mod content;
+mod growth;
 mod location;
 mod make;
 mod rekey;
@@ -26,7 +28,8 @@ use ostrakon_core::store::SeatNumber;
 use ostrakon_mirror::blocks::{Card, Codec, CopyLabel, Identity, LABELS, Label, card_block};
 use ostrakon_mirror::rules::Standing;
 
-pub(crate) use content::{Content, open_copy, require_locks, require_storage};
+pub(crate) use content::{Content, open_copy, require_capacity, require_locks, require_storage};
+pub(crate) use growth::{extend_replica, publish_limits};
 pub(crate) use location::Location;
 pub(crate) use make::{Creation, convert, create, renew_witness};
 pub(crate) use rekey::rekey;

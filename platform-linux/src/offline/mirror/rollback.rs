@@ -46,7 +46,11 @@ impl Volume {
 /// Writes the saved blocks back. It can be repeated after an interruption.
 pub(super) fn roll_back(volume: &Volume, saved: &SavedBlocks) -> Result<()> {
     let device: &DeviceFile = volume.device();
-    for (first, count) in chunks(store(&volume.state().geometry)) {
+    let (blocks, extent) = (
+        store(&volume.state().geometry),
+        volume.copy_label().map_or(0, |label| label.extent),
+    );
+    for (first, count) in chunks(blocks.start..blocks.end.max(extent)) {
         let blocks = saved
             .read(first, count as usize)
             .map_err(|error| failed(device, first, error))?;

@@ -141,6 +141,7 @@ impl Draft {
             self.root.log_until,
             self.root.damaged,
         ) = (root.name.seq + 1, 0, 0, 0);
+        self.root.forget_growth();
         Ok(self)
     }
 

@@ -5,7 +5,7 @@ use ostrakon_core::format::ids::BlockNo;
 use ostrakon_core::store::tools::Codec;
 use ostrakon_core::store::{HeadBlock, Layout, RootSummary};
 
-use crate::offline::{Damage, Volume, checksum};
+use crate::offline::{Damage, Volume, checksum, mirror};
 
 /// The first blocks of a store, as they were read.
 #[derive(Clone, Debug)]
@@ -18,6 +18,12 @@ impl StoreHead {
     /// Reads the blocks. `None` if the volume has no store.
     pub fn read(volume: &Volume) -> Option<Self> {
         Self::read_any(volume).filter(|head| head.valid().next().is_some())
+    }
+
+    /// The layout in the first copy of the label. It takes one read, and does not retry.
+    pub(crate) fn quick_layout(volume: &Volume) -> Option<Layout> {
+        let bytes: Vec<u8> = mirror::read(volume.device(), volume.state().geometry.reserved, 1).ok()?;
+        Codec::of_label(volume.state(), checksum, &bytes, 0).map(|(_, label)| label.layout)
     }
 
     /// Whether it is certain that the volume has no store.
@@ -90,8 +96,8 @@ impl StoreHead {
             HeadBlock::Label(layout) => Some(layout),
             _ => None,
         });
-        // One copy of format 3 shows format 2, for older clients.
-        layouts.min_by_key(|layout| std::cmp::Reverse(layout.version()))
+        // One copy of format 3 shows format 2, for older clients. Others may be from before an online growth.
+        layouts.min_by_key(|layout| std::cmp::Reverse((layout.version(), layout.online_growths())))
     }
 
     /// The newest valid root.

@@ -10,10 +10,12 @@
 //! - `draft`: what the store holds with its log applied and without its flaws. Nothing is written for it.
 //! - `replay`, `mend`: the two steps to a draft.
 //! - `long_keys`: walks and mends the rows of keys that do not fit into one.
+//! - `growth`: plans a larger store, and prepares a host's device for it.
 //! - `rewrite`: writes a draft, to repair, upgrade or grow the store.
 
 mod draft;
 mod flaw;
+pub(crate) mod growth;
 mod head;
 mod label;
 pub(crate) mod limit;

@@ -7,30 +7,25 @@
 
 use std::path::Path;
 
-use ostrakon_core::bounds::{BLOCK_BYTES, DEVICE_BLOCKS_LIMIT};
+use ostrakon_core::bounds::DEVICE_BLOCKS_LIMIT;
 use ostrakon_core::format::{Geometry, SuperBlock};
 use ostrakon_core::store::tools::{Codec, Placed};
 use ostrakon_core::store::{HeadBlock, Layout, NewStore};
 use ostrakon_core::superblock::Copies;
 
+use super::growth::{Mode, plan_growth};
 use super::mend::clear_private;
 use super::survey::Progress;
 use super::{Draft, Flaw, Loss, Part, Result, Scope, Source, StoreError, StoreHead, Survey};
 use crate::disk::Access;
 use crate::entropy;
-use crate::offline::allocation::allocate;
+use crate::offline::allocation::{allocate, extend_image};
 use crate::offline::change::{self, ChangeError};
 use crate::offline::exclusive::{Write, check_idle, super_copies, write_all};
 use crate::offline::format::{Leaders, StoreOptions};
 use crate::offline::seats::Seats;
 use crate::offline::volume::size_blocks;
 use crate::offline::{Region, Table, Volume, checksum};
-
-/// The steps in which a growth looks for the smallest device that helps: 1 MiB.
-const GROWTH_STEP_BLOCKS: usize = 256;
-
-/// The maps and rings of any store are smaller than so many steps.
-const GROWTH_STEPS_MAX: usize = 1024;
 
 /// What the operator has said. Nobody ends a paused leader of a volume without a fence, and the device
 /// does not show it.
@@ -116,6 +111,10 @@ impl Held {
                 && codec.label_blocks().all(|label| label != at)
         });
         let erased = Vec::from_iter(stale.into_iter().map(|at| (at, [0; _])));
+        if codec.layout().online_growths() > 0 {
+            // The new root names no layout, so the labels must have the present one before (G3).
+            self.write(source, source.labels(), write)?;
+        }
         let markers = Codec::MARKERS.map(|at| codec.marker(at, draft.root.name.generation.number));
         let seats = match codec.layout().has_seats() {
             true => Seats::read(source)?.repaired(draft.root.name.generation.number)?,
@@ -186,6 +185,7 @@ impl Held {
     /// Gives all blocks of the device to the volume.
     fn extend(&mut self, geometry: Geometry, write: &mut Write<'_>) -> Result<()> {
         let old = *self.volume.state();
+        extend_image(self.volume.device(), geometry.total_blocks()).map_err(StoreError::Allocation)?;
         if geometry != old.geometry || (self.volume.view().copies != Copies::Equal && !old.alone) {
             let state = SuperBlock {
                 seq: old.seq + 1,
@@ -332,6 +332,8 @@ pub(crate) fn upgrade(path: &Path, voters: Voters, leaders: Leaders, write: &mut
 pub(crate) struct Growth {
     /// Whether a volume without a store gets one.
     pub(crate) adds_store: bool,
+    /// An image file is extended to so many blocks.
+    pub(crate) device_blocks: Option<u64>,
     pub(crate) options: StoreOptions,
     pub(crate) leaders: Leaders,
     pub(crate) voters: Voters,
@@ -341,8 +343,9 @@ pub(crate) struct Growth {
 pub(crate) fn grow(path: &Path, growth: Growth, write: &mut Write<'_>) -> Result<[Option<Layout>; 2]> {
     let mut held = Held::take(path, growth.voters)?;
     let mut geometry = held.volume.state().geometry;
-    geometry.reserved_blocks =
-        size_blocks(held.volume.device())?.min(DEVICE_BLOCKS_LIMIT) - geometry.reserved.0;
+    let found: u64 = size_blocks(held.volume.device())?;
+    let blocks: u64 = growth.device_blocks.unwrap_or(found).max(geometry.total_blocks());
+    geometry.reserved_blocks = blocks.min(DEVICE_BLOCKS_LIMIT) - geometry.reserved.0;
     let old = match Source::open(&held.volume) {
         Err(StoreError::NoStore) => None,
         Err(StoreError::NoLabel) if was_never_led(&held.volume) => None,
@@ -351,8 +354,14 @@ pub(crate) fn grow(path: &Path, growth: Growth, write: &mut Write<'_>) -> Result
     let Some(old) = old else {
         return Ok([None, add_store(held, geometry, growth, write)?]);
     };
-    let new = plan_growth(old, &geometry, growth)?;
+    let layout: Layout = plan_growth(
+        old.layout(),
+        &geometry,
+        (growth.options, growth.leaders),
+        Mode::Offline,
+    )?;
     held.extend(geometry, write)?;
+    let new = Codec::of_layout(held.volume.state(), checksum, layout).ok_or(ChangeError::Changed)?;
     let mut source = Source::open(&held.volume)?;
     if new.layout() != old.layout() || is_unfinished(&source)? {
         held.convert(&mut source, new, write)?;
@@ -392,49 +401,4 @@ fn add_store(
         write_all(&held.volume, [(at, block)], write)
     })?;
     Ok(Some(layout))
-}
-
-/// The limits of a new store of that size, or else the present ones, if only these leave more room.
-fn plan_growth(
-    old: Codec,
-    geometry: &Geometry,
-    Growth {
-        mut options, leaders, ..
-    }: Growth,
-) -> Result<Codec> {
-    let (present, is_request_chosen) = (old.layout(), options.request_bytes.is_some());
-    if present.version() == 1 {
-        return Err(StoreError::NeedsUpgrade);
-    }
-    let leaders = if present.is_for_small_caches() {
-        Leaders::Firmware
-    } else {
-        leaders
-    };
-    let plan = |options: StoreOptions| options.plan(geometry, leaders).map_err(StoreError::Plan);
-    // Only a limit of about the default follows the size. Firmware has no memory for longer requests.
-    let was_default = Layout::plan(present.blocks())
-        .is_ok_and(|usual| usual.request_bytes().abs_diff(present.request_bytes()) <= BLOCK_BYTES);
-    if !is_request_chosen && (leaders == Leaders::Firmware || !was_default) {
-        options.request_bytes = Some(present.request_bytes());
-    }
-    let (like, blocks) = (plan(options)?, options.blocks(geometry));
-    let grown = |blocks| {
-        let mut limits = [&like].into_iter().chain((!is_request_chosen).then_some(present));
-        limits.find_map(|like| old.grown(blocks, like, options.history_bytes))
-    };
-    let keeps_limits = (!is_request_chosen || like.request_bytes() == present.request_bytes())
-        && options
-            .history_bytes
-            .is_none_or(|bytes| present.with_history(bytes) == *present);
-    let mut larger = (blocks..).step_by(GROWTH_STEP_BLOCKS).take(GROWTH_STEPS_MAX);
-    match larger.find_map(|more| Some((more, grown(more)?))) {
-        _ if keeps_limits && blocks < present.blocks() + GROWTH_STEP_BLOCKS as u64 => Ok(old),
-        Some((needed, new)) if needed == blocks => Ok(new),
-        Some((needed, _)) => Err(StoreError::GrownTooLittle(
-            (geometry.reserved.0 + needed) * BLOCK_BYTES as u64,
-        )),
-        // The store has the largest size.
-        None => Ok(old),
-    }
 }

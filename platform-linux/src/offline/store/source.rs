@@ -59,6 +59,8 @@ impl<'a> Source<'a> {
                 false => StoreError::NoLabel,
             })?,
         };
+        let codec: Codec = codec.following_roots(|at| device.read(at))?;
+        volume.require_store(codec.layout())?;
         Ok(Self {
             label,
             is_closed,

@@ -135,6 +135,10 @@ impl Survey {
 /// The newest valid root and a lost one, as the next leader would find them.
 fn judge_roots(source: &Source<'_>) -> Result<Option<(Root, Option<LostRoot>)>> {
     let next = source.highest_generation()? + 1;
+    if source.codec.following_roots(|at| source.read(at))?.layout() != source.codec.layout() {
+        // The store has grown meanwhile.
+        return Err(ChangeError::Changed.into());
+    }
     match source.codec.judge_roots(next, |at| source.read(at))? {
         Some((root, _)) if root.has_mirror => Err(StoreError::Beyond(source.number(Codec::ROOTS.start))),
         // The old pages must not come back.

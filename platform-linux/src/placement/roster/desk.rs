@@ -27,6 +27,8 @@ pub(in crate::placement) struct Desk {
     heard: BTreeMap<MountId, (Instant, Option<u64>)>,
     /// The target for which the leader has resigned.
     obeyed: Option<MountId>,
+    /// The command whose growth order stands.
+    grower: Option<MountId>,
 }
 
 impl Desk {
@@ -67,6 +69,7 @@ impl Desk {
                 self.heard.insert(from, (now, None));
             }
             Message::Voter(_) => {}
+            Message::Grow(order) => (self.roster.growth, self.grower) = (Some(order), Some(from)),
             Message::HandOver(to) => self.roster.target = Some(to),
         }
         self.publish();
@@ -83,6 +86,10 @@ impl Desk {
 
     pub(in crate::placement) fn client_gone(&mut self, client: MountId) {
         self.inbox.0.remove(&client);
+        if self.grower == Some(client) {
+            self.roster.growth = None;
+            self.publish();
+        }
         self.keep(|id, _| id != client);
     }
 

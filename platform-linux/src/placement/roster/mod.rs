@@ -3,9 +3,11 @@
 //!
 //! - `desk`: the server's side.
 //! - `visit`, `switchover`: a command's connection to the leader, and a move through it.
+//! - `growth`: the orders and answers of an online growth.
 //! - `rival`: finds a leader that the disk of this host does not know.
 
 mod desk;
+mod growth;
 mod rival;
 mod switchover;
 mod visit;
@@ -16,6 +18,7 @@ use std::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 
 pub(super) use desk::{COMMANDS, Desk};
+pub(crate) use growth::{GrowthAnswer, GrowthGoal, GrowthOrder, GrowthStep};
 pub(crate) use rival::{greets, rival};
 pub use switchover::hand_over;
 pub(crate) use switchover::{MoveError, Switchover};
@@ -62,6 +65,12 @@ pub(crate) struct Voter {
     /// `None` on a volume with one disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) copies: Option<Copies>,
+    /// `false` before release 0.6.0.
+    #[serde(default)]
+    pub(crate) grows: bool,
+    /// The answer to the growth order with this id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) growth: Option<(u64, GrowthAnswer)>,
 }
 
 /// A message to the server.
@@ -69,6 +78,7 @@ pub(crate) struct Voter {
 pub(super) enum Message {
     Voter(Box<Voter>),
     HandOver(MountId),
+    Grow(GrowthOrder),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -78,6 +88,8 @@ pub(crate) struct Roster {
     /// The voter to which the leader is about to hand over.
     pub(crate) target: Option<MountId>,
     pub(crate) voters: BTreeMap<MountId, Voter>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) growth: Option<GrowthOrder>,
 }
 
 impl Voter {
@@ -92,6 +104,8 @@ impl Voter {
             examines: false,
             store: None,
             copies: None,
+            grows: true,
+            growth: None,
         }
     }
 }

@@ -9,7 +9,7 @@ use ostrakon_core::mount::Mount;
 use ostrakon_core::platform::event::{Event, Fault};
 use ostrakon_core::platform::time::{Duration, Instant};
 
-use super::Roster;
+use super::{GrowthOrder, Roster};
 use crate::clock;
 use crate::disk::Access;
 use crate::host::{HeapMemory, Host, HostEvent, HostOptions, Orders, Steer, Steering};
@@ -109,6 +109,34 @@ impl<'a> Caller<'a> {
         &self,
         order: Option<StandbyOrder>,
         patience: Duration,
+        decide: impl FnMut(&ClusterView<'_>) -> Progress<T>,
+    ) -> Result<(Option<LeaderReply>, Option<T>), String> {
+        self.visit_after(
+            |poller| order.into_iter().for_each(|order| poller.begin_with(order)),
+            patience,
+            decide,
+        )
+    }
+
+    /// Posts the order. Returns the first later roster for which the condition holds, or the last one.
+    pub(crate) fn order_growth(
+        &self,
+        order: GrowthOrder,
+        patience: Duration,
+        holds: impl Fn(&Roster) -> bool,
+    ) -> Result<Option<Roster>, String> {
+        let decide = |view: &ClusterView<'_>| match view.roster.is_some_and(&holds) {
+            true => Progress::Done(()),
+            false => Progress::Wait,
+        };
+        let (reply, _) = self.visit_after(|poller| poller.begin_with_growth(order), patience, decide)?;
+        Ok(reply.and_then(|reply| reply.roster))
+    }
+
+    fn visit_after<T>(
+        &self,
+        post: impl FnOnce(&mut Poller),
+        patience: Duration,
         mut decide: impl FnMut(&ClusterView<'_>) -> Progress<T>,
     ) -> Result<(Option<LeaderReply>, Option<T>), String> {
         let volume = Volume::open(self.device, Access::Read).map_err(|error| error.to_string())?;
@@ -122,7 +150,7 @@ impl<'a> Caller<'a> {
             result: None,
             shares_disk: None,
         };
-        order.into_iter().for_each(|order| visit.poller.begin_with(order));
+        post(&mut visit.poller);
         let mut host = Host::start(options, NoService).map_err(|error| error.to_string())?;
         self.silence.take();
         let ended = host.run_unprivileged(&mut visit, |event| match event {

@@ -13,6 +13,7 @@
 //! | the mirror | copy, witness |
 
 mod copy;
+mod growth;
 mod room;
 
 use std::collections::BTreeMap;
@@ -24,6 +25,8 @@ use ostrakon_core::format::ids::VolumeId;
 use ostrakon_core::mount::Eagerness;
 use ostrakon_core::platform::event::{Event, Fault};
 use ostrakon_core::platform::time::{Duration, Instant, earliest};
+
+pub(crate) use self::growth::Grower;
 
 use self::copy::CopiedDisk;
 use self::room::Room;
@@ -46,6 +49,7 @@ pub(crate) struct Vitals {
     own: Voter,
     pub(crate) network: Network,
     room: Room,
+    grower: Grower,
     copied_disk: CopiedDisk,
     /// `None` on a volume with one disk.
     mirror: Option<Arc<Liaison>>,
@@ -78,12 +82,14 @@ impl Vitals {
         own: Voter,
         network: Network,
         examination: Examination,
+        grower: Grower,
         orders: &Orders,
     ) -> Self {
         Self {
             fitness: Fitness::new(examination, orders),
             network,
             room: Room::default(),
+            grower,
             copied_disk: CopiedDisk::recall(StateDir::of(volume, &own.addr.to_string()), orders.clone()),
             mirror: None,
             exchange: Exchange::of(COMMANDS, POLL_INTERVAL),
@@ -297,6 +303,12 @@ impl Vitals {
         let fitness = self.examine(now, mount, leader, is_standby);
         let mut notices = self.look(now, mount, network);
         notices.extend(fitness);
+        // While the store reopens, this voter reconnects and has no roster.
+        if let Some(roster) = self.roster.as_ref().filter(|_| self.own.role != Role::OnlyVotes) {
+            self.grower
+                .turn(now, mount, roster.growth, self.mirror.as_deref());
+            self.own.growth.clone_from(&self.grower.answer);
+        }
         match &mut member {
             Some(member) => member.annex.copy_health(&self.own, is_standby),
             None => notices.extend(self.obey(now, mount)),

@@ -312,7 +312,11 @@ fn no_damaged_page_changes_a_long_key() {
     let expected: Vec<String> = read_all(&mut world, 0, false).lines;
     world.stop_cleanly();
     let (whole, mut went_on) = (world.device.clone(), 0);
-    for (&at, _) in whole.blocks.iter().filter(|(_, block)| is_of(block, Kind::StorePage)) {
+    for (&at, _) in whole
+        .blocks
+        .iter()
+        .filter(|(_, block)| is_of(block, Kind::StorePage))
+    {
         restart_on(&mut world, &whole);
         world.device.block(at)[2000] ^= 1;
         let call: Call = read_all(&mut world, 0, false);

@@ -1,0 +1,226 @@
+//! `ostrakon grow` on a running cluster. Each host checks its own storage before any of them changes it.
+
+use std::path::Path;
+
+use ostrakon_core::platform::time::Duration;
+
+use super::cluster::Cluster;
+use super::replicas;
+use crate::cli::Exit;
+use crate::complain::complain;
+use crate::disk::Access;
+use crate::entropy;
+use crate::offline::format::StoreOptions;
+use crate::offline::store::growth::GROWTH_STEP_BLOCKS;
+use crate::offline::{Table, Volume};
+use crate::placement::Subject;
+use crate::placement::roster::{
+    Caller, GrowthAnswer, GrowthGoal, GrowthOrder, GrowthStep, Role, Roster, Voter,
+};
+use crate::untrusted::printable;
+
+/// The command starts over after a failover, up to so many times.
+const ATTEMPTS_MAX: usize = 4;
+
+/// After an election, each running voter reports within this time.
+const REPORT_TIME: Duration = Duration::from_secs(3);
+
+const UNFINISHED: &str = "No data is lost. See `ostrakon status`, and run this command again";
+
+/// What the operator asks for.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::cli) struct Request {
+    pub(in crate::cli) device_blocks: Option<u64>,
+    pub(in crate::cli) options: StoreOptions,
+    pub(in crate::cli) patience: Duration,
+}
+
+/// The store at the end.
+#[derive(Clone, Debug)]
+pub(in crate::cli) struct Outcome {
+    pub(in crate::cli) has_grown: bool,
+    pub(in crate::cli) store: String,
+}
+
+/// Why no further step follows.
+enum End {
+    Reached(Outcome),
+    Refused(String),
+    Failed(String),
+    LeaderLost,
+}
+
+/// The name of a host, and the blocks in its answer.
+type Size = (String, u64);
+
+struct Coordinator<'a> {
+    cluster: &'a Cluster,
+    volume: Volume,
+    request: Request,
+    has_ordered_commit: bool,
+}
+
+pub(in crate::cli) fn grow(device: &Path, request: Request) -> Result<Outcome, Exit> {
+    let cluster = Cluster::of(device)?;
+    let mut coordinator = Coordinator {
+        // Only a user who may write the volume may grow it.
+        volume: cluster.open(Access::ReadWrite)?,
+        cluster: &cluster,
+        request,
+        has_ordered_commit: false,
+    };
+    let fail = |exit: Exit, why: &str| Err(exit.because(printable(format!("{}: {why}", device.display()))));
+    for _ in 0..ATTEMPTS_MAX {
+        let Err(end) = coordinator.attempt();
+        cluster.fail_if_interrupted()?;
+        match end {
+            End::Reached(outcome) => return Ok(outcome),
+            End::Refused(why) => return fail(Exit::Refused, &why),
+            End::Failed(why) => return fail(Exit::Failed, &format!("{why}. {UNFINISHED}")),
+            End::LeaderLost => {}
+        }
+    }
+    fail(Exit::Failed, &format!("the leader keeps changing. {UNFINISHED}"))
+}
+
+/// The voters that must answer this step.
+fn asked(roster: &Roster, step: GrowthStep) -> impl Iterator<Item = &Voter> {
+    let voters = roster
+        .voters
+        .iter()
+        .filter(move |&(&id, _)| id == roster.leader || !step.is_for_leader());
+    voters
+        .map(|(_, voter)| voter)
+        .filter(|voter| voter.role != Role::OnlyVotes)
+}
+
+fn answer_to(order: GrowthOrder, voter: &Voter) -> Option<&GrowthAnswer> {
+    voter
+        .growth
+        .as_ref()
+        .filter(|(id, _)| *id == order.id)
+        .map(|(_, answer)| answer)
+}
+
+fn require_release(roster: &Roster) -> Result<(), End> {
+    asked(roster, GrowthStep::Measure)
+        .find(|voter| !voter.grows)
+        .map_or(Ok(()), |old| {
+            Err(End::Refused(format!(
+                "{} runs a release before 0.6.0, which cannot follow a growth. Upgrade it first",
+                roster.name_of(old)
+            )))
+        })
+}
+
+/// Names a host whose storage is smaller than that of another.
+fn shortfall(sizes: &[Size]) -> Option<End> {
+    let (small, found) = sizes.iter().min_by_key(|size| size.1)?;
+    let (large, expected) = sizes.iter().max_by_key(|size| size.1)?;
+    (found + GROWTH_STEP_BLOCKS <= *expected).then(|| {
+        End::Refused(format!(
+            "the storage has {} MiB on {small}, but {} MiB on {large}. Enlarge or rescan it on {small}, or give --size",
+            found / GROWTH_STEP_BLOCKS,
+            expected / GROWTH_STEP_BLOCKS
+        ))
+    })
+}
+
+impl Coordinator<'_> {
+    fn caller(&self) -> Caller<'_> {
+        Caller {
+            subject: Subject::Voters,
+            ..self.cluster.caller().patient()
+        }
+    }
+
+    fn attempt(&mut self) -> Result<std::convert::Infallible, End> {
+        let is_replicated: bool = self.volume.mirror().is_some();
+        self.await_voters()?;
+        let sizes: Vec<Size> = self.order(GrowthStep::Measure)?;
+        let smallest: u64 = sizes.iter().map(|size| size.1).min().unwrap_or(0);
+        let goal = GrowthGoal {
+            blocks: self.request.device_blocks.unwrap_or(smallest),
+            options: self.request.options,
+        };
+        let uneven: Option<End> =
+            shortfall(&sizes).filter(|_| self.request.device_blocks.is_none() && !self.has_ordered_commit);
+        // Replicas may differ in size, as long as the smaller one gains room.
+        let needed: u64 = match (self.order(GrowthStep::Plan(goal)), uneven) {
+            (Err(End::Reached(_)), Some(refusal)) => return Err(refusal),
+            (_, Some(refusal)) if !is_replicated => return Err(refusal),
+            (planned, _) => planned?.first().ok_or(End::LeaderLost)?.1,
+        };
+        if is_replicated {
+            replicas::await_running_resync(self.cluster, self.request.patience)
+                .map_err(|why| End::Refused(format!("a growth needs both replicas in sync: {why}")))?;
+        }
+        // A file gets the size that was asked for, unless the store would leave much of it unused.
+        let blocks: u64 = goal.blocks.min(needed + GROWTH_STEP_BLOCKS);
+        self.order(GrowthStep::Check(blocks))?;
+        self.order(GrowthStep::Allocate(blocks))?;
+        self.has_ordered_commit = true;
+        self.order(GrowthStep::Commit(goal))?;
+        Err(End::LeaderLost)
+    }
+
+    /// Gives each voter in the client table time to report. One that stays silent is down or frozen.
+    fn await_voters(&self) -> Result<(), End> {
+        let table = Table::read(&self.volume);
+        let voters = Vec::from_iter(
+            table
+                .records(self.volume.state().unmount_barrier)
+                .filter(|record| record.voter),
+        );
+        let is_complete = |roster: &Roster| {
+            voters
+                .iter()
+                .all(|record| roster.voters.contains_key(&record.rid.value()))
+        };
+        let reply = self
+            .caller()
+            .look_until(REPORT_TIME, is_complete)
+            .map_err(End::Failed)?;
+        let roster: Roster = reply.and_then(|reply| reply.roster).ok_or_else(|| {
+            End::Refused(
+                "the volume is in use, but no leader answers. Start its voters, or stop them cleanly for an offline growth"
+                    .to_owned(),
+            )
+        })?;
+        if !is_complete(&roster) && self.volume.mirror().is_none() {
+            complain("a voter does not answer. It can lead again only if its host sees the new size");
+        }
+        require_release(&roster)
+    }
+
+    /// Returns the sizes in the answers.
+    fn order(&self, step: GrowthStep) -> Result<Vec<Size>, End> {
+        let order = GrowthOrder {
+            id: entropy::rid().value(),
+            step,
+        };
+        let is_over = |roster: &Roster| {
+            roster.growth != Some(order)
+                || asked(roster, step).all(|voter| !voter.grows || answer_to(order, voter).is_some())
+        };
+        let roster = self.caller().order_growth(order, self.request.patience, is_over);
+        let roster: Roster = roster.map_err(End::Failed)?.ok_or(End::LeaderLost)?;
+        if roster.growth.ok_or(End::LeaderLost)? != order {
+            return Err(End::Refused("another `ostrakon grow` has taken over".to_owned()));
+        }
+        require_release(&roster)?;
+        let size = |voter: &Voter| match (answer_to(order, voter), roster.name_of(voter)) {
+            (Some(&GrowthAnswer::Blocks(blocks)), name) => Ok((name, blocks)),
+            (Some(GrowthAnswer::Reached(store)), _) => Err(End::Reached(Outcome {
+                has_grown: self.has_ordered_commit,
+                store: store.clone(),
+            })),
+            (Some(GrowthAnswer::Refused(why)), _) if matches!(step, GrowthStep::Plan(_)) => {
+                Err(End::Refused(why.clone()))
+            }
+            (Some(GrowthAnswer::Refused(why)), name) => Err(End::Refused(format!("on {name}, {why}"))),
+            (None, name) => Err(End::Failed(format!("{name} has not finished within --wait-ms"))),
+        };
+        asked(&roster, step).map(size).collect()
+    }
+}

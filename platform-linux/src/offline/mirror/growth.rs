@@ -1,0 +1,39 @@
+//! What a running voter changes on its replica and its witness when the store grows.
+
+use std::path::Path;
+
+use ostrakon_core::format::ids::{BlockNo, VolumeId};
+use ostrakon_core::store::Layout;
+use ostrakon_core::store::tools::Codec;
+
+use super::content::make_room;
+use super::{Result, flush, read, write};
+use crate::disk::{Access, DeviceFile};
+use crate::offline::{OfflineError, Volume, checksum};
+
+/// Only the voter that holds the replica may call this.
+pub(crate) fn extend_replica(path: &Path, blocks: u64) -> Result<()> {
+    make_room(
+        &DeviceFile::open(path, Access::ReadWrite).map_err(OfflineError::Open)?,
+        blocks,
+    )
+}
+
+/// Updates the store's label on the witness, where clients read the limits.
+pub(crate) fn publish_limits(witness: &Path, id: VolumeId, layout: Layout) -> Result<()> {
+    let volume = Volume::open(witness, Access::ReadWrite)?;
+    let (state, device) = (volume.state(), volume.device());
+    let Some(codec) =
+        Codec::of_layout(state, checksum, layout).filter(|_| volume.is_witness() && state.volume == id)
+    else {
+        return Ok(());
+    };
+    for (at, block) in Codec::LABELS.map(|at| codec.label(at, false)) {
+        let at = BlockNo(state.geometry.reserved.0 + at);
+        if !read(device, at, 1).is_ok_and(|found| found == block) {
+            write(device, at, &block)?;
+            flush(device)?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,53 @@
+//! The messages of an online growth. The command posts one order after the other, and each voter
+//! that could lead answers in its entry. Sizes count the blocks of the whole device or replica.
+
+use serde::{Deserialize, Serialize};
+
+use crate::offline::format::StoreOptions;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct GrowthOrder {
+    /// Random.
+    pub(crate) id: u64,
+    pub(crate) step: GrowthStep,
+}
+
+/// Only the last two change anything.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) enum GrowthStep {
+    Measure,
+    Plan(GrowthGoal),
+    Check(u64),
+    Allocate(u64),
+    Commit(GrowthGoal),
+}
+
+impl GrowthStep {
+    pub(crate) const fn is_for_leader(&self) -> bool {
+        matches!(self, Self::Plan(_) | Self::Commit(_))
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct GrowthGoal {
+    pub(crate) blocks: u64,
+    #[serde(with = "Limits")]
+    pub(crate) options: StoreOptions,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "StoreOptions")]
+struct Limits {
+    bytes: Option<u64>,
+    request_bytes: Option<usize>,
+    history_bytes: Option<u64>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) enum GrowthAnswer {
+    /// The size that the host has, or that the plan needs.
+    Blocks(u64),
+    /// The store has reached the goal, and has this description.
+    Reached(String),
+    Refused(String),
+}

@@ -1,0 +1,154 @@
+//! A voter's part in `ostrakon grow`: it prepares its storage, and as the leader grows the store.
+
+use std::path::PathBuf;
+use std::sync::atomic::Ordering;
+
+use ostrakon_core::format::SuperBlock;
+use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::store::{Dimensions, Layout};
+
+use crate::host::{Liaison, Orders};
+use crate::offline::format::describe;
+use crate::offline::mirror::publish_limits;
+use crate::offline::store::growth::{Storage, plan_online};
+use crate::placement::VoterMount;
+use crate::placement::background::Background;
+use crate::placement::roster::{GrowthAnswer, GrowthGoal, GrowthOrder, GrowthStep};
+
+/// The pause before a witness that has failed gets the store's label again.
+const PUBLISH_PAUSE: Duration = Duration::from_secs(10);
+
+/// A voter's entry must fit into one message.
+const REFUSAL_CHARS_MAX: usize = 400;
+
+#[derive(Debug)]
+pub(crate) struct Grower {
+    device: PathBuf,
+    replica: Option<PathBuf>,
+    job: Background<(u64, GrowthAnswer)>,
+    pub(super) answer: Option<(u64, GrowthAnswer)>,
+    /// The order, and the layout that the store was last given for it.
+    begun: Option<(u64, Layout)>,
+    /// The layout that the witness shows.
+    published: Option<Layout>,
+    publishing: Background<Option<Layout>>,
+    publish_at: Instant,
+}
+
+fn refused(why: String) -> GrowthAnswer {
+    GrowthAnswer::Refused(why.chars().take(REFUSAL_CHARS_MAX).collect())
+}
+
+impl Grower {
+    pub(crate) fn new(device: PathBuf, replica: Option<PathBuf>, orders: &Orders) -> Self {
+        Self {
+            device,
+            replica,
+            job: Background::new(orders.clone()),
+            answer: None,
+            begun: None,
+            published: None,
+            publishing: Background::new(orders.clone()),
+            publish_at: Instant(0),
+        }
+    }
+
+    pub(super) fn turn(
+        &mut self,
+        now: Instant,
+        mount: &mut VoterMount,
+        order: Option<GrowthOrder>,
+        mirror: Option<&Liaison>,
+    ) {
+        let is_current = |(id, _): &(u64, GrowthAnswer)| order.is_some_and(|order| order.id == *id);
+        self.answer = self
+            .job
+            .take()
+            .filter(is_current)
+            .or(self.answer.take().filter(is_current));
+        mirror.inspect(|mirror| mirror.ordered_extent.store(0, Ordering::Relaxed));
+        self.update_witness(now, mount);
+        let Some(GrowthOrder { id, step }) = order.filter(|_| self.answer.is_none()) else {
+            return;
+        };
+        let answer: Option<GrowthAnswer> = match step {
+            GrowthStep::Measure => return self.prepare(id, |_| Ok(())),
+            GrowthStep::Check(blocks) => return self.prepare(id, move |storage| storage.check(blocks)),
+            GrowthStep::Allocate(blocks) => return self.prepare(id, move |storage| storage.allocate(blocks)),
+            GrowthStep::Plan(goal) => plan(mount, goal)
+                .map(|plan| plan.map_or_else(|end| end, |(_, blocks)| GrowthAnswer::Blocks(blocks))),
+            GrowthStep::Commit(goal) => self.commit(mount, id, goal, mirror),
+        };
+        self.answer = answer.map(|answer| (id, answer));
+    }
+
+    fn prepare(&mut self, id: u64, work: impl FnOnce(&Storage) -> Result<(), String> + Send + 'static) {
+        let path: PathBuf = self.replica.as_ref().unwrap_or(&self.device).clone();
+        self.job.begin(move || {
+            let blocks =
+                Storage::open(&path).and_then(|storage| work(&storage).and_then(|()| storage.blocks()));
+            (id, blocks.map_or_else(refused, GrowthAnswer::Blocks))
+        });
+    }
+
+    /// `None` until the growth has ended.
+    fn commit(
+        &mut self,
+        mount: &mut VoterMount,
+        id: u64,
+        goal: GrowthGoal,
+        mirror: Option<&Liaison>,
+    ) -> Option<GrowthAnswer> {
+        let (next, blocks) = match plan(mount, goal)? {
+            Ok(plan) => plan,
+            // The next command should find the new limits.
+            Err(end) => return (!self.publishing.is_busy()).then_some(end),
+        };
+        if let Some(mirror) = mirror.filter(|mirror| mirror.shared_extent.load(Ordering::Relaxed) < blocks) {
+            mirror.ordered_extent.store(blocks, Ordering::Relaxed);
+            return None;
+        }
+        let is_repeated: bool = self.begun.replace((id, next)) == Some((id, next));
+        (is_repeated || mount.service().backend.grow(next).is_err()).then(|| {
+            refused(
+                "the store has abandoned the growth. See this host's log, and run `ostrakon kv verify`"
+                    .to_owned(),
+            )
+        })
+    }
+
+    fn update_witness(&mut self, now: Instant, mount: &mut VoterMount) {
+        if let Some(published) = self.publishing.take() {
+            self.published = published;
+            self.publish_at = published.map_or(now + PUBLISH_PAUSE, |_| now);
+        }
+        if self.replica.is_some()
+            && now >= self.publish_at
+            && let Some((Dimensions { layout, .. }, state)) = serving(mount)
+            && layout.online_growths() > 0
+            && self.published != Some(layout)
+        {
+            let witness: PathBuf = self.device.clone();
+            self.publishing.begin(move || {
+                publish_limits(&witness, state.volume, layout)
+                    .ok()
+                    .map(|()| layout)
+            });
+        }
+    }
+}
+
+fn serving(mount: &mut VoterMount) -> Option<(Dimensions, SuperBlock)> {
+    Some((mount.service().backend.dimensions()?, mount.super_view()?.state))
+}
+
+/// The next layout and the blocks of the last one, or else the final answer. `None` unless the store
+/// serves here.
+fn plan(mount: &mut VoterMount, goal: GrowthGoal) -> Option<Result<(Layout, u64), GrowthAnswer>> {
+    let (store, SuperBlock { geometry, .. }) = serving(mount)?;
+    Some(match plan_online(&store, geometry, goal.blocks, goal.options) {
+        Ok(last) if last == store.layout => Err(GrowthAnswer::Reached(describe(&last))),
+        Ok(last) => Ok((store.planned.unwrap_or(last), geometry.reserved.0 + last.blocks())),
+        Err(why) => Err(refused(why)),
+    })
+}
