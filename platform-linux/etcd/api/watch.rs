@@ -29,6 +29,8 @@ const FRAGMENT_BYTES_MAX: usize = 1 << 20;
 
 struct Watch {
     from: u64,
+    /// The oldest revision when the watch was created. The values that it replaced are compacted.
+    oldest: u64,
     /// The revision of the store when the watch was created, while it has not read so far.
     backlog_through: Option<u64>,
     filters: Vec<Filter>,
@@ -133,7 +135,7 @@ impl Stream<'_> {
             }
             begun => begun?,
         };
-        let (id, from) = match self.add(request, revision) {
+        let (id, from) = match self.add(request, revision, usage.oldest) {
             Ok(added) => added,
             Err(reason) => return self.refuse(reason).await,
         };
@@ -154,7 +156,7 @@ impl Stream<'_> {
     }
 
     /// Returns the id and the first revision, or etcd's reason to refuse the watch.
-    fn add(&mut self, request: WatchCreate, revision: u64) -> Result<(WatchId, u64), String> {
+    fn add(&mut self, request: WatchCreate, revision: u64, oldest: u64) -> Result<(WatchId, u64), String> {
         let reason = |error: Error| error.status().message().to_owned();
         let key = request.key;
         let from = match u64::try_from(request.start_revision) {
@@ -179,6 +181,7 @@ impl Stream<'_> {
         let is_asked = |&filter: &Filter| request.filters.contains(&filter.into());
         let watch = Watch {
             from,
+            oldest,
             backlog_through: (from <= revision).then_some(revision),
             filters: [Filter::NoPut, Filter::NoDelete]
                 .into_iter()
@@ -260,6 +263,13 @@ impl Stream<'_> {
         watch
             .backlog_through
             .take_if(|&mut revision| revision <= batch.through);
+        for event in batch
+            .events
+            .iter_mut()
+            .take_while(|event| event.revision() <= watch.oldest)
+        {
+            event.prev_kv = None;
+        }
         watch.is_quiet &= batch.events.is_empty();
         let mut events = batch.events.into_iter().peekable();
         while let Some(first) = events.peek() {

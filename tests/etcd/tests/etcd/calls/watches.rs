@@ -187,3 +187,20 @@ async fn a_deletion_that_is_larger_than_the_history_reaches_the_watches_that_are
         );
     }
 }
+
+#[tokio::test]
+async fn only_the_compaction_revision_lacks_its_previous_value() {
+    let bench = store("8M");
+    let front = Front::with_voter(&bench, &[]);
+    let client = front.client().await;
+    for value in ["2", "3", "4"] {
+        client.put("a", value).await;
+    }
+    client.call("kv/compaction", json!({ "revision": 3 })).await;
+    let create = json!({ "key": encoded("a"), "start_revision": 3, "prev_kv": true });
+    let line: Value = client.watch(create).await.next().await;
+    let events: &Value = &line["result"]["events"];
+    assert_eq!(events[0]["kv"]["value"], encoded("3"));
+    assert!(events[0]["prev_kv"].is_null(), "{line}");
+    assert_eq!(events[1]["prev_kv"]["value"], encoded("3"));
+}
