@@ -17,9 +17,11 @@ pub struct Needs {
 }
 
 impl Needs {
-    pub(super) const fn of(layout: &Layout, clients: u32) -> Self {
+    /// The needs of this store, on a volume for so many clients.
+    pub const fn of(layout: &Layout, clients: u32) -> Self {
         Self {
-            map_bytes: 2 * layout.map_bytes(),
+            map_bytes: 2 * layout.map_bytes()
+                + layout.is_large() as usize * size_of::<super::ledger::Ledger>(),
             request_bytes: layout.request_bytes()
                 + layout.is_large() as usize * CALLS_MIN * LONG_KEY_CALL_BYTES,
             seats: clients as usize,
@@ -36,7 +38,7 @@ pub struct Areas<'a> {
     pub frames: &'a mut [Frame],
     /// The log buffer, with at least [`LOG_BLOCKS_MIN`] blocks.
     pub log: &'a mut [Block],
-    /// Two copies of the map of used pages.
+    /// Two copies of the map of used pages, and the bookkeeping of format 4: [`Needs::map_bytes`].
     pub maps: &'a mut [u8],
     /// The requests that do not fit into their call slots. A store of format 4 also takes
     /// [`LONG_KEY_CALL_BYTES`] for each call slot, and leaves the slots unused that have no such room.

@@ -22,6 +22,7 @@ mod data;
 mod disk;
 mod growth;
 mod large_only;
+mod ledger;
 mod limits;
 mod maintenance;
 mod memory;
@@ -225,7 +226,7 @@ impl<M: StoreMemory> Store<M> {
         !matches!(self.life, Life::Off)
     }
 
-    /// The bytes of the pages in use, and those above which puts are refused. `None` until the store
+    /// The [usage](Usage::used_bytes), and that above which puts are refused. `None` until the store
     /// has recovered.
     pub fn room(&self) -> Option<(u64, u64)> {
         let Life::Running(run) = &self.life else {
@@ -238,6 +239,12 @@ impl<M: StoreMemory> Store<M> {
     pub const fn refusals(&self) -> u64 {
         let Life::Running(run) = &self.life else { return 0 };
         run.refusals()
+    }
+
+    /// See [`StoreStatus::young_revisions_dropped`].
+    pub const fn young_revisions_dropped(&self) -> u64 {
+        let Life::Running(run) = &self.life else { return 0 };
+        run.young_revisions_dropped()
     }
 
     fn phase(&self) -> Phase {

@@ -187,7 +187,7 @@ fn of_keys(page: &mut Page, store: &Store) {
         "etcd_mvcc_db_total_size_in_bytes",
         "etcd_mvcc_db_total_size_in_use_in_bytes",
     ] {
-        page.gauge(name, "Bytes of the store in use", usage.used_bytes);
+        page.gauge(name, "Bytes that count against the quota", usage.used_bytes);
     }
     page.gauge(
         "etcd_server_quota_backend_bytes",
@@ -205,6 +205,19 @@ fn of_keys(page: &mut Page, store: &Store) {
         "etcd_debugging_mvcc_compact_revision",
         "The oldest revision",
         usage.oldest,
+    );
+    page.gauge(
+        "ostrakon_etcd_history_bytes",
+        "Bytes of history",
+        usage.history_bytes,
+    );
+    page.counter(
+        "ostrakon_etcd_young_revisions_dropped_total",
+        "",
+        "Revisions that the leader dropped for lack of space within five minutes",
+        store
+            .young_revisions_dropped
+            .load(std::sync::atomic::Ordering::Relaxed),
     );
 }
 

@@ -68,6 +68,8 @@ pub(crate) struct Store {
     gets: Gets,
     bookmarks: Mutex<Bookmarks>,
     revision: AtomicU64,
+    /// As the leader last reported it.
+    pub(crate) young_revisions_dropped: AtomicU64,
     usage: Mutex<Option<Usage>>,
 }
 
@@ -166,6 +168,7 @@ impl Store {
             gets: Gets::default(),
             bookmarks: Mutex::default(),
             revision: AtomicU64::new(0),
+            young_revisions_dropped: AtomicU64::new(0),
             usage: Mutex::new(None),
         }
     }
@@ -362,6 +365,8 @@ impl Store {
         let decode = |entry: &Entry| StoreStatus::decode(&entry.value).ok_or(kv::Error::BadAnswer);
         let status = reply.loose.first().map(decode).transpose()?;
         self.link.alarms.note_status(status);
+        let dropped: u64 = status.map_or(0, |status| status.young_revisions_dropped);
+        self.young_revisions_dropped.store(dropped, Ordering::Relaxed);
         self.note_usage(&reply).map(|_| status)
     }
 

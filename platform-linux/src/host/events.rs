@@ -105,6 +105,8 @@ pub enum Notice {
     Impaired(Part, Option<String>),
     /// The use of the store that this host runs. `None` when it has stopped.
     StoreFill(Option<Fill>),
+    /// For lack of space, the store has dropped so many more revisions younger than five minutes.
+    HistoryDropped(u64),
     /// Whether the store has two copies, if its volume has a witness.
     Copies(Copies),
 }

@@ -133,7 +133,7 @@ impl std::fmt::Display for Copies {
 #[serde(default)]
 #[non_exhaustive]
 pub struct Fill {
-    /// Bytes of keys and history.
+    /// Bytes that count against the quota.
     pub used_bytes: u64,
     /// Above this use, puts are refused.
     pub used_bytes_max: u64,

@@ -113,6 +113,11 @@ impl Connection {
         self.extension(&Extension::Advance(revision)).map(drop)
     }
 
+    /// See [`Extension::UseReserve`].
+    pub fn use_reserve(&self) -> Result<(), Error> {
+        self.extension(&Extension::UseReserve).map(drop)
+    }
+
     /// See [`Extension::Status`].
     pub fn status(&self) -> Result<StoreStatus, Error> {
         StoreStatus::decode(&self.extension(&Extension::Status)?).ok_or(Error::BadAnswer)

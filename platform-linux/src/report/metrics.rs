@@ -223,6 +223,7 @@ impl Metrics {
             line(&mut text, format_args!("ostrakon_{name}{{{labels}}} {value}"));
         }
         text.extend(self.voter.iter().map(|voter| voter.impairments(labels)));
+        text.extend(self.voter.iter().map(|voter| voter.counters(labels)));
         line(
             &mut text,
             format_args!(

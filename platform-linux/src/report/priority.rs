@@ -18,13 +18,14 @@ const ERRORS: [&str; 8] = [
 ];
 
 /// The operator should look.
-const WARNINGS: [&str; 19] = [
+const WARNINGS: [&str; 20] = [
     "check_failed",
     "client_evicted",
     "device_in_use",
     "evicted",
     "fenced",
     "fencing",
+    "history_dropped",
     "impaired",
     "ineligible",
     "io_uring_refused",

@@ -9,6 +9,7 @@ pub(super) struct VoterGauges {
     impaired: BTreeSet<Part>,
     is_unfit: bool,
     successors: usize,
+    young_revisions_dropped: u64,
     /// `None` on a volume with one disk.
     copies: Option<Copies>,
     /// `None` unless the store serves on this host.
@@ -23,6 +24,7 @@ impl VoterGauges {
             Notice::Impaired(part, None) => drop(self.impaired.remove(part)),
             Notice::Fitness(reasons) => self.is_unfit = !reasons.is_empty(),
             Notice::Successors(nodes) => self.successors = nodes.len(),
+            Notice::HistoryDropped(revisions) => self.young_revisions_dropped += revisions,
             Notice::Copies(copies) => self.copies = Some(copies.clone()),
             _ => {}
         }
@@ -49,7 +51,11 @@ impl VoterGauges {
         ];
         if let Some(fill) = self.fill.filter(|_| leads) {
             gauges.extend([
-                ("store_used_bytes", "Bytes of keys and history.", fill.used_bytes),
+                (
+                    "store_used_bytes",
+                    "Bytes that count against the quota.",
+                    fill.used_bytes,
+                ),
                 (
                     "store_limit_bytes",
                     "The use above which puts are refused.",
@@ -80,6 +86,15 @@ impl VoterGauges {
             ]);
         }
         gauges
+    }
+
+    pub(super) fn counters(&self, labels: &str) -> String {
+        const NAME: &str = "ostrakon_store_young_revisions_dropped_total";
+        format!(
+            "# HELP {NAME} Revisions dropped for lack of space within five minutes.\n\
+             # TYPE {NAME} counter\n{NAME}{{{labels}}} {}\n",
+            self.young_revisions_dropped
+        )
     }
 
     /// The lines of the gauge that has a series for each part.

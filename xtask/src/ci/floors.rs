@@ -68,7 +68,7 @@ const HOUSES: [House; 4] = [
         sources: "core/src/",
         within: &["store"],
         floors: &[
-            &["counters", "limits", "rules"],
+            &["counters", "ledger", "limits", "rules"],
             &["protocol", "tree"],
             &["client", "disk"],
             &["data"],

@@ -109,6 +109,9 @@ impl KeyChange {
                 if put_versions(data, End::Low, &Table::Keys.key(&[key]), &[new])? {
                     self.branches = levels;
                 }
+                if let Some(ledger) = data.tree.space.ledger().filter(|_| !new.exists()) {
+                    ledger.deletions.add_key(stamp.revision, stamp.op);
+                }
                 Row::Detach
             }
             Row::Detach => {

@@ -6,12 +6,13 @@ use super::answer::Answer;
 use super::compare::Comparer;
 use super::long::{is_long, names};
 use super::private::GUARD_SLOT;
+use super::quota::Demand;
 use super::rows::{Kept, Lease, Stamp, Table, Version};
 use super::{Data, Halt, revoked};
 use crate::bounds::BLOCK_BYTES;
 use crate::format::ids::Rid;
 use crate::store::limits::Format;
-use crate::store::protocol::answer::{Failure, Piece, Role, Usage};
+use crate::store::protocol::answer::{Failure, Piece, Role};
 use crate::store::protocol::extension::{Extension, StoreStatus};
 use crate::store::protocol::frames::Outcome;
 use crate::store::protocol::request::{Chore, Control, LeaseId, Op, Parsed, Txn, Watch};
@@ -66,10 +67,7 @@ pub(in crate::store) struct Decider {
     changes: bool,
     /// The offset of the operation that makes the first change, and the keys that it deletes.
     first_change: (u32, u32),
-    /// The pages that the request may add, apart from history.
-    new_pages: usize,
-    /// The pages that it may take beyond those of a full store.
-    spare_pages: u32,
+    pub(in crate::store) demand: Demand,
     /// The lane has no kept result yet.
     adds_result: bool,
     /// The branches of a new long key that were read.
@@ -102,7 +100,7 @@ impl Decider {
     ) -> Decided {
         let decided = match (self.stage, request) {
             (Stage::Result, _) => return self.find_result(data, (asker, request), answer),
-            (Stage::Room, _) => self.check_room(data),
+            (Stage::Room, _) => self.check_room(data, asker),
             (Stage::Attached(lease), _) => self.find_attached(data, lease),
             (Stage::Attachment(lease), _) => self.check_attachment(data, lease),
             (Stage::Compare(offset, comparer), Parsed::Txn(txn)) => self.compare(data, txn, offset, comparer),
@@ -110,7 +108,7 @@ impl Decider {
             (_, Parsed::Txn(_)) => self.go_to(Stage::Compare(0, Comparer::Begin)),
             (_, Parsed::Watch(watch)) => return begin_watch(data, watch, answer),
             (_, &Parsed::Control(control)) => self.control(data, control, answer),
-            (_, &Parsed::Extension(extension)) => self.extension(data, extension, answer),
+            (_, &Parsed::Extension(extension)) => self.extension(data, (asker, extension), answer),
             (_, Parsed::Open) => self.open_session(data, asker, answer),
             (_, Parsed::Chore(Chore::Tick)) => Ok(Some(Verdict::Record)),
             (_, &Parsed::Chore(chore)) => self.chore(data, chore, request),
@@ -219,9 +217,8 @@ impl Decider {
                         return Ok(None);
                     }
                     self.branches = 0;
-                    self.new_pages += usize::from(names::levels(key.len()));
                 }
-                self.new_pages += 2 + value.len() / (BLOCK_BYTES / 2);
+                self.demand.add_put(key.len(), value.len(), lease);
                 self.changes = true;
             }
             Op::Delete { keys, .. } => {
@@ -242,13 +239,12 @@ impl Decider {
         self.go_to(Stage::Op(next))
     }
 
-    fn check_room(&mut self, data: &mut Data<'_, '_>) -> Decided {
+    fn check_room(&mut self, data: &mut Data<'_, '_>, asker: Asker) -> Decided {
         let (layout, used) = (&data.context.layout, data.tree.space.state.used as usize);
-        let used_max = (layout.used_max() + self.spare_pages) as usize;
-        let is_full = used + self.new_pages > used_max || data.tree.is_too_deep()?;
+        let is_full = !data.has_room_for(&mut self.demand, asker.client) || data.tree.is_too_deep()?;
         // No sweep frees the results. Only very many mounts can make that many.
         let is_overfull = used > (layout.room() + layout.zone_pages / 2) as usize;
-        if is_full && self.new_pages > 0 || is_overfull && self.adds_result {
+        if is_full && self.demand.pages > 0 || is_overfull && self.adds_result {
             return Err(Failure::Full.into());
         }
         // Only now, because a small cache cannot hold this path beside those that make room.
@@ -256,7 +252,7 @@ impl Decider {
             data.tree
                 .get(&Stamp::after(data.counters.revision).history(&[]))?;
         }
-        if self.new_pages > 0 && self.spare_pages == 0 {
+        if self.demand.pages > 0 && !self.demand.uses_reserve {
             data.tree.space.state.refused_at = None;
         }
         Ok(Some(Verdict::Record))
@@ -301,21 +297,21 @@ impl Decider {
                 return Ok(Some(verdict));
             }
             Control::Leases(above) => return self.list_leases(data, above, answer),
-            Control::Usage => _ = answer.add(&Piece::Usage(usage(data))),
+            Control::Usage => _ = answer.add(&Piece::Usage(data.usage())),
         }
         Ok(Some(Verdict::Answer))
     }
 
     fn grant(&mut self, id: LeaseId, time_ms: u64, answer: &mut Answer) -> Decided {
         answer.add(&whole_lease(id, time_ms));
-        (self.lease, self.new_pages) = (id, 1);
+        (self.lease, self.demand.pages) = (id, 1);
         self.go_to(Stage::Room)
     }
 
     fn extension(
         &mut self,
         data: &mut Data<'_, '_>,
-        extension: Extension<'_>,
+        (asker, extension): (Asker, Extension<'_>),
         answer: &mut Answer,
     ) -> Decided {
         match extension {
@@ -329,6 +325,11 @@ impl Decider {
                 return self.go_to(Stage::Room);
             }
             Extension::Advance(_) => {}
+            Extension::UseReserve => {
+                if let Some((ledger, client)) = data.tree.space.ledger().zip(asker.client) {
+                    ledger.restorer.set(client.value());
+                }
+            }
             Extension::Status => {
                 let status = status(data).to_bytes();
                 let version = Version {
@@ -337,7 +338,7 @@ impl Decider {
                     ..Version::default()
                 };
                 answer.add(&Piece::Item(version.item(Role::Found, &[], true)));
-                answer.add(&Piece::Usage(usage(data)));
+                answer.add(&Piece::Usage(data.usage()));
             }
             Extension::GetPrivate { .. } => answer.note_private_version(data.counters.private_version),
             Extension::SetPrivate { slot, value } => return self.check_private(data, slot, value),
@@ -346,15 +347,18 @@ impl Decider {
         Ok(Some(Verdict::Answer))
     }
 
-    /// A front must be able to start in a full store. So a private value may take half of the room
+    /// A front must be able to start in a full store. So a private value may take a part of the room
     /// that is kept for deletions.
     fn check_private(&mut self, data: &mut Data<'_, '_>, slot: u8, value: &[u8]) -> Decided {
         if data.visit_private(slot, &mut self.cursor)? != Scanned::End {
             return Ok(None);
         }
-        let layout = &data.context.layout;
-        self.new_pages = value.len().div_ceil(BLOCK_BYTES / 2);
-        self.spare_pages = (layout.room() - layout.used_max()) / 2;
+        self.demand = Demand {
+            pages: value.len().div_ceil(BLOCK_BYTES / 2) as u32,
+            bytes: value.len() as u32,
+            uses_reserve: true,
+            exceeds_quota: false,
+        };
         self.go_to(Stage::Room)
     }
 
@@ -506,19 +510,8 @@ fn status(data: &Data<'_, '_>) -> StoreStatus {
     StoreStatus {
         private_version: (data.format() >= Format::Three).then_some(data.counters.private_version),
         is_guarded: data.counters.is_guarded,
-        is_full: data.tree.space.state.is_full(),
+        is_full: data.is_full(),
+        young_revisions_dropped: data.tree.space.state.young_revisions_dropped,
         damaged: (data.damaged != 0).then(|| data.context.page_block(data.damaged)),
-    }
-}
-
-fn usage(data: &Data<'_, '_>) -> Usage {
-    let layout = &data.context.layout;
-    Usage {
-        oldest: data.counters.oldest(),
-        used_bytes: u64::from(data.tree.space.state.used) * BLOCK_BYTES as u64,
-        used_bytes_max: layout.capacity_bytes(),
-        history_bytes: data.counters.history_bytes,
-        history_bytes_max: layout.history_bytes,
-        request_bytes_max: layout.request_bytes.into(),
     }
 }

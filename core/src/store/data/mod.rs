@@ -5,6 +5,7 @@
 //! - `rows`: the tables.
 //! - `long`: keys that do not fit into one row.
 //! - `decide`: decides a request, without a change.
+//! - `charge`, `quota`: what rows count against the quota, and whether a request fits.
 //! - `compare`: the conditions of a transaction.
 //! - `apply`: carries out a record of the log.
 //! - `answer`: reads the pieces of an answer, at the revision of its request.
@@ -21,6 +22,7 @@
 mod ahead;
 mod answer;
 mod apply;
+mod charge;
 mod chores;
 mod compare;
 mod decide;
@@ -28,6 +30,7 @@ mod leases;
 mod long;
 pub(super) mod mend;
 mod private;
+mod quota;
 mod rows;
 mod shortcut;
 mod sieve;
@@ -36,6 +39,7 @@ pub(super) mod tools;
 
 pub(super) use answer::{Answer, Read};
 pub(super) use apply::Applier;
+pub(super) use charge::row_charge;
 pub(super) use chores::Chores;
 pub(super) use decide::{Asker, Decider, Verdict};
 pub(super) use leases::Times;

@@ -12,6 +12,9 @@ const DAMAGED_LEAVES_MAX: usize = 3;
 /// If the volume allows this much history, it is cut by whole leaves, and may lack one leaf.
 const LONG_HISTORY_BYTES: u64 = 16 * BLOCK_BYTES as u64;
 
+/// Background work reads so many leaves at once, to keep up with the writes.
+pub(super) const LEAVES_AHEAD: usize = 16;
+
 #[derive(Clone, Debug, Default)]
 pub(in crate::store) struct Sweeper {
     /// The history has no change below this revision.
@@ -49,7 +52,15 @@ impl Sweeper {
         if self.row.is_empty() {
             set_key(&mut self.row, &[&[Table::History as u8]]);
         }
+        let oldest: u64 = data.counters.oldest();
         let result = self.remove_oldest(data, below);
+        if data.context.layout.is_large() {
+            count_young_revisions(data, oldest);
+            if result == Err(Stall::Wait) {
+                data.tree
+                    .read_leaves_ahead(self.row.clone(), &|_| true, LEAVES_AHEAD, LEAVES_AHEAD);
+            }
+        }
         if result != Err(Stall::Wait) {
             self.row.clear();
         }
@@ -75,7 +86,7 @@ impl Sweeper {
         data.with_row(row, |data, whole| {
             let key = &whole[change.stamp.history(&[]).len()..];
             if removed < chunks {
-                unless_damaged(data.tree.remove(&value.chunk(removed)))?;
+                remove_chunk(data, change.replaced, removed)?;
                 self.removed = (value, removed + 1);
             } else if change.is_deletion
                 && unless_damaged(data.newest(key, |version| version.stamp))? == Some(change.stamp)
@@ -94,6 +105,26 @@ impl Sweeper {
             }
             Ok(true)
         })
+    }
+}
+
+fn remove_chunk(data: &mut Data<'_, '_>, (value, chunks): (Stamp, u16), index: u16) -> Result<bool, Stall> {
+    let result = data.tree.remove(&value.chunk(index));
+    if data.context.layout.is_large() && result == Err(Stall::Wait) {
+        let end: RowKey = value.chunk(chunks);
+        let within = |row: &[u8]| row < &end[..];
+        data.tree
+            .read_leaves_ahead(value.chunk(index), &within, LEAVES_AHEAD, LEAVES_AHEAD);
+    }
+    unless_damaged(result)
+}
+
+/// Counts the young revisions that a step has dropped, although no client has compacted them.
+fn count_young_revisions(data: &mut Data<'_, '_>, oldest_before: u64) {
+    let swept: u64 = data.counters.swept;
+    if let Some(ledger) = data.tree.space.ledger().filter(|_| swept > oldest_before) {
+        let young_above: u64 = ledger.ages.young_above(data.times.now);
+        data.tree.space.state.young_revisions_dropped += swept.saturating_sub(young_above.max(oldest_before));
     }
 }
 

@@ -1,5 +1,6 @@
 //! What single rows mean, outside a running store.
 
+pub use super::charge::{LEASE_CHARGE, put_charge};
 pub use super::long::names::{COPIES, NODES, Tail, attachment_rows, branch_bytes, copy_of, node_below};
 use super::long::names::{NODE_BYTES, levels, stem_bytes};
 pub use super::private::{GUARD_SLOT, PrivatePart};
@@ -108,8 +109,10 @@ pub fn keys_between<'a>(from: &'a [u8], below: Option<&'a [u8]>) -> Option<(&'a 
 /// Counts the room that new keys need, if they are put in their order.
 #[derive(Clone, Debug, Default)]
 pub struct Packing {
-    /// The free bytes in the last leaf of keys, and in that of chunks.
-    free: [usize; 2],
+    /// The free bytes in the last leaf of keys, of chunks, and of attachments.
+    free: [usize; 3],
+    /// Attachments of long keys, and the gaps that keys leave which come out of order.
+    other_bytes: u64,
     leaves: u64,
     inner_bytes: u64,
     longest_value: usize,
@@ -146,6 +149,26 @@ impl Packing {
         self.history_bytes += row_bytes(stamp_bytes + key_bytes, version_bytes + FIELDS_BYTES) as u64;
     }
 
+    /// Adds the lease of the last key. Such keys are put in the order of their creation.
+    pub fn attach(&mut self, key_bytes: usize, shared_bytes: usize, value_bytes: u32) {
+        const PREFIX_BYTES: usize = 1 + size_of::<LeaseId>();
+        if key_bytes > crate::store::KEY_BYTES_MAX {
+            self.other_bytes += put_charge(key_bytes, 0, LeaseId::NONE);
+            return;
+        }
+        self.add_row(
+            2,
+            row_bytes(PREFIX_BYTES + key_bytes, 0),
+            PREFIX_BYTES + 1 + shared_bytes,
+        );
+        let inline_bytes: u32 = if rows::chunks(value_bytes) == 0 {
+            value_bytes
+        } else {
+            0
+        };
+        self.other_bytes += put_charge(key_bytes, inline_bytes, LeaseId(1)) / 16;
+    }
+
     fn add_row(&mut self, table: usize, bytes: usize, separator_bytes: usize) {
         if self.free[table] < bytes {
             (self.free[table], self.leaves) = (ROOM, self.leaves + 1);
@@ -158,9 +181,10 @@ impl Packing {
     pub const fn bytes(&self) -> u64 {
         /// The first pages of each table are shared, and split early.
         const SPARE_PAGES: u64 = 10;
-        // Inner pages may be half empty, and have further levels above them.
+        // Inner pages are not quite full, and have further levels above them.
         (self.leaves + SPARE_PAGES) * BLOCK_BYTES as u64
-            + self.inner_bytes * 5 / 2
+            + self.inner_bytes * 3 / 2
+            + self.other_bytes
             + self.longest_value as u64
     }
 

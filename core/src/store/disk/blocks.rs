@@ -227,6 +227,7 @@ impl Headers {
             if SERVES_LARGE {
                 write_layout(out, root.layout.get());
                 write_layout(out, root.planned.get());
+                out.u32(root.usage_pages).u64(root.charged_bytes);
             }
         });
     }
@@ -256,6 +257,8 @@ impl Headers {
                 damaged: 0,
                 layout: LargeOnly::NONE,
                 planned: LargeOnly::NONE,
+                usage_pages: 0,
+                charged_bytes: 0,
             };
             (root.counters.clock, root.counters.last_lease) = (counter(input)?, counter(input)?);
             root.damaged = input.u32()?;
@@ -263,6 +266,7 @@ impl Headers {
             if SERVES_LARGE {
                 root.layout = read_layout(input)?;
                 root.planned = read_layout(input)?;
+                (root.usage_pages, root.charged_bytes) = (input.u32()?, counter(input)?);
             }
             Some(root)
         })
@@ -357,6 +361,10 @@ pub struct Root {
     pub(super) layout: LargeOnly<Layout>,
     /// The layout of a growth that is announced, and not committed yet (G1).
     pub(super) planned: LargeOnly<Layout>,
+    /// The usage of a format 4 store. 0 in older formats, and if the next leader must recount it.
+    pub usage_pages: u32,
+    /// The sum of the rows' charges, unless `usage_pages` is 0.
+    pub charged_bytes: u64,
 }
 
 impl Root {

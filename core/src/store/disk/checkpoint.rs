@@ -129,6 +129,11 @@ impl Disk<'_> {
         );
         self.frozen_map.copy_from_slice(self.tree.space.map);
         (self.checkpoint.stage, self.checkpoint.written) = (Stage::Pages { map_next: 0 }, 0);
+        let (layout, space) = (&self.context.layout, &*self.tree.space.state);
+        let (usage_pages, charged_bytes): (u32, u64) = match layout.is_large() && space.is_counted {
+            true => (layout.usage_pages(space, counters), space.charged_bytes),
+            false => (0, 0),
+        };
         self.checkpoint.root = Root {
             name: RootName { generation, seq },
             tree: *self.tree.root,
@@ -140,6 +145,8 @@ impl Disk<'_> {
             layout: self.checkpoint.root.layout,
             planned: self.checkpoint.root.planned,
             damaged: self.checkpoint.damaged,
+            usage_pages,
+            charged_bytes,
         };
     }
 

@@ -29,7 +29,7 @@ pub struct RootSummary {
     pub seq: u64,
     /// The newest revision in the tree.
     pub revision: u64,
-    /// Bytes of the tree's pages.
+    /// The [usage](crate::store::Usage::used_bytes), or the tree's pages until a leader has counted it.
     pub used_bytes: u64,
     /// The root names a second device.
     pub has_mirror: bool,
@@ -72,7 +72,11 @@ impl HeadBlock {
                     generation: root.name.generation.number,
                     seq: root.name.seq,
                     revision: root.counters.revision,
-                    used_bytes: u64::from(root.used) * BLOCK_BYTES as u64,
+                    used_bytes: u64::from(if root.usage_pages > 0 {
+                        root.usage_pages
+                    } else {
+                        root.used
+                    }) * BLOCK_BYTES as u64,
                     has_mirror: root.has_mirror,
                 });
                 (Kind::StoreRoot, summary.map(Self::Root))

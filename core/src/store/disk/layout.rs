@@ -2,6 +2,7 @@
 
 mod growth;
 mod large;
+mod quota;
 
 use super::blocks::{LOG_BYTES, MAP_BYTES};
 use super::log::RecordHead;
@@ -336,7 +337,7 @@ impl Layout {
         }
     }
 
-    /// Bytes of pages above which puts are refused.
+    /// The quota: the usage above which puts are refused.
     pub const fn capacity_bytes(&self) -> u64 {
         self.used_max() as u64 * BLOCK_BYTES as u64
     }

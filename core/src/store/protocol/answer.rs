@@ -98,13 +98,14 @@ pub enum Role {
 pub struct Usage {
     /// The oldest revision that can be read.
     pub oldest: u64,
-    /// Bytes of the pages in use, history included.
+    /// In format 4, the space that keys and leases need, and history only if it has a fixed size.
+    /// In older formats, the pages in use, with history and fragmentation.
     pub used_bytes: u64,
     /// Above this use, puts are refused.
     pub used_bytes_max: u64,
     /// Bytes of the history.
     pub history_bytes: u64,
-    /// Above this size, the store compacts its history by itself.
+    /// Above this size, the store compacts its history by itself. It may follow the free space.
     pub history_bytes_max: u64,
     /// The longest request.
     pub request_bytes_max: u64,

@@ -1,9 +1,9 @@
-//! The requests that the formats 2 and 3 of the store add.
+//! The requests that the formats 2 to 4 of the store add.
 
 use super::bytes::{Input, Output};
 use super::request::LeaseId;
 use crate::format::ids::BlockNo;
-use crate::store::limits::{ADVANCE_MAX, Format, PRIVATE_SLOTS};
+use crate::store::limits::{ADVANCE_MAX, Format, PRIVATE_SLOTS, SERVES_LARGE};
 
 /// A request beside [`Request`](super::request::Request). A store of too old a format refuses it as
 /// [`Malformed`](super::answer::Failure::Malformed).
@@ -50,6 +50,9 @@ pub enum Extension<'a> {
     /// Sets the *guard*, which needs format 3. A guarded store ends each call of a client from before
     /// 0.4.0 with [`NoStore`](super::answer::Failure::NoStore). The answer is `Outcome`.
     Guard(bool),
+    /// Lets this mount exceed the quota, so that the backup of a full store can be restored. It lasts
+    /// until the leader changes or another mount asks, and needs format 4. The answer is `Outcome`.
+    UseReserve,
 }
 
 /// The answer to [`Extension::Status`].
@@ -62,12 +65,17 @@ pub struct StoreStatus {
     pub is_guarded: bool,
     /// A page that the patrol or a request has found damaged.
     pub damaged: Option<BlockNo>,
-    /// This leader has refused the last put or grant as full, and no page was freed since.
+    /// This leader has refused the last put or grant as full, and the usage has not fallen since.
     pub is_full: bool,
+    /// Revisions that this leader has made, and dropped for lack of space within five minutes. It is
+    /// 0 before format 4.
+    pub young_revisions_dropped: u64,
 }
 
+const STATUS_BYTES: usize = if SERVES_LARGE { 27 } else { 19 };
+
 impl StoreStatus {
-    pub(in crate::store) fn to_bytes(self) -> [u8; 19] {
+    pub(in crate::store) fn to_bytes(self) -> [u8; STATUS_BYTES] {
         let mut bytes = [0; _];
         let mut out = Output::new(&mut bytes);
         out.u8(self.private_version.is_some().into())
@@ -75,6 +83,9 @@ impl StoreStatus {
         out.u8(self.is_guarded.into())
             .u64(self.damaged.map_or(0, |block| block.0))
             .u8(self.is_full.into());
+        if SERVES_LARGE {
+            out.u64(self.young_revisions_dropped);
+        }
         bytes
     }
 
@@ -87,6 +98,7 @@ impl StoreStatus {
             is_guarded: input.flag()?,
             damaged: Some(BlockNo(input.u64()?)).filter(|block| block.0 != 0),
             is_full: input.flag()?,
+            young_revisions_dropped: input.u64().unwrap_or(0),
         })
     }
 }
@@ -120,6 +132,7 @@ const SET_PRIVATE: u8 = 18;
 const GUARD: u8 = 19;
 const PRECONDITION: u8 = 20;
 pub(super) const MAINTENANCE: u8 = 21;
+const USE_RESERVE: u8 = 31;
 
 impl<'a> Extension<'a> {
     /// Writes the request into `buffer`, and returns its length.
@@ -132,6 +145,7 @@ impl<'a> Extension<'a> {
             Self::Grant { id, time_ms } => out.u8(GRANT).u64(id.0).u64(time_ms),
             Self::KeysOf { lease, above } => out.u8(KEYS_OF).u64(lease.0).short(above),
             Self::Advance(revision) => out.u8(ADVANCE).u64(revision),
+            Self::UseReserve => out.u8(USE_RESERVE).u64(0),
             Self::Status => out.u8(STATUS).u64(0),
             Self::GetPrivate { slot } => out.u8(GET_PRIVATE).u64(slot.into()),
             Self::SetPrivate { slot, value } => out.u8(SET_PRIVATE).u64(slot.into()).long(value),
@@ -149,11 +163,15 @@ impl<'a> Extension<'a> {
         match self {
             Self::Grant { .. } | Self::KeysOf { .. } | Self::Advance(_) | Self::Status => Format::Two,
             Self::GetPrivate { .. } | Self::SetPrivate { .. } | Self::Guard(_) => Format::Three,
+            Self::UseReserve => Format::Four,
         }
     }
 
     pub(super) const fn only_reads(&self) -> bool {
-        matches!(self, Self::KeysOf { .. } | Self::Status | Self::GetPrivate { .. })
+        matches!(
+            self,
+            Self::KeysOf { .. } | Self::Status | Self::GetPrivate { .. } | Self::UseReserve
+        )
     }
 
     /// Each request begins with its kind and a number.
@@ -175,6 +193,7 @@ impl<'a> Extension<'a> {
                 slot: slot?,
                 value: rest.long()?,
             },
+            (USE_RESERVE, _) if SERVES_LARGE && number == 0 => Self::UseReserve,
             (GUARD, _) if number <= 1 => Self::Guard(number == 1),
             _ => return None,
         })

@@ -133,7 +133,8 @@ impl Parts<'_> {
                 Err(Stall::Wait) => return false,
                 Ok(false) | Err(Stall::Damaged(_)) => {
                     let space = &mut *self.disk.tree.space.state;
-                    (space.refused_at, self.work.refusals) = (Some(space.used), self.work.refusals + 1);
+                    let usage: u32 = self.disk.context.layout.usage_pages(space, self.counters);
+                    (space.refused_at, self.work.refusals) = (Some(usage), self.work.refusals + 1);
                     self.finish(call, Some(Failure::Full));
                 }
             },

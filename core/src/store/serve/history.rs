@@ -1,6 +1,7 @@
 //! Decides how much history to remove.
 //!
 //! History is due when a client has compacted it, or when it is larger than the volume allows.
+//! *Elastic* history may fill the free space, and yields to puts.
 //! Open answers keep the history that they need, unless space is short.
 //!
 //! | space | what stays |
@@ -13,6 +14,7 @@ use super::execute::Job;
 use super::{Mode, Parts};
 use crate::platform::time::{Duration, Instant};
 use crate::store::data::{Data, Sweeper};
+use crate::store::disk::Layout;
 use crate::store::tree::Stall;
 
 /// Clients of the previous server have this time to come back for the rest of their answers.
@@ -48,9 +50,26 @@ impl Sweep {
 impl Parts<'_> {
     /// The history below this revision is due.
     fn due_below(&self) -> u64 {
-        match self.counters.history_bytes > self.disk.context.layout.history_bytes {
+        let layout: &Layout = &self.disk.context.layout;
+        self.due_for_size(match layout.has_elastic_history() {
+            true => layout.elastic_history_bytes(self.disk.tree.space.state, self.counters),
+            false => layout.history_bytes,
+        })
+    }
+
+    /// The same for a history of at most so many bytes.
+    const fn due_for_size(&self, bytes_max: u64) -> u64 {
+        match self.counters.history_bytes > bytes_max {
             true => self.counters.revision + 1,
             false => self.counters.compacted,
+        }
+    }
+
+    /// Tells the ledger that all later revisions are made by this leader, from now on.
+    pub(super) fn observe_revision(&mut self) {
+        if let (Mode::Serving, Some(ledger)) = (self.work.mode, self.disk.tree.space.ledger()) {
+            ledger.ages.observe(self.work.times.now, self.counters.revision);
+            ledger.deletions.trust_above(self.counters.revision);
         }
     }
 
@@ -67,6 +86,13 @@ impl Parts<'_> {
 
     /// One step while there is enough space. Returns whether more can be done at once.
     pub(super) fn sweep(&mut self) -> bool {
+        let recounts: bool = self.disk.context.layout.is_large()
+            && self.work.mode == Mode::Serving
+            && Data::new(&mut self.disk, self.counters, self.work.times).recount_usage();
+        self.sweep_due() || recounts
+    }
+
+    fn sweep_due(&mut self) -> bool {
         let (due_below, times, sweep) = (self.due_below(), self.work.times, &mut self.work.sweep);
         sweep.retry_at = None;
         if self.work.mode != Mode::Serving || !sweep.sweeper.has_work_below(due_below) {
@@ -89,16 +115,30 @@ impl Parts<'_> {
 
     /// One step for a put that would be refused. Returns whether a further try is worth it.
     pub(super) fn make_room(&mut self) -> Result<bool, Stall> {
-        match self.sweep_for_room() {
-            Ok(false) | Err(Stall::Damaged(_)) => self.work.packer.step(&mut self.disk.tree),
+        let layout: &Layout = &self.disk.context.layout;
+        let is_elastic: bool = layout.has_elastic_history();
+        if layout.is_large() && matches!(&self.work.job, Job::Decide(decider) if decider.demand.exceeds_quota)
+        {
+            // Only history of a fixed size counts against the quota.
+            return Ok(!is_elastic && self.sweep_for_room(layout.history_bytes)?);
+        }
+        let kept_bytes: u64 = match is_elastic {
+            true => layout.history_bytes_min(self.disk.tree.space.state, self.counters),
+            false => layout.history_bytes,
+        };
+        match self.sweep_for_room(kept_bytes) {
+            Ok(false) | Err(Stall::Damaged(_)) => match self.work.packer.step(&mut self.disk.tree) {
+                Ok(false) if is_elastic => self.sweep_for_room(0),
+                packed => packed,
+            },
             swept => swept,
         }
     }
 
     /// Returns whether it has removed something.
-    fn sweep_for_room(&mut self) -> Result<bool, Stall> {
+    fn sweep_for_room(&mut self, kept_bytes: u64) -> Result<bool, Stall> {
         let (due_below, revision) = (
-            self.due_below().max(self.counters.compacted + 1),
+            self.due_for_size(kept_bytes).max(self.counters.compacted + 1),
             self.counters.revision,
         );
         if self.sweep_below(due_below.min(revision))? {
@@ -114,6 +154,9 @@ impl Parts<'_> {
         if is_within_key || self.disk.tree.space.state.used <= self.disk.context.layout.room() {
             return Ok(false);
         }
-        self.sweep_below(u64::MAX)
+        match self.sweep_below(u64::MAX) {
+            Ok(false) if self.disk.context.layout.is_large() => self.pack_if_out_of_room(),
+            swept => swept,
+        }
     }
 }

@@ -249,6 +249,7 @@ impl Inspection {
             (Stage::Checkpoint { .. }, _) if !parts.disk.is_at_rest() => return Err(Stall::Wait),
             (Stage::Checkpoint { has_begun: false }, _) => {
                 parts.disk.set_under_repair(false);
+                parts.disk.tree.space.reset_meter(None, parts.counters.revision);
                 parts
                     .disk
                     .begin_checkpoint(parts.counters, parts.disk.log.state.end);

@@ -27,12 +27,12 @@ pub use calls::{CallSlot, SeatSlot};
 pub(super) use inspection::Inspection;
 
 use super::counters::Counters;
-use super::data::{Chores, Data, Times};
+use super::data::{Chores, Data, Times, row_charge};
 use super::disk::{Checkpoint, Context, Disk, Log, LogState, News, Reads, Recovered, Recovery};
 use super::limits::Block;
 use super::memory::{Areas, Needs};
 use super::protocol::request::Chore;
-use super::tree::{Cache, CacheState, Link, Packer, Space, SpaceState, Tree, TreeState};
+use super::tree::{Cache, CacheState, Link, Meter, Packer, Space, SpaceState, Tree, TreeState};
 use super::{Notice, Notices};
 use crate::bounds::BLOCK_BYTES;
 use crate::format::ids::{BlockNo, Rid};
@@ -197,7 +197,13 @@ impl Run {
     ) -> Option<Parts<'a>> {
         let key_buffers = key_room::KeyBuffers::take(&mut areas, &self.context.layout);
         let map_bytes = self.context.layout.map_bytes();
-        let (map, frozen_map) = areas.maps[..2 * map_bytes].split_at_mut(map_bytes);
+        let (maps, behind_maps) = areas.maps.split_at_mut(2 * map_bytes);
+        let (map, frozen_map) = maps.split_at_mut(map_bytes);
+        let meter = self
+            .context
+            .layout
+            .is_large()
+            .then(|| Meter::new(behind_maps, row_charge));
         let (frames, pages, tree) = (areas.frames, areas.pages, &mut self.tree);
         let tree = Tree {
             root: &mut tree.root,
@@ -206,6 +212,7 @@ impl Run {
             space: Space {
                 state: &mut tree.space,
                 map,
+                meter,
             },
         };
         (self.phase == Phase::Running).then_some(Parts {
@@ -250,12 +257,17 @@ impl Run {
     }
 
     pub(super) fn room(&self) -> Option<(u64, u64)> {
-        let used_bytes = u64::from(self.tree.space.used) * BLOCK_BYTES as u64;
+        let used_bytes =
+            u64::from(self.context.layout.usage_pages(&self.tree.space, &self.counters)) * BLOCK_BYTES as u64;
         (self.work.mode != Mode::Recovering).then_some((used_bytes, self.context.layout.capacity_bytes()))
     }
 
     pub(super) const fn context(&self) -> &Context {
         &self.context
+    }
+
+    pub(super) const fn young_revisions_dropped(&self) -> u64 {
+        self.tree.space.young_revisions_dropped
     }
 
     pub(super) const fn refusals(&self) -> u64 {
@@ -327,6 +339,7 @@ impl Parts<'_> {
             self.work.chores.look_for_gone_mounts();
             self.work.chores.look_at_leases_by(now);
         }
+        self.observe_revision();
         // Before the long request, which takes all room that a checkpoint has made.
         self.bypass();
         let (mut sweeps, mut walks, mut writes_first) = (true, true, false);
@@ -426,6 +439,7 @@ impl Parts<'_> {
                     self.work.chores.spare_mounts(self.work.times.now);
                 }
                 (self.work.mode, self.calls.state.room.is_open) = (Mode::Serving, true);
+                self.observe_revision();
                 self.tell_recovered();
             }
         }

@@ -2,6 +2,7 @@
 
 use super::page::{ROOM, ROW_BYTES_MAX, row_bytes};
 use super::{End, Hop, Link, Path, RowKey, Stall, Tree, set_key};
+use crate::store::limits::SERVES_LARGE;
 
 /// A leaf with fewer bytes is merged with a neighbour, if both together have at most
 /// [`MERGED_BYTES_MAX`].
@@ -35,6 +36,10 @@ impl Tree<'_> {
         let new_pages = if splits { path.len() + 1 } else { 0 };
         let leaf = self.make_dirty(&mut path, new_pages)?;
         let page = self.cache.page_mut(leaf.frame);
+        if SERVES_LARGE {
+            self.space
+                .meter_row(key, old_bytes.map(|_| page.value(index)), Some(value));
+        }
         match old_bytes {
             Some(old_bytes) if old_bytes == bytes => page.value_mut(index).copy_from_slice(value),
             _ => {
@@ -58,6 +63,10 @@ impl Tree<'_> {
             return Err(Stall::Wait);
         }
         let leaf = self.make_dirty(&mut path, 0)?;
+        if SERVES_LARGE {
+            self.space
+                .meter_row(key, Some(self.cache.page(leaf.frame).value(index)), None);
+        }
         self.cache.page_mut(leaf.frame).remove(index);
         self.note_gap();
         if merges && let Some(Ok(neighbour)) = self.neighbour(&path) {
@@ -68,7 +77,7 @@ impl Tree<'_> {
     }
 
     /// Removes all rows in the leaf of a key, if `may_go` holds for each, and the leaf is not the root.
-    /// Returns whether it did. The leaf needs no new place for that.
+    /// Returns whether it did. The leaf needs no new place for that. Its rows must have no charge.
     pub(in crate::store) fn remove_leaf(
         &mut self,
         key: &[u8],

@@ -8,6 +8,7 @@
 //! - `ahead`: reads consecutive leaves ahead.
 //! - `space`: which places are used, and which ones this server may write.
 //! - `change`: inserts and removes rows.
+//! - `meter`: adds up what the rows count against the quota.
 //! - `pack`: closes the gaps in leaves.
 //! - `prune`: takes damaged pages out of the tree.
 //! - `tools`: single pages, for programs that work without a leader.
@@ -16,6 +17,7 @@ mod ahead;
 mod cache;
 mod change;
 mod hints;
+mod meter;
 mod pack;
 mod page;
 mod prune;
@@ -26,6 +28,7 @@ pub(super) mod tools;
 pub use cache::Frame;
 pub(super) use cache::{Cache, CacheState};
 pub(super) use hints::Hint;
+pub(super) use meter::Meter;
 pub(super) use pack::Packer;
 pub(super) use page::{Link, Page, ROOM, ROW_BYTES_MAX, RowTest, row_bytes};
 pub(super) use prune::Walk;

@@ -4,6 +4,7 @@
 //! turn may write. One bit for each place follows. It is set if the tree or a zone has the place.
 //! Place 0 is never used, and stands for an empty entry of a zone.
 
+use super::Meter;
 use super::Retired;
 use crate::store::rules::TURNS;
 
@@ -46,7 +47,11 @@ pub(in crate::store) struct SpaceState {
     cursor: u32,
     /// Pages of the tree.
     pub(in crate::store) used: u32,
-    /// The pages of the tree when the last put was refused.
+    /// The sum of the rows' charges in format 4, and whether it covers all rows yet.
+    pub(in crate::store) charged_bytes: u64,
+    pub(in crate::store) is_counted: bool,
+    pub(in crate::store) young_revisions_dropped: u64,
+    /// The usage in pages when the last put was refused.
     pub(in crate::store) refused_at: Option<u32>,
     /// The leaves that the packing may still pass without a gain. Changes that leave gaps add to it.
     pub(super) hope: u32,
@@ -66,19 +71,20 @@ impl SpaceState {
             left: 0..0,
             cursor: 0,
             used: 0,
+            charged_bytes: 0,
+            is_counted: false,
+            young_revisions_dropped: 0,
             refused_at: None,
             hope: u32::MAX,
         }
-    }
-
-    pub(in crate::store) fn is_full(&self) -> bool {
-        self.refused_at.is_some_and(|refused_at| self.used >= refused_at)
     }
 }
 
 pub(in crate::store) struct Space<'a> {
     pub(in crate::store) state: &'a mut SpaceState,
     pub(in crate::store) map: &'a mut [u8],
+    /// Only format 4 has one.
+    pub(in crate::store) meter: Option<Meter<'a>>,
 }
 
 impl Space<'_> {

@@ -6,7 +6,7 @@ use ostrakon_core::platform::disk::{DiskError, DiskOutcome};
 use ostrakon_core::platform::time::Instant;
 use ostrakon_core::server::stream::{Action, Backend, Phase, Site, Transfer};
 use ostrakon_core::store::tools::Codec;
-use ostrakon_core::store::{Areas, CALLS_MIN, CallSlot, Frame, LONG_KEY_CALL_BYTES, Notice, Parallel, Store};
+use ostrakon_core::store::{Areas, CALLS_MIN, CallSlot, Frame, Needs, Notice, Parallel, Store};
 
 use super::{Result, Source, StoreError};
 use crate::offline::change::ChangeError;
@@ -32,12 +32,13 @@ pub(super) fn replay(source: &mut Source<'_>) -> Result<()> {
     let (layout, state) = (*source.codec.layout(), source.volume.state());
     let mut bytes = vec![0; (CACHE_PAGES + LOG_BLOCKS) * BLOCK_BYTES];
     let (pages, log) = bytes.as_chunks_mut().0.split_at_mut(CACHE_PAGES);
+    let needs = Needs::of(&layout, 0);
     let areas = Areas {
         pages,
         log,
         frames: &mut vec![Frame::EMPTY; CACHE_PAGES],
-        maps: &mut vec![0; 2 * layout.map_bytes()],
-        requests: &mut vec![0; layout.request_bytes() + CALLS_MIN * LONG_KEY_CALL_BYTES],
+        maps: &mut vec![0; needs.map_bytes],
+        requests: &mut vec![0; needs.request_bytes],
         calls: &mut [CallSlot::EMPTY; CALLS_MIN],
         seats: &mut [],
     };

@@ -29,7 +29,7 @@ use ostrakon_core::platform::time::{Duration, Instant, earliest};
 pub(crate) use self::growth::Grower;
 
 use self::copy::CopiedDisk;
-use self::room::Room;
+use self::room::{HistoryDrops, Room};
 use super::exchange::Exchange;
 use super::fitness::{Fitness, short};
 use super::network::{Network, NetworkState, lost_link};
@@ -50,6 +50,7 @@ pub(crate) struct Vitals {
     pub(crate) network: Network,
     room: Room,
     grower: Grower,
+    history_drops: HistoryDrops,
     copied_disk: CopiedDisk,
     /// `None` on a volume with one disk.
     mirror: Option<Arc<Liaison>>,
@@ -90,6 +91,7 @@ impl Vitals {
             network,
             room: Room::default(),
             grower,
+            history_drops: HistoryDrops::default(),
             copied_disk: CopiedDisk::recall(StateDir::of(volume, &own.addr.to_string()), orders.clone()),
             mirror: None,
             exchange: Exchange::of(COMMANDS, POLL_INTERVAL),
@@ -171,6 +173,7 @@ impl Vitals {
         let store = &mount.service().backend;
         let fill = store.room().map(|(used, most)| Fill::new(used, most));
         self.room.see(now, fill, store.refusals());
+        let dropped: Option<u64> = self.history_drops.report(now, store.young_revisions_dropped());
         let is_copy = self.copied_disk.turn(mount);
         let more = [
             (Part::Disk, mount.disk_trouble().map(disk_words).or(write_fault)),
@@ -190,6 +193,7 @@ impl Vitals {
         let mut notices =
             Vec::from_iter(changed.map(|part| Notice::Impaired(part, found.get(&part).cloned())));
         self.own.impaired = found;
+        notices.extend(dropped.map(Notice::HistoryDropped));
         if mirror.copies != self.own.copies {
             notices.extend(mirror.copies.clone().map(Notice::Copies));
             self.own.copies = mirror.copies;

@@ -58,9 +58,39 @@ impl Room {
     }
 }
 
+/// Batches the young revisions that the store drops into one event per interval.
+#[derive(Debug, Default)]
+pub(super) struct HistoryDrops {
+    seen: u64,
+    unreported: u64,
+    report_at: Instant,
+}
+
+impl HistoryDrops {
+    const INTERVAL: Duration = Duration::from_secs(60);
+
+    /// Takes the store's count, which restarts with each leadership.
+    pub(super) fn report(&mut self, now: Instant, count: u64) -> Option<u64> {
+        let before: u64 = std::mem::replace(&mut self.seen, count);
+        self.unreported += count.checked_sub(before).unwrap_or(count);
+        (self.unreported > 0 && now >= self.report_at).then(|| {
+            self.report_at = now + Self::INTERVAL;
+            std::mem::take(&mut self.unreported)
+        })
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn dropped_revisions_are_reported_once_a_minute_and_none_is_missed() {
+        let mut drops = HistoryDrops::default();
+        let reports = [(1, 0), (2, 5), (3, 9), (4, 2), (62, 2), (200, 2)]
+            .map(|(seconds, count)| drops.report(Instant(0) + Duration::from_secs(seconds), count));
+        assert_eq!(reports, [None, Some(5), None, None, Some(6), None]);
+    }
 
     #[test]
     fn the_warning_begins_at_80_percent_and_the_first_refusal_makes_it_worse() {

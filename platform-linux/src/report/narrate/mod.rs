@@ -475,6 +475,7 @@ fn describe_notice(notice: &Notice) -> Description {
         | Notice::Fitness(_)
         | Notice::Successors(_) => placement::describe(notice),
         Notice::Impaired(part, why) => vitals::impaired(*part, why.as_deref()),
+        Notice::HistoryDropped(revisions) => vitals::history_dropped(*revisions),
         Notice::StoreFill(fill) => vitals::fill(*fill),
         Notice::Copies(copies) => vitals::copies(copies),
         Notice::Waiting(waiting) => waiting::describe(waiting),

@@ -31,6 +31,15 @@ pub(super) fn fill(fill: Option<Fill>) -> Description {
     say("store_fill", json!({ "fill": fill }), text)
 }
 
+pub(super) fn history_dropped(revisions: u64) -> Description {
+    let text: String = format!(
+        "the store has dropped history younger than five minutes for lack of space (revisions: {revisions}), so \
+         paged lists and lagging watches may fail as compacted. Expand the store, or raise --store-history if it \
+         is set: see docs/store.md#history"
+    );
+    say("history_dropped", json!({ "revisions": revisions }), text)
+}
+
 pub(super) fn copies(copies: &Copies) -> Description {
     let obstacle = copies
         .obstacle

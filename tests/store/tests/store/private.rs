@@ -21,7 +21,7 @@ fn ask(world: &mut World, request: Vec<u8>) -> Call {
     world.call(0, call).clone()
 }
 
-fn extension(world: &mut World, request: Extension<'_>) -> Call {
+pub(crate) fn extension(world: &mut World, request: Extension<'_>) -> Call {
     ask(world, bytes_of(None, |bytes| request.encode(bytes)))
 }
 

@@ -216,7 +216,7 @@ impl Answer {
 
     /// Adds a piece to a short answer, if it leaves room for the end of a list.
     pub(super) fn add(&mut self, piece: &Piece<'_>) -> bool {
-        let mut bytes = [0; 64];
+        let mut bytes = [0; 72];
         let mut out = Output::new(&mut bytes);
         piece.encode(&mut out);
         let length = out.length;
@@ -363,7 +363,11 @@ impl Answer {
             };
             // A large deletion may need the room of its own history. Only its count depends on that.
             let known = self.deleted.filter(|&(offset, _)| offset == self.offset);
-            self.count = known.map_or(self.count, |(_, count)| count.into());
+            let known: Option<u32> = known.map(|(_, count)| count).or_else(|| {
+                let ledger = data.tree.space.ledger().filter(|_| self.outcome().changed)?;
+                ledger.deletions.keys(query.before.revision, self.op)
+            });
+            self.count = known.map_or(self.count, u64::from);
             self.stage = Stage::Done {
                 more: known.is_none() && self.outcome().changed,
             };

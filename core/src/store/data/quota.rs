@@ -1,0 +1,112 @@
+//! Decides whether a request fits, and reports the usage.
+//!
+//! Before format 4, usage is the number of pages in the tree. In format 4 it is the sum of the
+//! [charges](super::charge), and history and fragmentation may take pages beyond the quota.
+
+use super::Data;
+use super::charge::{may_be_charged, put_charge, row_charge};
+use super::long::names::levels;
+use super::sweep::LEAVES_AHEAD;
+use crate::bounds::BLOCK_BYTES;
+use crate::format::ids::Rid;
+use crate::store::limits::SERVES_LARGE;
+use crate::store::protocol::answer::Usage;
+use crate::store::protocol::request::LeaseId;
+use crate::store::tree::{Flow, RowKey, Scanned, Stall, set_key};
+
+/// Any put needs so many pages of the quota.
+const PUT_PAGES_MIN: u32 = 2;
+
+/// The space that a request needs, apart from its history.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::store) struct Demand {
+    /// The pages that it adds if each row splits a leaf.
+    pub(super) pages: u32,
+    /// Its charge in format 4.
+    pub(super) bytes: u32,
+    /// It may exceed the quota.
+    pub(super) uses_reserve: bool,
+    /// It was refused, and neither packing nor dropping uncompacted history can change that.
+    pub(in crate::store) exceeds_quota: bool,
+}
+
+impl Demand {
+    pub(super) fn add_put(&mut self, key_bytes: usize, value_bytes: usize, lease: LeaseId) {
+        self.pages += (2 + value_bytes / (BLOCK_BYTES / 2)) as u32 + u32::from(levels(key_bytes));
+        if SERVES_LARGE {
+            self.bytes += put_charge(key_bytes, value_bytes as u32, lease) as u32;
+        }
+    }
+}
+
+impl Data<'_, '_> {
+    pub(super) fn has_room_for(&mut self, demand: &mut Demand, client: Option<Rid>) -> bool {
+        let (layout, used) = (&self.context.layout, self.tree.space.state.used);
+        let Some(ledger) = self.tree.space.ledger() else {
+            let reserve: u32 = u32::from(demand.uses_reserve) * ((layout.room() - layout.used_max()) / 2);
+            return used + demand.pages <= layout.used_max() + reserve;
+        };
+        let charged: u32 = demand.bytes.div_ceil(BLOCK_BYTES as u32).max(PUT_PAGES_MIN);
+        // Each page of the tree splits once, and further splits need new rows.
+        let peak = |pages: u32| pages + demand.pages.min(pages + 3 * charged);
+        if demand.uses_reserve || client.is_some_and(|rid| ledger.restorer == rid.value()) {
+            return peak(used) <= layout.reserve_pages_max();
+        }
+        let usage: u32 = layout.usage_pages(self.tree.space.state, self.counters);
+        demand.exceeds_quota = demand.pages > 0
+            && self.tree.space.state.is_counted
+            && (usage + charged > layout.used_max() || peak(usage.min(used)) > layout.put_pages_max());
+        !demand.exceeds_quota && peak(used) <= layout.put_pages_max()
+    }
+
+    /// Whether the last put was refused, and the usage has not fallen since.
+    pub(super) fn is_full(&self) -> bool {
+        let space = &*self.tree.space.state;
+        space
+            .refused_at
+            .is_some_and(|at| self.context.layout.usage_pages(space, self.counters) >= at)
+    }
+
+    pub(super) fn usage(&self) -> Usage {
+        let layout = &self.context.layout;
+        let pages: u32 = layout.usage_pages(self.tree.space.state, self.counters);
+        Usage {
+            oldest: self.counters.oldest(),
+            used_bytes: u64::from(pages) * BLOCK_BYTES as u64,
+            used_bytes_max: layout.capacity_bytes(),
+            history_bytes: self.counters.history_bytes,
+            history_bytes_max: match layout.has_elastic_history() {
+                true => layout.elastic_history_bytes(self.tree.space.state, self.counters),
+                false => layout.history_bytes,
+            },
+            request_bytes_max: layout.request_bytes.into(),
+        }
+    }
+
+    /// Adds up the charges of one leaf, if the root had no usage: after a format, an upgrade or a
+    /// repair. Returns whether more can be done at once.
+    pub(in crate::store) fn recount_usage(&mut self) -> bool {
+        let is_counted: bool = self.tree.space.state.is_counted;
+        let Some(ledger) = self.tree.space.ledger().filter(|_| !is_counted) else {
+            return false;
+        };
+        let (mut cursor, mut bytes): (RowKey, u64) = (RowKey::new(), 0);
+        set_key(&mut cursor, &[ledger.recount_cursor()]);
+        let scanned = self.tree.scan(&mut cursor, &mut |row, value| {
+            bytes += row_charge(row, value);
+            Some(Flow::Next)
+        });
+        let scanned: Scanned = match scanned {
+            Ok(scanned) => scanned,
+            Err(Stall::Damaged(_)) => self.tree.skip_damage(&mut cursor),
+            Err(Stall::Wait) => {
+                self.tree
+                    .read_leaves_ahead(cursor, &may_be_charged, LEAVES_AHEAD, LEAVES_AHEAD);
+                return false;
+            }
+        };
+        let has_more: bool = scanned == Scanned::More && may_be_charged(&cursor);
+        self.tree.space.add_recounted(bytes, has_more.then_some(&cursor));
+        true
+    }
+}

@@ -1,0 +1,125 @@
+//! In format 4, history uses the free space and yields to puts.
+
+use ostrakon_core::Duration;
+use ostrakon_core::store::*;
+
+use crate::machine::Machine;
+use crate::private::status;
+use crate::quota::{Shape, large, usage};
+use crate::scenarios::{control, put};
+use crate::world::World;
+
+const VALUE: [u8; 20_000] = [7; _];
+
+/// Overwrites one key with so many percent of the quota. Returns the last revision.
+fn churn(world: &mut World, percent: u64) -> u64 {
+    let puts: u64 = world.layout.capacity_bytes() * percent / 100 / VALUE.len() as u64;
+    let revision: u64 = (0..puts).fold(0, |_, _| put(world, b"busy", &VALUE));
+    world.run_for(Duration::from_secs(11));
+    revision
+}
+
+#[test]
+fn history_fills_the_free_space_without_raising_the_usage() {
+    let mut world: World = large(900);
+    churn(&mut world, 85);
+    let before: Usage = usage(&mut world);
+    assert_eq!(
+        (before.oldest, status(&mut world).young_revisions_dropped),
+        (1, 0)
+    );
+    churn(&mut world, 150);
+    let after: Usage = usage(&mut world);
+    assert!(after.used_bytes == before.used_bytes && after.used_bytes < 30_000);
+    assert!((before.history_bytes..=after.history_bytes_max).contains(&after.history_bytes));
+    assert_eq!(status(&mut world).young_revisions_dropped, after.oldest - 1);
+}
+
+#[test]
+fn history_yields_to_puts_but_not_to_fragmentation() {
+    let mut world: World = large(900);
+    churn(&mut world, 120);
+    Shape::random(20, 300).fill(&mut world, 0..u32::MAX);
+    world.run_for(Duration::from_secs(1));
+    let full: Usage = usage(&mut world);
+    assert!(full.used_bytes * 100 > full.used_bytes_max * 99, "{full:?}");
+    assert!(full.history_bytes * 100 > full.used_bytes_max * 4, "{full:?}");
+}
+
+#[test]
+fn old_and_compacted_history_is_not_counted_as_young() {
+    for (seconds, compacts, is_counted) in [(270, false, true), (300, false, false), (0, true, false)] {
+        let mut world: World = large(900);
+        let revision: u64 = churn(&mut world, 70);
+        world.run_for(Duration::from_secs(seconds));
+        if compacts {
+            control(&mut world, Control::Compact(revision)).unwrap();
+        }
+        churn(&mut world, 70);
+        assert!(usage(&mut world).oldest > 1);
+        assert_eq!(
+            status(&mut world).young_revisions_dropped > 0,
+            is_counted,
+            "{seconds} s"
+        );
+    }
+}
+
+#[test]
+fn history_of_a_fixed_size_neither_grows_nor_yields() {
+    const SIZE: u64 = 500_000;
+    let mut world = World::new(1, large(900).layout.with_history(SIZE), Machine::LARGE, 1);
+    let (revision, shape) = (churn(&mut world, 70), Shape::sorted(20, 3000));
+    let has_size = |usage: Usage| (SIZE * 9 / 10..=SIZE).contains(&usage.history_bytes);
+    assert!(has_size(usage(&mut world)) && status(&mut world).young_revisions_dropped > 0);
+    let count: u32 = shape.fill(&mut world, 0..u32::MAX);
+    let full: Usage = usage(&mut world);
+    assert!(
+        has_size(full) && full.used_bytes * 100 > full.used_bytes_max * 99,
+        "{full:?}"
+    );
+    control(&mut world, Control::Compact(revision)).unwrap();
+    assert!(shape.fill(&mut world, count..u32::MAX) > count + 100);
+}
+
+#[test]
+fn deletions_that_outgrow_the_history_report_exact_counts() {
+    let mut world: World = large(900);
+    let count: u32 = Shape::sorted(200, 20).fill(&mut world, 0..u32::MAX);
+    world.stop_cleanly();
+    world.elect();
+    let first_256: Vec<u8> = [&[b'x'; 196][..], &[0; 3]].concat();
+    let deletions = [Keys::Prefix(&first_256), Keys::One(b"none"), Keys::From(&[])].map(|keys| Op::Delete {
+        keys,
+        previous: false,
+    });
+    let call = world.ask(0, &Request::of(&deletions));
+    assert_eq!(
+        call.lines,
+        [256, 0, count - 256].map(|count| format!("done {count} false"))
+    );
+    assert_eq!(usage(&mut world).oldest, call.outcome.unwrap().0);
+}
+
+#[test]
+fn a_long_value_finds_room_behind_a_deletion_that_fills_the_store() {
+    let mut world = World::new(
+        1,
+        Layout::plan_large(1700, Some(400_000)).unwrap(),
+        Machine::LARGE,
+        1,
+    );
+    Shape::sorted(400, 0).fill(&mut world, 0..3300);
+    let (value, previous) = (vec![1; 390_000], false);
+    let ops = [
+        Op::Delete {
+            keys: Keys::From(&[]),
+            previous,
+        },
+        Op::put(b"k", &value),
+    ];
+    assert_eq!(
+        world.ask(0, &Request::of(&ops)).lines,
+        ["done 3300 false", "done 1 false"]
+    );
+}
