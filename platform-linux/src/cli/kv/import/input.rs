@@ -96,7 +96,7 @@ pub(super) fn read(args: &Args, layout: Layout) -> Result<Content, Stop> {
     };
     let (mut slips, values) = input.spool.finish().map_err(spool::failed)?;
     room::check_users(&origin.users, layout)?;
-    room::check_empty_store(&mut slips, input.leases.len(), &origin.users, layout)?;
+    room::check_empty_store(&mut slips, input.leases.len(), &origin, layout)?;
     Ok(Content {
         origin,
         slips,

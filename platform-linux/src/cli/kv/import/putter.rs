@@ -6,15 +6,34 @@ use super::input::Content;
 use super::room::request_bytes;
 use crate::cli::kv::progress;
 use crate::cli::kv::session::Stop;
-use crate::kv::{Connection, Control, Error, Extension, Failure, LeaseId, Op, Part, Request};
+use crate::kv::{Answer, Connection, Control, Error, Extension, Failure, LeaseId, Op, Part, Request};
 
 /// A transaction of an import ends at this length, so that other clients get their turns.
-const BATCH_BYTES: usize = 256 * 1024;
+const BATCH_BYTES: usize = 1 << 20;
+
+/// A long transaction has one put for so many bytes of the quota, because each put needs two free pages.
+const QUOTA_BYTES_PER_PUT: u64 = 64 << 10;
 
 /// So many leases are granted at once. They share a write of the log.
 const GRANTS_AT_ONCE: usize = 32;
 
 type Pair = (Vec<u8>, Vec<u8>);
+
+#[derive(Default)]
+struct Batch {
+    pairs: Vec<Pair>,
+    lease: LeaseId,
+    bytes: usize,
+}
+
+/// Keeps one transaction in flight while the next is prepared. With more, they would have no order.
+struct Putter<'a> {
+    store: &'a Connection,
+    layout: Layout,
+    in_flight: Option<(Batch, Answer)>,
+    /// Keys that were left out, because their lease had ended.
+    ended: u64,
+}
 
 /// Puts all keys but the first ones, which are `done`. Returns the number of keys that were left
 /// out, because their lease had ended.
@@ -26,8 +45,16 @@ pub(super) fn put_all(store: &Connection, content: Content, done: u64, layout: L
         ..
     } = content;
     let (count, mut progress) = (slips.count(), progress::of("keys imported"));
-    let batch_bytes = layout.request_bytes().min(BATCH_BYTES);
-    let (mut batch, mut batch_lease, mut bytes, mut ended) = (Vec::new(), LeaseId::NONE, 0, 0);
+    let bytes_max: usize = layout.request_bytes().min(BATCH_BYTES);
+    let puts_max: usize = ((layout.capacity_bytes() / QUOTA_BYTES_PER_PUT) as usize)
+        .clamp(LIST_LENGTH_MAX, layout.list_length());
+    let mut putter = Putter {
+        store,
+        layout,
+        in_flight: None,
+        ended: 0,
+    };
+    let mut batch = Batch::default();
     for (slip, number) in slips.in_order_of_puts().zip(0..) {
         let slip = slip?;
         if number < done {
@@ -36,22 +63,77 @@ pub(super) fn put_all(store: &Connection, content: Content, done: u64, layout: L
         let value = values.of(&slip)?;
         let length = request_bytes(&slip.key, &value);
         // Keys of different leases get different revisions, so that no two hold one lock.
-        if batch.len() == LIST_LENGTH_MAX || bytes + length > batch_bytes || slip.lease != batch_lease {
-            ended += put(store, &std::mem::take(&mut batch), batch_lease)?;
-            (batch_lease, bytes) = (slip.lease, 0);
+        if batch.pairs.len() == puts_max || batch.bytes + length > bytes_max || slip.lease != batch.lease {
+            putter.send(std::mem::take(&mut batch))?;
+            batch.lease = slip.lease;
             progress(number, count);
             // A lease begins as late as it can, so that it does not end during the import.
-            let time_ms = leases.remove(&slip.lease);
-            grant(store, time_ms.map(|time_ms| (slip.lease, time_ms)).as_slice())?;
+            if let Some(time_ms) = leases.remove(&slip.lease) {
+                putter.with_room(|| grant(store, &[(slip.lease, time_ms)]))?;
+            }
         }
-        bytes += length;
-        batch.push((slip.key, value));
+        batch.bytes += length;
+        batch.pairs.push((slip.key, value));
     }
-    ended += put(store, &batch, batch_lease)?;
+    putter.send(batch)?;
+    putter.settle()?;
     for some in Vec::from_iter(leases).chunks(GRANTS_AT_ONCE) {
-        grant(store, some)?;
+        putter.with_room(|| grant(store, some))?;
     }
-    Ok(ended)
+    Ok(putter.ended)
+}
+
+impl Putter<'_> {
+    fn send(&mut self, batch: Batch) -> Result<(), Error> {
+        self.settle()?;
+        let answer: Answer = put(self.store, &batch.pairs, batch.lease);
+        self.in_flight = Some((batch, answer));
+        Ok(())
+    }
+
+    /// Waits for the transaction in flight.
+    fn settle(&mut self) -> Result<(), Error> {
+        match self.in_flight.take() {
+            Some((batch, answer)) => self.conclude(&batch.pairs, batch.lease, wait(answer)),
+            None => Ok(()),
+        }
+    }
+
+    fn conclude(&mut self, pairs: &[Pair], lease: LeaseId, result: Result<(), Error>) -> Result<(), Error> {
+        let store: &Connection = self.store;
+        match (result, pairs.split_at(pairs.len() / 2)) {
+            (Err(Error::Store(Failure::NoSuchLease)), _) => {
+                self.ended += pairs.len() as u64;
+                Ok(())
+            }
+            // The store reserves room for the worst case of each put, so fewer puts may still fit.
+            (Err(Error::Store(Failure::Full)), (first @ [_, ..], second)) => [first, second]
+                .into_iter()
+                .try_for_each(|half| self.conclude(half, lease, wait(put(store, half, lease)))),
+            (Err(Error::Store(Failure::Full)), _) => self.with_room(|| wait(put(store, pairs, lease))),
+            (result, _) => result,
+        }
+    }
+
+    /// If the store is full, repeats a request without history, and then with the reserve.
+    fn with_room(&mut self, request: impl Fn() -> Result<(), Error>) -> Result<(), Error> {
+        match request() {
+            Err(Error::Store(Failure::Full)) => self.settle()?,
+            result => return result,
+        }
+        let compact = Control::Compact(self.store.txn(&[], &[], &[])?.revision);
+        wait(self.store.send(&Request::Control(compact)))?;
+        match request() {
+            Err(Error::Store(Failure::Full)) if self.layout.is_large() => {
+                self.store.use_reserve().and_then(|()| request())
+            }
+            result => result,
+        }
+    }
+}
+
+fn wait(mut answer: Answer) -> Result<(), Error> {
+    answer.try_for_each(|part| part.map(drop))
 }
 
 /// A lease that exists is kept alive: an interrupted import may have granted it long ago.
@@ -66,27 +148,13 @@ fn grant(store: &Connection, leases: &[(LeaseId, u64)]) -> Result<(), Error> {
     Ok(())
 }
 
-fn put(store: &Connection, batch: &[Pair], lease: LeaseId) -> Result<u64, Error> {
+fn put(store: &Connection, pairs: &[Pair], lease: LeaseId) -> Answer {
     let previous = false;
-    let puts = Vec::from_iter(batch.iter().map(|(key, value)| Op::Put {
+    let puts = Vec::from_iter(pairs.iter().map(|(key, value)| Op::Put {
         key,
         value,
         lease,
         previous,
     }));
-    match (store.txn(&[], &puts, &[]), batch.split_at(batch.len() / 2)) {
-        (Err(Error::Store(Failure::NoSuchLease)), _) => Ok(batch.len() as u64),
-        // The store reserves room for the worst case of each put, so fewer puts may still fit.
-        (Err(Error::Store(Failure::Full)), (first @ [_, ..], second)) => {
-            Ok(put(store, first, lease)? + put(store, second, lease)?)
-        }
-        (Err(Error::Store(Failure::Full)), _) => {
-            let compact = Control::Compact(store.txn(&[], &[], &[])?.revision);
-            store
-                .send(&Request::Control(compact))
-                .try_for_each(|part| part.map(drop))?;
-            store.txn(&[], &puts, &[]).map(|_| 0)
-        }
-        (result, _) => result.map(|_| 0),
-    }
+    store.send(&Request::of(&puts))
 }

@@ -1,13 +1,15 @@
 //! Whether the keys of an import fit, and what the store has of them already.
 
 use ostrakon_core::store::Layout;
-use ostrakon_core::store::tools::Packing;
+use ostrakon_core::store::tools::{LEASE_CHARGE, Packing, put_charge};
 
+use super::reader::Origin;
 use super::refused;
 use super::spool::{Slip, Slips, Values};
 use crate::cli::kv::limits;
 use crate::cli::kv::session::Stop;
 use crate::cli::kv::users::Users;
+use crate::complain::complain;
 use crate::kv::{
     Connection, Detail, Entry, Error, Extension, Keys, LeaseId, Op, Part, Range, Request, USERS_SLOT,
 };
@@ -71,6 +73,7 @@ pub(super) fn check_room(needed: u64, room: u64) -> Result<(), Stop> {
 #[derive(Default)]
 struct Packer {
     packing: Packing,
+    charged_bytes: u64,
     last: Vec<u8>,
 }
 
@@ -91,33 +94,54 @@ impl Packer {
             .count();
         self.packing.add(key.len(), shared, value_bytes);
         if lease != LeaseId::NONE {
-            // A further row attaches the key to its lease. Neither comes in order, so pages split.
-            self.packing
-                .add(2 * key.len(), shared, value_bytes.min(INLINE_BYTES));
+            self.packing.attach(key.len(), shared, value_bytes);
         }
+        self.charged_bytes += put_charge(key.len(), value_bytes, lease);
         self.last = key;
+    }
+
+    /// What the keys add to the usage.
+    const fn usage_bytes(&self, layout: Layout) -> u64 {
+        match layout.is_large() {
+            true => self.charged_bytes,
+            false => self.packing.bytes(),
+        }
     }
 }
 
-/// About the longest value that stands in the row of its key.
-const INLINE_BYTES: u32 = 320;
-
+/// A backup may exceed the quota, because its source may have had another format, or smaller rings.
 pub(super) fn check_empty_store(
     slips: &mut Slips,
     leases: usize,
-    users: &Users,
+    origin: &Origin,
     layout: Layout,
 ) -> Result<(), Stop> {
-    let mut packer = Packer::default();
-    // The row of a lease is about as long as that of a key with its id.
-    (0..leases).for_each(|_| packer.packing.add(size_of::<LeaseId>(), 0, 0));
-    if !users.is_empty() {
-        packer.packing.add(1, 0, users.directory.len() as u32);
+    let mut packer = Packer {
+        charged_bytes: leases as u64 * LEASE_CHARGE,
+        ..Packer::default()
+    };
+    // The row of a lease is about as long as that of an empty key.
+    (0..leases).for_each(|_| packer.packing.add(0, 0, 0));
+    if !origin.users.is_empty() {
+        packer.packing.add(1, 0, origin.users.directory.len() as u32);
     }
     slips
         .by_key()
         .try_for_each(|slip| slip.map(|slip| packer.add(slip)))?;
-    check_room(packer.packing.bytes(), layout.capacity_bytes())
+    let (needed, quota): (u64, u64) = (packer.usage_bytes(layout), layout.capacity_bytes());
+    if needed > quota
+        && origin.revision.is_some()
+        && packer.packing.bytes() <= layout.restore_capacity_bytes()
+    {
+        complain(format_args!(
+            "the keys need {} KiB, and the quota is {}. They are restored, but the store will refuse puts until you \
+             delete keys or use `ostrakon grow`",
+            needed.div_ceil(1024),
+            quota >> 10
+        ));
+        return Ok(());
+    }
+    check_room(needed, quota)
 }
 
 fn entries(
@@ -138,7 +162,7 @@ fn entries(
 }
 
 /// An overwritten key is taken to need no more room than it has. The history gives way.
-pub(super) fn check_beside_keys(store: &Connection, slips: &mut Slips) -> Result<(), Stop> {
+pub(super) fn check_beside_keys(store: &Connection, slips: &mut Slips, layout: Layout) -> Result<(), Stop> {
     let mut stored = entries(store, b"", Detail::Keys);
     let (mut next, mut new, mut has_others) = (stored.next().transpose()?, Packer::default(), false);
     for slip in slips.by_key() {
@@ -157,8 +181,11 @@ pub(super) fn check_beside_keys(store: &Connection, slips: &mut Slips) -> Result
         return Ok(());
     }
     let usage = store.usage()?;
-    let kept = usage.used_bytes.saturating_sub(usage.history_bytes);
-    check_room(new.packing.bytes(), usage.used_bytes_max.saturating_sub(kept))
+    let kept: u64 = match layout.has_elastic_history() {
+        true => usage.used_bytes,
+        false => usage.used_bytes.saturating_sub(usage.history_bytes),
+    };
+    check_room(new.usage_bytes(layout), usage.used_bytes_max.saturating_sub(kept))
 }
 
 /// The number of first puts that would change nothing, as after an import that was interrupted.
