@@ -60,8 +60,8 @@ pub(super) struct StoreArgs {
     /// takes eight times as much [default: 1/32 of the store up to 1600K, or 1/64 if that is more]
     #[arg(long, value_name = "S", value_parser = parse_request_size)]
     store_request_max: Option<usize>,
-    /// History size above which old revisions are compacted [default: about 1/8 of the store, up to
-    /// 256M]
+    /// Fixed history size, above which old revisions are compacted [default: the free space; about 1/8
+    /// of a store for firmware]
     #[arg(long, value_name = "S", value_parser = parse_size)]
     store_history: Option<u64>,
     /// Let firmware lead the store. It is limited to keys of 592 bytes and 128 operations, and a large

@@ -9,7 +9,7 @@ use crate::quota::{Shape, large, usage};
 use crate::scenarios::{control, put};
 use crate::world::World;
 
-const VALUE: [u8; 20_000] = [7; _];
+static VALUE: [u8; 20_000] = [7; _];
 
 /// Overwrites one key with so many percent of the quota. Returns the last revision.
 fn churn(world: &mut World, percent: u64) -> u64 {

@@ -162,3 +162,54 @@ fn a_compressed_file_is_named() {
         .stderr;
     assert!(String::from_utf8(said).unwrap().contains("zcat"));
 }
+
+#[test]
+fn the_backup_of_a_full_store_is_restored_to_the_same_size() {
+    for options in ["4M", "4M --store-for-firmware --store-history 0"] {
+        let (old, new) = (Site::of_size(options), Site::of_size("4M"));
+        let store = old.connect();
+        let fits = |number: &u32| {
+            store
+                .put(format!("{number:0200}").as_bytes(), &[b'v'; 9000])
+                .is_ok()
+        };
+        let keys: usize = (0..1000).take_while(fits).count();
+        assert!(store.status().unwrap().is_full);
+        let imported = new.feed("kv import IMAGE", old.says(0, "kv export IMAGE").as_bytes());
+        assert!(imported.status.success(), "{imported:?}");
+        assert_eq!(
+            new.says(0, "kv get IMAGE 0 --prefix --count"),
+            format!("{keys}\n")
+        );
+    }
+}
+
+#[test]
+fn a_backup_above_the_quota_is_restored_with_a_warning() {
+    let (old, new) = (Site::of_size("8M"), Site::of_size("4M"));
+    let keys: u64 = new.connect().usage().unwrap().used_bytes_max / 20_000;
+    assert!(
+        old.feed("kv import IMAGE", lines(keys as usize, 20_000).as_bytes())
+            .status
+            .success()
+    );
+    let imported = new.feed("kv import IMAGE", old.says(0, "kv export IMAGE").as_bytes());
+    let warns: bool = String::from_utf8_lossy(&imported.stderr).contains("will refuse puts");
+    assert!(imported.status.success() && warns, "{imported:?}");
+    assert_eq!(
+        new.says(0, "kv get IMAGE k --prefix --count"),
+        format!("{keys}\n")
+    );
+    new.complains(3, "kv put IMAGE other 1", "full");
+}
+
+#[test]
+fn an_import_commits_once_per_longest_transaction() {
+    let site = Site::of_size("128M");
+    assert!(
+        site.feed("kv import IMAGE", lines(3 * 1024, 10).as_bytes())
+            .status
+            .success()
+    );
+    assert_eq!(site.connect().txn(&[], &[], &[]).unwrap().revision, 1 + 3);
+}

@@ -189,3 +189,14 @@ mod timed {
         );
     }
 }
+
+#[test]
+fn dropping_young_history_is_an_event() {
+    let mut site = Site::of_size("4M");
+    let store = site.connect();
+    for _ in 0..60 {
+        store.put(b"busy", &[7; 60_000]).unwrap();
+    }
+    let revisions: u64 = site.leader.wait("history_dropped")["revisions"].as_u64().unwrap();
+    assert!((1..=store.status().unwrap().young_revisions_dropped).contains(&revisions));
+}
