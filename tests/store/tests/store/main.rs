@@ -22,6 +22,7 @@ mod load;
 mod log_copies;
 mod long_keys;
 mod machine;
+mod old_reads;
 mod oracle;
 mod patrol;
 mod private;

@@ -1,4 +1,4 @@
-//! A range reads several pages at once, and few that it does not need.
+//! A range or a watch reads several pages at once, and few that it does not need.
 
 use ostrakon_core::server::stream::Action;
 use ostrakon_core::store::*;
@@ -25,12 +25,18 @@ fn cold_store(value_bytes: usize) -> World {
 
 /// Returns how often a range has waited for a slow device, and the blocks that it has read.
 fn waits_and_reads(world: &mut World, range: Range<'_>, keys: u64) -> (u64, u64) {
-    let (call, mut waits, before) = (
-        world.begin(0, &Request::of(&[Op::Range(range)])),
-        0,
-        world.device.reads,
+    let (call, waits, reads) = measure(world, &Request::of(&[Op::Range(range)]));
+    assert_eq!(
+        world.call(0, call).lines.last(),
+        Some(&format!("done {keys} {}", keys < KEYS))
     );
-    while world.call(0, call).result.is_none() {
+    (waits, reads)
+}
+
+/// The same for any request, after the number of its call. A watch runs until it has caught up.
+pub(crate) fn measure(world: &mut World, request: &Request<'_>) -> (usize, u64, u64) {
+    let (call, mut waits, before) = (world.begin(0, request), 0, world.device.reads);
+    while world.call(0, call).result.is_none() && world.call(0, call).through == 0 {
         let mut held = Vec::new();
         for _ in 0..200 {
             held.append(world.flights());
@@ -40,11 +46,7 @@ fn waits_and_reads(world: &mut World, range: Range<'_>, keys: u64) -> (u64, u64)
         waits += u64::from(!held.is_empty());
         held.into_iter().for_each(|flight| world.complete(flight));
     }
-    assert_eq!(
-        world.call(0, call).lines.last(),
-        Some(&format!("done {keys} {}", keys < KEYS))
-    );
-    (waits, world.device.reads - before)
+    (call, waits, world.device.reads - before)
 }
 
 #[test]

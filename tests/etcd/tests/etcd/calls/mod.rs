@@ -12,6 +12,7 @@ mod locks;
 mod members;
 mod metrics;
 mod options;
+mod reads;
 mod store_limits;
 mod tls;
 mod users;
