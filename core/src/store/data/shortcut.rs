@@ -13,7 +13,7 @@ use crate::store::protocol::request::Keys;
 use crate::store::tree::{Flow, Hint, Scanned, Stall};
 
 /// Cached leaves that the forward scan passes per hop.
-const LEAVES_PER_HOP: usize = 8;
+const LEAVES_PER_HOP: usize = 4;
 /// Reads that it starts per hop.
 const READS_PER_HOP: usize = 2;
 /// The first changes that it collects before it writes their hints.
