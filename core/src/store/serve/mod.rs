@@ -29,6 +29,7 @@ pub(super) use inspection::Inspection;
 use super::counters::Counters;
 use super::data::{Chores, Data, Times, row_charge};
 use super::disk::{Checkpoint, Context, Disk, Log, LogState, News, Reads, Recovered, Recovery};
+use super::large_only::LargeOnly;
 use super::limits::Block;
 use super::memory::{Areas, Needs};
 use super::protocol::request::Chore;
@@ -199,11 +200,8 @@ impl Run {
         let map_bytes = self.context.layout.map_bytes();
         let (maps, behind_maps) = areas.maps.split_at_mut(2 * map_bytes);
         let (map, frozen_map) = maps.split_at_mut(map_bytes);
-        let meter = self
-            .context
-            .layout
-            .is_large()
-            .then(|| Meter::new(behind_maps, row_charge));
+let mut meter: LargeOnly<Meter<'_>> = LargeOnly::NONE;
+if self.context.layout.is_large() { meter.set(Some(Meter::new(behind_maps, row_charge))); }
         let (frames, pages, tree) = (areas.frames, areas.pages, &mut self.tree);
         let tree = Tree {
             root: &mut tree.root,

@@ -4,7 +4,6 @@ use zerocopy::FromBytes;
 
 use super::Space;
 use crate::store::ledger::Ledger;
-use crate::store::limits::SERVES_LARGE;
 
 pub(in crate::store) struct Meter<'a> {
     ledger: &'a mut Ledger,
@@ -24,10 +23,7 @@ impl<'a> Meter<'a> {
 impl Space<'_> {
     /// `None` before format 4.
     pub(in crate::store) fn ledger(&mut self) -> Option<&mut Ledger> {
-        self.meter
-            .as_mut()
-            .filter(|_| SERVES_LARGE)
-            .map(|meter| &mut *meter.ledger)
+self.meter.get_mut().map(|meter| &mut *meter.ledger)
     }
 
     /// Starts from a tree with this revision. Without its `charged_bytes`, a recount begins.
@@ -50,7 +46,7 @@ impl Space<'_> {
 
     /// Accounts for the change of a row, unless the recount has yet to reach it.
     pub(super) fn meter_row(&mut self, row: &[u8], old: Option<&[u8]>, new: Option<&[u8]>) {
-        if let Some(meter) = &self.meter
+        if let Some(meter) = self.meter.get()
             && (self.state.is_counted || row < meter.ledger.recount_cursor())
         {
             let charge = |value: Option<&[u8]>| value.map_or(0, |value| (meter.charge)(row, value));

@@ -4,8 +4,8 @@
 //! turn may write. One bit for each place follows. It is set if the tree or a zone has the place.
 //! Place 0 is never used, and stands for an empty entry of a zone.
 
-use super::Meter;
-use super::Retired;
+use super::{Meter, Retired};
+use crate::store::large_only::LargeOnly;
 use crate::store::rules::TURNS;
 
 const ENTRY_BYTES: usize = 4;
@@ -83,8 +83,7 @@ impl SpaceState {
 pub(in crate::store) struct Space<'a> {
     pub(in crate::store) state: &'a mut SpaceState,
     pub(in crate::store) map: &'a mut [u8],
-    /// Only format 4 has one.
-    pub(in crate::store) meter: Option<Meter<'a>>,
+    pub(in crate::store) meter: LargeOnly<Meter<'a>>,
 }
 
 impl Space<'_> {

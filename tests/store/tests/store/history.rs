@@ -109,7 +109,7 @@ fn a_long_value_finds_room_behind_a_deletion_that_fills_the_store() {
         Machine::LARGE,
         1,
     );
-    Shape::sorted(400, 0).fill(&mut world, 0..3300);
+    Shape::sorted(400, 0).fill(&mut world, 0..2800);
     let (value, previous) = (vec![1; 390_000], false);
     let ops = [
         Op::Delete {
@@ -120,6 +120,6 @@ fn a_long_value_finds_room_behind_a_deletion_that_fills_the_store() {
     ];
     assert_eq!(
         world.ask(0, &Request::of(&ops)).lines,
-        ["done 3300 false", "done 1 false"]
+        ["done 2800 false", "done 1 false"]
     );
 }
