@@ -511,6 +511,7 @@ fn status(data: &Data<'_, '_>) -> StoreStatus {
         private_version: (data.format() >= Format::Three).then_some(data.counters.private_version),
         is_guarded: data.counters.is_guarded,
         is_full: data.is_full(),
+        tree_pages: Some(data.tree.space.state.used),
         young_revisions_dropped: data.tree.space.state.young_revisions_dropped,
         damaged: (data.damaged != 0).then(|| data.context.page_block(data.damaged)),
     }

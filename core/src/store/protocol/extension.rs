@@ -70,9 +70,11 @@ pub struct StoreStatus {
     /// Revisions that this leader has made, and dropped for lack of space within five minutes. It is
     /// 0 before format 4.
     pub young_revisions_dropped: u64,
+    /// The pages in use, with history and fragmentation. Firmware and releases before 0.6.0 do not say.
+    pub tree_pages: Option<u32>,
 }
 
-const STATUS_BYTES: usize = if SERVES_LARGE { 27 } else { 19 };
+const STATUS_BYTES: usize = if SERVES_LARGE { 31 } else { 19 };
 
 impl StoreStatus {
     pub(in crate::store) fn to_bytes(self) -> [u8; STATUS_BYTES] {
@@ -84,7 +86,8 @@ impl StoreStatus {
             .u64(self.damaged.map_or(0, |block| block.0))
             .u8(self.is_full.into());
         if SERVES_LARGE {
-            out.u64(self.young_revisions_dropped);
+            out.u64(self.young_revisions_dropped)
+                .u32(self.tree_pages.unwrap_or(0));
         }
         bytes
     }
@@ -99,6 +102,7 @@ impl StoreStatus {
             damaged: Some(BlockNo(input.u64()?)).filter(|block| block.0 != 0),
             is_full: input.flag()?,
             young_revisions_dropped: input.u64().unwrap_or(0),
+            tree_pages: input.u32(),
         })
     }
 }

@@ -23,6 +23,9 @@ const RETURN_TIME: Duration = Duration::from_secs(10);
 /// The pause before the server asks again which history the open answers need.
 const RECOUNT_PAUSE: Duration = Duration::from_millis(50);
 
+/// Four chunks, less their share of the inner pages.
+const VALUE_BYTES_PER_PAGE: u32 = 3700;
+
 #[derive(Clone, Debug, Default)]
 // Large fields come last, because a short offset takes less code.
 #[repr(C)]
@@ -150,8 +153,13 @@ impl Parts<'_> {
 
     /// One step if the tree has outgrown its room. Returns whether it has removed something.
     pub(super) fn sweep_if_out_of_room(&mut self) -> Result<bool, Stall> {
-        let is_within_key = matches!(&self.work.job, Job::Apply(_, applier) if applier.is_within_key());
-        if is_within_key || self.disk.tree.space.state.used <= self.disk.context.layout.room() {
+        let value_pages: u32 = match &self.work.job {
+            Job::Apply(_, applier) if applier.is_within_key() => return Ok(false),
+            // Nothing is swept within a key, so the longest value must find its pages free.
+            Job::Apply(record, _) => record.head.request_bytes / VALUE_BYTES_PER_PAGE,
+            _ => 0,
+        };
+        if self.disk.tree.space.state.used + value_pages <= self.disk.context.layout.room() {
             return Ok(false);
         }
         match self.sweep_below(u64::MAX) {

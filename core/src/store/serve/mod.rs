@@ -200,8 +200,10 @@ impl Run {
         let map_bytes = self.context.layout.map_bytes();
         let (maps, behind_maps) = areas.maps.split_at_mut(2 * map_bytes);
         let (map, frozen_map) = maps.split_at_mut(map_bytes);
-let mut meter: LargeOnly<Meter<'_>> = LargeOnly::NONE;
-if self.context.layout.is_large() { meter.set(Some(Meter::new(behind_maps, row_charge))); }
+        let mut meter: LargeOnly<Meter<'_>> = LargeOnly::NONE;
+        if self.context.layout.is_large() {
+            meter.set(Some(Meter::new(behind_maps, row_charge)));
+        }
         let (frames, pages, tree) = (areas.frames, areas.pages, &mut self.tree);
         let tree = Tree {
             root: &mut tree.root,

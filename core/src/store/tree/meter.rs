@@ -23,7 +23,7 @@ impl<'a> Meter<'a> {
 impl Space<'_> {
     /// `None` before format 4.
     pub(in crate::store) fn ledger(&mut self) -> Option<&mut Ledger> {
-self.meter.get_mut().map(|meter| &mut *meter.ledger)
+        self.meter.get_mut().map(|meter| &mut *meter.ledger)
     }
 
     /// Starts from a tree with this revision. Without its `charged_bytes`, a recount begins.

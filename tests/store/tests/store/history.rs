@@ -109,7 +109,12 @@ fn a_long_value_finds_room_behind_a_deletion_that_fills_the_store() {
         Machine::LARGE,
         1,
     );
-    Shape::sorted(400, 0).fill(&mut world, 0..2800);
+    Shape::sorted(400, 0).fill(&mut world, 0..2700);
+    // Each of four generations keeps a zone of free pages.
+    for _ in 0..3 {
+        world.fail_over();
+        usage(&mut world);
+    }
     let (value, previous) = (vec![1; 390_000], false);
     let ops = [
         Op::Delete {
@@ -118,8 +123,7 @@ fn a_long_value_finds_room_behind_a_deletion_that_fills_the_store() {
         },
         Op::put(b"k", &value),
     ];
-    assert_eq!(
-        world.ask(0, &Request::of(&ops)).lines,
-        ["done 2800 false", "done 1 false"]
-    );
+    let call = world.ask(0, &Request::of(&ops));
+    assert_eq!(call.result, Some(Ok(())));
+    assert_eq!(call.lines, ["done 2700 false", "done 1 false"]);
 }

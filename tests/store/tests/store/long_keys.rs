@@ -75,12 +75,7 @@ fn pages_after_compaction(world: &mut World) -> u64 {
     let (revision, _) = world.ask(0, &Request::of(&[])).outcome.unwrap();
     control(world, Control::Compact(revision)).unwrap();
     world.run_for(Duration::from_secs(12));
-    world
-        .ask(0, &Request::Control(Control::Usage))
-        .usage
-        .unwrap()
-        .used_bytes
-        / 4096
+    crate::quota::tree_bytes(world) / 4096
 }
 
 #[test]

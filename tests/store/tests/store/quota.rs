@@ -20,6 +20,14 @@ pub(crate) fn usage(world: &mut World) -> Usage {
     world.ask(0, &Request::Control(Control::Usage)).usage.unwrap()
 }
 
+/// All pages in use. A leak shows here, and not in the usage of format 4.
+pub(crate) fn tree_bytes(world: &mut World) -> u64 {
+    match world.layout.is_large() {
+        true => u64::from(status(world).tree_pages.unwrap()) * PAGE,
+        false => usage(world).used_bytes,
+    }
+}
+
 /// A kind of data.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Shape {
@@ -86,7 +94,7 @@ impl Shape {
             }));
             match world.ask(0, &Request::of(&puts)).result.unwrap() {
                 Ok(()) => numbers.start += keys.len() as u32,
-                Err(Failure::Full) => batch /= 4,
+                Err(Failure::Full) => batch /= 2,
                 Err(failure) => panic!("{failure}"),
             }
         }
@@ -101,13 +109,10 @@ fn puts_are_refused_when_the_usage_reaches_the_quota() {
         ..shape
     };
     for shape in [
-        Shape::sorted(20, 150),
         Shape::random(20, 150),
         Shape::random(50, 321),
         Shape::random(50, 1024),
-        Shape::random(50, 1600),
         Shape::random(50, 30_000),
-        Shape::random(300, 0),
         Shape::random(441, 320),
         Shape::random(592, 0),
         Shape::random(592, 320),

@@ -510,7 +510,7 @@ fn check_that_no_page_leaks(world: &mut World) {
     world.run_for(ostrakon_core::Duration::from_secs(12));
     let usage = world.ask(0, &Request::Control(Control::Usage)).usage.unwrap();
     assert!(
-        usage.used_bytes <= 16 * 4096 && usage.history_bytes < 400,
+        crate::quota::tree_bytes(world) <= 16 * 4096 && usage.history_bytes < 400,
         "{usage:?}"
     );
 }

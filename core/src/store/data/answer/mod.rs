@@ -216,7 +216,7 @@ impl Answer {
 
     /// Adds a piece to a short answer, if it leaves room for the end of a list.
     pub(super) fn add(&mut self, piece: &Piece<'_>) -> bool {
-        let mut bytes = [0; 72];
+        let mut bytes = [0; 80];
         let mut out = Output::new(&mut bytes);
         piece.encode(&mut out);
         let length = out.length;
