@@ -12,7 +12,7 @@ use crate::proto::Event;
 
 const RING_BYTES_MAX: usize = 4 << 20;
 
-/// A revision of several events is large above this size.
+/// A revision of several events is large above this size. A single event is large if it exceeds the ring.
 const LARGE_BYTES: usize = RING_BYTES_MAX / 2;
 
 /// A hold ends after so many looks, so that a slow client keeps no memory.
@@ -56,7 +56,7 @@ impl Ring {
         let revision = event.revision();
         let earlier_bytes = if self.last.0 == revision { self.last.1 } else { 0 };
         self.last = (revision, earlier_bytes + event.bytes());
-        if earlier_bytes > 0 && self.last.1 > LARGE_BYTES {
+        if self.last.1 > if earlier_bytes > 0 { LARGE_BYTES } else { RING_BYTES_MAX } {
             self.hold_looks_left = HOLD_LOOKS;
         }
         if self.is_holding() {
