@@ -23,6 +23,13 @@ pub const ONLINE_GROWTHS_MAX: usize = 16;
 /// Whether this build can lead a store of format 4.
 pub const SERVES_LARGE: bool = cfg!(feature = "store-large");
 
+/// No value in a store that this build can lead is longer.
+pub(super) const VALUE_BYTES_LIMIT: usize = if SERVES_LARGE {
+    LARGE_REQUEST_BYTES_LIMIT
+} else {
+    REQUEST_BYTES_LIMIT
+};
+
 /// The version of a store's bytes. It stands in the label.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(super) enum Format {

@@ -3,7 +3,7 @@
 
 use super::Data;
 use super::rows::{self, Table};
-use crate::store::limits::{CHUNK_BYTES, PRIVATE_SLOTS, REQUEST_BYTES_LIMIT};
+use crate::store::limits::{CHUNK_BYTES, PRIVATE_SLOTS, VALUE_BYTES_LIMIT};
 use crate::store::protocol::bytes::{Input, Output};
 use crate::store::tree::{Flow, RowKey, Scanned, Stall};
 
@@ -31,7 +31,7 @@ impl<'a> PrivatePart<'a> {
     pub(super) fn decode(index: u16, value: &'a [u8]) -> Option<Self> {
         let mut input = Input(value);
         let (record, value_bytes) = (input.u64()?, input.u32()?);
-        let is_whole = (usize::from(index) * CHUNK_BYTES + 1..=REQUEST_BYTES_LIMIT)
+        let is_whole = (usize::from(index) * CHUNK_BYTES + 1..=VALUE_BYTES_LIMIT)
             .contains(&(value_bytes as usize))
             && input.0.len() == rows::chunk_bytes(value_bytes, index);
         is_whole.then_some(Self {

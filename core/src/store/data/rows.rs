@@ -183,7 +183,7 @@ impl<'a> Version<'a> {
             lease: LeaseId(input.u64()?),
             value_bytes: input
                 .u32()
-                .filter(|&bytes| bytes as usize <= crate::store::REQUEST_BYTES_LIMIT)?,
+                .filter(|&bytes| bytes as usize <= crate::store::limits::VALUE_BYTES_LIMIT)?,
             inline: &[],
         };
         if version.chunks() == 0 {
