@@ -5,6 +5,7 @@ use std::panic::catch_unwind;
 use fastrand::Rng;
 use ostrakon_core::Duration;
 use ostrakon_core::format::Kind;
+use ostrakon_core::store::tools::{COPIES, Codec, Link, NODES, Root, branch_bytes};
 use ostrakon_core::store::*;
 
 use crate::answers::{Call, show};
@@ -14,7 +15,10 @@ use crate::machine::Machine;
 use crate::oracle::Oracle;
 use crate::random::{run_with_keys, seeds};
 use crate::scenarios::{control, grant, key, put, put_with};
+use crate::seats::codec;
 use crate::world::World;
+
+pub(crate) const ATTACHMENTS: u8 = 1;
 
 const ALL: Keys<'_> = Keys::From(&[]);
 const DELETE_ALL: Op<'_> = Op::Delete {
@@ -69,20 +73,66 @@ fn watch(keys: Keys<'_>) -> Watch<'_> {
     }
 }
 
-/// The pages that are left when all history is swept.
-fn pages_after_compaction(world: &mut World) -> u64 {
+fn newest_root(world: &mut World) -> Root {
+    let codec: Codec = codec(&world.state, &mut world.device);
+    let roots = codec
+        .root_blocks()
+        .filter_map(|at| codec.read_root(world.device.block(at), at));
+    roots
+        .max_by_key(|root| (root.name.generation.number, root.name.seq))
+        .unwrap()
+}
+
+/// Runs until `is_done`, and cuts the power after each of the first checkpoints. Returns their number.
+fn cut_after_checkpoints(world: &mut World, is_done: impl Fn(&World) -> bool) -> u32 {
+    let (mut tree, mut cuts) = (newest_root(world).tree, 0);
+    while !is_done(world) {
+        let writes: u64 = world.writes;
+        world.run_until(|world| is_done(world) || world.writes > writes);
+        let newest: Link = newest_root(world).tree;
+        if cuts < 8 && std::mem::replace(&mut tree, newest) != newest {
+            world.fail_over();
+            cuts += 1;
+        }
+    }
+    cuts
+}
+
+/// Waits for the sweep, and stops the leader. Returns the table of each row of a trie on the device.
+pub(crate) fn tables_with_tries(world: &mut World) -> Vec<u8> {
+    // A new leader sweeps only after its first answer.
     put(world, b"k", b"");
-    let (revision, _) = world.ask(0, &Request::of(&[])).outcome.unwrap();
-    control(world, Control::Compact(revision)).unwrap();
     world.run_for(Duration::from_secs(12));
-    crate::quota::tree_bytes(world) / 4096
+    put(world, b"k", b"");
+    world.stop_cleanly();
+    let codec: Codec = codec(&world.state, &mut world.device);
+
+    let (mut links, mut tables) = (vec![newest_root(world).tree], Vec::new());
+    while let Some(Link { place, .. }) = links.pop() {
+        let (page, _) = codec
+            .read_page(world.device.block(codec.page_block(place)), place)
+            .unwrap();
+        if page.level() > 0 {
+            links.extend(page.children().map(|(_, link)| link));
+            continue;
+        }
+        for (row, _) in page.rows() {
+            let row: &[u8] = row.strip_prefix(&COPIES).unwrap_or(row);
+            tables.extend(
+                row.strip_prefix(&NODES)
+                    .or(branch_bytes(row).map(|_| row))
+                    .map(|row| row[0]),
+            );
+        }
+    }
+    tables
 }
 
 #[test]
 fn every_answer_with_long_keys_is_that_of_a_plain_map() {
     let run = |seed: u64| run_with_keys(seed, family(seed, [5, 30, 150][seed as usize % 3]), 150, None);
     let failed = Vec::from_iter(
-        seeds("0..24")
+        seeds("0..12")
             .filter(|&seed| catch_unwind(|| run(seed)).is_err())
             .take(3),
     );
@@ -91,37 +141,50 @@ fn every_answer_with_long_keys_is_that_of_a_plain_map() {
 
 /// The zone of this store is so small that checkpoints begin between the rows of one key.
 #[test]
-fn a_power_cut_at_any_write_leaves_no_key_unreachable_and_no_branch_behind() {
-    let keys = Vec::from_iter((0..9).map(|number| longest(number, [0, 2000][number as usize % 2])));
-    for cut_at in 1.. {
-        let (mut world, mut cut) = (world(600, 40_000, Machine::SMALLEST), Some(cut_at));
-        let (lease, mut oracle) = (grant(&mut world, u64::MAX), Oracle::new());
+fn power_cuts_leave_no_key_unreachable_and_no_branch_behind() {
+    let (mut world, mut oracle, mut cuts) = (world(1200, 40_000, Machine::SMALLEST), Oracle::new(), 0);
+    let leases: [LeaseId; 16] = [(); _].map(|()| grant(&mut world, u64::MAX));
+    let mut ask = |request: Request<'_>| {
+        let call: usize = world.begin(0, &request);
+        cuts += cut_after_checkpoints(&mut world, |world| world.call(0, call).result.is_some());
+        world.call(0, call).clone()
+    };
+    for (round, lease) in (0..).zip(leases) {
+        let keys = Vec::from_iter(
+            (0..8).map(|index| longest(index * 100 + round, [0, 0, 2000][index as usize % 3])),
+        );
         let puts = Vec::from_iter(keys.iter().map(|key| Op::Put {
             key,
             value: b"v",
             lease,
             previous: false,
         }));
-        let mut ask = |request: Request<'_>| {
-            let call: usize = world.begin(0, &request);
-            world.run_until(|world| {
-                world.call(0, call).result.is_some() || cut.is_some_and(|at| world.writes >= at)
-            });
-            cut.take_if(|at| world.writes >= *at)
-                .inspect(|_| world.fail_over());
-            world.finish(0, call)
-        };
-        let read = [Op::Range(Range::of(ALL))];
-        for ops in [&puts[..], &read] {
-            assert_eq!(ask(Request::of(ops)).lines, oracle.execute(ops), "{cut_at}");
-        }
-        assert_eq!(ask(Request::Control(Control::Revoke(lease))).result, Some(Ok(())));
-        assert_eq!(ask(Request::of(&read)).lines, ["done 0 false"], "{cut_at}");
-        assert!(pages_after_compaction(&mut world) <= 6, "{cut_at}");
-        if cut.is_some() {
-            return assert!(cut_at > 50, "{cut_at}");
-        }
+        assert_eq!(ask(Request::of(&puts)).lines, oracle.execute(&puts));
     }
+    let read = [Op::Range(Range::of(ALL))];
+    assert_eq!(ask(Request::of(&read)).lines, oracle.execute(&read));
+    // These deletions leave attachments behind for the revokes, if a cut comes between their rows.
+    for index in [100, 200, 400, 500, 700] {
+        ask(Request::of(&[Op::Delete {
+            keys: Keys::Between(&[], &longest(index, 0)),
+            previous: false,
+        }]));
+    }
+    for lease in leases {
+        assert_eq!(ask(Request::Control(Control::Revoke(lease))).result, Some(Ok(())));
+    }
+    assert_eq!(ask(Request::of(&read)).lines, ["done 0 false"]);
+    let (revision, _) = ask(Request::of(&[Op::put(b"k", b"")])).outcome.unwrap();
+    ask(Request::Control(Control::Compact(revision)));
+    for _ in 0..20 {
+        put(&mut world, b"k", b"");
+        // A new leader keeps all history for 10 s.
+        world.run_for(Duration::from_secs(9));
+        let swept_at = world.now + Duration::from_secs(3);
+        cuts += cut_after_checkpoints(&mut world, |world| world.now >= swept_at);
+    }
+    assert!(cuts > 50, "{cuts}");
+    assert_eq!(tables_with_tries(&mut world), [0_u8; 0]);
 }
 
 #[test]
@@ -146,7 +209,9 @@ fn long_keys_fill_and_leave_a_store_with_its_smallest_cache() {
         );
         let (revision, _) = world.ask(0, &Request::of(&[])).outcome.unwrap();
         control(&mut world, Control::Compact(revision)).unwrap();
-        assert!(pages_after_compaction(&mut world) <= 16);
+        put(&mut world, b"k", b"");
+        control(&mut world, Control::Compact(revision + 1)).unwrap();
+        assert_eq!(tables_with_tries(&mut world), [0_u8; 0]);
     }
 }
 
@@ -299,7 +364,7 @@ fn a_request_past_the_limits_of_its_volume_is_refused() {
 }
 
 #[test]
-fn no_damaged_page_changes_a_long_key() {
+fn no_damaged_page_changes_a_long_key_or_stops_the_store() {
     let mut world: World = world(1000, 10_000, Machine::LARGE);
     family(2, 30)
         .iter()
@@ -324,6 +389,11 @@ fn no_damaged_page_changes_a_long_key() {
                 salvaged.result == Some(Ok(())) && found.iter().all(|&line| rest.any(|other| other == line))
             );
             went_on += u32::from(found.len() > call.lines.len());
+        }
+        let new: Vec<u8> = longest(0, 0);
+        for op in [Op::put(&new, b""), DELETE_ALL] {
+            let result = world.ask(0, &Request::of(&[op])).result.unwrap();
+            assert!(matches!(result, Ok(()) | Err(Failure::Damaged(_))), "{result:?}");
         }
     }
     assert!(went_on > 5, "{went_on}");

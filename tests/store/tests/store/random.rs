@@ -10,6 +10,7 @@ use ostrakon_core::store::rules::{Rule, Rules};
 use ostrakon_core::store::*;
 
 use crate::answers::Call;
+use crate::long_keys::{ATTACHMENTS, tables_with_tries};
 use crate::machine::Machine;
 use crate::oracle::Oracle;
 use crate::world::World;
@@ -513,6 +514,10 @@ fn check_that_no_page_leaks(world: &mut World) {
         crate::quota::tree_bytes(world) <= 16 * 4096 && usage.history_bytes < 400,
         "{usage:?}"
     );
+    if world.layout.is_large() {
+        // An attachment that a crash has left stays until its lease ends.
+        assert!(tables_with_tries(world).iter().all(|&table| table == ATTACHMENTS));
+    }
 }
 
 #[test]

@@ -24,7 +24,7 @@ pub(crate) fn holder(seat: SeatNumber) -> SeatHolder {
     SeatHolder::new(HostId(seat.index()), ([10, 0, 0, 1], 340).into())
 }
 
-fn codec(state: &SuperBlock, device: &mut Device) -> Codec {
+pub(crate) fn codec(state: &SuperBlock, device: &mut Device) -> Codec {
     Codec::of_label(state, crc32c::crc32c, device.block(0), 0)
         .unwrap()
         .0

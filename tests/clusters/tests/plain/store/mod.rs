@@ -3,6 +3,7 @@
 mod backup;
 mod hyphens;
 mod linux;
+mod long_keys;
 mod lost;
 mod seats;
 mod upkeep;
