@@ -65,6 +65,7 @@ pub(in crate::store) struct Decider {
     stage: Stage,
     succeeded: bool,
     changes: bool,
+    changes_long_key: bool,
     /// The offset of the operation that makes the first change, and the keys that it deletes.
     first_change: (u32, u32),
     pub(in crate::store) demand: Demand,
@@ -216,7 +217,7 @@ impl Decider {
                         self.branches += 1;
                         return Ok(None);
                     }
-                    self.branches = 0;
+                    (self.branches, self.changes_long_key) = (0, true);
                 }
                 self.demand.add_put(key.len(), value.len(), lease);
                 self.changes = true;
@@ -225,8 +226,9 @@ impl Decider {
                 if self.cursor.is_empty() {
                     data.start_at(&mut self.cursor, Table::KEYS, keys.start());
                 }
-                let scanned = data.scan_keys(keys, &mut self.cursor, |_, version| {
+                let scanned = data.scan_keys(keys, &mut self.cursor, |key, version| {
                     self.changes |= version.exists();
+                    self.changes_long_key |= is_long(key) && version.exists();
                     self.first_change.1 += u32::from(version.exists() && self.first_change.0 == offset);
                     Flow::Next
                 })?;
@@ -251,6 +253,9 @@ impl Decider {
         if self.changes {
             data.tree
                 .get(&Stamp::after(data.counters.revision).history(&[]))?;
+        }
+        if data.context.layout.is_large() && self.changes_long_key {
+            data.visit_next_history_node()?;
         }
         if self.demand.pages > 0 && !self.demand.uses_reserve {
             data.tree.space.state.refused_at = None;
@@ -461,6 +466,7 @@ impl Decider {
 
     fn check_attachment(&mut self, data: &mut Data<'_, '_>, lease: LeaseId) -> Decided {
         self.changes |= self.has_lease(data, lease)?;
+        self.changes_long_key |= data.tail_at(&self.cursor).is_some();
         pass(&mut self.cursor);
         self.go_to(Stage::Attached(lease))
     }

@@ -3,15 +3,25 @@
 //! Both go from the row upwards, and only the branch of an empty node is removed. So the sweep may run
 //! between any two steps of a put, and never cuts off its key.
 
-use super::names::{branch_of, copy_of, node_below};
+use super::names::{NODES, branch_of, copy_of, node_below};
 use crate::store::data::Data;
-use crate::store::data::rows::Table;
+use crate::store::data::rows::{Stamp, Table};
 use crate::store::tree::{End, Flow, RowKey, Scanned, Stall, set_key};
 
 impl Data<'_, '_> {
     /// Reads the leaves that [`link`](Self::link) needs for a new key.
     pub(in crate::store::data) fn visit_branch(&mut self, key: &[u8], level: u8) -> Result<(), Stall> {
         self.missing_row(branch_of(Table::KEYS, key, level)).map(drop)
+    }
+
+    /// Reads the leaf that gets the history nodes of the next revision.
+    pub(in crate::store::data) fn visit_next_history_node(&mut self) -> Result<(), Stall> {
+        let mut row = RowKey::new();
+        set_key(
+            &mut row,
+            &[&NODES, &Stamp::after(self.counters.revision).history(&[])],
+        );
+        self.tree.get(&row).map(drop)
     }
 
     /// The branch if it is missing. If another key has it already, its copy if that is missing.
