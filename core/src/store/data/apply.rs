@@ -6,7 +6,7 @@
 
 use super::long::names;
 use super::private::GUARD_SLOT;
-use super::rows::{self, Change, Kept, Lease, OpIndex, Stamp, Table, VERSION_BYTES_MAX, Version};
+use super::rows::{self, Change, Kept, Lease, Stamp, Table, VERSION_BYTES_MAX, Version};
 use super::{Data, revoked};
 use crate::store::disk::RecordHead;
 use crate::store::limits::{CHUNK_BYTES, Format, LEASES_PER_REVISION, SERVES_LARGE};
@@ -196,7 +196,7 @@ pub(in crate::store) struct Applier {
     stage: Stage,
     /// The offset and the index of the operation.
     offset: u32,
-    op: OpIndex,
+    op: u16,
     cursor: RowKey,
     change: KeyChange,
 }

@@ -65,30 +65,25 @@ impl Table {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub(super) struct Stamp {
     pub(super) revision: u64,
-    pub(super) op: OpIndex,
+    pub(super) op: u16,
 }
-
-#[cfg(feature = "store-large")]
-pub(super) type OpIndex = u16;
-#[cfg(not(feature = "store-large"))]
-pub(super) type OpIndex = u8;
 
 /// From this index on, an operation takes two bytes, and the first has this bit. The order stays.
 const WIDE_OP: u8 = 0x80;
 
-fn with_op_bytes<T>(op: OpIndex, take: impl FnOnce(&[u8]) -> T) -> T {
-    let [.., high, low] = u32::from(op).to_be_bytes();
+fn with_op_bytes<T>(op: u16, take: impl FnOnce(&[u8]) -> T) -> T {
+    let [high, low] = op.to_be_bytes();
     let is_narrow: bool = !SERVES_LARGE || high == 0 && low < WIDE_OP;
     take(&[high | WIDE_OP, low][usize::from(is_narrow)..])
 }
 
-fn decode_op(input: &mut Input<'_>) -> Option<OpIndex> {
-    let op: u32 = match input.u8()? {
-        high @ WIDE_OP.. if SERVES_LARGE => Some(u32::from_be_bytes([0, 0, high - WIDE_OP, input.u8()?]))
-            .filter(|&op| op >= WIDE_OP.into())?,
-        narrow => narrow.into(),
-    };
-    Some(op as OpIndex)
+fn decode_op(input: &mut Input<'_>) -> Option<u16> {
+    match input.u8()? {
+        high @ WIDE_OP.. if SERVES_LARGE => {
+            Some(u16::from_be_bytes([high - WIDE_OP, input.u8()?])).filter(|&op| op >= WIDE_OP.into())
+        }
+        narrow => Some(narrow.into()),
+    }
 }
 
 impl Stamp {
@@ -115,7 +110,7 @@ impl Stamp {
     pub(super) fn of_row(table: Table, row: &[u8]) -> Option<(Self, &[u8])> {
         let (revision, rest) = table.number(row)?;
         let mut rest = Input(rest);
-        let op: OpIndex = decode_op(&mut rest)?;
+        let op: u16 = decode_op(&mut rest)?;
         Some((Self { revision, op }, rest.0))
     }
 

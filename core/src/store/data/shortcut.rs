@@ -137,7 +137,7 @@ impl Data<'_, '_> {
         let mut input = Input(&hint);
         Some(Stamp {
             revision: input.u64()?,
-            op: input.u16()? as _,
+            op: input.u16()?,
         })
     }
 

@@ -10,7 +10,7 @@ mod private;
 mod watch;
 
 use super::long::is_long;
-use super::rows::{self, Change, OpIndex, Stamp, Table, Version};
+use super::rows::{self, Change, Stamp, Table, Version};
 use super::shortcut::Past;
 use super::{Data, Halt};
 use crate::store::limits::SERVES_LARGE;
@@ -66,7 +66,7 @@ pub(in crate::store) struct Answer {
     /// The offset and the index of the operation, and the keys that it has counted. A watch counts
     /// its changes since the last [`Piece::Through`]. A private value has its next part and its version.
     offset: u32,
-    op: OpIndex,
+    op: u16,
     count: u64,
     /// The items of the row at the cursor that were given.
     items: u8,
