@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use ostrakon_core::format::ids::Ballot;
-use ostrakon_core::store::Layout;
+use ostrakon_core::store::{KEY_BYTES_MAX, Layout};
 use ostrakon_linux::cli::front::{log, warn};
 use ostrakon_linux::disk::Access;
 use ostrakon_linux::kv::{self, Connection};
@@ -55,6 +55,13 @@ impl Solitude {
     }
 }
 
+/// A reading of the store's label, which began when this term had a leader.
+#[derive(Clone, Copy, Debug)]
+struct SeenLayout {
+    layout: Layout,
+    term: u64,
+}
+
 #[derive(Debug)]
 pub(crate) struct Link {
     pub(crate) device: PathBuf,
@@ -64,7 +71,7 @@ pub(crate) struct Link {
     /// No leader was reached for the time of `--no-leader-timeout`.
     is_leaderless: watch::Sender<bool>,
     term: AtomicU64,
-    layout: Arc<Mutex<Layout>>,
+    layout: Arc<Mutex<SeenLayout>>,
     pub(crate) alarms: Alarms,
     pub(crate) leaders_seen: Counter,
     pub(crate) leaders_lost: Counter,
@@ -81,7 +88,7 @@ impl Link {
             device,
             is_leaderless: watch::Sender::new(false),
             term: AtomicU64::new(term),
-            layout: Arc::new(Mutex::new(layout)),
+            layout: Arc::new(Mutex::new(SeenLayout { layout, term })),
             alarms: Alarms::default(),
             leaders_seen: Counter::default(),
             leaders_lost: Counter::default(),
@@ -92,21 +99,41 @@ impl Link {
     /// The store's format, with its limits on keys and lists. The size and the request limit may
     /// have grown since: only the leader knows them.
     pub(crate) fn layout(&self) -> Layout {
+        self.seen().layout
+    }
+
+    fn seen(&self) -> SeenLayout {
         *self.layout.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// A gateway without a voter can outlive an upgrade, which always ends with a new leader.
-    fn follow_upgrade(&self) {
+    fn may_be_upgraded(&self) -> bool {
+        let SeenLayout { layout, term } = self.seen();
+        !layout.has_newest_format() && self.leader().is_none_or(|leader| leader.term.0 > term)
+    }
+
+    /// The layout for a request with a key or bound of this length. A bound that is shortened to an
+    /// outdated limit would name other keys, so such a request waits until the limit is certain.
+    pub(crate) async fn layout_for(&self, key_bytes: usize) -> Layout {
+        while key_bytes > KEY_BYTES_MAX && self.may_be_upgraded() {
+            Box::pin(tokio::time::sleep(LOOK_INTERVAL)).await;
+        }
+        self.layout()
+    }
+
+    fn follow_upgrade(&self, term: u64) {
         // A read that hangs keeps its reference, so threads do not pile up.
-        if self.layout().has_newest_format() || Arc::strong_count(&self.layout) > 1 {
+        if !self.may_be_upgraded() || Arc::strong_count(&self.layout) > 1 {
             return;
         }
-        let (known, device) = (Arc::clone(&self.layout), self.device.clone());
+        let (seen, device) = (Arc::clone(&self.layout), self.device.clone());
         tokio::task::spawn_blocking(move || {
             let volume: Option<Volume> = Volume::open(&device, Access::Read).ok();
-            let found: Option<Layout> = volume.and_then(|volume| StoreHead::read(&volume)?.layout());
-            if let Some(found) = found.filter(Layout::has_newest_format) {
-                *known.lock().unwrap_or_else(PoisonError::into_inner) = found;
+            match volume.and_then(|volume| StoreHead::read(&volume)?.layout()) {
+                Some(layout) => {
+                    *seen.lock().unwrap_or_else(PoisonError::into_inner) = SeenLayout { layout, term }
+                }
+                None => std::thread::sleep(REMOUNT_PAUSE),
             }
         });
     }
@@ -191,11 +218,10 @@ impl Link {
             tokio::time::sleep(LOOK_INTERVAL).await;
             let alone_time = solitude.look(self.has_leader());
             told_leader = self.tell_leader(told_leader, alone_time);
-            if let Some(leader) = self.leader()
-                && counted_leader.replace(leader) != Some(leader)
-            {
-                self.leaders_seen.add(1);
-                self.follow_upgrade();
+            if let Some(leader) = self.leader() {
+                self.leaders_seen
+                    .add((counted_leader.replace(leader) != Some(leader)).into());
+                self.follow_upgrade(leader.term.0);
             }
             self.tell_leaderless(alone_time >= no_leader_time, no_leader_time);
             let Some(ended) = self

@@ -56,7 +56,13 @@ impl Ring {
         let revision = event.revision();
         let earlier_bytes = if self.last.0 == revision { self.last.1 } else { 0 };
         self.last = (revision, earlier_bytes + event.bytes());
-        if self.last.1 > if earlier_bytes > 0 { LARGE_BYTES } else { RING_BYTES_MAX } {
+        if self.last.1
+            > if earlier_bytes > 0 {
+                LARGE_BYTES
+            } else {
+                RING_BYTES_MAX
+            }
+        {
             self.hold_looks_left = HOLD_LOOKS;
         }
         if self.is_holding() {

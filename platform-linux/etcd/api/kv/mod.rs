@@ -90,14 +90,14 @@ async fn alone(caller: &Caller, op: RequestOp) -> Result<(u64, ResponseOp)> {
 
 pub(crate) async fn txn(caller: &Caller, request: TxnRequest) -> Result<TxnResponse> {
     let settings = &caller.front.settings;
+    let layout = caller
+        .store()
+        .link
+        .layout_for(request::longest_key(&request))
+        .await;
     let is_too_large = request.encoded_len() > settings.max_request_bytes;
     let needs = &Needs::of(&request);
-    let txn = &Txn::check(
-        request,
-        settings.max_txn_ops.max(1),
-        &caller.store().link.layout(),
-    )
-    .inspect_err(|error| {
+    let txn = &Txn::check(request, settings.max_txn_ops.max(1), &layout).inspect_err(|error| {
         if matches!(error, Error::TooManyOps) {
             static LOGGED: Once = Once::new();
             log_refusal(&LOGGED, "--max-txn-ops", settings.max_txn_ops);

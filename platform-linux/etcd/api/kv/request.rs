@@ -45,6 +45,27 @@ pub(super) fn demand_key(key: &[u8]) -> Result<()> {
     (!key.is_empty()).then_some(()).ok_or(Error::EmptyKey)
 }
 
+/// The length of the longest key or bound, on any level.
+pub(super) fn longest_key(txn: &TxnRequest) -> usize {
+    let compares = txn
+        .compare
+        .iter()
+        .map(|compare| compare.key.len().max(compare.range_end.len()));
+    let ops = txn.success.iter().chain(&txn.failure).flat_map(|op| {
+        [
+            op.request_range
+                .as_ref()
+                .map(|range| range.key.len().max(range.range_end.len())),
+            op.request_delete_range
+                .as_ref()
+                .map(|range| range.key.len().max(range.range_end.len())),
+            op.request_put.as_ref().map(|put| put.key.len()),
+            op.request_txn.as_deref().map(longest_key),
+        ]
+    });
+    compares.chain(ops.flatten()).max().unwrap_or(0)
+}
+
 impl Txn {
     pub(super) fn check(request: TxnRequest, length_max: usize, layout: &Layout) -> Result<Self> {
         let mut parts = 0;

@@ -114,7 +114,12 @@ pub(crate) async fn range_stream(caller: &Caller, requests: Inbound, outbox: &Ou
 /// Gives up the rest of the answer after one chunk, so that a slow client holds no lane.
 async fn read(caller: &Caller, request: &RangeRequest) -> Result<Chunk> {
     let _memory = caller.account.reserve(Resource::AnswerBytes, CHUNK_BYTES).await;
-    let span = Span::new(request.key.clone(), request.range_end.clone(), caller.key_bytes());
+    let layout = caller
+        .store()
+        .link
+        .layout_for(request.key.len().max(request.range_end.len()))
+        .await;
+    let span = Span::new(request.key.clone(), request.range_end.clone(), layout.key_bytes());
     let range = [Op::Range(Range {
         revision: request.revision.try_into().unwrap_or(0),
         limit: request.limit.try_into().unwrap_or(0),
