@@ -6,8 +6,8 @@ use ostrakon_core::mount::Mount;
 use ostrakon_core::platform::time::Instant;
 use ostrakon_core::server::service::Service;
 use ostrakon_core::store::{
-    Areas, CallSlot, Frame, LONG_KEY_CALL_BYTES, Layout, Needs, Parallel, REQUEST_BYTES_LIMIT, SeatSlot,
-    Store, StoreMemory, WithStreams,
+    Areas, CallSlot, Frame, LONG_KEY_CALL_BYTES, Layout, Needs, Parallel, SeatSlot, Store, StoreMemory,
+    WithStreams,
 };
 
 use super::{HeapMemory, HostEvent, Notice, Steer, Steering};
@@ -18,10 +18,10 @@ const AUTOMATIC_CACHE_BYTES_MIN: u64 = 30 << 20;
 const AUTOMATIC_CACHE_SHARE: u64 = 32;
 
 const LOG_BYTES: usize = 1 << 20;
-const REQUESTS_BYTES: usize = 12 << 20;
+const REQUESTS_BYTES_MIN: usize = 4 << 20;
+/// Other requests still find this much memory beside the longest one.
+const REQUESTS_SPARE_BYTES: usize = 2 << 20;
 const CALLS: usize = 2_048;
-
-const _: () = assert!(REQUESTS_BYTES >= REQUEST_BYTES_LIMIT);
 
 const PARALLEL: Parallel = Parallel {
     reads: 64,
@@ -81,6 +81,7 @@ pub struct StoreHeap {
     bytes: Option<MmapMut>,
     /// The part of the requests' memory that only long keys touch.
     long_key_bytes: usize,
+    requests_bytes: usize,
     frames: Vec<Frame>,
     calls: Vec<CallSlot>,
     seats: Vec<SeatSlot>,
@@ -95,7 +96,9 @@ impl StoreMemory for StoreHeap {
 
     fn prepare(&mut self, needs: &Needs) {
         let pages = self.cache_size.pages(self.store_bytes);
-        let length = pages * BLOCK_BYTES + LOG_BYTES + REQUESTS_BYTES + self.long_key_bytes + needs.map_bytes;
+        self.requests_bytes =
+            REQUESTS_BYTES_MIN.max(needs.request_bytes + REQUESTS_SPARE_BYTES) + self.long_key_bytes;
+        let length = pages * BLOCK_BYTES + LOG_BYTES + self.requests_bytes + needs.map_bytes;
         // Without the mapping, the store reports that it lacks memory.
         if let Ok(bytes) = MmapMut::map_anon(length) {
             // Huge pages save a fault for each page that the recovery reads. They are optional.
@@ -116,7 +119,7 @@ impl StoreMemory for StoreHeap {
         Areas {
             pages: take(self.frames.len() * BLOCK_BYTES).as_chunks_mut().0,
             log: take(LOG_BYTES).as_chunks_mut().0,
-            requests: take(REQUESTS_BYTES + self.long_key_bytes),
+            requests: take(self.requests_bytes),
             maps: rest,
             frames: &mut self.frames,
             calls: &mut self.calls,
@@ -198,7 +201,16 @@ mod tests {
     }
 
     #[test]
-    fn the_largest_store_fits_into_56_mib_and_a_store_that_is_off_has_no_memory() {
+    fn the_heap_serves_the_smallest_and_the_largest_store_of_format_4() {
+        for blocks in [1024, u64::MAX >> 16] {
+            let (layout, mut heap) = (Layout::plan_large(blocks, None).unwrap(), StoreHeap::default());
+            heap.prepare_for(&layout, &Needs::of(&layout, 100));
+            assert!(heap.areas().serves(&layout, 100));
+        }
+    }
+
+    #[test]
+    fn the_largest_store_fits_into_48_mib_and_a_store_that_is_off_has_no_memory() {
         let layout = ostrakon_core::store::Layout::plan(u64::MAX >> 16).unwrap();
         let needs = Needs {
             map_bytes: 2 * layout.map_bytes(),
@@ -212,7 +224,7 @@ mod tests {
         let mut heap = StoreHeap::default();
         heap.prepare(&needs);
         assert!(heap.areas().meets(&needs));
-        assert!(bytes(&heap) <= 56 << 20, "{}", bytes(&heap));
+        assert!(bytes(&heap) <= 48 << 20, "{}", bytes(&heap));
         heap.release();
         assert!(!heap.areas().meets(&needs));
         assert_eq!(bytes(&heap), 0);

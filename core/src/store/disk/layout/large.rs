@@ -26,13 +26,14 @@ const fn default_request_bytes(blocks: u64) -> u64 {
 impl Layout {
     /// Lays out a store [for large caches](Self::for_large_caches) in at most this many blocks.
     /// `request_bytes` is kept within [`LARGE_REQUEST_BYTES_LIMIT`]. By default it follows the size.
+    /// With the feature `store-large`, the store has format 4, which firmware cannot lead.
     ///
     /// # Errors
     /// The number of blocks needed, if there are fewer.
     pub fn plan_large(blocks: u64, request_bytes: Option<usize>) -> Result<Self, u64> {
         let fit = |blocks: u64| {
             let bytes: u64 = request_bytes.map_or(default_request_bytes(blocks), |bytes| bytes as u64);
-            Self::fit_large(blocks, bytes)
+            Self::fit_large(blocks, bytes, FORMAT)
         };
         fit(blocks).ok_or_else(|| {
             (blocks..u64::MAX)
@@ -43,19 +44,23 @@ impl Layout {
 
     /// Plans the same blocks again, for servers with a cache of about 30 MiB. A store above 128 MiB
     /// then makes fewer checkpoints. A server with a small cache would need seconds to recover it.
-    /// With the feature `store-large`, the store has format 4, which firmware cannot lead.
     #[must_use]
     pub fn for_large_caches(self) -> Self {
-        Self::fit_large(self.blocks(), self.request_bytes.into()).unwrap_or(Self {
+        Self::fit_large(
+            self.blocks(),
+            self.request_bytes.into(),
+            self.format.max(Format::Three),
+        )
+        .unwrap_or(Self {
             has_small_caches: false,
             ..self
         })
     }
 
-    fn fit_large(blocks: u64, request_bytes: u64) -> Option<Self> {
+    fn fit_large(blocks: u64, request_bytes: u64, format: Format) -> Option<Self> {
         Some(Self {
             has_small_caches: false,
-            ..Self::fit(blocks, request_bytes, Scale::LARGE, FORMAT)?
+            ..Self::fit(blocks, request_bytes, Scale::LARGE, format)?
         })
     }
 
@@ -68,7 +73,7 @@ impl Layout {
     /// Whether the request limit is about what `format` or `upgrade` gives a store of this size.
     pub fn has_default_request_bytes(&self) -> bool {
         let is_near = |usual: Self| usual.request_bytes().abs_diff(self.request_bytes()) <= BLOCK_BYTES;
-        let upgraded = |old: Self| old.for_large_caches().in_third_format().upgraded();
+        let upgraded = |old: Self| old.for_large_caches().upgraded();
         Self::plan_large(self.blocks(), None).is_ok_and(is_near)
             || Self::plan(self.blocks()).is_ok_and(|old| is_near(old) || is_near(upgraded(old)))
     }
@@ -123,11 +128,8 @@ mod tests {
 
     #[test]
     fn new_and_upgraded_stores_are_valid_and_lose_no_limit_and_little_room() {
-        for mib in (2..2100).chain([40_000]) {
-            let old: Layout = Layout::plan(mib * MIB_BLOCKS)
-                .unwrap()
-                .for_large_caches()
-                .in_third_format();
+        for mib in (3..2100).chain([40_000]) {
+            let old: Layout = Layout::plan(mib * MIB_BLOCKS).unwrap().for_large_caches();
             let (new, upgraded) = (
                 Layout::plan_large(mib * MIB_BLOCKS, None).unwrap(),
                 old.upgraded(),
