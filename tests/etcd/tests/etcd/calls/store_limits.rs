@@ -1,5 +1,9 @@
 //! The limits of a volume, and the options that ask for them.
 
+use std::net::SocketAddr;
+
+use ostrakon_etcd_tests::client::Client as Grpc;
+use ostrakon_etcd_tests::requests;
 use ostrakon_harness::bench::Bench;
 use serde_json::{Value, json};
 
@@ -35,14 +39,20 @@ async fn refusal(client: &Client, path: &str, body: Value) -> String {
 async fn the_options_raise_the_limits_of_their_gateway() {
     let bench = store_with("--size 144M --store-request-max 10M");
     let (front, plain) = (Front::with_voter(&bench, &RAISED), Front::alone(&bench, &[]));
-    let (client, other, large) = (
-        front.client().await,
-        plain.client().await,
-        put("k", (10 << 20) - 100),
-    );
-    client.call("kv/put", large.clone()).await;
-    client.call("kv/txn", puts(1024)).await;
-    assert!(other.read("k").await["value"] == large["value"]);
+    let (client, other) = (front.client().await, plain.client().await);
+    // An unoptimized gateway would take seconds to parse so much JSON.
+    let addr: SocketAddr = front.addr.parse().unwrap();
+    let over_grpc = move || {
+        let (client, large) = (
+            Grpc::connect(addr).unwrap(),
+            requests::put("k", &"v".repeat((10 << 20) - 100)),
+        );
+        client.call(&large).unwrap();
+        assert!(client.call(&requests::get("k")).unwrap().kvs[0].value == large.value);
+    };
+    tokio::task::spawn_blocking(over_grpc).await.unwrap();
+    let padded: String = puts(1024).to_string() + &" ".repeat(3 << 20);
+    assert_eq!(client.try_call("kv/txn", padded).await.0, 200);
     assert_eq!(number(&other.read("1023").await["mod_revision"]), 3);
     assert!(!front.log().contains("allows only"), "{}", front.log());
 
