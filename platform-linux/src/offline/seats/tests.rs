@@ -101,7 +101,7 @@ fn no_tool_rewrites_the_store_while_a_voter_may_be_paused() {
     let second_label = with_seats(&file, |seats| Ok(seats.source.number(1)));
     damage(&file, second_label);
     let never: &mut Write<'_> = &mut |_, at, _| panic!("block {at} is written");
-    let upgraded = upgrade(file.path(), Voters::Unknown, never);
+    let upgraded = upgrade(file.path(), Voters::Unknown, Default::default(), never);
     assert!(matches!(upgraded, Err(StoreError::MayBePaused)));
     let repaired = repair(file.path(), Voters::Unknown, &mut |_, _| {}, |_, _| {}, never);
     assert!(matches!(repaired, Err(StoreError::MayBePaused)));
