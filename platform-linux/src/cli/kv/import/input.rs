@@ -56,6 +56,8 @@ pub(super) struct Content {
     pub(super) values: Values,
     /// Keys that are left out, because their lease is not copied.
     pub(super) left_out: u64,
+    /// The store has no keys besides these, so the check of their space was exact.
+    pub(super) may_use_reserve: bool,
     /// The leases to grant, with their times in milliseconds.
     pub(super) leases: BTreeMap<LeaseId, u64>,
 }
@@ -102,6 +104,7 @@ pub(super) fn read(args: &Args, layout: Layout) -> Result<Content, Stop> {
         slips,
         values,
         left_out: input.left_out,
+        may_use_reserve: true,
         leases: input.leases,
     })
 }

@@ -136,7 +136,7 @@ fn prepare(store: &Connection, content: &mut Content, force: bool, layout: Layou
                    that was interrupted";
         return Err(refused(why.to_owned()));
     } else if !is_empty {
-        room::check_beside_keys(store, &mut content.slips, layout)?;
+        content.may_use_reserve = !room::check_beside_keys(store, &mut content.slips, layout)?;
         done = room::count_done(store, &mut content.slips, &content.values)?;
     }
     let users = &content.origin.users;

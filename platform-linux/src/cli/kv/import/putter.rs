@@ -30,6 +30,7 @@ struct Batch {
 struct Putter<'a> {
     store: &'a Connection,
     layout: Layout,
+    may_use_reserve: bool,
     in_flight: Option<(Batch, Answer)>,
     /// Keys that were left out, because their lease had ended.
     ended: u64,
@@ -42,6 +43,7 @@ pub(super) fn put_all(store: &Connection, content: Content, done: u64, layout: L
         mut slips,
         values,
         mut leases,
+        may_use_reserve,
         ..
     } = content;
     let (count, mut progress) = (slips.count(), progress::of("keys imported"));
@@ -51,6 +53,7 @@ pub(super) fn put_all(store: &Connection, content: Content, done: u64, layout: L
     let mut putter = Putter {
         store,
         layout,
+        may_use_reserve: may_use_reserve && layout.is_large(),
         in_flight: None,
         ended: 0,
     };
@@ -121,10 +124,12 @@ impl Putter<'_> {
             Err(Error::Store(Failure::Full)) => self.settle()?,
             result => return result,
         }
-        let compact = Control::Compact(self.store.txn(&[], &[], &[])?.revision);
-        wait(self.store.send(&Request::Control(compact)))?;
+        if !self.layout.has_elastic_history() {
+            let compact = Control::Compact(self.store.txn(&[], &[], &[])?.revision);
+            wait(self.store.send(&Request::Control(compact)))?;
+        }
         match request() {
-            Err(Error::Store(Failure::Full)) if self.layout.is_large() => {
+            Err(Error::Store(Failure::Full)) if self.may_use_reserve => {
                 self.store.use_reserve().and_then(|()| request())
             }
             result => result,

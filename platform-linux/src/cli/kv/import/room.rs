@@ -161,8 +161,9 @@ fn entries(
     })
 }
 
-/// An overwritten key is taken to need no more room than it has. The history gives way.
-pub(super) fn check_beside_keys(store: &Connection, slips: &mut Slips, layout: Layout) -> Result<(), Stop> {
+/// An overwritten key is taken to need no more room than it has. The history gives way. Returns whether
+/// the store has other keys.
+pub(super) fn check_beside_keys(store: &Connection, slips: &mut Slips, layout: Layout) -> Result<bool, Stop> {
     let mut stored = entries(store, b"", Detail::Keys);
     let (mut next, mut new, mut has_others) = (stored.next().transpose()?, Packer::default(), false);
     for slip in slips.by_key() {
@@ -178,14 +179,14 @@ pub(super) fn check_beside_keys(store: &Connection, slips: &mut Slips, layout: L
     drop(stored);
     if !has_others && next.is_none() {
         // The store will have just these keys, and they fit into an empty one.
-        return Ok(());
+        return Ok(false);
     }
     let usage = store.usage()?;
     let kept: u64 = match layout.has_elastic_history() {
         true => usage.used_bytes,
         false => usage.used_bytes.saturating_sub(usage.history_bytes),
     };
-    check_room(new.usage_bytes(layout), usage.used_bytes_max.saturating_sub(kept))
+    check_room(new.usage_bytes(layout), usage.used_bytes_max.saturating_sub(kept)).map(|()| true)
 }
 
 /// The number of first puts that would change nothing, as after an import that was interrupted.

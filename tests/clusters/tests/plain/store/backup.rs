@@ -213,3 +213,26 @@ fn an_import_commits_once_per_longest_transaction() {
     );
     assert_eq!(site.connect().txn(&[], &[], &[]).unwrap().revision, 1 + 3);
 }
+
+#[test]
+fn an_import_beside_other_keys_neither_exceeds_the_quota_nor_compacts() {
+    let site = Site::of_size("4M");
+    let store = site.connect();
+    let keys = (store.usage().unwrap().used_bytes_max / 24_000) as usize;
+    assert!(
+        site.feed("kv import IMAGE", lines(keys, 1).as_bytes())
+            .status
+            .success()
+    );
+    for key in [b"a", b"b", b"c", b"d"] {
+        store.put(key, &[0; 50_000]).unwrap();
+    }
+    let imported = site.feed("kv import IMAGE --force", lines(keys, 20_000).as_bytes());
+    let usage = store.usage().unwrap();
+    assert_eq!(
+        (imported.status.code(), usage.oldest),
+        (Some(3), 1),
+        "{imported:?}"
+    );
+    assert!(usage.used_bytes <= usage.used_bytes_max);
+}
