@@ -89,6 +89,7 @@ pub(super) fn of_store_error(error: &StoreError) -> Exit {
         | StoreError::UnfinishedReset
         | StoreError::GrownTooLittle(_)
         | StoreError::MayBePaused
+        | StoreError::ExceedsQuota { .. }
         | StoreError::NoFreePages => Exit::Refused,
     }
 }

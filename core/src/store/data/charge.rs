@@ -28,7 +28,7 @@ pub fn put_charge(key_bytes: usize, value_bytes: u32, lease: LeaseId) -> u64 {
 }
 
 /// The charge of a row. A live key pays for its chunks, so all that compaction frees costs nothing.
-pub(in crate::store) fn row_charge(row: &[u8], value: &[u8]) -> u64 {
+pub fn row_charge(row: &[u8], value: &[u8]) -> u64 {
     match unfolded(row) {
         Some((table, key_bytes)) if table == Table::Keys as u8 => Version::of_key(value)
             .filter(Version::exists)

@@ -47,16 +47,16 @@ impl Data<'_, '_> {
             return used + demand.pages <= layout.used_max() + reserve;
         };
         let charged: u32 = demand.bytes.div_ceil(BLOCK_BYTES as u32).max(PUT_PAGES_MIN);
-        // Each page of the tree splits once, and further splits need new rows.
-        let peak = |pages: u32| pages + demand.pages.min(pages + 3 * charged);
+        // If more leaves split, they are half empty, and are packed while the record is applied.
+        let new_pages: u32 = demand.pages.min(2 * charged + layout.room() / 10);
         if demand.uses_reserve || client.is_some_and(|rid| ledger.restorer == rid.value()) {
-            return peak(used) <= layout.reserve_pages_max();
+            return used + new_pages <= layout.reserve_pages_max();
         }
         let usage: u32 = layout.usage_pages(self.tree.space.state, self.counters);
         demand.exceeds_quota = demand.pages > 0
             && self.tree.space.state.is_counted
-            && (usage + charged > layout.used_max() || peak(usage.min(used)) > layout.put_pages_max());
-        !demand.exceeds_quota && peak(used) <= layout.put_pages_max()
+            && (usage + charged > layout.used_max() || usage.min(used) + new_pages > layout.put_pages_max());
+        !demand.exceeds_quota && used + new_pages <= layout.put_pages_max()
     }
 
     /// Whether the last put was refused, and the usage has not fallen since.

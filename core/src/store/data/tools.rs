@@ -1,6 +1,6 @@
 //! What single rows mean, outside a running store.
 
-pub use super::charge::{LEASE_CHARGE, put_charge};
+pub use super::charge::{LEASE_CHARGE, put_charge, row_charge};
 pub use super::long::names::{COPIES, NODES, Tail, attachment_rows, branch_bytes, copy_of, node_below};
 use super::long::names::{NODE_BYTES, levels, stem_bytes};
 pub use super::private::{GUARD_SLOT, PrivatePart};

@@ -361,9 +361,9 @@ pub struct Root {
     pub(super) layout: LargeOnly<Layout>,
     /// The layout of a growth that is announced, and not committed yet (G1).
     pub(super) planned: LargeOnly<Layout>,
-    /// The usage of a format 4 store. 0 in older formats, and if the next leader must recount it.
+    /// The usage of a format 4 store, for display. 0 until a leader of that format has written a root.
     pub usage_pages: u32,
-    /// The sum of the rows' charges, unless `usage_pages` is 0.
+    /// The sum of the rows' charges plus one, or 0 if the next leader must recount it.
     pub charged_bytes: u64,
 }
 

@@ -130,8 +130,15 @@ impl Disk<'_> {
         self.frozen_map.copy_from_slice(self.tree.space.map);
         (self.checkpoint.stage, self.checkpoint.written) = (Stage::Pages { map_next: 0 }, 0);
         let (layout, space) = (&self.context.layout, &*self.tree.space.state);
-        let (usage_pages, charged_bytes): (u32, u64) = match layout.is_large() && space.is_counted {
-            true => (layout.usage_pages(space, counters), space.charged_bytes),
+        let (usage_pages, charged_bytes): (u32, u64) = match layout.is_large() {
+            true => (
+                layout.usage_pages(space, counters),
+                if space.is_counted {
+                    space.charged_bytes + 1
+                } else {
+                    0
+                },
+            ),
             false => (0, 0),
         };
         self.checkpoint.root = Root {

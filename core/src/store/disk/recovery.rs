@@ -302,7 +302,7 @@ impl Disk<'_> {
             .filter(|_| self.context.seat.is_none());
         (self.checkpoint.root, *self.tree.root, *counters) = (root, root.tree, root.counters);
         (self.tree.space.state.used, self.checkpoint.damaged) = (root.used, root.damaged);
-        let charged_bytes: Option<u64> = (root.usage_pages > 0).then_some(root.charged_bytes);
+        let charged_bytes: Option<u64> = root.charged_bytes.checked_sub(1);
         self.tree.space.reset_meter(charged_bytes, counters.revision);
         self.recovery.stage = match number {
             Some(_) => Stage::Marker { is_issued: false },

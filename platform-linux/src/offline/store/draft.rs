@@ -325,7 +325,7 @@ fn cover_flaws(source: &mut Source<'_>, survey: &Survey) -> Result<Vec<Loss>> {
     let (codec, mut draft) = (source.codec, Draft::as_found(survey));
     (draft.root.log_until, draft.root.damaged) = (survey.log_end, 0);
     // The next leader recounts the usage, because rows may be lost.
-    draft.root.usage_pages = 0;
+    draft.root.charged_bytes = 0;
     adopt(source, &survey.orphans, &mut draft)?;
     if codec.layout().is_large() && survey.flaws.iter().any(|flaw| flaw.part.loses_data()) {
         mend_branches(source, &survey.flaws, &mut draft)?;

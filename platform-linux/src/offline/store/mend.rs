@@ -129,7 +129,7 @@ pub(super) fn mend(source: &Source<'_>, flaws: &[Flaw], draft: &mut Draft) -> Re
     }
     let edits = rows.edits;
     draft.root.counters.history_bytes = history_bytes;
-    draft.root.usage_pages = 0;
+    draft.root.charged_bytes = 0;
     draft.losses.extend(losses);
     apply(source, draft, edits)
 }

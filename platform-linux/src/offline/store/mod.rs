@@ -11,6 +11,7 @@
 //! - `replay`, `mend`: the two steps to a draft.
 //! - `long_keys`: walks and mends the rows of keys that do not fit into one.
 //! - `growth`: plans a larger store, and prepares a host's device for it.
+//! - `quota`: whether the keys fit after an upgrade.
 //! - `rewrite`: writes a draft, to repair, upgrade or grow the store.
 
 mod draft;
@@ -22,6 +23,7 @@ pub(crate) mod limit;
 mod logs;
 mod long_keys;
 mod mend;
+mod quota;
 mod replay;
 mod rescue;
 pub(crate) mod rewrite;
@@ -60,6 +62,11 @@ pub(crate) enum StoreError {
     ForElectors,
     /// The store gains room only on a device of this many bytes.
     GrownTooLittle(u64),
+    /// In bytes, after an upgrade.
+    ExceedsQuota {
+        usage: u64,
+        quota: u64,
+    },
     NoFreePages,
     MayBePaused,
     OnWitness,
@@ -84,6 +91,7 @@ impl fmt::Display for StoreError {
             Self::MayBePaused => f.write_str("the volume has no fence, so a paused voter could write over the change. End the voter on the hosts of both seats, or switch them off. Then give --voters-are-stopped"),
             Self::OnWitness => f.write_str("this is a witness, which holds no data of the store. Name the copy of this host instead"),
             Self::UnfinishedReset => f.write_str("a factory reset of this store is unfinished: start the firmware, which completes it"),
+            Self::ExceedsQuota { usage, quota } => write!(f, "in format 4 the keys would count as {} KiB, and the quota is {}, so the store would refuse puts: delete keys or run `ostrakon grow` first", usage.div_ceil(1024), quota >> 10),
             Self::NoFreePages => f.write_str("the store has too few free pages to be rewritten: run `ostrakon kv export --salvage`, and import that into a larger volume"),
         }
     }

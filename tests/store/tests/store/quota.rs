@@ -293,3 +293,24 @@ fn a_bulk_load_writes_in_proportion_to_its_keys_and_reads_nothing_back() {
     });
     assert!(big.0 <= 12 * small.0 && big.1 < 10, "{small:?}, {big:?}");
 }
+
+#[test]
+fn a_long_transaction_fits_a_nearly_full_store_although_each_put_splits_a_leaf() {
+    for (shape, length) in [(Shape::sorted(20, 300), 1024), (Shape::random(591, 0), 200)] {
+        let mut world: World = large(1500);
+        let count = (world.layout.capacity_bytes() * 9 / 10 / shape.charge()) as u32;
+        shape.fill(&mut world, 0..count);
+        // Each of four generations keeps a zone of free pages.
+        for _ in 0..3 {
+            world.fail_over();
+            usage(&mut world);
+        }
+        let keys = Vec::from_iter(
+            (0..length).map(|index| [shape.key(index * 37 % length * count / length), vec![0]].concat()),
+        );
+        let puts = Vec::from_iter(keys.iter().map(|key| Op::put(key, b"")));
+        assert_eq!(world.ask(0, &Request::of(&puts)).result, Some(Ok(())));
+        world.fail_over();
+        put(&mut world, b"k", b"");
+    }
+}
