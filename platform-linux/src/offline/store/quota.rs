@@ -7,10 +7,9 @@ use ostrakon_core::store::tools::row_charge;
 use super::{Draft, Result, Source, StoreError};
 
 pub(super) fn check_conversion(source: &Source<'_>, draft: &Draft, new: &Layout) -> Result<()> {
-    let (used, quota): (u64, u64) = (
-        u64::from(draft.root.used) * BLOCK_BYTES as u64,
-        new.capacity_bytes(),
-    );
+    let pages_bytes: u64 = u64::from(draft.root.used) * BLOCK_BYTES as u64;
+    let used: u64 = pages_bytes.saturating_sub(draft.root.counters.history_bytes);
+    let quota: u64 = new.capacity_bytes();
     // No row counts twice its size, and a store that is full already loses nothing.
     let is_at_risk: bool = (quota / 2..quota / 20 * 19).contains(&used);
     if source.codec.layout().is_large() || !new.is_large() || !is_at_risk {

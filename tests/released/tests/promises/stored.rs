@@ -414,3 +414,16 @@ fn an_export_of_format_1_is_imported() {
     let list = "kv get IMAGE '' --prefix";
     assert_eq!(new.run(list).unwrap(), old.run(list).unwrap());
 }
+
+#[test]
+fn an_upgrade_that_would_fill_the_store_is_refused() {
+    let mut trial = open("e92dfa57/fenced");
+    let (voters, _) = trial.elect(1).unwrap();
+    let keys = (1000..8000).map(|number| json!({ "key": format!("{number:x<590}"), "value": "" }));
+    let file = trial.write("keys", Value::from_iter(keys).to_string()).unwrap();
+    trial
+        .run(&format!("kv import IMAGE --force {}", file.display()))
+        .unwrap();
+    trial.leave(&voters).unwrap();
+    assert!(refusal(&trial, "upgrade IMAGE", 3).contains("would refuse puts"));
+}
