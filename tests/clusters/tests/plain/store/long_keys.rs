@@ -10,9 +10,9 @@ use super::Site;
 
 type Content = Vec<(String, String)>;
 
-/// Sixty keys share 3,000 bytes, and six share nothing. One value has its own pages.
+/// Sixty keys share all their branches, and six share nothing. One value has its own pages.
 fn content() -> Content {
-    let shared = (0..60).map(|number| format!("{}{number:0<400}.{number}", "s".repeat(3000)));
+    let shared = (0..60).map(|number| format!("{}{number:0<400}.{number}", "s".repeat(3200)));
     let single = (0..6).map(|number| format!("{number:u<4096}"));
     let short = (0..40).map(|number| format!("{}{number:0>300}", ["a", "z"][number % 2]));
     let mut all = BTreeMap::from_iter(
