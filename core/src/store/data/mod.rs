@@ -48,7 +48,7 @@ pub(super) use sweep::Sweeper;
 
 use super::counters::Counters;
 use super::disk::{Context, Disk};
-use super::limits::Format;
+use super::limits::{Format, SERVES_LARGE};
 use super::protocol::answer::Failure;
 use super::protocol::request::{Keys, LeaseId, Parsed};
 use super::tree::{Flow, RowKey, Scanned, Stall, Tree};
@@ -141,9 +141,24 @@ impl<'a, 'b> Data<'a, 'b> {
         cursor: &mut RowKey,
         mut visit: impl FnMut(&[u8], Version<'_>) -> Flow,
     ) -> Result<Scanned, Stall> {
-        let within = |row: &[u8]| Table::Keys.within(row).is_some_and(|key| !keys.ends_before(key));
+        // Firmware has one copy of the scan, and a host has a faster one for each caller.
+        match SERVES_LARGE {
+            true => self.scan_keys_with(keys, cursor, visit),
+            false => {
+                self.scan_keys_with::<&mut dyn FnMut(&[u8], Version<'_>) -> Flow>(keys, cursor, &mut visit)
+            }
+        }
+    }
+
+    fn scan_keys_with<V: FnMut(&[u8], Version<'_>) -> Flow>(
+        &mut self,
+        keys: Keys<'_>,
+        cursor: &mut RowKey,
+        mut visit: V,
+    ) -> Result<Scanned, Stall> {
         let (key_bytes, is_large) = (self.key_bytes_max(), self.context.layout.is_large());
         let skips_branches: bool = is_large && !self.follows_branches();
+        let within = |row: &[u8]| Table::Keys.within(row).is_some_and(|key| !keys.ends_before(key));
         self.scan_while(cursor, within, |row, value| {
             if skips_branches && branch_bytes(row).is_some() {
                 return Some(Flow::Next);
@@ -167,21 +182,18 @@ impl<'a, 'b> Data<'a, 'b> {
         if !within(cursor) {
             return Ok(Scanned::End);
         }
-        let follows_branches: bool = self.follows_branches();
-        let is_followed = |row: &[u8]| follows_branches && branch_bytes(row).is_some();
+        if self.follows_branches() {
+            return self.scan_to_branch(cursor, within, visit);
+        }
         let mut visit = |row: &[u8], value: &[u8]| {
-            if within(row) && !is_followed(row) {
+            if within(row) {
                 visit(row, value)
             } else {
                 Some(Flow::Stop)
             }
         };
         let scanned = self.tree.scan(cursor, &mut visit)?;
-        Ok(match scanned {
-            _ if !within(cursor) => Scanned::End,
-            Scanned::Stopped if is_followed(cursor) => self.enter_trie(cursor),
-            _ => scanned,
-        })
+        Ok(if within(cursor) { scanned } else { Scanned::End })
     }
 
     /// Moves the cursor towards the next row that begins with `prefix`.

@@ -3,7 +3,7 @@
 use super::log::{Log, RecordHead};
 use super::recovery::Stage;
 use super::{Context, Disk};
-use crate::store::limits::Format;
+use crate::store::limits::{Format, SERVES_LARGE};
 use crate::store::protocol::bytes::Input;
 use crate::store::protocol::request::{Limits, Parsed};
 use crate::store::rules::LogName;
@@ -163,6 +163,11 @@ impl Disk<'_> {
 }
 
 fn is_valid(head: &RecordHead, request: &[u8], format: Format) -> bool {
+    let format: Format = if SERVES_LARGE {
+        format.max(Format::Three)
+    } else {
+        Format::Three
+    };
     let limits = Limits {
         key_bytes: format.key_bytes(),
         list_length: format.list_length(),

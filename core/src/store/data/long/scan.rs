@@ -59,11 +59,28 @@ impl<'a> Data<'a, '_> {
         work(self, cursor)
     }
 
-    /// Moves a cursor from a branch in a table to the beginning of its node.
-    pub(in crate::store::data) fn enter_trie(&mut self, cursor: &mut RowKey) -> Scanned {
-        self.key_buffer[..cursor.len()].copy_from_slice(cursor);
-        *cursor = node_below(cursor);
-        Scanned::More
+    /// [`scan_while`](Self::scan_while) for a cursor in a table. At a branch, it enters the node.
+    pub(in crate::store::data) fn scan_to_branch(
+        &mut self,
+        cursor: &mut RowKey,
+        within: impl Fn(&[u8]) -> bool,
+        mut visit: impl FnMut(&[u8], &[u8]) -> Option<Flow>,
+    ) -> Result<Scanned, Stall> {
+        let scanned: Scanned = self.tree.scan(cursor, &mut |row, value| match within(row)
+            && branch_bytes(row).is_none()
+        {
+            true => visit(row, value),
+            false => Some(Flow::Stop),
+        })?;
+        Ok(match scanned {
+            _ if !within(cursor) => Scanned::End,
+            Scanned::Stopped if branch_bytes(cursor).is_some() => {
+                self.key_buffer[..cursor.len()].copy_from_slice(cursor);
+                *cursor = node_below(cursor);
+                Scanned::More
+            }
+            _ => scanned,
+        })
     }
 
     /// [`scan_while`](Self::scan_while) for a cursor in a node. It reads one leaf, too.
