@@ -5,7 +5,8 @@ use super::recovery::Stage;
 use super::{Context, Disk};
 use crate::store::limits::{Format, SERVES_LARGE};
 use crate::store::protocol::bytes::Input;
-use crate::store::protocol::request::{Limits, Parsed};
+use crate::store::protocol::list::Limits;
+use crate::store::protocol::request::Parsed;
 use crate::store::rules::LogName;
 use crate::store::tree::Tree;
 

@@ -4,5 +4,6 @@ pub(super) mod answer;
 pub(super) mod bytes;
 pub(super) mod extension;
 pub(super) mod frames;
+pub(super) mod list;
 pub(super) mod maintenance;
 pub(super) mod request;

@@ -1,19 +1,12 @@
 //! Requests. A client encodes a [`Request`], and the server reads it as [`Parsed`], without a copy.
 
 use core::cmp::Ordering;
-use core::marker::PhantomData;
 
 use super::bytes::{Input, Output};
 use super::extension::{Extension, split_precondition};
+use super::list::{Element, Limits, List};
 use crate::format::ids::Rid;
 use crate::store::limits::{Format, KEY_BYTES_MAX, LARGE_KEY_BYTES_MAX, SERVES_LARGE};
-
-/// What a store allows in a request.
-#[derive(Clone, Copy, Debug)]
-pub(in crate::store) struct Limits {
-    pub(in crate::store) key_bytes: usize,
-    pub(in crate::store) list_length: usize,
-}
 
 /// A request to the store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -285,16 +278,9 @@ impl<'a> Keys<'a> {
     }
 }
 
-/// An element of a list. Each begins with its keys.
-pub(in crate::store) trait Element<'a>: Sized {
-    fn keys(&self) -> Keys<'a>;
-    fn encode(&self, out: &mut Output<'_>);
-    fn decode(input: &mut Input<'a>) -> Option<Self>;
-}
-
 impl<'a> Element<'a> for Compare<'a> {
-    fn keys(&self) -> Keys<'a> {
-        self.keys
+    fn key_bytes(&self) -> usize {
+        self.keys.longest_bytes()
     }
 
     fn encode(&self, out: &mut Output<'_>) {
@@ -326,8 +312,8 @@ impl<'a> Element<'a> for Compare<'a> {
 }
 
 impl<'a> Element<'a> for Op<'a> {
-    fn keys(&self) -> Keys<'a> {
-        Op::keys(self)
+    fn key_bytes(&self) -> usize {
+        self.keys().longest_bytes()
     }
 
     fn encode(&self, out: &mut Output<'_>) {
@@ -368,35 +354,6 @@ impl<'a> Element<'a> for Op<'a> {
             },
             _ => return None,
         })
-    }
-}
-
-/// The encoded elements of a list.
-#[derive(Clone, Copy, Debug)]
-pub(in crate::store) struct List<'a, T>(&'a [u8], PhantomData<T>);
-
-impl<'a, T: Element<'a>> List<'a, T> {
-    /// The element at this offset, and the offset of the next one.
-    pub(in crate::store) fn at(&self, offset: u32) -> Option<(T, u32)> {
-        let mut input = Input(self.0.get(offset as usize..)?);
-        let element = T::decode(&mut input)?;
-        Some((element, (self.0.len() - input.0.len()) as u32))
-    }
-
-    pub(in crate::store) fn iter(&self) -> impl Iterator<Item = T> + use<'a, T> {
-        let mut input = Input(self.0);
-        core::iter::from_fn(move || T::decode(&mut input))
-    }
-
-    fn is_valid(&self, limits: Limits) -> bool {
-        let (mut input, mut places) = (Input(self.0), 0..limits.list_length);
-        while !input.0.is_empty() {
-            let element: Option<T> = places.next().and_then(|_| T::decode(&mut input));
-            if element.is_none_or(|element| element.keys().longest_bytes() > limits.key_bytes) {
-                return false;
-            }
-        }
-        true
     }
 }
 
@@ -536,9 +493,9 @@ impl<'a> Parsed<'a> {
             TXN => {
                 let (compares, then) = (input.u32()?, input.u32()?);
                 return Some(Self::Txn(Txn {
-                    compares: List(input.bytes(compares as usize)?, PhantomData),
-                    then: List(input.bytes(then as usize)?, PhantomData),
-                    otherwise: List(input.0, PhantomData),
+                    compares: List::new(input.bytes(compares as usize)?),
+                    then: List::new(input.bytes(then as usize)?),
+                    otherwise: List::new(input.0),
                 }));
             }
             WATCH => Self::Watch(Watch {

@@ -10,7 +10,8 @@ use crate::store::limits::{Format, LONG_WATCH_BYTES, SERVES_LARGE, SMALL_REQUEST
 use crate::store::protocol::answer::Failure;
 use crate::store::protocol::extension::{Extension, split_precondition};
 use crate::store::protocol::frames::{Mark, TAKES_LONG_KEYS, Up};
-use crate::store::protocol::request::{Limits, Parsed};
+use crate::store::protocol::list::Limits;
+use crate::store::protocol::request::Parsed;
 
 /// The memory for long requests is handed out in at most this many units.
 const UNITS_MAX: usize = 1024;
