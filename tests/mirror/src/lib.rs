@@ -12,6 +12,7 @@
 
 mod disk;
 mod faults;
+mod growth;
 mod net;
 mod process;
 mod resync;

@@ -247,6 +247,7 @@ impl Process {
             self.is_unmounting = true;
             self.mount.unmount(now);
         }
+        self.turn_growth(world);
         self.turn_mirror(world, host);
         let (sockets, mirror) = (&mut self.sockets, self.mirror.as_mut());
         self.has_unmounted |= self

@@ -40,7 +40,7 @@ impl World {
 
     /// Finds a block that a resync has skipped, before the scrub hides that. Writes under way may end first.
     pub(crate) fn check_equal(&mut self) {
-        let mut suspects: Vec<u64> = store(&volume::state().geometry).collect();
+        let mut suspects: Vec<u64> = self.store_blocks().collect();
         let (end, healed) = (self.now + 500 * MS, self.tally.healed);
         while !self.has_damage
             && self.wrong.is_none()
@@ -72,7 +72,7 @@ impl World {
             intact_or_empty(at, saved.unwrap_or(*replica.block(at))) == intact_or_empty(at, *before.block(at))
         };
         let is_promotable: bool =
-            (label.is_consistent || id.is_some()) && store(&volume::state().geometry).all(is_unchanged);
+            (label.is_consistent || id.is_some()) && self.store_blocks().all(is_unchanged);
         if !is_promotable {
             self.violate(format!(
                 "the replica of host {host} cannot be promoted: {label:?}"

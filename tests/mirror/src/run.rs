@@ -48,6 +48,8 @@ pub enum Episode {
     RollingRestart,
     /// The witness is restored while a host is standalone. The run ends.
     SplitBrain,
+    /// The store grows twice: in a storm, and while a host is lost. Then a resync is interrupted.
+    Growth,
 }
 
 /// Decides a run.
@@ -61,6 +63,14 @@ pub struct Plan {
     pub episode: Option<Episode>,
     /// Whether each event is printed.
     pub traces: bool,
+}
+
+impl Plan {
+    /// Such a run begins with a store of format 4, and has no other episodes.
+    pub(crate) fn grows(&self) -> bool {
+        self.episode
+            .map_or(self.seed % 16 == 15, |episode| episode == Episode::Growth)
+    }
 }
 
 /// What has happened in some runs.
@@ -100,8 +110,8 @@ impl AddAssign for Tally {
 /// The first wrong answer, or the first promise that was not kept.
 pub fn run(plan: &Plan) -> Result<Tally, String> {
     use Episode::{
-        Cut, Damage, InterruptedResync, LostCopy, LostHost, LostWitness, LostWrite, RollingRestart, Ruin,
-        SplitBrain, Storm,
+        Cut, Damage, Growth, InterruptedResync, LostCopy, LostHost, LostWitness, LostWrite, RollingRestart,
+        Ruin, SplitBrain, Storm,
     };
     let mut world = World::new(plan);
     world.expect_calm();
@@ -127,12 +137,17 @@ pub fn run(plan: &Plan) -> Result<Tally, String> {
             SplitBrain,
         ]);
         let (episode, host) = (
-            plan.episode.or(drawn).unwrap_or(Storm),
+            plan.grows()
+                .then_some(Growth)
+                .or(plan.episode)
+                .or(drawn)
+                .unwrap_or(Storm),
             world.dice.below(2) as usize,
         );
         note!(world, "EPISODE {episode:?}");
         match episode {
             Storm => world.storm(false),
+            Growth => world.grow(host, &old.0[host]),
             LostHost => world.lose_host(host, &old.0[host]),
             LostCopy => world.lose_copy(host),
             LostWitness => world.lose_witness(&old.1),
@@ -229,6 +244,21 @@ impl World {
         self.is_stormy = false;
         // The last fault has ended by then, and the last late write has landed.
         self.run_until(10 * SECOND, |world| !ruins && !world.has_faults());
+    }
+
+    fn grow(&mut self, host: usize, old: &Disk) {
+        for is_stormy in [true, false] {
+            self.order_growth();
+            let pause: Time = self.dice.scattered(MS, SECOND);
+            self.pass(pause);
+            match is_stormy {
+                true => self.storm(false),
+                false => self.lose_host(host, old),
+            }
+            self.expect("a grown store", RECOVERY_TIME, Self::has_grown);
+            self.expect_calm();
+        }
+        self.interrupt_resync(1 - host);
     }
 
     fn has_faults(&self) -> bool {
@@ -414,7 +444,7 @@ impl World {
         });
         self.expect_of_disks("equal copies", RECOVERY_TIME, |world| {
             let is_equal = |at| world.hosts[0].copy.block(at) == world.hosts[1].copy.block(at);
-            world.flights.is_empty() && store(&volume::state().geometry).all(is_equal)
+            world.flights.is_empty() && world.store_blocks().all(is_equal)
         });
     }
 }

@@ -8,6 +8,7 @@ use ostrakon_core::store::{NewStore, SeatNumber, tools};
 use ostrakon_core::{BlockNo, Geometry, NewVolume, SuperBlock, VolumeId, VolumeKey};
 use ostrakon_mirror::blocks::{self, Codec, CopyLabel, Identity, LABELS, Label};
 use ostrakon_mirror::rules::WitnessId;
+use ostrakon_tests::sim::store::growth::{GROWN_BLOCKS_MAX, growable_layout};
 use ostrakon_tests::sim::store::layout;
 
 use crate::disk::Disk;
@@ -31,7 +32,7 @@ pub(crate) fn state() -> SuperBlock {
 }
 
 pub(crate) fn blank() -> Disk {
-    Disk::new(state().geometry.total_blocks())
+    Disk::new(state().geometry.reserved.0 + GROWN_BLOCKS_MAX)
 }
 
 fn put(disk: &mut Disk, at: BlockNo, bytes: &[u8]) -> Result<(), Infallible> {
@@ -55,7 +56,8 @@ pub(crate) fn witness(id: WitnessId) -> Disk {
     disk
 }
 
-pub(crate) fn first_copy(witness: WitnessId) -> Disk {
+pub(crate) fn first_copy(witness: WitnessId, grows: bool) -> Disk {
+    let layout = if grows { growable_layout } else { layout };
     let (mut disk, state) = (with_election(), state());
     let store = NewStore::new(&state, layout(true), CODEC.checksum);
     let Ok(()) = store.lay_out(&mut [0; BLOCK_BYTES], |at, bytes| put(&mut disk, at, bytes));

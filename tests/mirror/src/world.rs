@@ -14,6 +14,7 @@ use ostrakon_tests::sim::store::ledger::{KEYS, Ledger};
 
 use crate::disk::{Disk, Flight, Path};
 use crate::faults::Fault;
+use crate::growth::Growth;
 use crate::net::{End, EndId, Packet};
 use crate::process::{BUFFER_BYTES, Input, Process};
 use crate::run::{Plan, Tally};
@@ -109,6 +110,7 @@ pub(crate) struct World {
     /// When the newest request began that has an answer.
     pub(crate) answered_from: Time,
     pub(crate) tally: Tally,
+    pub(crate) growth: Growth,
     pub(crate) wrong: Option<String>,
 }
 
@@ -120,7 +122,7 @@ impl World {
             process: None,
             life: 0,
             copy: if host == first {
-                volume::first_copy(WitnessId::MIN)
+                volume::first_copy(WitnessId::MIN, plan.grows())
             } else {
                 volume::blank()
             },
@@ -147,6 +149,7 @@ impl World {
             flights: BTreeMap::new(),
             ends: BTreeMap::new(),
             is_parted: false,
+            growth: Growth::default(),
             is_stormy: false,
             mends: 0,
             has_work: true,

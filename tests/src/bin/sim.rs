@@ -391,6 +391,7 @@ fn run_all(plan: Plan, replay: &Replay<'_>) -> Summary {
     if matches!(plan.rules, Rules::WithStore | Rules::WithSeats) {
         let (answered, replayed) = (counts.answered, counts.replayed);
         eprintln!("the store answered {answered} requests, and its recoveries applied {replayed} records");
+        eprintln!("{} online growths began", counts.growths);
     }
     if summary.gave_up {
         let failures = several(summary.violations(), "failure");

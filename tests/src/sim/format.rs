@@ -7,6 +7,7 @@ use ostrakon_core::store::{Layout, NewStore};
 
 use super::checksum::checksum;
 use super::dice::Dice;
+use super::store::growth::GROWN_BLOCKS_MAX;
 
 /// A newly formatted volume.
 #[derive(Clone, Debug)]
@@ -44,6 +45,12 @@ pub fn format(dice: &mut Dice, quorum_count: u16, clients_max: u32, store: Optio
         unmount_barrier: 1,
         geometry,
         key: VolumeKey(key),
+    };
+    let grows: bool = store.is_some_and(|layout| layout.is_large());
+    let blocks: u64 = if grows {
+        geometry.reserved.0 + GROWN_BLOCKS_MAX
+    } else {
+        blocks
     };
     let mut bytes = vec![0; blocks as usize * BLOCK_BYTES];
     if let Some(layout) = store {

@@ -188,7 +188,10 @@ const STEPS_MAX: u64 = 20_000_000;
 impl World {
     /// A newly formatted volume, and hosts without power.
     pub fn new(options: Options, mut dice: Dice, listen: Listen) -> Self {
-        let layout = options.store.map(|_| store::layout(options.has_seats()));
+        let layout = options.store.map(|profile| match profile.grows {
+            true => store::growth::growable_layout(options.has_seats()),
+            false => store::layout(options.has_seats()),
+        });
         let volume = format::format(&mut dice, options.quorum_count, options.clients_max, layout);
         let mut hosts: Vec<Host> = (0..options.hosts())
             .map(|host| Host::new(host, host < options.voters))

@@ -43,15 +43,19 @@ fn begin_slow_write(world: &mut World, leader: usize, fails: bool) {
 
 #[test]
 fn random_runs_with_a_store_end_well() {
-    let (mut answered, mut replayed) = (0, 0);
+    let (mut answered, mut replayed, mut growths) = (0, 0, 0);
     for seed in 0..40 {
         let outcome = random_run_under(Rules::WithStore, seed, Listen::Nobody);
         let replay = replay_line(Rules::WithStore, None, seed);
         assert_eq!(outcome.verdict.failure(), None, "{replay}");
         answered += outcome.counts.answered;
         replayed += outcome.counts.replayed;
+        growths += outcome.counts.growths;
     }
-    assert!(answered > 1_000 && replayed > 20, "{answered}, {replayed}");
+    assert!(
+        answered > 1_000 && replayed > 20 && growths > 3,
+        "{answered}, {replayed}, {growths}"
+    );
 }
 
 #[test]

@@ -68,12 +68,12 @@ const HOUSES: [House; 4] = [
         sources: "core/src/",
         within: &["store"],
         floors: &[
-            &["counters", "ledger", "limits", "rules"],
+            &["counters", "large_only", "ledger", "limits", "rules"],
             &["protocol", "tree"],
             &["client", "disk"],
             &["data"],
             &["serve"],
-            &["maintenance"],
+            &["growth", "maintenance"],
         ],
     },
 ];

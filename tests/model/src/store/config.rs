@@ -83,6 +83,8 @@ pub struct Config {
     pub leaders: u8,
     /// This many leaders after the first one write no more than their marker.
     pub fleeting: u8,
+    /// Requests come only when more leaders than these have begun.
+    pub idle_leaders: u8,
     /// Requests that change something: up to 5.
     pub requests: u8,
     /// Checkpoints, besides the first root of each generation.
@@ -120,6 +122,7 @@ pub(super) const fn world(leaders: u8, requests: u8, checkpoints: u8, late: u8) 
         seats: None,
         leaders,
         fleeting: 0,
+        idle_leaders: 0,
         requests,
         checkpoints,
         growths: 0,
@@ -171,6 +174,11 @@ impl Config {
 
     pub(super) const fn losing_writes(mut self, writes: u8) -> Self {
         self.lost_writes = writes;
+        self
+    }
+
+    pub(super) const fn idling(mut self, leaders: u8) -> Self {
+        self.idle_leaders = leaders;
         self
     }
 

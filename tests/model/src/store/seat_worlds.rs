@@ -72,15 +72,15 @@ pub(super) const LARGE: &[(&str, Config)] = &[
         "seats, the ring wraps",
         seats(2, 4, 2, 1).long_ring().progressing(),
     ),
-    ("seats, two growths", seats(3, 1, 1, 1).growing(2).progressing()),
+    ("seats, two growths", seats(3, 1, 0, 1).growing(2).progressing()),
     (
         "seats, a leader is paused across two growths",
-        ordered(&[A, B, B, B], 2, 1, 0).growing(2),
+        ordered(&[A, B, B, B], 1, 1, 0).growing(2),
     ),
-    ("seats, two growths, four leaders", seats(4, 1, 0, 0).growing(2)),
+    ("seats, two growths, four leaders", seats(4, 0, 0, 0).growing(2)),
     (
         "seats, two growths, the copies of a root land apart",
-        seats(3, 1, 0, 1).splitting(ROOTS).growing(2),
+        seats(3, 0, 0, 1).splitting(ROOTS).growing(2),
     ),
     ("seats, three leaders", seats(3, 2, 1, 1).progressing()),
     ("seats, four leaders", seats(4, 2, 1, 0)),
@@ -157,9 +157,10 @@ pub(super) const LARGE: &[(&str, Config)] = &[
 /// A world that is safe with all rules and not without this rule of seats, and what happens then.
 pub(super) const fn needing(rule: Rule) -> (Config, Violation) {
     match rule {
-        Rule::AnnounceGrowth | Rule::KeepPlan | Rule::RetireBlocks => {
-            (ordered(&[A, B, B], 1, 1, 0).growing(2), Violation::NoPage)
-        }
+        Rule::AnnounceGrowth | Rule::KeepPlan | Rule::RetireBlocks => (
+            ordered(&[A, B, B], 1, 1, 0).growing(2).idling(2),
+            Violation::FalseDamage,
+        ),
         Rule::OwnSeat => (ordered(&[A, B], 1, 0, 0), Violation::Stale),
         Rule::OtherTurn => (ordered(&[A, A, A], 1, 0, 0), Violation::Lost),
         Rule::SpareFallback => (

@@ -303,7 +303,8 @@ impl World<'_> {
                 leader.begin_checkpoint(config, log_from);
             });
         }
-        if leader.stage != Stage::Serving || state.requests == config.requests || !leader.has_room(config) {
+        let has_request: bool = state.requests < config.requests && state.terms > config.idle_leaders;
+        if leader.stage != Stage::Serving || !has_request || !leader.has_room(config) {
             return;
         }
         // A client sends a request again until it is answered. A kept result needs no record.

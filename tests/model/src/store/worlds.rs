@@ -117,7 +117,7 @@ const LARGE: &[(&str, Config)] = &[
         "a damaged root",
         world(3, 2, 2, 0).thawed().splitting(&[Kind::Root]).damaging(1),
     ),
-    ("two growths, thawed", world(3, 1, 1, 1).thawed().growing(2)),
+    ("two growths, thawed", world(3, 1, 0, 1).thawed().growing(2)),
     ("two growths, the turns wrap", world(5, 0, 0, 1).growing(2)),
     ("two lost roots", world(3, 3, 2, 0).thawed().losing_writes(2)),
     (

@@ -102,6 +102,8 @@ pub struct Counts {
     pub answered: u64,
     /// Records that recoveries of the store have applied.
     pub replayed: u64,
+    /// Online growths that have begun.
+    pub growths: u64,
     /// Writes that landed long after W.
     pub overdue: u64,
 }
@@ -149,6 +151,7 @@ impl Counts {
         self.left += other.left;
         self.answered += other.answered;
         self.replayed += other.replayed;
+        self.growths += other.growths;
         self.overdue += other.overdue;
     }
 }

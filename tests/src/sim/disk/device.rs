@@ -123,7 +123,10 @@ impl Device {
                 copy: (index / blocks) as usize,
             };
         }
-        if within(layout.reserved.0, layout.reserved_blocks) {
+        // A store may grow up to the end of the device.
+        if within(layout.reserved.0, layout.reserved_blocks)
+            || block >= layout.reserved.0 && self.holds(block, 1)
+        {
             return Area::Store;
         }
         Area::Outside
@@ -145,7 +148,12 @@ impl Device {
         for &block in &self.bad {
             image[block as usize * BLOCK_BYTES..][..BLOCK_BYTES].fill(0xee);
         }
-        image.resize(self.geometry.total_blocks() as usize * BLOCK_BYTES, 0);
+        image.resize(
+            image
+                .len()
+                .max(self.geometry.total_blocks() as usize * BLOCK_BYTES),
+            0,
+        );
         image
     }
 

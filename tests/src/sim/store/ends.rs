@@ -6,8 +6,9 @@ use ostrakon_core::platform::disk::DiskOutcome;
 use ostrakon_core::platform::time::Instant;
 use ostrakon_core::server::stream::{Backend, BadFrame, FrameBuffer, IsMounted, Phase, Seat, Site, Transfer};
 use ostrakon_core::store::{
-    Application, Areas, Block, CALLS_MIN, CallSlot, Client, Failure, Frame, LOG_BLOCKS_MIN, Lane, Needs,
-    Parallel, Piece, SeatHolder, SeatNumber, SeatSlot, Store, StoreMemory,
+    Application, Areas, Block, CALLS_MIN, CallSlot, Client, Failure, Frame, LOG_BLOCKS_MIN,
+    LONG_KEY_CALL_BYTES, Lane, Layout, Needs, Parallel, Piece, SeatHolder, SeatNumber, SeatSlot, Store,
+    StoreMemory,
 };
 
 use super::ledger::Version;
@@ -83,6 +84,16 @@ impl StoreMemory for Smallest {
         self.seats.resize(needs.seats, SeatSlot::EMPTY);
     }
 
+    fn prepare_for(&mut self, layout: &Layout, needs: &Needs) {
+        self.prepare(needs);
+        if layout.is_large() {
+            self.pages.resize(layout.cache_pages_min(), [0xa5; BLOCK_BYTES]);
+            self.frames.resize(self.pages.len(), Frame::EMPTY);
+            self.requests
+                .resize(needs.request_bytes + self.calls.len() * LONG_KEY_CALL_BYTES, 0xa5);
+        }
+    }
+
     fn areas(&mut self) -> Areas<'_> {
         Areas {
             pages: &mut self.pages,
@@ -113,6 +124,15 @@ impl Watched {
 impl Backend for Watched {
     fn start(&mut self, site: &Site) {
         self.store.start(site);
+    }
+    fn expect_late_writes(&mut self, until: Instant) {
+        self.store.expect_late_writes(until);
+    }
+    fn take_restart(&mut self) -> bool {
+        self.store.take_restart()
+    }
+    fn grown_blocks(&self) -> u64 {
+        self.store.grown_blocks()
     }
     fn has_seat(&self) -> bool {
         self.store.has_seat()

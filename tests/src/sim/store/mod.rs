@@ -3,10 +3,12 @@
 //! [`Client`](ostrakon_core::store::Client).
 //!
 //! - `ends`: the store and the client of one mount.
+//! - `growth`: lets the store grow online.
 //! - `ledger`: what clients ask, and the checks of the answers.
 
 #[doc(hidden)]
 pub mod ends;
+pub mod growth;
 #[doc(hidden)]
 pub mod ledger;
 
@@ -61,6 +63,8 @@ pub struct StoreProfile {
     pub more_calls: usize,
     /// Writes of a checkpoint at once.
     pub writes: usize,
+    /// Whether the store has format 4, and grows.
+    pub grows: bool,
 }
 
 impl StoreProfile {
@@ -70,6 +74,7 @@ impl StoreProfile {
         full_ppm: 20_000,
         more_calls: 4,
         writes: 2,
+        grows: false,
     };
 }
 
@@ -82,6 +87,7 @@ impl Options {
             full_ppm: dice.pick(&[0, 10_000, 200_000]).unwrap_or(0),
             more_calls: dice.pick(&[0, 2, 16]).unwrap_or(0),
             writes: dice.between(1, 4) as usize,
+            grows: seed % 3 == 2,
         });
         self.chaos_events = self.chaos_events.saturating_mul(2);
         if dice.one_in(4) {
@@ -128,6 +134,9 @@ impl World {
                 _ => Ask::Lock,
             };
             self.ask_store(host, ask);
+        }
+        if profile.grows {
+            self.perhaps_grow();
         }
         let pause = profile.every.draw(&mut self.dice);
         self.after(pause, Happening::Work);

@@ -15,6 +15,7 @@ mod calls;
 mod damage;
 mod device;
 mod differential;
+mod growth;
 mod history;
 mod image;
 mod leases;

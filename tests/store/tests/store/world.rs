@@ -270,6 +270,10 @@ impl World {
         self.crash();
     }
 
+    pub(crate) fn store(&mut self) -> &mut Store<Heap> {
+        (*self.servers.last_mut().expect("a leader").store).as_mut()
+    }
+
     /// The transfers of the leader that are under way.
     pub(crate) fn flights(&mut self) -> &mut Vec<Flight> {
         &mut self.servers.last_mut().expect("a leader").flights
@@ -523,7 +527,8 @@ impl World {
         self.buffer.resize(server.transfer_blocks * BLOCK_BYTES, 0xa5);
         while let Some(transfer) = server.store.poll_disk(now, &mut self.buffer) {
             assert!(
-                transfer.first + u64::from(transfer.count) <= self.site.blocks,
+                transfer.first + u64::from(transfer.count)
+                    <= self.site.blocks.max(server.store.grown_blocks()),
                 "{transfer:?}"
             );
             let mut flight = Flight {

@@ -1,5 +1,6 @@
 //! Shows that the mirror obeys each rule. The model shows why each rule is needed.
 
+mod extent;
 mod resync;
 mod rig;
 

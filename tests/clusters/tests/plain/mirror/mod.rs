@@ -1,6 +1,7 @@
 //! Two copies and a witness, through the commands.
 //!
 //! - `commands`: set-up, conversion, and what is refused.
+//! - `growth`: both replicas grow online.
 //! - `losses`: lost, old and damaged parts.
 //! - `paths`: a hung witness, swapped disks, locks, and planned moves.
 //! - `rekey`: a new key for all three devices.
@@ -8,6 +9,7 @@
 //! - `signals`: what `status`, `check`, `drill` and the metrics say.
 
 mod commands;
+mod growth;
 mod losses;
 mod paths;
 mod rekey;

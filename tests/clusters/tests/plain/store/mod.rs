@@ -1,6 +1,7 @@
 //! The store with the real program: its commands, its locks, and leaders that are killed.
 
 mod backup;
+mod growth;
 mod hyphens;
 mod linux;
 mod long_keys;

@@ -292,3 +292,30 @@ fn a_store_with_seats_is_repaired_and_grows_when_its_voters_are_stopped() {
     pair.start(1, 2);
     pair.says(0, "kv get IMAGE town", "Delphi");
 }
+
+#[test]
+fn a_leader_is_frozen_across_two_online_growths_and_an_offline_one_follows() {
+    let mut pair = Pair::new();
+    let (frozen, other) = (pair.start(0, 1), pair.start(1, 2));
+    pair.says(0, "kv put IMAGE town Athens", "");
+    pair.cluster.get_mut(frozen).freeze().unwrap();
+    pair.cluster
+        .wait_event(other, Kind::Serving, Mark::START)
+        .unwrap();
+    pair.says(0, "grow IMAGE --size 32M", "IMAGE: store with room");
+    pair.says(0, "grow IMAGE --size 64M", "IMAGE: store with room");
+    pair.says(0, "kv put IMAGE town Delphi", "");
+    pair.cluster.get_mut(frozen).thaw().unwrap();
+    pair.says(0, "kv get IMAGE town", "Delphi");
+    pair.stop(other);
+    pair.says(0, "kv get IMAGE town", "Delphi");
+    pair.stop(frozen);
+    pair.says(
+        0,
+        "grow IMAGE --size 80M --voters-are-stopped",
+        "IMAGE: store with room",
+    );
+    pair.says(0, "kv verify IMAGE", "the store is whole");
+    pair.start(1, 2);
+    pair.says(0, "kv get IMAGE town", "Delphi");
+}

@@ -1,0 +1,55 @@
+//! Replicas that are extended for an online growth (C15).
+
+use ostrakon_core::{BlockNo, Duration};
+
+use super::rig::{Rig, place, version};
+use super::{before_resync, paired};
+use crate::rules::Rules;
+use crate::rules::Standing::{Alone, Behind, Paired};
+
+const EXTENT: u64 = 1_500;
+
+fn extend(rig: &mut Rig, host: usize) {
+    rig.hosts[host].mirror.handle_extended(EXTENT);
+    rig.pass(Duration::from_secs(1));
+}
+
+#[test]
+fn the_store_may_grow_only_when_both_labels_have_the_extent() {
+    let mut rig = paired(Rules::ALL);
+    extend(&mut rig, 0);
+    assert_eq!(rig.hosts[0].mirror.shared_extent(), 0);
+    assert_eq!(rig.hosts[1].mirror.missing_extent(0), Some(EXTENT));
+    extend(&mut rig, 1);
+    assert_eq!(
+        [
+            rig.hosts[0].mirror.shared_extent(),
+            rig.label(0).extent,
+            rig.label(1).extent
+        ],
+        [EXTENT; 3]
+    );
+    let write = rig.write_at(0, BlockNo(EXTENT - 1), &version(5), true);
+    assert!(rig.succeeds(0, write) && rig.standings() == [Paired; 2]);
+    assert!(rig.hosts[1].replica.block(BlockNo(EXTENT - 1)) == version(5));
+}
+
+#[test]
+fn a_resync_waits_for_equal_extents_and_covers_them() {
+    for larger in 0..2 {
+        let mut rig = before_resync(Rules::ALL);
+        extend(&mut rig, larger);
+        rig.tell_recovered(0);
+        rig.settle();
+        assert!(rig.standings() == [Alone, Behind] && rig.hosts[1].replica.block(place()) == version(1));
+        extend(&mut rig, 1 - larger);
+        assert_eq!(rig.standings(), [Paired; 2]);
+        assert!(
+            rig.hosts[1]
+                .replica
+                .blocks_read
+                .keys()
+                .any(|at| at.0 >= EXTENT - 64)
+        );
+    }
+}

@@ -1,0 +1,74 @@
+//! `ostrakon grow` while two replicas serve.
+
+use std::fs;
+
+use ostrakon_harness::failure::Result;
+use ostrakon_harness::mirrored::{Device, Mirrored};
+
+use super::{has_town, paired, says};
+
+fn replica_mib(hosts: &Mirrored) -> [u64; 2] {
+    [0, 1].map(|host| {
+        fs::metadata(hosts.path(host, Device::Copy))
+            .unwrap()
+            .len()
+            .div_ceil(1 << 20)
+    })
+}
+
+#[test]
+fn both_replicas_grow_and_so_does_the_replacement_of_a_lost_one() -> Result<()> {
+    let (mut hosts, leader) = paired()?;
+    let config = format!("device = {:?}\n", hosts.path(0, Device::Witness));
+    fs::write(hosts.cluster.folder().join("db.toml"), config).unwrap();
+    says(
+        &hosts,
+        1 - leader,
+        0,
+        "grow WITNESS --size 32M",
+        "store with room",
+    )?;
+    says(
+        &hosts,
+        0,
+        0,
+        "grow ./db.toml --size 56M --store-request-max 1200K",
+        "up to 1228800 bytes",
+    )?;
+    assert_eq!(replica_mib(&hosts), [56; 2]);
+    says(&hosts, 0, 0, "status WITNESS --json", "1228800")?;
+    hosts.run(0, "kv put WITNESS town Delphi")?;
+    let leader: usize = hosts.wait_for_two_copies()?;
+    hosts.kill(leader)?;
+    has_town(&hosts, 1 - leader, "Delphi")?;
+    hosts.delete(leader, Device::Copy)?;
+    hosts.start(leader)?;
+    hosts.wait_for_two_copies()?;
+    assert_eq!(replica_mib(&hosts), [56; 2]);
+    hosts.kill(1 - leader)?;
+    has_town(&hosts, leader, "Delphi")?;
+    says(&hosts, leader, 0, "kv verify COPY", "the store is whole")
+}
+
+#[test]
+fn nothing_grows_unless_both_replicas_can() -> Result<()> {
+    let (mut hosts, leader) = paired()?;
+    let replica = fs::File::options()
+        .write(true)
+        .open(hosts.path(leader, Device::Copy));
+    replica.and_then(|replica| replica.set_len(32 << 20)).unwrap();
+    let before: [u64; 2] = replica_mib(&hosts);
+    says(&hosts, leader, 3, "grow WITNESS", "Enlarge or rescan it on")?;
+    says(&hosts, leader, 3, "grow COPY", "Name the witness")?;
+    hosts.stop(1 - leader)?;
+    has_town(&hosts, leader, "Athens")?;
+    says(
+        &hosts,
+        leader,
+        3,
+        "grow WITNESS --size 48M",
+        "needs both replicas in sync",
+    )?;
+    assert_eq!(replica_mib(&hosts), before);
+    Ok(())
+}

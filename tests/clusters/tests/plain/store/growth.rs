@@ -1,0 +1,73 @@
+//! `ostrakon grow` while a store with a fence serves.
+
+use std::fs::{self, File};
+
+use ostrakon_harness::bench::Bench;
+
+use super::{Site, words};
+
+fn image_mib(site: &Site) -> u64 {
+    fs::metadata(site.bench.image()).unwrap().len() >> 20
+}
+
+#[test]
+fn the_store_grows_twice_under_load_and_a_standby_from_before_takes_over() {
+    let site = Site::of_size("8M");
+    let (mut standby, store) = (site.bench.voter(&[]), site.connect());
+    standby.wait("connected");
+    let long: Vec<u8> = vec![b'x'; 600_000];
+    assert!(!site.feed("kv put IMAGE long", &long).status.success());
+    File::options()
+        .write(true)
+        .open(site.bench.image())
+        .unwrap()
+        .set_len(16 << 20)
+        .unwrap();
+    let mut puts: u64 = 0;
+    for line in ["grow IMAGE", "grow IMAGE --size 40M"] {
+        let mut command = super::Running::start(&mut site.bench.command(&words(line)));
+        while command.0.try_wait().unwrap().is_none() {
+            store.put(b"count", b"").unwrap();
+            puts += 1;
+        }
+        assert!(command.0.wait().unwrap().success(), "{line}");
+    }
+    assert!(site.feed("kv put IMAGE long", &long).status.success());
+    assert!(site.says(0, "grow IMAGE").contains("unchanged"));
+    site.leader.signal(super::Signal::KILL);
+    standby.wait("store_ready");
+    assert_eq!(store.get(b"count").unwrap().unwrap().version, puts);
+    assert_eq!(store.get(b"long").unwrap().unwrap().value, long);
+    assert!(site.says(0, "kv verify IMAGE").contains("the store is whole"));
+    assert_eq!(image_mib(&site), 40);
+}
+
+#[test]
+fn a_growth_that_cannot_work_changes_nothing_and_says_what_to_do() {
+    let site = Site::of_size("8M");
+    for (options, expected) in [
+        ("--size 4M", "cannot shrink"),
+        ("--size 9M", "enlarge the device to at least"),
+        (
+            "--size 16M --store-request-max 64K",
+            "only an offline growth can lower it",
+        ),
+    ] {
+        site.complains(3, &format!("grow IMAGE {options}"), expected);
+    }
+    assert_eq!(image_mib(&site), 8);
+
+    let bench = Bench::empty();
+    bench.expect(
+        0,
+        &words("format IMAGE --size 8M --quorum-count 1 --store --store-for-firmware"),
+    );
+    let mut leader = bench.voter(&[]);
+    leader.wait("store_ready");
+    assert!(
+        bench
+            .expect(3, &words("grow IMAGE --size 16M"))
+            .1
+            .contains("Stop all nodes")
+    );
+}

@@ -1,0 +1,236 @@
+//! Online growth: crashes at each step, and leaders that are paused across two growths (G1 to G5).
+
+use std::panic::catch_unwind;
+
+use ostrakon_core::Duration;
+use ostrakon_core::format::Kind;
+use ostrakon_core::server::stream::Backend;
+use ostrakon_core::store::rules::{Rule, Rules};
+use ostrakon_core::store::*;
+
+use crate::machine::Machine;
+use crate::world::World;
+
+const BLOCKS: u64 = 420;
+
+fn plan(blocks: u64) -> Layout {
+    Layout::plan_large(blocks, Some(4_000)).unwrap()
+}
+
+fn world(seed: u64, has_seats: bool, rules: Rules) -> World {
+    let layout: Layout = if has_seats {
+        plan(BLOCKS).with_seats()
+    } else {
+        plan(BLOCKS)
+    };
+    let mut world = World::new(seed, layout, Machine::LARGE, 2);
+    world.rules = rules;
+    world.elect_in(has_seats.then_some(SeatNumber::One));
+    world
+}
+
+fn step_until<T>(world: &mut World, found: impl Fn(&mut World) -> Option<T>) -> T {
+    let step = |_| {
+        world.step();
+        found(world)
+    };
+    (0..20_000).find_map(step).expect("progress")
+}
+
+fn dimensions(world: &mut World) -> Dimensions {
+    step_until(world, |world| world.store().dimensions())
+}
+
+fn begin_growth(world: &mut World, blocks: u64) -> Result<Layout, GrowthRefusal> {
+    let new: Layout = dimensions(world)
+        .layout
+        .grown_online(blocks, &plan(blocks))
+        .unwrap();
+    world.store().grow(new).map(|()| new)
+}
+
+/// Completes an interrupted growth first, if the store insists.
+fn grow(world: &mut World, blocks: u64) {
+    let new: Layout = begin_growth(world, blocks).unwrap_or_else(|refusal| {
+        assert_eq!(refusal, GrowthRefusal::Unfinished);
+        let planned: Layout = dimensions(world).planned.unwrap();
+        world.store().grow(planned).unwrap();
+        begin_growth(world, blocks).unwrap()
+    });
+    assert_eq!(dimensions(world).layout, new);
+}
+
+/// Puts keys from this number on until the store is full. Returns the next number.
+fn fill(world: &mut World, from: u32) -> u32 {
+    let is_full = |number: &u32| {
+        let call = world.ask(0, &Request::of(&[Op::put(&number.to_be_bytes(), &[7; 3_700])]));
+        call.result
+            .unwrap()
+            .inspect_err(|&failure| assert_eq!(failure, Failure::Full))
+            .is_err()
+    };
+    (from..10_000).find(is_full).expect("a full store")
+}
+
+fn assert_keys(world: &mut World, count: u32) {
+    for number in 0..count {
+        let call = world.ask(0, &Request::of(&[Op::get(&number.to_be_bytes())]));
+        assert!(
+            call.result == Some(Ok(())) && call.lines[0].contains(" v1 "),
+            "{number}: {:?}",
+            call.lines
+        );
+    }
+}
+
+#[test]
+fn a_full_store_takes_more_keys_and_longer_requests_under_the_same_leader() {
+    let mut world = world(1, false, Rules::ALL);
+    let before: u32 = fill(&mut world, 0);
+    // The zones grow too, and the map takes a second block.
+    let like: Layout = Layout::plan_large(20_000, Some(50_000)).unwrap();
+    let new: Layout = world.layout.grown_online(20_000, &like).unwrap();
+    world.store().grow(new).unwrap();
+    assert_eq!(dimensions(&mut world).layout, new);
+    for number in before..before + 30 {
+        let call = world.ask(0, &Request::of(&[Op::put(&number.to_be_bytes(), &[8; 40_000])]));
+        assert_eq!(call.result, Some(Ok(())));
+    }
+    assert_eq!(world.terms(), 1);
+    world.stop_cleanly();
+    assert_keys(&mut world, before + 30);
+}
+
+/// Returns whether the growth had ended before the crash.
+fn crash_after(steps: u64, has_seats: bool, rules: Rules) -> bool {
+    let (mut world, mut calls) = (world(steps, has_seats, rules), Vec::new());
+    let new: Layout = begin_growth(&mut world, 700).unwrap();
+    for _ in 0..steps {
+        if world.users[1].client.free_lane().is_some() {
+            calls.push(world.begin(
+                1,
+                &Request::of(&[Op::put(&(calls.len() as u32).to_be_bytes(), b"v")]),
+            ));
+        }
+        world.step();
+    }
+    let has_ended: bool = world.store().dimensions().is_some();
+    world.fail_over();
+    if dimensions(&mut world).layout != new {
+        assert!(!has_ended);
+        grow(&mut world, 700);
+    }
+    for &call in &calls {
+        assert_eq!(world.finish(1, call).result, Some(Ok(())));
+    }
+    world.fail_over();
+    assert_keys(&mut world, calls.len() as u32);
+    has_ended
+}
+
+#[test]
+fn a_crash_at_any_step_loses_no_request_and_repeats_none() {
+    for has_seats in [false, true] {
+        let steps: Option<u64> = (0..2_000)
+            .step_by(2)
+            .find(|&steps| crash_after(steps, has_seats, Rules::ALL));
+        assert!(steps > Some(50), "{steps:?}");
+    }
+}
+
+/// Seat 1 is paused with a write of this kind in hand, which lands after two growths of seat 2.
+fn wake_after_two_growths(kind: Kind, rules: Rules) {
+    let mut world = world(2, true, rules);
+    grow(&mut world, 560);
+    let lowest: u64 = if kind == Kind::StoreMap {
+        begin_growth(&mut world, 720).unwrap();
+        560
+    } else {
+        world.begin(1, &Request::of(&[Op::put(b"late", b"")]));
+        0
+    };
+    step_until(&mut world, |world| {
+        let mut writes = world.flights().iter().filter(|flight| flight.is_write());
+        writes
+            .any(|flight| flight.bytes[10] == kind as u8 && flight.transfer.first >= lowest)
+            .then_some(())
+    });
+    world.pause(SeatNumber::One, u32::MAX);
+    world.elect_in(Some(SeatNumber::Two));
+    (0..2).for_each(|user| world.disconnect(user));
+    grow(&mut world, 900);
+    grow(&mut world, 1_400);
+    let count: u32 = fill(&mut world, 0);
+    world.pause(SeatNumber::One, 0);
+    world.run_for(Duration::from_millis(100));
+    world.fail_over();
+    assert_keys(&mut world, count);
+}
+
+#[test]
+fn a_leader_that_is_paused_across_two_growths_overwrites_no_page() {
+    wake_after_two_growths(Kind::StoreLog, Rules::ALL);
+    wake_after_two_growths(Kind::StoreMap, Rules::ALL);
+}
+
+#[test]
+fn the_store_is_damaged_without_a_rule() {
+    for (rule, kind) in [
+        (Rule::AnnounceGrowth, Kind::StoreMap),
+        (Rule::KeepPlan, Kind::StoreMap),
+        (Rule::RetireBlocks, Kind::StoreLog),
+        (Rule::RootDecidesLayout, Kind::StoreLog),
+    ] {
+        assert!(
+            catch_unwind(|| wake_after_two_growths(kind, Rules::without(rule))).is_err(),
+            "{rule:?}"
+        );
+    }
+}
+
+#[test]
+fn labels_from_before_a_growth_are_overruled_and_rewritten() {
+    let mut world = world(3, false, Rules::ALL);
+    let labels = |world: &mut World| tools::Codec::LABELS.map(|at| (at, world.device.block(at).clone()));
+    let old = labels(&mut world);
+    grow(&mut world, 700);
+    let (new, grown) = (labels(&mut world), dimensions(&mut world));
+    assert!(old != new);
+    world.device.blocks.extend(old);
+    world.fail_over();
+    assert_eq!(dimensions(&mut world), grown);
+    assert!(labels(&mut world) == new);
+}
+
+#[test]
+fn a_growth_takes_no_turn_while_a_fenced_predecessor_may_write() {
+    let mut world = world(4, false, Rules::ALL);
+    let quiet_at = world.now + Duration::from_secs(4);
+    world.store().expect_late_writes(quiet_at);
+    begin_growth(&mut world, 700).unwrap();
+    assert_eq!(
+        world.ask(0, &Request::of(&[Op::put(b"k", b"")])).result,
+        Some(Ok(()))
+    );
+    assert!(world.now < quiet_at);
+    assert_eq!(dimensions(&mut world).layout.online_growths(), 1);
+    assert!(world.now >= quiet_at);
+}
+
+#[test]
+fn a_layout_that_reuses_blocks_is_refused_and_an_offline_growth_frees_them() {
+    let mut world = world(5, false, Rules::ALL);
+    assert_eq!(plan(BLOCKS).in_third_format().grown_online(700, &plan(700)), None);
+    for count in 1..=ONLINE_GROWTHS_MAX as u64 {
+        let old: Layout = dimensions(&mut world).layout;
+        world
+            .store()
+            .grow(old.grown_online(BLOCKS + 200 * count, &old).unwrap())
+            .unwrap();
+    }
+    let last: Layout = dimensions(&mut world).layout;
+    assert_eq!(last.grown_online(20_000, &last), None);
+    let offline: Layout = last.grown(20_000, &last).unwrap();
+    assert_eq!(offline.online_growths(), 0);
+    assert_eq!(world.store().grow(offline), Err(GrowthRefusal::Unrelated));
+}
