@@ -85,6 +85,7 @@ pub(super) fn of_store_error(error: &StoreError) -> Exit {
         StoreError::Allocation(_) | StoreError::Beyond(_) | StoreError::NeedsRepair(_) => Exit::Failed,
         StoreError::Change(_)
         | StoreError::NeedsUpgrade
+        | StoreError::RequestNeedsUpgrade
         | StoreError::NotForFirmware
         | StoreError::UnfinishedReset
         | StoreError::GrownTooLittle(_)

@@ -101,6 +101,7 @@ pub(super) fn examine(options: &Options, volume: &Volume, findings: &mut Finding
                     identity,
                     seat,
                     blocks,
+                    initial_blocks: geometry.total_blocks(),
                     is_only_current,
                 },
                 findings,

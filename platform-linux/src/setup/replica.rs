@@ -19,6 +19,8 @@ pub(super) struct Expected {
     pub(super) identity: Identity,
     pub(super) seat: SeatNumber,
     pub(super) blocks: u64,
+    /// The size before any online growth. A new replica keeps it until it meets its peer.
+    pub(super) initial_blocks: u64,
     /// The witness says that no other replica is up to date.
     pub(super) is_only_current: bool,
 }
@@ -30,6 +32,7 @@ pub(super) fn examine(replica: &Path, expected: Expected) -> Result<Findings, St
         identity,
         seat,
         blocks,
+        initial_blocks,
         is_only_current,
     } = expected;
     let content = Content::of(replica, Some(identity.volume)).map_err(|error| error.to_string())?;
@@ -58,9 +61,14 @@ pub(super) fn examine(replica: &Path, expected: Expected) -> Result<Findings, St
         );
     } else if let Some(why) = content.refusal(replica, identity, seat) {
         about.refuse_error(Cause::Unusable, why, "");
-    } else if let Err(error) = require_storage(replica, content, identity.volume, blocks)
-        .and_then(|()| location.require_space(blocks * BLOCK_BYTES as u64))
-        .and_then(|()| require_locks(replica))
+    } else if let Err(error) = require_storage(
+        replica,
+        content,
+        identity.volume,
+        if is_new { blocks } else { initial_blocks },
+    )
+    .and_then(|()| location.require_space(blocks * BLOCK_BYTES as u64))
+    .and_then(|()| require_locks(replica))
     {
         about.no_fail_over_error(error, "Repair or replace its disk");
     } else if location.require_configured_mount().is_err() {

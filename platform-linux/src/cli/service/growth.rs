@@ -224,3 +224,21 @@ impl Coordinator<'_> {
         asked(&roster, step).map(size).collect()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_voter_of_release_0_5_0_prevents_a_growth_only_if_it_could_lead() {
+        let check = |role: &str| {
+            let text =
+                format!(r#"{{"voters":{{"2":{{"node":"b","addr":"10.0.0.2:340","role":"{role}"}}}}}}"#);
+            require_release(&serde_json::from_str(&text).unwrap())
+        };
+        assert!(
+            matches!(check("server"), Err(End::Refused(why)) if why.starts_with("b runs a release before"))
+        );
+        assert!(check("only_votes").is_ok());
+    }
+}

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use ostrakon_core::bounds::{BLOCK_BYTES, DEVICE_BLOCKS_LIMIT};
 use ostrakon_core::format::Geometry;
-use ostrakon_core::store::{Dimensions, Layout, ONLINE_GROWTHS_MAX};
+use ostrakon_core::store::{Dimensions, Layout, ONLINE_GROWTHS_MAX, REQUEST_BYTES_LIMIT};
 
 use super::StoreError;
 use crate::disk::{Access, DeviceFile};
@@ -45,10 +45,17 @@ pub(super) fn plan_growth(
     if !is_request_chosen && (leaders == Leaders::Firmware || !present.has_default_request_bytes()) {
         options.request_bytes = Some(present.request_bytes());
     }
-    let (like, blocks) = (
-        options.plan(geometry, leaders).map_err(StoreError::Plan)?,
-        options.blocks(geometry),
-    );
+    let plan = |options: StoreOptions| options.plan(geometry, leaders).map_err(StoreError::Plan);
+    if !present.is_large() && plan(options)?.request_bytes() > REQUEST_BYTES_LIMIT {
+        if is_request_chosen {
+            return Err(StoreError::RequestNeedsUpgrade);
+        }
+        options.request_bytes = Some(REQUEST_BYTES_LIMIT);
+    }
+    let (like, blocks) = (plan(options)?, options.blocks(geometry));
+    let in_place: Option<Layout> = present
+        .with_longer_requests(like.request_bytes())
+        .filter(|_| is_request_chosen && mode == Mode::Offline);
     let with_history = |layout: Layout| {
         options
             .history_bytes
@@ -66,14 +73,15 @@ pub(super) fn plan_growth(
     let mut larger = (blocks..)
         .step_by(GROWTH_STEP_BLOCKS as usize)
         .take(GROWTH_STEPS_MAX);
-    match larger.find_map(|more| Some((more, grown(more)?))) {
+    match (larger.find_map(|more| Some((more, grown(more)?))), in_place) {
         _ if keeps_limits && blocks < present.blocks() + GROWTH_STEP_BLOCKS => Ok(*present),
-        Some((needed, new)) if needed == blocks => Ok(with_history(new)),
-        Some((needed, _)) => Err(StoreError::GrownTooLittle(
+        (Some((needed, new)), _) if needed == blocks => Ok(with_history(new)),
+        (_, Some(new)) => Ok(with_history(new)),
+        (Some((needed, _)), None) => Err(StoreError::GrownTooLittle(
             (geometry.reserved.0 + needed) * BLOCK_BYTES as u64,
         )),
         // The store has the largest size.
-        None => Ok(*present),
+        (None, None) => Ok(*present),
     }
 }
 
@@ -161,5 +169,51 @@ impl Storage {
         allocate(self.0.path(), blocks)
             .and_then(|()| extend_image(&self.0, blocks))
             .map_err(|error| error.to_string())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GIB_BLOCKS: u64 = 1 << 18;
+
+    fn plan(
+        present: &Layout,
+        reserved_blocks: u64,
+        request_bytes: Option<usize>,
+    ) -> Result<Layout, StoreError> {
+        let geometry = Geometry {
+            reserved_blocks,
+            ..Geometry::plan(GIB_BLOCKS, 8).unwrap()
+        };
+        let options = StoreOptions {
+            request_bytes,
+            ..StoreOptions::default()
+        };
+        plan_growth(present, &geometry, (options, Leaders::Linux), Mode::Offline)
+    }
+
+    #[test]
+    fn a_request_limit_that_the_rings_hold_needs_no_larger_device() {
+        let old: Layout = Layout::plan_large(GIB_BLOCKS, Some(1 << 20)).unwrap();
+        let new: Layout = plan(&old, GIB_BLOCKS, Some(4 << 20)).unwrap();
+        assert!(new.request_bytes() >= 4 << 20 && new.blocks() == old.blocks());
+        assert!(matches!(
+            plan(&old, GIB_BLOCKS, Some(10 << 20)),
+            Err(StoreError::GrownTooLittle(_))
+        ));
+    }
+
+    #[test]
+    fn format_3_keeps_its_format_and_refuses_a_limit_that_it_cannot_have() {
+        let old: Layout = Layout::plan_large(4_000, None).unwrap().in_third_format();
+        let new: Layout = plan(&old, GIB_BLOCKS, None).unwrap();
+        assert_eq!((new.version(), new.request_bytes()), (3, REQUEST_BYTES_LIMIT));
+        assert!(matches!(
+            plan(&old, GIB_BLOCKS, Some(10 << 20)),
+            Err(StoreError::RequestNeedsUpgrade)
+        ));
+        assert!(online_obstacle(&old).unwrap().contains("ostrakon upgrade"));
     }
 }

@@ -125,7 +125,6 @@ impl Grower {
         if self.replica.is_some()
             && now >= self.publish_at
             && let Some((Dimensions { layout, .. }, state)) = serving(mount)
-            && layout.online_growths() > 0
             && self.published != Some(layout)
         {
             let witness: PathBuf = self.device.clone();

@@ -15,7 +15,8 @@ const BURSTS_PER_GROWTH: u64 = 6;
 
 /// The blocks of [`layout`](super::layout) in format 4.
 pub fn growable_layout(has_seats: bool) -> Layout {
-    let layout: Layout = super::layout(false).for_large_caches();
+    let layout: Layout = Layout::plan_large(super::layout(false).blocks(), Some(VALUE_BYTES_MAX + 256))
+        .expect("the store fits");
     if has_seats { layout.with_seats() } else { layout }
 }
 

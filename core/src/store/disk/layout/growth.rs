@@ -21,6 +21,14 @@ impl Layout {
             .filter(|grown| grown.can_follow(self))
     }
 
+    /// The same blocks with a higher request limit, if the rings hold it.
+    pub fn with_longer_requests(self, bytes: usize) -> Option<Self> {
+        (self.request_bytes() < bytes && bytes <= self.request_bytes_in_place()).then_some(Self {
+            request_bytes: bytes as u32,
+            ..self
+        })
+    }
+
     /// The online growths since the store was created, or last grew offline.
     pub fn online_growths(&self) -> usize {
         self.retired.growths()
