@@ -75,7 +75,7 @@ fn is_online(device: &Path, growth: &Growth) -> Result<bool, String> {
     };
     let wants_offline: bool = growth.voters == Voters::Stopped || growth.leaders == Leaders::Firmware;
     let is_running: bool = volume.view().live_server().is_some() && !wants_offline;
-    if volume.mirror().is_none() && !is_running {
+    if (volume.mirror().is_none() || volume.stands_in()) && !is_running {
         return Ok(false);
     }
     let layout: Option<Layout> = StoreHead::read(&volume).and_then(|head| head.layout());

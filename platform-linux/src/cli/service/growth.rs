@@ -8,7 +8,7 @@ use super::cluster::Cluster;
 use super::replicas;
 use crate::cli::Exit;
 use crate::complain::complain;
-use crate::disk::Access;
+use crate::disk::{Access, DeviceFile};
 use crate::entropy;
 use crate::offline::format::StoreOptions;
 use crate::offline::store::growth::GROWTH_STEP_BLOCKS;
@@ -62,9 +62,12 @@ struct Coordinator<'a> {
 
 pub(in crate::cli) fn grow(device: &Path, request: Request) -> Result<Outcome, Exit> {
     let cluster = Cluster::of(device)?;
+    let volume: Volume = cluster.open(Access::Read)?;
+    // Only a user who may write the volume may grow it. A replica stands in for a lost witness.
+    DeviceFile::open(volume.device().path(), Access::ReadWrite)
+        .map_err(|error| Exit::Failed.because(error))?;
     let mut coordinator = Coordinator {
-        // Only a user who may write the volume may grow it.
-        volume: cluster.open(Access::ReadWrite)?,
+        volume,
         cluster: &cluster,
         request,
         has_ordered_commit: false,

@@ -72,3 +72,12 @@ fn nothing_grows_unless_both_replicas_can() -> Result<()> {
     assert_eq!(replica_mib(&hosts), before);
     Ok(())
 }
+
+#[test]
+fn the_replicas_grow_without_their_witness() -> Result<()> {
+    let (hosts, leader) = paired()?;
+    hosts.delete(leader, Device::Witness)?;
+    says(&hosts, leader, 0, "grow WITNESS --size 32M", "store with room")?;
+    assert_eq!(replica_mib(&hosts), [32; 2]);
+    has_town(&hosts, leader, "Athens")
+}
