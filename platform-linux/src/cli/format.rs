@@ -56,8 +56,10 @@ pub(super) struct StoreArgs {
     /// Maximum store size [default: the rest of the device, up to 32G]
     #[arg(long, value_name = "S", value_parser = parse_size)]
     store_size: Option<u64>,
-    /// Maximum request size, including keys and values: up to 10368K, or 1600K for firmware. The log
-    /// takes eight times as much [default: 1/32 of the store up to 1600K, or 1/64 if that is more]
+    /// Maximum request size, including keys and values [default: 1/32 of the store up to 1600K, or 1/64
+    /// if that is more]
+    ///
+    /// It can be up to 10368K, or 1600K for firmware. The log takes eight times as much.
     #[arg(long, value_name = "S", value_parser = parse_request_size)]
     store_request_max: Option<usize>,
     /// Fixed history size, above which old revisions are compacted [default: the free space; about 1/8

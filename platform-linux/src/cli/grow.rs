@@ -82,9 +82,17 @@ fn is_online(device: &Path, growth: &Growth) -> Result<bool, String> {
     if let Some(why) = layout.as_ref().and_then(online_obstacle) {
         Err(why)
     } else if volume.copy_label().is_some() && !volume.stands_in() {
-        Err("this is one replica of a replicated volume. Name the witness or the configuration, and both replicas grow".to_owned())
+        Err(
+            "this is one replica of a replicated volume. Name the witness or the configuration, and \
+             both replicas grow"
+                .to_owned(),
+        )
     } else if !is_running {
-        Err("a replicated volume grows online. Start both voters, and leave out --voters-are-stopped and --store-for-firmware".to_owned())
+        Err(
+            "a replicated volume grows online. Start both voters, and leave out --voters-are-stopped and \
+             --store-for-firmware"
+                .to_owned(),
+        )
     } else {
         Ok(layout.is_some())
     }
