@@ -230,7 +230,7 @@ impl Stream<'_> {
             }
         }
         self.owes_progress &= !self.watches.is_empty();
-        if self.owes_progress && self.subscription.behind(horizon).is_empty() {
+        if self.owes_progress && self.subscription.is_level(horizon) {
             self.owes_progress = false;
             // A client would move the start of a later watch back to this revision.
             if self.watches.values().all(|watch| watch.from <= horizon + 1) {

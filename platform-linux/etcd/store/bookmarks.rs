@@ -8,6 +8,9 @@ use ostrakon_linux::kv::LeaseId;
 /// About 2,000 bookmarks with usual keys. The oldest ones go first.
 const BYTES_MAX: usize = 256 << 10;
 
+/// Fewer keys are cheap to count, and must not evict the bookmarks of long lists.
+const COUNT_MIN: u64 = 128;
+
 /// The gateway's mount and its leader. A restore, a repair or a rollback changes at least one of
 /// them, and may reuse revisions.
 pub(super) type Epoch = (LeaseId, Ballot);
@@ -38,6 +41,9 @@ impl Bookmarks {
     pub(super) fn add(&mut self, epoch: Epoch, mark: Bookmark) {
         if self.epoch.replace(epoch) != Some(epoch) {
             (self.marks, self.bytes) = (VecDeque::new(), 0);
+        }
+        if mark.count < COUNT_MIN || self.marks.contains(&mark) {
+            return;
         }
         self.bytes += mark.bytes();
         self.marks.push_back(mark);
@@ -85,14 +91,30 @@ mod tests {
             key: vec![b'a'; 1024],
             end: None,
             revision: 2,
-            count: 5,
+            count: COUNT_MIN,
         };
         let mut marks = Bookmarks::default();
-        (0..1000).for_each(|_| marks.add(epoch(1, 1), mark.clone()));
+        (0..1000).for_each(|revision| {
+            marks.add(
+                epoch(1, 1),
+                Bookmark {
+                    revision,
+                    ..mark.clone()
+                },
+            )
+        });
         let found =
             [epoch(1, 1), epoch(2, 1), epoch(1, 2)].map(|epoch| marks.before(epoch, b"b", None).count());
         assert_eq!(found, [BYTES_MAX / mark.bytes(), 0, 0]);
-        marks.add(epoch(2, 1), mark);
+        for count in [COUNT_MIN, COUNT_MIN, 3] {
+            marks.add(
+                epoch(2, 1),
+                Bookmark {
+                    count,
+                    ..mark.clone()
+                },
+            );
+        }
         assert_eq!(marks.before(epoch(2, 1), b"b", None).count(), 1);
     }
 }

@@ -27,7 +27,8 @@ impl BatchSize {
 /// one batch, so that a slow client holds no more with many watches than with one.
 #[derive(Clone, Default)]
 pub(super) struct Backlog {
-    bytes: Arc<AtomicUsize>,
+    /// For batches of the usual size, and for larger ones, which would starve those.
+    bytes: [Arc<AtomicUsize>; 2],
     overdraft: Arc<Mutex<()>>,
 }
 
@@ -83,7 +84,7 @@ impl Batch {
     /// Call this while the batch is empty.
     pub(super) fn count_in(&mut self, backlog: &Backlog) {
         self.share = Some(Share {
-            total: Arc::clone(&backlog.bytes),
+            total: Arc::clone(&backlog.bytes[usize::from(self.left.bytes > BatchSize::USUAL.bytes)]),
             total_max: self.left.bytes,
             bytes: 0,
         });

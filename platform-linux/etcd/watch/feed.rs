@@ -25,13 +25,24 @@ pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(200);
 #[derive(Debug, Default)]
 pub(super) struct Inbox {
     /// For each watch that may have news, the first revision that it has not read. Each other watch
-    /// has read all that the feed has.
+    /// has read all that the feed has, or is pending.
     due: Mutex<BTreeMap<WatchId, u64>>,
+    /// The same for the watches that read in the background. The stream need not visit them.
+    pending: Mutex<BTreeMap<WatchId, u64>>,
     pub(super) bell: Notify,
     is_waiting: AtomicBool,
 }
 
 impl Inbox {
+    pub(super) fn first_unread(&self, id: WatchId) -> Option<u64> {
+        let pending = self.pending().get(&id).copied();
+        pending.or_else(|| self.due().get(&id).copied())
+    }
+
+    pub(super) fn pending(&self) -> MutexGuard<'_, BTreeMap<WatchId, u64>> {
+        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub(super) fn due(&self) -> MutexGuard<'_, BTreeMap<WatchId, u64>> {
         self.due.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -176,7 +187,7 @@ impl State {
 
     /// Returns whether the ring still holds more than its size.
     fn shrink_ring(&mut self) -> bool {
-        let due = |interest: &Interest| interest.inbox.due().get(&interest.id).copied();
+        let due = |interest: &Interest| interest.inbox.first_unread(interest.id);
         let unread = self.index.all().filter_map(due).fold(self.through + 1, u64::min);
         self.ring.shrink(unread);
         self.ring.is_holding()

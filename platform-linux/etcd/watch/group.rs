@@ -41,7 +41,9 @@ impl Member {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Continue {
     Together,
-    Separately,
+    /// On either side of the key with the largest unwanted event.
+    AroundWaste,
+    InHalves,
     AfterPause,
 }
 
@@ -62,19 +64,21 @@ pub(super) struct Group {
     /// What separate scans would have cost, and the events that nobody wanted.
     saved_bytes: usize,
     wasted_bytes: usize,
+    largest_waste: (usize, Bytes),
+}
+
+fn bounds(span: Span) -> (Bytes, Option<Bytes>) {
+    match span {
+        Span::One(key) => (key.clone(), above_prefix(&key)),
+        Span::Between(start, end) => (start, Some(end)),
+        Span::From(start) => (start, None),
+    }
 }
 
 fn covering(one: Span, other: Span) -> Span {
     if one == other {
         return one;
     }
-    let bounds = |span: Span| -> (Bytes, Option<Bytes>) {
-        match span {
-            Span::One(key) => (key.clone(), above_prefix(&key)),
-            Span::Between(start, end) => (start, Some(end)),
-            Span::From(start) => (start, None),
-        }
-    };
     match (bounds(one), bounds(other)) {
         ((start, Some(end)), (other, Some(other_end))) => Span::Between(start.min(other), end.max(other_end)),
         ((start, _), (other, _)) => Span::From(start.min(other)),
@@ -114,6 +118,7 @@ impl Group {
             unfinished: members.len(),
             saved_bytes: 0,
             wasted_bytes: 0,
+            largest_waste: (0, Bytes::new()),
             members: members.into_iter().map(Some).collect(),
         })
     }
@@ -126,8 +131,8 @@ impl Group {
             if self.unfinished <= self.members.len() / 2 {
                 // The others may need far fewer keys.
                 return ControlFlow::Break(Continue::Together);
-            } else if self.wasted_bytes > self.saved_bytes.saturating_add(WASTE_BYTES_MAX) {
-                return ControlFlow::Break(Continue::Separately);
+            } else if self.is_wasteful() {
+                return ControlFlow::Break(Continue::AroundWaste);
             }
         }
         let mut wasted_bytes = event.bytes();
@@ -143,9 +148,21 @@ impl Group {
                 self.unfinished -= 1;
             }
         }
+        if wasted_bytes > self.largest_waste.0 {
+            self.largest_waste = (wasted_bytes, event.kv.key.clone());
+        }
         self.wasted_bytes = self.wasted_bytes.saturating_add(wasted_bytes);
         self.saved_bytes = self.saved_bytes.saturating_add(self.unfinished * SKIP_BYTES);
         self.stop_if_unused()
+    }
+
+    /// A split adds one scan of the remaining revisions.
+    const fn is_wasteful(&self) -> bool {
+        let split_bytes = (self.last - self.revision).saturating_mul(SKIP_BYTES as u64);
+        self.wasted_bytes
+            .saturating_sub(self.saved_bytes)
+            .saturating_sub(WASTE_BYTES_MAX) as u64
+            > split_bytes
     }
 
     pub(super) fn drop_cancelled(&mut self) -> ControlFlow<Continue> {
@@ -179,7 +196,7 @@ impl Group {
     pub(super) fn fail(&mut self, error: &Error) -> Continue {
         let spared_from = match *error {
             Error::ConnectionLost | Error::Unavailable(_) => return Continue::AfterPause,
-            Error::Corrupt if self.members.len() > 1 => return Continue::Separately,
+            Error::Corrupt if self.members.len() > 1 => return Continue::InHalves,
             Error::Compacted(oldest) if oldest > self.revision => oldest,
             _ => u64::MAX,
         };
@@ -203,10 +220,16 @@ impl Group {
             member.batch.drop_from(member.from);
             member
         });
-        match how {
-            Continue::Separately => rest.filter_map(|member| Self::of(vec![member])).collect(),
-            Continue::Together | Continue::AfterPause => Self::by_position(rest.collect()),
-        }
+        let mut lower: Vec<Member> = rest.collect();
+        lower.sort_by_cached_key(|member| bounds(member.span.clone()));
+        let upper = lower.split_off(match how {
+            Continue::Together | Continue::AfterPause => 0,
+            Continue::AroundWaste => {
+                lower.partition_point(|member| bounds(member.span.clone()).0 <= self.largest_waste.1)
+            }
+            Continue::InHalves => lower.len() / 2,
+        });
+        [lower, upper].into_iter().flat_map(Self::by_position).collect()
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::ops::ControlFlow;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -14,9 +14,10 @@ use super::batch::Batch;
 use super::changes::{Change, Changes};
 use super::feed::RETRY_PAUSE;
 use super::group::{Continue, Group, Member};
+use super::reader::Reader;
 use crate::error::{Error, Result};
 use crate::limits::Account;
-use crate::store::{Lanes, Span, Store};
+use crate::store::{Lanes, Store};
 
 /// Clients resume their watches one by one. A scan starts when none has arrived for this long.
 const QUIET_TIME: Duration = Duration::from_millis(2);
@@ -32,6 +33,8 @@ pub(super) struct History {
     store: Arc<Store>,
     account: Arc<Account>,
     waiting: Mutex<Vec<Member>>,
+    /// One of them has had a batch before, and would fall further behind with each long wait.
+    is_urgent: AtomicBool,
     running: AtomicU32,
 }
 
@@ -47,6 +50,7 @@ impl History {
             store,
             account,
             waiting: Mutex::default(),
+            is_urgent: AtomicBool::new(false),
             running: AtomicU32::new(0),
         })
     }
@@ -56,14 +60,10 @@ impl History {
     }
 
     /// Fills a batch from this revision on. It waits through failovers.
-    pub(super) async fn fill(
-        self: &Arc<Self>,
-        span: Span,
-        previous: bool,
-        from: u64,
-        batch: Batch,
-    ) -> Result<Batch> {
+    pub(super) async fn fill(self: &Arc<Self>, watch: &Reader, from: u64, batch: Batch) -> Result<Batch> {
         let (done, filled) = oneshot::channel();
+        let (span, previous) = (watch.span.clone(), watch.previous);
+        self.is_urgent.fetch_or(from > watch.start, Ordering::Relaxed);
         self.enqueue(Member {
             span,
             previous,
@@ -88,11 +88,13 @@ impl History {
             let before = self.waiting().len();
             sleep(QUIET_TIME).await;
             let more_arrive = self.waiting().len() > before;
-            let reasons = self.running.load(Ordering::Relaxed).min(BUSY_SCANS) + u32::from(more_arrive);
-            if began.elapsed() >= GATHER_TIME * reasons {
+            let running = self.running.load(Ordering::Relaxed).min(BUSY_SCANS);
+            let hurries = running < BUSY_SCANS && self.is_urgent.load(Ordering::Relaxed);
+            if hurries || began.elapsed() >= GATHER_TIME * (running + u32::from(more_arrive)) {
                 break;
             }
         }
+        self.is_urgent.store(false, Ordering::Relaxed);
         self.start(Group::by_position(std::mem::take(&mut *self.waiting())));
     }
 

@@ -14,6 +14,8 @@ pub(super) struct Reader {
     pub(super) account: Arc<Account>,
     pub(super) span: Span,
     pub(super) previous: bool,
+    /// The revision from which the client watches.
+    pub(super) start: u64,
     /// The first revision that entered the ring with regard to this watch.
     pub(super) joined: u64,
 }
@@ -36,11 +38,7 @@ impl Reader {
         loop {
             if !self.read_ring(from, &mut batch)? {
                 batch.count_in(backlog);
-                batch = self
-                    .feed
-                    .history
-                    .fill(self.span.clone(), self.previous, from, batch)
-                    .await?;
+                batch = self.feed.history.fill(self, from, batch).await?;
             }
             let Some(bytes) = batch.lacked_bytes() else {
                 return Ok(batch);

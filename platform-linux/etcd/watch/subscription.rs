@@ -72,6 +72,7 @@ impl Subscription {
                     account: Arc::clone(&self.account),
                     span,
                     previous,
+                    start: from,
                     joined,
                 },
                 serial,
@@ -86,6 +87,7 @@ impl Subscription {
         if let Some(watch) = self.watches.remove(&id) {
             self.feed.remove(&watch.reader.span, watch.serial);
             self.inbox.due().remove(&id);
+            self.inbox.pending().remove(&id);
         }
     }
 
@@ -94,7 +96,7 @@ impl Subscription {
         self.feed.state().through
     }
 
-    /// The watches that may have unread events up to this revision.
+    /// The watches that may have events to read now, up to this revision.
     pub(crate) fn behind(&self, horizon: u64) -> Vec<WatchId> {
         Vec::from_iter(
             self.inbox
@@ -106,26 +108,17 @@ impl Subscription {
     }
 
     pub(crate) fn is_behind(&self, id: WatchId, horizon: u64) -> bool {
-        self.inbox.due().get(&id).is_some_and(|&due| due <= horizon)
+        self.inbox.first_unread(id).is_some_and(|due| due <= horizon)
     }
 
-    /// Returns when a watch is behind the horizon, and does not wait for a background read.
+    /// Whether each watch has read all up to this revision.
+    pub(crate) fn is_level(&self, horizon: u64) -> bool {
+        self.inbox.pending().is_empty() && self.behind(horizon).is_empty()
+    }
+
+    /// Returns when a watch is behind the horizon.
     pub(crate) async fn news(&self) {
-        let is_ready = |id: &WatchId| {
-            self.watches[id]
-                .pending
-                .as_ref()
-                .is_none_or(|batch| !batch.is_empty())
-        };
-        let first_due = || {
-            self.inbox
-                .due()
-                .iter()
-                .filter(|(id, _)| is_ready(id))
-                .map(|(_, &due)| due)
-                .min()
-        };
-        self.horizon_at(first_due).await;
+        self.horizon_at(|| self.inbox.due().values().copied().min()).await;
     }
 
     /// Returns when the horizon has reached a revision of the store. There must be a watch.
@@ -154,6 +147,8 @@ impl Subscription {
             .get_mut(&id)
             .expect("only a watch that exists is behind");
         if watch.pending.as_ref().is_some_and(oneshot::Receiver::is_empty) {
+            // The background read makes it due again.
+            self.inbox.due().remove(&id);
             return Ok(None);
         }
         let from = self.inbox.due()[&id];
@@ -167,17 +162,24 @@ impl Subscription {
         }
         let (mut done, pending) = oneshot::channel();
         watch.pending = Some(pending);
+        self.inbox.due().remove(&id);
+        self.inbox.pending().insert(id, from);
         let (reader, backlog, inbox) = (
             watch.reader.clone(),
             self.backlog.clone(),
             Arc::clone(&self.inbox),
         );
         tokio::spawn(async move {
-            tokio::select! {
-                batch = reader.read(from, horizon, size, &backlog) => drop(done.send(batch)),
-                () = done.closed() => {}
+            let batch = tokio::select! {
+                batch = reader.read(from, horizon, size, &backlog) => batch,
+                () = done.closed() => return,
+            };
+            // All tasks share one thread, so the stream sees these changes together.
+            if done.send(batch).is_ok() {
+                inbox.pending().remove(&id);
+                inbox.due().insert(id, from);
+                inbox.bell.notify_one();
             }
-            inbox.bell.notify_one();
         });
         Ok(None)
     }

@@ -127,12 +127,12 @@ fn each_member_gets_exactly_its_events_although_scans_break_within_a_revision() 
 }
 
 #[test]
-fn quiet_watches_share_one_scan_unless_long_values_lie_between_their_keys() {
+fn quiet_watches_share_one_scan_and_split_only_around_long_values_between_their_keys() {
     let quiet = || watching((0..30).map(|number| (2 * number, 2 + u64::from(number))));
     let (members, _results) = quiet();
     assert_eq!(serve(members, &history(&[7], 300), |_| None), (1, 300));
     let (members, _results) = quiet();
-    assert_eq!(serve(members, &history(&[7], 1 << 20), |_| None), (31, 3));
+    assert_eq!(serve(members, &history(&[7], 1 << 20), |_| None), (3, 3));
 }
 
 #[test]

@@ -154,8 +154,41 @@ async fn watches_that_resume_together_get_their_own_events_before_a_progress() {
         }
     }
     assert_eq!(seen, [revisions; WATCHES]);
-    // How many watches arrive together depends on the machine. The tests of `watch::group` count exactly.
-    assert!(client.metric(SCANS).await > 0);
+}
+
+/// A stalled stream makes its watches arrive at the same moment, however slow the machine is.
+#[tokio::test]
+async fn watches_that_fall_behind_together_share_a_scan() {
+    let bench = store("128M");
+    let front = Front::with_voter(&bench, &[]);
+    let client = front.client().await;
+    let keys = BTreeSet::from_iter((0..100).map(key));
+    let create = |key: &String| json!({ "create_request": { "key": encoded(key) } }).to_string();
+    let mut stalled = client
+        .stream("watch", String::from_iter(keys.iter().map(create)))
+        .await;
+    for _ in &keys {
+        assert_eq!(stalled.next().await["result"]["created"], true);
+    }
+    let mut prompt = client.watch(json!({ "key": encoded("end") })).await;
+    for _ in 0..2 {
+        client.put(&key(0), vec![0; 300_000]).await;
+    }
+    let revision = fill(&client, &keys, 0).await;
+    for _ in 0..3 {
+        client.put("overflows the ring", vec![0; 1 << 20]).await;
+    }
+    client.put("end", "").await;
+    prompt.next().await;
+    let mut served = BTreeSet::<i64>::new();
+    while served.len() < keys.len() {
+        let response = &stalled.next().await["result"];
+        if number(&response["events"][0]["kv"]["mod_revision"]) == revision {
+            assert!(served.insert(number(&response["watch_id"])));
+        }
+    }
+    let scans = client.metric(SCANS).await;
+    assert!((1..10).contains(&scans), "{scans}");
 }
 
 #[tokio::test]
