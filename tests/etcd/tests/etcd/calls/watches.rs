@@ -3,6 +3,7 @@
 use futures_util::future::join_all;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
+use ostrakon_harness::bench::Bench;
 use serde_json::{Value, json};
 
 use super::client::{Client, encoded, number};
@@ -157,7 +158,9 @@ async fn a_new_watch_waits_its_turn_and_a_keep_alive_does_not() {
 
 #[tokio::test]
 async fn a_deletion_that_is_larger_than_the_history_reaches_the_watches_that_are_up_to_date() {
-    let bench = store("32M");
+    let bench = Bench::empty();
+    let format = "format IMAGE --size 32M --quorum-count 1 --store --store-history 4M";
+    bench.expect(0, &Vec::from_iter(format.split(' ')));
     let front = Front::with_voter(&bench, &[]);
     let client = front.client().await;
     for key in 0..20 {
