@@ -29,6 +29,7 @@ mod reader;
 mod recovery;
 mod replay;
 mod reset;
+mod retired;
 mod root_scan;
 mod seat;
 mod seat_steps;

@@ -4,7 +4,6 @@
 use core::ops::Range;
 
 use crate::store::limits::{ONLINE_GROWTHS_MAX, SERVES_LARGE};
-use crate::store::protocol::bytes::{Input, Output};
 
 const RANGES: usize = if SERVES_LARGE { ONLINE_GROWTHS_MAX } else { 0 };
 const UNUSED: [u32; 2] = [0; 2];
@@ -20,7 +19,7 @@ impl Retired {
         self.ranges().count()
     }
 
-    fn ranges(&self) -> impl Iterator<Item = Range<u32>> {
+    pub(in crate::store) fn ranges(&self) -> impl Iterator<Item = Range<u32>> {
         let used = self.0.iter().take_while(|&&range| range != UNUSED);
         used.map(|&[start, end]| start..end)
     }
@@ -42,26 +41,5 @@ impl Retired {
         let (index, lowest) = (self.growths(), self.ranges().last().map_or(1, |last| last.end));
         *self.0.get_mut(index)? = [range.start, range.end];
         (lowest <= range.start && range.start <= range.end).then_some(self)
-    }
-
-    pub(in crate::store) fn encode(&self, out: &mut Output<'_>) {
-        if !SERVES_LARGE {
-            return;
-        }
-        out.u8(self.growths() as u8);
-        for range in self.ranges() {
-            out.u32(range.start).u32(range.end);
-        }
-    }
-
-    pub(in crate::store) fn decode(input: &mut Input<'_>, pages: u32) -> Option<Self> {
-        if !SERVES_LARGE {
-            // Firmware needs the label only to refuse the store.
-            input.0 = &[];
-            return Some(Self::NONE);
-        }
-        (0..input.u8()?).try_fold(Self::NONE, |retired, _| {
-            retired.with(input.u32()?..input.u32().filter(|&end| end <= pages)?)
-        })
     }
 }
