@@ -21,7 +21,7 @@ import (
 
 var (
 	endpoint    = flag.String("endpoint", "", "the server")
-	kind        = flag.String("kind", "", "fill, put, get, update, list, range or watch")
+	kind        = flag.String("kind", "", "fill, count, put, get, update, list, range, watch, resume, old or leased")
 	clients     = flag.Int("clients", 1, "requests at once, or watchers")
 	connections = flag.Int("connections", 1, "connections, which the clients share")
 	prefix      = flag.String("prefix", "/", "the beginning of all keys")
@@ -33,6 +33,13 @@ var (
 const (
 	// As kubectl asks.
 	pageKeys = 500
+	pages    = 20
+	// Below etcd's limit of 128 operations.
+	batchKeys = 100
+	// Changes between an old revision and the present.
+	changes = 60000
+	// Repetitions of a request that needs preparation.
+	rounds = 3
 	// Each put meets watchers that rest.
 	watchPause = 20 * time.Millisecond
 	patience   = 2 * time.Minute
@@ -48,6 +55,11 @@ func check(err error) {
 	if err != nil {
 		log.Fatal(err)
 	}
+}
+
+func must[T any](value T, err error) T {
+	check(err)
+	return value
 }
 
 func expect(what string, found, expected int) {
@@ -101,15 +113,73 @@ func (b bench) updater(client int) func() {
 func (b bench) list(client int) {
 	from, end := *prefix, clientv3.WithRange(clientv3.GetPrefixRangeEnd(*prefix))
 	count, revision := 0, int64(0)
-	for more := true; more; {
+	for number := 0; number < pages; number++ {
 		page := b.read(client, from, end, clientv3.WithLimit(pageKeys), clientv3.WithRev(revision))
 		if revision == 0 {
 			revision = page.Header.Revision
 		}
-		count, more = count+len(page.Kvs), page.More
+		expect("remaining keys", int(page.Count), *keys-count)
+		count += len(page.Kvs)
 		from = key(count)
 	}
-	expect("keys", count, *keys)
+	expect("keys", count, pages*pageKeys)
+}
+
+// fill makes this many puts, and begins again after the last key.
+func (b bench) fill(puts int, options ...clientv3.OpOption) {
+	const writers = 4
+	together(writers, func(writer int) {
+		for first := writer * batchKeys; first < puts; first += writers * batchKeys {
+			var batch []clientv3.Op
+			for number := first; number < first+batchKeys && number < puts; number++ {
+				batch = append(batch, clientv3.OpPut(key(number%*keys), b.value, options...))
+			}
+			must(b.pool[0].Txn(b).Then(batch...).Commit())
+		}
+	})
+}
+
+// advance returns a new revision, of which no server has cached anything.
+func (b bench) advance() int64 {
+	return must(b.pool[0].Put(b, "advance", "")).Header.Revision
+}
+
+// resume returns a request in which each client's watch has to pass many changes of other keys.
+func (b bench) resume() func() {
+	old := b.advance()
+	b.fill(changes)
+	quiet := func(client int) string { return fmt.Sprint("/quiet/", client) }
+	together(*clients, func(client int) { must(b.pool[0].Put(b, quiet(client), "")) })
+	return func() {
+		watching, cancel := context.WithCancel(b)
+		defer cancel()
+		together(*clients, func(client int) {
+			response := <-b.connection(client).Watch(watching, quiet(client), clientv3.WithRev(old))
+			check(response.Err())
+			expect("events", len(response.Events), 1)
+		})
+	}
+}
+
+// leased enables authentication for its own duration.
+func (b bench) leased() {
+	admin := b.pool[0]
+	lease := clientv3.WithLease(must(admin.Grant(b, 3600)).ID)
+	b.fill(*keys, lease)
+	for _, name := range []string{"root", "app"} {
+		must(admin.UserAdd(b, name, name))
+		must(admin.RoleAdd(b, name))
+		must(admin.UserGrantRole(b, name, name))
+	}
+	end, access := clientv3.GetPrefixRangeEnd(*prefix), clientv3.PermissionType(clientv3.PermReadWrite)
+	must(admin.RoleGrantPermission(b, "app", *prefix, end, access))
+	must(admin.AuthEnable(b))
+	logIn := func(name string) *clientv3.Client {
+		return must(clientv3.New(clientv3.Config{Endpoints: []string{*endpoint}, Username: name, Password: name}))
+	}
+	app := logIn("app")
+	each(func(int) { must(app.Put(b, key(rand.Intn(*keys)), b.value, lease)) })
+	must(logIn("root").AuthDisable(b))
 }
 
 // watch returns when the watch exists.
@@ -152,6 +222,22 @@ func repeat(count int, pause time.Duration, request func(client int) func()) {
 		requests += len(own)
 	}
 	finish(requests)
+	report(began, times...)
+}
+
+// prepared times only the requests, and not their preparation.
+func prepared(prepare func() func()) {
+	began, times := time.Now(), make([]time.Duration, rounds)
+	for round := range times {
+		request := prepare()
+		sent := time.Now()
+		request()
+		times[round] = time.Since(sent)
+	}
+	report(began, times)
+}
+
+func report(began time.Time, times ...[]time.Duration) {
 	out := bufio.NewWriter(os.Stdout)
 	fmt.Fprintln(out, time.Since(began).Microseconds())
 	for _, own := range times {
@@ -169,17 +255,28 @@ func each(request func(client int)) {
 func (b bench) run() {
 	switch *kind {
 	case "fill":
-		together(*clients, func(client int) {
-			for number := client; number < *keys; number += *clients {
-				b.put(client, number)
-			}
+		b.fill(*keys)
+	case "count":
+		expect("keys", int(b.read(0, *prefix, clientv3.WithPrefix(), clientv3.WithCountOnly()).Count), *keys)
+	case "resume":
+		prepared(b.resume)
+	case "old":
+		prepared(func() func() {
+			old := clientv3.WithRev(b.advance())
+			b.fill(changes)
+			return func() { expect("keys", len(b.read(0, *prefix, clientv3.WithPrefix(), old).Kvs), *keys) }
 		})
+	case "leased":
+		b.leased()
 	case "put":
 		each(func(client int) { b.put(client, rand.Intn(*keys)) })
 	case "get":
 		each(func(client int) { expect("keys", len(b.read(client, key(rand.Intn(*keys))).Kvs), 1) })
 	case "list":
-		each(b.list)
+		prepared(func() func() {
+			b.advance()
+			return func() { b.list(0) }
+		})
 	case "range":
 		each(func(client int) { expect("keys", len(b.read(client, *prefix, clientv3.WithPrefix()).Kvs), *keys) })
 	case "update":

@@ -27,38 +27,45 @@ pub(crate) struct Times {
 }
 
 pub(super) fn run(bench: &mut Bench) -> Result<()> {
-    let mut rows = Vec::new();
-    let rounds = if bench.quick { 1 } else { 7 };
+    // sanlock only waits, for over a minute, so it runs beside the others.
+    let sanlock = (!bench.quick).then(|| {
+        let started: Result<Sanlock> = Sanlock::start(bench, 1);
+        std::thread::spawn(|| started.and_then(Sanlock::fail_over))
+    });
+    let mut rows: Vec<Vec<String>> = Vec::new();
+    let measured: Result<()> = ostrakon_and_etcd(bench, &mut rows);
+    let label: &str = "sanlock, I/O timeout 1 s";
+    let times = sanlock.map(|thread| thread.join().expect("no measurement panics"));
+    if let Some(times) = times.and_then(|times| bench.report.optional(label, times)) {
+        row(&mut rows, label, &times, None);
+    }
+    let head = [
+        "",
+        "killed, ms",
+        "sequential disk operations",
+        "frozen, ms",
+        "clean stop, ms",
+        "join, ms",
+    ];
+    bench.report.table("Failover with a fence", TEXT, &head, &rows);
+    measured
+}
+
+fn ostrakon_and_etcd(bench: &mut Bench, rows: &mut Vec<Vec<String>>) -> Result<()> {
+    let rounds: usize = bench.rounds();
     let builds = [
         Some(("ostrakon", bench.binary.clone())),
         bench.before.clone().map(|binary| ("before", binary)),
     ];
     for (build, binary) in builds.into_iter().flatten() {
-        ostrakon(bench, &mut rows, build, &binary, rounds)?;
+        ostrakon(bench, rows, build, &binary, rounds)?;
     }
-    for (label, tight) in [("etcd", false), ("etcd, tight", true)] {
+    for (label, tight) in [("etcd", false), ("etcd, tuned", true)] {
         let times = Etcd::start(bench, tight).and_then(|mut etcd| etcd.fail_overs(rounds));
         if let Some(times) = bench.report.optional(label, times) {
-            row(&mut rows, label, &times, None);
+            row(rows, label, &times, None);
         }
     }
-    for (label, io_timeout) in [("sanlock, 1 s", 1), ("sanlock, 10 s", 10)] {
-        if !bench.quick {
-            let times = Sanlock::start(bench, io_timeout).and_then(Sanlock::fail_over);
-            if let Some(times) = bench.report.optional(label, times) {
-                row(&mut rows, label, &times, None);
-            }
-        }
-    }
-    let head = [
-        "",
-        "killed, ms",
-        "disk operations in sequence",
-        "frozen, ms",
-        "clean, ms",
-        "join, ms",
-    ];
-    bench.report.table("Fail-over", TEXT, &head, &rows);
     Ok(())
 }
 
@@ -76,7 +83,7 @@ fn ostrakon(
     let fast = median(&times.killed);
     let times = fail_overs(bench, binary, &switch()?, &[], rounds)?;
     row(rows, &format!("{build}, switch"), &times, None);
-    for (delay, rounds) in [(1, rounds), (10, rounds.min(3)), (40, 1)] {
+    for (delay, rounds) in [(1, rounds), (10, rounds)] {
         let times = fail_overs(
             bench,
             binary,
@@ -90,13 +97,8 @@ fn ostrakon(
         let operations = (median(&times.killed) - fast) / f64::from(delay);
         row(rows, &label, &times, Some(operations).filter(|_| delay > 1));
     }
-    for (label, arguments) in [
-        ("lease", &[][..]),
-        ("lease, I/O time-out 1 s", &["--io-timeout-ms", "1000"]),
-    ] {
-        let times = fail_overs(bench, binary, lease, arguments, rounds.min(3))?;
-        row(rows, &format!("{build}, {label}"), &times, None);
-    }
+    let times = fail_overs(bench, binary, lease, &[], 1)?;
+    row(rows, &format!("{build}, lease"), &times, None);
     Ok(())
 }
 

@@ -1,225 +1,199 @@
-//! The etcd front beside etcd with one member and with three, through etcd's own client.
+//! The etcd gateway beside etcd, through etcd's own client.
 
-pub(super) mod copies;
+mod chart;
+mod figure;
 mod go;
+mod loads;
 mod pauses;
 pub(crate) mod resync;
 mod system;
 pub(super) mod tuned;
 
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use ostrakon_harness::cargo::build;
 use ostrakon_harness::failure::Result;
 use ostrakon_harness::fronts::Fault;
 
 use crate::Bench;
-use crate::peers::{Etcd, etcd_version};
-use crate::report::number;
+use crate::peers::{Etcd, EtcdOptions, etcd_version};
+use crate::report::{CHART, number};
 use crate::store::percentiles;
-use go::{Client, Keys, Kind, Load};
-use system::{System, Volume};
+use figure::{Column, Figure, rows};
+use go::{Client, Load, Times};
+use loads::{IMPORTED, LARGE_READS, PUTS, READ, SLOW_DISK, SMALL_REQUESTS};
+use system::{Setup, System};
 
-const TEXT: &str = "\
-Through etcd's Go client, beside etcd VERSION. The front has two hosts. Values have 256 bytes, and gets
-are linearizable. An *update* is the transaction of Kubernetes, with 4 kB, under a watch. Processor time
-is that of all servers, and memory that of all processes of the client's host. The rows of a killed or
-frozen leader have our own client.";
-
-const HEAD: [&str; 6] = [
-    "",
-    "with a fence",
-    "without a fence",
-    "the same, at the standby",
-    "etcd, one member",
-    "etcd, three members",
-];
-
-const fn keys(prefix: &'static str, count: usize, value_bytes: usize) -> Keys {
-    Keys {
-        prefix,
-        count,
-        value_bytes,
-    }
-}
-
-const fn load(kind: Kind, clients: usize, connections: usize, keys: Keys) -> Load {
-    Load {
-        kind,
-        clients,
-        connections,
-        keys,
-    }
-}
-
-const WRITTEN: Keys = keys("/written/", 100_000, 256);
-const READ: Keys = keys("/read/", 10_000, 256);
-const ONE: Keys = Keys { count: 1, ..READ };
-const UPDATED: Keys = keys("/updated/", 1_920, 4_000);
-const LISTED: Keys = keys("/listed/", 10_000, 1_000);
-const LONG: Keys = keys("/long/", 10_000, 4_000);
-const WATCHED: Keys = keys("/watched/", 1, 256);
-
-/// The loads that count as requests a second.
-const RATES: [(&str, Load); 7] = [
-    ("puts, 1 client", load(Kind::Put, 1, 1, WRITTEN)),
-    ("puts, 64 clients", load(Kind::Put, 64, 8, WRITTEN)),
-    ("puts, 256 clients", load(Kind::Put, 256, 32, WRITTEN)),
-    ("gets, 1 client", load(Kind::Get, 1, 1, ONE)),
-    ("gets of one key, 256 clients", load(Kind::Get, 256, 32, ONE)),
-    ("gets of 10,000 keys, 256 clients", load(Kind::Get, 256, 32, READ)),
-    ("updates, 64 clients", load(Kind::Update, 64, 1, UPDATED)),
-];
-
-/// The loads that count as the time of one request.
-const WAITS: [(&str, Load); 3] = [
-    (
-        "list of 10,000 objects of 1 kB, in pages",
-        load(Kind::List, 1, 1, LISTED),
-    ),
-    ("range of 40 MB", load(Kind::Range, 1, 1, LONG)),
-    (
-        "put until the last of 512 watchers",
-        load(Kind::Watch, 512, 512, WATCHED),
-    ),
-];
-
+const DISK_DELAY: Duration = Duration::from_millis(1);
 const MEMORY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The host whose port the clients use.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Entrance {
-    Leader,
-    Standby,
+/// One setup's column in each table.
+#[derive(Default)]
+struct Results {
+    small: Column,
+    large: Column,
+    slow_disk: Column,
+    memory: Column,
+    failover: Column,
 }
 
-/// The name of each row, and its value for one system.
-type Column = Vec<(String, String)>;
+/// A title, the text above the table, and where its columns are.
+type Table = (&'static str, &'static str, fn(&Results) -> &Column);
+
+const TABLES: [Table; 5] = [
+    (
+        "Small requests",
+        "Requests per second, with the p99 latency in ms. Values have 256 bytes, and gets are linearizable.\n\
+         An *update* is Kubernetes' transaction: 4 kB, under a watch.",
+        |results| &results.small,
+    ),
+    (
+        "Small requests on a slower disk",
+        "The same, with 1 ms of added disk latency.",
+        |results| &results.slow_disk,
+    ),
+    ("Large requests", "Latency in ms.", |results| &results.large),
+    (
+        "Memory",
+        "Peak resident memory of the leader's host, in MiB.",
+        |results| &results.memory,
+    ),
+    (
+        "Failover for etcd clients",
+        "The longest time between two acknowledged puts at a surviving host, in ms.",
+        |results| &results.failover,
+    ),
+];
 
 pub(super) fn run(bench: &mut Bench) -> Result<()> {
-    if bench.program.is_none() {
-        build("ostrakon-etcd", !cfg!(debug_assertions))?;
-    }
-    let client = Client::build()?;
+    let client: Client = Client::build()?;
+    let folder = bench.sandbox("snapshot")?;
+    let snapshot: PathBuf = folder.folder().join("snapshot.db");
+    let saved: Result<()> = Etcd::start_with(bench, EtcdOptions::members(1)).and_then(|etcd| {
+        client.fill(etcd.addrs[0], IMPORTED)?;
+        etcd.save(&snapshot)
+    });
+    let snapshot: Option<&Path> = bench.report.optional("import", saved).map(|()| &*snapshot);
     // A failure must not lose the rows that were measured before it.
-    let mut columns: [Column; HEAD.len() - 1] = Default::default();
-    let ours = [
-        (Volume::Fenced, Entrance::Leader),
-        (Volume::Unfenced, Entrance::Leader),
-        (Volume::Unfenced, Entrance::Standby),
-    ];
-    let ours = ours
-        .into_iter()
-        .zip(&mut columns)
-        .try_for_each(|((volume, entrance), column)| {
-            measure(bench, &client, (System::fronts(bench, volume)?, entrance), column)
-        });
-    for (members, index) in [(1, 3), (3, 4)] {
-        let measured = Etcd::start_members(bench, members, false).and_then(|etcd| {
-            measure(
-                bench,
-                &client,
-                (System::Etcd(etcd), Entrance::Leader),
-                &mut columns[index],
-            )
-        });
-        bench.report.optional(HEAD[1 + index], measured);
-    }
-    let text = TEXT.replace("VERSION", &etcd_version());
-    bench
-        .report
-        .table("The etcd front", &text, &HEAD, &rows(&columns));
-    ours
-}
-
-fn rows(columns: &[Column]) -> Vec<Vec<String>> {
-    // All columns have their rows in the same order, but some end early.
-    let longest = columns.iter().max_by_key(|column| column.len());
-    let row = |(index, (name, _)): (usize, &(String, String))| {
-        let values = columns
-            .iter()
-            .map(|column| column.get(index).map(|(_, value)| value.clone()));
-        Vec::from_iter(
-            [name.clone()]
-                .into_iter()
-                .chain(values.map(Option::unwrap_or_default)),
-        )
-    };
-    Vec::from_iter(longest.into_iter().flatten().enumerate().map(row))
+    let mut outcome: Result<()> = Ok(());
+    let all: [Results; Setup::ALL.len()] = Setup::ALL.map(|setup| {
+        eprintln!("{}", setup.name());
+        let mut results = Results::default();
+        match (setup, measure(bench, &client, setup, snapshot, &mut results)) {
+            (_, Ok(())) => {}
+            (Setup::OneDisk | Setup::Replicas, failed) => outcome = failed,
+            (_, Err(failure)) => bench.report.missing(setup.name(), &failure),
+        }
+        results
+    });
+    let text: String = format!(
+        "Two ostrakon hosts without a fence, and etcd {} with its default settings. All servers and\n\
+         clients share the machine and its disk.\n\n![Speed relative to one etcd member]({CHART})",
+        etcd_version()
+    );
+    bench.report.section("Compared with etcd", &text);
+    let head: Vec<&str> = [""].into_iter().chain(Setup::ALL.map(Setup::name)).collect();
+    let tables = TABLES.map(|(title, text, column)| {
+        let columns = all.each_ref().map(column);
+        bench.report.table(title, text, &head, &rows(&columns));
+        (title, columns)
+    });
+    bench.report.chart = Some(chart::draw(&tables));
+    outcome
 }
 
 fn measure(
     bench: &Bench,
     client: &Client,
-    (mut system, entrance): (System, Entrance),
-    column: &mut Column,
+    setup: Setup,
+    snapshot: Option<&Path>,
+    results: &mut Results,
 ) -> Result<()> {
-    let time = Duration::from_millis(if bench.quick { 500 } else { 3000 });
-    let host = (system.leader()? + usize::from(entrance == Entrance::Standby)) % system.hosts();
-    let addr = system.addr(host);
-    client.fill(addr, READ)?;
-    let mut memory_mib: f64 = 0.0;
-    for (name, load) in RATES {
-        let mut run = Run::of(&system, host, || client.run(addr, load, time))?;
-        let (count, each) = (run.times.each.len() as f64, &mut run.times.each);
-        let costs = [
-            percentiles(each, &[99]),
-            number(run.cpu.as_secs_f64() * 1e6 / count),
-        ];
-        column.push((
-            format!("{name}: a second"),
-            number(count / run.times.whole.as_secs_f64()),
-        ));
-        column.push(("p99, ms / processor time, µs".to_owned(), costs.join(" / ")));
-        memory_mib = memory_mib.max(run.memory_mib);
+    let mut system: System = System::start(bench, setup, Duration::ZERO)?;
+    let mut meter: Meter<'_> = Meter::at_leader(bench, client, &system)?;
+    results.small = meter.rates(&SMALL_REQUESTS)?;
+    results.memory.push(meter.peak("during the small requests"));
+    for (name, load) in LARGE_READS {
+        client.fill(system.addr(meter.host), load.keys)?;
+        results.large.push(Figure::latency(name, &meter.run(load)?.each));
     }
-    column.push(("most memory in these rows, MiB".to_owned(), number(memory_mib)));
-    for (name, load) in WAITS {
-        client.fill(addr, load.keys)?;
-        let mut run = Run::of(&system, host, || client.run(addr, load, time))?;
-        column.push((
-            format!("{name}: median, ms"),
-            percentiles(&mut run.times.each, &[50]),
-        ));
-        memory_mib = memory_mib.max(run.memory_mib);
-    }
-    column.push(("most memory in all rows, MiB".to_owned(), number(memory_mib)));
-    // These clients are always at a standby.
-    if system.hosts() > 1 && entrance == Entrance::Leader {
+    results
+        .memory
+        .push(meter.peak("during all requests, without the import"));
+    if system.hosts() > 1 {
+        meter.host = (meter.host + 1) % system.hosts();
+        results
+            .small
+            .extend(meter.rates(&[("puts, 64 clients at a follower", PUTS)])?);
         for fault in [Fault::Kill, Fault::Freeze] {
-            column.extend(pauses::measure(
-                &mut system,
-                fault,
-                if bench.quick { 1 } else { 5 },
-            )?);
+            results
+                .failover
+                .extend(pauses::measure(&mut system, fault, bench.rounds())?);
         }
+    }
+    drop(system);
+    results.slow_disk =
+        Meter::at_leader(bench, client, &System::start(bench, setup, DISK_DELAY)?)?.rates(&SLOW_DISK)?;
+    // Each member of etcd restores by itself, so three take as long as one.
+    if let Some(snapshot) = snapshot.filter(|_| setup != Setup::ThreeMembers) {
+        let mut empty: System = System::start(bench, setup, Duration::ZERO)?;
+        let time: Duration = empty.import(snapshot)?;
+        client.expect_count(empty.addr(0), IMPORTED)?;
+        results
+            .large
+            .push(Figure::latency("import of a snapshot with 500,000 keys", &[time]));
     }
     Ok(())
 }
 
-/// A load, with the processor time of all servers and the most memory of one host.
-struct Run {
-    times: go::Times,
-    cpu: Duration,
-    memory_mib: f64,
+/// Runs loads at one host, and samples its memory meanwhile.
+struct Meter<'a> {
+    client: &'a Client,
+    system: &'a System,
+    host: usize,
+    time: Duration,
+    peak_mib: f64,
 }
 
-impl Run {
-    fn of(system: &System, host: usize, load: impl FnOnce() -> Result<go::Times> + Send) -> Result<Self> {
-        let cpu = || -> Duration { (0..system.hosts()).map(|host| system.usage(host).0).sum() };
-        let (cpu_before, mut memory_mib) = (cpu(), 0.0_f64);
-        let times = std::thread::scope(|scope| {
-            let load = scope.spawn(load);
-            while !load.is_finished() {
-                memory_mib = memory_mib.max(system.usage(host).1);
+impl<'a> Meter<'a> {
+    fn at_leader(bench: &Bench, client: &'a Client, system: &'a System) -> Result<Self> {
+        let host: usize = system.leader()?;
+        client.fill(system.addr(host), READ)?;
+        Ok(Self {
+            client,
+            system,
+            host,
+            time: Duration::from_millis(if bench.quick { 200 } else { 2000 }),
+            peak_mib: 0.0,
+        })
+    }
+
+    fn run(&mut self, load: Load) -> Result<Times> {
+        let (client, addr, time) = (self.client, self.system.addr(self.host), self.time);
+        std::thread::scope(|scope| {
+            let running = scope.spawn(move || client.run(addr, load, time));
+            while !running.is_finished() {
+                self.peak_mib = self.peak_mib.max(self.system.memory_mib(self.host));
                 std::thread::sleep(MEMORY_INTERVAL);
             }
-            load.join().expect("no load panics")
-        })?;
-        Ok(Self {
-            times,
-            cpu: cpu().saturating_sub(cpu_before),
-            memory_mib,
+            running.join().expect("no load panics")
         })
+    }
+
+    fn rates(&mut self, loads: &[(&str, Load)]) -> Result<Column> {
+        let rate = |&(name, load): &(&str, Load)| {
+            let Times { whole, mut each } = self.run(load)?;
+            let rate: f64 = each.len() as f64 / whole.as_secs_f64();
+            let text: String = format!("{} ({})", number(rate), percentiles(&mut each, &[99]));
+            Ok(Figure {
+                speed: Some(rate),
+                ..Figure::plain(name, text)
+            })
+        };
+        loads.iter().map(rate).collect()
+    }
+
+    fn peak(&self, name: &str) -> Figure {
+        Figure::plain(name, number(self.peak_mib))
     }
 }

@@ -11,7 +11,7 @@ use ostrakon_harness::processes::children;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::Bench;
-use crate::peers::{Etcd, Sanlock, start, until};
+use crate::peers::{Etcd, start, until};
 use crate::report::number;
 
 const TEXT: &str = "\
@@ -25,8 +25,7 @@ pub(super) fn run(bench: &mut Bench) -> Result<()> {
             ostrakon as fn(&Bench, &str) -> Result<(Duration, usize)>,
         ),
         ("ostrakon run, lease", ostrakon),
-        ("etcdctl lock, time to live 10 s", etcd),
-        ("sanlock, I/O time-out 1 s, without its watchdog", sanlock),
+        ("etcdctl lock, TTL 10 s", etcd),
     ] {
         let result = measure(bench, label);
         if let Some((took, lines)) = bench.report.optional(label, result) {
@@ -156,11 +155,4 @@ fn etcd(bench: &Bench, _: &str) -> Result<(Duration, usize)> {
         command.env("ETCDCTL_API", "3");
         Ok(command)
     })
-}
-
-fn sanlock(bench: &Bench, _: &str) -> Result<(Duration, usize)> {
-    let mut sanlock = Sanlock::start(bench, 1)?;
-    let (script, file) = (writer(&sanlock.cluster, 0)?, file(&sanlock.cluster, 0));
-    let holder = sanlock.hold(&["/bin/sh", &script], &file)?;
-    freeze(&sanlock.cluster, &[sanlock.daemons[0], holder], || sanlock.take())
 }

@@ -12,7 +12,7 @@ use crate::report::number;
 use crate::{Bench, server};
 
 const TEXT: &str = "\
-The cost of one host while nothing happens.";
+The cost of one host with a fence. The leader's row counts all operations on the shared disk.";
 
 /// A new disk in the folder of a cluster.
 fn disk(cluster: &Cluster, mebibytes: usize) -> Result<LoopDevice> {
@@ -105,16 +105,8 @@ pub(super) fn run(bench: &mut Bench) -> Result<()> {
     cluster.wait_connected(&all, Mark::START)?;
     let (leader, _) = server(&cluster)?;
     let voters = all[1..].iter().copied().filter(|&id| id != leader).collect();
-    let mut sanlocks = Vec::new();
-    for (label, io_timeout) in [("sanlock, 1 s", 1), ("sanlock, 10 s", 10)] {
-        let started = sanlock(bench, io_timeout);
-        sanlocks.extend(
-            bench
-                .report
-                .optional(label, started)
-                .map(|started| (label, started)),
-        );
-    }
+    let sanlock = sanlock(bench, 1);
+    let sanlock = bench.report.optional("sanlock", sanlock);
     let etcd = Etcd::start(bench, false);
     let etcd = bench.report.optional("etcd", etcd);
     let kind = |label, cluster, hosts, device| Kind {
@@ -124,12 +116,17 @@ pub(super) fn run(bench: &mut Bench) -> Result<()> {
         device,
     };
     let mut kinds = vec![
-        kind("server", &cluster, vec![leader], Some(&device)),
+        kind("leader", &cluster, vec![leader], Some(&device)),
         kind("voter", &cluster, voters, None),
         kind("plain client", &cluster, vec![client], None),
     ];
-    for (label, (peer, device)) in &sanlocks {
-        kinds.push(kind(label, &peer.cluster, peer.daemons.clone(), Some(device)));
+    if let Some((peer, device)) = &sanlock {
+        kinds.push(kind(
+            "sanlock, I/O timeout 1 s",
+            &peer.cluster,
+            peer.daemons.clone(),
+            Some(device),
+        ));
     }
     if let Some(etcd) = &etcd {
         kinds.push(kind("etcd, member", &etcd.cluster, etcd.members.clone(), None));
@@ -137,7 +134,7 @@ pub(super) fn run(bench: &mut Bench) -> Result<()> {
     // Lets the work that follows an election or a join end.
     std::thread::sleep(Duration::from_secs(5));
     let before: Vec<_> = kinds.iter().map(Kind::look).collect();
-    let seconds = if bench.quick { 10.0 } else { 60.0 };
+    let seconds = if bench.quick { 5.0 } else { 20.0 };
     std::thread::sleep(Duration::from_secs_f64(seconds));
     let mut rows = Vec::new();
     for (kind, before) in kinds.iter().zip(before) {
@@ -159,7 +156,7 @@ pub(super) fn run(bench: &mut Bench) -> Result<()> {
             kind.device.map_or(String::new(), |_| number(operations)),
             number(mean(&|before, after| (after.storage - before.storage) as f64) / seconds / 1e3),
             format!(
-                "{:.3}",
+                "{:.2}",
                 mean(&|before, after| (after.cpu - before.cpu).as_secs_f64()) / seconds * 100.0
             ),
             number(memory),
@@ -169,7 +166,7 @@ pub(super) fn run(bench: &mut Bench) -> Result<()> {
         "one host",
         "I/O operations/s",
         "kB/s of storage",
-        "% of a processor",
+        "CPU, %",
         "resident, MiB",
     ];
     bench.report.table("Idle hosts", TEXT, &head, &rows);

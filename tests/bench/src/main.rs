@@ -16,39 +16,43 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
 use clap::Parser;
-use ostrakon_harness::cargo::{build, target_folder, workspace};
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
+use ostrakon_harness::cargo::{build_with_front, target_folder, workspace};
 use ostrakon_harness::cluster::{Cluster, Fence, MountId, Options};
 use ostrakon_harness::failure::{During, Result, ensure, exit};
 use ostrakon_harness::processes::output;
-use report::Report;
+use report::{CHART, Report};
 
 /// A part: its name, and what measures it.
 type Part = (&'static str, fn(&mut Bench) -> Result<()>);
 
-const PARTS: [Part; 12] = [
-    ("failover", failover::run),
-    ("frozen", frozen::run),
-    ("idle", idle::run),
-    ("scale", scale::run),
-    ("service", service::run),
-    ("store", store::run),
-    ("kills", store::kills::run),
+const PARTS: [Part; 11] = [
     ("etcd", front::run),
     ("tuned", front::tuned::run),
-    ("copies", front::copies::run),
     ("sweep", front::resync::run),
+    ("failover", failover::run),
+    ("frozen", frozen::run),
+    ("service", service::run),
+    ("idle", idle::run),
+    ("scale", scale::run),
+    ("store", store::run),
+    ("kills", store::kills::run),
     ("one-writer", service::overlap),
 ];
 
+/// So many parts make the page. The others are for developers, and run only on request.
+const PAGE_PARTS: usize = 8;
+
 /// Measures ostrakon on this machine and on the disk of the target folder.
 ///
-/// Also measures redb, and the newest etcd in PATH, SQLite, sanlock and keepalived where they are
-/// installed. Writes tables, and the reason for everything that could not be measured. A whole run
-/// takes over half an hour and writes docs/benchmarks.md. A run with --quick, --only or --before
-/// writes target/bench.md.
+/// Also measures the newest etcd in PATH, sanlock and keepalived where they are installed. Writes
+/// tables, and the reason for everything that could not be measured. A whole run takes a quarter of
+/// an hour, and writes docs/benchmarks.md and its chart. A run with --quick, --only or --before writes
+/// target/bench.md. The parts store (the native API beside redb and SQLite), kills and one-writer
+/// run only with --only.
 ///
-/// A whole run needs root (for loop devices), 30,000 open files, and on Debian:
-/// apt-get install etcd-server etcd-client sqlite3 sanlock postgresql-15 keepalived golang-go golang-etcd-server-dev
+/// A whole run needs root (for loop devices), 20,000 open files, and on Debian:
+/// apt-get install etcd-server etcd-client strace sanlock postgresql-15 keepalived golang-go golang-etcd-server-dev
 #[derive(Parser)]
 #[command(bin_name = "cargo xtask bench")]
 struct Bench {
@@ -56,7 +60,7 @@ struct Bench {
     #[arg(long)]
     quick: bool,
     /// Measure only these parts
-    #[arg(long, value_name = "PART", num_args = 1.., value_parser = PARTS.map(|(name, _)| name))]
+    #[arg(long, value_name = "PART", num_args = 1.., value_parser = part_names())]
     only: Vec<String>,
     /// Also measure the fail-over of an earlier build. The file must have the name ostrakon
     #[arg(long, value_name = "BINARY")]
@@ -64,7 +68,7 @@ struct Bench {
     /// Number of fail-overs in the parts one-writer and kills [default: 1000, or 20 with --quick]
     #[arg(long, value_name = "N")]
     fail_overs: Option<usize>,
-    /// Minutes of load in the parts store and tuned [default: 1, or 3 s with --quick]
+    /// Minutes of load in the parts store and tuned [default: 60 and 20 s, or 3 s with --quick]
     #[arg(long, value_name = "N")]
     soak_minutes: Option<u64>,
     /// Measure this build, and do not build the program. The file must have the name ostrakon
@@ -77,6 +81,18 @@ struct Bench {
     report: Report,
 }
 
+fn part_names() -> impl TypedValueParser<Value = String> {
+    // The replicas are a column of the part etcd.
+    let former = PossibleValue::new("copies").hide(true);
+    PossibleValuesParser::new(
+        PARTS
+            .iter()
+            .map(|(name, _)| PossibleValue::new(name))
+            .chain([former]),
+    )
+    .map(|name: String| name.replace("copies", "etcd"))
+}
+
 fn main() -> ExitCode {
     exit(run(Bench::parse()))
 }
@@ -84,7 +100,7 @@ fn main() -> ExitCode {
 fn run(mut bench: Bench) -> Result<()> {
     bench.binary = match &bench.program {
         Some(program) => std::path::absolute(program).during(program.display())?,
-        None => build("ostrakon", !cfg!(debug_assertions))?,
+        None => build_with_front(!cfg!(debug_assertions))?,
     };
     let only = bench.only.clone();
     let file = match bench.quick || !only.is_empty() || bench.before.is_some() {
@@ -95,7 +111,12 @@ fn run(mut bench: Bench) -> Result<()> {
     let options = String::from_iter(std::env::args().skip(1).map(|option| format!(" {option}")));
     let origin = format!("{}, by `cargo xtask bench{options}`", version.trim());
     let mut failed = Vec::new();
-    for (name, part) in PARTS
+    let parts: &[Part] = if only.is_empty() {
+        &PARTS[..PAGE_PARTS]
+    } else {
+        &PARTS
+    };
+    for (name, part) in parts
         .iter()
         .filter(|(name, _)| only.is_empty() || only.iter().any(|part| part == name))
     {
@@ -108,11 +129,19 @@ fn run(mut bench: Bench) -> Result<()> {
     let old = std::fs::read_to_string(&file).unwrap_or_default();
     std::fs::write(&file, bench.report.document(&origin, &old))
         .during(format!("writing {}", file.display()))?;
+    if let Some(chart) = &bench.report.chart {
+        std::fs::write(file.with_file_name(CHART), chart).during("writing the chart")?;
+    }
     println!("{}", file.display());
     ensure(failed.is_empty(), || format!("failed: {}", failed.join(", ")))
 }
 
 impl Bench {
+    /// How often each fault is repeated.
+    const fn rounds(&self) -> usize {
+        if self.quick { 1 } else { 3 }
+    }
+
     fn fail_overs(&self) -> usize {
         self.fail_overs.unwrap_or(if self.quick { 20 } else { 1000 })
     }

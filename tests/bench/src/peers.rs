@@ -61,33 +61,85 @@ pub(crate) fn etcd_version() -> String {
     Vec::from_iter(numbers.map(u32::to_string)).join(".")
 }
 
+/// A program of the newest etcd's release.
+fn etcd_program(name: &str) -> PathBuf {
+    NEWEST_ETCD
+        .as_ref()
+        .map_or_else(|| name.into(), |(_, path)| path.with_file_name(name))
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct EtcdOptions {
+    pub(crate) members: u16,
+    pub(crate) tight: bool,
+    /// Added to each sync. etcd reads from memory, and its other writes do not wait for the disk.
+    pub(crate) disk_delay: Duration,
+}
+
+impl EtcdOptions {
+    pub(crate) const fn members(members: u16) -> Self {
+        Self {
+            members,
+            tight: false,
+            disk_delay: Duration::ZERO,
+        }
+    }
+
+    fn command(self) -> Command {
+        if self.disk_delay.is_zero() {
+            return Command::new(etcd_program("etcd"));
+        }
+        let mut strace = Command::new("strace");
+        // strace stops a new thread at every call until its first traced one. In Go, that is sigaltstack.
+        strace.args([
+            "-D",
+            "-f",
+            "--seccomp-bpf",
+            "-o/dev/null",
+            "--trace=fsync,fdatasync,sigaltstack",
+        ]);
+        strace.arg(format!(
+            "--inject=fsync,fdatasync:delay_exit={}",
+            self.disk_delay.as_micros()
+        ));
+        strace.arg(etcd_program("etcd"));
+        strace
+    }
+}
+
 /// Members of etcd on loopback addresses.
 pub(crate) struct Etcd {
     pub(crate) cluster: Cluster,
     pub(crate) members: Vec<MountId>,
     pub(crate) addrs: Vec<SocketAddr>,
-    tight: bool,
+    options: EtcdOptions,
 }
 
 impl Etcd {
     /// Starts three members, and waits until they accept a write. The tight times are the shortest
     /// that etcd accepts: a heartbeat of 10 ms and an election time of 100 ms.
     pub(crate) fn start(bench: &Bench, tight: bool) -> Result<Self> {
-        Self::start_members(bench, 3, tight)
+        Self::start_with(
+            bench,
+            EtcdOptions {
+                tight,
+                ..EtcdOptions::members(3)
+            },
+        )
     }
 
-    pub(crate) fn start_members(bench: &Bench, members: u16, tight: bool) -> Result<Self> {
+    pub(crate) fn start_with(bench: &Bench, options: EtcdOptions) -> Result<Self> {
         let cluster = bench.sandbox("etcd")?;
-        let addrs = (0..members)
+        let addrs = (0..options.members)
             .map(|number| SocketAddr::new(cluster.ip(), 2379 + 10 * number))
             .collect();
         let mut etcd = Self {
             cluster,
             members: Vec::new(),
             addrs,
-            tight,
+            options,
         };
-        for number in 0..members.into() {
+        for number in 0..options.members.into() {
             let member = etcd.launch(number)?;
             etcd.members.push(member);
         }
@@ -106,7 +158,7 @@ impl Etcd {
             .map(|(number, addr)| format!("m{number}={}", peer(addr)))
             .collect();
         let (own, client) = (peer(&self.addrs[number]), self.endpoint(number));
-        let mut command = Command::new(NEWEST_ETCD.as_ref().map_or(Path::new("etcd"), |(_, path)| path));
+        let mut command = self.options.command();
         command
             .args([
                 "--name",
@@ -124,7 +176,7 @@ impl Etcd {
             ])
             .args(["--listen-peer-urls", &own, "--initial-advertise-peer-urls", &own])
             .args(["--initial-cluster", &members.join(",")]);
-        if self.tight {
+        if self.options.tight {
             command.args(["--heartbeat-interval", "10", "--election-timeout", "100"]);
         }
         start(&mut self.cluster, &format!("etcd{number}"), command)
@@ -158,6 +210,34 @@ impl Etcd {
         let read = || post(self.addrs[number], "/v3/kv/range", r#"{"key":"YmVuY2g="}"#);
         until("a member to return", read)?;
         Ok(started.elapsed())
+    }
+
+    pub(crate) fn save(&self, snapshot: &Path) -> Result<()> {
+        let mut command = Command::new(etcd_program("etcdctl"));
+        output(
+            command
+                .args(["--endpoints", &self.endpoint(0), "snapshot", "save"])
+                .arg(snapshot),
+        )
+        .map(drop)
+    }
+
+    /// Replaces the data of the only member. Returns the time of the restore and of the start.
+    pub(crate) fn restore(&mut self, snapshot: &Path) -> Result<Duration> {
+        let data: PathBuf = self.cluster.folder().join("m0");
+        self.cluster.kill(self.members[0])?;
+        std::fs::remove_dir_all(&data).during("removing etcd's data")?;
+        // etcdutl came with 3.5.
+        let tool: Option<PathBuf> = Some(etcd_program("etcdutl")).filter(|path| path.exists());
+        let mut command = Command::new(tool.unwrap_or_else(|| etcd_program("etcdctl")));
+        let began: Instant = Instant::now();
+        output(
+            command
+                .args(["snapshot", "restore", "--data-dir"])
+                .arg(data)
+                .arg(snapshot),
+        )?;
+        self.restart(0).map(|_| began.elapsed())
     }
 
     /// Times from a signal to the leader until another member accepts a write.

@@ -9,31 +9,36 @@ use ostrakon_harness::processes::run;
 const HEAD: &str = "\
 # Benchmarks
 
-Compare rows of one table: times vary by up to a factor of two between runs. Numbers are medians, with their
-range in brackets. An empty field was not measured. [Testing](internals/testing.md#how-the-benchmarks-measure)
+Compare figures within a table: times vary by up to a factor of two between runs. Times are medians, some
+with their range. An empty field was not measured. [Testing](internals/testing.md#how-the-benchmarks-measure)
 has the methods.
 ";
 
-/// From this heading on, `counts` and `size` write the page.
-const OTHERS: &str = "\n## Instructions\n";
+/// From this heading on, the tables are those of `failover`, `counts` and `size`. They do not depend
+/// on the machine's speed.
+const OTHERS: &str = "\n## Failover of boards\n";
+
+/// The chart's file, beside the page.
+pub(crate) const CHART: &str = "benchmarks.svg";
 
 /// The results of a run.
 #[derive(Default)]
 pub(crate) struct Report {
     sections: String,
     missing: Vec<String>,
+    pub(crate) chart: Option<String>,
 }
 
 impl Report {
+    pub(crate) fn section(&mut self, title: &str, text: &str) {
+        let _ = write!(self.sections, "\n## {title}\n\n{}\n", text.trim());
+    }
+
     /// Adds a table, with a text above that says how it was measured.
     pub(crate) fn table(&mut self, title: &str, text: &str, head: &[&str], rows: &[Vec<String>]) {
         let line = "|--:".repeat(head.len() - 1);
-        let _ = write!(
-            self.sections,
-            "\n## {title}\n\n{}\n\n| {} |\n|---{line}|\n",
-            text.trim(),
-            head.join(" | ")
-        );
+        self.section(title, text);
+        let _ = write!(self.sections, "\n| {} |\n|---{line}|\n", head.join(" | "));
         for row in rows {
             let _ = writeln!(self.sections, "| {} |", row.join(" | "));
         }
@@ -114,7 +119,7 @@ fn machine() -> String {
     let kernel = read("/proc/sys/kernel/osrelease");
     let load = read("/proc/loadavg");
     format!(
-        "Measured on {}, with {} processors ({}), Linux {}, load average {} when the run ended",
+        "Measured on {}, with {} cores ({}), Linux {}, load average {} when the run ended",
         run("date", &["-u", "+%Y-%m-%d"]).unwrap_or_default(),
         std::thread::available_parallelism().map_or(1, usize::from),
         model.unwrap_or("unknown"),

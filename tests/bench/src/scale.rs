@@ -12,16 +12,16 @@ use crate::report::number;
 use crate::{Bench, server};
 
 const TEXT: &str = "\
-All clients come at once: to a new server (*cold*), or to a successor.";
+All native clients connect at once: to a new leader (*cold*), or after a failover.";
 
 const PATIENCE: Duration = Duration::from_secs(180);
 
 /// How long the idle server is measured.
-const WATCH: Duration = Duration::from_secs(20);
+const WATCH: Duration = Duration::from_secs(5);
 
 pub(super) fn run(bench: &mut Bench) -> Result<()> {
     let mut rows = Vec::new();
-    for clients in [10, 1_000, 10_000] {
+    for clients in [1_000, 5_000] {
         if bench.quick && clients > 1_000 {
             continue;
         }
@@ -34,11 +34,11 @@ pub(super) fn run(bench: &mut Bench) -> Result<()> {
         "clients",
         "server, MiB",
         "cold: half / all, s",
-        "idle server, % of a processor",
-        "fail-over: first / half / all, s",
+        "idle server, CPU, %",
+        "failover: first / half / all, s",
         "all leave, s",
     ];
-    bench.report.table("Clients by the thousand", TEXT, &head, &rows);
+    bench.report.table("Thousands of clients", TEXT, &head, &rows);
     Ok(())
 }
 

@@ -64,15 +64,15 @@ fn move_away(site: &Site, host: usize) -> Result<()> {
 }
 
 pub(super) fn run(bench: &mut Bench) -> Result<()> {
-    let rounds = if bench.quick { 1 } else { 7 };
+    let rounds = bench.rounds();
     let measured = [
         ("etcd with 158 MB, its host is killed", etcd(bench, kill, rounds)),
         (
             "the same, only ostrakon is killed",
             etcd(bench, Site::kill_ostrakon, rounds),
         ),
-        ("PostgreSQL, planned move", pg(bench, rounds)),
-        ("address alone, planned move", address(bench, rounds)),
+        ("PostgreSQL, switchover", pg(bench, rounds)),
+        ("address alone, switchover", address(bench, rounds)),
         (
             "keepalived, an advert every 100 ms",
             keepalived(bench, "0.1", rounds),

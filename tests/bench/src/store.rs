@@ -176,7 +176,7 @@ impl Tables {
     }
 
     fn add_etcd(&mut self, bench: &Bench) -> Result<()> {
-        let etcd = Etcd::start_members(bench, 1, false)?;
+        let etcd = Etcd::start_with(bench, crate::peers::EtcdOptions::members(1))?;
         for clients in CLIENTS {
             let puts = |time| etcd::puts(etcd.addrs[0], clients, time).during("putting");
             self.add_rate("etcd", clients, (&etcd.cluster, etcd.members[0]), puts)?;

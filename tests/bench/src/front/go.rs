@@ -20,7 +20,15 @@ pub(super) enum Kind {
     Get,
     /// The transaction of Kubernetes, under a watch.
     Update,
-    /// All keys, in pages of 500.
+    /// Checks the number of keys.
+    Count,
+    /// Each client resumes a watch of a quiet key, after many changes of other keys.
+    Resume,
+    /// All keys, as they were before many changes.
+    Old,
+    /// A put by a user other than root, on a lease that all keys have.
+    Leased,
+    /// The first 20 pages of 500 keys.
     List,
     /// All keys in one answer.
     Range,
@@ -76,10 +84,18 @@ impl Client {
     }
 
     pub(super) fn fill(&self, addr: SocketAddr, keys: Keys) -> Result<()> {
+        self.untimed(addr, Kind::Fill, keys)
+    }
+
+    pub(super) fn expect_count(&self, addr: SocketAddr, keys: Keys) -> Result<()> {
+        self.untimed(addr, Kind::Count, keys)
+    }
+
+    fn untimed(&self, addr: SocketAddr, kind: Kind, keys: Keys) -> Result<()> {
         let load = Load {
-            kind: Kind::Fill,
-            clients: 64,
-            connections: 2,
+            kind,
+            clients: 1,
+            connections: 1,
             keys,
         };
         self.output(addr, load, Duration::ZERO).map(drop)

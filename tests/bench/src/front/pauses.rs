@@ -8,7 +8,7 @@ use ostrakon_harness::cluster::PATIENCE;
 use ostrakon_harness::failure::{Result, ensure};
 use ostrakon_harness::fronts::Fault;
 
-use super::Column;
+use super::figure::{Column, Figure};
 use super::system::System;
 use crate::report::spread;
 use crate::store::etcd::Connection;
@@ -26,7 +26,7 @@ pub(super) fn measure(system: &mut System, fault: Fault, kills: usize) -> Result
     measure_with(system, fault, kills, HASTE, Duration::ZERO)
 }
 
-/// The second client gives each put up after `haste`. The system gets `rest` after each round.
+/// The second client gives each put up after `haste`. The system gets `rest` between rounds.
 pub(super) fn measure_with(
     system: &mut System,
     fault: Fault,
@@ -35,7 +35,10 @@ pub(super) fn measure_with(
     rest: Duration,
 ) -> Result<Column> {
     let (mut patient, mut hasty, mut failed) = (Vec::new(), Vec::new(), 0);
-    for _ in 0..kills {
+    for round in 0..kills {
+        if round > 0 {
+            std::thread::sleep(rest);
+        }
         let leader = system.leader()?;
         let (addr, killed) = (system.addr((leader + 1) % system.hosts()), &OnceLock::new());
         let (signal, [first, second]) = std::thread::scope(|scope| {
@@ -55,13 +58,12 @@ pub(super) fn measure_with(
         failed += errors;
         hasty.push(second?.0);
         system.restart(leader, fault)?;
-        std::thread::sleep(rest);
     }
     let rows = [
-        ("longest wait, ms".to_owned(), spread(&patient)),
-        (format!("failed puts in {kills} rounds"), failed.to_string()),
+        ("the client waits".to_owned(), spread(&patient)),
+        (format!("its failed puts in {kills} rounds"), failed.to_string()),
         (
-            format!("longest wait with a new put after {haste:?}, ms"),
+            format!("the client retries after {} ms", haste.as_millis()),
             spread(&hasty),
         ),
     ];
@@ -70,7 +72,7 @@ pub(super) fn measure_with(
         Fault::Freeze => "frozen",
     };
     Ok(rows
-        .map(|(what, value)| (format!("leader {what_happens}: {what}"), value))
+        .map(|(what, value)| Figure::plain(format!("leader {what_happens}: {what}"), value))
         .into())
 }
 

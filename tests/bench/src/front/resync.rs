@@ -9,18 +9,17 @@ use ostrakon_harness::failure::Result;
 use ostrakon_harness::mirrored::{Mirrored, VOTERS};
 use ostrakon_harness::processes::beside;
 
-use super::go::{Client, Load, Times};
-use super::{LONG, RATES};
+use super::go::{Client, Times};
+use super::loads::{LONG, PUTS};
 use crate::Bench;
-use crate::report::number;
+use crate::report::spread;
 
 const TEXT: &str = "\
-Milliseconds from the start of the process or command until both replicas are in sync: median (range) of
-five rounds. Each event follows a second of puts by 64 clients. Both replicas lie on one disk.";
+Milliseconds from the start of the process or command until both replicas are in sync. Each event follows
+a second of puts by 64 clients. The files are mostly unwritten, which shortens the last row: a full
+resync reads both replicas entirely.";
 
-const ROUNDS: usize = 5;
 const SECOND: Duration = Duration::from_secs(1);
-const PUTS: Load = RATES[1].1;
 
 /// The first resync reads the whole store.
 const RESYNC_TIME_MAX: Duration = Duration::from_secs(900);
@@ -95,10 +94,6 @@ fn under_load(
     Ok((time?, puts?))
 }
 
-fn milliseconds(time: Duration) -> String {
-    number(time.as_secs_f64() * 1e3)
-}
-
 /// One cell for each of [`EVENTS`], and one for the first resync.
 fn column(bench: &Bench, client: &Client, size: &str) -> Result<Vec<String>> {
     let mut hosts: Mirrored = Mirrored::new(&bench.binary, None)?;
@@ -110,23 +105,18 @@ fn column(bench: &Bench, client: &Client, size: &str) -> Result<Vec<String>> {
     let first: Duration = time_until_in_sync(&mut hosts, |hosts| hosts.start(1))?;
     let mut cells: Vec<String> = Vec::new();
     for (_, event) in EVENTS {
-        let mut times: [Duration; ROUNDS] = Default::default();
+        let mut times: Vec<Duration> = vec![Duration::ZERO; bench.rounds()];
         for time in &mut times {
             let leader: usize = hosts.wait_for_two_copies()?;
             *time = event(&mut hosts, client, leader)?;
         }
-        times.sort();
-        let [least, _, median, _, most] = times.map(milliseconds);
-        cells.push(format!("{median} ({least}-{most})"));
+        cells.push(spread(&times));
     }
-    cells.push(milliseconds(first));
+    cells.push(spread(&[first]));
     Ok(cells)
 }
 
 pub(crate) fn run(bench: &mut Bench) -> Result<()> {
-    if bench.program.is_none() {
-        ostrakon_harness::cargo::build("ostrakon-etcd", !cfg!(debug_assertions))?;
-    }
     let client: Client = Client::build()?;
     let sizes: &[&str] = if bench.quick { &["2G"] } else { &["2G", "20G"] };
     let names = EVENTS

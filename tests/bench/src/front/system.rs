@@ -1,7 +1,8 @@
 //! The servers under test: two hosts with a front, or members of etcd.
 
 use std::net::SocketAddr;
-use std::time::Duration;
+use std::path::Path;
+use std::time::{Duration, Instant};
 
 use ostrakon_harness::failure::Result;
 use ostrakon_harness::fronts::{Fault, Fronts, Role};
@@ -10,17 +11,34 @@ use ostrakon_harness::processes::{children, output};
 
 use crate::Bench;
 use crate::idle::cpu_and_memory;
-use crate::peers::{Etcd, fill, until};
+use crate::peers::{Etcd, EtcdOptions, fill, until};
 
 const FRONT_HOSTS: usize = 2;
 
 /// A seat that was killed leads again after W, and a thawed one when it has noticed its successor.
 const SEAT_PAUSE: Duration = Duration::from_millis(4500);
 
+const STORE_MIB: usize = 1024;
+
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Volume {
-    Fenced,
-    Unfenced,
+pub(super) enum Setup {
+    OneDisk,
+    Replicas,
+    OneMember,
+    ThreeMembers,
+}
+
+impl Setup {
+    pub(super) const ALL: [Self; 4] = [Self::OneDisk, Self::Replicas, Self::OneMember, Self::ThreeMembers];
+
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::OneDisk => "ostrakon, one disk",
+            Self::Replicas => "ostrakon, two replicas",
+            Self::OneMember => "etcd, one member",
+            Self::ThreeMembers => "etcd, three members",
+        }
+    }
 }
 
 pub(super) enum System {
@@ -30,32 +48,43 @@ pub(super) enum System {
 }
 
 impl System {
-    pub(super) fn fronts(bench: &Bench, volume: Volume) -> Result<Self> {
-        Self::fronts_with(bench, volume, &[])
+    pub(super) fn start(bench: &Bench, setup: Setup, disk_delay: Duration) -> Result<Self> {
+        let delay: String = format!("--io-delay-ms={}", disk_delay.as_millis());
+        let etcd = |members: u16| {
+            Etcd::start_with(
+                bench,
+                EtcdOptions {
+                    disk_delay,
+                    ..EtcdOptions::members(members)
+                },
+            )
+        };
+        match setup {
+            Setup::OneDisk => Self::one_disk(bench, &[&delay]),
+            Setup::Replicas => Self::replicas(bench, delay).map(Self::Copies),
+            Setup::OneMember => etcd(1).map(Self::Etcd),
+            Setup::ThreeMembers => etcd(3).map(Self::Etcd),
+        }
     }
 
     /// Each host gets these further arguments.
-    pub(super) fn fronts_with(bench: &Bench, volume: Volume, arguments: &[&str]) -> Result<Self> {
+    pub(super) fn one_disk(bench: &Bench, arguments: &[&str]) -> Result<Self> {
         let cluster = bench.sandbox("front")?;
         // A write to a hole of a file also waits for the journal of its filesystem.
-        fill(cluster.image(), if bench.quick { 256 } else { 1024 })?;
+        fill(cluster.image(), STORE_MIB)?;
         let mut format = cluster.tool().command(&["format", "--store", "--quorum-count=1"]);
-        format.args((volume == Volume::Unfenced).then_some("--no-fence"));
-        output(format.arg(cluster.image()))?;
-        let mut fronts = match volume {
-            Volume::Fenced => Fronts::on(cluster),
-            Volume::Unfenced => Fronts::with_seats(cluster),
-        };
+        output(format.arg("--no-fence").arg(cluster.image()))?;
+        let mut fronts = Fronts::with_seats(cluster);
         for _ in 0..FRONT_HOSTS {
             fronts.add(Role::Both, arguments)?;
         }
         Ok(Self::Fronts(fronts))
     }
 
-    /// Two copies of so many MiB, on the disk of the target folder.
-    pub(super) fn copies(bench: &Bench, mib: usize) -> Result<Mirrored> {
+    fn replicas(bench: &Bench, options: String) -> Result<Mirrored> {
         let mut hosts = Mirrored::new(&bench.binary, None)?;
-        (0..FRONT_HOSTS).try_for_each(|host| fill(&hosts.path(host, Device::Copy), mib))?;
+        hosts.options = options;
+        (0..FRONT_HOSTS).try_for_each(|host| fill(&hosts.path(host, Device::Copy), STORE_MIB))?;
         hosts.run(0, "mirror create WITNESS --copy COPY")?;
         (0..FRONT_HOSTS).try_for_each(|host| hosts.boot(host))?;
         hosts.wait_for_two_copies().map(|_| hosts)
@@ -107,7 +136,7 @@ impl System {
     /// Brings a host back that was struck, and waits until it answers.
     pub(super) fn restart(&mut self, host: usize, fault: Fault) -> Result<()> {
         match self {
-            Self::Fronts(fronts) if fronts.has_seats() => {
+            Self::Fronts(fronts) => {
                 match fault {
                     Fault::Kill => fronts.revive(host)?,
                     Fault::Freeze => fronts.thaw(host)?,
@@ -115,7 +144,7 @@ impl System {
                 std::thread::sleep(SEAT_PAUSE);
                 Ok(())
             }
-            Self::Fronts(fronts) => fronts.revive(host),
+
             Self::Copies(hosts) => {
                 match fault {
                     Fault::Kill => hosts.boot(host)?,
@@ -128,9 +157,27 @@ impl System {
         }
     }
 
-    /// The processor time of all processes of a host, and their resident memory in MiB.
-    pub(super) fn usage(&self, host: usize) -> (Duration, f64) {
-        family_usage(match self {
+    /// Returns the time until the keys of an etcd snapshot are served.
+    pub(super) fn import(&mut self, snapshot: &Path) -> Result<Duration> {
+        let began: Instant = Instant::now();
+        match self {
+            Self::Fronts(Fronts { cluster, .. }) | Self::Copies(Mirrored { cluster, .. }) => {
+                output(
+                    cluster
+                        .tool()
+                        .command(&["kv", "import"])
+                        .arg(cluster.image())
+                        .arg(snapshot),
+                )?;
+                Ok(began.elapsed())
+            }
+            Self::Etcd(etcd) => etcd.restore(snapshot),
+        }
+    }
+
+    /// The resident memory of all processes of a host.
+    pub(super) fn memory_mib(&self, host: usize) -> f64 {
+        family_mib(match self {
             Self::Fronts(fronts) => fronts.cluster.get(fronts.mount(host)).pid(),
             Self::Copies(hosts) => hosts.cluster.get(hosts.mount(host)).pid(),
             Self::Etcd(etcd) => etcd.cluster.get(etcd.members[host]).pid(),
@@ -138,10 +185,10 @@ impl System {
     }
 }
 
-fn family_usage(pid: u32) -> (Duration, f64) {
+fn family_mib(pid: u32) -> f64 {
     // A child may end meanwhile. It then uses nothing.
-    let own = cpu_and_memory(pid).unwrap_or_default();
-    let children = children(pid).into_iter();
-    let usages = children.map(|child| family_usage(child.as_raw_pid().unsigned_abs()));
-    usages.fold(own, |sum, usage| (sum.0 + usage.0, sum.1 + usage.1))
+    let (_, own) = cpu_and_memory(pid).unwrap_or_default();
+    children(pid).into_iter().fold(own, |sum, child| {
+        sum + family_mib(child.as_raw_pid().unsigned_abs())
+    })
 }

@@ -4,18 +4,17 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use ostrakon_harness::cargo::build;
 use ostrakon_harness::failure::Result;
 use ostrakon_harness::fronts::Fault;
 
-use super::system::{System, Volume};
-use super::{Column, pauses, rows};
+use super::figure::{Column, Figure, rows};
+use super::pauses;
+use super::system::System;
 use crate::Bench;
 use crate::peers::{Etcd, etcd_version};
 use crate::store::etcd::Connection;
 
 const SILENCE_MS: &str = "50";
-const FREEZES: usize = 7;
 
 /// A longer wait would round etcd's failover time up.
 const HASTE: Duration = Duration::from_millis(25);
@@ -27,16 +26,13 @@ const REST: Duration = Duration::from_secs(17);
 const PUT_INTERVAL: Duration = Duration::from_millis(10);
 
 pub(crate) fn run(bench: &mut Bench) -> Result<()> {
-    if bench.program.is_none() {
-        build("ostrakon-etcd", !cfg!(debug_assertions))?;
-    }
     let mut systems = [
-        System::fronts_with(bench, Volume::Unfenced, &["--silence-ms", SILENCE_MS])?,
+        System::one_disk(bench, &["--silence-ms", SILENCE_MS])?,
         System::Etcd(Etcd::start(bench, true)?),
     ];
     let seconds = bench
         .soak_minutes
-        .map_or(if bench.quick { 3 } else { 60 }, |minutes| 60 * minutes);
+        .map_or(if bench.quick { 3 } else { 20 }, |minutes| 60 * minutes);
     let terms: [u64; 2] = [systems[0].term()?, systems[1].term()?];
     let end = Instant::now() + Duration::from_secs(seconds);
     let puts: [u64; 2] = std::thread::scope(|scope| {
@@ -47,14 +43,17 @@ pub(crate) fn run(bench: &mut Bench) -> Result<()> {
     let mut columns: [Column; 2] = Default::default();
     for (at, column) in columns.iter_mut().enumerate() {
         let elections = systems[at].term()? - terms[at];
-        column.push((
+        column.push(Figure::plain(
             format!("spurious elections in {seconds} s"),
             elections.to_string(),
         ));
-        column.push(("acknowledged puts in that time".to_owned(), puts[at].to_string()));
+        column.push(Figure::plain(
+            "acknowledged puts in that time".to_owned(),
+            puts[at].to_string(),
+        ));
     }
     for ((system, column), rest) in systems.iter_mut().zip(&mut columns).zip([REST, Duration::ZERO]) {
-        let measured = pauses::measure_with(system, Fault::Freeze, FREEZES, HASTE, rest);
+        let measured = pauses::measure_with(system, Fault::Freeze, bench.rounds(), HASTE, rest);
         column.extend(
             bench
                 .report
@@ -64,14 +63,14 @@ pub(crate) fn run(bench: &mut Bench) -> Result<()> {
     }
     let text = format!(
         "Two hosts without a fence and with `--silence-ms {SILENCE_MS}`, beside three members of etcd {} with a\n\
-         heartbeat of 10 ms and an election timeout of 100 ms. Both run at the same time.",
+         heartbeat of 10 ms and an election timeout of 100 ms. Both run at the same time. Times are in ms.",
         etcd_version()
     );
     bench.report.table(
         "Tuned failover",
         &text,
         &["", "ostrakon", "etcd"],
-        &rows(&columns),
+        &rows(&columns.each_ref()),
     );
     Ok(())
 }

@@ -40,7 +40,10 @@ const fn value_bytes(number: u64) -> usize {
 }
 
 pub(super) fn run(bench: &Bench, time: Duration) -> Result<Vec<Vec<String>>> {
-    let (cluster, peer) = (start(bench, 1024)?, Etcd::start_members(bench, 1, false)?);
+    let (cluster, peer) = (
+        start(bench, 1024)?,
+        Etcd::start_with(bench, crate::peers::EtcdOptions::members(1))?,
+    );
     let (store, addr) = (
         Connection::open(cluster.image(), PATIENCE).during("joining")?,
         peer.addrs[0],
