@@ -1,4 +1,4 @@
-//! `cargo xtask failover`: prints the table of `docs/firmware/failover.md`.
+//! `cargo xtask failover`: prints the boards' table of `docs/benchmarks.md`.
 
 #![forbid(unsafe_code)]
 
@@ -10,8 +10,8 @@ use ostrakon_core::FenceOutcome;
 const HELP: &str = "\
 cargo xtask failover
 
-Runs pairs of simulated boards with the firmware kit, cuts the leader's power, and prints the table of
-docs/firmware/failover.md. Time is virtual, so the result is the same on every machine.
+Runs pairs of simulated boards with the firmware kit, cuts the leader's power, and prints the boards' table of
+docs/benchmarks.md. Time is virtual, so the result is the same on every machine.
 ";
 
 const HEAD: &str = "\
@@ -129,12 +129,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_guide_has_the_measured_table() {
-        let guide = include_str!("../../../docs/firmware/failover.md");
+    fn the_page_has_the_measured_table() {
+        let page = include_str!("../../../docs/benchmarks.md");
         for row in setups().into_iter().map(row) {
             assert!(
-                guide.contains(&row),
-                "docs/firmware/failover.md lacks {row}; paste the output of cargo xtask failover"
+                page.contains(&row),
+                "docs/benchmarks.md lacks {row}; paste the output of cargo xtask failover"
             );
         }
     }
