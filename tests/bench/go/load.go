@@ -110,8 +110,8 @@ func (b bench) updater(client int) func() {
 }
 
 // list reads each page at the revision of the first one.
-func (b bench) list(client int) {
-	from, end := *prefix, clientv3.WithRange(clientv3.GetPrefixRangeEnd(*prefix))
+func (b bench) list(client int, rangeEnd string) {
+	from, end := *prefix, clientv3.WithRange(rangeEnd)
 	count, revision := 0, int64(0)
 	for number := 0; number < pages; number++ {
 		page := b.read(client, from, end, clientv3.WithLimit(pageKeys), clientv3.WithRev(revision))
@@ -125,21 +125,25 @@ func (b bench) list(client int) {
 	expect("keys", count, pages*pageKeys)
 }
 
-// fill makes this many puts, and begins again after the last key.
+// fill makes this many puts. With more puts than keys, each transaction starts at a random key.
 func (b bench) fill(puts int, options ...clientv3.OpOption) {
 	const writers = 4
 	together(writers, func(writer int) {
 		for first := writer * batchKeys; first < puts; first += writers * batchKeys {
 			var batch []clientv3.Op
+			offset := 0
+			if puts > *keys {
+				offset = rand.Intn(*keys)
+			}
 			for number := first; number < first+batchKeys && number < puts; number++ {
-				batch = append(batch, clientv3.OpPut(key(number%*keys), b.value, options...))
+				batch = append(batch, clientv3.OpPut(key((offset+number)%*keys), b.value, options...))
 			}
 			must(b.pool[0].Txn(b).Then(batch...).Commit())
 		}
 	})
 }
 
-// advance returns a new revision, of which no server has cached anything.
+// advance returns a new revision.
 func (b bench) advance() int64 {
 	return must(b.pool[0].Put(b, "advance", "")).Header.Revision
 }
@@ -148,7 +152,8 @@ func (b bench) advance() int64 {
 func (b bench) resume() func() {
 	old := b.advance()
 	b.fill(changes)
-	quiet := func(client int) string { return fmt.Sprint("/quiet/", client) }
+	// On both sides of the changed keys, so that no single range excludes those.
+	quiet := func(client int) string { return fmt.Sprint([]string{"/a/", "/z/"}[client%2], client) }
 	together(*clients, func(client int) { must(b.pool[0].Put(b, quiet(client), "")) })
 	return func() {
 		watching, cancel := context.WithCancel(b)
@@ -274,8 +279,9 @@ func (b bench) run() {
 		each(func(client int) { expect("keys", len(b.read(client, key(rand.Intn(*keys))).Kvs), 1) })
 	case "list":
 		prepared(func() func() {
-			b.advance()
-			return func() { b.list(0) }
+			// A new range in each round, so that no server can reuse a count.
+			end := fmt.Sprint(clientv3.GetPrefixRangeEnd(*prefix), b.advance())
+			return func() { b.list(0, end) }
 		})
 	case "range":
 		each(func(client int) { expect("keys", len(b.read(client, *prefix, clientv3.WithPrefix()).Kvs), *keys) })

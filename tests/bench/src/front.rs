@@ -55,7 +55,8 @@ const TABLES: [Table; 5] = [
     ("Large requests", "Latency in ms.", |results| &results.large),
     (
         "Memory",
-        "Peak resident memory of the leader's host, in MiB.",
+        "Peak resident memory of the leader's host, in MiB. No client compacts. etcd's figure includes its\n\
+         mapped database, which the kernel can reclaim.",
         |results| &results.memory,
     ),
     (
