@@ -204,6 +204,10 @@ impl Etcd {
     /// Starts a killed member again. Returns the time until it answers.
     pub(crate) fn restart(&mut self, number: usize) -> Result<Duration> {
         self.cluster.kill(self.members[number])?;
+        self.relaunch(number)
+    }
+
+    fn relaunch(&mut self, number: usize) -> Result<Duration> {
         let started = Instant::now();
         self.members[number] = self.launch(number)?;
         // A read that a quorum confirms.
@@ -237,7 +241,7 @@ impl Etcd {
                 .arg(data)
                 .arg(snapshot),
         )?;
-        self.restart(0).map(|_| began.elapsed())
+        self.relaunch(0).map(|_| began.elapsed())
     }
 
     /// Times from a signal to the leader until another member accepts a write.
