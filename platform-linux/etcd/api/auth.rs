@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
-use ostrakon_linux::cli::front::log;
+use ostrakon_linux::cli::front::{Limit, log};
 use ostrakon_linux::clock::unix_ms;
 use ostrakon_linux::untrusted::printable;
 use prost::Message;
@@ -49,7 +49,7 @@ async fn save(pass: &Pass, directory: &Directory) -> Result<()> {
         .set_private(pass.caller.asker(), Slot::Users, &bytes)
         .await
     {
-        Err(Error::TooLongForStore(_)) => Err(Error::Invalid(format!(
+        Err(Error::OverLimit(Limit::Request, _)) => Err(Error::Invalid(format!(
             "all users and roles would have {} bytes, and must fit into one request of the store. Remove some, or \
              see `ostrakon grow`",
             bytes.len()
