@@ -1,7 +1,7 @@
 //! A *draft* is the content of a store with its log applied, and without its flaws. It keeps the
 //! leaves of the device where it can.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 use std::fmt;
 
 use ostrakon_core::store::tools::{Codec, Link, LongValue, Placed, PrivatePart, Root, Row, Sheet, Tail};
@@ -249,11 +249,12 @@ impl Draft {
     }
 
     /// The new pages, the map and the root, in the order of their writes (S4). No page gets a place
-    /// that is `taken`.
-    pub(super) fn checkpoint(&self, codec: &Codec, taken: &HashSet<u32>) -> Result<Vec<Placed>> {
+    /// that the survey has found in use.
+    pub(super) fn checkpoint(&self, source: &Source<'_>, survey: &Survey) -> Result<Vec<Placed>> {
+        let codec: &Codec = &source.codec;
         let (mut root, mut level, mut blocks, mut places) =
             (self.root, self.leaves.clone(), Vec::new(), Vec::new());
-        let mut free = codec.places().filter(|place| !taken.contains(place));
+        let mut free = codec.places().filter(|place| !survey.places.contains(place));
         if level.is_empty() {
             level.push((Vec::new(), Leaf::New(Box::new(Sheet::new(0)))));
         }
@@ -270,12 +271,12 @@ impl Draft {
                     }
                 };
                 places.push(root.tree.place);
-                links.push((from, root.tree.to_bytes()));
+                links.push((from, root.tree));
             }
             if links.len() == 1 {
                 break;
             }
-            level = pack(above, links);
+            level = parents(source, survey, above, &links)?;
         }
         root.used = places.len() as u32;
         blocks.extend(codec.map(
@@ -296,6 +297,48 @@ impl Leaf {
             Self::New(sheet) => Ok(Sheet::clone(sheet)),
         }
     }
+}
+
+/// The pages of this level above `children`. An unchanged page is kept, because a full store may lack
+/// the space for a second copy of all inner pages. The top page is always new: a rescue finds it by its birth.
+fn parents(source: &Source<'_>, survey: &Survey, level: u8, children: &[(Vec<u8>, Link)]) -> Result<Leaves> {
+    let (mut pages, mut loose, mut rest) = (Leaves::new(), Vec::new(), children);
+    while let [(from, first), others @ ..] = rest {
+        match unchanged_parent(source, survey, rest)?.filter(|&(_, count)| count < children.len()) {
+            Some((parent, count)) => {
+                pages.extend(pack(level, loose.drain(..)));
+                pages.push((from.clone(), Leaf::Stored(parent)));
+                rest = &rest[count..];
+            }
+            None => {
+                loose.push((from.clone(), first.to_bytes()));
+                rest = others;
+            }
+        }
+    }
+    pages.extend(pack(level, loose));
+    Ok(pages)
+}
+
+/// The stored page whose children are exactly the first ones of `children`, and their number.
+fn unchanged_parent(
+    source: &Source<'_>,
+    survey: &Survey,
+    children: &[(Vec<u8>, Link)],
+) -> Result<Option<(Link, usize)>> {
+    let Some(&parent) = survey.parents.get(&children[0].1) else {
+        return Ok(None);
+    };
+    let Some(sheet) = source.page(parent)? else {
+        return Ok(None);
+    };
+    let count: usize = sheet.children().count();
+    let expected = children.iter().take(count).map(|(from, link)| (&from[..], *link));
+    Ok(sheet
+        .children()
+        .skip(1)
+        .eq(expected.skip(1))
+        .then_some((parent, count)))
 }
 
 /// Fills new pages of this level with sorted rows.
@@ -334,7 +377,7 @@ fn cover_flaws(source: &mut Source<'_>, survey: &Survey) -> Result<Vec<Loss>> {
     // No other root, no other map and no closed label may raise a doubt.
     let doubts = codec.root_blocks().chain(codec.map_slots()).chain(Codec::LABELS);
     source.change(doubts.map(|at| (at, [0; _])));
-    source.change(draft.checkpoint(&codec, &survey.places)?);
+    source.change(draft.checkpoint(source, survey)?);
     let behind_log =
         (survey.log_end..codec.log_numbers(&survey.root).end).take(codec.log_overshoot() as usize + 1);
     source.change(

@@ -92,7 +92,7 @@ impl Held {
         draft: &Draft,
         write: &mut Write<'_>,
     ) -> Result<()> {
-        let (codec, checkpoint) = (source.codec, draft.checkpoint(&source.codec, &survey.places)?);
+        let (codec, checkpoint) = (source.codec, draft.checkpoint(source, survey)?);
         let heads = survey
             .flaws
             .iter()
@@ -143,6 +143,9 @@ impl Held {
         let mut draft = Draft::of(source, &survey)?;
         check_conversion(source, &draft, new.layout())?;
         draft.leave_places(source, &new)?;
+        survey
+            .parents
+            .retain(|_, page| new.places().contains(&page.place));
         survey
             .places
             .extend(source.codec.places().start..new.places().start);

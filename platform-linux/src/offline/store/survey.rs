@@ -1,6 +1,6 @@
 //! Walks through a store from its newest root, and finds its flaws.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use ostrakon_core::store::rules::{LogName, Rules};
 use ostrakon_core::store::tools::{Codec, Link, LostRoot, Root, Sheet, is_valid_row};
@@ -41,6 +41,8 @@ pub(crate) struct Survey {
     pub(super) lacks_changes: bool,
     /// The sound leaves in their order, each with the lowest key that it may have.
     pub(super) leaves: Vec<(Vec<u8>, Link)>,
+    /// The intact inner pages, by their first child.
+    pub(super) parents: HashMap<Link, Link>,
     /// The leaves whose rows an interrupted repair was moving into the tree. They may overlap the others.
     pub(super) orphans: Vec<Link>,
     /// The places of all pages, also of damaged ones.
@@ -363,6 +365,9 @@ impl<'a> Pass<'a> {
             None => gaps.push(Gap { link, rows: rows() }),
             Some(sheet) if sheet.level() == 0 => self.found.leaves.push((from.to_vec(), link)),
             Some(sheet) => {
+                self.found
+                    .parents
+                    .extend(sheet.children().next().map(|(_, first)| (first, link)));
                 let bounds = || sheet.children().skip(1).map(|(key, _)| key);
                 let ranges = [from]
                     .into_iter()

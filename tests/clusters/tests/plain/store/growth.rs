@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 
 use ostrakon_harness::bench::Bench;
+use ostrakon_linux::kv::Op;
 
 use super::{Site, words};
 
@@ -69,5 +70,28 @@ fn a_growth_that_cannot_work_changes_nothing_and_says_what_to_do() {
             .expect(3, &words("grow IMAGE --size 16M"))
             .1
             .contains("Stop all nodes")
+    );
+}
+
+#[test]
+fn a_full_store_with_many_inner_pages_grows_offline() {
+    let mut site = Site::of_size("24M");
+    let store = site.connect();
+    // Separators are as long as the shared prefix, so an inner page has few children.
+    let fits = |batch: &u32| {
+        let keys = Vec::from_iter((0..32).map(|index: u32| format!("{:0>590}", batch * 32 + index)));
+        let puts = Vec::from_iter(keys.iter().map(|key| Op::put(key.as_bytes(), b"")));
+        store.txn(&[], &puts, &[]).is_ok()
+    };
+    let keys: usize = 32 * (0..2000).take_while(fits).count();
+    assert!(store.status().unwrap().is_full);
+    store.close();
+    site.leader.expect_unchallenged_end();
+    site.says(0, "grow IMAGE --size 48M");
+    site.says(0, "kv verify IMAGE");
+    site.leader = site.bench.voter(&[]);
+    assert_eq!(
+        site.says(0, "kv get IMAGE 0 --prefix --count"),
+        format!("{keys}\n")
     );
 }
