@@ -1,6 +1,7 @@
 //! The service `Watch`.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -23,6 +24,9 @@ const BACKLOG: BatchSize = BatchSize {
     bytes: 16 << 20,
     ..BatchSize::USUAL
 };
+
+/// How often a stream with a shortened bound checks the key limit.
+const KEY_LIMIT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A fragment is longer only if it has a single event.
 const FRAGMENT_BYTES_MAX: usize = 1 << 20;
@@ -47,6 +51,8 @@ struct Stream<'a> {
     watches: BTreeMap<WatchId, Watch>,
     next_id: WatchId,
     owes_progress: bool,
+    /// The key limit to which a bound of a watch was shortened, if any was.
+    shortened_to: Option<usize>,
 }
 
 /// Goes on after the client's last request, until the stream is dropped.
@@ -61,6 +67,7 @@ pub(crate) async fn watch(caller: &Caller, mut requests: Inbound, outbox: &Outbo
         watches: BTreeMap::new(),
         next_id: 0,
         owes_progress: false,
+        shortened_to: None,
     };
     let mut has_requests = true;
     loop {
@@ -71,6 +78,7 @@ pub(crate) async fn watch(caller: &Caller, mut requests: Inbound, outbox: &Outbo
             },
             () = stream.subscription.news() => {}
             _ = ticks.tick() => stream.tell_quiet_watches().await?,
+            () = async { tokio::time::sleep(KEY_LIMIT_INTERVAL).await }, if stream.shortened_to.is_some() => {}
         }
         stream.deliver().await?;
     }
@@ -174,7 +182,11 @@ impl Stream<'_> {
             }
             id => id,
         };
-        let span = Span::new(key, request.range_end, self.caller.key_bytes());
+        let key_bytes: usize = self.caller.key_bytes();
+        if key.len().max(request.range_end.len()) > key_bytes {
+            self.shortened_to.get_or_insert(key_bytes);
+        }
+        let span = Span::new(key, request.range_end, key_bytes);
         self.subscription
             .add(id, &span, from, request.prev_kv, revision)
             .map_err(reason)?;
@@ -219,10 +231,22 @@ impl Stream<'_> {
             .await
     }
 
+    /// After an upgrade, a shortened bound would miss long keys. The stream then ends, and its client resumes.
+    async fn horizon(&self) -> Result<u64> {
+        if let Some(limit) = self.shortened_to
+            && self.caller.store().link.layout_for(limit + 1).await.key_bytes() != limit
+        {
+            return Err(Error::Unavailable(
+                "the store was upgraded: resume the watch".to_owned(),
+            ));
+        }
+        Ok(self.subscription.horizon())
+    }
+
     /// Gives one batch to each watch that is behind. No watch passes the horizon, because a client
     /// goes on from the revision of a progress, and would get later events twice.
     async fn deliver(&mut self) -> Result<()> {
-        let horizon = self.subscription.horizon();
+        let horizon: u64 = self.horizon().await?;
         for id in self.subscription.behind(horizon) {
             match self.deliver_batch(id, horizon).await {
                 Err(Error::Compacted(oldest)) => self.cancel(id, oldest).await?,
@@ -300,7 +324,7 @@ impl Stream<'_> {
     }
 
     async fn tell_quiet_watches(&mut self) -> Result<()> {
-        let horizon = self.subscription.horizon();
+        let horizon: u64 = self.horizon().await?;
         let mut quiet = Vec::new();
         for (&id, watch) in self.watches.iter_mut().filter(|(_, watch)| watch.wants_progress) {
             let is_level = watch.from <= horizon + 1 && !self.subscription.is_behind(id, horizon);

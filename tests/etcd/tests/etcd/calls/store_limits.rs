@@ -143,3 +143,31 @@ async fn locks_and_permissions_tell_long_keys_apart_by_their_last_bytes() {
         );
     }
 }
+
+/// The watchdog restarts a gateway that is frozen for too long.
+mod timed {
+    use ostrakon_harness::bench::Mount;
+    use ostrakon_harness::released::stored;
+    use rustix::process::{Pid, Signal, kill_process};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_gateway_that_outlives_an_upgrade_misses_no_long_key() {
+        let (bench, long): (Bench, String) = (Bench::empty(), "k".repeat(700));
+        std::fs::write(bench.image(), stored("0.2.0/store.img").unwrap()).unwrap();
+        let mut voter: Mount = bench.voter(&["--recovery-ms", "500"]);
+        let front = Front::alone(&bench, &[]);
+        let client: Client = front.client().await;
+        let mut watch = client.watch(json!({ "key": encoded(&long) })).await;
+        let process: Pid = front.process();
+        kill_process(process, Signal::STOP).unwrap();
+        voter.expect_unchallenged_end();
+        bench.expect(0, &["upgrade", "IMAGE"]);
+        kill_process(process, Signal::CONT).unwrap();
+        let _voter: Mount = bench.voter(&[]);
+        bench.expect(0, &["kv", "put", "IMAGE", &long, "v"]);
+        assert_eq!(watch.next().await["error"]["http_code"], 503);
+        assert_eq!(client.read(&long).await["value"], encoded("v"));
+    }
+}
