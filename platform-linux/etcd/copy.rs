@@ -1,11 +1,11 @@
 //! Reads the keys and leases of a running etcd, or a snapshot, and prints them for `ostrakon kv import`.
 
+use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::os::fd::AsFd;
 use std::sync::Once;
 use std::time::Duration;
 
-use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::client::conn::http2::{self, SendRequest};
@@ -44,8 +44,12 @@ struct Etcd {
 pub(crate) async fn run(source: &Source, url: &Url) -> Result<(), String> {
     let connected = tokio::time::timeout(CONNECT_TIME, Etcd::connect(source, url)).await;
     let mut etcd = connected.map_err(|_| format!("{url} has not answered within {CONNECT_TIME:?}"))??;
-    let mut out = BufWriter::new(std::io::stdout().lock());
-    let mut print = |line| write_line(&mut out, &line).map_err(|error| Status::aborted(error.to_string()));
+    let mut out = output().map_err(|error| error.to_string())?;
+    let mut print = |record: Copied<'_>| {
+        record
+            .write(&mut out)
+            .map_err(|error| Status::aborted(error.to_string()))
+    };
     let copied = async {
         let revision = etcd.keys(&mut print).await?;
         let newest = etcd.leases(&mut print).await?;
@@ -64,49 +68,39 @@ pub(crate) async fn run(source: &Source, url: &Url) -> Result<(), String> {
 
 /// Reads the snapshot on standard input.
 pub(crate) fn load(checks_hash: bool) -> io::Result<()> {
-    let (input, mut out) = (
-        io::stdin().as_fd().try_clone_to_owned()?,
-        BufWriter::new(io::stdout().lock()),
-    );
-    let revision = snapshot::load(input.into(), checks_hash, |loaded| {
-        let line = match loaded {
-            Loaded::Key(kv) => Ok(line_of_key(&kv)),
-            Loaded::Lease { id, seconds } => line_of_lease(id, seconds),
-            Loaded::Users(users) => Ok(Copied::Users {
-                directory: BASE64_STANDARD.encode(&users.directory),
-                is_enforced: users.is_enforced,
-            }),
-        };
-        write_line(
-            &mut out,
-            &line.map_err(|status| io::Error::other(status.message()))?,
-        )
+    let (input, mut out) = (io::stdin().as_fd().try_clone_to_owned()?, output()?);
+    let revision = snapshot::load(input.into(), checks_hash, |loaded| match loaded {
+        Loaded::Key(kv) => record_of_key(&kv).write(&mut out),
+        Loaded::Lease { id, seconds } => record_of_lease(id, seconds)
+            .map_err(|status| io::Error::other(status.message()))?
+            .write(&mut out),
+        Loaded::Users(users) => Copied::Users {
+            directory: &users.directory,
+            is_enforced: users.is_enforced,
+        }
+        .write(&mut out),
     })?;
-    write_line(
-        &mut out,
-        &Copied::End {
-            revision,
-            newest: revision,
-        },
-    )?;
+    let newest: u64 = revision;
+    Copied::End { revision, newest }.write(&mut out)?;
     out.flush()
 }
 
-fn write_line(out: &mut impl Write, line: &Copied) -> io::Result<()> {
-    serde_json::to_writer(&mut *out, line)?;
-    out.write_all(b"\n")
+/// Standard output, without its line buffering.
+fn output() -> io::Result<BufWriter<File>> {
+    let pipe: File = io::stdout().as_fd().try_clone_to_owned()?.into();
+    Ok(BufWriter::with_capacity(Copied::BUFFER_BYTES, pipe))
 }
 
-fn line_of_key(kv: &KeyValue) -> Copied {
+fn record_of_key(kv: &KeyValue) -> Copied<'_> {
     Copied::Key {
-        key: BASE64_STANDARD.encode(&kv.key),
-        value: BASE64_STANDARD.encode(&kv.value),
+        key: &kv.key,
+        value: &kv.value,
         created: kv.create_revision as u64,
         lease: in_store(kv.lease),
     }
 }
 
-fn line_of_lease(id: i64, seconds: i64) -> Result<Copied, Status> {
+fn record_of_lease(id: i64, seconds: i64) -> Result<Copied<'static>, Status> {
     if id == 0 {
         return Err(Status::invalid_argument("found a lease without an id"));
     }
@@ -213,7 +207,10 @@ impl Etcd {
     }
 
     /// Prints all keys of one revision, and returns it.
-    async fn keys(&mut self, print: &mut impl FnMut(Copied) -> Result<(), Status>) -> Result<u64, Status> {
+    async fn keys(
+        &mut self,
+        print: &mut impl FnMut(Copied<'_>) -> Result<(), Status>,
+    ) -> Result<u64, Status> {
         let (key, range_end) = (Bytes::from_static(&[0]), Bytes::from_static(NO_END));
         let mut next = RangeRequest {
             key,
@@ -233,7 +230,7 @@ impl Etcd {
                 next.revision = page.header.as_ref().map_or(0, |header| header.revision);
             }
             for kv in &page.kvs {
-                print(line_of_key(kv))?;
+                print(record_of_key(kv))?;
             }
             let Some(last) = page.kvs.last().filter(|_| page.more) else {
                 return Ok(next.revision as u64);
@@ -258,14 +255,17 @@ impl Etcd {
     }
 
     /// Prints each lease with its whole time, so that none ends early. Returns the newest revision.
-    async fn leases(&mut self, print: &mut impl FnMut(Copied) -> Result<(), Status>) -> Result<u64, Status> {
+    async fn leases(
+        &mut self,
+        print: &mut impl FnMut(Copied<'_>) -> Result<(), Status>,
+    ) -> Result<u64, Status> {
         let list: LeasesResponse = self.call("Lease/LeaseLeases", &Empty {}).await?;
         for id in list.leases.iter().map(|lease| lease.id) {
             let lease: TimeToLiveResponse = self
                 .call("Lease/LeaseTimeToLive", &TimeToLiveRequest { id, keys: false })
                 .await?;
             if lease.granted_ttl > 0 {
-                print(line_of_lease(id, lease.granted_ttl)?)?;
+                print(record_of_lease(id, lease.granted_ttl)?)?;
             }
         }
         Ok(list.header.map_or(0, |header| header.revision as u64))

@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 
 use bytes::Bytes;
 use ostrakon_core::store::LARGE_REQUEST_BYTES_LIMIT;
-use ostrakon_linux::cli::front::{Sorter, Users};
+use ostrakon_linux::cli::front::{Sorted, Sorter, Users, Window};
 use prost::Message;
 use ring::digest::{Context, SHA256};
 
@@ -40,13 +40,20 @@ pub(crate) fn load(
             spool(input)?
         };
         let reader = Reader::open(&file)?;
-        check_end(&file, reader.meta.file_bytes(), checks_hash)?;
+        check_length(&file, reader.meta.file_bytes(), checks_hash)?;
+        let (mut places, revision) = std::thread::scope(|scope| {
+            let check = || checks_hash.then(|| check_hash(&file)).transpose();
+            let hashing = std::thread::Builder::new().spawn_scoped(scope, check)?;
+            let found = locate_keys(&reader);
+            // A wrong hash explains any other error.
+            hashing.join().expect("hashing does not panic").and(found)
+        })?;
         take(Loaded::Users(users(&reader)?))?;
         each_of(&reader, schema::LEASES, |item| {
             let Lease { id, seconds } = decode(item.value)?;
             take(Loaded::Lease { id, seconds })
         })?;
-        let revision = keys(&file, &reader, |key| take(Loaded::Key(key)))?;
+        keys(&file, &mut places, |key| take(Loaded::Key(key)))?;
         Ok(revision.max(compacted(&reader)?))
     };
     read().map_err(|error: io::Error| match error.kind() {
@@ -84,25 +91,27 @@ fn spool(mut input: impl Read) -> io::Result<File> {
 }
 
 /// `expected` is the length of the pages.
-fn check_end(file: &File, expected: u64, checks_hash: bool) -> io::Result<()> {
+fn check_length(file: &File, expected: u64, checks_hash: bool) -> io::Result<()> {
     let found = file.metadata()?.len();
     if found < expected {
         let why = format!(
             "the snapshot was cut: found {found} bytes, expected {expected} and a hash. Use another copy"
         );
         return Err(io::Error::other(why));
-    } else if !checks_hash {
-        return Ok(());
-    } else if found % SECTOR_BYTES != HASH_BYTES as u64 {
+    } else if checks_hash && found % SECTOR_BYTES != HASH_BYTES as u64 {
         return Err(io::Error::other(
             "the snapshot does not end with a hash, so it was cut or changed. If it is the file member/snap/db of a \
              stopped etcd, add --skip-hash-check",
         ));
     }
+    Ok(())
+}
+
+fn check_hash(file: &File) -> io::Result<()> {
     let (mut hash, mut part, hash_at) = (
         Context::new(&SHA256),
         vec![0; PART_BYTES],
-        found - HASH_BYTES as u64,
+        file.metadata()?.len().saturating_sub(HASH_BYTES as u64),
     );
     for at in (0..hash_at).step_by(PART_BYTES) {
         let part = &mut part[..(hash_at - at).min(PART_BYTES as u64) as usize];
@@ -127,13 +136,9 @@ fn each_of(
         .map_or(Ok(()), |root| reader.each(&root, take))
 }
 
-/// The file has the whole history. Passes on the last version of each key that was not deleted, and
-/// returns the last revision.
-fn keys(
-    file: &File,
-    reader: &Reader<'_>,
-    mut take: impl FnMut(KeyValue) -> io::Result<()>,
-) -> io::Result<u64> {
+/// The file has the whole history. Returns the place of each key's last version, which is empty after
+/// a deletion, and the last revision.
+fn locate_keys(reader: &Reader<'_>) -> io::Result<(Sorted, u64)> {
     let foreign =
         || io::Error::other("this file of bbolt has no bucket \"key\", expected a snapshot of etcd v3");
     let (mut places, mut revision) = (Sorter::default(), 1);
@@ -149,14 +154,24 @@ fn keys(
         }
         .map_err(temporary)
     })?;
-    for entry in places.finish().map_err(temporary)?.iter() {
+    Ok((places.finish().map_err(temporary)?, revision))
+}
+
+fn keys(
+    file: &File,
+    places: &mut Sorted,
+    mut take: impl FnMut(KeyValue) -> io::Result<()>,
+) -> io::Result<()> {
+    let mut window: Window<'_> = Window::new(file)?;
+    for entry in places.iter() {
         if let &[offset, length] = entry.map_err(temporary)?.1.as_chunks().0 {
-            let mut bytes = vec![0; u64::from_be_bytes(length) as usize];
-            file.read_exact_at(&mut bytes, u64::from_be_bytes(offset))?;
-            take(decode(&bytes)?)?;
+            take(decode(window.read(
+                u64::from_be_bytes(offset),
+                u64::from_be_bytes(length) as usize,
+            )?)?)?;
         }
     }
-    Ok(revision)
+    Ok(())
 }
 
 /// A compaction may have removed the last changes, if they were deletions.

@@ -10,12 +10,13 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use clap::FromArgMatches;
 use ostrakon_core::store::{Layout, SeatNumber};
-use serde::{Deserialize, Serialize};
 
 pub use super::args::{REQUEST_BYTES_MAX, Settings, Source, TlsVersion};
+pub use super::copied::Copied;
 pub use super::url::{Scheme, Url};
 pub use crate::cli::kv::sorted::{Sorted, Sorter};
 pub use crate::cli::kv::users::Users;
+pub use crate::cli::kv::window::Window;
 use crate::cli::{self, Cli, Command, Exit, kv};
 use crate::complain::{self, Priority};
 pub use crate::offline::store::limit::Limit;
@@ -36,7 +37,7 @@ pub enum Job {
     Serve(Settings, Target),
     /// Only read the files that a start would read.
     Examine(Settings),
-    /// Print the content of an etcd, one [`Copied`] a line.
+    /// Print the content of an etcd, as [`Copied`] records.
     Copy(Source, Url),
     /// Print the content of the snapshot on standard input, in the same way.
     #[allow(missing_docs)]
@@ -57,32 +58,6 @@ pub struct Target {
     /// The `--server-addr` of this front's voter.
     pub voter: Option<SocketAddr>,
     pub seat: Option<SeatNumber>,
-}
-
-/// A line of JSON from `ostrakon-etcd` to `ostrakon kv import`. Keys and values are in base64, and
-/// leases have their ids in the store.
-#[derive(Serialize, Deserialize, Debug)]
-#[allow(missing_docs)]
-pub enum Copied {
-    Key {
-        key: String,
-        value: String,
-        created: u64,
-        lease: u64,
-    },
-    Lease {
-        id: u64,
-        time_ms: u64,
-    },
-    Users {
-        directory: String,
-        is_enforced: bool,
-    },
-    /// All keys of `revision` were printed. Meanwhile, etcd has reached `newest`.
-    End {
-        revision: u64,
-        newest: u64,
-    },
 }
 
 /// Prepares this process, and returns its job.

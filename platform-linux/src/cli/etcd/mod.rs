@@ -3,9 +3,11 @@
 //! - `args`, `url`: the options.
 //! - `sources`, `config_file`, `foreign`: the options as etcd takes them.
 //! - `front`: what the program `ostrakon-etcd` gets from this library.
+//! - `copied`: what that program sends to an import.
 
 mod args;
 mod config_file;
+mod copied;
 mod foreign;
 pub mod front;
 mod sources;

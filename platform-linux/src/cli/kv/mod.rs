@@ -7,6 +7,7 @@
 //! - `limits`: names the limit that a request passes.
 //! - `export`, `import`, `archive`: backups, and their file.
 //! - `destination`, `sorted`, `users`: where a backup goes, the order of its keys, and its users.
+//! - `window`: reads values back from a file.
 //! - `damage`: verify and repair.
 //! - `lock`, `holder`: runs a program under a lock.
 
@@ -27,6 +28,7 @@ mod session;
 pub(super) mod sorted;
 mod txn;
 pub(super) mod users;
+pub(super) mod window;
 
 use super::Exit;
 use crate::kv::{Control, Request};

@@ -1,13 +1,11 @@
 //! Reads a running etcd, or a snapshot, through the program `ostrakon-etcd`, which knows their formats.
 
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read};
+use std::io::{self, BufReader, Read};
 use std::process::Stdio;
 
-use base64::prelude::{BASE64_STANDARD, Engine};
-
 use super::input::Input;
-use super::reader::{Origin, Record};
+use super::reader::Origin;
 use super::spool::Tenancy;
 use crate::cli::Exit;
 use crate::cli::etcd::front::Copied;
@@ -48,28 +46,33 @@ pub(super) fn read(feed: Feed, input: &mut Input) -> Result<Origin, Stop> {
         .stdout(Stdio::piped())
         .spawn();
     let mut child = started.map_err(|error| failed(cannot_start(&error)))?;
-    let mut lines = BufReader::new(child.stdout.take().expect("a pipe"));
-    let read = read_lines(&mut lines, input);
+    let mut records = BufReader::with_capacity(Copied::BUFFER_BYTES, child.stdout.take().expect("a pipe"));
+    let read = read_records(&mut records, input);
     // After a refusal, the program would complain of the closed pipe.
     let _ = child.kill();
     let _ = child.wait();
     read
 }
 
-fn read_lines(lines: &mut impl BufRead, input: &mut Input) -> Result<Origin, Stop> {
-    let decode = |text: String| BASE64_STANDARD.decode(text).map_err(failed);
-    let mut users = Users::default();
-    for line in lines.lines() {
-        match serde_json::from_str(&line.map_err(failed)?).map_err(failed)? {
+fn read_records(records: &mut impl Read, input: &mut Input) -> Result<Origin, Stop> {
+    let (mut users, mut buffer) = (Users::default(), Vec::<u8>::new());
+    let broken = |error: io::Error| match error.kind() {
+        io::ErrorKind::UnexpectedEof => {
+            failed("the input could not be read to its end, so nothing was imported")
+        }
+        _ => failed(error),
+    };
+    loop {
+        match Copied::read(records, &mut buffer).map_err(broken)? {
             Copied::Key {
                 key,
                 value,
                 created,
                 lease,
             } => {
-                let (key, value, lease) = (decode(key)?, decode(value)?, LeaseId(lease));
+                let lease = LeaseId(lease);
                 let tenancy = (lease != LeaseId::NONE).then_some(Tenancy { created, lease });
-                input.add(Record { key, value, lease }, tenancy)?;
+                input.add(key, value, lease, tenancy)?;
             }
             Copied::Lease { id, time_ms } => _ = input.leases.insert(LeaseId(id), time_ms),
             Copied::Users {
@@ -77,7 +80,7 @@ fn read_lines(lines: &mut impl BufRead, input: &mut Input) -> Result<Origin, Sto
                 is_enforced,
             } => {
                 users = Users {
-                    directory: decode(directory)?,
+                    directory: directory.to_vec(),
                     is_enforced,
                 }
             }
@@ -98,7 +101,4 @@ fn read_lines(lines: &mut impl BufRead, input: &mut Input) -> Result<Origin, Sto
             }
         }
     }
-    Err(failed(
-        "the input could not be read to its end, so nothing was imported",
-    ))
 }

@@ -9,7 +9,7 @@ use ostrakon_core::store::Layout;
 use ostrakon_core::store::tools::Packing;
 
 use super::etcd::Feed;
-use super::reader::{self, Origin, Record};
+use super::reader::{self, Origin};
 use super::repeats::Repeats;
 use super::spool::{self, Slips, Spool, Tenancy, Values};
 use super::{Args, etcd, refused, room};
@@ -65,12 +65,14 @@ pub(super) struct Content {
 impl Input {
     pub(super) fn add(
         &mut self,
-        Record { key, value, lease }: Record,
+        key: &[u8],
+        value: &[u8],
+        lease: LeaseId,
         tenancy: Option<Tenancy>,
     ) -> Result<(), Stop> {
         self.so_far.add(key.len(), 0, value.len() as u32);
         if let Some(repeats) = &mut self.repeats {
-            repeats.admit(&key, &value).map_err(refused)?;
+            repeats.admit(key, value).map_err(refused)?;
         }
         if self.so_far.bytes() > INPUT_PER_ROOM_MAX * self.layout.capacity_bytes() {
             return room::check_room(self.so_far.bytes(), self.layout.capacity_bytes());
@@ -78,8 +80,8 @@ impl Input {
             self.left_out += 1;
             return Ok(());
         }
-        room::check_put(&key, &value, self.layout)?;
-        self.spool.add(&key, &value, tenancy).map_err(spool::failed)
+        room::check_put(key, value, self.layout)?;
+        self.spool.add(key, value, tenancy).map_err(spool::failed)
     }
 }
 
@@ -144,7 +146,7 @@ fn read_file(args: &Args, input: &mut Input) -> Result<Origin, Stop> {
     let mut stop = None;
     let origin = reader::read(BufReader::new(head.chain(file)), |record| {
         input
-            .add(record, None)
+            .add(&record.key, &record.value, record.lease, None)
             .map_err(|why| stop = Some(why))
             .map_err(|()| String::new())
     });

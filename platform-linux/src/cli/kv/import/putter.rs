@@ -57,13 +57,13 @@ pub(super) fn put_all(store: &Connection, content: Content, done: u64, layout: L
         in_flight: None,
         ended: 0,
     };
-    let mut batch = Batch::default();
+    let (mut batch, mut value_of) = (Batch::default(), values.reader()?);
     for (slip, number) in slips.in_order_of_puts().zip(0..) {
         let slip = slip?;
         if number < done {
             continue;
         }
-        let value = values.of(&slip)?;
+        let value = value_of(&slip)?;
         let length = request_bytes(&slip.key, &value);
         // Keys of different leases get different revisions, so that no two hold one lock.
         if batch.pairs.len() == puts_max || batch.bytes + length > bytes_max || slip.lease != batch.lease {

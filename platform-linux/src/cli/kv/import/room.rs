@@ -191,7 +191,7 @@ pub(super) fn check_beside_keys(store: &Connection, slips: &mut Slips, layout: L
 
 /// The number of first puts that would change nothing, as after an import that was interrupted.
 pub(super) fn count_done(store: &Connection, slips: &mut Slips, values: &Values) -> Result<u64, Stop> {
-    let (mut stored, mut done) = (None, 0);
+    let (mut stored, mut done, mut value_of) = (None, 0, values.reader()?);
     for slip in slips.in_order_of_puts() {
         let slip = slip?;
         let stored = stored.get_or_insert_with(|| entries(store, &slip.key, Detail::Values));
@@ -200,7 +200,7 @@ pub(super) fn count_done(store: &Connection, slips: &mut Slips, values: &Values)
             Some(entry)
                 if entry.key == slip.key
                     && [entry.lease, slip.lease] == [LeaseId::NONE; 2]
-                    && entry.value == values.of(&slip)? =>
+                    && entry.value == value_of(&slip)? =>
             {
                 done += 1
             }

@@ -3,11 +3,13 @@
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
-use std::os::unix::fs::FileExt;
 
 use crate::cli::kv::session::Stop;
 use crate::cli::kv::sorted::{Sorted, Sorter};
+use crate::cli::kv::window::Window;
 use crate::kv::LeaseId;
+
+const WRITE_BYTES: usize = 256 << 10;
 
 pub(super) fn failed(error: io::Error) -> Stop {
     Stop::failed("cannot keep the keys in a temporary file under TMPDIR", &error)
@@ -52,7 +54,7 @@ pub(super) struct Spool {
 impl Spool {
     pub(super) fn new() -> io::Result<Self> {
         Ok(Self {
-            values: BufWriter::new(tempfile::tempfile()?),
+            values: BufWriter::with_capacity(WRITE_BYTES, tempfile::tempfile()?),
             length: 0,
             keys: Sorter::default(),
             tenants: Sorter::default(),
@@ -121,9 +123,13 @@ impl Values {
         self.length == 0
     }
 
-    pub(super) fn of(&self, slip: &Slip) -> Result<Vec<u8>, Stop> {
-        let mut value = vec![0; slip.value_bytes as usize];
-        self.file.read_exact_at(&mut value, slip.offset).map_err(failed)?;
-        Ok(value)
+    pub(super) fn reader(&self) -> Result<impl FnMut(&Slip) -> Result<Vec<u8>, Stop>, Stop> {
+        let mut window: Window<'_> = Window::new(&self.file).map_err(failed)?;
+        Ok(move |slip: &Slip| {
+            window
+                .read(slip.offset, slip.value_bytes as usize)
+                .map(<[u8]>::to_vec)
+                .map_err(failed)
+        })
     }
 }

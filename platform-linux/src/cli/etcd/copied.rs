@@ -1,0 +1,122 @@
+//! The pipe from `ostrakon-etcd` to `ostrakon kv import`.
+//!
+//! A record has five 64-bit words (its kind, two numbers and two lengths), and then two byte strings.
+
+use std::io::{self, Read, Write};
+
+const KEY: u64 = 1;
+const LEASE: u64 = 2;
+const USERS: u64 = 3;
+const END: u64 = 4;
+
+/// A part of an etcd's content. Leases have their IDs in the store.
+#[derive(PartialEq, Eq, Debug)]
+#[allow(missing_docs)]
+pub enum Copied<'a> {
+    Key {
+        key: &'a [u8],
+        value: &'a [u8],
+        created: u64,
+        lease: u64,
+    },
+    Lease {
+        id: u64,
+        time_ms: u64,
+    },
+    Users {
+        directory: &'a [u8],
+        is_enforced: bool,
+    },
+    /// All keys of `revision` were sent. Meanwhile, etcd has reached `newest`.
+    End {
+        revision: u64,
+        newest: u64,
+    },
+}
+
+impl<'a> Copied<'a> {
+    /// The buffer at each end: as large as the pipe's own.
+    pub const BUFFER_BYTES: usize = 64 << 10;
+
+    /// Fails if `out` does.
+    pub fn write(&self, out: &mut impl Write) -> io::Result<()> {
+        let (words, strings): ([u64; 3], [&[u8]; 2]) = match *self {
+            Self::Key {
+                key,
+                value,
+                created,
+                lease,
+            } => ([KEY, created, lease], [key, value]),
+            Self::Lease { id, time_ms } => ([LEASE, id, time_ms], [&[], &[]]),
+            Self::Users {
+                directory,
+                is_enforced,
+            } => ([USERS, is_enforced.into(), 0], [directory, &[]]),
+            Self::End { revision, newest } => ([END, revision, newest], [&[], &[]]),
+        };
+        out.write_all(words.map(u64::to_le_bytes).as_flattened())?;
+        out.write_all(
+            strings
+                .map(|string| (string.len() as u64).to_le_bytes())
+                .as_flattened(),
+        )?;
+        strings.into_iter().try_for_each(|string| out.write_all(string))
+    }
+
+    pub(in crate::cli) fn read(input: &mut impl Read, buffer: &'a mut Vec<u8>) -> io::Result<Self> {
+        let mut words: [[u8; 8]; 5] = [[0; _]; _];
+        input.read_exact(words.as_flattened_mut())?;
+        let [kind @ KEY..=END, first, second, key_bytes, value_bytes] = words.map(u64::from_le_bytes) else {
+            return Err(io::Error::other(
+                "ostrakon-etcd is from another release: install both programs again",
+            ));
+        };
+        let length: u64 = key_bytes.saturating_add(value_bytes);
+        buffer.clear();
+        if input.take(length).read_to_end(buffer)? as u64 != length {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        let (key, value) = buffer.split_at(key_bytes as usize);
+        Ok(match kind {
+            KEY => Self::Key {
+                key,
+                value,
+                created: first,
+                lease: second,
+            },
+            LEASE => Self::Lease {
+                id: first,
+                time_ms: second,
+            },
+            USERS => Self::Users {
+                directory: key,
+                is_enforced: first != 0,
+            },
+            _ => Self::End {
+                revision: first,
+                newest: second,
+            },
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_whole_record_of_this_release_is_read() {
+        let record = Copied::Key {
+            key: b"town",
+            value: b"Delphi",
+            created: 7,
+            lease: 9,
+        };
+        let (mut bytes, mut buffer) = (Vec::<u8>::new(), Vec::<u8>::new());
+        record.write(&mut bytes).unwrap();
+        assert_eq!(Copied::read(&mut &bytes[..], &mut buffer).unwrap(), record);
+        assert!((0..bytes.len()).all(|length| Copied::read(&mut &bytes[..length], &mut buffer).is_err()));
+        let error: io::Error = Copied::read(&mut io::repeat(b'{'), &mut buffer).unwrap_err();
+        assert!(error.to_string().contains("another release"));
+    }
+}

@@ -1,0 +1,62 @@
+//! Reads many short parts of a file with few system calls.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+
+/// Copying this much costs about as much as the system call, so random access loses little.
+const WINDOW_BYTES: usize = 16 << 10;
+
+/// The last bytes that were read from a file that does not change.
+#[derive(Debug)]
+pub struct Window<'a> {
+    file: &'a File,
+    file_bytes: u64,
+    offset: u64,
+    bytes: Vec<u8>,
+}
+
+/// Each method fails if the file does.
+impl<'a> Window<'a> {
+    /// Reads nothing yet.
+    pub fn new(file: &'a File) -> io::Result<Self> {
+        Ok(Self {
+            file,
+            file_bytes: file.metadata()?.len(),
+            offset: 0,
+            bytes: Vec::new(),
+        })
+    }
+
+    /// Exactly `length` bytes.
+    pub fn read(&mut self, offset: u64, length: usize) -> io::Result<&[u8]> {
+        if offset < self.offset
+            || offset.saturating_add(length as u64) > self.offset + self.bytes.len() as u64
+        {
+            let ahead: u64 = self.file_bytes.saturating_sub(offset).min(WINDOW_BYTES as u64);
+            let mut bytes: Vec<u8> = std::mem::take(&mut self.bytes);
+            bytes.resize(length.max(ahead as usize), 0);
+            self.file.read_exact_at(&mut bytes, offset)?;
+            (self.offset, self.bytes) = (offset, bytes);
+        }
+        Ok(&self.bytes[(offset - self.offset) as usize..][..length])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_part_is_read_as_it_is_and_none_past_the_end() {
+        let (file, mut random) = (tempfile::tempfile().unwrap(), fastrand::Rng::with_seed(1));
+        let content: Vec<u8> = (0..3 * WINDOW_BYTES).map(|_| random.u8(..)).collect();
+        file.write_all_at(&content, 0).unwrap();
+        let mut window = Window::new(&file).unwrap();
+        for _ in 0..1000 {
+            let offset: usize = random.usize(..=content.len());
+            let length: usize = random.usize(..2 * WINDOW_BYTES) >> random.u32(..8);
+            assert!(window.read(offset as u64, length).ok() == content.get(offset..offset + length));
+        }
+    }
+}
