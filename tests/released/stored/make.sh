@@ -2,10 +2,11 @@
 # make.sh FOLDER OSTRAKON [NO_NETWORK]: lets a release write small volumes, and notes what it reads
 # in them. NO_NETWORK is core's example of that release. With it, the script also makes stores.
 # With `--no-fence` in its place, the script makes only stores with seats.
+# With LARGE=yes, the store also uses the limits of format 4, and grows online.
 # Run this once for each new format. Never make the files of a release again.
 set -eu
 [ -n "${OWN_MOUNTS:-}" ] || OWN_MOUNTS=yes exec unshare --map-root-user --mount "$0" "$@"
-mkdir "$1"
+mkdir -p "$1"
 cd "$1"
 ostrakon=$2
 scratch=$(mktemp -d -p /dev/shm)
@@ -56,9 +57,16 @@ if [ $# = 3 ]; then
     kv put leased yes --lease "$("$ostrakon" kv lease grant store.img 86400000)"
     kv del k/2/ --prefix
     kv compact 4
+    if [ -n "${LARGE:-}" ]; then
+        kv put "$(printf %04096d 1)" long
+        "$ostrakon" grow store.img --size 40M --store-request-max 2M
+        kv txn $(for key in $(seq 1024); do echo --then put "many/$key" "$key"; done)
+        printf %01800000d 1 | kv put "$(printf %0700d 2)"
+    fi
     # A checkpoint follows within 5 s. The puts after it are only in the log.
     sleep 7
     for value in one two three; do kv put k/1/1 $value; done
+    [ -z "${LARGE:-}" ] || kv put "$(printf %04096d 3)" logged
     cp store.img store-killed.img
     kv get '' --prefix --json >keys.jsonl
     kv get '' --prefix --json --revision 5 >keys-at-5.jsonl
@@ -68,5 +76,5 @@ if [ $# = 3 ]; then
     wait
 fi
 for image in *.img; do "$ostrakon" status "$image" --json >"${image%.img}.json"; done
-gzip -9n ./*
+gzip -9n $(ls -I '*.gz')
 chmod 644 ./*

@@ -228,7 +228,7 @@ fn stores_open_unchanged_with_their_history() {
 fn stores_with_seats_open_unchanged_in_either_seat() {
     let starts = [("store", 1), ("store-killed", 1), ("store-killed", 2)];
     let of_release = |release| starts.map(|(name, seat)| (release, name, seat));
-    for (release, name, seat) in ["0.3.0", "0.4.0"].into_iter().flat_map(of_release) {
+    for (release, name, seat) in ["0.3.0", "0.4.0", "0.6.0"].into_iter().flat_map(of_release) {
         let name = format!("{release}/{name}");
         let mut trial = open(&name);
         assert_status(&trial, &name, &[]);
