@@ -86,6 +86,7 @@ pub(super) fn of_store_error(error: &StoreError) -> Exit {
         StoreError::Change(_)
         | StoreError::NeedsUpgrade
         | StoreError::RequestNeedsUpgrade
+        | StoreError::RequestNotForFirmware
         | StoreError::NotForFirmware
         | StoreError::UnfinishedReset
         | StoreError::GrownTooLittle(_)

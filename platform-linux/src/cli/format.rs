@@ -66,8 +66,8 @@ pub(super) struct StoreArgs {
     /// of a store for firmware]
     #[arg(long, value_name = "S", value_parser = parse_size)]
     store_history: Option<u64>,
-    /// Let firmware lead the store. It is limited to keys of 592 bytes and 128 operations, and a large
-    /// store is slower
+    /// Let firmware lead the store. It needs a fence, is limited to keys of 592 bytes and 128
+    /// operations, and is slower if large
     #[arg(long)]
     store_for_firmware: bool,
 }
@@ -156,6 +156,10 @@ pub(super) fn run(args: &Args) -> Exit {
             if args.no_fence {
                 lines.push(format!(
                     "{device}: no fence; give --seat 1 to the voter of one host, and --seat 2 to the other"
+                ));
+            } else if formatted.store.is_some_and(|layout| layout.is_large()) {
+                lines.push(format!(
+                    "{device}: only Linux hosts can lead this store; firmware needs --store-for-firmware"
                 ));
             }
             print_line(&lines.join("\n"))

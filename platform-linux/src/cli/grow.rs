@@ -17,12 +17,14 @@ use super::size::parse_size;
 use super::target::Target;
 use crate::disk::Access;
 use crate::offline::exclusive::write_durably;
-use crate::offline::format::Leaders;
-use crate::offline::store::growth::online_obstacle;
+use crate::offline::store::growth::{check_format, online_obstacle};
 use crate::offline::store::rewrite::{Growth, Voters, grow};
 use crate::offline::{StoreHead, Volume};
 
 const UNCHANGED: &str = "no additional space to use, so the size and limits are unchanged";
+
+/// The largest store has 32 GiB of pages, and its logs.
+const VOLUME_GIB_MAX: u64 = 33;
 
 /// Expand the store, online or offline.
 ///
@@ -37,7 +39,7 @@ pub(super) struct Args {
     target: Target,
     /// New size of the volume or of each replica, such as 4G. Files are extended [default: the size of
     /// the device, or of the smaller replica]
-    #[arg(long, value_name = "S", value_parser = parse_size)]
+    #[arg(long, value_name = "S", value_parser = parse_volume_size)]
     size: Option<u64>,
     /// Add a key-value store, if the volume has none. All nodes must be stopped
     #[arg(long)]
@@ -49,6 +51,15 @@ pub(super) struct Args {
     /// How long to wait for each step of an online growth
     #[arg(long, value_name = "MS", default_value_t = 120_000, value_parser = milliseconds(1_000))]
     wait_ms: u64,
+}
+
+fn parse_volume_size(text: &str) -> Result<u64, String> {
+    match parse_size(text)? {
+        bytes if bytes <= VOLUME_GIB_MAX << 30 => Ok(bytes),
+        _ => Err(format!(
+            "expected at most {VOLUME_GIB_MAX}G, which holds the largest store"
+        )),
+    }
 }
 
 pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
@@ -73,12 +84,15 @@ fn is_online(device: &Path, growth: &Growth) -> Result<bool, String> {
     let Ok(volume) = Volume::open(device, Access::Read) else {
         return Ok(false);
     };
-    let wants_offline: bool = growth.voters == Voters::Stopped || growth.leaders == Leaders::Firmware;
-    let is_running: bool = volume.view().live_server().is_some() && !wants_offline;
+    let layout: Option<Layout> = StoreHead::read(&volume).and_then(|head| head.layout());
+    if let Some(layout) = &layout {
+        check_format(layout, growth.options, growth.leaders).map_err(|error| error.to_string())?;
+    }
+    let is_running: bool = volume.view().live_server().is_some() && growth.voters != Voters::Stopped;
     if (volume.mirror().is_none() || volume.stands_in()) && !is_running {
         return Ok(false);
     }
-    let layout: Option<Layout> = StoreHead::read(&volume).and_then(|head| head.layout());
+
     if let Some(why) = layout.as_ref().and_then(online_obstacle) {
         Err(why)
     } else if volume.copy_label().is_some() && !volume.stands_in() {
@@ -89,8 +103,7 @@ fn is_online(device: &Path, growth: &Growth) -> Result<bool, String> {
         )
     } else if !is_running {
         Err(
-            "a replicated volume grows online. Start both voters, and leave out --voters-are-stopped and \
-             --store-for-firmware"
+            "a replicated volume grows online. Start both voters, and leave out --voters-are-stopped"
                 .to_owned(),
         )
     } else {

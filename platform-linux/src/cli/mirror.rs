@@ -8,6 +8,7 @@ use super::format::{self, StoreArgs, describe};
 use super::show::print_line;
 use super::size::parse_size;
 use crate::complain::complain;
+use crate::offline::format::Leaders;
 use crate::offline::mirror::{self, Creation, Location, MirrorError, REVISIONS_SKIPPED};
 use crate::offline::witness;
 use crate::placement::roster::greets;
@@ -162,6 +163,9 @@ fn carry_out(command: &Command) -> Result<String, MirrorError> {
                     paths.copy.display()
                 );
                 return Err(MirrorError::Refused(why));
+            }
+            if limits.leaders() == Leaders::Firmware {
+                complain("--store-for-firmware is ignored: only Linux hosts can lead a replicated store");
             }
             let creation = Creation {
                 size: *size,

@@ -28,7 +28,7 @@ use crate::offline::{StoreHead, Volume, mirror};
 pub(super) struct Args {
     #[command(flatten)]
     target: Target,
-    /// Keep the store in a format that firmware can lead
+    /// Keep the store in a format that firmware can lead, also in later upgrades
     #[arg(long, conflicts_with = "copy")]
     store_for_firmware: bool,
     /// For a volume from before 0.1.0 that names mounts: confirm that ostrakon runs on no host
@@ -60,13 +60,19 @@ fn convert(args: &Args) -> Result<Exit, Exit> {
             .map_err(|error| store_refusal(&device, error))?
             || volume == Upgrade::Converted
     };
-    if !is_converted {
-        return Ok(print_line(&format!("{name} has the newest format already")));
-    }
     let layout = Volume::open(&device, Access::Read)
         .ok()
         .and_then(|volume| StoreHead::read(&volume)?.layout());
-    let mut text: String = format!("{name}: converted to the newest format");
+    let scope: &str = match layout {
+        Some(layout) if !layout.is_large() => " for firmware",
+        _ => "",
+    };
+    if !is_converted {
+        return Ok(print_line(&format!(
+            "{name} has the newest format{scope} already"
+        )));
+    }
+    let mut text: String = format!("{name}: converted to the newest format{scope}");
     text.extend(layout.map(|layout| format!("\n{name}: {}", describe(&layout))));
     text.extend(replica.map(|_| "\nStart both voters. The other replica is converted by its resync"));
     Ok(print_line(&text))

@@ -87,7 +87,7 @@ impl fmt::Display for OfflineError {
             } => write!(
                 f,
                 "{} has {found} blocks of {BLOCK_BYTES} bytes, but the volume on it takes {expected}: \
-                 the device was truncated, or is not the whole device",
+                 the device was truncated, or is not the whole device. If the volume has grown, rescan the device",
                 path.display()
             ),
         }

@@ -161,7 +161,7 @@ impl fmt::Display for Failure {
                  and leases of at least 1 ms"
             ),
             Self::TooLong(max) => write!(f, "the request is too long: this volume allows {max} bytes"),
-            Self::Full => f.write_str("the store is full: delete keys, and then compact"),
+            Self::Full => f.write_str("the store is full: delete keys and compact, or expand it"),
             Self::Compacted(oldest) => write!(f, "the revision was compacted: the oldest one is {oldest}"),
             Self::STALE => f.write_str("the private values have changed: read them again"),
             Self::Future(newest) => write!(f, "the revision does not exist yet: the newest one is {newest}"),

@@ -25,63 +25,109 @@ pub(super) enum Mode {
     Online,
 }
 
-/// The limits of a new store of that size, or else the present ones, if only these leave more room.
+/// The store in the blocks of `geometry`. A refusal names the smallest device that would do.
 pub(super) fn plan_growth(
     present: &Layout,
     geometry: &Geometry,
-    (mut options, leaders): (StoreOptions, Leaders),
+    (options, leaders): (StoreOptions, Leaders),
     mode: Mode,
 ) -> Result<Layout, StoreError> {
-    if present.version() == 1 {
-        return Err(StoreError::NeedsUpgrade);
-    }
-    let leaders = if present.is_for_small_caches() {
+    let leaders: Leaders = if present.is_for_small_caches() {
         Leaders::Firmware
     } else {
         leaders
     };
-    // Only a limit of about the default follows the size. Firmware has no memory for longer requests.
+    check_format(present, options, leaders)?;
     let is_request_chosen: bool = options.request_bytes.is_some();
-    if !is_request_chosen && (leaders == Leaders::Firmware || !present.has_default_request_bytes()) {
-        options.request_bytes = Some(present.request_bytes());
-    }
-    let plan = |options: StoreOptions| options.plan(geometry, leaders).map_err(StoreError::Plan);
-    if !present.is_large() && plan(options)?.request_bytes() > REQUEST_BYTES_LIMIT {
-        if is_request_chosen {
-            return Err(StoreError::RequestNeedsUpgrade);
+    // Only a limit of about the default follows the size. Firmware has no memory for longer requests.
+    let follows: bool =
+        !is_request_chosen && leaders != Leaders::Firmware && present.has_default_request_bytes();
+    let new_store = |reserved_blocks: u64| {
+        let geometry = Geometry {
+            reserved_blocks,
+            ..*geometry
+        };
+        let plan = |request_bytes: Option<usize>| {
+            StoreOptions {
+                request_bytes,
+                bytes: None,
+                ..options
+            }
+            .plan(&geometry, leaders)
+            .ok()
+        };
+        match plan(
+            options
+                .request_bytes
+                .or((!follows).then_some(present.request_bytes())),
+        )? {
+            new if !present.is_large() && new.request_bytes() > REQUEST_BYTES_LIMIT => {
+                plan(Some(REQUEST_BYTES_LIMIT))
+            }
+            new => Some(new),
         }
-        options.request_bytes = Some(REQUEST_BYTES_LIMIT);
-    }
-    let (like, blocks) = (plan(options)?, options.blocks(geometry));
-    let in_place: Option<Layout> = present
-        .with_longer_requests(like.request_bytes())
-        .filter(|_| is_request_chosen && mode == Mode::Offline);
+    };
+    let grown_like = |blocks: u64, like: &Layout| match mode {
+        Mode::Offline => present.grown(blocks, like),
+        Mode::Online => present.grown_online(blocks, like),
+    };
+    // A default limit that stayed behind would count as chosen from then on.
+    let may_keep_log: bool = !(is_request_chosen || follows && present.is_large());
+    let grown = |blocks: u64| {
+        grown_like(blocks, &new_store(blocks)?)
+            .or_else(|| grown_like(blocks, present).filter(|_| may_keep_log))
+    };
     let with_history = |layout: Layout| {
         options
             .history_bytes
             .map_or(layout, |bytes| layout.with_history(bytes))
     };
-    let grown = |blocks: u64| {
-        let mut limits = [&like].into_iter().chain((!is_request_chosen).then_some(present));
-        limits.find_map(|like| match mode {
-            Mode::Offline => present.grown(blocks, like),
-            Mode::Online => present.grown_online(blocks, like),
-        })
+
+    let (first, blocks): (u64, u64) = (geometry.reserved.0, options.blocks(geometry));
+    let chosen: Option<usize> = options
+        .request_bytes
+        .map(|bytes| new_store(blocks).map_or(bytes, |new| new.request_bytes()));
+    let keeps_limits: bool =
+        chosen.is_none_or(|bytes| bytes == present.request_bytes()) && with_history(*present) == *present;
+    if keeps_limits && blocks < present.blocks() + GROWTH_STEP_BLOCKS {
+        let reclaims_logs: bool = mode == Mode::Offline && present.online_growths() > 0;
+        return Ok(grown_like(blocks, present)
+            .filter(|_| reclaims_logs)
+            .unwrap_or(*present));
+    }
+    let in_place = || {
+        present
+            .with_longer_requests(chosen?)
+            .filter(|_| mode == Mode::Offline)
     };
-    let keeps_limits: bool = (!is_request_chosen || like.request_bytes() == present.request_bytes())
-        && with_history(*present) == *present;
-    let mut larger = (blocks..)
+    if let Some(new) = grown(blocks).or_else(in_place) {
+        return Ok(with_history(new));
+    }
+    let mut devices = ((first + blocks).next_multiple_of(GROWTH_STEP_BLOCKS)..)
         .step_by(GROWTH_STEP_BLOCKS as usize)
         .take(GROWTH_STEPS_MAX);
-    match (larger.find_map(|more| Some((more, grown(more)?))), in_place) {
-        _ if keeps_limits && blocks < present.blocks() + GROWTH_STEP_BLOCKS => Ok(*present),
-        (Some((needed, new)), _) if needed == blocks => Ok(with_history(new)),
-        (_, Some(new)) => Ok(with_history(new)),
-        (Some((needed, _)), None) => Err(StoreError::GrownTooLittle(
-            (geometry.reserved.0 + needed) * BLOCK_BYTES as u64,
-        )),
+    match devices.find(|device| grown(device - first).is_some()) {
+        Some(device) => Err(StoreError::GrownTooLittle(device * BLOCK_BYTES as u64)),
         // The store has the largest size.
-        (None, None) => Ok(*present),
+        None => Ok(*present),
+    }
+}
+
+/// Refuses what a store of this format cannot have at any size.
+pub(crate) fn check_format(
+    present: &Layout,
+    options: StoreOptions,
+    leaders: Leaders,
+) -> Result<(), StoreError> {
+    let needs_format_4: bool = options.request_bytes > Some(REQUEST_BYTES_LIMIT) && !present.is_large();
+    match leaders {
+        _ if present.version() == 1 => Err(StoreError::NeedsUpgrade),
+        Leaders::Firmware if present.is_large() => Err(StoreError::NotForFirmware),
+        _ if needs_format_4 && (leaders == Leaders::Firmware || present.is_for_small_caches()) => {
+            Err(StoreError::RequestNotForFirmware)
+        }
+        _ if needs_format_4 => Err(StoreError::RequestNeedsUpgrade),
+        _ => Ok(()),
     }
 }
 
@@ -178,20 +224,65 @@ mod tests {
 
     const GIB_BLOCKS: u64 = 1 << 18;
 
-    fn plan(
-        present: &Layout,
-        reserved_blocks: u64,
-        request_bytes: Option<usize>,
-    ) -> Result<Layout, StoreError> {
-        let geometry = Geometry {
+    fn geometry(reserved_blocks: u64) -> Geometry {
+        Geometry {
             reserved_blocks,
             ..Geometry::plan(GIB_BLOCKS, 8).unwrap()
-        };
+        }
+    }
+
+    fn plan_in(
+        mode: Mode,
+        present: &Layout,
+        blocks: u64,
+        request_bytes: Option<usize>,
+    ) -> Result<Layout, StoreError> {
         let options = StoreOptions {
             request_bytes,
             ..StoreOptions::default()
         };
-        plan_growth(present, &geometry, (options, Leaders::Linux), Mode::Offline)
+        plan_growth(present, &geometry(blocks), (options, Leaders::Linux), mode)
+    }
+
+    fn plan(present: &Layout, blocks: u64, request_bytes: Option<usize>) -> Result<Layout, StoreError> {
+        plan_in(Mode::Offline, present, blocks, request_bytes)
+    }
+
+    /// Grows online by 1 MiB, or to the size in the refusal.
+    fn smallest_growth(present: &Layout, request_bytes: Option<usize>) -> Layout {
+        let plan = |blocks: u64| plan_in(Mode::Online, present, blocks, request_bytes);
+        match plan(present.blocks() + GROWTH_STEP_BLOCKS) {
+            Err(StoreError::GrownTooLittle(bytes)) => {
+                plan(bytes / BLOCK_BYTES as u64 - geometry(0).reserved.0).unwrap()
+            }
+            planned => planned.unwrap(),
+        }
+    }
+
+    #[test]
+    fn the_advised_size_works_the_default_limit_follows_and_old_logs_are_reclaimed_in_place() {
+        let mut layout: Layout = Layout::plan_large(GIB_BLOCKS / 16, None).unwrap();
+        for _ in 0..ONLINE_GROWTHS_MAX {
+            assert!(smallest_growth(&layout, Some(10 << 20)).request_bytes() >= 10 << 20);
+            layout = smallest_growth(&layout, None);
+            assert!(layout.has_default_request_bytes(), "{layout:?}");
+        }
+        let reclaimed: Layout = plan(&layout, layout.blocks(), None).unwrap();
+        assert!(reclaimed.online_growths() == 0 && reclaimed.capacity_bytes() > 2 * layout.capacity_bytes());
+    }
+
+    #[test]
+    fn what_firmware_cannot_lead_is_refused() {
+        let large: Layout = Layout::plan_large(4_000, None).unwrap();
+        let wish = (StoreOptions::default(), Leaders::Firmware);
+        assert!(matches!(
+            plan_growth(&large, &geometry(GIB_BLOCKS), wish, Mode::Offline),
+            Err(StoreError::NotForFirmware)
+        ));
+        assert!(matches!(
+            plan(&Layout::plan(4_000).unwrap(), GIB_BLOCKS, Some(10 << 20)),
+            Err(StoreError::RequestNotForFirmware)
+        ));
     }
 
     #[test]

@@ -59,6 +59,7 @@ pub(crate) enum StoreError {
     NeedsRepair(BlockNo),
     NeedsUpgrade,
     RequestNeedsUpgrade,
+    RequestNotForFirmware,
     NotForFirmware,
     ForElectors,
     /// The store gains room only on a device of this many bytes.
@@ -88,6 +89,7 @@ impl fmt::Display for StoreError {
             Self::NeedsUpgrade => f.write_str("the store has format 1, which cannot grow: run `ostrakon upgrade` first"),
             Self::NotForFirmware => f.write_str("the store has format 4, which firmware cannot lead: import its keys into a volume that is formatted with --store-for-firmware"),
             Self::RequestNeedsUpgrade => f.write_str("requests above 1600K need store format 4: run `ostrakon upgrade` first"),
+            Self::RequestNotForFirmware => f.write_str("a store for firmware allows requests of at most 1600K: lower --store-request-max"),
             Self::ForElectors => f.write_str("a store needs a server, and a volume with --clients-max 0 has none"),
             Self::GrownTooLittle(bytes) => write!(f, "the store changes only if it gains room, and its log must move for that: enlarge the device to at least {} MiB", bytes.div_ceil(1 << 20)),
             Self::MayBePaused => f.write_str("the volume has no fence, so a paused voter could write over the change. End the voter on the hosts of both seats, or switch them off. Then give --voters-are-stopped"),

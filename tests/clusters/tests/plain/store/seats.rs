@@ -310,6 +310,8 @@ fn a_leader_is_frozen_across_two_online_growths_and_an_offline_one_follows() {
     pair.stop(other);
     pair.says(0, "kv get IMAGE town", "Delphi");
     pair.stop(frozen);
+    pair.says(0, "grow IMAGE --voters-are-stopped", "IMAGE: store with room");
+    pair.says(0, "kv verify IMAGE", "the store is whole");
     pair.says(
         0,
         "grow IMAGE --size 80M --voters-are-stopped",
