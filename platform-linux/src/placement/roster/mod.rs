@@ -68,6 +68,9 @@ pub(crate) struct Voter {
     /// `false` before release 0.6.0.
     #[serde(default)]
     pub(crate) grows: bool,
+    /// This voter has led the store, and found format 4. Only a voter that `grows` can lead that.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_large_store: bool,
     /// The answer to the growth order with this id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) growth: Option<(u64, GrowthAnswer)>,
@@ -105,6 +108,7 @@ impl Voter {
             store: None,
             copies: None,
             grows: true,
+            has_large_store: false,
             growth: None,
         }
     }

@@ -122,7 +122,17 @@ impl<'a> ClusterView<'a> {
     pub(crate) fn host_blocker(&self, host: HostView<'a>) -> Option<Blocker<'a>> {
         let is_unreported = self.edition.is_some() && host.report.is_none();
         let unreported = is_unreported.then_some(Blocker::Unreported);
-        self.role_blocker(host).or(unreported).or_else(|| host.blocker())
+        let has_large_store: bool = self
+            .leader()
+            .and_then(|it| it.voter)
+            .is_some_and(|it| it.has_large_store);
+        let too_old = (has_large_store && host.voter.is_some_and(|it| !it.grows)).then_some(Blocker::Faulty(
+            "its release cannot serve store format 4: install 0.6.0 or later there",
+        ));
+        self.role_blocker(host)
+            .or(unreported)
+            .or(too_old)
+            .or_else(|| host.blocker())
     }
 
     /// What keeps every follower from taking over.

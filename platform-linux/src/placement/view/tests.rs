@@ -208,3 +208,12 @@ fn a_component_of_a_later_release_still_blocks() {
     *reports.voter(1) = serde_json::from_str(text).unwrap();
     assert!(reports.view(1).move_target(None).unwrap_err().contains("stalls"));
 }
+
+#[test]
+fn an_older_release_is_no_successor_for_a_store_of_format_4() {
+    let mut reports = Reports::of([(Role::Server, Fault::None); 3]);
+    reports.voter(1).grows = false;
+    assert_eq!(reports.view(1).successors(), ["h1", "h2"]);
+    reports.voter(0).has_large_store = true;
+    assert_eq!(reports.view(1).successors(), ["h2"]);
+}

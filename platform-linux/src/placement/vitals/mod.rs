@@ -170,7 +170,9 @@ impl Vitals {
             .write_fault
             .as_ref()
             .map(|why| format!("{why}. {DISK_REMEDY}"));
-        let store = &mount.service().backend;
+        let store = &mut mount.service().backend;
+        self.own.has_large_store =
+            self.own.has_large_store || store.dimensions().is_some_and(|it| it.layout.is_large());
         let fill = store.room().map(|(used, most)| Fill::new(used, most));
         self.room.see(now, fill, store.refusals());
         let dropped: Option<u64> = self.history_drops.report(now, store.young_revisions_dropped());
