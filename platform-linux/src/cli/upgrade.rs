@@ -12,7 +12,7 @@ use crate::disk::Access;
 use crate::offline::change::ChangeError;
 use crate::offline::exclusive::write_durably;
 use crate::offline::format::Leaders;
-use crate::offline::store::rewrite;
+use crate::offline::store::{quota, rewrite};
 use crate::offline::upgrade::{Idle, Upgrade, upgrade};
 use crate::offline::{StoreHead, Volume, mirror};
 
@@ -31,6 +31,9 @@ pub(super) struct Args {
     /// Keep the store in a format that firmware can lead, also in later upgrades
     #[arg(long, conflicts_with = "copy")]
     store_for_firmware: bool,
+    /// Convert even if the store then refuses puts until it is expanded
+    #[arg(long)]
+    allow_full: bool,
     /// For a volume from before 0.1.0 that names mounts: confirm that ostrakon runs on no host
     #[arg(long)]
     confirmed: bool,
@@ -45,6 +48,10 @@ pub(super) fn run(args: &Args) -> Exit {
 fn convert(args: &Args) -> Result<Exit, Exit> {
     let (device, replica) = args.target.paths().map_err(|why| Exit::Usage.because(why))?;
     let (name, voters) = (device.display(), args.stopped.voters());
+    if !args.allow_full && !args.store_for_firmware {
+        let store: &Path = replica.as_ref().unwrap_or(&device);
+        quota::check_upgrade(store).map_err(|error| store_refusal(store, error))?;
+    }
     let is_converted: bool = if let Some(replica) = &replica {
         mirror::upgrade(&device, replica, voters, &mut write_durably)
             .map_err(|error| super::mirror::refusal(&error))?

@@ -23,7 +23,7 @@ pub(crate) mod limit;
 mod logs;
 mod long_keys;
 mod mend;
-mod quota;
+pub(crate) mod quota;
 mod replay;
 mod rescue;
 pub(crate) mod rewrite;
@@ -95,7 +95,7 @@ impl fmt::Display for StoreError {
             Self::MayBePaused => f.write_str("the volume has no fence, so a paused voter could write over the change. End the voter on the hosts of both seats, or switch them off. Then give --voters-are-stopped"),
             Self::OnWitness => f.write_str("this is a witness, which holds no data of the store. Name the copy of this host instead"),
             Self::UnfinishedReset => f.write_str("a factory reset of this store is unfinished: start the firmware, which completes it"),
-            Self::ExceedsQuota { usage, quota } => write!(f, "in format 4 the keys would count as {} KiB, and the quota is {}, so the store would refuse puts: delete keys or run `ostrakon grow` first", usage.div_ceil(1024), quota >> 10),
+            Self::ExceedsQuota { usage, quota } => write!(f, "in format 4 the keys would count as {} KiB, and the quota is {}, so the store would refuse puts: delete keys first, or add --allow-full and run `ostrakon grow` afterwards", usage.div_ceil(1024), quota >> 10),
             Self::NoFreePages => f.write_str("the store has too few free pages to be rewritten: run `ostrakon kv export --salvage`, and import that into a larger volume"),
         }
     }

@@ -1,32 +1,49 @@
-//! Checks that a store which accepts puts still does so in format 4, where long keys count for more.
+//! Checks that a store still accepts puts in format 4, where long keys count for more.
+
+use std::path::Path;
 
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::store::Layout;
-use ostrakon_core::store::tools::row_charge;
+use ostrakon_core::store::tools::{Sheet, row_charge};
 
-use super::{Draft, Result, Source, StoreError};
+use super::{Draft, Result, Scope, Source, StoreError, Survey};
+use crate::disk::Access;
+use crate::offline::Volume;
 
-pub(super) fn check_conversion(source: &Source<'_>, draft: &Draft, new: &Layout) -> Result<()> {
-    let pages_bytes: u64 = u64::from(draft.root.used) * BLOCK_BYTES as u64;
-    let used: u64 = pages_bytes.saturating_sub(draft.root.counters.history_bytes);
+/// Only reads. Whatever keeps it from reading also stops the upgrade, which explains it better.
+pub(crate) fn check_upgrade(path: &Path) -> Result<()> {
+    match check(path) {
+        full @ Err(StoreError::ExceedsQuota { .. }) => full,
+        _ => Ok(()),
+    }
+}
+
+fn check(path: &Path) -> Result<()> {
+    let volume: Volume = Volume::open(path, Access::Read)?;
+    let mut source: Source<'_> = Source::open(&volume)?;
+    let new = *source.codec.upgraded().layout();
+    if source.codec.layout().is_large() || !new.is_large() {
+        return Ok(());
+    }
+    let survey: Survey = Survey::settled(&source, Scope::Skeleton, &mut |_, _| {})?;
+    let draft: Draft = Draft::of(&mut source, &survey)?;
     let quota: u64 = new.capacity_bytes();
-    // No row counts twice its size, and a store that is full already loses nothing.
-    let is_at_risk: bool = (quota / 2..quota / 20 * 19).contains(&used);
-    if source.codec.layout().is_large() || !new.is_large() || !is_at_risk {
+    // No row counts twice its size.
+    if u64::from(draft.root.used) * (BLOCK_BYTES as u64) < quota / 2 {
         return Ok(());
     }
     // The leader's recount skips damaged leaves too.
-    let sheets = draft.leaves.iter().filter_map(|(_, leaf)| leaf.read(source).ok());
-    let usage: u64 = sheets
-        .map(|sheet| {
-            sheet
-                .rows()
-                .map(|(key, value)| row_charge(key, value))
-                .sum::<u64>()
-        })
-        .sum();
-    match usage < quota {
-        true => Ok(()),
-        false => Err(StoreError::ExceedsQuota { usage, quota }),
+    let sheets = draft
+        .leaves
+        .iter()
+        .filter_map(|(_, leaf)| leaf.read(&source).ok());
+    let charge = |sheet: Sheet| {
+        sheet
+            .rows()
+            .map(|(key, value)| row_charge(key, value))
+            .sum::<u64>()
+    };
+    match sheets.map(charge).sum() {
+        usage if usage < quota => Ok(()),
+        usage => Err(StoreError::ExceedsQuota { usage, quota }),
     }
 }

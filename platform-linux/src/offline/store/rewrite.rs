@@ -15,7 +15,6 @@ use ostrakon_core::superblock::Copies;
 
 use super::growth::{Mode, plan_growth};
 use super::mend::clear_private;
-use super::quota::check_conversion;
 use super::survey::Progress;
 use super::{Draft, Flaw, Loss, Part, Result, Scope, Source, StoreError, StoreHead, Survey};
 use crate::disk::Access;
@@ -141,7 +140,6 @@ impl Held {
         )
         .map_err(StoreError::Allocation)?;
         let mut draft = Draft::of(source, &survey)?;
-        check_conversion(source, &draft, new.layout())?;
         draft.leave_places(source, &new)?;
         survey
             .parents

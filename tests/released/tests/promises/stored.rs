@@ -426,4 +426,9 @@ fn an_upgrade_that_would_fill_the_store_is_refused() {
         .unwrap();
     trial.leave(&voters).unwrap();
     assert!(refusal(&trial, "upgrade IMAGE", 3).contains("would refuse puts"));
+    for line in ["upgrade IMAGE --allow-full", "grow IMAGE --size 32M"] {
+        trial.run(line).unwrap();
+    }
+    trial.elect(1).unwrap();
+    trial.run("kv put IMAGE town Delphi").unwrap();
 }
