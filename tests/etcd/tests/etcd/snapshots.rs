@@ -5,12 +5,14 @@ use std::io::Write;
 use std::net::SocketAddr;
 use std::process::{Output, Stdio};
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use ostrakon_etcd_tests::real::{Etcd, offline_tool, script};
+use ostrakon_harness::cluster::PATIENCE;
 use ostrakon_harness::failure::Result;
 use ostrakon_harness::fronts::{Fronts, Role};
 use ostrakon_harness::processes::output;
-use ostrakon_harness::scratch;
-use serde_json::Value;
+use ostrakon_harness::{http, scratch};
+use serde_json::{Value, json};
 
 use crate::{binary, has};
 
@@ -106,6 +108,48 @@ fn etcd_verifies_and_restores_a_snapshot_of_the_front_and_works_on_it() -> Resul
         "etcdctl del --from-key ''; etcdctl put k v; etcdctl compact {next} --physical; etcdctl defrag"
     );
     assert!(run(&format!("{shrink}; etcdctl get '' --prefix"))?.ends_with("\nk\nv"));
+    Ok(())
+}
+
+#[test]
+fn an_import_keeps_the_queue_of_a_lock_with_many_leases() -> Result<()> {
+    const LEASES: usize = 80;
+    let (Some(old), Some(new)) = (front()?, front()?) else {
+        return Ok(());
+    };
+    for id in (1..=LEASES).rev() {
+        // Short requests overtake a long one.
+        let (key, value) = (
+            BASE64_STANDARD.encode(format!("lock/{id:02}")),
+            "dnZ2".repeat(if id % 7 == 0 { 20_000 } else { 0 }),
+        );
+        for (path, body) in [
+            ("/v3/lease/grant", json!({ "ID": id, "TTL": 3600 })),
+            ("/v3/kv/put", json!({ "key": key, "value": value, "lease": id })),
+        ] {
+            assert_eq!(
+                http::post(old.addr(0), path, &body.to_string(), PATIENCE)
+                    .unwrap()
+                    .0,
+                200
+            );
+        }
+    }
+    assert!(import(&new, &[], &save(&old, old.addr(0), "")?).status.success());
+    let keys: Value = script(
+        &new.cluster,
+        new.addr(0),
+        "etcdctl get lock/ --prefix --keys-only -w json",
+    )?
+    .parse()
+    .unwrap();
+    let created: Vec<Option<u64>> = (0..LEASES)
+        .map(|index| keys["kvs"][index]["create_revision"].as_u64())
+        .collect();
+    assert!(
+        keys["count"] == LEASES && created.is_sorted_by(|later, earlier| later > earlier),
+        "{created:?}"
+    );
     Ok(())
 }
 

@@ -1,12 +1,17 @@
 //! Puts the keys of an import, in many transactions.
 
+use std::collections::BTreeMap;
+
 use ostrakon_core::store::{LIST_LENGTH_MAX, Layout};
 
 use super::input::Content;
 use super::room::request_bytes;
 use crate::cli::kv::progress;
 use crate::cli::kv::session::Stop;
-use crate::kv::{Answer, Connection, Control, Error, Extension, Failure, LeaseId, Op, Part, Request};
+use crate::kv::{
+    Answer, Compare, Connection, Control, Error, Extension, Failure, Field, Keys, LeaseId, Op, Part,
+    Relation, Request,
+};
 
 /// A transaction of an import ends at this length, so that other clients get their turns.
 const BATCH_BYTES: usize = 1 << 20;
@@ -14,24 +19,36 @@ const BATCH_BYTES: usize = 1 << 20;
 /// A long transaction has one put for so many bytes of the quota, because each put needs two free pages.
 const QUOTA_BYTES_PER_PUT: u64 = 64 << 10;
 
-/// So many leases are granted at once. They share a write of the log.
+/// So many leases are granted at once, and then get their keys at once. They share a write of the log.
 const GRANTS_AT_ONCE: usize = 32;
+
+/// An upper bound for the encoding of a condition, without its key.
+const CONDITION_BYTES: usize = 32;
 
 type Pair = (Vec<u8>, Vec<u8>);
 
-#[derive(Default)]
+/// One transaction. Keys of different leases get different revisions, so that no two hold one lock.
 struct Batch {
     pairs: Vec<Pair>,
     lease: LeaseId,
+}
+
+/// Batches that are sent together.
+#[derive(Default)]
+struct Group {
+    batches: Vec<Batch>,
+    puts: usize,
     bytes: usize,
 }
 
-/// Keeps one transaction in flight while the next is prepared. With more, they would have no order.
+/// Keeps one group in flight while the next is prepared.
 struct Putter<'a> {
     store: &'a Connection,
     layout: Layout,
     may_use_reserve: bool,
-    in_flight: Option<(Batch, Answer)>,
+    in_flight: Vec<(Batch, Answer)>,
+    /// The leases that are yet to be granted, with their times.
+    leases: BTreeMap<LeaseId, u64>,
     /// Keys that were left out, because their lease had ended.
     ended: u64,
 }
@@ -42,7 +59,7 @@ pub(super) fn put_all(store: &Connection, content: Content, done: u64, layout: L
     let Content {
         mut slips,
         values,
-        mut leases,
+        leases,
         may_use_reserve,
         ..
     } = content;
@@ -54,52 +71,85 @@ pub(super) fn put_all(store: &Connection, content: Content, done: u64, layout: L
         store,
         layout,
         may_use_reserve: may_use_reserve && layout.is_large(),
-        in_flight: None,
+        in_flight: Vec::new(),
+        leases,
         ended: 0,
     };
-    let (mut batch, mut value_of) = (Batch::default(), values.reader()?);
+    let (mut group, mut value_of) = (Group::default(), values.reader()?);
     for (slip, number) in slips.in_order_of_puts().zip(0..) {
         let slip = slip?;
         if number < done {
             continue;
         }
         let value = value_of(&slip)?;
-        let length = request_bytes(&slip.key, &value);
-        // Keys of different leases get different revisions, so that no two hold one lock.
-        if batch.pairs.len() == puts_max || batch.bytes + length > bytes_max || slip.lease != batch.lease {
-            putter.send(std::mem::take(&mut batch))?;
-            batch.lease = slip.lease;
+        let length: usize = request_bytes(&slip.key, &value);
+        // A batch's condition names a key of the batch before, so the group has counted that key.
+        if group.puts == puts_max
+            || group.bytes + length + CONDITION_BYTES > bytes_max
+            || group.batches.len() == GRANTS_AT_ONCE
+        {
+            putter.send(std::mem::take(&mut group))?;
             progress(number, count);
-            // A lease begins as late as it can, so that it does not end during the import.
-            if let Some(time_ms) = leases.remove(&slip.lease) {
-                putter.with_room(|| grant(store, &[(slip.lease, time_ms)]))?;
-            }
         }
-        batch.bytes += length;
-        batch.pairs.push((slip.key, value));
+        (group.puts, group.bytes) = (group.puts + 1, group.bytes + length);
+        match group.batches.last_mut().filter(|batch| batch.lease == slip.lease) {
+            Some(batch) => batch.pairs.push((slip.key, value)),
+            None => group.batches.push(Batch {
+                pairs: vec![(slip.key, value)],
+                lease: slip.lease,
+            }),
+        }
     }
-    putter.send(batch)?;
+    putter.send(group)?;
     putter.settle()?;
-    for some in Vec::from_iter(leases).chunks(GRANTS_AT_ONCE) {
+    for some in Vec::from_iter(std::mem::take(&mut putter.leases)).chunks(GRANTS_AT_ONCE) {
         putter.with_room(|| grant(store, some))?;
     }
     Ok(putter.ended)
 }
 
+impl Batch {
+    /// `None` without a lease: the order of such keys decides nothing.
+    fn is_applied(&self) -> Option<Compare<'_>> {
+        let (key, _) = self.pairs.last().filter(|_| self.lease != LeaseId::NONE)?;
+        Some(Compare {
+            keys: Keys::One(key),
+            relation: Relation::Equal,
+            field: Field::Lease(self.lease),
+        })
+    }
+}
+
 impl Putter<'_> {
-    fn send(&mut self, batch: Batch) -> Result<(), Error> {
+    /// Concurrent requests have no order, so each batch is conditional on the one before.
+    fn send(&mut self, Group { batches, .. }: Group) -> Result<(), Error> {
+        // A lease begins as late as it can, so that it does not end during the import.
+        let due: Vec<(LeaseId, u64)> = batches
+            .iter()
+            .filter_map(|batch| self.leases.remove_entry(&batch.lease))
+            .collect();
+        let store: &Connection = self.store;
+        self.with_room(|| grant(store, &due))?;
         self.settle()?;
-        let answer: Answer = put(self.store, &batch.pairs, batch.lease);
-        self.in_flight = Some((batch, answer));
+        for batch in batches {
+            let before: Option<Compare<'_>> =
+                self.in_flight.last().and_then(|(before, _)| before.is_applied());
+            let answer: Answer = put(store, before.as_slice(), &batch.pairs, batch.lease);
+            self.in_flight.push((batch, answer));
+        }
         Ok(())
     }
 
-    /// Waits for the transaction in flight.
+    /// Waits for the group in flight, and repeats each batch that came too early.
     fn settle(&mut self) -> Result<(), Error> {
-        match self.in_flight.take() {
-            Some((batch, answer)) => self.conclude(&batch.pairs, batch.lease, wait(answer)),
-            None => Ok(()),
+        for (Batch { pairs, lease }, mut answer) in std::mem::take(&mut self.in_flight) {
+            let result: Result<(), Error> = match answer.next() {
+                Some(Ok(Part::Outcome { succeeded: false, .. })) => wait(put(self.store, &[], &pairs, lease)),
+                first => first.transpose().and_then(|_| wait(answer)),
+            };
+            self.conclude(&pairs, lease, result)?;
         }
+        Ok(())
     }
 
     fn conclude(&mut self, pairs: &[Pair], lease: LeaseId, result: Result<(), Error>) -> Result<(), Error> {
@@ -112,8 +162,8 @@ impl Putter<'_> {
             // The store reserves room for the worst case of each put, so fewer puts may still fit.
             (Err(Error::Store(Failure::Full)), (first @ [_, ..], second)) => [first, second]
                 .into_iter()
-                .try_for_each(|half| self.conclude(half, lease, wait(put(store, half, lease)))),
-            (Err(Error::Store(Failure::Full)), _) => self.with_room(|| wait(put(store, pairs, lease))),
+                .try_for_each(|half| self.conclude(half, lease, wait(put(store, &[], half, lease)))),
+            (Err(Error::Store(Failure::Full)), _) => self.with_room(|| wait(put(store, &[], pairs, lease))),
             (result, _) => result,
         }
     }
@@ -153,7 +203,7 @@ fn grant(store: &Connection, leases: &[(LeaseId, u64)]) -> Result<(), Error> {
     Ok(())
 }
 
-fn put(store: &Connection, pairs: &[Pair], lease: LeaseId) -> Answer {
+fn put(store: &Connection, compares: &[Compare<'_>], pairs: &[Pair], lease: LeaseId) -> Answer {
     let previous = false;
     let puts = Vec::from_iter(pairs.iter().map(|(key, value)| Op::Put {
         key,
@@ -161,5 +211,9 @@ fn put(store: &Connection, pairs: &[Pair], lease: LeaseId) -> Answer {
         lease,
         previous,
     }));
-    store.send(&Request::of(&puts))
+    store.send(&Request::Txn {
+        compares,
+        then: &puts,
+        otherwise: &[],
+    })
 }
