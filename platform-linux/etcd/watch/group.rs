@@ -20,6 +20,9 @@ const SKIP_BYTES: usize = 512;
 /// A group may waste this much before it splits.
 const WASTE_BYTES_MAX: usize = 1 << 20;
 
+/// After this many unwanted events, a gap between the watched keys can count as busy.
+const BUSY_GAP_EVENTS: u64 = 1000;
+
 /// A watch that needs a batch from the history.
 pub(super) struct Member {
     pub(super) span: Span,
@@ -27,6 +30,8 @@ pub(super) struct Member {
     /// The first revision that the batch lacks.
     pub(super) from: u64,
     pub(super) batch: Batch,
+    /// It has left a group because of unwanted events.
+    pub(super) has_split: bool,
     pub(super) done: oneshot::Sender<Result<Batch>>,
 }
 
@@ -41,7 +46,7 @@ impl Member {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Continue {
     Together,
-    /// On either side of the key with the largest unwanted event.
+    /// On either side of a busy gap, or of the key with the largest unwanted event.
     AroundWaste,
     InHalves,
     AfterPause,
@@ -65,6 +70,11 @@ pub(super) struct Group {
     saved_bytes: usize,
     wasted_bytes: usize,
     largest_waste: (usize, Bytes),
+    /// The first key of each member, in order, and the unwanted events up to the next one. Empty after a
+    /// split, so that small events never cause more than two scans.
+    gaps: Vec<(Bytes, u64)>,
+    /// A lower bound for the changes that the leader has scanned.
+    scanned: u64,
 }
 
 fn bounds(span: Span) -> (Bytes, Option<Bytes>) {
@@ -105,6 +115,11 @@ impl Group {
         for (number, member) in members.iter().enumerate() {
             index.add(&member.span, number);
         }
+        let mut gaps: Vec<(Bytes, u64)> = Vec::new();
+        if !members.iter().any(|member| member.has_split) {
+            gaps.extend(members.iter().map(|member| (bounds(member.span.clone()).0, 0)));
+            gaps.sort();
+        }
         Some(Self {
             span: members
                 .iter()
@@ -119,12 +134,15 @@ impl Group {
             saved_bytes: 0,
             wasted_bytes: 0,
             largest_waste: (0, Bytes::new()),
+            gaps,
+            scanned: 0,
             members: members.into_iter().map(Some).collect(),
         })
     }
 
     pub(super) fn take(&mut self, event: &Event) -> ControlFlow<Continue> {
         let revision = event.revision();
+        self.scanned += revision.saturating_sub(self.revision).max(1);
         if revision > self.last {
             return ControlFlow::Break(self.complete(self.last));
         } else if std::mem::replace(&mut self.revision, revision) < revision {
@@ -148,12 +166,24 @@ impl Group {
                 self.unfinished -= 1;
             }
         }
-        if wasted_bytes > self.largest_waste.0 {
+        if wasted_bytes > 0 && self.is_in_busy_gap(&event.kv.key) {
+            self.largest_waste.1 = event.kv.key.clone();
+            return ControlFlow::Break(Continue::AroundWaste);
+        } else if wasted_bytes > self.largest_waste.0 {
             self.largest_waste = (wasted_bytes, event.kv.key.clone());
         }
         self.wasted_bytes = self.wasted_bytes.saturating_add(wasted_bytes);
         self.saved_bytes = self.saved_bytes.saturating_add(self.unfinished * SKIP_BYTES);
         self.stop_if_unused()
+    }
+
+    /// Counts an unwanted event. If one gap has most changes, skipping them twice is cheaper than sending them.
+    fn is_in_busy_gap(&mut self, key: &Bytes) -> bool {
+        let above: usize = self.gaps.partition_point(|(start, _)| start <= key);
+        self.gaps[..above].last_mut().is_some_and(|(_, events)| {
+            *events += 1;
+            *events >= BUSY_GAP_EVENTS && *events > self.scanned / 2
+        })
     }
 
     /// A split adds one scan of the remaining revisions.
@@ -218,6 +248,7 @@ impl Group {
         let rest = waiting.map(|mut member| {
             member.from = member.from.max(self.revision);
             member.batch.drop_from(member.from);
+            member.has_split |= how == Continue::AroundWaste;
             member
         });
         let mut lower: Vec<Member> = rest.collect();

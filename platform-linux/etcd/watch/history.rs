@@ -69,6 +69,7 @@ impl History {
             previous,
             from,
             batch,
+            has_split: false,
             done,
         });
         filled.await.unwrap_or(Err(Error::Stopped))

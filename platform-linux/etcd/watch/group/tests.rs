@@ -50,6 +50,7 @@ fn member(span: Span, from: u64, revisions: usize) -> (Member, Done) {
             previous,
             from,
             batch,
+            has_split: false,
             done,
         },
         result,
@@ -133,6 +134,22 @@ fn quiet_watches_share_one_scan_and_split_only_around_long_values_between_their_
     assert_eq!(serve(members, &history(&[7], 300), |_| None), (1, 300));
     let (members, _results) = quiet();
     assert_eq!(serve(members, &history(&[7], 1 << 20), |_| None), (3, 3));
+}
+
+#[test]
+fn a_group_splits_once_around_a_busy_gap_and_not_for_scattered_changes() {
+    let run = |changed: &[u8]| {
+        let (members, results) = watching([0, 100, 150, 200].map(|byte| (byte, 2)));
+        let served: (usize, usize) = serve(members, &history(changed, 10), |_| None);
+        let events = results
+            .into_iter()
+            .map(|mut result| result.try_recv().unwrap().unwrap().events.len());
+        assert_eq!(Vec::from_iter(events), [0, 299, 0, 0]);
+        served
+    };
+    let (scans, sent) = run(&Vec::from_iter(1..=110));
+    assert!(scans == 3 && sent < 5_000, "{scans} {sent}");
+    assert_eq!(run(&Vec::from_iter((90..110).chain(160..170))).0, 1);
 }
 
 #[test]
