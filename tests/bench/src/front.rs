@@ -164,7 +164,7 @@ impl<'a> Meter<'a> {
             client,
             system,
             host,
-            time: Duration::from_millis(if bench.quick { 200 } else { 2000 }),
+            time: Duration::from_millis(if bench.quick { 200 } else { 4000 }),
             peak_mib: 0.0,
         })
     }
