@@ -267,7 +267,9 @@ mod tests {
             layout = smallest_growth(&layout, None);
             assert!(layout.has_default_request_bytes(), "{layout:?}");
         }
-        let reclaimed: Layout = plan(&layout, layout.blocks(), None).unwrap();
+        let first: u64 = geometry(0).reserved.0;
+        let same_device: u64 = (first + layout.blocks()).next_multiple_of(GROWTH_STEP_BLOCKS) - first;
+        let reclaimed: Layout = plan(&layout, same_device, None).unwrap();
         assert!(reclaimed.online_growths() == 0 && reclaimed.capacity_bytes() > 2 * layout.capacity_bytes());
     }
 

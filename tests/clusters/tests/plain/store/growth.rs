@@ -73,9 +73,10 @@ fn a_growth_that_cannot_work_changes_nothing_and_says_what_to_do() {
     );
 }
 
+/// A large store may lack the space for a second copy of them.
 #[test]
-fn a_full_store_with_many_inner_pages_grows_offline() {
-    let mut site = Site::of_size("24M");
+fn an_offline_growth_rewrites_few_of_many_inner_pages() {
+    let mut site = Site::of_size("8M");
     let store = site.connect();
     // Separators are as long as the shared prefix, so an inner page has few children.
     let fits = |batch: &u32| {
@@ -87,7 +88,15 @@ fn a_full_store_with_many_inner_pages_grows_offline() {
     assert!(store.status().unwrap().is_full);
     store.close();
     site.leader.expect_unchallenged_end();
-    site.says(0, "grow IMAGE --size 48M");
+    let before: Vec<u8> = fs::read(site.bench.image()).unwrap();
+    site.says(0, "grow IMAGE --size 16M");
+    let after: Vec<u8> = fs::read(site.bench.image()).unwrap();
+    let changed: usize = before
+        .chunks(4096)
+        .zip(after.chunks(4096))
+        .filter(|(old, new)| old != new)
+        .count();
+    assert!(changed < 30, "{changed}");
     site.says(0, "kv verify IMAGE");
     site.leader = site.bench.voter(&[]);
     assert_eq!(

@@ -163,7 +163,11 @@ mod timed {
         let process: Pid = front.process();
         kill_process(process, Signal::STOP).unwrap();
         voter.expect_unchallenged_end();
-        bench.expect(0, &["upgrade", "IMAGE"]);
+        // As on another host, which does not see the gateway's lock on the image.
+        let elsewhere = Bench::empty();
+        std::fs::copy(bench.image(), elsewhere.image()).unwrap();
+        elsewhere.expect(0, &["upgrade", "IMAGE"]);
+        std::fs::write(bench.image(), std::fs::read(elsewhere.image()).unwrap()).unwrap();
         kill_process(process, Signal::CONT).unwrap();
         let _voter: Mount = bench.voter(&[]);
         bench.expect(0, &["kv", "put", "IMAGE", &long, "v"]);
