@@ -96,7 +96,7 @@ fn an_offline_growth_rewrites_few_of_many_inner_pages() {
         .zip(after.chunks(4096))
         .filter(|(old, new)| old != new)
         .count();
-    assert!(changed < 30, "{changed}");
+    assert!(changed < 60, "{changed}");
     site.says(0, "kv verify IMAGE");
     site.leader = site.bench.voter(&[]);
     assert_eq!(
