@@ -1,6 +1,7 @@
 //! The peer's end of a session. It does what the leader orders, on the own replica.
 
 use alloc::collections::BTreeMap;
+use alloc::vec;
 
 use ostrakon_core::Instant;
 use ostrakon_core::bounds::{BLOCK_BYTES, TRANSFER_BLOCKS_MAX};
@@ -10,7 +11,7 @@ use crate::io::Io;
 use crate::message::{Blocks, Body, Found, Opening, Reply, Ticket, Work};
 use crate::regions::Regions;
 use crate::replica::{Effort, Finished, Replica};
-use crate::rules::{Invitation, Occasion, Rule, Standing, WitnessId};
+use crate::rules::{Head, Invitation, Occasion, Rule, Standing, WitnessId};
 use crate::witness::Witness;
 
 #[derive(Clone, Copy, Debug)]
@@ -72,8 +73,8 @@ impl Follower {
         now: Instant,
         io: &mut Io,
         replica: &mut Replica,
-        theirs: Ticket,
-        work: Work,
+        leader: Option<Head>,
+        (theirs, work): (Ticket, Work),
     ) -> Option<()> {
         let (own, blocks) = (io.ticket(), io.grid.store());
         let fits = |first: u64, count: u32| {
@@ -81,6 +82,7 @@ impl Follower {
                 && blocks.contains(&first)
                 && first + u64::from(count) <= blocks.end
         };
+        let withholds: bool = leader.is_some_and(|head| io.rules().withholds_from(&head));
         let mut read = |first: u64, count: u32| {
             let end: u64 = first + u64::from(count);
             replica.read(now, io, own, first..end, Effort::SkipKnownBad);
@@ -123,6 +125,14 @@ impl Follower {
             (.., Work::SyncPoint(point)) => {
                 replica.set_sync_point(now, io, own, point, Regions::new());
                 Wanted::Nothing
+            }
+            (_, Stage::Behind, Work::Fetch { first, count }) if fits(first, count) && withholds => {
+                let blank: Blocks = Blocks {
+                    bytes: vec![0; count as usize * BLOCK_BYTES],
+                    unreadable: 0,
+                };
+                self.reply(io, Reply::Done(theirs, Found::Blocks(blank)));
+                return Some(());
             }
             (.., Work::Fetch { first, count }) if fits(first, count) => {
                 read(first, count);

@@ -169,6 +169,34 @@ pub enum Newer {
     },
 }
 
+/// What a leader knows about the history of its peer's blocks (C16).
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+pub enum Lineage {
+    /// The replicas are in sync, or share a sync point that descends from such a time.
+    #[default]
+    Shared,
+    /// The peer was in the leader's last pairing, but no bitmap proves that nothing else has written it.
+    SamePairing,
+    /// The peer may hold an abandoned history.
+    Unrelated,
+}
+
+impl Lineage {
+    /// By the two heads before the invitation. A promoted replica has no pair, and an outranked one has
+    /// dropped its own.
+    pub fn of_heads(own: &Head, theirs: &Head) -> Self {
+        let was_paired_together: bool =
+            own.pair.is_some() && own.epoch == theirs.epoch && theirs.pair.or(own.pair) == own.pair;
+        match was_paired_together {
+            true => Self::SamePairing,
+            false => Self::Unrelated,
+        }
+    }
+}
+
+/// A promotion skips a multiple of so many generations and checkpoints.
+pub const GENERATIONS_PER_LEAP: u64 = 1 << 20;
+
 macro_rules! rules {
     ($($(#[$doc:meta])* $name:ident,)*) => {
         /// A part of a rule, which a test can leave out.
@@ -271,6 +299,8 @@ rules! {
     SameHistory,
     /// C14: after split brain, no host begins to lead.
     HaltOnSplit,
+    /// C16: no block of an abandoned history reaches the leader, or survives the resync.
+    OwnHistory,
 }
 
 /// The rules that hold.
@@ -502,6 +532,28 @@ impl Rules {
             }
             _ => Repair::Give,
         }
+    }
+
+    /// C16: whether the leader may take a block. `is_leap_ahead` if a promotion has written it since.
+    pub fn may_take(self, lineage: Lineage, is_leap_ahead: bool) -> bool {
+        lineage == Lineage::Shared
+            || lineage == Lineage::SamePairing && !is_leap_ahead
+            || !self.hold(Rule::OwnHistory)
+    }
+
+    /// C16: overrules C9 and C13. A foreign block is overwritten even by a blank or a corrupt one, because
+    /// it could be taken once the replicas are in sync.
+    pub fn confine(self, repair: Repair, lineage: Lineage, is_leap_ahead: bool) -> Repair {
+        match self.may_take(lineage, is_leap_ahead) {
+            true => repair,
+            false => Repair::Give,
+        }
+    }
+
+    /// C16: whether the target of a resync withholds its blocks. A promoted leader of release 0.5.0 or
+    /// 0.6.0 would take them.
+    pub const fn withholds_from(self, leader: &Head) -> bool {
+        leader.pair.is_none() && self.hold(Rule::OwnHistory)
     }
 
     /// C14: whether the rank of the other seat proves split brain.

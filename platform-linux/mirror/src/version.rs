@@ -49,6 +49,17 @@ impl Version {
             _ => return None,
         })
     }
+
+    /// A page has too few bits of it.
+    pub(crate) const fn generation(self) -> Option<u64> {
+        match self {
+            Self::Marker { generation }
+            | Self::Root { generation, .. }
+            | Self::Map { generation, .. }
+            | Self::Log { generation, .. } => Some(generation),
+            Self::Page { .. } => None,
+        }
+    }
 }
 
 impl Roots {

@@ -21,7 +21,7 @@ use crate::message::{Body, Command, Opening, Reply, Ticket};
 use crate::node::Node;
 use crate::replica::Finished;
 use crate::report::Stall;
-use crate::rules::{Head, Invitation, Occasion, PairId, Standing};
+use crate::rules::{Head, Invitation, Lineage, Occasion, PairId, Standing};
 use crate::stall::Progress;
 use crate::witness::{Claim, Verdict};
 
@@ -82,6 +82,8 @@ pub(crate) struct Leader {
     pub(crate) claim: Option<Claim>,
     tasks: Tasks,
     progress: Progress,
+    /// What the peer's head showed before the last invitation replaced it (C16).
+    invited: Option<(PairId, Lineage)>,
     /// Since when the replica is paired without a session.
     stranded_at: Option<Instant>,
     ask_at: Instant,
@@ -107,6 +109,7 @@ impl Leader {
             claim: None,
             tasks: Tasks::default(),
             progress: Progress::default(),
+            invited: None,
             stranded_at: None,
             ask_at: now,
             claim_at: now,
@@ -177,7 +180,10 @@ impl Leader {
         let sync: &Synchronizer = session.sync.as_ref()?;
         Some(Peer {
             has_bitmap: sync.peer_has_bitmap,
-            shares_history: sync.shares_history,
+            lineage: match self.invited {
+                _ if is_in_sync || sync.shares_history => Lineage::Shared,
+                invited => invited.map_or(Lineage::Unrelated, |(_, lineage)| lineage),
+            },
             session: session.id,
             seed: invitation.pair.get(),
             is_in_sync,
@@ -301,6 +307,7 @@ impl Leader {
                 return Err(Stranded);
             }
             node.replica.change(&mut node.io, head, Occasion::Role);
+            node.replica.forget_versions();
             self.has_taken_role = true;
         }
         self.serves |= node.replica.settled().is_some() && node.replica.is_alone();
@@ -427,6 +434,12 @@ impl Leader {
         if may_pair && now >= self.invite_at && (self.has_recovered || cannot_open) {
             let random: PairId = node.io.random_id();
             let invitation = node.io.rules().invitation(&head, random);
+            let theirs: Head = node.link.peer().and_then(|peer| peer.head).unwrap_or_default();
+            let lineage: Lineage = match self.invited {
+                Some((pair, lineage)) if theirs.pair == Some(pair) && head.pair != Some(pair) => lineage,
+                _ => Lineage::of_heads(&head, &theirs),
+            };
+            self.invited = Some((invitation.pair, lineage));
             let opening: Opening = match node.link.peer().and_then(|peer| peer.extension) {
                 Some(_) => Opening::InviteIncremental(invitation),
                 None => Opening::Invite(invitation),

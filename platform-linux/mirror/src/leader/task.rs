@@ -12,7 +12,7 @@ use crate::io::Io;
 use crate::message::{Blocks, Body, Command, Found, Mask, SyncPoint, Ticket, Work};
 use crate::regions::Regions;
 use crate::replica::{Effort, Replica};
-use crate::rules::{Access, Condition, Confirmation, Newer, Repair, Rules, Standing};
+use crate::rules::{Access, Condition, Confirmation, Lineage, Newer, Repair, Rules, Standing};
 
 use crate::version::{Roots, Version};
 
@@ -52,7 +52,7 @@ pub(super) struct Peer {
     pub(super) seed: u64,
     pub(super) is_in_sync: bool,
     pub(super) has_bitmap: bool,
-    pub(super) shares_history: bool,
+    pub(super) lineage: Lineage,
 }
 
 /// All that a task acts on.
@@ -328,7 +328,7 @@ impl Task {
                 .replica
                 .intent
                 .shared_root()
-                .filter(|_| peer.shares_history),
+                .filter(|_| peer.lineage == Lineage::Shared),
         };
         let ours: Option<Version> = self.ours.as_ref().ok().and_then(|ours| ours.version(index));
         match roots.newer(ours, theirs) {
@@ -360,16 +360,21 @@ impl Task {
 
     fn compare(&mut self, context: &mut Context<'_>, peer: Peer) {
         let (all, io) = (0..self.count() as usize, &*context.io);
-        let wanted = match &self.theirs {
-            Found::Hashes(theirs) | Found::Digests(theirs, _) => {
-                let ours = self
-                    .ours
-                    .as_ref()
-                    .map_or(vec![None; all.end], |ours| ours.hashes(peer.seed));
-                mask_of(all.filter(|&index| ours[index] != theirs[index]))
-            }
-            _ => mask_of(all.filter(|&index| io.rules().heals_read(self.own_condition(io, index)))),
-        };
+        let wanted =
+            match &self.theirs {
+                Found::Hashes(theirs) | Found::Digests(theirs, _) => {
+                    let ours = self
+                        .ours
+                        .as_ref()
+                        .map_or(vec![None; all.end], |ours| ours.hashes(peer.seed));
+                    // An unreadable block of an unrelated peer may become readable later.
+                    let is_trusted: bool = io.rules().may_take(peer.lineage, false);
+                    mask_of(all.filter(|&index| {
+                        ours[index] != theirs[index] || theirs[index].is_none() && !is_trusted
+                    }))
+                }
+                _ => mask_of(all.filter(|&index| io.rules().heals_read(self.own_condition(io, index)))),
+            };
         if let (true, Ok(ours)) = (self.is_comparison(), &self.ours) {
             let is_judged_again =
                 |at: &u64| self.blocks.contains(at) && ours.get((at - self.blocks.start) as usize).is_some();
@@ -400,6 +405,7 @@ impl Task {
         };
         let (io, rules) = (&*context.io, context.io.rules());
         let (mut takes, mut gives, mut undecided, mut heals): (Mask, Mask, Mask, u64) = (0, 0, 0, 0);
+        let mut has_refused: bool = false;
         for index in indices(wanted) {
             let (ours, other) = (
                 self.own_condition(io, index),
@@ -413,7 +419,11 @@ impl Task {
                 true => self.arbitrate(context, peer, index, theirs.version(index)),
                 false => rules.repair(ours, other, peer.is_in_sync),
             };
-            match repair {
+            let is_leap_ahead: bool =
+                other == Condition::Intact && context.replica.is_leap_ahead(theirs.version(index));
+            let confined: Repair = rules.confine(repair, peer.lineage, is_leap_ahead);
+            has_refused |= repair == Repair::Take && confined != repair;
+            match confined {
                 Repair::Leave if matches!(self.kind, Kind::Suspect) && other == Condition::Intact => {
                     (takes, heals) = (takes | 1 << index, heals + 1);
                 }
@@ -438,7 +448,7 @@ impl Task {
         // A misread block must neither be replaced, nor reach the peer.
         let has_corrupt: bool =
             indices(wanted).any(|index| self.own_condition(io, index) == Condition::Invalid);
-        if (takes != 0 || has_corrupt)
+        if (takes != 0 || has_refused || has_corrupt)
             && rules.reads_again(peer.is_in_sync)
             && self.stage == Stage::Fetching(wanted)
         {
@@ -451,6 +461,11 @@ impl Task {
         *context.healed += heals;
         self.stage = Stage::Ending;
         self.give(context, gives, peer.is_in_sync);
+        let was_paired: bool = context.replica.head().is_some_and(|head| head.pair.is_some());
+        assert!(
+            takes == 0 || was_paired && peer.lineage != Lineage::Unrelated || rules != Rules::ALL,
+            "C16: a leader takes no block from a replica that may hold another history"
+        );
         self.take(context, takes, &theirs);
     }
 

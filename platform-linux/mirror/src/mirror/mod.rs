@@ -24,7 +24,7 @@ use crate::message::{Body, Command, Extension, Message, Opening, Reply, Status, 
 use crate::node::Node;
 use crate::replica::Replica;
 use crate::report::{ReplicaTrouble, Report, Stall};
-use crate::rules::{Occasion, Rank, Standing};
+use crate::rules::{Head, Occasion, Rank, Standing};
 use crate::shadow::Shadow;
 use crate::stall::Setbacks;
 use crate::witness::{Facts, Witness};
@@ -219,7 +219,8 @@ impl Mirror {
                         if matches!(work, Work::Write { .. }) {
                             setbacks.clear();
                         }
-                        follower.work(now, io, replica, ticket, work)?;
+                        let leader: Option<Head> = link.peer().and_then(|peer| peer.head);
+                        follower.work(now, io, replica, leader, (ticket, work))?;
                     }
                     Command::Pair(witness) => follower.pair(witness)?,
                     Command::Open(_) | Command::End => self.role = Role::Idle,

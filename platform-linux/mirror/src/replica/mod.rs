@@ -32,7 +32,7 @@ use crate::blocks::CopyLabel;
 use crate::io::{Device, Io, Output};
 use crate::message::{Blocks, Ticket};
 use crate::report::{Fallback, ReplicaTrouble};
-use crate::rules::{Head, Occasion, Standing};
+use crate::rules::{GENERATIONS_PER_LEAP, Head, Occasion, Standing};
 use crate::version::Version;
 
 /// A transfer is slow if it takes longer. The replica is slow if that happens again a second later.
@@ -78,8 +78,10 @@ pub(crate) struct Replica {
     undo: Undo,
     /// Blocks whose reads fail slowly, and when that was found.
     slow_bad_blocks: BTreeMap<u64, Instant>,
-    /// The highest sequence number of a root that was read or written.
+    /// The highest sequence number of a root that the current leadership has read or written.
     pub(crate) newest_root: u64,
+    /// The same for the generation of any block.
+    newest_generation: Option<u64>,
     /// The peer's address, for the next label.
     pub(crate) peer: Option<SocketAddr>,
     /// The first and the last slow transfer since the replica was calm.
@@ -110,6 +112,26 @@ impl Replica {
             trouble: Some(trouble),
             ..Self::default()
         }
+    }
+
+    fn note_generations(&mut self, io: &Io, first: u64, bytes: &[u8]) {
+        for (at, block) in (first..).zip(bytes.chunks(BLOCK_BYTES)) {
+            let generation: Option<u64> = Version::of(block).and_then(Version::generation);
+            if generation > self.newest_generation && io.settings.is_intact(at, block) {
+                self.newest_generation = generation;
+            }
+        }
+    }
+
+    /// Earlier roles may have seen the numbers of an abandoned history.
+    pub(crate) const fn forget_versions(&mut self) {
+        (self.newest_root, self.newest_generation) = (0, None);
+    }
+
+    /// Whether only a promotion of the peer explains this version (C16).
+    pub(crate) fn is_leap_ahead(&self, theirs: Option<Version>) -> bool {
+        (theirs.and_then(Version::generation).zip(self.newest_generation))
+            .is_some_and(|(theirs, ours)| theirs.saturating_sub(ours) > GENERATIONS_PER_LEAP / 2)
     }
 
     /// The last head that was written. `None` while the replica cannot be used.

@@ -208,11 +208,12 @@ impl Replica {
     }
 
     fn end_read(&mut self, now: Instant, io: &mut Io, read: &Read, result: Result<Blocks, DiskError>) {
-        if let Ok(blocks) = &result
-            && let Some(seq) = newest_root_in(io, read.blocks.start, &blocks.bytes)
-        {
-            self.newest_root = self.newest_root.max(seq);
-            self.intent.root_read(seq);
+        if let Ok(blocks) = &result {
+            self.note_generations(io, read.blocks.start, &blocks.bytes);
+            if let Some(seq) = newest_root_in(io, read.blocks.start, &blocks.bytes) {
+                self.newest_root = self.newest_root.max(seq);
+                self.intent.root_read(seq);
+            }
         }
         match read.reader {
             Reader::Role(ticket) => self.finished.push_back((ticket, result)),

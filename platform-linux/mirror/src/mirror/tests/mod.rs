@@ -1,6 +1,7 @@
 //! Shows that the mirror obeys each rule. The model shows why each rule is needed.
 
 mod extent;
+mod lineage;
 mod resync;
 mod rig;
 
@@ -295,6 +296,7 @@ fn scene(rule: Rule) -> Option<Scene> {
         Rule::OnlyAcknowledged => resync::an_unfinished_checkpoint_is_no_lost_write,
         Rule::SameHistory => resync::a_block_of_another_history_never_wins,
         Rule::HaltOnSplit => resync::split_brain_outlives_its_evidence,
+        Rule::OwnHistory => lineage::a_promoted_replica_takes_nothing,
     })
 }
 

@@ -66,6 +66,15 @@ pub(super) fn map(seq: u64) -> Block {
     of_checkpoint(Kind::StoreMap, place(), seq)
 }
 
+/// A map of another generation.
+pub(super) fn map_of(generation: u64) -> Block {
+    let mut block: Block = map(1);
+    block[64..72].copy_from_slice(&generation.to_le_bytes());
+    let sum: u32 = portable(&block[4..]);
+    block[..4].copy_from_slice(&sum.to_le_bytes());
+    block
+}
+
 pub(super) fn root(seq: u64) -> (BlockNo, Block) {
     let at = BlockNo(place().0 + 1);
     (at, of_checkpoint(Kind::StoreRoot, at, seq))

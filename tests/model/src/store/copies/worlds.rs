@@ -89,7 +89,7 @@ fn without(rule: Rule) -> (World, Violation) {
             return (of_resync(resync::Mishap::None), NotPromotable);
         }
         Rule::NewerWins | Rule::OnlyAcknowledged => return (of_resync(LostWrite), Lost),
-        Rule::SameHistory => return (of_resync(Fork), Lost),
+        Rule::SameHistory | Rule::OwnHistory => return (of_resync(Fork), Lost),
         Rule::HaltOnSplit => (HEADS.witness(Witness::Restored), LeadsAfterSplit),
         Rule::OneRole | Rule::ForgetClaim | Rule::BehindNeverLeads | Rule::ReadAfter | Rule::OwnSlot => {
             (HEADS, TwoAlone)

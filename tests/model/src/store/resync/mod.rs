@@ -1,4 +1,4 @@
-//! The incremental resync, its undo file, and lost writes: rules C11 to C13 of
+//! The incremental resync, its undo file, and lost writes: rules C11 to C13 and C16 of
 //! `docs/internals/two-copies.md`. The mirror's [`Rules`] make the decisions.
 //!
 //! `copies` shows that there is one leader, and that only an in-sync replica succeeds it. These worlds

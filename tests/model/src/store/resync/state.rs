@@ -1,6 +1,6 @@
 //! Two replicas with their bitmaps and undo files, and what must hold between them.
 
-use ostrakon_mirror::rules::{Newer, Repair, Rule, Rules};
+use ostrakon_mirror::rules::{Condition, Lineage, Newer, Repair, Rule, Rules};
 
 use super::{Mishap, Resync, Violation};
 
@@ -11,6 +11,9 @@ type Version = u8;
 type Blocks = [Version; BLOCKS_MAX];
 
 const FOREIGN: Version = 1;
+
+/// Another history has written this in a place that is blank in the kept one, until that writes there.
+const FOREIGN_IN_BLANK: Version = 3;
 
 /// One bit for each block.
 type Marks = u8;
@@ -178,7 +181,16 @@ impl State {
         } else {
             Newer::Theirs { was_acknowledged }
         };
-        match rules.arbitrate(Some(newer), self.phase == Phase::InSync) {
+        let is_in_sync: bool = self.phase == Phase::InSync;
+        let repair: Repair = match (ours, theirs) {
+            (0, FOREIGN_IN_BLANK) => rules.repair(Condition::Invalid, Condition::Intact, is_in_sync),
+            _ => rules.arbitrate(Some(newer), is_in_sync),
+        };
+        let lineage: Lineage = match is_in_sync || self.shares_history {
+            true => Lineage::Shared,
+            false => Lineage::Unrelated,
+        };
+        match rules.confine(repair, lineage, false) {
             _ if ours == theirs => {}
             Repair::Give => self.standby().begin_write(block, ours),
             Repair::Take => {
@@ -292,9 +304,10 @@ impl State {
         match world.mishap {
             Mishap::Restore => *self.standby() = Replica::first(),
             Mishap::Fork => {
+                let blocks: Blocks = [FOREIGN, if world.blocks > 1 { FOREIGN_IN_BLANK } else { 0 }];
                 *self.standby() = Replica {
-                    cached: [FOREIGN, 0],
-                    durable: [FOREIGN, 0],
+                    cached: blocks,
+                    durable: blocks,
                     ..Replica::default()
                 }
             }

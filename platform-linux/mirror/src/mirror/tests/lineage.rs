@@ -1,0 +1,125 @@
+//! Which peers a leader takes blocks from (C16).
+
+use alloc::vec::Vec;
+
+use ostrakon_core::Duration;
+use ostrakon_core::store::{Block, Notice};
+
+use super::rig::{Rig, map, map_of, place, root};
+use super::{EPOCH, OTHER_PAIR, head, reads_store, resync};
+use crate::rules::Standing::{Alone, Behind, Paired};
+use crate::rules::{GENERATIONS_PER_LEAP, Head, Rule, Rules};
+
+const BLANK: Block = [0; _];
+const CORRUPT: Block = [0xAA; _];
+
+const PROMOTED: Head = Head {
+    epoch: EPOCH + 2_048,
+    pair: None,
+    ..head(Alone)
+};
+
+const OUTRANKED: Head = Head {
+    pair: None,
+    ..head(Behind)
+};
+
+/// Host 0 leads, and has not invited its peer yet. Each has one of these blocks.
+fn before_resync(rules: [Rules; 2], heads: [Head; 2], blocks: [Block; 2]) -> Rig {
+    let mut rig: Rig = Rig::new(Rules::ALL, heads);
+    for ((host, rules), block) in rig.hosts.iter_mut().zip(rules).zip(blocks) {
+        host.mirror.node.io.settings.rules = rules;
+        host.replica.durable.extend([(place(), block), root(1)]);
+    }
+    rig.link();
+    rig.elect(0, 1);
+    rig.settle();
+    rig
+}
+
+/// The blocks after the resync and a pass of the scrub.
+fn outcome(rig: Rig) -> [Block; 2] {
+    let mut rig: Rig = resync(rig);
+    rig.pass(Duration::from_secs(3));
+    rig.hosts.each_ref().map(|host| host.replica.block(place()))
+}
+
+/// Stands for a host of release 0.5.0 or 0.6.0.
+const OLD: Rules = Rules::ALL.without(Rule::OwnHistory);
+
+pub(super) fn a_promoted_replica_takes_nothing(rules: Rules) -> bool {
+    [BLANK, CORRUPT]
+        .into_iter()
+        .all(|own| outcome(before_resync([rules, OLD], [PROMOTED, OUTRANKED], [own, map(9)])) == [own; 2])
+}
+
+#[test]
+fn a_promoted_leader_of_an_older_release_gets_no_block() {
+    let rig: Rig = before_resync([OLD, Rules::ALL], [PROMOTED, OUTRANKED], [BLANK, map(9)]);
+    assert!(outcome(rig) == [BLANK; 2]);
+}
+
+#[test]
+fn a_replica_that_missed_the_last_pairing_gives_nothing() {
+    let of_earlier_epoch: Head = Head {
+        epoch: EPOCH - 1,
+        ..OUTRANKED
+    };
+    let of_unfinished_resync: Head = Head {
+        pair: Some(OTHER_PAIR),
+        ..OUTRANKED
+    };
+    for theirs in [of_earlier_epoch, of_unfinished_resync] {
+        let rig: Rig = before_resync([Rules::ALL; 2], [head(Alone), theirs], [BLANK, map(9)]);
+        assert!(outcome(rig) == [BLANK; 2], "{theirs:?}");
+    }
+}
+
+#[test]
+fn a_rejected_block_is_not_replaced_from_an_abandoned_history() {
+    let mut rig: Rig = before_resync([Rules::ALL, OLD], [PROMOTED, OUTRANKED], [map(3), map(9)]);
+    rig.hosts[0]
+        .mirror
+        .handle_notice(rig.now, &Notice::Damaged(place()));
+    assert!(outcome(rig) == [map(3); 2]);
+}
+
+#[test]
+fn an_unreadable_block_does_not_let_an_abandoned_one_survive() {
+    for unreadable in [&[0][..], &[1], &[0, 1]] {
+        let mut rig: Rig = before_resync([Rules::ALL, OLD], [PROMOTED, OUTRANKED], [BLANK, map(9)]);
+        for &host in unreadable {
+            rig.hosts[host].replica.timeouts = Vec::from([place()]);
+        }
+        rig.tell_recovered(0);
+        rig.pass(Duration::from_secs(1));
+        assert_eq!(rig.standings(), [Paired; 2]);
+        assert!(
+            rig.hosts.iter().all(|host| host.replica.block(place()) == BLANK),
+            "{unreadable:?}"
+        );
+    }
+}
+
+/// Release 0.6.0 leaves the same head after an interrupted promotion as after an outage.
+#[test]
+fn a_peer_of_the_same_pairing_heals_unless_its_promotion_has_begun() {
+    for (generation, is_taken) in [(4, true), (GENERATIONS_PER_LEAP + 1, false)] {
+        let blocks: [Block; 2] = [CORRUPT, map_of(generation)];
+        let rig: Rig = before_resync([Rules::ALL; 2], [head(Alone), OUTRANKED], blocks);
+        assert!(outcome(rig) == [blocks[usize::from(is_taken)]; 2], "{generation}");
+    }
+}
+
+#[test]
+fn a_resumed_resync_keeps_the_lineage_of_the_first_attempt() {
+    for (own, expected) in [(head(Alone), map(9)), (PROMOTED, CORRUPT)] {
+        let mut rig: Rig = before_resync([Rules::ALL, OLD], [own, OUTRANKED], [CORRUPT, map(9)]);
+        rig.hosts[1].holds = reads_store;
+        rig.tell_recovered(0);
+        rig.pass(Duration::from_millis(600));
+        rig.hosts[1].holds = |_, _| false;
+        rig.power_cycle(1);
+        assert!(outcome(rig) == [expected; 2], "{own:?}");
+    }
+}
