@@ -8,8 +8,9 @@ use super::format::{self, StoreArgs, describe};
 use super::show::print_line;
 use super::size::parse_size;
 use crate::complain::complain;
+use crate::offline::exclusive::write_durably;
 use crate::offline::format::Leaders;
-use crate::offline::mirror::{self, Creation, Location, MirrorError, REVISIONS_SKIPPED};
+use crate::offline::mirror::{self, Creation, Location, MirrorError, Promotion};
 use crate::offline::witness;
 use crate::placement::roster::greets;
 use crate::untrusted::shell_line;
@@ -66,7 +67,7 @@ pub(super) enum Command {
     },
     /// Continue with this replica, after the loss of the up-to-date one or split brain. Stop both voters first.
     ///
-    /// The writes that only the lost replica has are gone. The revision grows by a billion, so that no
+    /// The writes that only the lost replica has are gone. The revision grows by at least a billion, so that no
     /// fencing token is issued twice, and all watches restart. If the lost replica returns, it is
     /// overwritten.
     Promote {
@@ -226,17 +227,24 @@ fn carry_out(command: &Command) -> Result<String, MirrorError> {
         }
         Command::Promote { paths, accept_loss } => {
             paths.refuse_leader()?;
-            let ([old, new], had_witness) = mirror::promote(&paths.witness, &paths.copy, *accept_loss)?;
+            let Promotion {
+                revisions: [old, new],
+                had_witness,
+                was_informed,
+            } = mirror::promote(&paths.witness, &paths.copy, *accept_loss, &mut write_durably)?;
             let warning = format!(
                 "\nWarning: {} is not its witness. Keep the other host off until this voter has found the witness. If that is \
                  lost, run `ostrakon mirror witness`",
                 paths.witness.display()
             );
+            let unknown: &str = "\nWarning: no witness shows whether the other replica was promoted earlier. If it \
+                                 was, delete it before its host starts, or it may overwrite this one";
             Ok(format!(
-                "{} is the only up-to-date replica now. It has the changes up to revision {old}, and continues at {new}, at least \
-                 {REVISIONS_SKIPPED} later. Start its voter{}",
+                "{} is the only up-to-date replica now. It has the changes up to revision {old}, and continues at {new}. \
+                 Start its voter{}{}",
                 paths.copy.display(),
-                if had_witness { "" } else { &warning }
+                if had_witness { "" } else { &warning },
+                if was_informed { "" } else { unknown }
             ))
         }
     }

@@ -4,6 +4,7 @@
 //! - [`content`]: whether a device is empty.
 //! - [`format`](mod@format): creates a volume.
 //! - [`change`]: changes the number of votes.
+//! - `in_process`: these commands, for the seeded searches.
 //! - `log`: empties an election log that leases have filled.
 //! - `upgrade`, `first_layout`: convert a volume of an earlier format.
 //! - `mirror`: the copies and the witness of a volume that has them.
@@ -18,6 +19,8 @@ mod error;
 pub(crate) mod exclusive;
 pub(crate) mod first_layout;
 pub mod format;
+#[doc(hidden)]
+pub mod in_process;
 pub(crate) mod log;
 pub(crate) mod mirror;
 mod region;

@@ -125,7 +125,6 @@ fn label_first_copy(device: DeviceFile, state: SuperBlock) -> Result<(Volume, Wi
         Identity { volume, mirror },
         Label::Copy(CopyLabel::first(witness)),
     )?;
-    record_mount(device.path(), volume);
     Ok((Volume::on(device)?, witness))
 }
 
@@ -233,12 +232,18 @@ pub(crate) fn create(witness: &Path, copy: &Path, creation: Creation) -> Result<
     }
     formatted?;
     let (copy, id) = adopt(Volume::on(take(copy)?)?)?;
+    record_mount(copy.device().path(), copy.state().volume);
     write_witness(&device, &copy, id)?;
     Ok((*copy.state(), layout_of(&copy)?))
 }
 
 /// Gives an ordinary volume two copies. It is either on `witness`, and moves to `copy`, or is there already.
 pub(crate) fn convert(witness: &Path, copy: &Path, force: bool) -> Result<SuperBlock> {
+    convert_devices(witness, copy, force).inspect(|state| record_mount(copy, state.volume))
+}
+
+/// [`convert`], without the record in this host's state directory.
+pub(crate) fn convert_devices(witness: &Path, copy: &Path, force: bool) -> Result<SuperBlock> {
     witness::probe(witness)?;
     let on_witness = Content::of(witness, None)?;
     let own = match on_witness {

@@ -4,15 +4,17 @@
 //! - `growth`: the devices' part in an online growth.
 //! - `location`: the filesystem below it.
 //! - `make`: creates a mirror, converts a volume, and makes a new witness.
+//! - `promote`: continues with an older replica.
 //! - `rekey`: replaces the secrets.
 //! - `rollback`: the state from before an interrupted resync.
-//! - `undo`: converts back, and goes on with an older copy.
+//! - `undo`: converts back.
 //! - `upgrade`: converts the store to the newest format.
 
 mod content;
 mod growth;
 mod location;
 mod make;
+mod promote;
 mod rekey;
 mod rollback;
 mod undo;
@@ -31,11 +33,12 @@ use ostrakon_mirror::rules::Standing;
 pub(crate) use content::{Content, open_copy, require_capacity, require_locks, require_storage};
 pub(crate) use growth::{extend_replica, publish_limits};
 pub(crate) use location::Location;
-pub(crate) use make::{Creation, convert, create, renew_witness};
+pub(crate) use make::{Creation, convert, convert_devices, create, renew_witness};
+pub(crate) use promote::{Promotion, promote};
 pub(crate) use rekey::rekey;
 pub(crate) use rollback::saved_blocks;
-pub(crate) use undo::{REVISIONS_SKIPPED, promote, undo};
-pub(crate) use upgrade::upgrade;
+pub(crate) use undo::undo;
+pub(crate) use upgrade::{upgrade, upgrade_stopped};
 
 use super::change::{ChangeError, io_error};
 use super::format::FormatError;

@@ -1,4 +1,4 @@
-//! Makes the current copy an ordinary volume again, or an older copy the current one.
+//! Holds a replica for an offline command, and converts it back to an ordinary volume.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
 use std::path::Path;
@@ -10,21 +10,14 @@ use ostrakon_mirror::rules::{Head, Rank, Reading, Rules, Slot, Standing};
 
 use super::content::{make_room, open_exclusive, take};
 use super::make::{copy_store, idle, not_a_copy, write_election, write_supers};
-use super::rollback::{roll_back, saved_blocks};
+use super::rollback::roll_back;
 use super::{Content, MirrorError, Result, codec, failed, flush, read, write, write_labels};
 use crate::disk::{DeviceFile, SavedBlocks, UndoFile};
 use crate::offline::exclusive::write_durably;
 use crate::offline::seats::Seats;
 use crate::offline::store::Source;
-use crate::offline::store::rewrite::{self, Voters};
+use crate::offline::store::rewrite::Voters;
 use crate::offline::{Volume, content, witness};
-
-/// The lost copy may have given out revisions that this one has never seen. At 10,000 changes a second,
-/// it would need more than a day for so many.
-pub(crate) const REVISIONS_SKIPPED: u64 = 1_000_000_000;
-
-/// So the lost copy is outranked if it returns, although the witness may not show its rank.
-const EPOCHS_SKIPPED: u64 = 1_024;
 
 /// The address on a card whose host has not written one yet.
 const NOWHERE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 1);
@@ -34,12 +27,14 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// A copy that no voter uses.
 pub(super) struct Held {
     pub(super) volume: Volume,
-    identity: Identity,
+    pub(super) identity: Identity,
     pub(super) label: CopyLabel,
     /// Those on the witness, if that can be read.
-    cards: Option<[Option<Card>; 2]>,
+    pub(super) cards: Option<[Option<Card>; 2]>,
     /// The highest rank on them.
-    newest: Option<Rank>,
+    pub(super) newest: Option<Rank>,
+    /// Whether the witness would show a promotion of the other replica. A new one may have missed it.
+    pub(super) is_informed: bool,
 }
 
 impl Held {
@@ -53,8 +48,13 @@ impl Held {
         };
         let witness = witness::open(witness, witness::TIMEOUT).ok();
         let witness = witness.filter(|witness| witness.mirror().is_some_and(|(found, _)| found == identity));
+        let is_named: bool = (witness.as_ref().and_then(Volume::mirror))
+            .is_some_and(|(_, found)| found == Label::Witness(label.head.witness));
         let cards = witness.map(|witness| witness.cards());
+        let knows_peer: bool = (cards.zip(label.seat))
+            .is_some_and(|(cards, seat)| cards[other(seat).index() as usize].is_some());
         Ok(Self {
+            is_informed: is_named || knows_peer,
             newest: cards.iter().flatten().flatten().map(|card| card.newest).max(),
             cards,
             volume,
@@ -126,7 +126,7 @@ impl Held {
         self.label.head.standing == Standing::Behind || self.label.head.rank() < self.newest
     }
 
-    fn is_alone(&self) -> bool {
+    pub(super) fn is_alone(&self) -> bool {
         self.label.head.standing == Standing::Alone
             && self.label.head.rank() >= self.newest
             && !self.has_diverged()
@@ -159,7 +159,7 @@ impl Held {
     }
 
     /// Restores the state from before an interrupted resync.
-    fn roll_back(mut self, saved: &SavedBlocks) -> Result<Self> {
+    pub(super) fn roll_back(mut self, saved: &SavedBlocks) -> Result<Self> {
         roll_back(&self.volume, saved)?;
         (self.label.is_consistent, self.label.undo) = (true, None);
         self.write_head(self.label.head)?;
@@ -248,48 +248,4 @@ pub(crate) fn undo(witness: &Path, copy: &Path, onto_witness: bool) -> Result<bo
         None => {}
     }
     Ok(is_own)
-}
-
-/// Makes an older copy the only current one. Returns its last revision and the new one, and whether the
-/// witness was there.
-pub(crate) fn promote(witness: &Path, copy: &Path, accepts_loss: bool) -> Result<([u64; 2], bool)> {
-    let (mut held, path) = (Held::take(witness, copy)?, copy.display());
-
-    let refusal = if held.is_alone() {
-        Some(format!(
-            "{path} is the only up-to-date replica already. Start its voter"
-        ))
-    } else if let Some(why) = held.volume.inconsistency() {
-        Some(why)
-    } else if !accepts_loss {
-        Some(format!(
-            "{path} may lack writes that the other replica has acknowledged. If you give that replica up, and its host is \
-             off, give --accept-loss"
-        ))
-    } else {
-        None
-    };
-    refusal.map_or(Ok(()), |why| Err(MirrorError::Refused(why)))?;
-    let (old, pair) = (held.label.head, None);
-    // Until the end, the copy can neither lead nor consent.
-    held.write_head(Head {
-        pair,
-        ..old.with(Standing::Behind)
-    })?;
-    if let Some(saved) = saved_blocks(held.volume.device(), held.identity, &held.label) {
-        held = held.roll_back(&saved.map_err(|error| MirrorError::Refused(error.to_string()))?)?;
-    }
-    let epoch = old.epoch.max(held.newest.unwrap_or_default().epoch) + EPOCHS_SKIPPED;
-    // The other copy may have been promoted before, with a leap of its own.
-    let skipped = REVISIONS_SKIPPED.saturating_mul((epoch - old.epoch) / EPOCHS_SKIPPED);
-    let revisions;
-    (held.volume, revisions) = rewrite::leap(held.volume, skipped, &mut write_durably)?;
-    held.write_head(Head {
-        standing: Standing::Alone,
-        epoch,
-        pair,
-        ..old
-    })?;
-    held.write_card(witness)
-        .map(|()| (revisions, held.cards.is_some()))
 }

@@ -11,6 +11,7 @@ use super::logs::Logs;
 use super::long_keys;
 use super::mend::{EditedRows, adopt, mend, mend_branches};
 use super::replay::replay;
+use super::rewrite::Skip;
 use super::{Flaw, Part, Result, Scope, Source, StoreError, Survey};
 use crate::offline::change::ChangeError;
 use crate::untrusted::printable;
@@ -154,14 +155,15 @@ impl Draft {
         Ok(())
     }
 
-    /// Skips so many revisions and records. A sweep may bring back blocks of the lost copy, so their
-    /// generations and births are skipped too.
-    pub(super) fn leap(&mut self, source: &Source<'_>, revisions: u64) -> Result<()> {
-        const ROOTS_SKIPPED: u64 = 1 << 20;
+    /// Skips the numbers that an abandoned history may have used.
+    pub(super) fn leap(&mut self, source: &Source<'_>, skip: Skip) -> Result<()> {
         let Root { counters, name, .. } = &mut self.root;
-        counters.skip_to(counters.revision + revisions, counters.applied + revisions);
-        (name.generation.number, name.seq) =
-            (name.generation.number + ROOTS_SKIPPED, name.seq + ROOTS_SKIPPED);
+        counters.skip_to(
+            counters.revision + skip.revisions,
+            counters.applied + skip.revisions,
+        );
+        name.generation.number += skip.generations;
+        name.seq += skip.checkpoints;
         self.give_up_history(source, &[])
     }
 

@@ -9,6 +9,7 @@ use std::path::Path;
 
 use ostrakon_core::bounds::DEVICE_BLOCKS_LIMIT;
 use ostrakon_core::format::{Geometry, SuperBlock};
+use ostrakon_core::store::rules::RootName;
 use ostrakon_core::store::tools::{Codec, Placed};
 use ostrakon_core::store::{HeadBlock, Layout, NewStore};
 use ostrakon_core::superblock::Copies;
@@ -282,16 +283,43 @@ pub(crate) fn repair(
     Ok(!survey.flaws.is_empty())
 }
 
-/// Lets a store go on far behind all that a lost copy of it may have done, and repairs it. The caller holds
+/// Where a store stands before a [`leap`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Position {
+    pub(crate) revision: u64,
+    /// The newest root.
+    pub(crate) root: RootName,
+    /// The generation of the new root. An interrupted leap may have raised it, through the markers.
+    pub(crate) next_generation: u64,
+}
+
+/// How far a [`leap`] advances each counter.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Skip {
+    pub(crate) revisions: u64,
+    pub(crate) generations: u64,
+    pub(crate) checkpoints: u64,
+}
+
+/// Repairs a store, and advances it beyond all that an abandoned replica may have done. The caller holds
 /// the volume. Returns the last revision, and the new one.
-pub(crate) fn leap(volume: Volume, revisions: u64, write: &mut Write<'_>) -> Result<(Volume, [u64; 2])> {
+pub(crate) fn leap(
+    volume: Volume,
+    plan: impl FnOnce(Position) -> Skip,
+    write: &mut Write<'_>,
+) -> Result<(Volume, [u64; 2])> {
     let region = Region::read(&volume);
     let held = Held { volume, region };
     let mut source = Source::open(&held.volume)?;
     let survey = Survey::settled(&source, Scope::Everything, &mut |_, _| {})?;
     let mut draft = Draft::of(&mut source, &survey)?;
     let last = draft.revision();
-    draft.leap(&source, revisions)?;
+    let position: Position = Position {
+        revision: last,
+        root: survey.root.name,
+        next_generation: draft.root.name.generation.number,
+    };
+    draft.leap(&source, plan(position))?;
     held.commit(&source, &survey, &draft, write)?;
     drop(source);
     Ok((held.volume, [last, draft.revision()]))

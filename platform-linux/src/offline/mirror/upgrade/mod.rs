@@ -21,8 +21,17 @@ use crate::offline::{StoreHead, Volume, witness};
 
 /// Returns whether there was anything to do.
 pub(crate) fn upgrade(witness: &Path, replica: &Path, voters: Voters, write: &mut Write<'_>) -> Result<bool> {
-    let mut held = Held::take(witness, replica)?;
+    let held: Held = Held::take(witness, replica)?;
     held.require_stopped(witness, voters)?;
+    upgrade_held(witness, held, write)
+}
+
+/// [`upgrade`], for a caller that knows that no voter runs.
+pub(crate) fn upgrade_stopped(witness: &Path, replica: &Path, write: &mut Write<'_>) -> Result<bool> {
+    upgrade_held(witness, Held::take(witness, replica)?, write)
+}
+
+fn upgrade_held(witness: &Path, mut held: Held, write: &mut Write<'_>) -> Result<bool> {
     if is_converted(&held, &witness::open(witness, witness::TIMEOUT)?)? {
         return Ok(false);
     }

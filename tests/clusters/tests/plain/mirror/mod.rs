@@ -4,6 +4,7 @@
 //! - `growth`: both replicas grow online.
 //! - `losses`: lost, old and damaged parts.
 //! - `paths`: a hung witness, swapped disks, locks, and planned moves.
+//! - `promotion`: several promotions in turn.
 //! - `rekey`: a new key for all three devices.
 //! - `resync`: the undo file, restarts and split brain.
 //! - `signals`: what `status`, `check`, `drill` and the metrics say.
@@ -12,6 +13,7 @@ mod commands;
 mod growth;
 mod losses;
 mod paths;
+mod promotion;
 mod rekey;
 mod resync;
 mod signals;

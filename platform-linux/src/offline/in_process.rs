@@ -1,0 +1,83 @@
+//! The offline commands, for the project's own seeded searches. This interface may change in any release.
+//!
+//! The caller guarantees that no voter runs. These functions open no socket, and write only to the paths
+//! that they get.
+
+use std::fmt::Display;
+use std::path::Path;
+
+use super::exclusive::{Write, write_durably};
+use super::format::Leaders;
+use super::mirror;
+use super::store::rewrite::{self, Growth, Voters};
+use crate::disk::IoError;
+
+/// Why a command has not completed.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Failure {
+    /// It has reached its write limit.
+    Interrupted,
+    /// The message that the user would get.
+    Reported(String),
+}
+
+/// Interrupts a command right after so many writes to the store, at least one. `None` lets it complete.
+pub type WriteLimit = Option<u64>;
+
+fn reported(error: impl Display) -> Failure {
+    Failure::Reported(error.to_string())
+}
+
+fn limited<T, E: Display>(
+    limit: WriteLimit,
+    command: impl FnOnce(&mut Write<'_>) -> Result<T, E>,
+) -> Result<T, Failure> {
+    let mut left: u64 = limit.unwrap_or(u64::MAX).max(1);
+    let outcome: Result<T, E> = command(&mut |device, at, block| {
+        left = left.checked_sub(1).ok_or(IoError::Medium)?;
+        write_durably(device, at, block).and((left > 0).then_some(()).ok_or(IoError::Medium))
+    });
+    outcome.map_err(|error| match left {
+        0 => Failure::Interrupted,
+        _ => reported(error),
+    })
+}
+
+/// `ostrakon mirror promote --accept-loss`. Returns the last revision and the new one.
+pub fn promote(witness: &Path, replica: &Path, limit: WriteLimit) -> Result<[u64; 2], Failure> {
+    limited(limit, |write| mirror::promote(witness, replica, true, write)).map(|done| done.revisions)
+}
+
+/// `ostrakon upgrade --copy`. Returns whether there was anything to do.
+pub fn upgrade_replica(witness: &Path, replica: &Path, limit: WriteLimit) -> Result<bool, Failure> {
+    limited(limit, |write| mirror::upgrade_stopped(witness, replica, write))
+}
+
+/// `ostrakon mirror undo`, which makes the replica an ordinary volume.
+pub fn undo(witness: &Path, replica: &Path) -> Result<(), Failure> {
+    mirror::undo(witness, replica, false).map(drop).map_err(reported)
+}
+
+/// `ostrakon mirror convert`.
+pub fn convert(witness: &Path, replica: &Path) -> Result<(), Failure> {
+    (mirror::convert_devices(witness, replica, false).map(drop)).map_err(reported)
+}
+
+/// `ostrakon kv repair`. Returns whether there was any damage.
+pub fn repair(volume: &Path, limit: WriteLimit) -> Result<bool, Failure> {
+    limited(limit, |write| {
+        rewrite::repair(volume, Voters::Stopped, &mut |_, _| {}, |_, _| {}, write)
+    })
+}
+
+/// `ostrakon grow` on an image file with seats.
+pub fn grow(volume: &Path, device_blocks: u64, limit: WriteLimit) -> Result<(), Failure> {
+    let growth: Growth = Growth {
+        device_blocks: Some(device_blocks),
+        leaders: Leaders::Seats,
+        voters: Voters::Stopped,
+        ..Growth::default()
+    };
+    limited(limit, |write| rewrite::grow(volume, growth, write)).map(drop)
+}

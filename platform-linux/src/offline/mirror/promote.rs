@@ -1,0 +1,290 @@
+//! Makes an older replica the only up-to-date one, and abandons the history of the other (C17).
+
+use std::path::Path;
+
+use ostrakon_core::store::SeatNumber;
+use ostrakon_mirror::rules::{GENERATIONS_PER_LEAP, Head, PairId, Standing};
+
+use super::rollback::saved_blocks;
+use super::undo::Held;
+use super::{MirrorError, Result};
+use crate::offline::exclusive::Write;
+use crate::offline::store::rewrite::{self, Position, Skip};
+
+/// The abandoned replica may have issued revisions that this one has never seen. At 10,000 changes a
+/// second, it would need more than a day for so many.
+const REVISIONS_PER_LEAP: u64 = 1_000_000_000;
+
+/// The epoch of a promoted replica is at least this many times the leaps in its history. So a later
+/// promotion of the other replica finds a bound for them on the witness, or in its own label.
+const EPOCHS_PER_LEAP: u64 = 1_024;
+
+/// Each promotion reserves one leap for each seat, so two that miss each other issue different revisions.
+const LEAPS_RESERVED: u64 = 2;
+
+/// Marks a promotion that has begun. No leader has this pair, so none takes the replica's blocks (C16).
+const UNDER_PROMOTION: PairId = PairId::MAX;
+
+/// What a promotion knows about both histories.
+#[derive(Clone, Copy, Debug)]
+struct Knowledge {
+    seat: SeatNumber,
+    own_epoch: u64,
+    /// The highest epoch in the own label or on the witness.
+    newest_epoch: u64,
+}
+
+impl Knowledge {
+    /// The skip and the new epoch. The epoch is rounded, so that two promotions that miss each other get
+    /// the same rank, and are detected as split brain (C14).
+    fn plan(self, store: Position) -> (Skip, u64) {
+        let abandoned_max: u64 = self.newest_epoch / EPOCHS_PER_LEAP;
+        let target: u64 = abandoned_max + 1 + (abandoned_max + self.seat.index()) % LEAPS_RESERVED;
+        let [by_generation, by_markers] =
+            [store.root.generation.number, store.next_generation].map(|number| number / GENERATIONS_PER_LEAP);
+        let by_revision: u64 = store.revision / REVISIONS_PER_LEAP;
+        let own_min: u64 = by_generation.min(by_revision);
+        // Release 0.6.0 could skip several leaps of revisions with one leap of generations.
+        let own_max: u64 = match own_min {
+            0 => 0,
+            _ => own_min.max(by_revision.min(self.own_epoch / EPOCHS_PER_LEAP)),
+        };
+        // Only the tools have term 0. An interrupted run may have done the leap, and nothing has served since.
+        let is_done: bool = own_min == target && store.root.generation.term == 0;
+        let leaps: u64 = match target.saturating_sub(own_min) {
+            0 if !is_done => LEAPS_RESERVED,
+            leaps => leaps,
+        };
+        let skip: Skip = Skip {
+            revisions: leaps * REVISIONS_PER_LEAP,
+            generations: (by_generation + leaps).saturating_sub(by_markers) * GENERATIONS_PER_LEAP,
+            checkpoints: leaps * GENERATIONS_PER_LEAP,
+        };
+        let reserved: u64 = (abandoned_max + LEAPS_RESERVED).max(own_max + leaps);
+        (skip, reserved * EPOCHS_PER_LEAP)
+    }
+}
+
+fn refusal(held: &Held, accepts_loss: bool) -> Option<String> {
+    let path = held.volume.device().path().display();
+    // Without an informed witness, the other replica may have been promoted meanwhile. A second leap
+    // before any service would only break the tie with such a promotion.
+    if held.is_alone() && (held.is_informed || !has_served(held)) {
+        Some(format!(
+            "{path} is the only up-to-date replica already. Start its voter"
+        ))
+    } else if let Some(why) = held.volume.inconsistency() {
+        Some(why)
+    } else if !accepts_loss {
+        Some(format!(
+            "{path} may lack writes that the other replica has acknowledged. If you give that replica up, and its host is \
+             off, give --accept-loss"
+        ))
+    } else {
+        None
+    }
+}
+
+/// Whether a voter has opened the replica since the last offline command, whose label names no bitmap.
+const fn has_served(held: &Held) -> bool {
+    held.label.bitmap.is_some()
+}
+
+/// A completed promotion.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Promotion {
+    /// The last revision of the kept history, and the one that follows it.
+    pub(crate) revisions: [u64; 2],
+    pub(crate) had_witness: bool,
+    /// See [`Held::is_informed`].
+    pub(crate) was_informed: bool,
+}
+
+pub(crate) fn promote(
+    witness: &Path,
+    copy: &Path,
+    accepts_loss: bool,
+    write: &mut Write<'_>,
+) -> Result<Promotion> {
+    let mut held: Held = Held::take(witness, copy)?;
+    refusal(&held, accepts_loss).map_or(Ok(()), |why| Err(MirrorError::Refused(why)))?;
+    let old: Head = held.label.head;
+    let knowledge: Knowledge = Knowledge {
+        seat: held.label.seat.unwrap_or(SeatNumber::One),
+        own_epoch: old.epoch,
+        newest_epoch: old.epoch.max(held.newest.unwrap_or_default().epoch),
+    };
+    // Until the end, the replica can neither lead nor consent.
+    held.write_head(Head {
+        pair: Some(UNDER_PROMOTION),
+        ..old.with(Standing::Behind)
+    })?;
+    if let Some(saved) = saved_blocks(held.volume.device(), held.identity, &held.label) {
+        held = held.roll_back(&saved.map_err(|error| MirrorError::Refused(error.to_string()))?)?;
+    }
+    let mut epoch: u64 = 0;
+    let plan = |store: Position| {
+        let skip: Skip;
+        (skip, epoch) = knowledge.plan(store);
+        skip
+    };
+    let revisions: [u64; 2];
+    (held.volume, revisions) = rewrite::leap(held.volume, plan, write)?;
+    assert!(
+        epoch > knowledge.newest_epoch + EPOCHS_PER_LEAP
+            && revisions[1] / REVISIONS_PER_LEAP > knowledge.newest_epoch / EPOCHS_PER_LEAP,
+        "C17: a promotion exceeds each rank and each leap that it knows of"
+    );
+    held.write_head(Head {
+        standing: Standing::Alone,
+        epoch,
+        pair: None,
+        ..old
+    })?;
+    held.write_card(witness)?;
+    Ok(Promotion {
+        revisions,
+        had_witness: held.cards.is_some(),
+        was_informed: held.is_informed,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use ostrakon_core::store::rules::{Generation, RootName};
+
+    use super::*;
+
+    #[derive(Clone, Copy, Debug)]
+    struct Replica {
+        epoch: u64,
+        revision: u64,
+        generation: u64,
+    }
+
+    #[derive(Clone, Copy, Debug)]
+    enum Step {
+        Promotion,
+        /// The replica has the epoch of an unfinished resync, and its own content.
+        PromotionAfterRollback,
+        PromotionOfRelease060,
+        /// The replica gets the content of the last promoted one.
+        Resync,
+    }
+
+    fn promoted(own: Replica, seat: SeatNumber, newest_epoch: u64, term: u64) -> Replica {
+        let knowledge: Knowledge = Knowledge {
+            seat,
+            own_epoch: own.epoch,
+            newest_epoch: newest_epoch.max(own.epoch),
+        };
+        let number: u64 = own.generation;
+        let (skip, epoch) = knowledge.plan(Position {
+            revision: own.revision,
+            root: RootName {
+                generation: Generation { number, term },
+                seq: 0,
+            },
+            next_generation: number,
+        });
+        Replica {
+            epoch,
+            revision: own.revision + skip.revisions,
+            generation: number + skip.generations,
+        }
+    }
+
+    /// Tries each sequence of so many steps. Release 0.6.0 comes only before the current one.
+    fn explore(replicas: [Replica; 2], last: usize, highest: Replica, is_old: bool, depth: u32) {
+        let steps: [Step; 4] = [
+            Step::Promotion,
+            Step::PromotionAfterRollback,
+            Step::PromotionOfRelease060,
+            Step::Resync,
+        ];
+        for (seat, step) in SeatNumber::ALL
+            .into_iter()
+            .flat_map(|seat| steps.map(|step| (seat, step)))
+        {
+            let (host, mut next) = (seat.index() as usize, replicas);
+            let (own, epoch) = (replicas[host], highest.epoch);
+            next[host] = match step {
+                Step::Promotion => promoted(own, seat, epoch, 1),
+                Step::PromotionAfterRollback => promoted(
+                    Replica {
+                        epoch: epoch + 1,
+                        ..own
+                    },
+                    seat,
+                    epoch,
+                    1,
+                ),
+                Step::PromotionOfRelease060 if is_old => Replica {
+                    epoch: epoch + 1_024,
+                    revision: own.revision + (epoch + 1_024 - own.epoch) / 1_024 * REVISIONS_PER_LEAP,
+                    generation: own.generation + GENERATIONS_PER_LEAP,
+                },
+                Step::PromotionOfRelease060 => continue,
+                Step::Resync => replicas[last],
+            };
+            let is_new: bool = matches!(step, Step::Promotion | Step::PromotionAfterRollback);
+            let new: Replica = next[host];
+            assert!(
+                !is_new
+                    || new.revision >= highest.revision + REVISIONS_PER_LEAP
+                        && new.generation >= highest.generation + GENERATIONS_PER_LEAP,
+                "{step:?} of {own:?} gives {new:?} after {highest:?}"
+            );
+            let highest: Replica = Replica {
+                epoch: epoch.max(new.epoch),
+                revision: highest.revision.max(new.revision),
+                generation: highest.generation.max(new.generation),
+            };
+            if depth > 1 {
+                explore(next, host, highest, is_old && !is_new, depth - 1);
+            }
+        }
+    }
+
+    fn in_sync(revision: u64) -> Replica {
+        Replica {
+            epoch: 7,
+            revision,
+            generation: 30,
+        }
+    }
+
+    #[test]
+    fn each_promotion_exceeds_all_earlier_ones() {
+        // An import can bring any revision.
+        for first in [500, 5_300_000_000_000].map(in_sync) {
+            explore([first; 2], 0, first, true, 6);
+        }
+    }
+
+    #[test]
+    fn promotions_that_miss_each_other_share_a_rank_but_no_revision() {
+        let (leader, invited) = (
+            in_sync(500),
+            Replica {
+                epoch: 8,
+                ..in_sync(500)
+            },
+        );
+        for [ours, theirs] in [[leader, invited], [invited, leader]] {
+            let one: Replica = promoted(ours, SeatNumber::One, 0, 1);
+            let two: Replica = promoted(theirs, SeatNumber::Two, 0, 1);
+            assert_eq!(one.epoch, two.epoch);
+            assert_eq!(one.revision.abs_diff(two.revision), REVISIONS_PER_LEAP);
+        }
+    }
+
+    #[test]
+    fn a_repeated_promotion_does_not_leap_twice() {
+        for seat in SeatNumber::ALL {
+            let first: Replica = promoted(in_sync(500), seat, 0, 1);
+            let again: Replica = promoted(Replica { epoch: 7, ..first }, seat, 0, 0);
+            assert_eq!((again.epoch, again.revision), (first.epoch, first.revision));
+        }
+    }
+}
