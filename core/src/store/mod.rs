@@ -126,7 +126,7 @@ pub enum Notice {
     Damaged(BlockNo),
     /// See [`Failure::Stuck`].
     Stuck {
-        /// The damaged block.
+        /// The damaged block, or [`Failure::NO_FREE_PAGE`].
         block: BlockNo,
         /// The newest revision that can be read.
         revision: u64,

@@ -1,5 +1,5 @@
 //! The decisions that the store's safety rests on, without I/O. `docs/internals/store.md` has the
-//! rules S1 to S9, and the reasons.
+//! rules S1 to S10, and the reasons.
 //!
 //! The decisions of the rules F1 to F8 stand last. `docs/internals/store-without-fence.md` has them.
 
@@ -108,6 +108,9 @@ pub enum Rule {
     RootDecidesLayout,
     /// G4: the root that commits a growth has an empty log.
     CommitEmptyLog,
+    /// S10: a request is logged only if its rows fit into the packed tree, and the packing reaches
+    /// every gap.
+    RecordFits,
 }
 
 impl Rule {

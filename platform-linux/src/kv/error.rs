@@ -45,7 +45,7 @@ impl fmt::Display for Error {
         match self {
             Self::Volume(error) => write!(f, "{error}"),
             Self::System(words) => f.write_str(words),
-            Self::Store(Failure::Stuck { block, .. }) => write!(
+            Self::Store(Failure::Stuck { block, .. }) if *block != Failure::NO_FREE_PAGE => write!(
                 f,
                 "block {block} is damaged, and the store cannot go on. `ostrakon kv verify` says what that costs. Stop \
                  all mounts, and run `ostrakon kv repair`"

@@ -242,10 +242,11 @@ impl Decider {
     }
 
     fn check_room(&mut self, data: &mut Data<'_, '_>, asker: Asker) -> Decided {
-        let (layout, used) = (&data.context.layout, data.tree.space.state.used as usize);
-        let is_full = !data.has_room_for(&mut self.demand, asker.client) || data.tree.is_too_deep()?;
+        let depth: usize = data.tree.depth()?;
+        let is_full: bool =
+            !data.has_room_for(&mut self.demand, asker.client, depth as u32) || data.tree.is_too_deep(depth);
         // No sweep frees the results. Only very many mounts can make that many.
-        let is_overfull = used > (layout.room() + layout.zone_pages / 2) as usize;
+        let is_overfull: bool = data.tree.space.state.used > data.context.layout.admitted_pages_max();
         if is_full && self.demand.pages > 0 || is_overfull && self.adds_result {
             return Err(Failure::Full.into());
         }
@@ -362,7 +363,7 @@ impl Decider {
             pages: value.len().div_ceil(BLOCK_BYTES / 2) as u32,
             bytes: value.len() as u32,
             uses_reserve: true,
-            exceeds_quota: false,
+            ..Demand::default()
         };
         self.go_to(Stage::Room)
     }

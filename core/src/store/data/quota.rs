@@ -12,16 +12,26 @@ use crate::format::ids::Rid;
 use crate::store::limits::SERVES_LARGE;
 use crate::store::protocol::answer::Usage;
 use crate::store::protocol::request::LeaseId;
+use crate::store::rules::Rule;
 use crate::store::tree::{Flow, RowKey, Scanned, Stall, set_key};
 
 /// Any put needs so many pages of the quota.
 const PUT_PAGES_MIN: u32 = 2;
+
+/// Packing leaves up to a quarter of each leaf empty, and most of the last leaf of each parent. So
+/// a tree that is packed again may need half as many pages more.
+const REPACK_DIVISOR: u32 = 2;
+
+/// Within the quota it needs at most a quarter more, because the charges include most of those gaps.
+const CHARGED_REPACK_DIVISOR: u32 = 4;
 
 /// The space that a request needs, apart from its history.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::store) struct Demand {
     /// The pages that it adds if each row splits a leaf.
     pub(super) pages: u32,
+    /// The rows that it may insert far from each other.
+    pub(super) rows: u32,
     /// Its charge in format 4.
     pub(super) bytes: u32,
     /// It may exceed the quota.
@@ -33,6 +43,7 @@ pub(in crate::store) struct Demand {
 impl Demand {
     pub(super) fn add_put(&mut self, key_bytes: usize, value_bytes: usize, lease: LeaseId) {
         self.pages += (2 + value_bytes / (BLOCK_BYTES / 2)) as u32 + u32::from(levels(key_bytes));
+        self.rows += (1 + u32::from(levels(key_bytes))) * (1 + u32::from(lease != LeaseId::NONE));
         if SERVES_LARGE {
             self.bytes += put_charge(key_bytes, value_bytes as u32, lease) as u32;
         }
@@ -40,23 +51,40 @@ impl Demand {
 }
 
 impl Data<'_, '_> {
-    pub(super) fn has_room_for(&mut self, demand: &mut Demand, client: Option<Rid>) -> bool {
+    /// Whether a request is within the limits on usage and pages, and its record can be applied to a
+    /// tree of this `depth` (S10).
+    pub(super) fn has_room_for(&mut self, demand: &mut Demand, client: Option<Rid>, depth: u32) -> bool {
         let (layout, used) = (&self.context.layout, self.tree.space.state.used);
+        // Each row may split a page of each level. If that is more, the tree is packed again while the
+        // record is applied, but its rows may then fill their pages less well than they do now.
+        let split_pages: u32 = demand.rows * depth * u32::from(self.context.rules.hold(Rule::RecordFits));
+        let fits = |pages: u32, divisor: u32| {
+            pages + split_pages.min(pages / divisor) <= layout.admitted_pages_max()
+        };
         let Some(ledger) = self.tree.space.ledger() else {
             let reserve: u32 = u32::from(demand.uses_reserve) * ((layout.room() - layout.used_max()) / 2);
-            return used + demand.pages <= layout.used_max() + reserve;
+            let pages: u32 = used + demand.pages;
+            return pages <= layout.used_max() + reserve && fits(pages, REPACK_DIVISOR);
         };
         let charged: u32 = demand.bytes.div_ceil(BLOCK_BYTES as u32).max(PUT_PAGES_MIN);
-        // If more leaves split, they are half empty, and are packed while the record is applied.
+        // History yields so many pages in advance. A record that needs more takes them as it is applied.
         let new_pages: u32 = demand.pages.min(2 * charged + layout.room() / 10);
         if demand.uses_reserve || client.is_some_and(|rid| ledger.restorer == rid.value()) {
-            return used + new_pages <= layout.reserve_pages_max();
+            return used + new_pages <= layout.reserve_pages_max() && fits(used + charged, REPACK_DIVISOR);
         }
+        let is_counted: bool = self.tree.space.state.is_counted;
+        let divisor: u32 = if is_counted {
+            CHARGED_REPACK_DIVISOR
+        } else {
+            REPACK_DIVISOR
+        };
+        let has_pages =
+            |used: u32| used + new_pages <= layout.put_pages_max() && fits(used + charged, divisor);
         let usage: u32 = layout.usage_pages(self.tree.space.state, self.counters);
         demand.exceeds_quota = demand.pages > 0
-            && self.tree.space.state.is_counted
-            && (usage + charged > layout.used_max() || usage.min(used) + new_pages > layout.put_pages_max());
-        !demand.exceeds_quota && used + new_pages <= layout.put_pages_max()
+            && is_counted
+            && (usage + charged > layout.used_max() || !has_pages(usage.min(used)));
+        !demand.exceeds_quota && has_pages(used)
     }
 
     /// Whether the last put was refused, and the usage has not fallen since.

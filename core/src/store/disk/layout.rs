@@ -421,6 +421,12 @@ impl Layout {
             .saturating_sub((TURNS as u32 + 1) * self.zone_pages + self.first_place() + self.retired.places())
     }
 
+    /// No request is logged that may leave a larger tree (S10). That leaves a zone and a half for copied
+    /// pages, for the record's result, and for the history of the key that it is changing.
+    pub(in crate::store) const fn admitted_pages_max(&self) -> u32 {
+        self.room() + self.zone_pages / 2
+    }
+
     /// Above this many pages, puts are refused. Deletions need the rest for their history.
     pub(in crate::store) const fn used_max(&self) -> u32 {
         self.room() / 5 * 4

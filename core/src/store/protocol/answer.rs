@@ -141,7 +141,7 @@ pub enum Failure {
     /// The store needs a damaged block to go on. It only answers ranges that name a revision. The
     /// leader tries again, so the request may still be carried out if the block becomes readable.
     Stuck {
-        /// The block.
+        /// The block, or [`NO_FREE_PAGE`](Self::NO_FREE_PAGE).
         block: BlockNo,
         /// The newest revision that can be read.
         revision: u64,
@@ -172,6 +172,9 @@ impl fmt::Display for Failure {
                 "block {} of the store is damaged: stop all mounts, and run `ostrakon kv repair`",
                 block.0
             ),
+            Self::Stuck { block: Self::NO_FREE_PAGE, .. } => f.write_str(
+                "the store has no free page to apply its log: stop all mounts, and expand it with `ostrakon grow`",
+            ),
             Self::Stuck { block, revision } => write!(
                 f,
                 "block {} of the store is damaged, and the store cannot go on: stop all mounts, and run \
@@ -189,6 +192,10 @@ impl Failure {
     /// [precondition](crate::store::precondition), or have changed while one was read. No store has
     /// revision 0, so this is no other `Future`.
     pub const STALE: Self = Self::Future(0);
+
+    /// The block of [`Stuck`](Self::Stuck) if nothing is damaged, but the store has no free page for a
+    /// record of its log. Block 0 is never part of a store.
+    pub const NO_FREE_PAGE: BlockNo = BlockNo(0);
 
     /// The code, which is not 0, and two numbers.
     pub(super) const fn to_numbers(self) -> (u8, u64, u64) {

@@ -2,13 +2,15 @@
 
 use super::calls::{CHORE, Queue};
 use super::{Closing, Mode, Parts};
+use crate::format::ids::BlockNo;
 use crate::platform::time::Duration;
 use crate::store::data::{Applier, Data, Decider, Halt, Verdict, read_ahead};
-use crate::store::disk::RecordHead;
+use crate::store::disk::{Context, RecordHead};
 use crate::store::limits::NONE;
 use crate::store::protocol::answer::Failure;
 use crate::store::protocol::extension::{Extension, split_precondition};
 use crate::store::protocol::request::{Chore, Control, Parsed};
+use crate::store::rules::Rule;
 use crate::store::tree::Stall;
 
 /// Steps of one request before the other work has a turn.
@@ -23,6 +25,8 @@ pub(super) struct Record {
     pub(super) head: RecordHead,
     /// The log block in which the record begins, or the one before.
     pub(super) begins: u64,
+    /// This leader has admitted the record to a tree that was within its room.
+    fits: bool,
 }
 
 /// The work on the first call that is due, or on a record of the replay.
@@ -61,7 +65,14 @@ impl Parts<'_> {
             let Some((head, begins)) = self.disk.replay(self.counters.applied, self.calls.long) else {
                 return false;
             };
-            self.work.job = Job::Apply(Record { head, begins }, Applier::default());
+            self.work.job = Job::Apply(
+                Record {
+                    head,
+                    begins,
+                    fits: false,
+                },
+                Applier::default(),
+            );
             self.work.replayed += 1;
         }
         self.apply(None)
@@ -99,6 +110,7 @@ impl Parts<'_> {
         let Job::Decide(decider) = &mut self.work.job else {
             return false;
         };
+        self.disk.tree.space.take_exhaustion();
         let slot = &mut self.calls.slots[call as usize];
         let asker = slot.asker;
         let (bytes, answer) = slot.open(self.calls.long);
@@ -121,7 +133,10 @@ impl Parts<'_> {
                     clock: self.record_clock(),
                 };
                 let begins = self.disk.log_position();
-                self.work.job = Job::Log(Record { head, begins }, 0);
+                let context: &Context = self.disk.context;
+                let fits: bool = self.disk.tree.space.state.used <= context.layout.room()
+                    && context.rules.hold(Rule::RecordFits);
+                self.work.job = Job::Log(Record { head, begins, fits }, 0);
             }
             Some(Ok(Verdict::Answer)) => self.finish(call, None),
             Some(Err(Halt::Stall(Stall::Wait))) => return false,
@@ -130,8 +145,8 @@ impl Parts<'_> {
             }
             Some(Err(Halt::Failure(Failure::Full))) => match self.make_room() {
                 Ok(true) => {}
-                Err(Stall::Wait) => return false,
-                Ok(false) | Err(Stall::Damaged(_)) => {
+                Err(Stall::Wait) if !self.disk.tree.space.take_exhaustion() => return false,
+                Ok(false) | Err(_) => {
                     let space = &mut *self.disk.tree.space.state;
                     let usage: u32 = self.disk.context.layout.usage_pages(space, self.counters);
                     (space.refused_at, self.work.refusals) = (Some(usage), self.work.refusals + 1);
@@ -160,8 +175,9 @@ impl Parts<'_> {
 
     /// Without a call, the request is that of the replay.
     fn apply(&mut self, call: Option<u32>) -> bool {
+        self.disk.tree.space.take_exhaustion();
         for _ in 0..STEPS_IN_A_ROW {
-            match self.sweep_if_out_of_room() {
+            match self.reclaim_if_out_of_room() {
                 Ok(false) => {}
                 Ok(true) => continue,
                 Err(stall) => return self.stall(call, stall),
@@ -211,13 +227,23 @@ impl Parts<'_> {
         }
     }
 
-    /// A record that needs a damaged page cannot be applied, and no later record can. Returns whether
-    /// more can be done at once.
+    /// A record that needs a damaged page, or finds no free one, cannot be applied, and no later record
+    /// can. Returns whether more can be done at once.
     fn stall(&mut self, call: Option<u32>, stall: Stall) -> bool {
-        let Stall::Damaged(place) = stall else {
-            return false;
+        let block: BlockNo = match stall {
+            Stall::Damaged(place) => self.disk.context.page_block(place),
+            Stall::Wait if self.disk.tree.space.take_exhaustion() => {
+                // An older release may have logged a record of the replay, or have overfilled the tree.
+                let is_promised: bool = matches!(&self.work.job, Job::Apply(record, _) if record.fits);
+                assert!(
+                    !is_promised || self.disk.checkpoint.damaged != 0,
+                    "an admitted record finds its pages (S10)"
+                );
+                Failure::NO_FREE_PAGE
+            }
+            Stall::Wait => return false,
         };
-        let (block, revision) = (self.disk.context.page_block(place), self.counters.revision);
+        let revision: u64 = self.counters.revision;
         match call {
             // The job and its request stay for the next try.
             Some(call) => self.calls.fail_apart(call, Failure::Stuck { block, revision }),

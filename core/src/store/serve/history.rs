@@ -14,7 +14,8 @@ use super::execute::Job;
 use super::{Mode, Parts};
 use crate::platform::time::{Duration, Instant};
 use crate::store::data::{Data, Sweeper};
-use crate::store::disk::Layout;
+use crate::store::disk::{Context, Layout};
+use crate::store::rules::Rule;
 use crate::store::tree::Stall;
 
 /// Clients of the previous server have this time to come back for the rest of their answers.
@@ -130,7 +131,11 @@ impl Parts<'_> {
             false => layout.history_bytes,
         };
         match self.sweep_for_room(kept_bytes) {
-            Ok(false) | Err(Stall::Damaged(_)) => match self.work.packer.step(&mut self.disk.tree) {
+            Ok(false) | Err(Stall::Damaged(_)) => match self
+                .work
+                .packer
+                .step(&mut self.disk.tree, self.disk.context.rules)
+            {
                 Ok(false) if is_elastic => self.sweep_for_room(0),
                 packed => packed,
             },
@@ -151,20 +156,26 @@ impl Parts<'_> {
         self.sweep_below(due_below.min(self.work.sweep.needed_from))
     }
 
-    /// One step if the tree has outgrown its room. Returns whether it has removed something.
-    pub(super) fn sweep_if_out_of_room(&mut self) -> Result<bool, Stall> {
-        let value_pages: u32 = match &self.work.job {
-            Job::Apply(_, applier) if applier.is_within_key() => return Ok(false),
-            // Nothing is swept within a key, so the longest value must find its pages free.
-            Job::Apply(record, _) => record.head.request_bytes / VALUE_BYTES_PER_PAGE,
-            _ => 0,
-        };
-        if self.disk.tree.space.state.used + value_pages <= self.disk.context.layout.room() {
+    /// One step if the tree has outgrown its room: drops history, or else packs. Returns whether more
+    /// may be gained.
+    pub(super) fn reclaim_if_out_of_room(&mut self) -> Result<bool, Stall> {
+        let Job::Apply(record, applier) = &self.work.job else {
             return Ok(false);
+        };
+        let (context, is_within_key): (&Context, bool) = (self.disk.context, applier.is_within_key());
+        // Nothing is swept within a key, so the longest value must find its pages free.
+        let value_pages: u32 = record.head.request_bytes / VALUE_BYTES_PER_PAGE;
+        if !is_within_key
+            && self.disk.tree.space.state.used + value_pages > context.layout.room()
+            && self.sweep_below(u64::MAX)?
+        {
+            return Ok(true);
         }
-        match self.sweep_below(u64::MAX) {
-            Ok(false) if self.disk.context.layout.is_large() => self.pack_if_out_of_room(),
-            swept => swept,
-        }
+        // Dropping history is cheaper than packing, so a small excess waits for the end of the key.
+        let packs: bool = match context.rules.hold(Rule::RecordFits) {
+            true => !is_within_key || self.disk.tree.space.state.used > context.layout.admitted_pages_max(),
+            false => !is_within_key && context.layout.is_large(),
+        };
+        Ok(packs && self.pack_if_out_of_room()?)
     }
 }

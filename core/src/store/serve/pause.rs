@@ -7,6 +7,7 @@ use crate::format::ids::Rid;
 use crate::platform::time::Instant;
 use crate::server::stream::IsMounted;
 use crate::store::data::mend::{RowVisitor, Rows};
+use crate::store::disk::Context;
 use crate::store::protocol::request::LeaseId;
 use crate::store::tree::{Flow, RowKey, Scanned, Stall, Tree, set_key};
 
@@ -50,9 +51,10 @@ impl Parts<'_> {
 
     /// One step of packing, if the tree has outgrown its room. Returns whether more may be gained.
     pub(super) fn pack_if_out_of_room(&mut self) -> Result<bool, Stall> {
-        self.work.packer.passed = 0;
-        Ok(self.disk.tree.space.state.used > self.disk.context.layout.room()
-            && self.work.packer.step(&mut self.disk.tree)?)
+        let context: &Context = self.disk.context;
+        self.work
+            .packer
+            .force(&mut self.disk.tree, context.layout.room(), context.rules)
     }
 
     /// A settled root has the repaired tree.

@@ -1,5 +1,6 @@
-//! A store is *stuck* when it cannot go on without a damaged block. The damage may pass, so the leader
-//! tries again. If its device only fails to read the block, another host may do better.
+//! A store is *stuck* when it cannot go on without a damaged block, or without a free page. The damage
+//! may pass, so the leader tries again. If its device only fails to read the block, another host may do
+//! better.
 
 use super::{Mode, Parts};
 use crate::format::ids::BlockNo;

@@ -104,15 +104,27 @@ impl Tree<'_> {
     /// Gives each page of the path a new place, unless it has one. There must be room for
     /// `new_pages` more. Returns the last page.
     pub(super) fn make_dirty(&mut self, path: &mut Path, new_pages: usize) -> Result<Hop, Stall> {
-        let moves = path.iter().filter(|hop| !self.cache.is_dirty(hop.frame)).count();
-        if self.space.left() < moves + new_pages || !self.cache.has_room(moves + new_pages) {
+        if self.relocate(path, new_pages)? {
+            self.relink(path);
+        }
+        Ok(path[path.len() - 1])
+    }
+
+    /// Like [`make_dirty`](Self::make_dirty) for any pages, whose links the caller must set. Returns
+    /// whether a page has moved.
+    pub(super) fn relocate(&mut self, hops: &mut [Hop], new_pages: usize) -> Result<bool, Stall> {
+        let moves = hops.iter().filter(|hop| !self.cache.is_dirty(hop.frame)).count();
+        let lacks_places: bool = self.space.left() < moves + new_pages;
+        if lacks_places || !self.cache.has_room(moves + new_pages) {
             self.cache.state.lacks_room = true;
+            // Only a change frees places, so no checkpoint can add any.
+            self.space.state.is_exhausted = lacks_places && self.cache.state.changed_pages() == 0;
             return Err(Stall::Wait);
         }
         if moves > 0 {
             // The copy of a frozen page may evict any clean page, so the clean ones come first.
             for frozen in [false, true] {
-                for hop in path.iter_mut() {
+                for hop in hops.iter_mut() {
                     if !self.cache.is_dirty(hop.frame) && self.cache.is_frozen(hop.frame) == frozen {
                         self.space.release(self.cache.link(hop.frame).place);
                         let link = self.new_link(End::Low);
@@ -120,13 +132,17 @@ impl Tree<'_> {
                     }
                 }
             }
-            *self.root = self.cache.link(path[0].frame);
-            for pair in path.windows(2) {
-                let child = self.cache.link(pair[1].frame);
-                self.cache.page_mut(pair[0].frame).set_link(pair[0].index, child);
-            }
         }
-        Ok(path[path.len() - 1])
+        Ok(moves > 0)
+    }
+
+    /// Sets the links along a dirty path.
+    pub(super) fn relink(&mut self, path: &[Hop]) {
+        *self.root = self.cache.link(path[0].frame);
+        for pair in path.windows(2) {
+            let child = self.cache.link(pair[1].frame);
+            self.cache.page_mut(pair[0].frame).set_link(pair[0].index, child);
+        }
     }
 
     fn new_link(&mut self, end: End) -> Link {

@@ -237,10 +237,9 @@ impl Tree<'_> {
         Ok(usize::from(self.cache.page(root).level) + 1)
     }
 
-    /// Whether the tree counts as full because of its depth.
-    pub(super) fn is_too_deep(&mut self) -> Result<bool, Stall> {
-        let depth = self.depth()?;
-        Ok(depth >= DEPTH_MAX || !self.cache.holds_levels(depth))
+    /// Whether a tree of this depth counts as full.
+    pub(super) const fn is_too_deep(&self, depth: usize) -> bool {
+        depth >= DEPTH_MAX || !self.cache.holds_levels(depth)
     }
 
     /// Begins a checkpoint: freezes the dirty pages, and fills the zone of this turn for the pages

@@ -1,13 +1,16 @@
-//! Closes the gaps in leaves, so that a store is full only when its rows need the room.
+//! Closes the gaps in pages, so that a store is full only when its rows need the room.
 //!
-//! Splits and removals leave a leaf between a third and all of its bytes. The packing goes round the
-//! tree, and fills each leaf from the next one. It changes no row, so the log has no record of it.
+//! Splits and removals leave pages partly empty. The packing goes round the tree, and fills each page
+//! from its right sibling. Only siblings exchange rows, so inner pages are filled too: otherwise
+//! sparse parents would keep sparse leaves apart. It changes no row, so the log has no record of it.
 
 use super::change::separator;
-use super::page::{ROOM, row_bytes};
-use super::{Hop, Path, RowKey, Scanned, Stall, Tree};
+use super::page::{Page, ROOM, row_bytes};
+use super::{Hop, Path, RowKey, Scanned, Stall, Tree, set_key};
+use crate::store::rules::{Rule, Rules};
 
-/// A leaf with fewer free bytes is not worth a write.
+/// A leaf with fewer free bytes is not worth a write. An inner page keeps so many free, because the
+/// separators of its children may become longer.
 const GAP_BYTES_MIN: usize = ROOM / 16;
 
 /// Each split or removal lets the packing pass so many further leaves.
@@ -21,6 +24,8 @@ pub(in crate::store) struct Packer {
     cursor: RowKey,
     /// The leaves without a gain that the present request has waited for.
     pub(in crate::store) passed: u32,
+    /// The pages by which the tree exceeded its room at the last forced step.
+    excess: u32,
 }
 
 /// The result of a step.
@@ -32,15 +37,31 @@ enum Packed {
 }
 
 impl Packer {
+    /// Does one step if the tree has more than `room` pages. Returns whether more may be gained.
+    pub(in crate::store) fn force(
+        &mut self,
+        tree: &mut Tree<'_>,
+        room: u32,
+        rules: Rules,
+    ) -> Result<bool, Stall> {
+        let excess: u32 = tree.space.state.used.saturating_sub(room);
+        if excess > core::mem::replace(&mut self.excess, excess) && rules.hold(Rule::RecordFits) {
+            // A logged record cannot be refused, so the search for gaps covers the whole tree.
+            tree.space.state.hope = u32::MAX;
+        }
+        self.passed = 0;
+        Ok(excess > 0 && self.step(tree, rules)?)
+    }
+
     /// Does one step. Returns `false` if no gain is in sight.
-    pub(in crate::store) fn step(&mut self, tree: &mut Tree<'_>) -> Result<bool, Stall> {
+    pub(in crate::store) fn step(&mut self, tree: &mut Tree<'_>, rules: Rules) -> Result<bool, Stall> {
         // Two rounds, because the gaps of one page may lie on both sides of the cursor.
         let rounds = tree.space.state.used.saturating_mul(2);
         let hope = tree.space.state.hope.min(rounds);
         if hope == 0 || self.passed >= LEAVES_PER_REQUEST {
             return Ok(false);
         }
-        let packed = match tree.pack(&mut self.cursor) {
+        let packed = match tree.pack(&mut self.cursor, rules) {
             Err(Stall::Damaged(_)) => Packed::Passed(tree.skip_damage(&mut self.cursor)),
             packed => packed?,
         };
@@ -63,68 +84,129 @@ impl Tree<'_> {
         self.space.state.hope = self.space.state.hope.saturating_add(HOPE_PER_GAP);
     }
 
-    /// Moves rows into the cursor's leaf, from the next leaf of the same parent.
-    fn pack(&mut self, cursor: &mut RowKey) -> Result<Packed, Stall> {
+    /// Moves rows into the lowest page above the cursor that has a right sibling.
+    fn pack(&mut self, cursor: &mut RowKey, rules: Rules) -> Result<Packed, Stall> {
         let mut path = Path::new();
-        let leaf = self.descend(cursor, &mut path)?.frame;
-        let above = path.len() - 1;
-        let Some((parent, next, rows)) = self.rows_to_move(&path)? else {
-            return Ok(Packed::Passed(self.leave(&path[..above], cursor)));
-        };
-        let takes_all = rows == self.cache.page(next).count();
-        // A new place for one leaf may evict the other, so each gets it in a step of its own.
-        if !self.cache.is_dirty(leaf) {
-            return self.make_dirty(&mut path, 0).map(|_| Packed::Stays);
-        } else if !takes_all && !self.cache.is_dirty(next) {
-            (path[above - 1].index, path[above].frame) = (parent.index + 1, next);
-            return self.make_dirty(&mut path, 0).map(|_| Packed::Stays);
+        self.descend(cursor, &mut path)?;
+        while let [.., parent, _] = path[..]
+            && parent.index + 1 == self.cache.page(parent.frame).count()
+            && rules.hold(Rule::RecordFits)
+        {
+            path.pop();
         }
-        let [own, other] = self.cache.two_pages(leaf, next);
-        (0..rows).for_each(|row| own.insert(own.count(), other.key(row), other.value(row)));
-        if takes_all {
-            self.drop_page(next);
-            self.cache.page_mut(parent.frame).remove(parent.index + 1);
-            self.drop_empty(&path);
-            return Ok(Packed::FreedPage);
+        let above: usize = path.len() - 1;
+        if let Some((next, rows)) = self.rows_to_move(&path)? {
+            self.space.take_exhaustion();
+            match self.move_rows(&mut path, next, rows) {
+                // A merge needs fewer free places, and one may follow elsewhere.
+                Err(Stall::Wait) if self.space.take_exhaustion() => {}
+                Ok(None) => {}
+                Ok(Some(packed)) => return Ok(packed),
+                Err(stall) => return Err(stall),
+            }
         }
-        let separator = separator(other.key(rows - 1), other.key(rows));
-        (0..rows).rev().for_each(|row| other.remove(row));
-        let link = self.cache.link(next).to_bytes();
-        let page = self.cache.page_mut(parent.frame);
-        page.remove(parent.index + 1);
-        page.insert(parent.index + 1, &separator, &link);
         Ok(Packed::Passed(self.leave(&path[..above], cursor)))
     }
 
-    /// The parent of a path's leaf, the frame of the next leaf, and how many of its rows can move.
-    fn rows_to_move(&mut self, path: &[Hop]) -> Result<Option<(Hop, u32, usize)>, Stall> {
-        let [.., parent, leaf] = *path else {
+    /// Moves the first rows of the sibling in frame `next` to the last page of the path. Returns `None`
+    /// if that page is a leaf, and is full now.
+    fn move_rows(&mut self, path: &mut Path, next: u32, rows: usize) -> Result<Option<Packed>, Stall> {
+        let above: usize = path.len() - 1;
+        let takes_all: bool = rows == self.cache.page(next).count();
+        let mut sibling = Hop {
+            frame: next,
+            index: 0,
+        };
+        if !takes_all {
+            // Both pages at once, or a checkpoint between the two could undo the first one each time.
+            if path.push(sibling).is_err() {
+                return Ok(None);
+            }
+            self.relocate(path, 0)?;
+            sibling = path.pop().unwrap_or(sibling);
+            self.relink(path);
+        } else if !self.cache.is_dirty(path[above].frame) {
+            // The copy of a frozen page may evict the sibling.
+            return self.make_dirty(path, 0).map(|_| Some(Packed::Stays));
+        }
+        let (parent, mut bound): (Hop, RowKey) = (path[above - 1], RowKey::new());
+        set_key(&mut bound, &[self.cache.page(parent.frame).key(parent.index + 1)]);
+        self.cache.page_mut(parent.frame).remove(parent.index + 1);
+        let [own, other] = self.cache.two_pages(path[above].frame, sibling.frame);
+        (0..rows).for_each(|row| own.insert(own.count(), moved_key(other, row, &bound), other.value(row)));
+        if takes_all {
+            self.drop_page(sibling.frame);
+            self.drop_empty(path);
+            return Ok(Some(Packed::FreedPage));
+        }
+        let (bound, is_inner): (RowKey, bool) = (bound_at(other, rows), other.level > 0);
+        (0..rows).rev().for_each(|row| other.remove(row));
+        let link = self.cache.link(sibling.frame).to_bytes();
+        self.cache
+            .page_mut(parent.frame)
+            .insert(parent.index + 1, &bound, &link);
+        // Below an inner page, the cursor's page has a sibling now.
+        Ok(is_inner.then_some(Packed::Stays))
+    }
+
+    /// The frame of the right sibling of a path's last page, and how many of its rows can move.
+    fn rows_to_move(&mut self, path: &[Hop]) -> Result<Option<(u32, usize)>, Stall> {
+        let [.., parent, last] = *path else {
             return Ok(None);
         };
-        let (page, mut gap) = (
-            self.cache.page(parent.frame),
-            ROOM - self.cache.page(leaf.frame).used(),
-        );
+        let (page, own): (&Page, &Page) = (self.cache.page(parent.frame), self.cache.page(last.frame));
+        let (level, mut gap): (u8, usize) = (own.level, ROOM - own.used());
         if parent.index + 1 == page.count() || gap < GAP_BYTES_MIN {
             return Ok(None);
         }
-        let parent_bytes = page.used() - page.bytes_of(parent.index + 1);
-        let next = match self.fetch(page.link(parent.index + 1), Some(0)) {
+        gap -= usize::from(level > 0) * GAP_BYTES_MIN;
+        let next: u32 = match self.fetch(page.link(parent.index + 1), Some(level)) {
             Err(Stall::Damaged(_)) => return Ok(None),
             next => next?,
         };
-        let (own, other) = (self.cache.page(leaf.frame), self.cache.page(next));
+        let [page, own, other]: [&Page; 3] =
+            [parent.frame, last.frame, next].map(|frame| self.cache.page(frame));
+        let bound: &[u8] = page.key(parent.index + 1);
         let fits = |&row: &usize| {
-            gap.checked_sub(other.bytes_of(row))
-                .inspect(|&left| gap = left)
-                .is_some()
+            gap.checked_sub(row_bytes(
+                moved_key(other, row, bound).len(),
+                other.value(row).len(),
+            ))
+            .inspect(|&left| gap = left)
+            .is_some()
         };
-        let rows = (0..other.count()).take_while(fits).count();
-        let is_in_order = rows > 0 && (own.count() == 0 || own.key(own.count() - 1) < other.key(0));
-        let has_room = || {
-            let separator = separator(other.key(rows - 1), other.key(rows));
-            parent_bytes + row_bytes(separator.len(), size_of::<u64>()) <= ROOM
+        let rows: usize = (0..other.count()).take_while(fits).count();
+        // A checksum does not show that two pages agree.
+        let ignored: usize = usize::from(level > 0);
+        let is_in_order: bool = (own.count() == ignored || own.key(own.count() - 1) < bound)
+            && (other.count() == ignored || moved_key(other, 0, bound) >= bound)
+            && (level == 0 || other.count() == 1 || bound < other.key(1));
+        let parent_bytes: usize = page.used() - page.bytes_of(parent.index + 1);
+        let parent_has_room = |&rows: &usize| {
+            rows == other.count()
+                || parent_bytes + row_bytes(bound_at(other, rows).len(), size_of::<u64>()) <= ROOM
         };
-        Ok((is_in_order && (rows == other.count() || has_room())).then_some((parent, next, rows)))
+        let rows: Option<usize> = (1..=rows).rev().find(parent_has_room);
+        Ok(rows.filter(|_| is_in_order).map(|rows| (next, rows)))
     }
+}
+
+/// The key with which a row joins the left sibling. The first key of an inner page means nothing, so
+/// the page's lower `bound` replaces it.
+fn moved_key<'a>(page: &'a Page, row: usize, bound: &'a [u8]) -> &'a [u8] {
+    if page.level > 0 && row == 0 {
+        bound
+    } else {
+        page.key(row)
+    }
+}
+
+/// The lower bound of a page that gives away the rows before this one.
+fn bound_at(page: &Page, row: usize) -> RowKey {
+    if page.level == 0 {
+        return separator(page.key(row - 1), page.key(row));
+    }
+    let mut bound = RowKey::new();
+    set_key(&mut bound, &[page.key(row)]);
+    bound
 }

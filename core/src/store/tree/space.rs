@@ -55,6 +55,8 @@ pub(in crate::store) struct SpaceState {
     pub(in crate::store) refused_at: Option<u32>,
     /// The leaves that the packing may still pass without a gain. Changes that leave gaps add to it.
     pub(super) hope: u32,
+    /// A change has stalled because the zone is too small, and no checkpoint can refill it.
+    pub(super) is_exhausted: bool,
 }
 
 impl SpaceState {
@@ -76,6 +78,7 @@ impl SpaceState {
             young_revisions_dropped: 0,
             refused_at: None,
             hope: u32::MAX,
+            is_exhausted: false,
         }
     }
 }
@@ -114,6 +117,11 @@ impl Space<'_> {
     /// Places that can be taken before the next checkpoint.
     pub(super) fn left(&self) -> usize {
         self.state.left.len()
+    }
+
+    /// Whether a change since the last call has stalled for places that will never come.
+    pub(in crate::store) fn take_exhaustion(&mut self) -> bool {
+        core::mem::take(&mut self.state.is_exhausted)
     }
 
     /// Takes a place from the own zone.

@@ -9,7 +9,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use ostrakon_core::session::handshake::Entropy;
-use ostrakon_core::store::Notice;
+use ostrakon_core::store::{Failure, Notice};
 use ostrakon_core::{
     Ballot, DiskError, DiskOutcome, DiskRequest, Duration, Eagerness, Instant, IoId, Memory, Mount,
     SEED_BYTES, Service,
@@ -241,7 +241,9 @@ impl Mirror {
             return;
         };
         leader.has_recovered |= matches!(notice, Notice::Recovered { .. } | Notice::Stuck { .. });
-        if let Notice::Damaged(block) | Notice::Stuck { block, .. } = *notice {
+        if let Notice::Damaged(block) | Notice::Stuck { block, .. } = *notice
+            && block != Failure::NO_FREE_PAGE
+        {
             leader.suspect(now, &mut self.node.io, block);
             if self.node.replica.corrupt.len() < CORRUPT_MAX {
                 self.node.replica.corrupt.insert(block.0);

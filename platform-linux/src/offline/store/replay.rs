@@ -6,7 +6,7 @@ use ostrakon_core::platform::disk::{DiskError, DiskOutcome};
 use ostrakon_core::platform::time::Instant;
 use ostrakon_core::server::stream::{Action, Backend, Phase, Site, Transfer};
 use ostrakon_core::store::tools::Codec;
-use ostrakon_core::store::{Areas, CALLS_MIN, CallSlot, Frame, Needs, Notice, Parallel, Store};
+use ostrakon_core::store::{Areas, CALLS_MIN, CallSlot, Failure, Frame, Needs, Notice, Parallel, Store};
 
 use super::{Result, Source, StoreError};
 use crate::offline::change::ChangeError;
@@ -57,6 +57,10 @@ pub(super) fn replay(source: &mut Source<'_>) -> Result<()> {
         match store.poll_notice() {
             Some(Notice::Recovered { .. }) => _ = store.finish(),
             Some(Notice::Damaged(block)) => return Err(StoreError::NeedsRepair(block)),
+            Some(Notice::Stuck {
+                block: Failure::NO_FREE_PAGE,
+                ..
+            }) => return Err(StoreError::NoFreePages),
             Some(Notice::Stuck { block, .. } | Notice::Unreadable(block)) => {
                 return Err(StoreError::Beyond(block));
             }

@@ -75,6 +75,14 @@ pub(super) fn describe_store(notice: Notice, age: Duration) -> Description {
             json!({ "block": block.0 }),
             Failure::Damaged(block).to_string(),
         ),
+        Notice::Stuck {
+            block: block @ Failure::NO_FREE_PAGE,
+            revision,
+        } => say(
+            "store_stuck",
+            json!({ "block": block.0, "revision": revision }),
+            Failure::Stuck { block, revision }.to_string(),
+        ),
         Notice::Stuck { block, revision } => say(
             "store_stuck",
             json!({ "block": block.0, "revision": revision }),
