@@ -34,6 +34,12 @@ impl Machine {
             write_blocks: 7,
         },
     };
+
+    /// Caches all of a small store, which makes a long run fast.
+    pub(crate) const ROOMY: Self = Self {
+        pages: 900,
+        ..Self::LARGE
+    };
 }
 
 pub(crate) struct Heap {

@@ -4,7 +4,7 @@
 //! - `world`: servers, clients and their streams.
 //! - `machine`, `answers`: the memory of a server, and what a client has heard.
 //! - `oracle`: a plain map that every answer is compared with.
-//! - `random`: random requests under random faults.
+//! - `random`: random requests under random faults. `plan` draws them, and `filler` fills the store first.
 //! - `sick_runs`: random faults of the disk itself. An answered write stays, or its loss is named.
 //! - `differential`: the same random operations on the store and on redb.
 //! - The other modules: single properties.
@@ -15,6 +15,7 @@ mod calls;
 mod damage;
 mod device;
 mod differential;
+mod filler;
 mod growth;
 mod history;
 mod image;
@@ -25,7 +26,9 @@ mod long_keys;
 mod machine;
 mod old_reads;
 mod oracle;
+mod overfull;
 mod patrol;
+mod plan;
 mod private;
 mod quota;
 mod random;

@@ -86,7 +86,11 @@ impl Oracle {
     }
 
     fn read<'a>(&'a self, keys: Keys<'a>, revision: u64) -> impl Iterator<Item = (&'a [u8], &'a Version)> {
-        let within = self.versions.iter().filter(move |(key, _)| has(keys, key));
+        let (Keys::One(start) | Keys::Prefix(start) | Keys::Between(start, _) | Keys::From(start)) = keys;
+        let within = self
+            .versions
+            .range(start.to_vec()..)
+            .take_while(move |(key, _)| has(keys, key));
         within.filter_map(move |(key, versions)| {
             let version = versions
                 .iter()

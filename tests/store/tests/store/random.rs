@@ -10,215 +10,15 @@ use ostrakon_core::store::rules::{Rule, Rules};
 use ostrakon_core::store::*;
 
 use crate::answers::Call;
+use crate::filler::Filler;
 use crate::long_keys::{ATTACHMENTS, tables_with_tries};
 use crate::machine::Machine;
 use crate::oracle::Oracle;
+use crate::plan::{Asked, Known, Plan};
+use crate::private::extension;
 use crate::world::World;
 
 const USERS: usize = 3;
-
-/// What a seed chooses. Requests borrow their keys and values from here.
-struct Plan {
-    layout: Layout,
-    keys: Vec<Vec<u8>>,
-    noise: Vec<u8>,
-    value_bytes_max: usize,
-    requests: usize,
-    /// Whether history is given up, so that a read may fail.
-    compacts: bool,
-    /// One step in this many has a fault.
-    steps_per_fault: u32,
-    /// Whether a leader may be elected while its predecessor still runs.
-    lacks_fence: bool,
-}
-
-impl Plan {
-    fn new(rng: &mut Rng) -> Self {
-        let compacts = rng.bool();
-        let (blocks, history) = match compacts {
-            true => (
-                [420, 700, 3000][rng.usize(..3)],
-                [0, 30_000, 400_000][rng.usize(..3)],
-            ),
-            false => ([1000, 4000][rng.usize(..2)], u64::MAX),
-        };
-        let layout = Layout::plan_for(blocks, 16_000).unwrap().with_history(history);
-        let layout = match rng.u8(..4) {
-            0 => layout.in_first_format().unwrap(),
-            1 => layout.in_second_format(),
-            _ => layout,
-        };
-        let (key_bytes_max, padding) = ([3, 30, layout.key_bytes()][rng.usize(..3)], rng.u8(b'a'..=b'c'));
-        let count = [4, 60, 600][rng.usize(..3)];
-        let key = |_| {
-            let tail = [(); 3].map(|()| [0, b'a', b'b', b'c', b'd', b'e', b'f', 0xff][rng.usize(..8)]);
-            let mut key =
-                vec![padding; [0, key_bytes_max - 3, rng.usize(..=key_bytes_max - 3)][rng.usize(..3)]];
-            key.extend(&tail[..rng.usize(1..=3)]);
-            key
-        };
-        Self {
-            layout,
-            keys: (0..count).map(key).collect(),
-            noise: (0..8000)
-                .map(|index| if index < 4000 { 7 } else { rng.u8(..) })
-                .collect(),
-            value_bytes_max: [8, 400, 4000][rng.usize(..3)],
-            requests: [40, 150, 400][rng.usize(..3)],
-            compacts,
-            steps_per_fault: [60, 400, 3000][rng.usize(..3)],
-            lacks_fence: rng.u8(..3) == 0,
-        }
-    }
-
-    fn key(&self, rng: &mut Rng) -> &[u8] {
-        &self.keys[rng.usize(..self.keys.len())]
-    }
-
-    fn keys(&self, rng: &mut Rng) -> Keys<'_> {
-        let key = self.key(rng);
-        match rng.u8(..12) {
-            0 | 1 => Keys::Prefix(&key[..key.len() - 1]),
-            2 => Keys::Between(key, self.key(rng)),
-            3 => Keys::From(key),
-            _ => Keys::One(key),
-        }
-    }
-
-    /// Half of the values are equal as far as they go, and many have a length near a limit.
-    fn value(&self, rng: &mut Rng) -> &[u8] {
-        let length = [
-            rng.usize(..=self.value_bytes_max),
-            [0, 320, 321, 944, 945, 1888][rng.usize(..6)],
-        ][rng.usize(..2)];
-        &self.noise[if rng.bool() { 0 } else { rng.usize(..4000) }..][..length.min(self.value_bytes_max)]
-    }
-
-    fn compare(&self, rng: &mut Rng, known: &Known) -> Compare<'_> {
-        Compare {
-            keys: self.keys(rng),
-            relation: [
-                Relation::Equal,
-                Relation::NotEqual,
-                Relation::Less,
-                Relation::Greater,
-            ][rng.usize(..4)],
-            field: match rng.u8(..6) {
-                0 => Field::Version(rng.u64(..3)),
-                1 => Field::Created(known.revision(rng)),
-                2 => Field::Modified(known.revision(rng)),
-                3 => Field::Lease(known.lease(rng)),
-                _ => Field::Value(self.value(rng)),
-            },
-        }
-    }
-
-    fn ops(&self, rng: &mut Rng, known: &Known) -> Vec<Op<'_>> {
-        let count = [0, 1, 1, 1, 3, 8][rng.usize(..6)];
-        let op = |_| match rng.u8(..20) {
-            0..12 => Op::Put {
-                key: self.key(rng),
-                value: self.value(rng),
-                lease: known.lease(rng),
-                previous: rng.bool(),
-            },
-            12 | 13 => Op::Delete {
-                keys: self.keys(rng),
-                previous: rng.bool(),
-            },
-            _ => Op::Range(Range {
-                revision: if rng.bool() { 0 } else { known.revision(rng) },
-                limit: [0, 1, 5][rng.usize(..3)],
-                detail: [Detail::Values, Detail::Keys, Detail::Count][rng.usize(..3)],
-                ..Range::of(self.keys(rng))
-            }),
-        };
-        let mut ops = Vec::from_iter((0..count).map(op));
-        if self.compacts && ops.iter().any(|op| matches!(op, Op::Delete { .. })) && rng.bool() {
-            ops.push(Op::put(b"x", b""));
-        }
-        ops
-    }
-
-    fn request(&self, rng: &mut Rng, known: &Known, may_watch: bool) -> Asked<'_> {
-        let control = match rng.u8(..60) {
-            0 | 1 => Control::Grant(u64::MAX),
-            2 => Control::Revoke(known.lease(rng)),
-            3 => Control::KeepAlive(known.lease(rng)),
-            4 | 5 if self.compacts => Control::Compact(known.revision(rng)),
-            6..10 if may_watch => {
-                let (keys, from) = (self.keys(rng), known.revision(rng) + rng.u64(..3));
-                return Asked::Watch(Watch {
-                    keys,
-                    from,
-                    previous: rng.bool(),
-                });
-            }
-            _ => {
-                let compares =
-                    Vec::from_iter((0..rng.usize(..5).saturating_sub(2)).map(|_| self.compare(rng, known)));
-                let otherwise = if compares.is_empty() {
-                    Vec::new()
-                } else {
-                    self.ops(rng, known)
-                };
-                return Asked::Txn(compares, [self.ops(rng, known), otherwise]);
-            }
-        };
-        Asked::Control(control)
-    }
-}
-
-/// What the clients have learnt.
-struct Known {
-    newest: u64,
-    leases: Vec<LeaseId>,
-}
-
-impl Known {
-    fn of(world: &World) -> Self {
-        let users = || world.users.iter().map(|user| &user.client.application);
-        let leases = users()
-            .flat_map(|calls| calls.all.iter().rev().take(20))
-            .filter_map(|call| call.lease);
-        Self {
-            newest: users().map(|calls| calls.seen).fold(1, u64::max),
-            leases: leases.map(|(id, _)| id).collect(),
-        }
-    }
-
-    fn revision(&self, rng: &mut Rng) -> u64 {
-        self.newest - [0, 3, self.newest].map(|age| rng.u64(..=age.min(self.newest - 1)))[rng.usize(..3)]
-    }
-
-    fn lease(&self, rng: &mut Rng) -> LeaseId {
-        rng.choice(&self.leases)
-            .copied()
-            .filter(|_| rng.u8(..3) == 0)
-            .unwrap_or(LeaseId::NONE)
-    }
-}
-
-#[derive(Debug)]
-enum Asked<'a> {
-    Txn(Vec<Compare<'a>>, [Vec<Op<'a>>; 2]),
-    Watch(Watch<'a>),
-    Control(Control),
-}
-
-impl Asked<'_> {
-    fn request(&self) -> Request<'_> {
-        match self {
-            Self::Txn(compares, [then, otherwise]) => Request::Txn {
-                compares,
-                then,
-                otherwise,
-            },
-            Self::Watch(watch) => Request::Watch(*watch),
-            Self::Control(control) => Request::Control(*control),
-        }
-    }
-}
 
 /// A request, its user and call, and the newest revision that anybody had seen when it began.
 struct Sent<'a> {
@@ -228,21 +28,55 @@ struct Sent<'a> {
     after: u64,
 }
 
-fn machine(rng: &mut Rng) -> Machine {
+impl<'a> Sent<'a> {
+    fn begin(world: &mut World, user: usize, asked: Asked<'a>) -> Self {
+        let (after, call): (u64, usize) = (Known::of(world).newest, asked.begin(world, user));
+        Self {
+            asked,
+            user,
+            call,
+            after,
+        }
+    }
+}
+
+fn machine(plan: &Plan, is_filling: bool, rng: &mut Rng) -> Machine {
     let small = Machine {
         calls: 8,
         transfer_blocks: 3,
         ..Machine::SMALLEST
     };
-    [Machine::SMALLEST, small, Machine::LARGE][rng.usize(..3)]
+    let mut machine: Machine = [Machine::SMALLEST, small, Machine::LARGE][rng.usize(..3)];
+    if is_filling && rng.u8(..8) > 0 {
+        machine = Machine::ROOMY;
+    }
+    machine.pages = plan
+        .growths
+        .iter()
+        .map(Layout::cache_pages_min)
+        .fold(machine.pages, usize::max);
+    machine
+}
+
+/// Begins the next growth, unless an earlier leader of a fenced store may still write (G5).
+fn grow(world: &mut World, plan: &Plan) {
+    let is_quiet: bool = plan.layout.has_seats() || world.has_one_leader() && world.late.is_empty();
+    if let Some(present) = world.store().dimensions().filter(|_| is_quiet)
+        && let Some(&next) = plan.growths.get(present.layout.online_growths())
+    {
+        world.store().grow(next).unwrap();
+    }
 }
 
 fn cause_fault(world: &mut World, plan: &Plan, rng: &mut Rng) {
-    world.machine = machine(rng);
     match rng.u8(..4) {
         1 | 2 if plan.layout.has_seats() => crate::seats::take_over(world, rng),
         0 => world.disconnect(rng.usize(..USERS)),
-        1 if plan.lacks_fence && world.has_one_leader() => {
+        // A leader that grows takes a new number, and must be fenced until it has one (A4).
+        1 if plan.lacks_fence
+            && world.has_one_leader()
+            && (plan.growths.is_empty() || world.store().dimensions().is_some()) =>
+        {
             world.elect();
             world.disconnect(rng.usize(..USERS));
         }
@@ -283,6 +117,11 @@ pub(crate) fn run_with_seats(seed: u64, rules: Rules) {
     play(seed, (plan, rng), rules, None);
 }
 
+fn run_mixed(seed: u64, rules: Rules) {
+    let mut rng = Rng::with_seed(seed);
+    play(seed, (Plan::mixed(&mut rng), rng), rules, None);
+}
+
 /// Runs a seed with these keys in a store of format 4. See [`run`].
 pub(crate) fn run_with_keys(seed: u64, keys: Vec<Vec<u8>>, requests: usize, cut_at: Option<u64>) -> u64 {
     let mut rng = Rng::with_seed(seed);
@@ -318,30 +157,43 @@ pub(crate) fn seeds(usual: &str) -> std::ops::Range<u64> {
 }
 
 fn play(seed: u64, (plan, mut rng): (Plan, Rng), rules: Rules, cut_at: Option<u64>) -> u64 {
-    let mut world = World::new(seed, plan.layout, machine(&mut rng), USERS);
+    let mut world = World::new(
+        seed,
+        plan.layout,
+        machine(&plan, plan.pattern.is_some(), &mut rng),
+        USERS,
+    );
     (world.rules, world.read_errors) = (rules, [0, 0, 10][rng.usize(..3)]);
     let (mut sent, mut held) = (Vec::<Sent<'_>>::new(), None);
     let mut cut = cut_at;
+    let mut filler: Option<Filler<'_>> = plan.pattern.as_ref().map(Filler::new);
+    let mut requests_left: usize = plan.requests;
     for step in 0.. {
         assert!(step < 3_000_000, "no progress");
-        if sent.len() == plan.requests {
+        if requests_left == 0 {
             break;
         }
         let user = rng.usize(..USERS);
-        if world.users[user].client.free_lane().is_some() && rng.u8(..4) == 0 {
+        if let Some(active) = &mut filler {
+            let last: Option<&Call> = sent.last().map(|sent| world.call(sent.user, sent.call));
+            if last.is_none_or(|last| last.result.is_some()) {
+                match active.next(last, &mut rng) {
+                    Some(asked) => sent.push(Sent::begin(&mut world, 0, asked)),
+                    None => filler = None,
+                }
+            }
+        } else if world.users[user].client.free_lane().is_some() && rng.u8(..4) == 0 {
             let known = Known::of(&world);
             let is_open_watch = |sent: &Sent<'_>| {
                 matches!(sent.asked, Asked::Watch(_)) && world.call(sent.user, sent.call).result.is_none()
             };
             let may_watch = !sent.iter().any(|sent| sent.user == user && is_open_watch(sent));
             let asked = plan.request(&mut rng, &known, may_watch);
-            let call = world.begin(user, &asked.request());
-            sent.push(Sent {
-                asked,
-                user,
-                call,
-                after: known.newest,
-            });
+            sent.push(Sent::begin(&mut world, user, asked));
+            requests_left -= 1;
+        }
+        if !plan.growths.is_empty() && rng.u32(..if filler.is_some() { 20_000 } else { 300 }) == 0 {
+            grow(&mut world, &plan);
         }
         if rng.u8(..50) == 0 {
             let next = Some((user, Lane(rng.u8(..3)))).filter(|_| held.is_none());
@@ -352,6 +204,7 @@ fn play(seed: u64, (plan, mut rng): (Plan, Rng), rules: Rules, cut_at: Option<u6
         if cut.take_if(|at| world.writes >= *at).is_some() {
             world.fail_over();
         } else if cut_at.is_none() && rng.u32(..plan.steps_per_fault + step / 100) == 0 {
+            world.machine = machine(&plan, filler.as_ref().is_some_and(Filler::is_filling), &mut rng);
             cause_fault(&mut world, &plan, &mut rng);
         }
         world.step();
@@ -398,7 +251,7 @@ fn finish(world: &mut World, plan: &Plan, sent: &[Sent<'_>]) {
         match world.call(sent.user, sent.call).result {
             None
             | Some(Ok(()) | Err(Failure::NoSuchLease | Failure::TooManyWatches | Failure::TooLong(_))) => {}
-            Some(Err(Failure::Full)) => {}
+            Some(Err(Failure::Full)) if sent.asked.adds_data() => {}
             Some(Err(Failure::Compacted(_))) if plan.compacts => {}
             Some(Err(failure)) => panic!("{failure:?}: {:?}", sent.asked),
         }
@@ -410,7 +263,39 @@ fn finish(world: &mut World, plan: &Plan, sent: &[Sent<'_>]) {
             .any(|notice| matches!(notice, Notice::Damaged(_) | Notice::Stuck { .. }))
             || plan.lacks_fence
     );
+    require_progress(world);
     check_that_no_page_leaks(world);
+}
+
+/// Without faults, a leader acknowledges a put. A full store must delete first.
+pub(crate) fn require_progress(world: &mut World) {
+    world.read_errors = 0;
+    let put = |world: &mut World| world.ask(0, &Request::of(&[Op::put(b"x", b"")])).result;
+    let mut result: Option<Result<(), Failure>> = put(world);
+    if result == Some(Err(Failure::Full)) {
+        let revision: u64 = delete_all(world);
+        world.ask(0, &Request::Control(Control::Compact(revision)));
+        result = put(world);
+    }
+    assert_eq!(result, Some(Ok(())));
+}
+
+/// Deletes the keys and the private values. Returns the revision.
+fn delete_all(world: &mut World) -> u64 {
+    let everything = Op::Delete {
+        keys: Keys::From(&[]),
+        previous: false,
+    };
+    let call: Call = world.ask(0, &Request::of(&[everything]));
+    assert_eq!(call.result, Some(Ok(())));
+    for slot in (0..PRIVATE_SLOTS)
+        .filter(|_| world.layout.has_private_values())
+        .collect::<Vec<u8>>()
+    {
+        let cleared: Call = extension(world, Extension::SetPrivate { slot, value: &[] });
+        assert_eq!(cleared.result, Some(Ok(())));
+    }
+    call.outcome.unwrap().0
 }
 
 /// Replays the answers in the order of their revisions. Of those with one revision, the one that
@@ -489,11 +374,7 @@ fn claim(oracle: &Oracle, asked: &Asked<'_>, succeeded: bool, call: &Call) -> u8
 }
 
 fn check_that_no_page_leaks(world: &mut World) {
-    let everything = Op::Delete {
-        keys: Keys::From(&[]),
-        previous: false,
-    };
-    world.ask(0, &Request::of(&[everything]));
+    delete_all(world);
     for user in 0..USERS {
         (0..3).for_each(|lane| world.users[user].client.cancel(Lane(lane)));
     }
@@ -528,6 +409,28 @@ fn every_answer_is_that_of_a_plain_map() {
             .take(3),
     );
     assert!(failed.is_empty(), "these seeds fail: {failed:?}");
+}
+
+#[test]
+fn mixed_features_lose_nothing_and_make_progress() {
+    let fails = |&seed: &u64| catch_unwind(|| run_mixed(seed, Rules::ALL)).is_err();
+    let failed = Vec::from_iter(seeds("0..24").filter(fails).take(5));
+    assert!(failed.is_empty(), "these seeds fail: {failed:?}");
+}
+
+#[test]
+fn mixed_features_stop_the_store_if_a_record_need_not_fit() {
+    let stops = |&seed: &u64| {
+        let panic = catch_unwind(|| run_mixed(seed, Rules::without(Rule::RecordFits))).err();
+        panic.is_some_and(|panic| {
+            panic
+                .downcast_ref::<String>()
+                .is_some_and(|text| text.contains("no free page"))
+        })
+    };
+    let found: Option<u64> = seeds("0..600").find(stops);
+    println!("seed {found:?}");
+    assert!(found.is_some());
 }
 
 #[test]
