@@ -23,7 +23,8 @@ pub trait Driver {
         u32::MAX
     }
 
-    /// Reads whole sectors, from `sector` on.
+    /// Reads whole sectors, from `sector` on. The kit has just written to `bytes`, to detect a part that
+    /// stays unfilled. So with a data cache, invalidate the buffer before the DMA as well as after it.
     ///
     /// # Errors
     /// If any of them cannot be read.
@@ -83,7 +84,10 @@ impl<'a, D: Driver> BlockingDisk<'a, D> {
         let (sector, limit) = (request.first << shift, left()?);
         self.owes_flush |= request.action == Action::WriteAndFlush;
         match request.action {
-            Action::Read => self.driver.read(sector, bytes, limit)?,
+            Action::Read => {
+                self.driver.read(sector, bytes, limit)?;
+                request.check_filled(bytes)?;
+            }
             Action::Write | Action::WriteAndFlush => self.driver.write(sector, bytes, limit)?,
             Action::Flush => {}
         }

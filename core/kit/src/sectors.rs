@@ -1,6 +1,7 @@
 //! The rules that all drivers of sectors share, whether they block or await.
 
 use ostrakon_core::bounds::{BLOCK_BYTES, SECTOR_BYTES, TRANSFER_BLOCKS_MAX};
+use ostrakon_core::platform::read_mark::ReadMark;
 use ostrakon_core::{DiskError, DiskOutcome, DiskRequest, Duration, Geometry, Instant, IoId};
 
 use crate::{Clock, Error};
@@ -89,11 +90,27 @@ impl Pending {
         }
     }
 
-    /// The part of the buffer that the request moves. Fails beyond the end of the disk.
+    /// The part of the buffer that the request moves, which for a read gets a mark. Fails beyond the
+    /// end of the disk.
     pub(crate) fn part<'b>(&self, buffer: &'b mut [u8], disk_blocks: u64) -> Result<&'b mut [u8], DiskError> {
         let end = self.first.saturating_add(u64::from(self.blocks));
         let bytes = buffer.get_mut(..usize::from(self.blocks) * BLOCK_BYTES);
-        bytes.filter(|_| end <= disk_blocks).ok_or(DiskError::Failed)
+        let bytes: &mut [u8] = bytes.filter(|_| end <= disk_blocks).ok_or(DiskError::Failed)?;
+        if self.action == Action::Read {
+            self.mark().apply(bytes);
+        }
+        Ok(bytes)
+    }
+
+    /// Fails if the driver has not filled the whole buffer of a read.
+    pub(crate) fn check_filled(&self, bytes: &[u8]) -> Result<(), DiskError> {
+        (!self.mark().remains_in(bytes))
+            .then_some(())
+            .ok_or(DiskError::Failed)
+    }
+
+    const fn mark(&self) -> ReadMark {
+        ReadMark::new(self.deadline.0 ^ (self.id.0 as u64) << 32)
     }
 
     pub(crate) fn outcome<'b>(&self, moved: Result<&'b [u8], DiskError>) -> DiskOutcome<'b> {

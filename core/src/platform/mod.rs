@@ -9,6 +9,7 @@
 //! - [`event`]: what core tells the platform; `logging` hands it to the crates `log` and `defmt`.
 //! - [`checksum`]: CRC-32C, which a platform can replace with a faster routine.
 //! - [`debounce`]: decides when a dead or flapping link counts as lost.
+//! - [`read_mark`]: detects a read that leaves its buffer unfilled.
 //! - [`conformance`]: tests whether a disk meets the assumptions of the election.
 
 pub mod checksum;
@@ -22,6 +23,7 @@ pub mod fence;
 pub mod leadership;
 pub(crate) mod logging;
 pub mod net;
+pub mod read_mark;
 pub(crate) mod request_ids;
 pub(crate) mod spares;
 pub mod time;

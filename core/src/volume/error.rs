@@ -10,17 +10,17 @@ use crate::{BlockNo, DiskError};
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum OpenError {
-    /// The disk is blank. Only an opener that may not write reports this.
+    /// The disk is blank. Only an opener that may not format reports this.
     Blank,
-    /// A format is under way, or was interrupted. Only an opener that may not write reports this.
+    /// A format is under way, or was interrupted. Only an opener that may not format reports this.
     Unfinished,
     /// This block holds other data, such as a partition table.
     Foreign(BlockNo),
     /// The disk holds a volume, but neither copy of its super block is valid.
     Corrupt,
-    /// A read from this block on has failed, so the disk may hold anything.
+    /// A read from this block on has failed or was incomplete, so the disk may hold anything.
     Unreadable(BlockNo, DiskError),
-    /// A write from this block on has failed, or did not last.
+    /// A write from this block on has failed, or was not read back: the write or the read does not work.
     Unwritable(BlockNo, DiskError),
     /// The other board may still write, and could not be fenced.
     FenceFailed,
@@ -33,15 +33,15 @@ pub enum OpenError {
 impl fmt::Display for OpenError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Blank => f.write_str("the disk is blank: start a voter, which formats it"),
-            Self::Unfinished => f.write_str("the format is unfinished: start a voter, which completes it"),
+            Self::Blank => f.write_str("the disk reads as blank, and this board may not format it: check the disk and its driver, then reformat it or start a voter that may"),
+            Self::Unfinished => f.write_str("the format is unfinished, and this board may not complete it: reformat the disk, or start a voter that may"),
             Self::Foreign(at) => write!(f, "block {at} holds foreign data, expected a volume or a blank disk: erase the disk if nobody needs the data"),
             Self::Corrupt => f.write_str("both copies of the super block are corrupt: restore the disk from a backup, or erase it"),
-            Self::Unreadable(at, error) => write!(f, "cannot read block {at} ({error:?}): check the disk and its size, and try again"),
-            Self::Unwritable(at, error) => write!(f, "cannot write block {at} ({error:?}): check the disk, and try again"),
+            Self::Unreadable(at, error) => write!(f, "cannot read block {at} ({error:?}): check the disk, its size, and that the driver fills the whole buffer"),
+            Self::Unwritable(at, error) => write!(f, "cannot write block {at} and read it back ({error:?}): check the disk and its driver"),
             Self::FenceFailed => f.write_str("the other board may still write, and its fence has failed: restart that board, and try again"),
             Self::Version(found) => write!(f, "the volume has format version {found}, expected {VERSION}: use the release that wrote it"),
-Self::SlotInUse => f.write_str("another board has the same slot: give each board its own"),
+            Self::SlotInUse => f.write_str("another board has the same slot: give each board its own"),
         }
     }
 }

@@ -3,6 +3,7 @@
 //! A lock block has the bytes of a super block without a key. While its board wants or holds the
 //! lock, it names that board as leader, and its `seq` rises.
 
+use super::proof::LOCK_READINGS;
 use super::survey::is_blank;
 use crate::format::LogEntry;
 use crate::format::ids::{BootId, HostId};
@@ -77,6 +78,8 @@ pub(super) enum Move {
     Enter,
     /// Sets whether it wants the lock, and reads again.
     Want(bool),
+    /// Reads again at once, because one reading may be wrong (V5).
+    Confirm,
     Wait,
     Fence(LogEntry),
 }
@@ -89,7 +92,12 @@ pub(super) struct Lock {
     pub(super) is_wanted: bool,
     /// The own block is from an earlier start. The other board may be waiting for it to change.
     pub(super) is_stale: bool,
-    seq: u64,
+    /// The writes of the own block in this start.
+    pub(super) seq: u64,
+    /// The checksum and the magic number of the last of them.
+    head: [u8; 8],
+    /// The readings in a row that have allowed this board to enter.
+    clear_readings: u8,
     /// This start of the other board was fenced, so its block means nothing.
     pub(super) fenced: Option<Rid>,
     seen: LockBlock,
@@ -105,6 +113,8 @@ impl Lock {
             is_wanted: false,
             is_stale: false,
             seq: 0,
+            head: [0; _],
+            clear_readings: 0,
             fenced: None,
             seen: LockBlock::Free,
             unchanged_for: Duration::ZERO,
@@ -127,6 +137,12 @@ impl Lock {
         let mut state = SuperBlock::of_new_volume(VolumeId([0; 16]), VolumeKey([0; 32]), 1, geometry);
         (state.seq, state.server) = (self.seq, self.is_wanted.then_some(self.own.ballot));
         state.encode_led(Some(&(&self.own).into()), self.slot.block(), checksum, block);
+        self.head = block.first_chunk().copied().unwrap_or_default();
+    }
+
+    /// Whether a read from this block on has returned the own lock block instead.
+    pub(super) fn is_echoed(&self, first: BlockNo, bytes: &[u8]) -> bool {
+        self.seq > 0 && first != self.slot.block() && bytes.starts_with(&self.head)
     }
 
     /// Judges a reading that began after the last write of the own block had completed.
@@ -137,6 +153,7 @@ impl Lock {
         };
         // A renewal waits for one request, and then takes a read and a write.
         let has_stalled = self.unchanged_for > RENEWAL_INTERVAL.times(2) + write_time_max.times(3);
+        let clear_readings: u8 = core::mem::take(&mut self.clear_readings) + 1;
         match other {
             _ if self.is_stale => Move::Want(true),
             LockBlock::Wanted { by, .. } if self.fenced != Some(by.ballot.rid) => match self.slot {
@@ -147,6 +164,10 @@ impl Lock {
             _ if !self.is_wanted => Move::Want(true),
             // No write takes longer, so the writer of a block that stays invalid has died (R10).
             LockBlock::Invalid if !has_stalled => Move::Wait,
+            _ if clear_readings < LOCK_READINGS => {
+                self.clear_readings = clear_readings;
+                Move::Confirm
+            }
             _ => Move::Enter,
         }
     }

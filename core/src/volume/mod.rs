@@ -6,12 +6,14 @@
 //! - `plan`: the parameters of a new volume.
 //! - `survey`: classifies a disk without a valid super block.
 //! - `lock`: lets one board format at a time.
+//! - `proof`: shows that the reads behind a format work.
 //! - `opener`: the steps, and their disk requests.
 
 mod error;
 mod lock;
 mod opener;
 mod plan;
+mod proof;
 mod survey;
 
 pub use error::OpenError;

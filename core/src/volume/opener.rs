@@ -2,18 +2,20 @@
 //!
 //! 1. Read the super block. If it is valid, go to step 6.
 //! 2. Survey the disk, and read the super block again. Stop unless the disk is blank or unfinished.
-//! 3. Take the format lock.
-//! 4. Repeat step 2, because any time may have passed.
+//! 3. Take the format lock. From here on, control reads prove that reads work.
+//! 4. Repeat steps 1 and 2, because any time may have passed, and their reads had no such proof.
 //! 5. Write the store, and then the volume, with the super block last.
 //! 6. Erase the lock blocks.
 
 use super::lock::{Lock, LockBlock, Move, RENEWAL_INTERVAL, WATCH_INTERVAL};
+use super::proof::{ControlRate, SURVEY_READ_BLOCKS_MAX};
 use super::survey::{Survey, is_blank};
 use super::{OpenError, Slot, VolumePlan};
 use crate::bounds::BLOCK_BYTES;
 use crate::format::ids::Term;
 use crate::format::{BlockError, LogEntry, SUPER_COPIES};
 use crate::platform::checksum::Checksum;
+use crate::platform::read_mark::ReadMark;
 use crate::platform::time::earliest;
 use crate::superblock::SuperReader;
 use crate::{
@@ -86,15 +88,25 @@ enum Renewal {
     Write,
 }
 
+/// What a read is for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Purpose {
+    Stage,
+    /// The read ends with the own lock block, and must return what was last written there.
+    Control,
+}
+
 /// Opens a volume, and formats the disk first if it is blank or its format is unfinished.
 ///
 /// This is safe while the other board does the same, and with a power cut at any write. The opener
-/// has one disk request under way at a time. A formatted disk costs four reads.
+/// has one disk request under way at a time. A formatted disk costs four reads. It formats only after
+/// its reads have returned a block that it wrote, so a broken driver cannot make a volume look blank.
 #[derive(Clone, Debug)]
 pub struct Opener {
     stage: Stage,
     renewal: Renewal,
     issued: Option<DiskRequest>,
+    purpose: Purpose,
     requests: u32,
     paused_until: Instant,
     transfer_blocks: u32,
@@ -105,6 +117,8 @@ pub struct Opener {
     holds_lock: bool,
     has_lost_lock: bool,
     must_erase: bool,
+    /// Whether a blank disk is formatted without an order to erase.
+    formats_blank: bool,
     /// The board to fence before an erasure. `None` forbids the erasure.
     peer: Option<FenceParam>,
     /// `None` if the opener may not write.
@@ -130,6 +144,7 @@ impl Opener {
             stage: Stage::Supers { is_surveyed: false },
             renewal: Renewal::None,
             issued: None,
+            purpose: Purpose::Stage,
             requests: 0,
             paused_until: Instant(0),
             transfer_blocks: config.transfer_blocks.max(1),
@@ -141,6 +156,7 @@ impl Opener {
             holds_lock: false,
             has_lost_lock: false,
             must_erase: false,
+            formats_blank: true,
             peer: None,
             lock: voter.map(|voter| Lock::new(slot, voter.entry(&config.into(), ballot))),
             survey: Survey::default(),
@@ -171,7 +187,14 @@ impl Opener {
         self
     }
 
-    /// The next step. `buffer` takes the bytes of a write, and limits the length of a request.
+    /// Reports a blank disk or an unfinished format instead of formatting it, unless the opener is
+    /// [`erasing`](Self::erasing). A format that has begun to write goes on.
+    pub const fn forbid_formatting(&mut self) {
+        self.formats_blank = false;
+    }
+
+    /// The next step. `buffer` takes the bytes of a write, and limits the length of a request. Before
+    /// a read it gets a [`ReadMark`].
     ///
     /// # Panics
     /// If a request is due, and `buffer` is shorter than one block.
@@ -181,20 +204,37 @@ impl Opener {
                 if let Step::Disk(request) = step {
                     (self.issued, self.requests) = (Some(request), self.requests.wrapping_add(1));
                 }
+                if let Step::Disk(DiskRequest::Read { count, .. }) = step {
+                    self.mark().apply(&mut buffer[..count as usize * BLOCK_BYTES]);
+                }
                 return step;
             }
         }
         Step::Wait(None)
     }
 
+    /// The mark of the issued request. The new volume's random id varies it between openers.
+    fn mark(&self) -> ReadMark {
+        let id: [u8; 8] = self
+            .opened
+            .state
+            .volume
+            .0
+            .first_chunk()
+            .copied()
+            .unwrap_or_default();
+        ReadMark::new(u64::from_le_bytes(id) ^ u64::from(self.requests))
+    }
+
     /// `None` if only the stage has changed.
     fn next_step(&mut self, now: Instant, buffer: &mut [u8]) -> Option<Step> {
+        self.purpose = Purpose::Stage;
         let renews_at = match (self.stage, self.renewal, &mut self.lock) {
-            (Stage::Done(result), ..) => return Some(Step::Done(result.map(|()| self.opened))),
+            (Stage::Done(result), Renewal::None, _) => return Some(Step::Done(result.map(|()| self.opened))),
             (_, Renewal::At(at), _) if now < at => Some(at),
             (_, Renewal::At(_) | Renewal::Check, Some(lock)) => {
                 let at = lock.slot.block();
-                self.renewal = Renewal::Check;
+                (self.renewal, self.purpose) = (Renewal::Check, Purpose::Control);
                 return Some(self.read(at, 1));
             }
             (_, Renewal::Write, Some(lock)) => {
@@ -222,6 +262,10 @@ impl Opener {
             blocks.len().min(self.transfer_blocks as usize) as u64,
             self.opened.state,
         );
+        let survey_room: u64 = room.min(SURVEY_READ_BLOCKS_MAX);
+        if let Some(control_read) = self.control_read(survey_room) {
+            return Some(control_read);
+        }
         match self.stage {
             Stage::Supers { .. } => {
                 return self
@@ -230,7 +274,7 @@ impl Opener {
                     .map(Step::Disk);
             }
             Stage::Survey => match self.survey.next_read(&state.geometry) {
-                Some((first, count)) => return Some(self.read(first, count.min(room))),
+                Some((first, count)) => return Some(self.read(first, count.min(survey_room))),
                 None => self.read_supers(true),
             },
             Stage::Watch => {
@@ -283,6 +327,22 @@ impl Opener {
         None
     }
 
+    /// A control read, if one takes the place of the stage's next read (V5).
+    fn control_read(&mut self, survey_room: u64) -> Option<Step> {
+        let lock: &Lock = self.lock.as_ref().filter(|lock| lock.is_wanted)?;
+        let (rate, count): (ControlRate, u64) = match self.stage {
+            Stage::Supers { .. } | Stage::Watch => (ControlRate::Dense, 1),
+            Stage::Survey => (ControlRate::Sparse, survey_room),
+            _ => return None,
+        };
+        rate.selects(lock.own.ballot.rid, self.requests)
+            .then(|| {
+                self.purpose = Purpose::Control;
+                BlockNo(lock.slot.block().0 + 1 - count)
+            })
+            .map(|first| self.read(first, count))
+    }
+
     const fn read(&self, first: BlockNo, count: u64) -> Step {
         let (id, count, limit) = (IoId(self.requests), count as u32, self.write_time_max);
         Step::Disk(DiskRequest::Read {
@@ -309,8 +369,21 @@ impl Opener {
         let Some(request) = self.issued.take_if(|request| request.id() == id) else {
             return;
         };
+        let outcome: DiskOutcome<'_> = match (request, outcome) {
+            (DiskRequest::Read { first, .. }, DiskOutcome::Read(bytes))
+                if self.mark().remains_in(bytes)
+                    || self
+                        .lock
+                        .as_ref()
+                        .is_some_and(|lock| lock.is_echoed(first, bytes)) =>
+            {
+                DiskOutcome::Failed(DiskError::Failed)
+            }
+            _ => outcome,
+        };
         match (request, self.stage) {
-            (_, Stage::Done(_)) | (DiskRequest::Flush { .. }, _) => {}
+            (_, Stage::Done(_)) => self.renewal = Renewal::None,
+            (DiskRequest::Flush { .. }, _) => {}
             // The volume works, so an error only leaves this block to the next boot.
             (_, Stage::Unlock { slot, erases }) => {
                 let is_left = !erases && !matches!(outcome, DiskOutcome::Read(bytes) if is_blank(bytes));
@@ -325,7 +398,7 @@ impl Opener {
             }
             (DiskRequest::Write { first, .. }, _) => {
                 match (outcome.write_error(), self.renewal, &self.lock) {
-                    (Some(error), ..) => self.fail(OpenError::Unwritable(first, error)),
+                    (Some(error), ..) => self.abandon(OpenError::Unwritable(first, error)),
                     (None, Renewal::Write, Some(lock)) if lock.is_wanted => {
                         self.renewal = Renewal::At(now + RENEWAL_INTERVAL)
                     }
@@ -333,7 +406,7 @@ impl Opener {
                     (None, ..) => {}
                 }
             }
-            (_, Stage::Supers { is_surveyed }) if self.renewal != Renewal::Check => {
+            (_, Stage::Supers { is_surveyed }) if self.purpose == Purpose::Stage => {
                 match self.supers.handle_disk(id, outcome, self.checksum) {
                     Some(Ok(reading)) => self.open(reading.state),
                     Some(Err(SuperError::Io(error))) => {
@@ -355,8 +428,14 @@ impl Opener {
             }
             (DiskRequest::Read { first, count, .. }, _) => match outcome {
                 DiskOutcome::Read(bytes) if bytes.len() == count as usize * BLOCK_BYTES => {
+                    let skipped: usize = if self.purpose == Purpose::Control {
+                        count as usize - 1
+                    } else {
+                        0
+                    };
                     bytes
                         .chunks(BLOCK_BYTES)
+                        .skip(skipped)
                         .for_each(|block| self.take_block(now, block));
                 }
                 // A failed read does not say which of its blocks is bad.
@@ -371,21 +450,24 @@ impl Opener {
     }
 
     fn take_block(&mut self, now: Instant, bytes: &[u8]) {
-        match (self.renewal, self.stage, &mut self.lock) {
-            (Renewal::Check, _, Some(lock)) => match (
+        match (self.purpose, self.stage, &mut self.lock) {
+            (Purpose::Control, _, Some(lock)) => match (
                 LockBlock::decode(bytes, lock.slot, self.checksum),
                 lock.slot.block(),
             ) {
-                (LockBlock::Wanted { by, .. }, _) if by.ballot == lock.own.ballot => {
-                    self.renewal = Renewal::Write
+                (LockBlock::Wanted { by, seq }, _) if by.ballot == lock.own.ballot && seq == lock.seq => {
+                    if self.renewal == Renewal::Check {
+                        self.renewal = Renewal::Write;
+                    }
                 }
                 (LockBlock::Wanted { by, .. }, _)
-                    if self.has_lost_lock || by.fence_param != lock.own.fence_param =>
+                    if self.has_lost_lock && by.ballot != lock.own.ballot
+                        || by.fence_param != lock.own.fence_param =>
                 {
-                    self.fail(OpenError::SlotInUse)
+                    self.abandon(OpenError::SlotInUse)
                 }
                 (_, at) if self.has_lost_lock => self.fail(OpenError::Unwritable(at, DiskError::Failed)),
-                // The other board has erased the block because the volume is ready, or a write has landed late.
+                // The other board has erased the block because the volume is ready, or the read is wrong.
                 _ => {
                     (lock.is_wanted, self.holds_lock, self.has_lost_lock) = (false, false, true);
                     self.renewal = Renewal::None;
@@ -396,6 +478,7 @@ impl Opener {
                 let other = LockBlock::decode(bytes, lock.slot.other(), self.checksum);
                 match lock.next_move(other, self.write_time_max) {
                     Move::Want(is_wanted) => (lock.is_wanted, self.renewal) = (is_wanted, Renewal::Write),
+                    Move::Confirm => {}
                     Move::Wait => self.paused_until = now + WATCH_INTERVAL,
                     Move::Fence(victim) => self.stage = Stage::Fence { victim, until: None },
                     Move::Enter => {
@@ -440,20 +523,15 @@ impl Opener {
     fn follow_survey(&mut self, now: Instant) {
         let verdict = self.survey.verdict();
         self.must_erase |= !matches!(verdict, OpenError::Blank | OpenError::Unfinished);
-        let Some(lock) = self
-            .lock
-            .as_mut()
-            .filter(|_| !self.must_erase || self.peer.is_some())
-        else {
+        let may_format: bool = self.peer.is_some() || self.formats_blank && !self.must_erase;
+        let Some(lock) = self.lock.as_mut().filter(|_| may_format) else {
             return self.fail(verdict);
         };
         if !self.holds_lock {
-            self.stage = Stage::Watch;
-            if self.survey.locks[lock.slot as usize] {
-                // A write of this board's last start may still land (V3). Its old block counts until then.
-                self.paused_until = now + self.write_time_max;
-                lock.is_stale = true;
-            }
+            // A write of this board's last start may still land (V3). No read has proof yet that there
+            // was no such start, so the pause is unconditional. An old lock block counts until it ends.
+            (self.stage, self.paused_until) = (Stage::Watch, now + self.write_time_max);
+            lock.is_stale = self.survey.locks[lock.slot as usize];
         } else if let Some(fence_param) = self.peer.filter(|_| self.must_erase) {
             self.stage = Stage::Fence {
                 victim: lock.peer(fence_param),
@@ -489,7 +567,17 @@ impl Opener {
         };
     }
 
-    const fn fail(&mut self, error: OpenError) {
-        self.stage = Stage::Done(Err(error));
+    /// Ends after it has withdrawn from the lock. Otherwise the retries of a board with a broken driver
+    /// would keep the other board from formatting.
+    fn fail(&mut self, error: OpenError) {
+        self.abandon(error);
+        if let Some(lock) = self.lock.as_mut().filter(|lock| lock.seq > 0) {
+            (lock.is_wanted, self.renewal) = (false, Renewal::Write);
+        }
+    }
+
+    /// Ends and leaves the lock block as it is: a failed write may still land, or the block is not ours.
+    const fn abandon(&mut self, error: OpenError) {
+        (self.stage, self.renewal) = (Stage::Done(Err(error)), Renewal::None);
     }
 }

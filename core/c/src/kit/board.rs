@@ -37,7 +37,9 @@ pub struct ostrakon_board {
     /// The counter's ticks in a second, at least 100.
     pub counter_hz: u32,
     /// Reads whole sectors, from `sector` on. Returns an `ostrakon_disk_outcome` within `limit_us`.
-    /// Any other value counts as FAILED. No cache of this controller may answer.
+    /// Any other value counts as FAILED. No cache of this controller may answer. The kit has just
+    /// written to `bytes`, to detect a part that stays unfilled. So with a data cache, invalidate the
+    /// buffer before the DMA as well as after it.
     pub disk_read: unsafe extern "C" fn(
         context: *mut c_void,
         sector: u64,

@@ -13,7 +13,7 @@
 OSTRAKON_KV_MEMORY(memory, 2 << 20, 256, 1, OSTRAKON_KV_SERIAL);
 static uint8_t disk[2 << 20], buffer[OSTRAKON_BLOCK_BYTES];
 static uint64_t now;
-static int reads_fail, calls_in_sleep, findings;
+static int reads_fail, reads_nothing, reads_zeros, calls_in_sleep, findings;
 static char log_text[1 << 16], listed[64];
 static ostrakon_kit *kit;
 
@@ -31,7 +31,8 @@ void ostrakon_platform_panic(const uint8_t *file, size_t length, uint32_t line) 
 static uint64_t counter(void *context) { return now; }
 
 static uint32_t disk_read(void *context, uint64_t sector, uint8_t *to, size_t length, uint64_t limit) {
-    memcpy(to, disk + 512 * sector, length);
+    if (!reads_nothing) memcpy(to, disk + 512 * sector, length);
+    if (reads_zeros) memset(to, 0, length);
     return reads_fail ? OSTRAKON_DISK_OUTCOME_FAILED : OSTRAKON_DISK_OUTCOME_DONE;
 }
 
@@ -146,6 +147,27 @@ static void only_a_blank_disk_is_formatted(void) {
     FAILS(ostrakon_kv_delete(kit, "k"), KV_ERROR_NOT_FOUND);
 }
 
+static void broken_reads_format_nothing(void) {
+    OK(ostrakon_kv_put(kit, "k", "1", 1));
+    boot();
+    reads_nothing = 1;
+    FAILS(ostrakon_kv_delete(kit, "k"), KV_ERROR_DISK_UNREADABLE);
+    reads_nothing = 0, reads_zeros = 1;
+    FAILS(ostrakon_kv_delete(kit, "k"), KV_ERROR_DISK_UNWRITABLE);
+    reads_zeros = 0;
+    OK(ostrakon_kv_delete(kit, "k"));
+}
+
+static void a_commissioned_unit_formats_only_on_request(void) {
+    memset(disk, 0, sizeof disk);
+    boot();
+    OK(ostrakon_kv_forbid_formatting(kit));
+    FAILS(ostrakon_kv_delete(kit, "k"), KV_ERROR_DISK_BLANK);
+    for (size_t at = 0; at < sizeof disk; at++) assert(!disk[at]);
+    OK(ostrakon_kv_reformat(kit, (const uint8_t *)"B", 1));
+    FAILS(ostrakon_kv_delete(kit, "k"), KV_ERROR_NOT_FOUND);
+}
+
 static void visit(void *text, const ostrakon_kv_entry *entry) {
     assert(strlen(entry->key) == entry->key_length && strlen(entry->value) == entry->value_length);
     strcat(strcat(text, entry->key), entry->value);
@@ -233,6 +255,8 @@ int main(void) {
     wrong_starts_are_refused();
     a_plain_mount_tells_a_failing_disk_from_a_blank_one();
     only_a_blank_disk_is_formatted();
+    broken_reads_format_nothing();
+    a_commissioned_unit_formats_only_on_request();
     keys_are_read_written_and_watched();
     damage_is_repaired();
     return 0;

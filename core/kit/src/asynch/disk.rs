@@ -23,7 +23,8 @@ pub trait AsyncDriver {
     /// The number of sectors.
     fn sectors(&self) -> u64;
 
-    /// Reads whole sectors, from `sector` on.
+    /// Reads whole sectors, from `sector` on. The kit has just written to `bytes`, to detect a part that
+    /// stays unfilled. So with a data cache, invalidate the buffer before the DMA as well as after it.
     ///
     /// # Errors
     /// If any of them cannot be read.
@@ -206,7 +207,10 @@ async fn carry_out(
     let (sector, limit) = (request.first << shift, left()?);
     *owes_flush |= request.action == Action::WriteAndFlush;
     match request.action {
-        Action::Read => driver.read(sector, bytes, limit).await?,
+        Action::Read => {
+            driver.read(sector, bytes, limit).await?;
+            request.check_filled(bytes)?;
+        }
         Action::Write | Action::WriteAndFlush => driver.write(sector, bytes, limit).await?,
         Action::Flush => {}
     }

@@ -291,7 +291,10 @@ impl Engine {
         if !kit.board.random(&mut id.0) {
             return Err(crate::Error::Entropy);
         }
-        let opener = Opener::new(self.sizes.plan, self.options.slot, &self.config, id, key);
+        let mut opener = Opener::new(self.sizes.plan, self.options.slot, &self.config, id, key);
+        if !self.options.formats_blank {
+            opener.forbid_formatting();
+        }
         self.phase = Phase::Opening(match self.erases.take() {
             Some(peer) => {
                 self.jobs().lanes[CALL].begin_erasure();
@@ -403,6 +406,14 @@ impl Engine {
             self.options = self.options.with_maintenance();
         }
         self.options.maintenance.map(drop).ok_or(Error::NoMaintenance)
+    }
+
+    /// See [`Options::without_formatting`].
+    pub const fn forbid_formatting(&mut self) {
+        self.options = self.options.without_formatting();
+        if let Phase::Opening(opener) = &mut self.phase {
+            opener.forbid_formatting();
+        }
     }
 
     /// See [`Options::with_timeout`].

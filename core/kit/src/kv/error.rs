@@ -14,7 +14,7 @@ pub enum Error {
     Kit(crate::Error),
     /// The node has unmounted, and takes no more calls.
     Stopped(Unmounted),
-    /// The disk has no usable volume, and is not blank. The node tries again each second.
+    /// The disk has no usable volume, and the node may not or cannot format it. It tries again each second.
     Volume(OpenError),
     /// The disk is smaller than the declared `volume_bytes`.
     DiskTooSmall,

@@ -18,6 +18,7 @@ pub struct Options {
     pub(super) server_addr: SocketAddr,
     pub(super) timeout: Duration,
     pub(super) maintenance: Option<PickBackend>,
+    pub(super) formats_blank: bool,
 }
 
 impl Options {
@@ -38,6 +39,7 @@ impl Options {
             server_addr,
             timeout: TIMEOUT,
             maintenance: None,
+            formats_blank: true,
         }
     }
 
@@ -49,6 +51,16 @@ impl Options {
     /// Sets how long a call waits for an answer. The default is 60 s.
     pub const fn with_timeout(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
+    }
+
+    /// Forbids automatic formatting, for a commissioned unit. On a blank disk, calls then fail with
+    /// [`OpenError::Blank`](super::OpenError::Blank), or `Unfinished` after an interrupted format, and
+    /// only [`Node::reformat`](super::Node::reformat) formats it. Use this on both controllers.
+    pub const fn without_formatting(self) -> Self {
+        Self {
+            formats_blank: false,
+            ..self
+        }
     }
 
     /// Links the code for verification, repair and factory reset. The leader carries these out, so

@@ -59,9 +59,9 @@ pub enum ostrakon_kv_error {
     DiskForeign = 221,
     /// Both copies of the volume's super block are damaged.
     DiskCorrupt = 222,
-    /// A read has failed, so the content of the disk is unknown.
+    /// A read has failed or has not filled its buffer, so the content of the disk is unknown.
     DiskUnreadable = 223,
-    /// A write of the format has failed.
+    /// A write of the format has failed, or was not read back.
     DiskUnwritable = 224,
     /// The format has to fence the other controller, and cannot.
     FenceFailed = 225,
@@ -69,6 +69,8 @@ pub enum ostrakon_kv_error {
     PeerParam = 226,
     /// The volume has a format version that this release does not know.
     DiskVersion = 227,
+    /// The disk is blank or its format is unfinished, and `ostrakon_kv_forbid_formatting` was called.
+    DiskBlank = 228,
 }
 
 impl ostrakon_kv_error {
@@ -97,11 +99,12 @@ impl ostrakon_kv_error {
             220 => c"the volume does not open: see the error of a call to the store",
             221 => c"the disk has foreign data, expected a volume or a blank disk: ostrakon_kv_reformat erases it",
             222 => c"the volume is corrupt: ostrakon_kv_reformat erases it",
-            223 => c"the disk cannot be read: check that it is ready",
-            224 => c"the disk cannot be written: check its write protection",
+            223 => c"the disk cannot be read: check that it is ready, and that disk_read fills the whole buffer",
+            224 => c"the disk cannot be written and read back: check its write protection, and disk_read",
             225 => c"the format cannot fence the other controller: check the fence",
             226 => c"peer is empty or this controller, expected the other's fence_param",
             227 => c"the volume has another format version: run the firmware that wrote it",
+            228 => c"the disk reads as blank or half formatted, and formatting is forbidden: check the disk and its driver, or call ostrakon_kv_reformat",
             _ => return None,
         })
     }
@@ -133,6 +136,7 @@ impl From<Error> for Code {
             Error::Volume(OpenError::SlotInUse) => Kv::Slot,
             Error::DiskTooSmall => Kv::DiskTooSmall,
             Error::VolumeMismatch => Kv::VolumeMismatch,
+            Error::Volume(OpenError::Blank | OpenError::Unfinished) => Kv::DiskBlank,
             Error::Volume(OpenError::Foreign(_)) => Kv::DiskForeign,
             Error::Volume(OpenError::Version { .. }) => Kv::DiskVersion,
             Error::Volume(OpenError::Corrupt) => Kv::DiskCorrupt,

@@ -4,7 +4,7 @@ use core::ffi::{c_char, c_void};
 use core::ptr;
 
 use ::ostrakon_kit::kv::Damage;
-use ::ostrakon_kit::kv::raw::{Call, Progress};
+use ::ostrakon_kit::kv::raw::{Call, Engine, Progress};
 use ostrakon_core::FenceParam;
 use ostrakon_core::store::Maintenance;
 
@@ -96,6 +96,17 @@ pub unsafe extern "C" fn ostrakon_kv_enable_maintenance(kit: *mut ostrakon_kit) 
     code(unsafe { enter(kit, |body| Ok(engine(body)?.enable_maintenance()?)) })
 }
 
+/// Forbids automatic formatting, for a commissioned unit. On a blank disk, calls then return DISK_BLANK,
+/// and only `ostrakon_kv_reformat` formats it. Call this on both controllers, right after the start.
+///
+/// # Safety
+/// `kit` is null or comes from `ostrakon_kv_start_...`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_kv_forbid_formatting(kit: *mut ostrakon_kit) -> i32 {
+    // SAFETY: the caller guarantees the pointers.
+    code(unsafe { enter(kit, |body| engine(body).map(Engine::forbid_formatting)) })
+}
+
 /// Reads the whole store from the disk. Returns 0 if it is intact, and DAMAGED after it has reported
 /// the damage.
 ///
@@ -137,8 +148,9 @@ pub unsafe extern "C" fn ostrakon_kv_factory_reset(kit: *mut ostrakon_kit) -> i3
     code(unsafe { maintain(kit, Maintenance::FactoryReset, None, ptr::null_mut()) })
 }
 
-/// After DISK_FOREIGN or DISK_CORRUPT: fences the other controller, erases the disk, and formats it. A
-/// volume that opens is left as it is. `peer` has the first `length` bytes of the other `fence_param`.
+/// After DISK_FOREIGN or DISK_CORRUPT: fences the other controller, erases the disk, and formats it.
+/// After DISK_BLANK it only formats. A volume that opens is left as it is.
+/// `peer` has the first `length` bytes of the other `fence_param`.
 ///
 /// # Safety
 /// `kit` is null or comes from `ostrakon_kv_start_...`; the other pointers are null or valid.
