@@ -150,6 +150,10 @@ uint32_t ostrakon_platform_crc32c(const uint8_t *bytes, size_t length);
 // copy. This voter does not lead until `OSTRAKON_NEWS_DISK_SHARED`.
 #define OSTRAKON_FAULT_DISK_NOT_SHARED 6
 
+// The `count` of OTHER_FAULT: this library cannot lead the store, whose format is `needed`. The store
+// stays off, and the mount hands over to any voter that is ready.
+#define OSTRAKON_FAULT_STORE_FORMAT 7
+
 // The `count` of OTHER: the disk works again.
 #define OSTRAKON_NEWS_DISK_RETURNED 1
 
@@ -952,9 +956,9 @@ enum ostrakon_kv_error
     OSTRAKON_KV_ERROR_DISK_FOREIGN = 221,
     // Both copies of the volume's super block are damaged.
     OSTRAKON_KV_ERROR_DISK_CORRUPT = 222,
-    // A read has failed, so the content of the disk is unknown.
+    // A read has failed or has not filled its buffer, so the content of the disk is unknown.
     OSTRAKON_KV_ERROR_DISK_UNREADABLE = 223,
-    // A write of the format has failed.
+    // A write of the format has failed, or was not read back.
     OSTRAKON_KV_ERROR_DISK_UNWRITABLE = 224,
     // The format has to fence the other controller, and cannot.
     OSTRAKON_KV_ERROR_FENCE_FAILED = 225,
@@ -962,6 +966,10 @@ enum ostrakon_kv_error
     OSTRAKON_KV_ERROR_PEER_PARAM = 226,
     // The volume has a format version that this release does not know.
     OSTRAKON_KV_ERROR_DISK_VERSION = 227,
+    // The disk is blank or its format is unfinished, and `ostrakon_kv_forbid_formatting` was called.
+    OSTRAKON_KV_ERROR_DISK_BLANK = 228,
+    // The store has format 4, which firmware cannot lead. Also a warning.
+    OSTRAKON_KV_ERROR_STORE_FORMAT = 229,
 };
 #ifndef __cplusplus
 #if __STDC_VERSION__ >= 202311L
@@ -1432,7 +1440,9 @@ typedef struct ostrakon_board {
     // The counter's ticks in a second, at least 100.
     uint32_t counter_hz;
     // Reads whole sectors, from `sector` on. Returns an `ostrakon_disk_outcome` within `limit_us`.
-    // Any other value counts as FAILED. No cache of this controller may answer.
+    // Any other value counts as FAILED. No cache of this controller may answer. The kit has just
+    // written to `bytes`, to detect a part that stays unfilled. So with a data cache, invalidate the
+    // buffer before the DMA as well as after it.
     uint32_t (*disk_read)(void *context,
                           uint64_t sector,
                           uint8_t *bytes,
@@ -2226,6 +2236,14 @@ int32_t ostrakon_kv_enable_maintenance(struct ostrakon_kit *kit);
 #endif
 
 #if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
+// Forbids automatic formatting, for a commissioned unit. On a blank disk, calls then return DISK_BLANK,
+// and only `ostrakon_kv_reformat` formats it. Call this on both controllers, right after the start.
+//
+// `kit` is null or comes from `ostrakon_kv_start_...`.
+int32_t ostrakon_kv_forbid_formatting(struct ostrakon_kit *kit);
+#endif
+
+#if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
 // Reads the whole store from the disk. Returns 0 if it is intact, and DAMAGED after it has reported
 // the damage.
 //
@@ -2250,13 +2268,12 @@ int32_t ostrakon_kv_factory_reset(struct ostrakon_kit *kit);
 #endif
 
 #if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
-// After DISK_FOREIGN or DISK_CORRUPT: fences the other controller, erases the disk, and formats it. A
-// volume that opens is left as it is. `peer` has the first `length` bytes of the other `fence_param`.
+// After DISK_FOREIGN or DISK_CORRUPT: fences the other controller, erases the disk, and formats it.
+// After DISK_BLANK it only formats. A volume that opens is left as it is.
+// `peer` has the first `length` bytes of the other `fence_param`.
 //
 // `kit` is null or comes from `ostrakon_kv_start_...`; the other pointers are null or valid.
-int32_t ostrakon_kv_reformat(struct ostrakon_kit *kit,
-                             const uint8_t *peer,
-                             size_t length);
+int32_t ostrakon_kv_reformat(struct ostrakon_kit *kit, const uint8_t *peer, size_t length);
 #endif
 
 #if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))

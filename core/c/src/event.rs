@@ -185,6 +185,10 @@ pub const OSTRAKON_FAULT_DISK_FAILS: u32 = 5;
 /// copy. This voter does not lead until `OSTRAKON_NEWS_DISK_SHARED`.
 pub const OSTRAKON_FAULT_DISK_NOT_SHARED: u32 = 6;
 
+/// The `count` of OTHER_FAULT: this library cannot lead the store, whose format is `needed`. The store
+/// stays off, and the mount hands over to any voter that is ready.
+pub const OSTRAKON_FAULT_STORE_FORMAT: u32 = 7;
+
 /// The `count` of OTHER: the disk works again.
 pub const OSTRAKON_NEWS_DISK_RETURNED: u32 = 1;
 
@@ -465,6 +469,10 @@ impl From<&Fault> for ostrakon_event {
                 ballot: server.into(),
                 ..with(Detail::OtherFault).counted(OSTRAKON_FAULT_DISK_NOT_SHARED, 0)
             },
+            #[cfg(feature = "store")]
+            &Fault::StoreFormat(format) => {
+                with(Detail::OtherFault).counted(OSTRAKON_FAULT_STORE_FORMAT, format)
+            }
             _ => with(Detail::OtherFault),
         }
     }

@@ -4,7 +4,7 @@ use core::ffi::{CStr, c_char};
 
 use crate::convert::{check_pointer, put};
 use crate::{
-    OSTRAKON_FAULT_DISK_NOT_SHARED, OSTRAKON_NEWS_SPARES_LACK, OSTRAKON_SUPER_INVALID, ostrakon_detail,
+    OSTRAKON_FAULT_STORE_FORMAT, OSTRAKON_NEWS_SPARES_LACK, OSTRAKON_SUPER_INVALID, ostrakon_detail,
     ostrakon_event, ostrakon_event_kind,
 };
 
@@ -113,13 +113,14 @@ const NEWS_TEXTS: [&CStr; OSTRAKON_NEWS_SPARES_LACK as usize] = [
     c"no spare could take over",
 ];
 
-const FAULT_TEXTS: [&CStr; OSTRAKON_FAULT_DISK_NOT_SHARED as usize] = [
+const FAULT_TEXTS: [&CStr; OSTRAKON_FAULT_STORE_FORMAT as usize] = [
     c"the clock went back",
     c"the rid is in use",
     c"the disk is slow",
     c"the disk does not answer",
     c"reads of the disk fail",
     c"the disk is a copy of the leader's",
+    c"the store has format 4, which firmware cannot lead",
 ];
 
 const SUPER_TEXTS: [&CStr; OSTRAKON_SUPER_INVALID as usize] = [

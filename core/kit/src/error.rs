@@ -62,6 +62,9 @@ pub enum Error {
     /// This leader cannot serve a store that was formatted with other limits. The run goes on.
     #[cfg(feature = "kv")]
     StoreMismatch,
+    /// This leader cannot serve a store of this format. The run goes on.
+    #[cfg(feature = "kv")]
+    StoreFormat(u32),
 }
 
 impl fmt::Display for Error {
@@ -72,6 +75,10 @@ impl fmt::Display for Error {
             Self::CounterFrequency(hz) => return write!(f, "a counter of {hz} Hz, expected at least 100"),
             Self::SectorBytes(bytes) => return write!(f, "sectors of {bytes} bytes, expected 512 or 4096"),
             Self::LineSpeed(bits) => return write!(f, "a line of {bits} bit/s, expected at least 9600"),
+            #[cfg(feature = "kv")]
+            Self::StoreFormat(found) => {
+                return write!(f, "the store has format {found}, expected at most 3: format the volume with --store-for-firmware");
+            }
             Self::Buffer => "the disk's buffer is too small, expected 4096 bytes for each of transfer_blocks",
             Self::NoVoter => "the configuration has no voter, which an elector needs",
             Self::VoterFeature => "the mount is to vote: enable the feature `voter` of ostrakon-kit",

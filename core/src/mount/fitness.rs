@@ -172,6 +172,9 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
         #[cfg(feature = "store")]
         if let Some(backend) = self.server.service().backend() {
+            if let Some(format) = backend.unsupported_format().filter(|_| !fitness.is_backend_unfit) {
+                election.tell(Event::Fault(crate::platform::event::Fault::StoreFormat(format)));
+            }
             fitness.is_backend_unfit = backend.is_unfit();
         }
         let unfit_at: Instant = if fitness.is_backend_unfit() {

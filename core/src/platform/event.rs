@@ -317,6 +317,10 @@ pub enum Fault {
         /// The server's ballot.
         server: Ballot,
     },
+    /// The store has this format, which this build cannot lead: format 4 needs the feature
+    /// `store-large`. The store stays off, and the mount hands over to any voter that is ready.
+    #[cfg(feature = "store")]
+    StoreFormat(u32),
 }
 
 const _: () = assert!(PEERS_MAX <= u16::MAX as usize);

@@ -120,6 +120,10 @@ pub trait Backend {
     fn is_unfit(&self) -> bool {
         false
     }
+    /// The format of the stored data, if the backend is unfit because this build cannot serve it.
+    fn unsupported_format(&self) -> Option<u32> {
+        None
+    }
     /// The leader stops cleanly, and no more frames come or go. Returns whether the backend has last
     /// writes to make. It is then polled until it is [`Phase::Off`], but only for a moment.
     fn finish(&mut self) -> bool {

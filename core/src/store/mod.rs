@@ -109,11 +109,12 @@ pub enum Notice {
         /// The records that were applied from the log.
         records: u64,
     },
-    /// The platform's memory is too small for this volume, or its format needs the feature
-    /// `store-large`. The store stays off, and the mount hands over to any voter that is ready.
+    /// The platform's memory is too small for this volume. The store stays off, and the mount hands
+    /// over to any voter that is ready.
     LacksMemory(Needs),
     /// The volume has a store, but both copies of its label are damaged, or are of another version.
-    /// Or only one of store and leader has seats. The store stays off.
+    /// Or only one of store and leader has seats. The store stays off. If this build only lacks the
+    /// feature for that version, [`Fault::StoreFormat`] names it.
     NoLabel,
     /// The device cannot read this block, which may be a label or a marker. Or both copies of a
     /// seat's marker are damaged. The store tries again, less and less often.
@@ -173,6 +174,8 @@ pub struct Store<M> {
     seat: Option<OwnSeat>,
     /// The last volume was too large for this build or its memory.
     is_unfit: bool,
+    /// The format of that volume, if it was the reason.
+    unsupported_format: Option<u32>,
     notices: Notices,
     life: Life,
     growth: LargeOnly<Growth>,
@@ -187,6 +190,7 @@ impl<M: StoreMemory> Store<M> {
             rules: Rules::ALL,
             seat: None,
             is_unfit: false,
+            unsupported_format: None,
             notices: Notices(heapless::Deque::new()),
             life: Life::Off,
             growth: LargeOnly::NONE,
@@ -311,9 +315,15 @@ impl<M: StoreMemory> Store<M> {
     #[inline(always)]
     fn run(&mut self, context: Context, recovery: Recovery, clients: u32) -> Life {
         let layout: Layout = context.layout;
+        self.unsupported_format = (!layout.is_supported()).then(|| layout.version());
+        if self.unsupported_format.is_some() {
+            self.is_unfit = true;
+            self.notices.tell(Notice::NoLabel);
+            return Life::Off;
+        }
         let needs = Needs::of(&layout, clients);
         self.memory.prepare_for(&layout, &needs);
-        self.is_unfit = !layout.is_supported() || !self.memory.areas().has(layout.cache_pages_min(), &needs);
+        self.is_unfit = !self.memory.areas().has(layout.cache_pages_min(), &needs);
         if self.is_unfit {
             self.memory.release();
             self.notices.tell(Notice::LacksMemory(needs));
@@ -365,6 +375,10 @@ impl<M: StoreMemory> Backend for Store<M> {
 
     fn is_unfit(&self) -> bool {
         self.is_unfit
+    }
+
+    fn unsupported_format(&self) -> Option<u32> {
+        self.unsupported_format
     }
 
     fn finish(&mut self) -> bool {

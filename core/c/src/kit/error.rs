@@ -141,6 +141,8 @@ impl From<Error> for Code {
             Error::StoreDamaged => return crate::ostrakon_kv_error::Damaged.into(),
             #[cfg(feature = "store")]
             Error::StoreMismatch => return crate::ostrakon_kv_error::VolumeMismatch.into(),
+            #[cfg(feature = "store")]
+            Error::StoreFormat(_) => return crate::ostrakon_kv_error::StoreFormat.into(),
             // The others belong to parts that C does not have, or an earlier check finds them.
             _ => Kit::Other,
         })

@@ -16,6 +16,7 @@ static uint64_t now;
 static int reads_fail, reads_nothing, reads_zeros, calls_in_sleep, findings;
 static char log_text[1 << 16], listed[64];
 static ostrakon_kit *kit;
+static int32_t warning;
 
 static void expect(int32_t found, int32_t expected, int line) {
     if (found == expected && strcmp(ostrakon_error_text(found), ostrakon_error_text(-1))) return;
@@ -59,6 +60,7 @@ static void tell(void *context, const ostrakon_event *event) {
     snprintf(log_text + used, sizeof log_text - used, "%s: %s\n", kind, detail);
 }
 
+static void warn(void *c, int32_t error) { if (error != OSTRAKON_KIT_ERROR_LINK_DOWN) warning = error; }
 static uint32_t disk_flush(void *c, uint64_t limit) { return OSTRAKON_DISK_OUTCOME_DONE; }
 static uint32_t fence(void *c, uint64_t at, const ostrakon_fence_request *r) { return OSTRAKON_FENCE_OUTCOME_DONE; }
 static uint32_t follow(void *c, uint64_t at, const ostrakon_leadership *l) { return OSTRAKON_REMAINS_NOTHING; }
@@ -71,6 +73,7 @@ static const ostrakon_board board = {
     .disk_read = disk_read, .disk_write = disk_write, .disk_flush = disk_flush,
     .sectors = sizeof disk / 512, .sector_bytes = 512, .disk_buffer = buffer, .disk_buffer_bytes = sizeof buffer,
     .random = draw, .fence_param = {'A'}, .fence = fence, .follow = follow, .sleep = idle, .tell = tell,
+    .warn = warn,
 };
 
 static void boot(void) {
@@ -250,6 +253,31 @@ static void damage_is_repaired(void) {
     OK(ostrakon_kv_get(kit, "key399", value, sizeof value, &length));
 }
 
+/* Turns each label of the store into one of format 4, with that format's limits of keys and lists. */
+static void relabel(void) {
+    for (uint8_t *block = disk; block < disk + sizeof disk; block += OSTRAKON_BLOCK_BYTES) {
+        if (memcmp(block + 4, "OSTR", 4) || block[10] != 5) continue;
+        block[64] = 4, block[105] = 4096 >> 8, block[109] = 1024 >> 8;
+        uint32_t sum = 0xffffffff;
+        for (int at = 4; at < OSTRAKON_BLOCK_BYTES; at++) {
+            sum ^= block[at];
+            for (int bit = 0; bit < 8; bit++) sum = sum >> 1 ^ (sum & 1) * 0x82f63b78;
+        }
+        for (int at = 0; at < 4; at++) block[at] = (uint8_t)(~sum >> 8 * at);
+    }
+}
+
+static void a_store_of_format_4_is_named(void) {
+    size_t length;
+    relabel();
+    log_text[0] = 0;
+    boot();
+    FAILS(ostrakon_kv_get(kit, "k", NULL, 0, &length), KV_ERROR_STORE_FORMAT);
+    FAILS(ostrakon_kv_put(kit, "k", "", 0), KV_ERROR_STORE_FORMAT);
+    FAILS(warning, KV_ERROR_STORE_FORMAT);
+    assert(strstr(log_text, "the store has format 4"));
+}
+
 int main(void) {
     the_declared_memory_suffices();
     wrong_starts_are_refused();
@@ -259,5 +287,6 @@ int main(void) {
     a_commissioned_unit_formats_only_on_request();
     keys_are_read_written_and_watched();
     damage_is_repaired();
+    a_store_of_format_4_is_named();
     return 0;
 }

@@ -171,6 +171,15 @@ impl Engine {
         &mut built(self.mount).service().client.application
     }
 
+    /// The format of the store, if this node leads and cannot serve it.
+    fn unsupported_format(&mut self) -> Option<u32> {
+        let mount: &mut StoreMount = built(self.mount);
+        mount
+            .connected_to()
+            .filter(|(leader, _)| leader.rid == self.config.rid)?;
+        mount.service().server.as_mut().unsupported_format()
+    }
+
     fn abort_jobs(&mut self, error: Error) {
         self.jobs().lanes.iter_mut().for_each(|job| job.abort(error));
     }
@@ -217,6 +226,9 @@ impl Engine {
         if !matches!(self.phase, Phase::Mounted) {
             self.jobs().lanes[CALL].wait_for_volume();
         }
+        if let Some(format) = self.unsupported_format() {
+            self.abort_jobs(Error::StoreFormat(format));
+        }
         let mount = built(self.mount);
         let (leader, ends) = (mount.connected_to(), mount.service());
         let is_released = leader.is_some_and(|(leader, _)| ends.check_leader(leader));
@@ -230,11 +242,14 @@ impl Engine {
     ) -> Result<Duration, crate::Error> {
         let mount = built(self.mount);
         let polled = kit.poll_mount(mount);
-        while let Some(notice) = &mount.service().server.as_mut().poll_notice() {
+        let store: &mut Store<Areas<'static>> = mount.service().server.as_mut();
+        while let Some(notice) = &store.poll_notice() {
             kit.board.warn(match notice {
                 Notice::Recovered { .. } | Notice::Superseded => continue,
                 Notice::LacksMemory(_) | Notice::HasMirror => crate::Error::StoreMismatch,
-                _ => crate::Error::StoreDamaged,
+                _ => store
+                    .unsupported_format()
+                    .map_or(crate::Error::StoreDamaged, crate::Error::StoreFormat),
             });
         }
         match polled {

@@ -55,6 +55,8 @@ pub enum Error {
     NoMaintenance,
     /// The `peer` of a reformat is all zeros, or this controller itself.
     PeerParam,
+    /// This controller leads, but cannot serve a store of this format.
+    StoreFormat(u32),
 }
 
 impl From<crate::Error> for Error {
@@ -68,6 +70,7 @@ impl fmt::Display for Error {
         f.write_str(match self {
             Self::Kit(error) => return error.fmt(f),
             Self::Volume(error) => return error.fmt(f),
+            Self::StoreFormat(found) => return crate::Error::StoreFormat(*found).fmt(f),
             Self::KeyLength { found } => {
                 return write!(f, "a key of {found} bytes, expected 1 to {KEY_BYTES_MAX}");
             }

@@ -206,6 +206,10 @@ impl<M: StoreMemory> Backend for Maintained<M> {
         self.store.is_unfit()
     }
 
+    fn unsupported_format(&self) -> Option<u32> {
+        self.store.unsupported_format()
+    }
+
     fn finish(&mut self) -> bool {
         self.site = None;
         matches!(self.task, Task::None) && self.store.finish()

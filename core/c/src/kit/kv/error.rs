@@ -71,6 +71,8 @@ pub enum ostrakon_kv_error {
     DiskVersion = 227,
     /// The disk is blank or its format is unfinished, and `ostrakon_kv_forbid_formatting` was called.
     DiskBlank = 228,
+    /// The store has format 4, which firmware cannot lead. Also a warning.
+    StoreFormat = 229,
 }
 
 impl ostrakon_kv_error {
@@ -105,6 +107,7 @@ impl ostrakon_kv_error {
             226 => c"peer is empty or this controller, expected the other's fence_param",
             227 => c"the volume has another format version: run the firmware that wrote it",
             228 => c"the disk reads as blank or half formatted, and formatting is forbidden: check the disk and its driver, or call ostrakon_kv_reformat",
+            229 => c"the store has format 4, expected at most 3: format the volume with --store-for-firmware",
             _ => return None,
         })
     }
@@ -143,6 +146,7 @@ impl From<Error> for Code {
             Error::Volume(OpenError::Unreadable(..)) => Kv::DiskUnreadable,
             Error::Volume(OpenError::Unwritable(..)) => Kv::DiskUnwritable,
             Error::Volume(OpenError::FenceFailed) => Kv::FenceFailed,
+            Error::StoreFormat(_) => Kv::StoreFormat,
             Error::PeerParam => Kv::PeerParam,
             _ => return ostrakon_kit_error::Other.into(),
         })
