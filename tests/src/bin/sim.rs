@@ -11,13 +11,14 @@ use std::time::{Duration, Instant};
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser};
 use ostrakon_core::safety::Rule;
+use ostrakon_tests::sim::appliance::search as kit;
 use ostrakon_tests::sim::course::Courses;
 use ostrakon_tests::sim::machine::Rules;
 use ostrakon_tests::sim::options::Options;
 use ostrakon_tests::sim::run::{Outcome, catch_panics, drawn_run, random_run_under, random_world};
 #[cfg(feature = "rules-off")]
 use ostrakon_tests::sim::runner::{EXIT_NO_PROGRESS, EXIT_SAFETY};
-use ostrakon_tests::sim::runner::{Plan, Summary, replay_line, run_many, several};
+use ostrakon_tests::sim::runner::{Plan, Summary, replay_line, run_many, run_many_of, several};
 #[cfg(feature = "rules-off")]
 use ostrakon_tests::sim::stories::stories;
 use ostrakon_tests::sim::trace::Listen;
@@ -64,6 +65,9 @@ struct Arguments {
     /// go through all cases in turn: with fences, with seats and with electors
     #[arg(long, conflicts_with_all = ["rules", "store", "no_fence", "only"])]
     half_dead: bool,
+    /// Run two boards with the firmware kit's store, blocking and async, from their first boot on
+    #[arg(long, conflicts_with_all = ["rules", "store", "no_fence", "half_dead", "only", "rules_off", "draw"])]
+    kit: bool,
     /// Leave out this rule of the election, to see that the simulator notices. `list` prints all
     /// rules. Without options about seeds or runs, this plays the rule's story, if there is one.
     /// Otherwise it makes random runs
@@ -214,6 +218,7 @@ fn main() -> ExitCode {
     let replay = |seed| replay_line(arguments.rules(), rules_off, seed);
     catch_panics();
     let summary = match arguments.seed {
+        _ if arguments.kit => run_kit(&arguments),
         Some(seed) if arguments.is_single() => {
             let draw = arguments.draw.as_deref();
             match run_one(arguments.rules(), seed, arguments.listen(), draw, &replay) {
@@ -406,6 +411,31 @@ fn run_all(plan: Plan, replay: &Replay<'_>) -> Summary {
     summary
 }
 
+/// Makes the runs of the kit, and prints how many of them met each condition.
+fn run_kit(arguments: &Arguments) -> Summary {
+    let (mut plan, listen): (Plan, Listen) = (arguments.plan(), arguments.listen());
+    if arguments.is_single() {
+        plan.runs = Some(1);
+    }
+    let (start, mut last): (Instant, Instant) = (Instant::now(), Instant::now());
+    let summary: Summary = run_many_of(
+        &|seed| kit::random_run(seed, listen),
+        plan,
+        |seed, outcome, summary| {
+            report(seed, outcome, &kit::replay_line);
+            if last.elapsed() >= Duration::from_secs(5) {
+                last = Instant::now();
+                progress(start, summary);
+            }
+        },
+    );
+    progress(start, &summary);
+    for (name, condition) in &summary.conditions {
+        eprintln!("{name:>24}: {:6} runs", condition.runs);
+    }
+    summary
+}
+
 /// Prints how many runs tested each situation, and how long they waited.
 fn tell_courses(courses: &Courses) {
     eprintln!(
@@ -460,6 +490,7 @@ mod tests {
         for words in [
             &["--rules", "2019", "--rules-off", "r4-seal"][..],
             &["--store", "--rules", "electors"],
+            &["--kit", "--store"],
             &["--verbose"],
             &["--verbose", "--runs", "3"],
             &["--verbose", "--seed", "1", "--minutes", "1"],

@@ -28,7 +28,7 @@
 //! - [`runner`], [`course`]: many runs on all cores, and their summary.
 //! - [`scenario`], [`stories`], [`power_cut`]: scripted runs, those that show what each rule is
 //!   for, and scripted runs with power cuts.
-//! - [`appliance`]: two boards that format, reset and repair their own volume.
+//! - [`appliance`]: two boards that run the firmware kit, in scenarios and in random runs.
 //! - [`film`], [`draw`]: a run as a space-time diagram.
 
 pub mod appliance;

@@ -149,7 +149,7 @@ pub fn catch_panics() {
     }));
 }
 
-fn last_panic() -> String {
+pub(super) fn last_panic() -> String {
     LAST_PANIC
         .lock()
         .map_or_else(|_| String::new(), |last| last.clone())

@@ -201,7 +201,20 @@ pub fn replay_line(rules: Rules, rules_off: Option<&str>, seed: u64) -> String {
 }
 
 /// Makes all runs. Calls `tell` after each run, with the summary so far.
-pub fn run_many(plan: Plan, mut tell: impl FnMut(u64, &Outcome, &Summary)) -> Summary {
+pub fn run_many(plan: Plan, tell: impl FnMut(u64, &Outcome, &Summary)) -> Summary {
+    run_many_of(
+        &|seed| random_run_under(plan.rules, seed, Listen::Nobody),
+        plan,
+        tell,
+    )
+}
+
+/// Like [`run_many`], for another kind of run than the plan's rules name.
+pub fn run_many_of(
+    run: &(dyn Fn(u64) -> Outcome + Sync),
+    plan: Plan,
+    mut tell: impl FnMut(u64, &Outcome, &Summary),
+) -> Summary {
     let next = AtomicU64::new(0);
     let stop = AtomicBool::new(false);
     let start = Instant::now();
@@ -221,10 +234,7 @@ pub fn run_many(plan: Plan, mut tell: impl FnMut(u64, &Outcome, &Summary)) -> Su
                     if plan.only.is_some_and(|name| !has_condition(seed, name)) {
                         continue;
                     }
-                    if send
-                        .send((seed, random_run_under(plan.rules, seed, Listen::Nobody)))
-                        .is_err()
-                    {
+                    if send.send((seed, run(seed))).is_err() {
                         break;
                     }
                 }

@@ -1,195 +1,97 @@
-//! Two boards that look after their own volume. Each boot runs the real [`Opener`], and then a real
-//! mount with a [`Maintained`] store. A fence resets its victim.
+//! Two boards that run the real firmware kit, [`ostrakon_kit::kv`], on one disk and a serial line.
+//! Each board is a coroutine with a blocking or an async application. A fence resets its victim.
 //!
 //! The checks of the [`World`](super::World) rest on a volume that exists and keeps its keys. Here
 //! the disk may hold anything, and each step checks that:
 //!
 //! - at most one board leads;
-//! - all openers find the same volume;
-//! - no write of a format can land once a board has that volume, except one of its super block.
+//! - all boards open the same volume;
+//! - no write of a format can land once a board has that volume, except one of its superblock.
+//!
+//! Scenarios script an [`Appliance`]. [`search`] draws calls and faults from a seed, and checks the
+//! results with `history` and `watches`.
 
-mod board;
-mod disk;
+mod call;
+mod chassis;
+mod firmware;
+mod hardware;
+mod history;
+mod keys;
+mod line;
+mod medium;
+mod ram;
+pub mod search;
+mod watches;
 
-use std::collections::VecDeque;
+use std::cell::{Cell, RefCell, RefMut};
+use std::rc::Rc;
 
-pub use board::Call;
-use board::{Firmware, Packet, Port, Wire};
-pub use disk::Disk;
-use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::store::{Client, Lane, Maintained, Parallel, Store, WithStreams};
-use ostrakon_core::volume::{OpenError, Opener, Slot, Step, VolumePlan};
-use ostrakon_core::*;
+pub use call::{Bytes, Call, CallId, End, Record};
+pub use chassis::{Chassis, Controller, Setup};
+use corosensei::Coroutine;
+use corosensei::stack::DefaultStack;
+use hardware::Hardware;
+pub use medium::{BadRead, Frequency, Medium, ReadDriver};
+use ostrakon_core::{Duration, Instant};
+use ostrakon_kit::kv;
 
-use super::dice::Dice;
-use super::store::ends::Smallest;
+use super::world::Wrong;
 
 /// W of both boards.
 pub const WRITE_TIME: Duration = Duration::from_secs(2);
 
-/// The size of the disk.
-pub const BLOCKS: u64 = 500;
+/// The size of the disk, which is the smallest that the kit takes.
+pub const BLOCKS: u64 = 512;
+
+/// The longest value.
+pub const VALUE_BYTES: usize = 368;
+
+/// The prefix of a board's watch.
+pub const WATCHED: &[u8] = b"cfg/";
 
 /// A condition that does not come within this time never does.
-const PATIENCE: Duration = Duration::from_secs(120);
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(120);
 const BOOT_TIME: Duration = Duration::from_millis(100);
-const CABLE_TIME: Duration = Duration::from_millis(2);
 
-struct Board {
-    firmware: Firmware,
-    port: Port,
-    wakes_at: Option<Instant>,
-    /// The board stands still until then, with its disk request in hand.
-    frozen_until: Instant,
-    inbox: VecDeque<(Instant, Wire, Packet)>,
-}
+/// The CPU time of one step, so that a busy loop does not stop the clock.
+const STEP_TIME: Duration = Duration(5);
+const STACK_BYTES: usize = 4 << 20;
+
+/// The firmware of one boot, with the board's count of resets at that boot.
+type Firmware = (u32, Coroutine<(), (), (), DefaultStack>);
 
 /// Two boards, one disk and one cable.
 pub struct Appliance {
-    /// Virtual time.
-    pub now: Instant,
-    /// All random choices.
-    pub dice: Dice,
-    /// The disk.
-    pub disk: Disk,
-    /// The slot that each board believes it has.
-    pub slots: [Slot; 2],
-    /// Whether the next boot of a board may erase the disk.
-    pub erases: [bool; 2],
-    /// Whether the boards only inspect the disk.
-    pub inspects: bool,
-    /// The answer to each fence of the other board.
-    pub fence: FenceOutcome,
-    /// The fences that have reset a running board.
-    pub fences: u32,
-    /// The volume that an opener has found.
-    pub volume: Option<VolumeId>,
-    plan: VolumePlan,
-    transfer_blocks: u32,
-    boards: [Board; 2],
-}
-
-const fn fence_param(board: usize) -> FenceParam {
-    FenceParam([board as u8 + 1; _])
+    chassis: Rc<RefCell<Chassis>>,
+    firmware: [Option<Firmware>; 2],
 }
 
 impl Appliance {
     /// A blank disk, and two boards without power.
     pub fn new(seed: u64) -> Self {
-        let mut dice = Dice::new(seed);
-        let bytes = vec![if dice.one_in(2) { 0 } else { u8::MAX }; BLOCKS as usize * BLOCK_BYTES];
         Self {
-            now: Instant(1),
-            disk: Disk {
-                bytes,
-                ..Disk::default()
-            },
-            slots: [Slot::First, Slot::Second],
-            erases: [false; 2],
-            inspects: false,
-            fence: FenceOutcome::Done,
-            fences: 0,
-            volume: None,
-            plan: VolumePlan::new(BLOCKS, 8)
-                .and_then(|plan| plan.with_store(1056))
-                .expect("the store fits"),
-            transfer_blocks: if dice.one_in(4) { 1 } else { 16 },
-            dice,
-            boards: [(); 2].map(|()| Board {
-                firmware: Firmware::Off(Instant::NEVER),
-                port: Port::default(),
-                wakes_at: None,
-                frozen_until: Instant(0),
-                inbox: VecDeque::new(),
-            }),
+            chassis: Rc::new(RefCell::new(Chassis::new(seed))),
+            firmware: [None, None],
         }
     }
 
-    /// Stops a board at once. It boots after this time, or never.
-    pub fn reset(&mut self, index: usize, off: Option<Duration>) {
-        let board = &mut self.boards[index];
-        let port = std::mem::take(&mut board.port);
-        if let Some(DiskRequest::Write { first, count, .. }) = port.request {
-            self.disk.interrupt(
-                self.now,
-                first.0,
-                &port.buffer[..count as usize * BLOCK_BYTES],
-                &mut self.dice,
-            );
-        }
-        (board.wakes_at, board.frozen_until) = (off.map(|off| self.now + off), self.now);
-        board.firmware = Firmware::Off(board.wakes_at.unwrap_or(Instant::NEVER));
+    /// The hardware. Release it before the boards run again.
+    pub fn chassis(&self) -> RefMut<'_, Chassis> {
+        self.chassis.borrow_mut()
     }
 
-    /// Resets both boards, which boot up to 0.3 s apart.
-    pub fn power_cycle(&mut self) {
-        for board in 0..2 {
-            let off = Duration(self.dice.scattered(1, 300_000));
-            self.reset(board, Some(off));
-        }
+    /// Makes a call, and runs until it has ended. This panics as [`until`](Self::until) does.
+    #[track_caller]
+    pub fn call(&mut self, board: usize, call: Call) -> Record {
+        let id: CallId = self.chassis().begin(board, call);
+        self.finish(id)
     }
 
-    /// Lets a board stand still.
-    pub fn freeze(&mut self, board: usize, time: Duration) {
-        self.boards[board].frozen_until = self.now + time;
-    }
-
-    /// The board that leads.
-    pub fn leader(&self) -> Option<usize> {
-        self.boards.iter().position(|board| board.port.leads)
-    }
-
-    /// A board that has a write under way.
-    pub fn writer(&self) -> Option<usize> {
-        self.boards
-            .iter()
-            .position(|board| matches!(board.port.request, Some(DiskRequest::Write { .. })))
-    }
-
-    /// Whether one board leads, and both are connected to it.
-    pub fn is_pair(&self) -> bool {
-        let is_connected = |board: &Board| {
-            board.frozen_until <= self.now
-                && matches!(&board.firmware, Firmware::Mounted(node) if node.connected_to().is_some())
-        };
-        self.leader().is_some() && self.boards.iter().all(is_connected)
-    }
-
-    /// Why a board has not opened the volume.
-    pub const fn refusal(&self, board: usize) -> Option<OpenError> {
-        let Firmware::Refused(error) = self.boards[board].firmware else {
-            return None;
-        };
-        Some(error)
-    }
-
-    fn client(&mut self, board: usize) -> Option<&mut Client<Call, 1>> {
-        let Firmware::Mounted(node) = &mut self.boards[board].firmware else {
-            return None;
-        };
-        Some(&mut node.service().caller)
-    }
-
-    /// Begins a request.
-    ///
-    /// # Panics
-    /// If the board has no mount, or has a request under way.
-    pub fn begin(&mut self, board: usize, request: &[u8]) {
-        let client = self.client(board).expect("the board has a mount");
-        client.application = Call {
-            request: request.into(),
-            ..Call::default()
-        };
-        client.begin(Lane(0));
-        self.boards[board].wakes_at = Some(self.now);
-    }
-
-    /// Runs until a board has no request under way. Returns the last one since its boot.
-    pub fn finish(&mut self, board: usize) -> Call {
-        self.until(|this| this.client(board).is_none_or(|client| !client.is_busy(Lane(0))));
-        self.client(board)
-            .map(|client| client.application.clone())
-            .unwrap_or_default()
+    /// Runs until a call has ended. This panics as [`until`](Self::until) does.
+    #[track_caller]
+    pub fn finish(&mut self, id: CallId) -> Record {
+        self.until(|chassis| chassis.calls[id].end.is_some());
+        self.chassis().calls[id].clone()
     }
 
     /// Runs until the condition holds, and returns how long that took.
@@ -197,205 +99,98 @@ impl Appliance {
     /// # Panics
     /// If a check fails, or the condition does not come.
     #[track_caller]
-    pub fn until(&mut self, mut holds: impl FnMut(&mut Self) -> bool) -> Duration {
-        let began = self.now;
-        while !holds(self) {
-            assert!(
-                self.now < began + PATIENCE,
-                "no progress; refusals: {:?}",
-                [0, 1].map(|board| self.refusal(board))
-            );
-            self.step(began + PATIENCE);
-        }
-        self.now.since(began)
+    pub fn until(&mut self, holds: impl Fn(&Chassis) -> bool) -> Duration {
+        let began: Instant = self.chassis().now;
+        assert_eq!(
+            self.advance(began + PROGRESS_TIMEOUT, &holds),
+            Ok(true),
+            "the condition must come"
+        );
+        self.chassis().now.since(began)
     }
 
     /// Runs for this long.
+    ///
+    /// # Panics
+    /// If a check fails.
+    #[track_caller]
     pub fn run(&mut self, time: Duration) {
-        let end = self.now + time;
-        while self.now < end {
-            self.step(end);
-        }
+        let end: Instant = self.chassis().now + time;
+        assert_eq!(self.advance(end, &|_| false), Ok(false));
     }
 
-    fn step(&mut self, limit: Instant) {
-        let due = self.boards.each_ref().map(|board| {
-            let inputs = [
-                board.wakes_at,
-                board.port.ends_at,
-                board.inbox.front().map(|packet| packet.0),
-            ];
-            inputs
-                .into_iter()
-                .flatten()
-                .min()
-                .unwrap_or(Instant::NEVER)
-                .max(board.frozen_until)
-        });
-        let index = usize::from(due[1] < due[0]);
-        self.now = due[index].min(limit).max(self.now + Duration(5));
-        self.disk.land_late_writes(self.now);
-        if due[index] <= self.now {
-            self.turn(index);
-            self.carry_output(index);
-        }
-        assert!(
-            !self.boards.iter().all(|board| board.port.leads),
-            "two boards lead"
-        );
-    }
-
-    fn turn(&mut self, index: usize) {
-        let (
-            now,
-            Board {
-                firmware,
-                port,
-                wakes_at,
-                inbox,
-                ..
-            },
-        ) = (self.now, &mut self.boards[index]);
-        port.now = now;
-        let ended = port
-            .ends_at
-            .take_if(|at| *at <= now)
-            .and_then(|_| port.request.take());
-        let packet = inbox
-            .front()
-            .is_some_and(|packet| packet.0 <= now)
-            .then(|| inbox.pop_front())
-            .flatten();
-        let outcome = ended.map(|request| (request.id(), self.disk.carry_out(request, &port.buffer)));
-        match firmware {
-            Firmware::Off(until) if *until <= now => self.boot(index),
-            Firmware::Off(_) | Firmware::Refused(_) => {}
-            Firmware::Opening(opener) => {
-                if let Some(DiskRequest::Write { first, .. }) = ended {
-                    assert!(
-                        self.volume.is_none() || first < self.plan.geometry().region,
-                        "a format writes to a volume in use"
-                    );
-                }
-                outcome.inspect(|&(id, outcome)| opener.handle_disk(now, id, outcome));
-                *wakes_at = None;
-                match opener.poll(now, &mut port.buffer) {
-                    Step::Disk(request) => port.request = Some(request),
-                    Step::Fence(request) => port.fence = Some(request),
-                    Step::Wait(until) => *wakes_at = until,
-                    Step::Done(Err(error)) => *firmware = Firmware::Refused(error),
-                    Step::Done(Ok(opened)) => self.mount(index, opened.state.volume),
-                    other => unreachable!("{other:?}"),
-                }
+    /// Runs until the condition holds or until `limit`. Returns whether it holds.
+    fn advance(&mut self, limit: Instant, holds: &dyn Fn(&Chassis) -> bool) -> Result<bool, Wrong> {
+        loop {
+            let mut guard: RefMut<'_, Chassis> = self.chassis();
+            let chassis: &mut Chassis = &mut guard;
+            if let Some(violation) = chassis.violation.take() {
+                return Err(Wrong::Safety(violation));
+            } else if holds(chassis) {
+                return Ok(true);
+            } else if chassis.now >= limit {
+                return Ok(false);
             }
-            Firmware::Mounted(node) => {
-                outcome.inspect(|&(id, outcome)| node.handle_disk(now, id, outcome));
-                if let Some((_, wire, packet)) = packet {
-                    port.receive(node, wire, packet);
-                }
-                match node.turn(port) {
-                    None => *wakes_at = node.next_deadline(),
-                    Some(_) => self.reset(index, Some(BOOT_TIME)),
-                }
+            let due: [Instant; 2] = [0, 1].map(|board| chassis.due(board).max(chassis.now));
+            // Two boards that are both due take turns.
+            let board: usize = if due[0] == due[1] {
+                chassis.dice.below(2) as usize
+            } else {
+                usize::from(due[1] < due[0])
+            };
+            chassis.now = due[board].min(limit).max(chassis.now + STEP_TIME);
+            chassis.disk.land_late_writes(chassis.now);
+            if due[board] <= chassis.now {
+                drop(guard);
+                self.resume(board);
             }
         }
     }
 
-    fn carry_output(&mut self, index: usize) {
-        let (now, port) = (self.now, &mut self.boards[index].port);
-        if port.request.is_some() && port.ends_at.is_none() {
-            port.ends_at = Some(now + Duration(self.dice.between(500, 1500)));
-        }
-        let (packets, fence) = (std::mem::take(&mut port.outbox), port.fence.take());
-        self.boards[1 - index].inbox.extend(
-            packets
-                .into_iter()
-                .map(|(wire, packet)| (now + CABLE_TIME, wire, packet)),
-        );
-        let Some(FenceRequest { victim, .. }) = fence else {
-            return;
-        };
-        let is_other = victim.fence_param != fence_param(index);
-        let outcome = if is_other { self.fence } else { FenceOutcome::Done };
-        if is_other
-            && outcome != FenceOutcome::Failed
-            && !matches!(self.boards[1 - index].firmware, Firmware::Off(_))
+    /// Lets a board run until it waits. A board that was reset boots.
+    fn resume(&mut self, board: usize) {
+        let resets: u32 = self.chassis().boards[board].resets;
+        if self.firmware[board]
+            .as_ref()
+            .is_none_or(|firmware| firmware.0 != resets)
         {
-            self.fences += 1;
-            self.reset(1 - index, Some(BOOT_TIME));
+            self.boot(board, resets);
         }
-        self.boards[index].wakes_at = Some(now);
-        match &mut self.boards[index].firmware {
-            Firmware::Opening(opener) => opener.handle_fence(now, victim.ballot, outcome),
-            Firmware::Mounted(node) => node.handle_fence(now, victim.ballot, outcome),
-            Firmware::Off(_) | Firmware::Refused(_) => {}
+        if let Some((_, firmware)) = &mut self.firmware[board] {
+            firmware.resume(());
         }
     }
 
-    fn random<const BYTES: usize>(&mut self) -> [u8; BYTES] {
-        std::array::from_fn(|_| self.dice.any() as u8)
-    }
-
-    /// Gives a board a new port, and returns the configuration for it.
-    fn configure(&mut self, index: usize) -> Config {
-        let config = Config {
-            voter: Some(VoterConfig::fencing(
-                ([10, 0, 0, index as u8 + 1], 7000).into(),
-                fence_param(index),
-            )),
-            write_time_max: WRITE_TIME,
-            transfer_blocks: self.transfer_blocks,
-            checksum: crc32c::crc32c,
-            ..Config::client(Rid::new(self.dice.any().max(1)).expect("not 0"))
+    fn boot(&mut self, board: usize, resets: u32) {
+        let stack: DefaultStack = match self.firmware[board].take() {
+            Some((_, mut dead)) => {
+                dead.force_unwind();
+                dead.into_stack()
+            }
+            None => DefaultStack::new(STACK_BYTES).expect("memory for a stack"),
         };
-        (self.boards[index].port, self.boards[index].wakes_at) = (Port::new(&config), Some(self.now));
-        config
-    }
-
-    fn boot(&mut self, index: usize) {
-        let config = self.configure(index);
-        let opener = Opener::new(
-            self.plan,
-            self.slots[index],
-            &config,
-            VolumeId(self.random()),
-            VolumeKey(self.random()),
-        );
-        self.boards[index].firmware = Firmware::Opening(Box::new(match self.erases[index] {
-            _ if self.inspects => Opener::inspect(self.plan, &config),
-            true => opener.erasing(fence_param(1 - index)),
-            false => opener,
-        }));
-    }
-
-    fn mount(&mut self, index: usize, volume: VolumeId) {
-        let is_quiet = self
-            .disk
-            .late
-            .iter()
-            .all(|late| late.1 < self.plan.geometry().region.0);
-        assert!(
-            self.volume.is_some() || is_quiet,
-            "a write of an earlier format may still land"
-        );
-        assert_eq!(
-            *self.volume.get_or_insert(volume),
-            volume,
-            "the disk was formatted twice"
-        );
-        let store = Store::new(Smallest::new(1), Parallel::ONE);
-        let ends = WithStreams {
-            service: NoService,
-            backend: Maintained::new(store, self.plan.layout().expect("the plan has a store")),
-            caller: Client::new(Call::default()).renewing_sessions(),
-        };
-        let node = Mount::new(
-            self.now,
-            self.configure(index),
-            self.random(),
-            FixedMemory::default(),
-            ends,
-        );
-        self.boards[index].firmware = Firmware::Mounted(Box::new(node));
+        let mut chassis: RefMut<'_, Chassis> = self.chassis();
+        chassis.trace(board, format_args!("boots"));
+        chassis.boards[board].boot.is_running = true;
+        if chassis.boards[board].setup.reformats {
+            chassis.begin(board, Call::Reformat);
+            chassis.boards[board].queued.rotate_right(1);
+        }
+        drop(chassis);
+        let chassis: Rc<RefCell<Chassis>> = self.chassis.clone();
+        let firmware = Coroutine::with_stack(stack, move |scheduler, ()| {
+            let alarm: &Cell<Instant> = &Cell::new(Instant::NEVER);
+            let hardware: Hardware<'_> = Hardware {
+                board,
+                resets,
+                chassis: &chassis,
+                scheduler,
+                alarm,
+            };
+            let outcome: Result<(), kv::Error> = ram::boot(hardware);
+            hardware.chassis().trace(board, format_args!("ends: {outcome:?}"));
+            hardware.chassis().reset(board, Some(BOOT_TIME));
+        });
+        self.firmware[board] = Some((resets, firmware));
     }
 }

@@ -1,0 +1,263 @@
+//! The application of a board, with the blocking or the async calls of [`kv`].
+
+use std::cell::Cell;
+use std::future::{pending, poll_fn};
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Wake, Waker};
+
+use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_core::{Config, Duration, Instant};
+use ostrakon_kit::asynch::{AsyncDisk, AsyncPort};
+use ostrakon_kit::kv::{self, AsyncWatch, Damage, Handle, Node, Options, Watch};
+use ostrakon_kit::link::{Link, LinkMemory};
+use ostrakon_kit::{BlockingDisk, Clock, Kit};
+
+use super::call::{Call, CallId, End};
+use super::chassis::Setup;
+use super::hardware::{Hardware, fence_param};
+use super::{BLOCKS, VALUE_BYTES, WATCHED, WRITE_TIME};
+
+pub(super) struct Ram {
+    node: kv::memory!(volume_bytes: BLOCKS * BLOCK_BYTES as u64, value_bytes: VALUE_BYTES),
+    link: LinkMemory,
+    disk_buffer: Vec<u8>,
+}
+
+impl Ram {
+    pub(super) const fn new() -> Self {
+        Self {
+            node: kv::Memory::EMPTY,
+            link: LinkMemory::EMPTY,
+            disk_buffer: Vec::new(),
+        }
+    }
+}
+
+fn configure(config: &mut Config) {
+    (config.write_time_max, config.checksum) = (WRITE_TIME, crc32c::crc32c);
+}
+
+/// Returns when the node has ended.
+pub(super) fn run(hardware: Hardware<'_>, ram: &'static mut Ram) -> Result<(), kv::Error> {
+    let setup: Setup = hardware.chassis().boards[hardware.board].setup;
+    let mut options: Options = Options::serial(setup.slot)
+        .with_maintenance()
+        .with_timeout(setup.timeout);
+    if !setup.may_format {
+        options = options.without_formatting();
+    }
+    ram.disk_buffer.resize(setup.buffer_blocks * BLOCK_BYTES, 0);
+    match setup.is_async {
+        true => run_async(hardware, ram, setup, options),
+        false => run_blocking(hardware, ram, setup, options),
+    }
+}
+
+/// Makes a call on a `Node`, or with `await` on a `Handle`, and gives its `End`.
+macro_rules! perform {
+    ($store:ident, $hardware:ident, $id:ident, $call:ident $(, $await:tt)?) => {{
+        let entry = |key: &[u8], value: &[u8]| $hardware.chassis().calls[$id].entries.push((key.into(), value.into()));
+        let damage = |damage: Damage<'_>| $hardware.chassis().calls[$id].note_damage(damage);
+        let done = |result: Result<(), kv::Error>| result.map(|()| true);
+        let result: Result<bool, kv::Error> = match &$call {
+            Call::Get(key) => done($store.get(key, &mut [0; VALUE_BYTES])$(.$await)?
+                .map(|value| value.into_iter().for_each(|value| entry(key, value)))),
+            Call::List(prefix) => done($store.list(prefix, entry)$(.$await)?),
+            Call::Put(key, value) => done($store.put(key, value)$(.$await)?),
+            Call::Delete(key) => $store.delete(key)$(.$await)?,
+            Call::DeletePrefix(prefix) => done($store.delete_prefix(prefix)$(.$await)?),
+            Call::CompareAndSwap(key, old, new) => {
+                $store.compare_and_swap(key, old.as_deref(), new.as_deref())$(.$await)?
+            }
+            Call::Verify => $store.verify(damage)$(.$await)?,
+            Call::Repair => done($store.repair(damage)$(.$await)?),
+            Call::FactoryReset => done($store.factory_reset()$(.$await)?),
+            Call::Reformat => done($store.reformat(fence_param(1 - $hardware.board))$(.$await)?),
+            Call::Resign => {
+                $store.resign()$(.$await)?;
+                Ok(true)
+            }
+            // The main loop sees how the node ends.
+            Call::Unmount => {
+                let _ = $store.unmount()$(.$await)?;
+                Ok(true)
+            }
+        };
+        result.map_or_else(End::Failed, End::Ok)
+    }};
+}
+
+fn run_blocking(
+    hardware: Hardware<'_>,
+    ram: &'static mut Ram,
+    setup: Setup,
+    options: Options,
+) -> Result<(), kv::Error> {
+    let speed: u32 = hardware.chassis().bits_per_second;
+    let disk = BlockingDisk::new(hardware, &mut ram.disk_buffer)?;
+    let kit = Kit::new(
+        hardware,
+        disk,
+        hardware,
+        Link::new(hardware, speed, &mut ram.link)?,
+    );
+    let mut store = Node::with_config(kit, &mut ram.node, options, configure)?;
+    let watch: Option<Watch> = setup.watch_pause.map(|_| store.watch(WATCHED)).transpose()?;
+    let mut watches_at: Instant = Instant(0);
+    loop {
+        let next: Option<(CallId, Call)> = hardware.chassis().next_call(hardware.board);
+        if let Some((id, call)) = next {
+            let end: End = perform!(store, hardware, id, call);
+            hardware.chassis().end_call(hardware.board, end);
+        }
+        if let Some((watch, pause)) = watch.as_ref().zip(setup.watch_pause)
+            && hardware.now() >= watches_at
+            && let Some(change) = store.next_change(watch).transpose()
+        {
+            hardware.chassis().note_change(hardware.board, change);
+            watches_at = hardware.now() + pause;
+        }
+        match watches_at.since(hardware.now()) {
+            Duration::ZERO => store.wait(Duration::from_secs(10))?,
+            // `wait` does not sleep while the watch has changes.
+            pause => {
+                let time: Duration = store.poll()?.max(Duration(pause.0 / 4 + 1));
+                hardware.suspend(hardware.now() + time.min(pause), true);
+            }
+        }
+    }
+}
+
+/// A task is polled only if it was woken, so a lost wakeup in the kit stops it.
+struct Task {
+    is_woken: Arc<WakeFlag>,
+    waker: Waker,
+    /// The timer of this task.
+    alarm: Cell<Instant>,
+}
+
+struct WakeFlag(AtomicBool);
+
+impl Wake for WakeFlag {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+impl Task {
+    fn new() -> Self {
+        let is_woken: Arc<WakeFlag> = Arc::new(WakeFlag(AtomicBool::new(true)));
+        Self {
+            waker: is_woken.clone().into(),
+            is_woken,
+            alarm: Cell::new(Instant::NEVER),
+        }
+    }
+
+    fn due(&self) -> Instant {
+        match self.is_woken.0.load(Ordering::Relaxed) {
+            true => Instant(0),
+            false => self.alarm.get(),
+        }
+    }
+
+    fn poll<T>(
+        &self,
+        now: Instant,
+        has_interrupt: bool,
+        future: Pin<&mut impl Future<Output = T>>,
+    ) -> Poll<T> {
+        if !has_interrupt && now < self.due() {
+            return Poll::Pending;
+        }
+        self.is_woken.0.store(false, Ordering::Relaxed);
+        self.alarm.set(Instant::NEVER);
+        future.poll(&mut Context::from_waker(&self.waker))
+    }
+}
+
+fn run_async(
+    hardware: Hardware<'_>,
+    ram: &'static mut Ram,
+    setup: Setup,
+    options: Options,
+) -> Result<(), kv::Error> {
+    let tasks: [Task; 3] = [(); 3].map(|()| Task::new());
+    let [devices, caller, watcher] = tasks.each_ref().map(|task| Hardware {
+        alarm: &task.alarm,
+        ..hardware
+    });
+    let (board, speed): (usize, u32) = (hardware.board, hardware.chassis().bits_per_second);
+    let link = Link::new(AsyncPort::new(devices, devices), speed, &mut ram.link)?;
+    let kit = Kit::new(
+        devices,
+        AsyncDisk::new(devices, &mut ram.disk_buffer)?,
+        devices,
+        link,
+    );
+    let (store, runner) = Node::with_config(kit, &mut ram.node, options, configure)?.split();
+    let mut node = pin!(runner.run(async |time: Duration| {
+        let order_at: Instant = devices.chassis().next_order_at(board);
+        devices.until(order_at.min(devices.now() + time)).await;
+    }));
+    let mut calls = pin!(make_calls(caller, store));
+    let mut changes = pin!(take_changes(watcher, store, setup.watch_pause));
+    loop {
+        let (now, has_call): (Instant, bool) = (hardware.now(), hardware.chassis().has_call_to_begin(board));
+        // The calls go first, so that a reformat at boot precedes the first opening.
+        let _ = tasks[1].poll(now, has_call, calls.as_mut());
+        let has_bytes: bool = hardware.chassis().boards[board].boot.input.next_arrival() <= now;
+        if let Poll::Ready(outcome) = tasks[0].poll(now, has_bytes, node.as_mut()) {
+            return outcome.map(drop);
+        }
+        let _ = tasks[2].poll(now, false, changes.as_mut());
+        hardware.suspend(
+            tasks.iter().map(Task::due).fold(Instant::NEVER, Instant::min),
+            true,
+        );
+    }
+}
+
+async fn make_calls(hardware: Hardware<'_>, store: Handle) {
+    loop {
+        let next = |_: &mut Context<'_>| {
+            hardware
+                .chassis()
+                .next_call(hardware.board)
+                .map_or(Poll::Pending, Poll::Ready)
+        };
+        let (id, call): (CallId, Call) = poll_fn(next).await;
+        let dropped_after: Option<Duration> = hardware.chassis().calls[id].dropped_after;
+        let mut timer =
+            pin!(hardware.until(dropped_after.map_or(Instant::NEVER, |time| hardware.now() + time)));
+        let mut performed = pin!(async { perform!(store, hardware, id, call, await) });
+        let end: End = poll_fn(|context| match performed.as_mut().poll(context) {
+            Poll::Pending => timer.as_mut().poll(context).map(|()| End::Abandoned),
+            ready => ready,
+        })
+        .await;
+        hardware.chassis().end_call(hardware.board, end);
+    }
+}
+
+async fn take_changes(hardware: Hardware<'_>, store: Handle, pause: Option<Duration>) {
+    let Some(pause) = pause else {
+        return pending().await;
+    };
+    // This fails only if the node has ended.
+    let Ok(mut watch): Result<AsyncWatch, kv::Error> = store.watch(WATCHED).await else {
+        return pending().await;
+    };
+    let mut buffer: [u8; kv::KEY_BYTES_MAX + VALUE_BYTES] = [0; _];
+    loop {
+        let change = watch.next(&mut buffer).await;
+        hardware.chassis().note_change(hardware.board, change);
+        hardware.until(hardware.now() + pause).await;
+    }
+}

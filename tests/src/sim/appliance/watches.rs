@@ -1,0 +1,98 @@
+//! Checks that a watch reports each write once and in order, from `Synced` to the next `Reset`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::WATCHED;
+use super::call::{Bytes, Call, CallId, End, Observation, Record};
+use super::history::is_in_doubt;
+
+/// A call that writes a watched value. Positions are indexes of the observations.
+struct Put<'a> {
+    key: &'a Bytes,
+    began: usize,
+    acknowledged: Option<usize>,
+}
+
+/// What a watch has reported since its last `Reset`.
+#[derive(Default)]
+struct Stream<'a> {
+    synced: Option<usize>,
+    keys: BTreeSet<&'a Bytes>,
+    values: BTreeSet<&'a Bytes>,
+}
+
+/// The key and the value of a call, unless it has certainly not written a watched one.
+fn watched_write(record: &Record) -> Option<(&Bytes, &Bytes)> {
+    let (Call::Put(key, value) | Call::CompareAndSwap(key, _, Some(value))) = &record.call else {
+        return None;
+    };
+    let may_apply: bool = record
+        .end
+        .is_none_or(|end| end == End::Ok(true) || is_in_doubt(end));
+    (may_apply && key.starts_with(WATCHED)).then_some((key, value))
+}
+
+/// Returns the first change that is wrong.
+pub(super) fn check(calls: &[Record], observations: &[Observation]) -> Result<(), String> {
+    let mut puts: BTreeMap<&Bytes, Put<'_>> = BTreeMap::new();
+    let mut streams: [Stream<'_>; 2] = Default::default();
+    let write = |id: CallId| watched_write(&calls[id]);
+    for (position, observation) in observations.iter().enumerate() {
+        match *observation {
+            Observation::Began(id) => {
+                puts.extend(write(id).map(|(key, value)| {
+                    (
+                        value,
+                        Put {
+                            key,
+                            began: position,
+                            acknowledged: None,
+                        },
+                    )
+                }));
+            }
+            Observation::Ended(id) => {
+                if let Some(put) = write(id).and_then(|(_, value)| puts.get_mut(value)) {
+                    put.acknowledged = calls[id].succeeded().then_some(position);
+                }
+            }
+            Observation::WatchReset(board) => streams[board] = Stream::default(),
+            Observation::WatchSynced(board) => streams[board].synced = Some(position),
+            Observation::Changed(board, ref key, ref value) => streams[board]
+                .take(key, value.as_ref(), &puts)
+                .map_err(|what| format!("the watch of board {board} reports that {observation}: {what}"))?,
+        }
+    }
+    Ok(())
+}
+
+impl<'a> Stream<'a> {
+    fn take(
+        &mut self,
+        key: &'a Bytes,
+        value: Option<&'a Bytes>,
+        puts: &BTreeMap<&Bytes, Put<'_>>,
+    ) -> Result<(), &'static str> {
+        let Some(value) = value else {
+            return self.keys.remove(key).then_some(()).ok_or("the key did not exist");
+        };
+        let put: &Put<'_> = puts
+            .get(value)
+            .filter(|put| put.key == key)
+            .ok_or("nobody has written this")?;
+        self.keys.insert(key);
+        if !self.values.insert(value) {
+            return Err("it has reported this before");
+        }
+        let is_due = |earlier: &Put<'_>| {
+            self.synced.is_some_and(|synced| earlier.began > synced)
+                && earlier
+                    .acknowledged
+                    .is_some_and(|acknowledged| acknowledged < put.began)
+        };
+        let is_complete: bool = puts
+            .iter()
+            .all(|(value, earlier)| !is_due(earlier) || self.values.contains(value));
+        is_complete.then_some(()).ok_or("it has skipped an earlier write")
+    }
+}
