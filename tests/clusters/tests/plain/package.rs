@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use ostrakon_harness::bench::{Bench, Mount, free_addr};
-use ostrakon_harness::cargo::binary_under_test;
+use ostrakon_harness::cargo::{binary_under_test, workspace};
 use ostrakon_harness::processes::Wrapper;
 use ostrakon_harness::skipped;
 
@@ -230,4 +230,43 @@ fn a_mount_as_a_service_may_listen_where_no_other_user_may() {
         .wrap(&mount);
     let mut mount = Mount::start(bounded);
     mount.wait("serving");
+}
+
+#[test]
+fn a_host_can_mount_a_share_of_its_own_cluster_after_each_unit() {
+    let (packaging, directory) = (
+        workspace().join("platform-linux/packaging"),
+        tempfile::tempdir().unwrap(),
+    );
+    let write = |name: &str, text: &str| fs::write(directory.path().join(name), text).unwrap();
+    for unit in ["ostrakon@", "ostrakon-run@", "ostrakon-etcd@"] {
+        let text: String = fs::read_to_string(packaging.join(format!("{unit}.service"))).unwrap();
+        write(
+            &format!("{unit}.service"),
+            &text.replace("/usr/bin/ostrakon", "/bin/true"),
+        );
+        // systemd orders a network filesystem before remote-fs.target.
+        write(
+            "mnt-share.mount",
+            &format!(
+                "[Unit]\nAfter={unit}a.service\n[Mount]\nWhat=//server/share\nWhere=/mnt/share\nType=cifs\n"
+            ),
+        );
+        write(
+            "boot.target",
+            &format!("[Unit]\nWants=remote-fs.target mnt-share.mount {unit}a.service\n"),
+        );
+        let mut verify: Command = Command::new("systemd-analyze");
+        verify
+            .args(["verify", "--man=no"])
+            .arg(directory.path().join("boot.target"));
+        let Ok(output) = verify.output() else {
+            return skipped::note("the order of the units", "it takes systemd-analyze");
+        };
+        let report: String = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert!(
+            output.status.success() && !report.contains("cycle"),
+            "{unit}: {report}"
+        );
+    }
 }

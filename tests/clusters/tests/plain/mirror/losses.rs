@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
 
 use ostrakon_harness::cluster::event::Kind;
 use ostrakon_harness::cluster::log::Mark;
@@ -151,6 +152,22 @@ fn both_hosts_start_without_the_witness_and_take_a_new_one() -> Result<()> {
     says(&hosts, 1, 2, "kv export WITNESS --salvage", "Name the copy")?;
     hosts.run(1, "mirror witness WITNESS --copy COPY")?;
     let leader = hosts.wait_for_two_copies()?;
+    hosts.kill(leader)?;
+    has_town(&hosts, 1 - leader, "Delphi")
+}
+
+#[test]
+fn a_witness_that_is_mounted_after_the_start_allows_a_failover() -> Result<()> {
+    let (mut hosts, _) = paired()?;
+    kill_both(&mut hosts)?;
+    let witness: PathBuf = hosts.path(0, Device::Witness);
+    let unmounted: PathBuf = witness.with_extension("unmounted");
+    fs::rename(&witness, &unmounted).unwrap();
+    hosts.start(0)?;
+    hosts.boot(1)?;
+    hosts.run(0, "kv put WITNESS town Delphi")?;
+    fs::rename(&unmounted, &witness).unwrap();
+    let leader: usize = hosts.wait_for_two_copies()?;
     hosts.kill(leader)?;
     has_town(&hosts, 1 - leader, "Delphi")
 }
