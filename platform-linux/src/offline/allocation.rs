@@ -22,6 +22,9 @@ pub(super) const STAT_BLOCK_BYTES: u64 = 512;
 /// The C library's constant has another type on some targets.
 const BTRFS_MAGIC: FsWord = libc::BTRFS_SUPER_MAGIC as _;
 
+/// `FS_NOCOMP_FL`, the attribute `m`, which rustix does not name.
+const NEVER_COMPRESSED: IFlags = IFlags::from_bits_retain(0x400);
+
 /// The attributes of a file, if it is on btrfs.
 fn btrfs_flags(file: impl AsFd) -> Option<IFlags> {
     rustix::fs::fstatfs(&file)
@@ -34,8 +37,11 @@ fn btrfs_flags(file: impl AsFd) -> Option<IFlags> {
 /// turn it off only while the file is empty.
 pub(super) fn disable_copy_on_write(file: impl AsFd) {
     if let Some(flags) = btrfs_flags(&file) {
+        // btrfs refuses NOCOW while the file has either compression flag, even in the call that clears it.
+        let plain: IFlags = flags.difference(IFlags::COMPRESSED | NEVER_COMPRESSED);
         // The file works without the attribute, until the filesystem is full.
-        let _ = rustix::fs::ioctl_setflags(file, flags.difference(IFlags::COMPRESSED) | IFlags::NOCOW);
+        let _ = rustix::fs::ioctl_setflags(&file, plain)
+            .and_then(|()| rustix::fs::ioctl_setflags(&file, plain | IFlags::NOCOW));
     }
 }
 

@@ -174,6 +174,17 @@ fn new_replicas_on_btrfs_are_overwritten_in_place() -> Result<()> {
         pair.sh("lsattr -l data/first data/replica | grep -c No_COW")?,
         "2"
     );
+    for attribute in ["c", "m"] {
+        let directory: String = format!("data/{attribute}");
+        pair.sh(&format!("mkdir {directory}; chattr +{attribute} {directory}"))?;
+        for command in [
+            format!("mirror create {attribute} --copy {directory}/replica --size 16M"),
+            format!("format {directory}/volume --size 4M --quorum-count 1"),
+        ] {
+            pair.says(0, &command, "volume");
+        }
+        assert_eq!(pair.sh(&format!("lsattr -l {directory} | grep -c No_COW"))?, "2");
+    }
     Ok(())
 }
 
