@@ -1,7 +1,7 @@
 //! Resolves host names in a command line, once and before it is parsed.
 //!
-//! A parse error has the exit code after which systemd does not restart a unit. A failed lookup must
-//! not have it, because DNS may be late at boot.
+//! A parse error has the exit code after which systemd does not restart a unit. No result of a lookup
+//! may have it: DNS can be late at boot, and other sources then return other addresses.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -16,6 +16,9 @@ const OPTIONS: [&str; 2] = ["--server-addr", "--copy-addr"];
 
 /// Debian's installer gives the host's own name this address in `/etc/hosts`.
 const DEBIAN_PLACEHOLDER: Ipv4Addr = Ipv4Addr::new(127, 0, 1, 1);
+
+/// nss-myhostname and systemd-resolved give the host's own name this address until the network is up.
+const SYSTEMD_PLACEHOLDER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
 
 pub(super) fn resolve(words: &mut [OsString]) -> Result<(), Failure> {
     resolve_with(words, |name| {
@@ -37,7 +40,12 @@ fn resolve_with(
         if let Some((name, port)) = name_and_port(value).filter(|_| OPTIONS.contains(&option)) {
             let ip: IpAddr = match name.eq_ignore_ascii_case("localhost") {
                 true => Ipv4Addr::LOCALHOST.into(),
-                false => only_address(&format!("{option} {value}"), look_up(name))?,
+                false => only_address(name, look_up(name)).map_err(|why: String| {
+                    Cause::Host.because(format_args!(
+                        "{option} {value}: {why}. Give the IP address by which the other hosts reach this one, or \
+                         correct /etc/hosts or DNS"
+                    ))
+                })?,
             };
             *word = text.replace(value, &SocketAddr::new(ip, port).to_string()).into();
         }
@@ -55,32 +63,33 @@ fn name_and_port(value: &str) -> Option<(&str, u16)> {
     is_name.then_some((name, port.parse().ok()?))
 }
 
-fn only_address(setting: &str, found: io::Result<BTreeSet<IpAddr>>) -> Result<IpAddr, Failure> {
-    const REMEDY: &str =
-        "Give the IP address by which the other hosts reach this one, or correct /etc/hosts or DNS";
-    let found: BTreeSet<IpAddr> = found.map_err(|error| {
-        Cause::Host.because(format_args!(
-            "{setting}: cannot resolve this name ({error}). {REMEDY}"
-        ))
-    })?;
+/// Also refuses the addresses that the rules for options would refuse later, as a usage error.
+fn only_address(name: &str, found: io::Result<BTreeSet<IpAddr>>) -> Result<IpAddr, String> {
+    let found: BTreeSet<IpAddr> = found.map_err(|error| format!("cannot resolve this name ({error})"))?;
     let list: String = Vec::from_iter(found.iter().map(IpAddr::to_string)).join(", ");
-    let unreachable: String = format!(
-        "{setting}: this name resolves to the loopback address {list}, which other hosts cannot reach"
-    );
-    match Vec::from_iter(found)[..] {
-        [ip] if ip == DEBIAN_PLACEHOLDER => {
-            Err(Cause::Options.because(format_args!("{unreachable}. {REMEDY}")))
-        }
-        [ip] => {
-            if ip.is_loopback() {
-                complain(format_args!("warning: {unreachable}"));
-            }
-            Ok(ip)
-        }
-        _ => Err(Cause::Options.because(format_args!(
-            "{setting}: this name is ambiguous; found the addresses {list}, expected one. {REMEDY}"
-        ))),
+    let [ip] = Vec::from_iter(found)[..] else {
+        return Err(format!(
+            "this name is ambiguous; found the addresses {list}, expected one"
+        ));
+    };
+    let is_own_name: bool = name
+        .split('.')
+        .next()
+        .is_some_and(|host| host.eq_ignore_ascii_case(&machine::name()));
+    let is_placeholder: bool = ip == DEBIAN_PLACEHOLDER || ip == SYSTEMD_PLACEHOLDER && is_own_name;
+    let is_link_local: bool = matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
+    let kind: &str = if ip.is_loopback() {
+        "loopback address"
+    } else {
+        "address"
+    };
+    let unreachable: String = format!("resolves to the {kind} {ip}, which other hosts cannot reach");
+    if is_placeholder || is_link_local || ip.is_unspecified() || ip.is_multicast() {
+        return Err(format!("this name {unreachable}"));
+    } else if ip.is_loopback() {
+        complain(format_args!("warning: {name} {unreachable}"));
     }
+    Ok(ip)
 }
 
 #[cfg(test)]
@@ -95,6 +104,10 @@ mod tests {
                 "six" => &["fd00::1"],
                 "both" => &["10.0.0.1", "fd00::1"],
                 "debian" => &["127.0.1.1"],
+                "no-dns" => &["10.0.0.1", "fe80::1"],
+                "link-local" => &["fe80::1"],
+                "blocked" => &["0.0.0.0"],
+                "second-loopback" => &["127.0.0.2"],
                 _ => return Err(io::ErrorKind::NotFound.into()),
             };
             Ok(found.iter().map(|ip| ip.parse().unwrap()).collect())
@@ -104,19 +117,25 @@ mod tests {
     }
 
     #[test]
-    fn only_a_name_with_one_address_is_accepted_and_a_failed_lookup_may_be_retried() {
+    fn only_a_name_with_one_address_is_accepted_and_no_lookup_is_a_usage_error() {
         for (line, expected) in [
             (
                 "--server-addr a.example:1 --copy-addr=six:2",
                 Ok("--server-addr 10.0.0.1:1 --copy-addr=[fd00::1]:2"),
             ),
             ("--server-addr localhost:1", Ok("--server-addr 127.0.0.1:1")),
-            ("--server-addr both:1", Err(Cause::Options)),
-            ("--server-addr debian:1", Err(Cause::Options)),
+            ("--server-addr second-loopback:1", Ok("--server-addr 127.0.0.2:1")),
+            ("--server-addr both:1", Err(Cause::Host)),
+            ("--server-addr debian:1", Err(Cause::Host)),
+            ("--server-addr no-dns:1", Err(Cause::Host)),
+            ("--copy-addr link-local:1", Err(Cause::Host)),
+            ("--server-addr blocked:1", Err(Cause::Host)),
             ("--server-addr unknown:1", Err(Cause::Host)),
         ] {
             assert_eq!(resolved(line), expected.map(OsString::from), "{line}");
         }
+        let own = || Ok(BTreeSet::from([SYSTEMD_PLACEHOLDER.into()]));
+        assert!(only_address(&format!("{}.example", machine::name()), own()).is_err());
         let untouched = "six:1 --server-addr 10.0.1:1 --copy-addr [::1]:2 -- program --server-addr six:1";
         assert_eq!(resolved(untouched), Ok(untouched.into()));
     }
