@@ -49,7 +49,7 @@ async fn save(pass: &Pass, directory: &Directory) -> Result<()> {
         .set_private(pass.caller.asker(), Slot::Users, &bytes)
         .await
     {
-        Err(Error::OverLimit(Limit::Request, _)) => Err(Error::Invalid(format!(
+        Err(Error::OverLimit(Limit::Request)) => Err(Error::Invalid(format!(
             "all users and roles would have {} bytes, and must fit into one request of the store. Remove some, or \
              see `ostrakon grow`",
             bytes.len()

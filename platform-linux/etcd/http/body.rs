@@ -55,7 +55,10 @@ pub(super) async fn read(
     while let Some(frame) = body.frame().await {
         if let Some(data) = frame.map_err(broken)?.data_ref() {
             if bytes.len() + data.len() > bytes_max {
-                return Err(Error::MessageTooLarge(bytes_max));
+                return Err(Error::MessageTooLarge {
+                    found: bytes.len() + data.len(),
+                    allowed: bytes_max,
+                });
             }
             claim.grow(data.len())?;
             bytes.extend_from_slice(data);

@@ -103,7 +103,10 @@ fn objects(body: hyper::body::Incoming) -> impl Stream<Item = Result<Incoming>> 
                 }
                 Some(Err(error)) if !error.is_eof() => return Err(no_json(error)),
                 _ if text.len() > 2 * STREAMED_BYTES_MAX => {
-                    return Err(Error::MessageTooLarge(2 * STREAMED_BYTES_MAX));
+                    return Err(Error::MessageTooLarge {
+                        found: text.len(),
+                        allowed: 2 * STREAMED_BYTES_MAX,
+                    });
                 }
                 Some(Err(error)) => Some(error),
                 None => None,

@@ -70,7 +70,17 @@ fn finish(answered: Result<Response>) -> Response {
 /// tonic's code for a long message is the one with which etcd reports a compaction.
 fn unreadable(status: Status, bytes_max: usize) -> Error {
     match status.code() {
-        Code::OutOfRange | Code::ResourceExhausted => Error::MessageTooLarge(bytes_max),
+        Code::OutOfRange | Code::ResourceExhausted => {
+            // Only tonic's text has the length. It stops decompressing at the first byte beyond the limit.
+            let mut numbers = status
+                .message()
+                .split(' ')
+                .filter_map(|word| word.parse::<usize>().ok());
+            Error::MessageTooLarge {
+                found: numbers.find(|&bytes| bytes > bytes_max).unwrap_or(bytes_max + 1),
+                allowed: bytes_max,
+            }
+        }
         _ => Error::Transport(status),
     }
 }

@@ -94,7 +94,7 @@ impl Txn {
             let why = format!(
                 "expected at most {PARTS_MAX} compares and operations on all levels. Split the transaction"
             );
-            return Err(Error::OverLimit(Limit::List, why));
+            return Err(Error::logged_over_limit(Limit::List, why));
         }
         let conditions = request
             .compare

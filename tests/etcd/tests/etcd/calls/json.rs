@@ -39,7 +39,7 @@ async fn bad_requests_get_an_error_that_names_the_cause() {
             "kv/put",
             put(&"k".repeat(4097), ""),
             400,
-            "4097 bytes, expected at most 4096",
+            "etcdserver: request is too large",
         ),
         (
             "kv/put",
@@ -76,6 +76,7 @@ async fn bad_requests_get_an_error_that_names_the_cause() {
             "{path}: {answer:?}"
         );
     }
+    front.wait_for_log("4097 bytes, expected at most 4096");
     assert_eq!(
         (client.get("v3/kv/range").await.0, client.get("v2/keys").await.0),
         (405, 404)

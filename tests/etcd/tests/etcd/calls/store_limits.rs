@@ -69,7 +69,7 @@ async fn the_options_raise_the_limits_of_their_gateway() {
 }
 
 #[tokio::test]
-async fn a_lower_limit_of_the_store_is_named_at_the_start_by_check_and_in_each_refusal() {
+async fn a_lower_limit_of_the_store_is_named_at_the_start_by_check_and_in_the_log() {
     let bench = store_with("--size 8M --store-request-max 16K");
     let front = Front::with_voter(&bench, &RAISED);
     let checked = bench
@@ -91,18 +91,29 @@ async fn a_lower_limit_of_the_store_is_named_at_the_start_by_check_and_in_each_r
         assert!(checked.contains(warning), "{checked}");
     }
     let (client, long) = (front.client().await, "k".repeat(593));
-    for (path, body, limit, remedy) in [
+    let too_large: &str = "etcdserver: request is too large";
+    for (path, body, text, advice) in [
         (
             "kv/put",
             put("k", 20_000),
-            "at most 16384",
-            "grow --store-request-max 20K",
+            too_large,
+            "at most 16384. To raise the limit, enlarge the device, and run `ostrakon grow --store-request-max 20K",
         ),
-        ("kv/put", put(&long, 0), "at most 592", "for firmware"),
-        ("kv/txn", puts(129), "at most 128", "for firmware"),
+        (
+            "kv/put",
+            put(&long, 0),
+            too_large,
+            "at most 592. This store is for firmware",
+        ),
+        (
+            "kv/txn",
+            puts(129),
+            "etcdserver: too many operations in txn request",
+            "operations, expected at most 128. This store is for firmware",
+        ),
     ] {
-        let said: String = refusal(&client, path, body).await;
-        assert!(said.contains(limit) && said.contains(remedy), "{said}");
+        assert_eq!(refusal(&client, path, body).await, text);
+        front.wait_for_log(advice);
     }
     assert!(client.read(&long).await.is_null());
 }
@@ -166,7 +177,7 @@ mod timed {
         // As on another host, which does not see the gateway's lock on the image.
         let elsewhere = Bench::empty();
         std::fs::copy(bench.image(), elsewhere.image()).unwrap();
-        elsewhere.expect(0, &["upgrade", "IMAGE"]);
+        elsewhere.expect(0, &["upgrade", "IMAGE", "--store-for-linux"]);
         std::fs::write(bench.image(), std::fs::read(elsewhere.image()).unwrap()).unwrap();
         kill_process(process, Signal::CONT).unwrap();
         let _voter: Mount = bench.voter(&[]);

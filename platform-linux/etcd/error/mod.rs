@@ -1,9 +1,13 @@
 //! Why a call fails. Clients match on etcd's codes and texts, so these are the same.
 
+use std::fmt::Display;
+
 use ostrakon_core::store::{Failure, Layout};
 use ostrakon_linux::cli::front::Limit;
 use ostrakon_linux::kv;
 use tonic::{Code, Status};
+
+use crate::log::Seldom;
 
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -24,8 +28,11 @@ pub(crate) enum Error {
     LeaseExists,
     TtlTooLarge,
     RequestTooLarge,
-    /// A message is longer than this many bytes, and was not read.
-    MessageTooLarge(usize),
+    /// A message was not read to its end. `found` counts the bytes that are known.
+    MessageTooLarge {
+        found: usize,
+        allowed: usize,
+    },
     TooManyRequests,
     NoLeader,
     TimedOut,
@@ -44,8 +51,8 @@ pub(crate) enum Error {
     BadTransferee,
     Auth(AuthError),
     // etcd does not have the following ones.
-    /// The options allow the request, but the store does not. With the limit and its remedy.
-    OverLimit(Limit, String),
+    /// The options allow the request, but the store does not. Made by [`Error::logged_over_limit`].
+    OverLimit(Limit),
     /// The leader takes requests of at most this many bytes.
     TooLongForStore(usize),
     /// A change was made, but its answer is too long or was compacted.
@@ -157,13 +164,27 @@ impl Error {
         let what: String = match limit {
             Limit::Key => format!("a key of {found} bytes"),
             Limit::Request => format!("{found} bytes"),
-            _ => found.to_string(),
+            _ => format!("{found} compares or operations"),
         };
         let remedy: String = limit.remedy(layout, found);
-        Self::OverLimit(
+        Self::logged_over_limit(
             limit,
-            format!("found {what}, expected at most {allowed}. {remedy}"),
+            format_args!("found {what}, expected at most {allowed}. {remedy}"),
         )
+    }
+
+    /// Clients match on etcd's exact error text, so the limit and its remedy go to the log.
+    pub(crate) fn logged_over_limit(limit: Limit, why: impl Display) -> Self {
+        static LONG_KEY: Seldom = Seldom::new();
+        static LONG_REQUEST: Seldom = Seldom::new();
+        static LONG_LIST: Seldom = Seldom::new();
+        let log: &Seldom = match limit {
+            Limit::Key => &LONG_KEY,
+            Limit::Request => &LONG_REQUEST,
+            _ => &LONG_LIST,
+        };
+        log.log(format_args!("a request exceeded a limit of the store: {why}"));
+        Self::OverLimit(limit)
     }
 
     pub(crate) fn check_limit(limit: Limit, found: usize, layout: &Layout) -> Result<()> {
@@ -182,7 +203,9 @@ impl Error {
             Self::KeyNotFound => (InvalidArgument, "etcdserver: key not found"),
             Self::ValueProvided => (InvalidArgument, "etcdserver: value is provided"),
             Self::LeaseProvided => (InvalidArgument, "etcdserver: lease is provided"),
-            Self::TooManyOps => (InvalidArgument, "etcdserver: too many operations in txn request"),
+            Self::TooManyOps | Self::OverLimit(Limit::List) => {
+                (InvalidArgument, "etcdserver: too many operations in txn request")
+            }
             Self::DuplicateKey => (InvalidArgument, "etcdserver: duplicate key given in txn request"),
             Self::InvalidSortOption => (InvalidArgument, "etcdserver: invalid sort option"),
             Self::Compacted(_) => (
@@ -197,7 +220,9 @@ impl Error {
             Self::LeaseNotFound => (Code::NotFound, "etcdserver: requested lease not found"),
             Self::LeaseExists => (FailedPrecondition, "etcdserver: lease already exists"),
             Self::TtlTooLarge => (OutOfRange, "etcdserver: too large lease TTL"),
-            Self::RequestTooLarge => (InvalidArgument, "etcdserver: request is too large"),
+            Self::RequestTooLarge | Self::OverLimit(_) | Self::TooLongForStore(_) => {
+                (InvalidArgument, "etcdserver: request is too large")
+            }
             Self::TooManyRequests => (ResourceExhausted, "etcdserver: too many requests"),
             Self::NoLeader => (Unavailable, "etcdserver: no leader"),
             Self::TimedOut => (Unavailable, "etcdserver: request timed out"),
@@ -227,22 +252,10 @@ impl Error {
                 Unknown,
                 "ostrakon: the change was made, but its answer is too long to be sent. Ask for fewer earlier values",
             ),
-            Self::MessageTooLarge(max) => {
+            Self::MessageTooLarge { found, allowed } => {
                 return Status::resource_exhausted(format!(
-                    "grpc: received message larger than max ({max} bytes)"
+                    "grpc: received message larger than max ({found} vs. {allowed})"
                 ));
-            }
-            Self::OverLimit(limit, why) => {
-                let usual: Self = if *limit == Limit::List {
-                    Self::TooManyOps
-                } else {
-                    Self::RequestTooLarge
-                };
-                return Status::invalid_argument(format!("{}: {why}", usual.status().message()));
-            }
-            Self::TooLongForStore(max) => {
-                let why = format!("this store allows {max} bytes. See `ostrakon grow --store-request-max`");
-                return Self::OverLimit(Limit::Request, why).status();
             }
             Self::Unimplemented(remedy) => return Status::unimplemented(format!("ostrakon: {remedy}")),
             Self::Invalid(why) => return Status::invalid_argument(format!("ostrakon: {why}")),
@@ -254,3 +267,6 @@ impl Error {
         Status::new(code, text)
     }
 }
+
+#[cfg(test)]
+mod tests;
