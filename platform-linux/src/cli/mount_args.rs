@@ -309,6 +309,7 @@ impl Args {
             json: self.json,
             service: None,
             root: Root::default(),
+            managed_directories: Vec::new(),
             pretence: Pretence {
                 watchdog_timeout: self.watchdog_pretend_ms.map(ms),
                 io_delay: std::time::Duration::from_millis(self.io_delay_ms),

@@ -121,6 +121,16 @@ pub(super) fn examine(options: &Options, volume: &Volume, findings: &mut Finding
 }
 
 fn examine_replica(options: &Options, path: &Path, expected: Expected, findings: &mut Findings) {
+    if !expected.is_only_current
+        && path
+            .parent()
+            .is_some_and(|directory| options.awaits_directory(directory))
+    {
+        return findings.about(Topic::Copy).good(format!(
+            "systemd will create the directory of {}, and a resync will fill it",
+            path.display()
+        ));
+    }
     let examine = move |path: &Path| Ok(replica::examine(path, expected)?);
     match head::within(path.to_owned(), clock::std_duration(options.io_timeout), examine) {
         Ok(found) => findings.append(found),

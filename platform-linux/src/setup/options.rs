@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use ostrakon_core::bounds::DEAD_AFTER_MIN;
 use ostrakon_core::format::FenceParam;
@@ -57,6 +57,8 @@ pub(crate) struct Options {
     pub(crate) service: Option<ServiceOptions>,
     /// Where the examination finds this host.
     pub(crate) root: Root,
+    /// For `check`: systemd creates these directories before it starts the unit.
+    pub(crate) managed_directories: Vec<PathBuf>,
     pub(crate) pretence: Pretence,
 }
 
@@ -99,6 +101,14 @@ impl Options {
     pub(crate) fn fence_time(&self) -> Duration {
         self.fence_timeout
             .unwrap_or(Duration::from_secs(fence::TIME_DEFAULT.as_secs()))
+    }
+
+    /// Whether this directory is missing now, but will exist when the unit starts.
+    pub(super) fn awaits_directory(&self, directory: &Path) -> bool {
+        self.managed_directories
+            .iter()
+            .any(|managed| managed.starts_with(directory))
+            && !directory.exists()
     }
 
     pub(crate) const fn is_voter(&self) -> bool {

@@ -19,7 +19,8 @@ pub(super) fn runs_here(options: &Options, volume: VolumeId) -> bool {
 
 /// The steps before the volume is opened.
 pub(super) fn before_volume(options: &Options, runs_here: bool, findings: &mut Findings) {
-    if let Some(path) = &options.events_file {
+    let has_directory = |path: &&PathBuf| !options.awaits_directory(folder_of(path));
+    if let Some(path) = options.events_file.as_ref().filter(has_directory) {
         file(
             "--events",
             path,
@@ -64,7 +65,7 @@ pub(super) fn before_volume(options: &Options, runs_here: bool, findings: &mut F
             ),
         }
     }
-    if let Some(path) = &options.metrics_file {
+    if let Some(path) = options.metrics_file.as_ref().filter(has_directory) {
         file("--metrics-file", path, folder_of(path), findings);
     }
 }

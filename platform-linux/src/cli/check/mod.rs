@@ -14,7 +14,8 @@ use super::service::file::ServiceFile;
 use super::service::plan;
 use super::{Command, Exit, etcd, show};
 use crate::setup::{
-    Cause, Failure, Finding, Findings, Front, Level, Need, Options, Setup, Topic, Usage, left_to_operator,
+    Cause, Failure, Finding, Findings, Front, Level, Need, Options, OwnUnit, Setup, Topic, Usage,
+    left_to_operator,
 };
 use crate::untrusted::{printable, printable_json};
 
@@ -23,18 +24,23 @@ pub(super) fn run(typed: &[OsString]) -> Result<Exit, Exit> {
     let subject = Subject::of(typed).map_err(|failure| refuse(&failure))?;
     let files = subject.file.paths().flat_map(std::path::absolute);
     let mut needs = Vec::from_iter(files.map(|path| Need::new("the file", &path, Usage::Read)));
-    let (options, front) = match subject.daemon {
+    let (mut options, front) = match subject.daemon {
         Daemon::Etcd => {
             gateway_options(&subject, &mut needs).map(|(options, front)| (options, Some(front)))?
         }
         Daemon::Mount | Daemon::Run => (node_options(&subject)?, None),
     };
+    options.managed_directories = subject
+        .unit
+        .iter()
+        .flat_map(OwnUnit::managed_directories)
+        .collect();
     let (setup, mut findings) = Setup::examine_all(options);
     if let Some(front) = front {
         front.examine(&setup.options, &mut findings);
     }
     if let Some(unit) = &subject.unit {
-        unit.examine(&setup.options, needs, &mut findings);
+        unit.examine(&setup.options, needs, &subject.variables, &mut findings);
     }
     let report = Report {
         setup,

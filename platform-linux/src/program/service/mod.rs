@@ -50,6 +50,7 @@ pub use ocf::Ocf;
 pub(crate) use ocf::Timeouts;
 pub use steward::run as run_steward;
 pub use user::User;
+pub(crate) use user::find_group;
 
 use super::{AnySignal, StopSignal};
 

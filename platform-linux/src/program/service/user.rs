@@ -44,14 +44,10 @@ impl User {
 
     /// This user, or else the present one, with another main group.
     pub(crate) fn with_group(user: Option<Self>, group: &str) -> Result<Self, String> {
-        let found = look_up("getent", "group", group)?;
-        let gid = found
-            .split(':')
-            .nth(2)
-            .ok_or("this host has no such group. Add it, with the same number on every host")?;
+        let gid: Gid = find_group(group)?;
         let user = user.map_or_else(|| Self::find(&rustix::process::getuid().as_raw().to_string()), Ok)?;
         Ok(Self {
-            gid: gid.to_owned(),
+            gid: gid.as_raw().to_string(),
             ..user
         })
     }
@@ -94,6 +90,14 @@ impl User {
             .map(|gid| number(gid).map(Gid::from_raw))
             .collect()
     }
+}
+
+/// Looks a group up, by its name or number.
+pub(crate) fn find_group(group: &str) -> Result<Gid, String> {
+    let found: String = look_up("getent", "group", group)?;
+    let gid: Option<&str> = found.split(':').nth(2);
+    number(gid.ok_or("this host has no such group. Add it, with the same number on every host")?)
+        .map(Gid::from_raw)
 }
 
 /// Empty if there is no such name.

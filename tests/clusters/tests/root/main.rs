@@ -19,3 +19,4 @@ mod slow_disk;
 mod systemd_unit;
 mod torture;
 mod under_way;
+mod unit_sandbox;

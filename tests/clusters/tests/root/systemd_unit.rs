@@ -49,7 +49,7 @@ exec env -i container=other SYSTEMD_UNIT_PATH=/run/units \
 const CRASH_AND_RELOAD: &str = "systemctl kill --signal=KILL crashes; \
     until systemctl is-failed crashes; do sleep 0.02; done; systemctl daemon-reload && pkill -o -x ostrakon";
 
-struct Systemd {
+pub(crate) struct Systemd {
     unshare: Child,
     group: String,
 }
@@ -94,7 +94,7 @@ impl Systemd {
     }
 
     /// `None` until the namespaces exist.
-    fn inside(&self) -> Option<Command> {
+    pub(crate) fn inside(&self) -> Option<Command> {
         let first = children(self.unshare.id()).pop()?.as_raw_nonzero().to_string();
         let mut nsenter = Command::new("nsenter");
         nsenter.args(["--all", "--target", &first]);
@@ -115,7 +115,7 @@ impl Systemd {
         Mount::start_run(outer)
     }
 
-    fn does(&self, line: &str) -> bool {
+    pub(crate) fn does(&self, line: &str) -> bool {
         let run = |mut inside: Command| inside.args(["sh", "-c", line]).output();
         self.inside()
             .is_some_and(|inside| run(inside).is_ok_and(|output| output.status.success()))
@@ -141,7 +141,7 @@ impl Drop for Systemd {
     }
 }
 
-fn booted() -> Option<(Stage, Systemd)> {
+pub(crate) fn booted() -> Option<(Stage, Systemd)> {
     let stage = Stage::new("a systemd unit")?;
     let systemd = Systemd::boot(&stage)
         .inspect_err(|why| skipped::note("a systemd unit", &format!("no systemd of its own: {why}")));

@@ -1,0 +1,87 @@
+//! The groups and capabilities of a unit that runs as root, and a thread that has them.
+
+use rustix::process::{self, Gid};
+use rustix::thread::{self, CapabilitySet};
+
+use super::properties::Properties;
+use crate::program::service::find_group;
+
+pub(super) struct Credentials {
+    pub(super) group: Gid,
+    supplementary_groups: Vec<Gid>,
+    capabilities: CapabilitySet,
+}
+
+impl Credentials {
+    /// # Errors
+    /// A setting names a group that this host does not have. systemd then refuses to start the unit.
+    pub(super) fn of(properties: &Properties) -> Result<Self, String> {
+        let groups = |setting: &'static str| -> Result<Vec<Gid>, String> {
+            let find = |name: String| match name.parse::<u32>() {
+                Ok(number) if number != u32::MAX => Ok(Gid::from_raw(number)),
+                _ => find_group(&name).map_err(|why| format!("{setting}={name}: {why}")),
+            };
+            properties.list(setting).map(find).collect()
+        };
+        let capability = |name: String| CapabilitySet::from_name(name.to_uppercase().strip_prefix("CAP_")?);
+        Ok(Self {
+            group: groups("Group")?.pop().unwrap_or(Gid::ROOT),
+            supplementary_groups: groups("SupplementaryGroups")?,
+            capabilities: match properties.is_present("CapabilityBoundingSet") {
+                true => properties
+                    .list("CapabilityBoundingSet")
+                    .filter_map(capability)
+                    .collect(),
+                false => CapabilitySet::all(),
+            },
+        })
+    }
+
+    /// Runs `work` in a thread with these credentials. The threads and programs that it starts inherit
+    /// them. `None` if this process may not assume them.
+    pub(super) fn run<T: Send>(&self, work: impl FnOnce() -> T + Send) -> Option<T> {
+        let restricted = || self.assume().ok().map(|()| work());
+        std::thread::scope(|scope| {
+            let spawned = std::thread::Builder::new().spawn_scoped(scope, restricted);
+            spawned.ok()?.join().ok()?
+        })
+    }
+
+    /// The groups come first, because changing them needs a capability.
+    fn assume(&self) -> rustix::io::Result<()> {
+        // A user namespace may forbid even a call that changes nothing.
+        if process::getgroups()? != self.supplementary_groups {
+            thread::set_thread_groups(&self.supplementary_groups)?;
+        }
+        thread::set_thread_res_gid(self.group, self.group, self.group)?;
+        let mut sets = thread::capabilities(None)?;
+        sets.effective &= self.capabilities;
+        sets.permitted &= self.capabilities;
+        // Otherwise a program of root regains all capabilities.
+        thread::set_no_new_privs(true)?;
+        thread::set_capabilities(None, sets)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn groups_and_capabilities_are_read_as_systemctl_shows_them() {
+        let of = |settings: &str| Credentials::of(&Properties::of_text(settings));
+        let packaged: Credentials = of(include_str!("../../../packaging/ostrakon-etcd@.service")).unwrap();
+        assert_eq!(
+            (packaged.capabilities.iter().count(), packaged.group),
+            (4, Gid::ROOT)
+        );
+        let shown: Credentials =
+            of("CapabilityBoundingSet=cap_dac_override\nGroup=7\nSupplementaryGroups=root 4711").unwrap();
+        assert_eq!(
+            (shown.capabilities, shown.group),
+            (CapabilitySet::DAC_OVERRIDE, Gid::from_raw(7))
+        );
+        assert_eq!(shown.supplementary_groups, [Gid::ROOT, Gid::from_raw(4711)]);
+        assert!(of("SupplementaryGroups=no-such-group").is_err());
+    }
+}

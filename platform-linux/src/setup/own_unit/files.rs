@@ -1,0 +1,174 @@
+//! The files that a daemon uses: those that its options name, and those that it creates by itself.
+
+use std::ffi::OsString;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use rustix::fs::Access;
+use rustix::io::Errno;
+use rustix::process::Gid;
+
+use crate::offline::witness;
+use crate::setup::Options;
+
+/// A witness or a replica may hang.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Usage {
+    Read,
+    /// In place. A missing file is created.
+    Write,
+    /// The file is replaced, so only its directory matters.
+    Create,
+    /// A directory for files that nobody else needs to see. If it is missing, it is created.
+    Scratch,
+}
+
+/// A file that the daemon uses.
+pub(crate) struct Need {
+    /// The option that names it, or its purpose.
+    pub(super) option: &'static str,
+    pub(super) path: PathBuf,
+    pub(super) usage: Usage,
+    /// What is lost without it, if the daemon runs all the same.
+    pub(super) loss: Option<&'static str>,
+}
+
+/// A path without symbolic links.
+pub(super) struct Resolved {
+    pub(super) path: PathBuf,
+    pub(super) exists: bool,
+}
+
+/// `None` if the path hangs.
+pub(super) fn resolve(path: &Path) -> Option<Resolved> {
+    witness::call(path, PROBE_TIMEOUT, resolve_blocking).ok()
+}
+
+fn resolve_blocking(path: &Path) -> Resolved {
+    let through = |ancestor: &Path| {
+        let mut real: PathBuf = ancestor.canonicalize().ok()?;
+        real.extend(path.strip_prefix(ancestor).ok()?);
+        Some(real)
+    };
+    Resolved {
+        path: path
+            .ancestors()
+            .find_map(through)
+            .unwrap_or_else(|| path.to_owned()),
+        // A directory that this thread may not enter proves nothing.
+        exists: path.try_exists().unwrap_or(true),
+    }
+}
+
+/// Whether systemd changes the owner of all files in this managed directory before the start.
+pub(super) fn gets_new_owner(directory: &Path, group: Gid) -> bool {
+    !directory.starts_with("/etc")
+        && !directory
+            .metadata()
+            .is_ok_and(|found| found.uid() == 0 && found.gid() == group.as_raw())
+}
+
+impl Need {
+    pub(crate) fn new(option: &'static str, path: &Path, usage: Usage) -> Self {
+        Self {
+            option,
+            path: path.to_owned(),
+            usage,
+            loss: None,
+        }
+    }
+
+    const fn optional(mut self, loss: &'static str) -> Self {
+        self.loss = Some(loss);
+        self
+    }
+
+    /// The real path of the file, or of the directory in which it is created, and whether this thread lacks
+    /// permission for it. `None` if the path hangs.
+    pub(super) fn probe(&self) -> Option<(PathBuf, bool)> {
+        let usage: Usage = self.usage;
+        let probe = move |path: &Path| {
+            let in_directory: Access = Access::WRITE_OK | Access::EXEC_OK;
+            let (target, access): (&Path, Access) = match usage {
+                Usage::Read => (path, Access::READ_OK),
+                Usage::Write if path.exists() => (path, Access::READ_OK | Access::WRITE_OK),
+                Usage::Write | Usage::Create => (path.parent().unwrap_or(path), in_directory),
+                Usage::Scratch => (path, in_directory),
+            };
+            let creator: Option<&Path> = target.ancestors().find(|path| path.try_exists().unwrap_or(true));
+            let tested: &Path = creator.filter(|_| usage == Usage::Scratch).unwrap_or(target);
+            let is_denied: bool = rustix::fs::access(tested, access) == Err(Errno::ACCESS);
+            (resolve_blocking(target).path, is_denied)
+        };
+        witness::call(
+            &std::path::absolute(&self.path).unwrap_or_default(),
+            PROBE_TIMEOUT,
+            probe,
+        )
+        .ok()
+    }
+}
+
+pub(super) fn named_by(options: &Options) -> impl Iterator<Item = Need> {
+    let device_usage: Usage = if options.is_voter() {
+        Usage::Write
+    } else {
+        Usage::Read
+    };
+    [
+        ("the device", Some(&options.device), device_usage),
+        ("--copy", options.copy.as_ref(), Usage::Write),
+        ("--fence-map", options.fence_map.as_ref(), Usage::Read),
+        ("--watchdog", options.watchdog.as_ref(), Usage::Write),
+        ("--events", options.events_file.as_ref(), Usage::Write),
+        ("--metrics-file", options.metrics_file.as_ref(), Usage::Create),
+    ]
+    .into_iter()
+    .filter_map(|(option, path, usage)| Some(Need::new(option, path?, usage)))
+}
+
+/// `variables` are those of the unit, not those of this process.
+pub(super) fn created_by(options: &Options, variables: &[(OsString, OsString)]) -> Vec<Need> {
+    let variable = |name: &str| {
+        let (_, value) = variables.iter().rfind(|(found, _)| found == name)?;
+        (!value.is_empty()).then(|| Path::new(value))
+    };
+    let runtime: &Path = variable("OSTRAKON_RUNTIME_DIR").unwrap_or("/run".as_ref());
+    let state: &Path = variable("OSTRAKON_STATE_DIR").unwrap_or("/var/lib".as_ref());
+    let mut needs: Vec<Need> = vec![Need::new(
+        "the lock directory",
+        &runtime.join("ostrakon"),
+        Usage::Scratch,
+    )];
+    needs.extend(variable("TMPDIR").map(|path| {
+        Need::new("TMPDIR", path, Usage::Scratch)
+            .optional("snapshots and other work with temporary files fail")
+    }));
+    if options.is_voter() {
+        needs.push(
+            Need::new("the state directory", &state.join("ostrakon"), Usage::Scratch)
+                .optional("a reboot loses what this host has learned about its cluster"),
+        );
+    }
+    // The undo file of a block device is in the state directory.
+    if let Some(replica) = options.copy.as_ref().and_then(|path| resolve(path))
+        && (!replica.path.starts_with("/dev") || replica.path.starts_with("/dev/shm"))
+    {
+        let mut undo: OsString = replica.path.into();
+        undo.push(".undo");
+        needs.extend([
+            Need::new("the undo file", undo.as_ref(), Usage::Create)
+                .optional("this replica cannot be promoted during a resync"),
+            Need::new(
+                "the mount records",
+                &state.join("ostrakon-mounts"),
+                Usage::Scratch,
+            )
+            .optional("a missing mount below the replica may go unnoticed"),
+        ]);
+    }
+    needs
+}

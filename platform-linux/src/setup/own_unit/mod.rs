@@ -1,0 +1,321 @@
+//! The systemd unit that runs ostrakon. Its sandbox allows less than the shell in which `check` runs.
+
+mod credentials;
+mod files;
+mod mounts;
+mod properties;
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+
+use self::credentials::Credentials;
+pub(crate) use self::files::{Need, Usage};
+use self::mounts::{Mounts, Visibility};
+use self::properties::Properties;
+use super::finding::About;
+use super::{Cause, Failure, Findings, Options, Setup, Topic};
+use crate::sys::root::Root;
+
+/// With these settings the unit has another user or another root directory, which `check` cannot imitate.
+const UNPREDICTABLE: [&str; 4] = ["DynamicUser", "PrivateUsers", "RootDirectory", "RootImage"];
+
+pub(crate) struct OwnUnit {
+    pub(crate) name: String,
+    /// The absolute path of `NAME.toml` or `NAME.conf`.
+    pub(crate) configuration: PathBuf,
+    pub(crate) problems: Vec<UnitProblem>,
+    /// Whether the configuration is where the unit reads it. Otherwise it is a draft, or a trial by hand.
+    is_installed: bool,
+    properties: Properties,
+}
+
+/// A setting that will not reach the daemon, or a file that it cannot use.
+pub(crate) struct UnitProblem {
+    /// Its second sentence is the remedy.
+    pub(crate) message: String,
+    /// The daemon would not start, or would lack an argument or an access restriction.
+    pub(crate) is_fatal: bool,
+}
+
+impl UnitProblem {
+    fn report(&self, cause: Cause, about: &mut About<'_>) {
+        const REMEDY: &str = "Allow it with `systemctl edit`";
+        match self.is_fatal {
+            true => about.refuse_error(cause, &self.message, REMEDY),
+            false => about.warn_error(&self.message, REMEDY),
+        }
+    }
+}
+
+impl OwnUnit {
+    /// Asks systemd, which knows the drop-ins. Without it, the `packaged` text of the unit counts.
+    pub(crate) fn new(
+        root: &Root,
+        name: String,
+        packaged: &str,
+        configuration: &Path,
+        is_installed: bool,
+    ) -> Self {
+        let shown: Option<Properties> = is_installed.then(|| Properties::of_unit(root, &name)).flatten();
+        Self {
+            properties: shown.unwrap_or_else(|| Properties::of_text(packaged)),
+            configuration: configuration.to_owned(),
+            problems: Vec::new(),
+            is_installed,
+            name,
+        }
+    }
+
+    /// The second sentence of `message` is the remedy.
+    pub(crate) fn warn(&mut self, message: String) {
+        self.problems.push(UnitProblem {
+            message,
+            is_fatal: false,
+        });
+    }
+
+    /// The variables from `Environment=`.
+    pub(crate) fn environment(&self) -> impl Iterator<Item = (String, String)> {
+        self.properties.list("Environment").filter_map(|pair| {
+            pair.split_once('=')
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        })
+    }
+
+    /// Each `EnvironmentFile=` that systemd reports, and whether it may be missing.
+    pub(crate) fn environment_files(&self) -> impl Iterator<Item = (&Path, bool)> {
+        self.properties.environment_files()
+    }
+
+    /// The directories that systemd creates before each start, so that they may be missing now.
+    pub(crate) fn managed_directories(&self) -> Vec<PathBuf> {
+        mounts::managed_directories(&self.properties)
+    }
+
+    /// `needs` has the files that `options` does not name. `variables` are the unit's environment.
+    pub(crate) fn examine(
+        &self,
+        options: &Options,
+        mut needs: Vec<Need>,
+        variables: &[(OsString, OsString)],
+        findings: &mut Findings,
+    ) {
+        let (name, starts_by_hand) = (&self.name, findings.accept().is_ok());
+        let mut about = findings.about(Topic::Unit);
+        self.problems
+            .iter()
+            .for_each(|obstacle| obstacle.report(Cause::Options, &mut about));
+        let unchecked: String = format!("the file permissions of {name} were not checked");
+        if let Some(setting) = UNPREDICTABLE
+            .iter()
+            .find(|setting| self.properties.is_on(setting))
+        {
+            return about.warn(
+                format!("{unchecked}, because it has {setting}="),
+                "Start the unit, and read its log",
+            );
+        }
+        let credentials: Credentials = match Credentials::of(&self.properties) {
+            Ok(credentials) => credentials,
+            Err(why) => {
+                return about.refuse_error(Cause::Host, format!("{name} has {why}"), "Correct the unit");
+            }
+        };
+        let mounts: Mounts = Mounts::of(&self.properties);
+        for (setting, path) in &mounts.missing {
+            about.refuse(
+                Cause::Host,
+                format!(
+                    "systemd will not start {name}, because {} of its {setting}= does not exist",
+                    path.display()
+                ),
+                "Create that path, or put - before it",
+            );
+        }
+        needs.extend(files::named_by(options));
+        if self.is_installed {
+            needs.extend(files::created_by(options, variables));
+        }
+        let is_root: bool = rustix::process::geteuid().is_root()
+            && ["", "root", "0"].contains(&self.properties.value("User"));
+        let mut reassigned: Vec<PathBuf> = self.managed_directories();
+        reassigned.retain(|directory| files::gets_new_owner(directory, credentials.group));
+        let judge = || {
+            let mut obstacles: Vec<UnitProblem> = needs
+                .iter()
+                .filter_map(|need| self.obstacle(need, &mounts, &reassigned))
+                .collect();
+            let awaits_owner = |need: &Need| {
+                reassigned
+                    .iter()
+                    .any(|directory| need.path.starts_with(directory))
+                    && need.probe().is_some_and(|(_, is_denied)| is_denied)
+            };
+            let may_start: bool = starts_by_hand && !obstacles.iter().any(|obstacle| obstacle.is_fatal);
+            // The unit of a service has no sandbox.
+            if may_start && options.service.is_none() && !needs.iter().any(awaits_owner) {
+                obstacles.extend(rehearse_start(options).err().map(|failure| UnitProblem {
+                    message: format!("with the capabilities of {name}, {}", failure.why),
+                    is_fatal: true,
+                }));
+            }
+            obstacles
+        };
+        let Some(obstacles) = is_root.then(|| credentials.run(judge)).flatten() else {
+            return about.warn(unchecked, "That needs root, and a unit without User=");
+        };
+        obstacles
+            .iter()
+            .for_each(|obstacle| obstacle.report(Cause::Host, &mut about));
+        about.otherwise(match self.is_installed {
+            true => format!("the sandbox of {name} blocks none of the configured paths"),
+            false => format!("{name} has the file permissions that it needs, but reads its configuration only from /etc/ostrakon"),
+        });
+    }
+
+    /// Why the unit cannot use a file, with the remedy. This thread has the unit's credentials. Below
+    /// the `reassigned` directories, today's permissions mean nothing.
+    fn obstacle(&self, need: &Need, mounts: &Mounts, reassigned: &[PathBuf]) -> Option<UnitProblem> {
+        let problem = |why: &str, is_fatal: bool| {
+            let (fact, remedy) = why.split_once(". ").unwrap_or((why, ""));
+            let loss: String = need.loss.map(|loss| format!(", so {loss}")).unwrap_or_default();
+            Some(UnitProblem {
+                message: format!(
+                    "{} {}: {} {fact}{loss}. {remedy}",
+                    need.option,
+                    need.path.display(),
+                    self.name
+                ),
+                is_fatal: is_fatal && need.loss.is_none(),
+            })
+        };
+        let Some((real, is_denied)) = need.probe() else {
+            return problem(
+                "may lack access to it, but the path hangs. Check again when it responds",
+                false,
+            );
+        };
+        if mounts.visibility(&real) == Visibility::Replaced {
+            return problem(
+                "sees another directory here, which was not checked. Start the unit, and read its log",
+                false,
+            );
+        }
+        if is_denied && !reassigned.iter().any(|directory| real.starts_with(directory)) {
+            let why: String = format!(
+                "runs as root without CAP_DAC_OVERRIDE, and has no permission to {} {}. Grant that to the user or the \
+                 group root, and let root enter each directory above it",
+                if need.usage == Usage::Read {
+                    "read"
+                } else {
+                    "write to"
+                },
+                real.display()
+            );
+            return problem(&why, true);
+        }
+        // A trial keeps its files beside its configuration, and has no unit.
+        if !self.is_installed
+            && self
+                .configuration
+                .parent()
+                .is_some_and(|trial| real.starts_with(trial))
+        {
+            return None;
+        }
+        if mounts.visibility(&real) == Visibility::Uncertain && need.usage != Usage::Read {
+            return problem(
+                "can write there only with some versions of systemd. Add ReadWritePaths=/run with `systemctl edit`",
+                false,
+            );
+        }
+        problem(&self.misplacement(need, &real, mounts)?, self.is_installed)
+    }
+
+    fn misplacement(&self, need: &Need, real: &Path, mounts: &Mounts) -> Option<String> {
+        if need.path.is_relative() && !self.properties.is_on("WorkingDirectory") {
+            return Some("resolves a relative path from /. Give an absolute path".to_owned());
+        }
+        // A symbolic link must be visible too.
+        let visibility: Visibility = match mounts.visibility(&need.path) {
+            hidden @ (Visibility::Empty(_) | Visibility::Inaccessible(_)) => hidden,
+            _ => mounts.visibility(real),
+        };
+        match visibility {
+            Visibility::Empty("PrivateTmp=") if need.usage == Usage::Scratch => None,
+            Visibility::Empty(setting) | Visibility::Inaccessible(setting) => Some(format!(
+                "does not see this path, because of {setting} in its sandbox. Use /etc/ostrakon or /var/lib/ostrakon, or \
+                 change that setting with `systemctl edit`"
+            )),
+            Visibility::Protected | Visibility::ReadOnly if need.usage != Usage::Read => Some(format!(
+                "sees {} read-only. Allow it with `systemctl edit`: add ReadWritePaths=, or StateDirectory= below /var/lib, \
+                 or RuntimeDirectory= below /run",
+                real.display()
+            )),
+            _ => None,
+        }
+    }
+}
+
+/// Repeats the examination of a start, in which fence agents and disk commands may need a capability.
+fn rehearse_start(options: &Options) -> Result<(), Failure> {
+    let (setup, mut findings) = Setup::examine(options.clone());
+    if options.copy.is_none()
+        && let Some((volume, stack)) = options.open(crate::disk::Access::Read, || true)?
+    {
+        findings.append(setup.examine_device(&volume, &stack));
+    }
+    findings.accept().map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn unit(drop_in: &str) -> OwnUnit {
+        let text: String = format!(
+            "{drop_in}\n{}",
+            include_str!("../../../packaging/ostrakon-etcd@.service")
+        );
+        OwnUnit::new(
+            &Root::at("/nonexistent".as_ref()),
+            String::new(),
+            &text,
+            "/etc/ostrakon/a.toml".as_ref(),
+            true,
+        )
+    }
+
+    #[test]
+    fn a_path_that_the_sandbox_hides_or_protects_is_found_unless_a_drop_in_allows_it() {
+        for (path, usage, words, drop_in) in [
+            ("/var/tmp/key", Usage::Read, "PrivateTmp", "PrivateTmp=no"),
+            (
+                "/root/a.img",
+                Usage::Write,
+                "read-only",
+                "ReadWritePaths=/usr -/root",
+            ),
+            ("/etc/a.sock", Usage::Create, "read-only", "ProtectSystem=yes"),
+            ("key", Usage::Read, "relative", "WorkingDirectory=/srv"),
+        ] {
+            let judge = |drop_in: &str| {
+                let unit: OwnUnit = unit(drop_in);
+                unit.misplacement(
+                    &Need::new("", path.as_ref(), usage),
+                    path.as_ref(),
+                    &Mounts::of(&unit.properties),
+                )
+            };
+            assert!(judge("").unwrap().contains(words), "{path}");
+            assert_eq!(judge(drop_in), None, "{path}");
+        }
+    }
+
+    #[test]
+    fn variables_are_read_as_systemctl_shows_them() {
+        let shown: OwnUnit = unit("Environment=\"A=b c\"\nEnvironmentFiles=/e (ignore_errors=yes)");
+        assert_eq!(shown.environment().next(), Some(("A".into(), "b c".into())));
+        assert!(shown.environment_files().eq([(Path::new("/e"), true)]));
+    }
+}

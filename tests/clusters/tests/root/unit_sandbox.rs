@@ -1,0 +1,128 @@
+//! `check` against a real systemd: it must fail exactly if the packaged unit, with a drop-in, does not start.
+
+use std::process::{Command, Output};
+
+use ostrakon_harness::cargo::{binary_under_test, workspace};
+
+use crate::systemd_unit::{Systemd, booted};
+
+/// Installs the program `$0` and the unit `$1`. The directories of this machine stay untouched.
+const INSTALL: &str = r#"
+for directory in /var/lib /var/log /srv; do mount -t tmpfs -o mode=755 none $directory; done
+touch /srv/program && mount --bind "$0" /srv/program
+sed 's#/usr/bin/ostrakon#/srv/program#; s/^Restart=.*//' "$1" >/run/units/ostrakon@.service
+mkdir -p /run/units/ostrakon@.service.d /etc/ostrakon /srv/data /srv/private
+mkdir -p /etc/systemd/system/multi-user.target.wants
+ln -sf /run/units/ostrakon@.service /etc/systemd/system/multi-user.target.wants/ostrakon@a.service
+/srv/program format /srv/data/v.img --size 8M --quorum-count 1 --store --no-fence
+chown nobody:daemon /srv/private && chmod 770 /srv/private
+printf 'device = "/srv/data/v.img"\n' >/etc/ostrakon/a.toml
+"#;
+
+/// Gives the unit the drop-in `$0` and the metrics file `$1`, and runs `check`.
+const CHECK: &str = r#"
+systemctl stop ostrakon@a
+rm -rf /run/ostrakon /var/lib/* /var/log/*
+printf '[Unit]\nStartLimitIntervalSec=0\n[Service]\n%s\n' "$0" >/run/units/ostrakon@.service.d/test.conf
+printf 'seat = 1\nserver-addr = "127.0.0.1:340"\nmetrics-file = "%s"\n' "$1" >/etc/ostrakon/a.host.toml
+systemctl daemon-reload
+/srv/program check a 2>&1
+"#;
+
+fn run(systemd: &Systemd, script: &str, arguments: [&str; 2]) -> Output {
+    let mut shell: Command = systemd.inside().unwrap();
+    shell
+        .args(["sh", "-ec", script])
+        .args(arguments)
+        .output()
+        .unwrap()
+}
+
+#[test]
+fn check_predicts_whether_a_unit_with_a_drop_in_starts() {
+    let Some((_stage, systemd)) = booted() else { return };
+    let unit = workspace().join("platform-linux/packaging/ostrakon@.service");
+    let installed: Output = run(
+        &systemd,
+        INSTALL,
+        [binary_under_test(), &unit].map(|path| path.to_str().unwrap()),
+    );
+    assert!(installed.status.success(), "{installed:?}");
+    let strict = |more: &str| format!("ProtectSystem=strict\nReadWritePaths=/srv/data\n{more}");
+    for (drop_in, directory, starts, words) in [
+        (
+            strict("RuntimeDirectory=ostrakon\nStateDirectory=ostrakon"),
+            "/var/lib/ostrakon",
+            true,
+            "blocks none",
+        ),
+        (
+            strict("RuntimeDirectory=ostrakon\nLogsDirectory=a"),
+            "/var/log/a",
+            true,
+            "the state directory",
+        ),
+        (
+            strict("StateDirectory=ostrakon\nProtectKernelTunables=no\nProtectControlGroups=no"),
+            "/srv/data",
+            false,
+            "the lock directory",
+        ),
+        (
+            "ReadOnlyPaths=/run".into(),
+            "/srv/data",
+            false,
+            "the lock directory",
+        ),
+        (
+            strict("ReadWritePaths=/run /srv/none"),
+            "/srv/data",
+            false,
+            "/srv/none",
+        ),
+        (
+            "ReadWritePaths=/srv\nReadOnlyPaths=/srv/data".into(),
+            "/srv",
+            false,
+            "read-only",
+        ),
+        (
+            "TemporaryFileSystem=/srv/data".into(),
+            "/srv",
+            false,
+            "TemporaryFileSystem=",
+        ),
+        (String::new(), "/srv/private", false, "no permission"),
+        (
+            "SupplementaryGroups=daemon".into(),
+            "/srv/private",
+            true,
+            "blocks none",
+        ),
+        ("Group=daemon".into(), "/srv/private", true, "blocks none"),
+        (
+            "SupplementaryGroups=no-such-group".into(),
+            "/srv",
+            false,
+            "no such group",
+        ),
+        (
+            "BindPaths=/srv/data:/srv/private".into(),
+            "/srv/private",
+            true,
+            "not checked",
+        ),
+    ] {
+        let checked: Output = run(&systemd, CHECK, [&drop_in, &format!("{directory}/a.prom")]);
+        let report: String = String::from_utf8_lossy(&checked.stdout).into_owned();
+        assert_eq!(
+            systemd.does("systemctl start ostrakon@a"),
+            starts,
+            "{drop_in}\n{report}"
+        );
+        assert!(
+            checked.status.success() == starts && report.contains(words),
+            "{drop_in}\n{checked:?}"
+        );
+    }
+}
