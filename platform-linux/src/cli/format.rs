@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 
 use ostrakon_core::bounds::{CLIENTS_DEFAULT, CLIENTS_LIMIT, VOTERS_MAX};
-use ostrakon_core::store::{LARGE_REQUEST_BYTES_LIMIT, REQUEST_BYTES_LIMIT};
+use ostrakon_core::store::{LARGE_REQUEST_BYTES_LIMIT, Layout, REQUEST_BYTES_LIMIT};
 
 use super::Exit;
 use super::show::print_line;
@@ -66,10 +66,14 @@ pub(super) struct StoreArgs {
     /// of a store for firmware]
     #[arg(long, value_name = "S", value_parser = parse_size)]
     store_history: Option<u64>,
-    /// Let firmware lead the store. It needs a fence, is limited to keys of 592 bytes and 128
+    /// Let firmware lead the store (format 3). It needs a fence, is limited to keys of 592 bytes and 128
     /// operations, and is slower if large
     #[arg(long)]
     store_for_firmware: bool,
+    /// Let only Linux hosts lead the store (format 4) [default, except for a fenced store of up to 128M
+    /// with at most 64 clients]
+    #[arg(long, conflicts_with = "store_for_firmware")]
+    store_for_linux: bool,
 }
 
 impl StoreArgs {
@@ -81,12 +85,29 @@ impl StoreArgs {
         }
     }
 
-    pub(super) const fn leaders(&self) -> Leaders {
-        if self.store_for_firmware {
-            Leaders::Firmware
-        } else {
-            Leaders::Linux
+    /// Refuses options that ask for both formats of a new store with a fence.
+    pub(super) fn check_fenced(&self) -> Result<(), &'static str> {
+        let is_for_firmware = |bytes: usize| {
+            Layout::plan_large(u64::from(u32::MAX), Some(bytes)).is_ok_and(|layout| layout.is_for_firmware())
+        };
+        match self.store_for_linux && self.store_request_max.is_some_and(is_for_firmware) {
+            true => Err(
+                "--store-request-max: expected more than 32K with --store-for-linux, because a lower limit marks a fenced store as one for firmware",
+            ),
+            false => Ok(()),
         }
+    }
+
+    pub(super) const fn leaders(&self) -> Leaders {
+        chosen_leaders(self.store_for_firmware, self.store_for_linux)
+    }
+}
+
+pub(super) const fn chosen_leaders(is_for_firmware: bool, is_for_linux: bool) -> Leaders {
+    match (is_for_firmware, is_for_linux) {
+        (true, _) => Leaders::Firmware,
+        (_, true) => Leaders::Linux,
+        _ => Leaders::Unspecified,
     }
 }
 
@@ -121,6 +142,11 @@ pub(super) fn run(args: &Args) -> Exit {
             "--store-request-max: expected at most {}K with --store-for-firmware",
             REQUEST_BYTES_LIMIT >> 10
         ));
+    }
+    if !args.no_fence
+        && let Err(why) = args.limits.check_fenced()
+    {
+        return Exit::Usage.because(why);
     }
     let leaders = if args.no_fence {
         Leaders::Seats
@@ -160,6 +186,10 @@ pub(super) fn run(args: &Args) -> Exit {
             } else if formatted.store.is_some_and(|layout| layout.is_large()) {
                 lines.push(format!(
                     "{device}: only Linux hosts can lead this store; firmware needs --store-for-firmware"
+                ));
+            } else if formatted.store.is_some_and(|layout| !layout.is_for_firmware()) {
+                lines.push(format!(
+                    "{device}: firmware can lead this store (format 3); --store-for-linux gives higher limits"
                 ));
             }
             print_line(&lines.join("\n"))

@@ -17,6 +17,7 @@ use super::size::parse_size;
 use super::target::Target;
 use crate::disk::Access;
 use crate::offline::exclusive::write_durably;
+use crate::offline::format::Leaders;
 use crate::offline::store::growth::{check_format, online_obstacle};
 use crate::offline::store::rewrite::{Growth, Voters, grow};
 use crate::offline::{StoreHead, Volume};
@@ -64,6 +65,11 @@ fn parse_volume_size(text: &str) -> Result<u64, String> {
 
 pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
     let (device, _) = args.target.paths().map_err(|why| Exit::Usage.because(why))?;
+    if args.store {
+        args.limits
+            .check_fenced()
+            .map_err(|why| Exit::Usage.because(why))?;
+    }
     let growth = Growth {
         adds_store: args.store,
         device_blocks: args.size.map(|bytes| bytes / BLOCK_BYTES as u64),
@@ -86,6 +92,9 @@ fn is_online(device: &Path, growth: &Growth) -> Result<bool, String> {
     };
     let layout: Option<Layout> = StoreHead::read(&volume).and_then(|head| head.layout());
     if let Some(layout) = &layout {
+        if growth.leaders == Leaders::Linux && !layout.is_large() {
+            return Err("--store-for-linux: a growth keeps the store's format. Run `ostrakon upgrade --store-for-linux` first".to_owned());
+        }
         check_format(layout, growth.options, growth.leaders).map_err(|error| error.to_string())?;
     }
     let is_running: bool = volume.view().live_server().is_some() && growth.voters != Voters::Stopped;

@@ -2,12 +2,15 @@
 
 use std::path::Path;
 
+use ostrakon_core::store::Layout;
+
 use super::Exit;
 use super::exit::{refusal, store_refusal};
-use super::format::describe;
+use super::format::{chosen_leaders, describe};
 use super::seat::Stopped;
 use super::show::print_line;
 use super::target::{Target, refuse_replicated};
+use crate::complain::complain;
 use crate::disk::Access;
 use crate::offline::change::ChangeError;
 use crate::offline::exclusive::write_durably;
@@ -22,6 +25,8 @@ use crate::offline::{StoreHead, Volume, mirror};
 /// nodes. The volume ID, quorum count, terms, revisions and history are preserved. If the command is
 /// interrupted, run it again.
 ///
+/// A fenced store of up to 128M may be led by firmware, so it stops at format 3 without --store-for-linux.
+///
 /// On a replicated volume, run it on the host that stopped last. The other replica is converted by its
 /// next resync. Details: docs/upgrading.md.
 #[derive(clap::Args, Debug)]
@@ -31,6 +36,9 @@ pub(super) struct Args {
     /// Keep the store in a format that firmware can lead, also in later upgrades
     #[arg(long, conflicts_with = "copy")]
     store_for_firmware: bool,
+    /// Confirm that no firmware leads this store, and convert it to format 4. This cannot be undone
+    #[arg(long, conflicts_with = "store_for_firmware")]
+    store_for_linux: bool,
     /// Convert even if the store then refuses puts until it is expanded
     #[arg(long)]
     allow_full: bool,
@@ -48,8 +56,20 @@ pub(super) fn run(args: &Args) -> Exit {
 fn convert(args: &Args) -> Result<Exit, Exit> {
     let (device, replica) = args.target.paths().map_err(|why| Exit::Usage.because(why))?;
     let (name, voters) = (device.display(), args.stopped.voters());
-    if !args.allow_full && !args.store_for_firmware {
-        let store: &Path = replica.as_ref().unwrap_or(&device);
+    let leaders: Leaders = chosen_leaders(args.store_for_firmware, args.store_for_linux);
+    let store: &Path = replica.as_ref().unwrap_or(&device);
+    let present: Option<Layout> = layout_of(store);
+    if leaders == Leaders::Linux
+        && present.is_some_and(|layout| layout.is_for_firmware() && !layout.is_large())
+    {
+        return Err(Exit::Refused.because(format_args!(
+            "{name}: this store was made for firmware, and stays in format 3. Import its keys into a volume that is \
+             formatted with --store-for-linux"
+        )));
+    }
+    let keeps_firmware: bool = leaders == Leaders::Firmware
+        || leaders == Leaders::Unspecified && present.is_some_and(|layout| layout.may_have_firmware_leader());
+    if !args.allow_full && !keeps_firmware {
         quota::check_upgrade(store).map_err(|error| store_refusal(store, error))?;
     }
     let is_converted: bool = if let Some(replica) = &replica {
@@ -58,18 +78,17 @@ fn convert(args: &Args) -> Result<Exit, Exit> {
     } else {
         refuse_replicated(&device)?;
         let volume: Upgrade = upgrade_volume(&device, args)?;
-        let leaders = if args.store_for_firmware {
-            Leaders::Firmware
-        } else {
-            Leaders::Linux
-        };
         rewrite::upgrade(&device, voters, leaders, &mut write_durably)
             .map_err(|error| store_refusal(&device, error))?
             || volume == Upgrade::Converted
     };
-    let layout = Volume::open(&device, Access::Read)
-        .ok()
-        .and_then(|volume| StoreHead::read(&volume)?.layout());
+    let layout: Option<Layout> = layout_of(&device);
+    if layout.is_some_and(|layout| layout.may_have_firmware_leader() && !layout.is_for_firmware()) {
+        complain(format_args!(
+            "{name}: firmware may lead this store, so it stays in format 3. If only Linux hosts lead it, add \
+             --store-for-linux for format 4"
+        ));
+    }
     let scope: &str = match layout {
         Some(layout) if !layout.is_large() => " for firmware",
         _ => "",
@@ -83,6 +102,10 @@ fn convert(args: &Args) -> Result<Exit, Exit> {
     text.extend(layout.map(|layout| format!("\n{name}: {}", describe(&layout))));
     text.extend(replica.map(|_| "\nStart both voters. The other replica is converted by its resync"));
     Ok(print_line(&text))
+}
+
+fn layout_of(path: &Path) -> Option<Layout> {
+    StoreHead::read(&Volume::open(path, Access::Read).ok()?)?.layout()
 }
 
 /// Converts all but the store.

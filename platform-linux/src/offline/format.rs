@@ -11,7 +11,7 @@ use ostrakon_core::format::ids::{BlockNo, Term, VolumeId};
 use ostrakon_core::format::{
     Doorbell, Geometry, SUPER_COPIES, SuperBlock, encode_empty, encode_table_block, identify,
 };
-use ostrakon_core::store::{Layout, NewStore};
+use ostrakon_core::store::{Layout, NewStore, REQUEST_BYTES_LIMIT};
 
 use super::allocation::{allocate, disable_copy_on_write};
 use super::error::is_foreign;
@@ -20,6 +20,9 @@ use super::{OfflineError, Table, Volume, checksum, content};
 use crate::disk::{Access, AlignedBuffer, DeviceFile, Hold, IoError};
 use crate::entropy;
 use crate::sys::durable;
+
+/// A client table of at most this size is taken for that of firmware. The bare image has memory for so many.
+const FIRMWARE_CLIENTS_MAX: u32 = 64;
 
 /// Options of a new volume.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -48,7 +51,9 @@ pub struct StoreOptions {
 /// The hosts that may serve a store. Those with the least memory count.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) enum Leaders {
+    /// The operator has not said. The volume must then suit whatever earlier releases let lead it.
     #[default]
+    Unspecified,
     Linux,
     Firmware,
     /// Two Linux hosts without a fence.
@@ -70,10 +75,22 @@ impl StoreOptions {
             0
         };
         let blocks = self.blocks(geometry).saturating_sub(seats);
-        let planned = match (leaders, self.request_bytes) {
-            (Leaders::Linux | Leaders::Seats, bytes) => Layout::plan_large(blocks, bytes),
-            (Leaders::Firmware, Some(bytes)) => Layout::plan_for(blocks, bytes),
-            (Leaders::Firmware, None) => Layout::plan(blocks),
+        let for_firmware: Result<Layout, u64> = match self.request_bytes {
+            Some(bytes) => Layout::plan_for(blocks, bytes),
+            None => Layout::plan(blocks),
+        };
+        let suggests_firmware: bool = !geometry.has_seats()
+            && geometry.clients_max <= FIRMWARE_CLIENTS_MAX
+            && self.request_bytes <= Some(REQUEST_BYTES_LIMIT);
+        // Without the mark for firmware, so that an explicit upgrade can correct the guess.
+        let for_either: Option<Layout> = for_firmware
+            .ok()
+            .map(Layout::for_large_caches)
+            .filter(|layout| suggests_firmware && layout.may_have_firmware_leader());
+        let planned: Result<Layout, u64> = match (leaders, for_either) {
+            (Leaders::Firmware, _) => for_firmware,
+            (Leaders::Unspecified, Some(layout)) => Ok(layout),
+            _ => Layout::plan_large(blocks, self.request_bytes),
         };
         let layout = planned.map_err(|expected| FormatError::StoreTooSmall {
             found: self.blocks(geometry),
@@ -239,7 +256,7 @@ pub fn format_with(
     options: &FormatOptions,
     store: Option<StoreOptions>,
 ) -> Result<Formatted, FormatError> {
-    format_for(path, options, store.map(|store| (store, Leaders::Linux)))
+    format_for(path, options, store.map(|store| (store, Leaders::Unspecified)))
 }
 
 /// Like [`format_with`], for a store that these leaders serve.

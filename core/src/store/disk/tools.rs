@@ -100,6 +100,15 @@ impl Codec {
         self
     }
 
+    /// Like [`upgraded`](Self::upgraded), but it stops at format 3, the newest that firmware can lead.
+    #[must_use]
+    pub const fn upgraded_to_third_format(mut self) -> Self {
+        if !self.layout.is_large() {
+            self.layout = self.layout.in_third_format();
+        }
+        self
+    }
+
     /// The same store, marked as one for firmware. Format 4 cannot become that.
     pub const fn for_small_caches(mut self) -> Option<Self> {
         self.layout.has_small_caches = true;

@@ -7,6 +7,7 @@ use ostrakon_core::format::Geometry;
 use ostrakon_core::store::{Dimensions, Layout, ONLINE_GROWTHS_MAX, REQUEST_BYTES_LIMIT};
 
 use super::StoreError;
+use super::limit::upgrade_to_format_4;
 use crate::disk::{Access, DeviceFile};
 use crate::offline::allocation::{allocate, extend_image};
 use crate::offline::format::{Leaders, StoreOptions};
@@ -32,10 +33,10 @@ pub(super) fn plan_growth(
     (options, leaders): (StoreOptions, Leaders),
     mode: Mode,
 ) -> Result<Layout, StoreError> {
-    let leaders: Leaders = if present.is_for_small_caches() {
+    let leaders: Leaders = if present.is_for_small_caches() || leaders == Leaders::Firmware {
         Leaders::Firmware
     } else {
-        leaders
+        Leaders::Linux
     };
     check_format(present, options, leaders)?;
     let is_request_chosen: bool = options.request_bytes.is_some();
@@ -140,9 +141,10 @@ pub(crate) fn online_obstacle(layout: &Layout) -> Option<String> {
         ))
     } else if !layout.is_large() {
         Some(format!(
-            "the store has format {}, and only format 4 grows online. Stop all nodes, and run `ostrakon upgrade` once. \
+            "the store has format {}, and only format 4 grows online. Stop all nodes, and run `{}` once. \
              A store on one disk can also grow offline as it is",
-            layout.version()
+            layout.version(),
+            upgrade_to_format_4(layout)
         ))
     } else if layout.online_growths() == ONLINE_GROWTHS_MAX {
         Some(format!(

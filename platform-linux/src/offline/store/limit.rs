@@ -5,8 +5,16 @@ use ostrakon_core::store::{
     Layout, REQUEST_BYTES_LIMIT,
 };
 
-/// The remedy for what only the newest format can do.
+/// The remedy for what the formats before 3 cannot do.
 pub(crate) const UPGRADE: &str = "stop all mounts, and run `ostrakon upgrade`";
+
+/// The command that converts this store to format 4.
+pub(crate) const fn upgrade_to_format_4(layout: &Layout) -> &'static str {
+    match layout.may_have_firmware_leader() {
+        true => "ostrakon upgrade --store-for-linux",
+        false => "ostrakon upgrade",
+    }
+}
 
 /// A limit that the label of a store sets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -53,21 +61,25 @@ impl Limit {
             return format!("No store allows more than {}", self.ceiling());
         }
         let needs_format_4: bool = needed > self.firmware_ceiling() && !layout.is_large();
+        let upgrade: String = match needs_format_4 {
+            true => format!("stop all mounts, and run `{}`", upgrade_to_format_4(layout)),
+            false => UPGRADE.to_owned(),
+        };
         let grow = format!(
             "enlarge the device, and run `ostrakon grow --store-request-max {}K`",
             needed.div_ceil(1024)
         );
         match self {
             _ if needs_format_4 && layout.is_for_firmware() => {
-                "This store is for firmware: import its keys into one that is formatted without \
-                 --store-for-firmware, and without a --store-request-max of 32K or less"
+                "This store is for firmware: import its keys into one that is formatted with \
+                 --store-for-linux, and without a --store-request-max of 32K or less"
                     .to_owned()
             }
             Self::Request if needs_format_4 || layout.version() == 1 => {
-                format!("To raise the limit, {UPGRADE}. If it is still too low, {grow}")
+                format!("To raise the limit, {upgrade}. If it is still too low, {grow}")
             }
             Self::Request => format!("To raise the limit, {grow}"),
-            Self::Key | Self::List => format!("To raise the limit, {UPGRADE}"),
+            Self::Key | Self::List => format!("To raise the limit, {upgrade}"),
         }
     }
 

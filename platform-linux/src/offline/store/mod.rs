@@ -88,7 +88,7 @@ impl fmt::Display for StoreError {
             Self::NeedsRepair(block) => write!(f, "block {block} is damaged: run `ostrakon kv repair` first"),
             Self::NeedsUpgrade => f.write_str("the store has format 1, which cannot grow: run `ostrakon upgrade` first"),
             Self::NotForFirmware => f.write_str("the store has format 4, which firmware cannot lead: import its keys into a volume that is formatted with --store-for-firmware"),
-            Self::RequestNeedsUpgrade => f.write_str("requests above 1600K need store format 4: run `ostrakon upgrade` first"),
+            Self::RequestNeedsUpgrade => f.write_str("requests above 1600K need store format 4: run `ostrakon upgrade --store-for-linux` first"),
             Self::RequestNotForFirmware => f.write_str("a store for firmware allows requests of at most 1600K: lower --store-request-max"),
             Self::ForElectors => f.write_str("a store needs a server, and a volume with --clients-max 0 has none"),
             Self::GrownTooLittle(bytes) => write!(f, "the store changes only if it gains room, and its log must move for that: enlarge the device to at least {} MiB", bytes.div_ceil(1 << 20)),

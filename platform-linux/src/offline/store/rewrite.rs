@@ -327,14 +327,16 @@ pub(crate) fn leap(
 
 /// The store after an upgrade. `None` if there is nothing to do.
 pub(in crate::offline) fn plan_upgrade(source: &Source<'_>, leaders: Leaders) -> Result<Option<Codec>> {
+    let present: &Layout = source.codec.layout();
     let new: Codec = match leaders {
         Leaders::Firmware => source
             .codec
             .for_small_caches()
-            .ok_or(StoreError::NotForFirmware)?,
-        Leaders::Linux | Leaders::Seats => source.codec,
-    }
-    .upgraded();
+            .ok_or(StoreError::NotForFirmware)?
+            .upgraded(),
+        Leaders::Unspecified if present.may_have_firmware_leader() => source.codec.upgraded_to_third_format(),
+        Leaders::Unspecified | Leaders::Linux | Leaders::Seats => source.codec.upgraded(),
+    };
     Ok((new.layout() != source.codec.layout() || is_unfinished(source)?).then_some(new))
 }
 

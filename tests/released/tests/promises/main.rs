@@ -1,4 +1,5 @@
 //! The two promises: stored data opens, and programs keep working.
 
+mod firmware_stores;
 mod interface;
 mod stored;

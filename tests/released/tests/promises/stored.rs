@@ -193,7 +193,7 @@ fn a_store_of_format_1_keeps_its_history_through_an_upgrade_and_a_growth() {
         .unwrap();
     assert!(refusal(&trial, "grow IMAGE", 3).contains("ostrakon upgrade"));
     trial
-        .run("upgrade IMAGE")
+        .run("upgrade IMAGE --store-for-linux")
         .and_then(|_| trial.run("grow IMAGE"))
         .unwrap();
     let label = trial.status().unwrap()["store"]["label"].take();
@@ -304,9 +304,13 @@ fn stores_of_0_5_0_keep_their_keys_history_leases_and_users() {
             assert_status(&trial, &name, &[]);
         }
         if upgrades {
-            let replica: &str = if image == "witness" { "--copy copy" } else { "" };
+            let options: &str = match image {
+                "witness" => "--copy copy",
+                "fenced" => "--store-for-linux",
+                _ => "",
+            };
             trial
-                .run(&format!("upgrade IMAGE --voters-are-stopped {replica}"))
+                .run(&format!("upgrade IMAGE --voters-are-stopped {options}"))
                 .unwrap();
         }
         // A replica listens on the next port.
@@ -324,9 +328,12 @@ fn stores_of_0_5_0_keep_their_keys_history_leases_and_users() {
         }
         assert!(trial.run("kv lease list IMAGE").unwrap().starts_with("1267\t"));
         let long = trial.run(&format!("kv put IMAGE {} value", "k".repeat(4096)));
+        let remedy: &str = match image {
+            "fenced" => "`ostrakon upgrade --store-for-linux`",
+            _ => "`ostrakon upgrade`",
+        };
         assert_eq!(
-            long.err()
-                .map(|why| why.to_string().contains("`ostrakon upgrade`")),
+            long.err().map(|why| why.to_string().contains(remedy)),
             (!upgrades).then_some(true)
         );
         assert_eq!(
@@ -343,8 +350,9 @@ fn a_store_that_is_upgraded_for_firmware_stays_in_format_3() {
     trial.run("upgrade IMAGE --store-for-firmware").unwrap();
     assert!(refusal(&trial, "upgrade IMAGE", 0).contains("already"));
     assert_eq!(trial.status().unwrap()["store"]["label"]["version"], 3);
+    assert!(refusal(&trial, "upgrade IMAGE --store-for-linux", 3).contains("made for firmware"));
     let trial = open("0.2.0/store");
-    trial.run("upgrade IMAGE").unwrap();
+    trial.run("upgrade IMAGE --store-for-linux").unwrap();
     assert!(refusal(&trial, "upgrade IMAGE --store-for-firmware", 3).contains("format 4"));
 }
 
@@ -425,8 +433,11 @@ fn an_upgrade_that_would_fill_the_store_is_refused() {
         .run(&format!("kv import IMAGE --force {}", file.display()))
         .unwrap();
     trial.leave(&voters).unwrap();
-    assert!(refusal(&trial, "upgrade IMAGE", 3).contains("would refuse puts"));
-    for line in ["upgrade IMAGE --allow-full", "grow IMAGE --size 32M"] {
+    assert!(refusal(&trial, "upgrade IMAGE --store-for-linux", 3).contains("would refuse puts"));
+    for line in [
+        "upgrade IMAGE --store-for-linux --allow-full",
+        "grow IMAGE --size 32M",
+    ] {
         trial.run(line).unwrap();
     }
     trial.elect(1).unwrap();

@@ -70,6 +70,12 @@ impl Layout {
         self.has_small_caches || self.request_bytes <= FIRMWARE_REQUEST_BYTES_MAX && !self.has_seats
     }
 
+    /// Whether firmware may lead the store, as far as its label tells. Releases before 0.6.0 let it lead
+    /// each fenced store with small zones, which is any of up to 128 MiB, and they did not mark those.
+    pub const fn may_have_firmware_leader(&self) -> bool {
+        !self.is_large() && !self.has_seats && self.zone_pages <= Scale::SMALL.zone_pages
+    }
+
     /// Whether the request limit is about what `format` or `upgrade` gives a store of this size.
     pub fn has_default_request_bytes(&self) -> bool {
         let is_near = |usual: Self| usual.request_bytes().abs_diff(self.request_bytes()) <= BLOCK_BYTES;

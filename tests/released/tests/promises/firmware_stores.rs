@@ -1,0 +1,70 @@
+//! Which store format `format`, `grow --store` and `upgrade` choose. Firmware leads only up to format 3.
+
+use std::fs;
+
+use ostrakon_harness::cargo::binary_under_test;
+use ostrakon_released::Trial;
+
+fn store_format(trial: &Trial) -> Option<u64> {
+    trial.status().unwrap()["store"]["label"]["version"].as_u64()
+}
+
+fn after(lines: &[&str]) -> Trial {
+    let trial: Trial = Trial::new(binary_under_test()).unwrap();
+    for line in lines {
+        trial.run(line).unwrap();
+    }
+    trial
+}
+
+#[test]
+fn a_small_fenced_store_for_few_clients_suits_firmware_unless_an_option_says_otherwise() {
+    for (volume, store, expected) in [
+        ("--size 8M --clients-max 8", "", 3),
+        ("--size 128M --clients-max 64", "", 3),
+        ("--size 132M --clients-max 8", "--store-size 8M", 3),
+        ("--size 8M", "--store-for-firmware", 3),
+        ("--size 8M --clients-max 8", "--store-for-linux", 4),
+        ("--size 8M --clients-max 65", "", 4),
+        ("--size 8M", "", 4),
+        ("--size 132M --clients-max 8", "", 4),
+        ("--size 64M --clients-max 8", "--store-request-max 2M", 4),
+    ] {
+        let format: String = format!("format IMAGE --quorum-count 1 {volume}");
+        let formatted: Option<u64> = store_format(&after(&[&format!("{format} --store {store}")]));
+        let added: Option<u64> = store_format(&after(&[&format, &format!("grow IMAGE --store {store}")]));
+        assert_eq!([formatted, added], [Some(expected); 2], "{volume} {store}");
+    }
+    let format: &str = "format IMAGE --quorum-count 1 --size 8M --clients-max 8 --store";
+    assert_eq!(store_format(&after(&[&format!("{format} --no-fence")])), Some(4));
+    let contradiction: String = format!("{format} --store-for-linux --store-request-max 32K");
+    assert_eq!(
+        after(&[]).command(&contradiction).output().unwrap().status.code(),
+        Some(2)
+    );
+}
+
+#[test]
+fn a_growth_keeps_the_format_that_was_chosen() {
+    let format: &str = "format IMAGE --quorum-count 1 --size 8M --clients-max 8 --store";
+    for (option, expected) in [("", 3), ("--store-for-linux", 4)] {
+        let trial: Trial = after(&[&format!("{format} {option}"), "grow IMAGE --size 16M"]);
+        assert_eq!(store_format(&trial), Some(expected));
+    }
+}
+
+#[test]
+fn only_an_explicit_upgrade_takes_a_store_away_from_firmware() {
+    for name in ["c2783ba9/store", "0.2.0/store", "e92dfa57/fenced"] {
+        let trial: Trial = Trial::of_stored(binary_under_test(), &format!("{name}.img")).unwrap();
+        let was_current: bool = store_format(&trial) == Some(3);
+        let before: Vec<u8> = fs::read(trial.cluster.image()).unwrap();
+        let output = trial.command("upgrade IMAGE").output().unwrap();
+        assert!(output.status.success(), "{name}: {output:?}");
+        assert!(String::from_utf8_lossy(&output.stderr).contains("--store-for-linux"));
+        assert_eq!(store_format(&trial), Some(3), "{name}");
+        assert_eq!(before == fs::read(trial.cluster.image()).unwrap(), was_current);
+        trial.run("upgrade IMAGE --store-for-linux").unwrap();
+        assert_eq!(store_format(&trial), Some(4), "{name}");
+    }
+}
