@@ -26,8 +26,12 @@ pub const VERSION_0_4_0: &str = "bce8b134";
 /// The commit of version 0.5.0.
 pub const VERSION_0_5_0: &str = "e92dfa57";
 
+/// The commit of version 0.6.0.
+pub const VERSION_0_6_0: &str = "3e0988e9";
+
 /// The commits whose interfaces must keep working, the newest first.
-pub const RELEASES: [&str; 5] = [
+pub const RELEASES: [&str; 6] = [
+    VERSION_0_6_0,
     VERSION_0_5_0,
     VERSION_0_4_0,
     VERSION_0_3_0,

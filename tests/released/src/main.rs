@@ -1,5 +1,6 @@
 //! `cargo xtask release`: the long checks of a release.
 
+mod guides;
 mod installs;
 mod mixed;
 mod rust_api;
@@ -29,6 +30,8 @@ enum Check {
     Api,
     /// The same for the releases before it, whose interfaces the newest one has kept
     OlderApi,
+    /// The format commands of each release's guides make volumes that its firmware leads. CI runs this one too
+    Guides,
     /// Builds the released commits, and upgrades their clusters
     Mixed,
     /// cargo install --git
@@ -55,6 +58,7 @@ fn run(check: Check) -> Result<()> {
     match check {
         Check::Api => rust_api::check(&RELEASES[..1]),
         Check::OlderApi => rust_api::check(&RELEASES[1..]),
+        Check::Guides => guides::check(&RELEASES),
         Check::Mixed => mixed::check(),
         Check::Git => installs::check(installs::from_git),
         Check::Crates => installs::check(installs::from_crates),

@@ -12,18 +12,24 @@ use ostrakon_harness::fronts::wait_healthy;
 use ostrakon_harness::http;
 use ostrakon_harness::processes::{output, succeed};
 use ostrakon_harness::released::{
-    self, FIRST_LAYOUT, VERSION_0_1_0, VERSION_0_3_0, VERSION_0_4_0, VERSION_0_5_0,
+    self, FIRST_LAYOUT, VERSION_0_1_0, VERSION_0_3_0, VERSION_0_4_0, VERSION_0_5_0, VERSION_0_6_0,
 };
 use ostrakon_harness::wait::retry;
 use ostrakon_released::Trial;
 
 pub(crate) fn check() -> Result<()> {
     let new = build_with_front(false)?;
-    for commit in [VERSION_0_5_0, VERSION_0_4_0, VERSION_0_3_0, VERSION_0_1_0] {
+    for commit in [
+        VERSION_0_6_0,
+        VERSION_0_5_0,
+        VERSION_0_4_0,
+        VERSION_0_3_0,
+        VERSION_0_1_0,
+    ] {
         let old = build_commit(commit)?;
-        store_host_by_host(&old, &new)?;
+        store_host_by_host(&old, &new, commit == VERSION_0_6_0)?;
         service_on_both(&old, &new)?;
-        if commit == VERSION_0_5_0 {
+        if [VERSION_0_6_0, VERSION_0_5_0].contains(&commit) {
             replicas_on_both(&old, &new)?;
         } else {
             refuses_two_copies(&old)?;
@@ -174,7 +180,7 @@ fn has_version(front: SocketAddr, puts: u32) -> Result<()> {
 }
 
 /// Each release takes over from a killed leader of the other, and serves the clients of both.
-fn store_host_by_host(old: &Path, new: &Path) -> Result<()> {
+fn store_host_by_host(old: &Path, new: &Path, knows_format_4: bool) -> Result<()> {
     let mut trial = Trial::new(old)?;
     trial.run("format IMAGE --size 16M --quorum-count 1 --store")?;
     let mut leader = trial.elect(1)?.1.mount;
@@ -195,9 +201,11 @@ fn store_host_by_host(old: &Path, new: &Path) -> Result<()> {
         }
     }
     trial.leave(&[client, leader])?;
-    trial.run("upgrade IMAGE")?;
+    trial.run("upgrade IMAGE --store-for-linux")?;
     old.clone_into(&mut trial.program);
-    refuses_newest_store(&trial)?;
+    if !knows_format_4 {
+        refuses_newest_store(&trial)?;
+    }
     new.clone_into(&mut trial.program);
     trial.elect(2)?;
     has_keys(&trial, puts)

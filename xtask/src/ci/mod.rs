@@ -102,8 +102,8 @@ const STEPS: &[Step] = &[
     },
     Step {
         name: "api",
-        about: "the released Rust interface holds, and the released examples compile",
-        run: || with_skips(&mut program("release", &["api"])?),
+        about: "the released Rust interface holds, and released examples compile and lead the volumes of their guides",
+        run: || with_skips(&mut program("release", &["api", "guides"])?),
     },
     Step {
         name: "rules-off",

@@ -1,0 +1,186 @@
+//! What the documented commands produce. Today's program runs each `format` command of each release's
+//! guides, and the volume must suit the reader of that guide: its firmware example, or a Linux host.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+
+use ostrakon_harness::cargo::{binary_under_test, cargo, target_folder, workspace};
+use ostrakon_harness::failure::{During, Failure, Result, ensure};
+use ostrakon_harness::processes::{output, succeed};
+use ostrakon_harness::released;
+use ostrakon_harness::wait::retry;
+use ostrakon_released::Trial;
+
+/// No release had a hosted example that leads a store, so this one is added to the sources of each.
+const STORE_EXAMPLE: &str = "tests/released/examples/store_firmware.rs";
+
+/// The size of a device that a command only names.
+const DEVICE_SIZE: &str = "8M";
+
+/// The examples of one release, built against today's libraries with the features of firmware.
+struct Firmware {
+    elector: PathBuf,
+    voter: PathBuf,
+    store: PathBuf,
+}
+
+struct KilledOnDrop(Child);
+
+impl Drop for KilledOnDrop {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// `commits` begin with the newest.
+pub(crate) fn check(commits: &[&str]) -> Result<()> {
+    let program: &Path = binary_under_test();
+    for (commit, firmware) in commits.iter().zip(build_firmware(commits)?) {
+        let commands: BTreeSet<String> = format_options(commit)?;
+        for options in &commands {
+            check_command(program, options, &firmware).during(format!(
+                "`ostrakon format DEVICE {options}` from the guides of {commit}"
+            ))?;
+        }
+        ensure(
+            commands
+                .iter()
+                .any(|options| clients_max(options).is_some_and(|count| count != "0")),
+            || format!("the guides of {commit} have no command for a voter in firmware"),
+        )?;
+        println!("guides of {commit}: {} commands hold", commands.len());
+    }
+    Ok(())
+}
+
+/// The options of each complete `format` command in the manual of a release.
+fn format_options(commit: &str) -> Result<BTreeSet<String>> {
+    const COMMAND: &str = "(ostrakon |`)format [^ -]+ [^`#|]*--quorum-count [0-9]+[^`#|]*";
+    let mut grep: Command = Command::new("git");
+    grep.current_dir(workspace())
+        .args(["grep", "-ohE", COMMAND, commit, "--", "*.md"]);
+    let options = |line: &str| Some(line[line.find("--")?..].trim().to_owned());
+    Ok(output(&mut grep)?.lines().filter_map(options).collect())
+}
+
+/// Only the guides for firmware give this option.
+fn clients_max(options: &str) -> Option<&str> {
+    options
+        .split(' ')
+        .skip_while(|word| *word != "--clients-max")
+        .nth(1)
+}
+
+fn check_command(program: &Path, options: &str, firmware: &Firmware) -> Result<()> {
+    let formatted = |more: &str| -> Result<Trial> {
+        let trial: Trial = Trial::new(program)?;
+        let size: String = match options.contains("--size") {
+            true => String::new(),
+            false => format!("--size {DEVICE_SIZE}"),
+        };
+        trial.run(&format!("format IMAGE {options} {size} {more}"))?;
+        Ok(trial)
+    };
+    match clients_max(options) {
+        Some("0") => lead(&formatted("")?, &firmware.elector, None).map(drop),
+        Some(_) => {
+            let trial: Trial = formatted("")?;
+            lead(
+                &trial,
+                &firmware.voter,
+                Some(trial.cluster.free_addr()?.to_string()),
+            )?;
+            // The store's guide adds its options to any command, and recommends `upgrade` after each release.
+            for store in ["--store", "--store --store-for-firmware"] {
+                let trial: Trial = formatted(store)?;
+                trial.run("upgrade IMAGE")?;
+                let addr: String = trial.cluster.free_addr()?.to_string();
+                let _leader: KilledOnDrop = lead(&trial, &firmware.store, Some(addr))?;
+                trial
+                    .run("kv put IMAGE town Delphi")
+                    .during(format!("a put after {store}"))?;
+            }
+            Ok(())
+        }
+        None => {
+            let format: Option<u64> = formatted("")?.status()?["store"]["label"]["version"].as_u64();
+            let expected: Option<u64> = options.contains("--store").then_some(4);
+            ensure(format == expected, || {
+                format!("found store format {format:?}, expected {expected:?}")
+            })
+        }
+    }
+}
+
+/// Starts an example on the image, and waits until it leads.
+fn lead(trial: &Trial, example: &Path, addr: Option<String>) -> Result<KilledOnDrop> {
+    let log: PathBuf = trial.cluster.folder().join("firmware.log");
+    let mut command: Command = Command::new(example);
+    command.arg("run").arg(trial.cluster.image()).args(addr);
+    command
+        .stdin(Stdio::piped())
+        .stdout(File::create(&log).during("making a log")?);
+    let process = KilledOnDrop(
+        command
+            .spawn()
+            .during(format!("starting {}", example.display()))?,
+    );
+    retry("the firmware to lead", || {
+        let text: String = fs::read_to_string(&log).during("reading the log")?;
+        ensure(text.contains("ACTIVE"), || text)
+    })?;
+    Ok(process)
+}
+
+/// A package of its own, because the workspace would enable `store-large`.
+fn build_firmware(commits: &[&str]) -> Result<Vec<Firmware>> {
+    let (directory, today): (PathBuf, PathBuf) = (target_folder().join("guides"), workspace());
+    let mut manifest: String = format!(
+        "[workspace]\n[package]\nname = 'guides'\nedition = '2024'\n[dependencies]\n\
+         ostrakon-core.path = '{0}/core'\n\
+         ostrakon-kit = {{ path = '{0}/core/kit', features = ['voter', 'blocking', 'store'] }}\n",
+        today.display()
+    );
+    let mut add = |name: String, source: PathBuf| -> PathBuf {
+        manifest += &format!("[[bin]]\nname = '{name}'\npath = '{}'\n", source.display());
+        directory.join("target/debug").join(name)
+    };
+    let mut firmware: Vec<Firmware> = Vec::new();
+    for commit in commits {
+        let sources: PathBuf = released::sources(commit)?;
+        let examples: PathBuf = sources.join("core/examples");
+        // The examples before 0.3.0 have no kit, so that release stands in for them.
+        let store: PathBuf = if examples.join("common/sockets.rs").exists() {
+            let copy: PathBuf = sources.join(STORE_EXAMPLE);
+            fs::create_dir_all(copy.with_file_name(""))
+                .and_then(|()| fs::copy(today.join(STORE_EXAMPLE), &copy))
+                .during("copying the store's example")?;
+            add(format!("store-{commit}"), copy)
+        } else {
+            let newer: Option<&Firmware> = firmware.last();
+            newer
+                .ok_or_else(|| Failure::new(format!("{commit} has no kit")))?
+                .store
+                .clone()
+        };
+        firmware.push(Firmware {
+            elector: add(format!("elector-{commit}"), examples.join("no_network.rs")),
+            voter: add(format!("voter-{commit}"), examples.join("two_controllers.rs")),
+            store,
+        });
+    }
+    fs::create_dir_all(&directory)
+        .and_then(|()| fs::write(directory.join("Cargo.toml"), manifest))
+        .and_then(|()| fs::copy(today.join("Cargo.lock"), directory.join("Cargo.lock")))
+        .during("writing a package of the examples")?;
+    let mut command: Command = cargo("build --offline --target-dir target");
+    succeed(
+        command
+            .current_dir(&directory)
+            .env("RUSTFLAGS", "--cap-lints=allow"),
+    )?;
+    Ok(firmware)
+}
