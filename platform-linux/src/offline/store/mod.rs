@@ -27,6 +27,8 @@ pub(crate) mod quota;
 mod replay;
 mod rescue;
 pub(crate) mod rewrite;
+#[cfg(test)]
+mod search;
 mod source;
 mod survey;
 #[cfg(test)]

@@ -17,7 +17,7 @@ use crate::offline::{Volume, checksum};
 type Content = BTreeMap<Vec<u8>, (Vec<u8>, [u64; 4])>;
 
 /// In memory, because the tests make thousands of durable writes.
-fn image(bytes: &[u8]) -> NamedTempFile {
+pub(super) fn image(bytes: &[u8]) -> NamedTempFile {
     let file = NamedTempFile::new_in("/dev/shm")
         .or_else(|_| NamedTempFile::new())
         .unwrap();
@@ -39,7 +39,7 @@ fn upgraded() -> NamedTempFile {
     file
 }
 
-fn read(path: &Path) -> (Content, Vec<Flaw>, Draft) {
+pub(super) fn read(path: &Path) -> (Content, Vec<Flaw>, Draft) {
     let volume = Volume::open(path, Access::Read).unwrap();
     let mut source = Source::open(&volume).unwrap();
     let survey = Survey::settled(&source, Scope::Everything, &mut |_, _| {}).unwrap();
@@ -62,7 +62,7 @@ fn mend(path: &Path, write: &mut Write<'_>) -> Result<bool> {
     repair(path, Voters::Unknown, &mut |_, _| {}, |_, _| {}, write)
 }
 
-fn flip(path: &Path, at: usize) {
+pub(super) fn flip(path: &Path, at: usize) {
     let mut bytes = fs::read(path).unwrap();
     bytes[at * BLOCK_BYTES + 100] ^= 1;
     fs::write(path, bytes).unwrap();

@@ -18,6 +18,7 @@ mod differential;
 mod filler;
 mod growth;
 mod history;
+mod holders;
 mod image;
 mod leases;
 mod load;

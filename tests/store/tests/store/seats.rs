@@ -3,42 +3,21 @@
 use std::panic::catch_unwind;
 
 use fastrand::Rng;
+use ostrakon_core::Duration;
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::format::ids::HostId;
 use ostrakon_core::server::stream::Action;
 use ostrakon_core::store::rules::{Marker, Rule, Rules, SEAT_TURNS, TURNS};
 use ostrakon_core::store::tools::Codec;
 use ostrakon_core::store::*;
-use ostrakon_core::{Duration, SuperBlock};
 
 use crate::answers::Line;
-use crate::device::Device;
+pub(crate) use crate::holders::{codec, holder};
 use crate::machine::Machine;
 use crate::random::{run_with_seats, seeds};
 use crate::world::{World, rid};
 
 const ONE: SeatNumber = SeatNumber::One;
 const TWO: SeatNumber = SeatNumber::Two;
-
-pub(crate) fn holder(seat: SeatNumber) -> SeatHolder {
-    SeatHolder::new(HostId(seat.index()), ([10, 0, 0, 1], 340).into())
-}
-
-pub(crate) fn codec(state: &SuperBlock, device: &mut Device) -> Codec {
-    Codec::of_label(state, crc32c::crc32c, device.block(0), 0)
-        .unwrap()
-        .0
-}
-
-pub(crate) fn name_holders(state: &SuperBlock, device: &mut Device) {
-    let codec = codec(state, device);
-    for turn in 0..TURNS {
-        let (number, host) = (0, Some(holder(SeatNumber::ALL[(turn / SEAT_TURNS) as usize])));
-        for at in Codec::seat_marker_blocks(turn) {
-            *device.block(at) = codec.seat_marker(at, Marker { number, host }).1.to_vec();
-        }
-    }
-}
 
 /// A fault of a random run: one seat stands still, often within its recovery, and the other leads.
 pub(crate) fn take_over(world: &mut World, rng: &mut Rng) {

@@ -13,10 +13,10 @@ use ostrakon_core::{
     BlockNo, DiskError, DiskOutcome, Duration, Geometry, Instant, Rid, SuperBlock, VolumeId, VolumeKey,
 };
 
-use crate::answers::{Call, Calls, LANES};
-use crate::device::{Device, Flight};
-use crate::machine::{Heap, Machine};
-use crate::seats::{holder, name_holders};
+use super::answers::{Call, Calls, LANES};
+use super::device::{Device, Flight};
+use super::holders::{holder, name_holders};
+use super::machine::{Heap, Machine};
 
 const VOLUME: VolumeId = VolumeId([7; 16]);
 

@@ -1,0 +1,113 @@
+//! A seeded search: a real leader fills a store and ends, the real tools rewrite it, and the next
+//! leader must serve the same keys and acknowledge a put.
+//!
+//! `OSTRAKON_OFFLINE_SEEDS=1000..9000` chooses other seeds.
+
+mod load;
+mod tools;
+
+// The simulated leader and disk of the store's own tests.
+#[allow(dead_code)]
+#[path = "../../../../../tests/store/tests/store/answers.rs"]
+mod answers;
+#[allow(dead_code)]
+#[path = "../../../../../tests/store/tests/store/device.rs"]
+mod device;
+#[allow(dead_code)]
+#[path = "../../../../../tests/store/tests/store/holders.rs"]
+mod holders;
+#[allow(dead_code)]
+#[path = "../../../../../tests/store/tests/store/machine.rs"]
+mod machine;
+#[allow(dead_code)]
+#[path = "../../../../../tests/store/tests/store/world.rs"]
+mod world;
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::panic::catch_unwind;
+
+use fastrand::Rng;
+use ostrakon_core::store::Layout;
+
+use load::{Leader, Shape};
+use tools::Image;
+
+const SEEDS_VARIABLE: &str = "OSTRAKON_OFFLINE_SEEDS";
+
+/// Each key with its value.
+type Map = BTreeMap<Vec<u8>, Vec<u8>>;
+
+fn pick<T: Copy>(rng: &mut Rng, choices: &[T]) -> T {
+    choices[rng.usize(..choices.len())]
+}
+
+/// Draws the size, the format, the history and the seats independently.
+fn draw_layout(rng: &mut Rng) -> Layout {
+    let request_bytes: Option<usize> = Some(pick(rng, &[16_000, 40_000, 120_000]));
+    let large: Layout = Layout::plan_large(pick(rng, &[700, 1200, 2000]), request_bytes)
+        .or_else(|needed| Layout::plan_large(needed, request_bytes))
+        .unwrap();
+    let layout: Layout = match rng.u8(..8) {
+        0 => large.in_second_format(),
+        1..4 => large.in_third_format(),
+        _ => large,
+    };
+    let layout: Layout = match rng.u8(..4) {
+        0 => layout.with_history(pick(rng, &[0, 200_000])),
+        _ => layout,
+    };
+    match layout.version() >= 3 && rng.bool() {
+        true => layout.with_seats(),
+        false => layout,
+    }
+}
+
+fn run(seed: u64) {
+    let rng: &mut Rng = &mut Rng::with_seed(seed);
+    let layout: Layout = draw_layout(rng);
+    // A lost page may keep a revoke from finding its keys, so a plain map cannot predict both at once.
+    let has_damage: bool = rng.u8(..3) == 0;
+    let shape: Shape = Shape::draw(rng, &layout, !has_damage);
+    let mut leader: Leader = Leader::first(rng, layout, shape);
+    let image: Image = Image::format(&leader.world);
+    for _ in 0..rng.usize(1..=3) {
+        leader.load(rng);
+        let outcomes: Vec<Map> = leader.end(rng);
+        image.save(&leader.world);
+        let mut keys: Map = image.export();
+        assert!(outcomes.contains(&keys), "the export differs from the plain map");
+        if has_damage && rng.bool() {
+            image.damage_and_repair(rng, &mut keys);
+        }
+        for _ in 0..rng.usize(1..=2) {
+            image.run_tool(rng);
+        }
+        leader = leader.successor(rng, &image, keys);
+        leader.check_keys();
+        leader.require_put();
+    }
+}
+
+fn seeds(default: Range<u64>) -> Range<u64> {
+    let Ok(text) = std::env::var(SEEDS_VARIABLE) else {
+        return default;
+    };
+    let (first, end) = text.split_once("..").expect("a range of seeds, such as 0..100");
+    first.parse().unwrap()..end.parse().unwrap()
+}
+
+#[test]
+fn the_tools_rewrite_any_store_that_a_leader_leaves() {
+    let failed: Vec<String> = seeds(0..8)
+        .filter(|&seed| catch_unwind(|| run(seed)).is_err())
+        .map(|seed| {
+            format!(
+                "{SEEDS_VARIABLE}={seed}..{} cargo test -p ostrakon-linux --lib offline::store::search",
+                seed + 1
+            )
+        })
+        .inspect(|command| eprintln!("replay: {command}"))
+        .collect();
+    assert!(failed.is_empty(), "replay with:\n{}", failed.join("\n"));
+}

@@ -1,0 +1,215 @@
+//! Runs the real tools on an image of the simulated disk, with failing and interrupted writes.
+
+use std::fs;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+use fastrand::Rng;
+use ostrakon_core::NewVolume;
+use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_core::format::ids::BlockNo;
+use ostrakon_core::store::Layout;
+use tempfile::NamedTempFile;
+
+use super::world::World;
+use super::{Map, pick};
+use crate::disk::{Access, DeviceFile, IoError};
+use crate::offline::exclusive::{Write, write_durably};
+use crate::offline::format::{Leaders, StoreOptions};
+use crate::offline::store::rewrite::{Growth, Voters, grow, leap, repair, upgrade};
+use crate::offline::store::tests::{flip, image, read};
+use crate::offline::store::{Flaw, Loss, Result, Scope, Source, StoreError, Survey};
+use crate::offline::{Volume, checksum};
+
+#[derive(Clone, Copy, Debug)]
+enum Tool {
+    Repair,
+    Upgrade,
+    Grow(Growth),
+    /// What a promotion does to the store.
+    Leap,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Fault {
+    /// One write fails, and the device works again.
+    FailedWrite,
+    PowerCut,
+    /// The power cut also destroys the block that was being written.
+    TornWrite,
+}
+
+/// What the repairs have reported.
+#[derive(Default)]
+struct Report {
+    flaws: Vec<Flaw>,
+    losses: Vec<Loss>,
+}
+
+impl Report {
+    fn names(&self, key: &[u8]) -> bool {
+        let mut ranges = self.flaws.iter().filter_map(|flaw| flaw.part.keys());
+        ranges.any(|(from, below)| key >= from && below.is_none_or(|below| key < below))
+            || self.losses.iter().any(|loss| match loss {
+                Loss::Value(lost) => lost == key,
+                Loss::LongKeys(prefix) => key.starts_with(prefix),
+                _ => false,
+            })
+    }
+}
+
+impl Tool {
+    fn run(self, path: &Path, report: &mut Report, write: &mut Write<'_>) -> Result<()> {
+        match self {
+            Self::Repair => {
+                let tell = |flaws: &[Flaw], losses: &[Loss]| {
+                    report.flaws.extend_from_slice(flaws);
+                    report.losses.extend_from_slice(losses);
+                };
+                repair(path, Voters::Stopped, &mut |_, _| {}, tell, write).map(drop)
+            }
+            Self::Upgrade => upgrade(path, Voters::Stopped, Leaders::Linux, write).map(drop),
+            Self::Grow(growth) => match grow(path, growth, write) {
+                Err(StoreError::GrownTooLittle(_)) => Ok(()),
+                grown => grown.map(drop),
+            },
+            Self::Leap => leap(Volume::open(path, Access::ReadWrite)?, 1 << 20, write).map(drop),
+        }
+    }
+}
+
+pub(super) struct Image {
+    file: NamedTempFile,
+    /// The first block of the store.
+    first: u64,
+}
+
+impl Image {
+    /// A volume without mounts, for the store of this world.
+    pub(super) fn format(world: &World) -> Self {
+        let (file, geometry) = (image(&[]), world.state.geometry);
+        let bytes: u64 = geometry.total_blocks() * BLOCK_BYTES as u64;
+        file.as_file().set_len(bytes).unwrap();
+        let write = |at: BlockNo, block: &[u8]| file.as_file().write_all_at(block, at.0 * BLOCK_BYTES as u64);
+        NewVolume { state: world.state }
+            .lay_out(checksum, &mut [0; BLOCK_BYTES], write)
+            .unwrap();
+        let first: u64 = geometry.reserved.0;
+        Self { file, first }
+    }
+
+    pub(super) fn save(&self, world: &World) {
+        for (at, block) in &world.device.blocks {
+            let offset: u64 = (self.first + at) * BLOCK_BYTES as u64;
+            self.file.as_file().write_all_at(block, offset).unwrap();
+        }
+    }
+
+    pub(super) fn load(&self, world: &mut World) {
+        let bytes: Vec<u8> = fs::read(&self.file).unwrap();
+        let blocks = bytes.chunks(BLOCK_BYTES).skip(self.first as usize);
+        world.device.blocks = (0..world.layout.blocks()).zip(blocks.map(Vec::from)).collect();
+    }
+
+    fn with_source<T>(&self, look: impl FnOnce(&Source<'_>) -> T) -> T {
+        look(&Source::open(&Volume::open(self.file.path(), Access::Read).unwrap()).unwrap())
+    }
+
+    pub(super) fn layout(&self) -> Layout {
+        self.with_source(|source| *source.codec.layout())
+    }
+
+    /// The keys as `kv verify` and `kv export --salvage` find them.
+    pub(super) fn export(&self) -> Map {
+        let (content, flaws, draft) = read(self.file.path());
+        assert!(draft.losses.is_empty(), "{flaws:?} {:?}", draft.losses);
+        Map::from_iter(content.into_iter().map(|(key, (value, _))| (key, value)))
+    }
+
+    /// Damages some leaves. The repair may lose only the keys that it names.
+    pub(super) fn damage_and_repair(&self, rng: &mut Rng, keys: &mut Map) {
+        let leaves: Vec<u64> = self.with_source(|source| {
+            let survey: Survey = Survey::settled(source, Scope::Skeleton, &mut |_, _| {}).unwrap();
+            let blocks = survey
+                .leaves
+                .iter()
+                .map(|(_, link)| source.codec.page_block(link.place));
+            blocks.map(|at| self.first + at).collect()
+        });
+        let count: usize = pick(rng, &[1, 4, 17]);
+        for at in rng.choose_multiple(leaves, count) {
+            flip(self.file.path(), at as usize);
+        }
+        let mut report: Report = Report::default();
+        self.interrupt(rng, Tool::Repair, &mut report);
+        Tool::Repair
+            .run(self.file.path(), &mut report, &mut write_durably)
+            .unwrap();
+        let found: Map = self.export();
+        assert!(found.iter().all(|(key, value)| keys.get(key) == Some(value)));
+        assert!(
+            keys.keys()
+                .all(|key| found.contains_key(key) || report.names(key))
+        );
+        *keys = found;
+    }
+
+    fn draw_tool(&self, rng: &mut Rng) -> Tool {
+        let blocks: u64 = self.layout().blocks() + rng.u64(256..500);
+        let growth = Growth {
+            device_blocks: Some(self.first + blocks),
+            options: StoreOptions {
+                bytes: Some(blocks * BLOCK_BYTES as u64),
+                request_bytes: Some(self.layout().request_bytes() + pick(rng, &[0, 8192])),
+                history_bytes: pick(rng, &[None, None, None, Some(100_000)]),
+            },
+            voters: Voters::Stopped,
+            ..Growth::default()
+        };
+        pick(
+            rng,
+            &[Tool::Repair, Tool::Upgrade, Tool::Grow(growth), Tool::Leap],
+        )
+    }
+
+    /// After a fault, the tool runs again only if a power cut has left the label closed.
+    pub(super) fn run_tool(&self, rng: &mut Rng) {
+        let (tool, report) = (self.draw_tool(rng), &mut Report::default());
+        let fault: Option<Fault> = self.interrupt(rng, tool, report);
+        let is_closed: bool = self.with_source(|source| source.open_layout().is_err());
+        assert!(!is_closed || fault != Some(Fault::FailedWrite), "{tool:?}");
+        if fault.is_none() || is_closed {
+            tool.run(self.file.path(), report, &mut write_durably)
+                .unwrap_or_else(|error| panic!("{tool:?}: {error}"));
+        }
+        assert!(report.losses.is_empty(), "{tool:?}: {:?}", report.losses);
+    }
+
+    /// May run a tool up to a fault at one of its writes.
+    fn interrupt(&self, rng: &mut Rng, tool: Tool, report: &mut Report) -> Option<Fault> {
+        let faults: [Fault; 3] = [Fault::FailedWrite, Fault::PowerCut, Fault::TornWrite];
+        let fault: Fault = *faults.get(rng.usize(..5))?;
+        let (copy, mut writes): (NamedTempFile, usize) = (image(&fs::read(&self.file).unwrap()), 0);
+        let mut count = |device: &DeviceFile, at: BlockNo, block: &[u8]| {
+            writes += 1;
+            write_durably(device, at, block)
+        };
+        tool.run(copy.path(), &mut Report::default(), &mut count)
+            .unwrap_or_else(|error| panic!("{tool:?}: {error}"));
+        // The labels come last, and would seldom be hit otherwise.
+        let tail: usize = pick(rng, &[writes, writes, writes.min(16)]);
+        let (cut, mut index): (usize, usize) = (rng.choice(writes - tail..writes)?, 0);
+        let mut write = |device: &DeviceFile, at: BlockNo, block: &[u8]| {
+            let order: std::cmp::Ordering = index.cmp(&cut);
+            index += 1;
+            if order.is_lt() || order.is_gt() && fault == Fault::FailedWrite {
+                return write_durably(device, at, block);
+            } else if order.is_eq() && fault == Fault::TornWrite {
+                write_durably(device, at, &[0x5a; BLOCK_BYTES])?;
+            }
+            Err(IoError::Medium)
+        };
+        assert!(tool.run(self.file.path(), report, &mut write).is_err());
+        Some(fault)
+    }
+}
