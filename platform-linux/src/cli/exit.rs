@@ -80,6 +80,7 @@ pub(super) fn refusal(device: &Path, error: ChangeError) -> Exit {
 pub(super) fn of_store_error(error: &StoreError) -> Exit {
     match error {
         StoreError::Change(ChangeError::Volume(error)) => Exit::of(error),
+        StoreError::LeftClosed(cause) => of_store_error(cause),
         StoreError::NoStore | StoreError::NoLabel => Exit::NoVolume,
         StoreError::Plan(_) | StoreError::ForElectors | StoreError::OnWitness => Exit::Usage,
         StoreError::Allocation(_) | StoreError::Beyond(_) | StoreError::NeedsRepair(_) => Exit::Failed,

@@ -73,14 +73,38 @@ pub(super) fn verify(args: &Args) -> Result<Exit, Stop> {
     let mut source = Source::open(&volume)?;
     let survey = Survey::settled(&source, Scope::Everything, &mut progress::of("pages checked"))?;
     args.report(&survey.flaws, &[]);
-    match Draft::of(&mut source, &survey) {
-        Ok(draft) => args.report(&[], &draft.losses),
+    let lacks_pages: bool = match Draft::of(&mut source, &survey) {
+        Ok(draft) => {
+            args.report(&[], &draft.losses);
+            draft.lacked_pages
+        }
         // A leader that makes checkpoints has applied the log itself.
-        Err(StoreError::Change(ChangeError::Changed)) => {}
+        Err(StoreError::Change(ChangeError::Changed)) => false,
         Err(error) => return Err(error.into()),
-    }
+    };
+    let repair: String = format!(
+        "`ostrakon kv repair {}{}`",
+        shell_word(&args.device),
+        if volume.state().geometry.has_seats() {
+            " --voters-are-stopped"
+        } else {
+            ""
+        }
+    );
     let (pages, damaged) = (survey.pages(), survey.flaws.len());
     let (exit, verdict) = match damaged {
+        0 if lacks_pages => (
+            Exit::Failed,
+            format!(
+                "no block is damaged, but a leader cannot free the pages that the log needs. Stop all mounts, and run \
+                 {}{repair}, which loses no key",
+                if volume.mirror().is_some() {
+                    "`ostrakon mirror undo`, and then "
+                } else {
+                    ""
+                }
+            ),
+        ),
         0 => (Exit::Done, "the store is whole".to_owned()),
         _ if volume.mirror().is_some() => (
             Exit::Failed,
@@ -102,15 +126,7 @@ pub(super) fn verify(args: &Args) -> Result<Exit, Stop> {
         }
         _ => (
             Exit::Failed,
-            format!(
-                "damaged blocks: {damaged}. Stop all mounts, and run `ostrakon kv repair {}{}`",
-                shell_word(&args.device),
-                if volume.state().geometry.has_seats() {
-                    " --voters-are-stopped"
-                } else {
-                    ""
-                }
-            ),
+            format!("damaged blocks: {damaged}. Stop all mounts, and run {repair}"),
         ),
     };
     args.say(

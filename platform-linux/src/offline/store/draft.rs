@@ -10,7 +10,8 @@ use ostrakon_core::store::{Item, LeaseId, PRIVATE_SLOTS};
 use super::logs::Logs;
 use super::long_keys;
 use super::mend::{EditedRows, adopt, mend, mend_branches};
-use super::replay::replay;
+use super::packing::is_overfull;
+use super::replay::{Target, replay};
 use super::rewrite::Skip;
 use super::{Flaw, Part, Result, Scope, Source, StoreError, Survey};
 use crate::offline::change::ChangeError;
@@ -65,11 +66,23 @@ pub(super) enum Leaf {
 /// Pages in their order, each with the lowest key that it may have.
 pub(super) type Leaves = Vec<(Vec<u8>, Leaf)>;
 
-#[derive(Debug)]
+/// A new root, and the new pages, the map and the copies of that root, in the order of their writes (S4).
+pub(super) struct Checkpoint {
+    pub(super) root: Root,
+    pub(super) blocks: Vec<Placed>,
+    /// The free places that it has not needed.
+    spare_pages: usize,
+}
+
+#[derive(Clone, Debug)]
 pub(crate) struct Draft {
     pub(super) root: Root,
     pub(super) leaves: Leaves,
     pub(crate) losses: Vec<Loss>,
+    /// A leader would run out of pages while it applies the log.
+    pub(crate) lacked_pages: bool,
+    /// The rows of chunks that no key and no change owns. They only waste space, and are still in the leaves.
+    pub(super) garbage: Vec<Vec<u8>>,
 }
 
 impl Draft {
@@ -92,9 +105,9 @@ impl Draft {
         }
         let losses: Vec<Loss> = match survey.flaws.is_empty() {
             true => Vec::new(),
-            false => cover_flaws(source, survey)?,
+            false => cover_flaws(source, survey, &Target::Memory)?,
         };
-        replay(source)?;
+        let lacked_pages: bool = replay(source, &mut Target::Memory)?;
         let mut draft = Self::as_found(&Survey::settled(source, Scope::Skeleton, &mut |_, _| {})?);
         for (_, leaf) in &mut draft.leaves {
             if matches!(leaf, Leaf::Stored(link) if source.changes.contains_key(&source.codec.page_block(link.place)))
@@ -102,10 +115,14 @@ impl Draft {
                 *leaf = Leaf::New(Box::new(leaf.read(source)?));
             }
         }
-        Ok(Self { losses, ..draft })
+        Ok(Self {
+            losses,
+            lacked_pages,
+            ..draft
+        })
     }
 
-    fn as_found(survey: &Survey) -> Self {
+    pub(super) fn as_found(survey: &Survey) -> Self {
         let leaves = survey
             .leaves
             .iter()
@@ -114,6 +131,8 @@ impl Draft {
             root: survey.root,
             leaves: leaves.collect(),
             losses: Vec::new(),
+            lacked_pages: false,
+            garbage: Vec::new(),
         }
     }
 
@@ -133,7 +152,7 @@ impl Draft {
             );
             Logs::read(source)?.skip_lost(counters);
         }
-        if survey.flaws.iter().any(|flaw| flaw.part.loses_data()) {
+        if survey.loses_data() {
             self.give_up_history(source, &survey.flaws)?;
         }
         (
@@ -250,13 +269,22 @@ impl Draft {
         Ok(value)
     }
 
-    /// The new pages, the map and the root, in the order of their writes (S4). No page gets a place
-    /// that the survey has found in use.
-    pub(super) fn checkpoint(&self, source: &Source<'_>, survey: &Survey) -> Result<Vec<Placed>> {
+    /// Whether one checkpoint can write the draft with so many pages to spare, and leaves the next leaders
+    /// their zones.
+    pub(super) fn fits(&self, source: &Source<'_>, survey: &Survey, spare_pages: usize) -> Result<bool> {
+        match self.checkpoint(source, survey) {
+            Ok(it) => Ok(it.spare_pages >= spare_pages && !is_overfull(source.codec.layout(), it.root.used)),
+            Err(StoreError::NoFreePages) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// No page gets a place that the survey has found in use.
+    pub(super) fn checkpoint(&self, source: &Source<'_>, survey: &Survey) -> Result<Checkpoint> {
         let codec: &Codec = &source.codec;
         let (mut root, mut level, mut blocks, mut places) =
             (self.root, self.leaves.clone(), Vec::new(), Vec::new());
-        let mut free = codec.places().filter(|place| !survey.places.contains(place));
+        let mut free = survey.free_places(codec);
         if level.is_empty() {
             level.push((Vec::new(), Leaf::New(Box::new(Sheet::new(0)))));
         }
@@ -287,7 +315,11 @@ impl Draft {
             &mut vec![0; codec.layout().map_bytes()],
         ));
         blocks.extend(codec.root(&root));
-        Ok(blocks)
+        Ok(Checkpoint {
+            root,
+            blocks,
+            spare_pages: free.count(),
+        })
     }
 }
 
@@ -346,7 +378,7 @@ fn unchanged_parent(
 /// Fills new pages of this level with sorted rows.
 pub(super) fn pack(level: u8, rows: impl IntoIterator<Item = (Vec<u8>, impl AsRef<[u8]>)>) -> Leaves {
     let mut pages: Vec<(Vec<u8>, Box<Sheet>)> = Vec::new();
-    for (key, value) in rows {
+    for (mut key, value) in rows {
         if !pages
             .last_mut()
             .is_some_and(|(_, sheet)| sheet.push(&key, value.as_ref()))
@@ -356,6 +388,18 @@ pub(super) fn pack(level: u8, rows: impl IntoIterator<Item = (Vec<u8>, impl AsRe
                 sheet.push(&key, value.as_ref()),
                 "a row of a valid page fits into an empty one"
             );
+            // The shortest separator of two leaves leaves more room in their parent.
+            let before = pages
+                .last()
+                .filter(|_| level == 0)
+                .and_then(|(_, leaf)| leaf.rows().last());
+            let shared: usize = before.map_or(key.len(), |(last, _)| {
+                last.iter()
+                    .zip(&key)
+                    .take_while(|(one, other)| one == other)
+                    .count()
+            });
+            key.truncate(shared + 1);
             pages.push((key, sheet));
         }
     }
@@ -366,20 +410,37 @@ pub(super) fn pack(level: u8, rows: impl IntoIterator<Item = (Vec<u8>, impl AsRe
 }
 
 /// Changes the store in memory, so that a recovery meets no damage. Returns the lost long keys.
-fn cover_flaws(source: &mut Source<'_>, survey: &Survey) -> Result<Vec<Loss>> {
+pub(super) fn cover_flaws(
+    source: &mut Source<'_>,
+    survey: &Survey,
+    target: &Target<'_>,
+) -> Result<Vec<Loss>> {
     let (codec, mut draft) = (source.codec, Draft::as_found(survey));
     (draft.root.log_until, draft.root.damaged) = (survey.log_end, 0);
     // The next leader recounts the usage, because rows may be lost.
     draft.root.charged_bytes = 0;
     adopt(source, &survey.orphans, &mut draft)?;
-    if codec.layout().is_large() && survey.flaws.iter().any(|flaw| flaw.part.loses_data()) {
+    if codec.layout().is_large() && survey.loses_data() {
         mend_branches(source, &survey.flaws, &mut draft)?;
     }
     let highest = source.highest_generation()?;
     // No other root, no other map and no closed label may raise a doubt.
     let doubts = codec.root_blocks().chain(codec.map_slots()).chain(Codec::LABELS);
     source.change(doubts.map(|at| (at, [0; _])));
-    source.change(draft.checkpoint(source, survey)?);
+    let checkpoint: Checkpoint = match (draft.checkpoint(source, survey), target) {
+        // In memory, the places of all but the leaves that stay can be reused.
+        (Err(StoreError::NoFreePages), Target::Memory) => {
+            let mut kept: Survey = Survey::default();
+            kept.places
+                .extend(draft.leaves.iter().filter_map(|(_, leaf)| match leaf {
+                    Leaf::Stored(link) => Some(link.place),
+                    Leaf::New(_) => None,
+                }));
+            draft.checkpoint(source, &kept)?
+        }
+        (checkpoint, _) => checkpoint?,
+    };
+    source.change(checkpoint.blocks);
     let behind_log =
         (survey.log_end..codec.log_numbers(&survey.root).end).take(codec.log_overshoot() as usize + 1);
     source.change(

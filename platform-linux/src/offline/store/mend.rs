@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use ostrakon_core::store::PRIVATE_SLOTS;
 use ostrakon_core::store::tools::{
-    Candidate, Link, Mended, Mender, PrivatePart, RowVisitor, Rows, Sheet, Tail,
+    Candidate, Link, Mended, Mender, PrivatePart, Row, RowVisitor, Rows, Sheet, Tail,
 };
 
 use super::draft::{Leaf, pack};
@@ -127,11 +127,27 @@ pub(super) fn mend(source: &Source<'_>, flaws: &[Flaw], draft: &mut Draft) -> Re
         losses.extend(keys.into_iter().map(Loss::Value));
         long_keys::mend(&mut rows)?;
     }
-    let edits = rows.edits;
+    let mut edits: Edits = rows.edits;
+    // One lost leaf can orphan chunks in more leaves than one checkpoint has pages for.
+    draft.garbage = Vec::new();
+    edits.retain(|row, value| {
+        let is_garbage: bool = value.is_none() && matches!(Row::decode(row, &[]), Some(Row::Chunk(..)));
+        draft.garbage.extend(is_garbage.then(|| row.clone()));
+        !is_garbage
+    });
     draft.root.counters.history_bytes = history_bytes;
     draft.root.charged_bytes = 0;
     draft.losses.extend(losses);
     apply(source, draft, edits)
+}
+
+/// Removes these rows.
+pub(super) fn remove(source: &Source<'_>, draft: &mut Draft, rows: &[Vec<u8>]) -> Result<()> {
+    apply(
+        source,
+        draft,
+        rows.iter().map(|row| (row.clone(), None)).collect(),
+    )
 }
 
 /// Mends the branches of long keys. This precedes the replay, whose deletions must find every key.

@@ -9,6 +9,8 @@
 //! - `survey`: walks through the store, and finds each `flaw`.
 //! - `draft`: what the store holds with its log applied and without its flaws. Nothing is written for it.
 //! - `replay`, `mend`: the two steps to a draft.
+//! - `packing`: frees pages for a replay that lacks them.
+//! - `steps`: applies the log on the device, if a draft is too large for the free pages.
 //! - `long_keys`: walks and mends the rows of keys that do not fit into one.
 //! - `growth`: plans a larger store, and prepares a host's device for it.
 //! - `quota`: whether the keys fit after an upgrade.
@@ -23,6 +25,7 @@ pub(crate) mod limit;
 mod logs;
 mod long_keys;
 mod mend;
+mod packing;
 pub(crate) mod quota;
 mod replay;
 mod rescue;
@@ -30,6 +33,7 @@ pub(crate) mod rewrite;
 #[cfg(test)]
 mod search;
 mod source;
+mod steps;
 mod survey;
 #[cfg(test)]
 mod tests;
@@ -72,6 +76,8 @@ pub(crate) enum StoreError {
         quota: u64,
     },
     NoFreePages,
+    /// The cause has stopped a change of the layout, and the old one could not be restored.
+    LeftClosed(Box<Self>),
     MayBePaused,
     OnWitness,
     UnfinishedReset,
@@ -98,7 +104,8 @@ impl fmt::Display for StoreError {
             Self::OnWitness => f.write_str("this is a witness, which holds no data of the store. Name the copy of this host instead"),
             Self::UnfinishedReset => f.write_str("a factory reset of this store is unfinished: start the firmware, which completes it"),
             Self::ExceedsQuota { usage, quota } => write!(f, "in format 4 the keys would count as {} KiB, and the quota is {}, so the store would refuse puts: delete keys first, or add --allow-full and run `ostrakon grow` afterwards", usage.div_ceil(1024), quota >> 10),
-            Self::NoFreePages => f.write_str("the store has too few free pages to be rewritten: run `ostrakon kv export --salvage`, and import that into a larger volume"),
+            Self::NoFreePages => f.write_str("the store has too few free pages to be rewritten in place: run `ostrakon kv export --salvage`, which needs none, and import that into a new volume"),
+            Self::LeftClosed(cause) => write!(f, "{cause}. No key is lost, but the nodes may be unable to open the store until you run this command again"),
         }
     }
 }

@@ -1,13 +1,15 @@
-//! Applies the log with the code of a leader. All its writes stay in memory.
+//! Applies the log with the code of a leader, whose writes go to memory.
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::ids::Term;
 use ostrakon_core::platform::disk::{DiskError, DiskOutcome};
 use ostrakon_core::platform::time::Instant;
 use ostrakon_core::server::stream::{Action, Backend, Phase, Site, Transfer};
-use ostrakon_core::store::tools::Codec;
+use ostrakon_core::store::tools::{Codec, Root};
 use ostrakon_core::store::{Areas, CALLS_MIN, CallSlot, Failure, Frame, Needs, Notice, Parallel, Store};
 
+use super::packing::{free_pages, is_overfull};
+use super::steps::Steps;
 use super::{Result, Source, StoreError};
 use crate::offline::change::ChangeError;
 use crate::offline::checksum;
@@ -21,8 +23,41 @@ const LOG_BLOCKS: usize = 64;
 /// The time stands still, so no lease ends and no history is removed.
 const NOW: Instant = Instant(0);
 
-/// Recovers the store, and stops it cleanly. Its newest root then needs no log.
-pub(super) fn replay(source: &mut Source<'_>) -> Result<()> {
+/// Where the checkpoints of a replay end up.
+pub(super) enum Target<'a> {
+    Memory,
+    Device(Steps<'a>),
+}
+
+impl Target<'_> {
+    /// Call this when a checkpoint is complete in memory, before the next one begins.
+    pub(super) fn take_root(&mut self, source: &mut Source<'_>, root: &Root) -> Result<()> {
+        match self {
+            Self::Memory => Ok(()),
+            Self::Device(steps) => steps.write(source, root),
+        }
+    }
+}
+
+/// Applies the whole log, so that the newest root needs none, and leaves the next leaders their zones.
+/// Returns whether a leader would have run out of pages.
+pub(super) fn replay(source: &mut Source<'_>, target: &mut Target<'_>) -> Result<bool> {
+    let mut lacked_pages: bool = false;
+    loop {
+        match recover(source, target)? {
+            Some(root) if is_overfull(source.codec.layout(), root.used) => {
+                return free_pages(source, target).map(|_| lacked_pages);
+            }
+            Some(_) => return Ok(lacked_pages),
+            // The first time, the zones of the other turns may be enough.
+            None if free_pages(source, target)? || !lacked_pages => lacked_pages = true,
+            None => return Err(StoreError::NoFreePages),
+        }
+    }
+}
+
+/// Recovers the store, and stops it cleanly. Returns its last root, or `None` if it has run out of pages.
+fn recover(source: &mut Source<'_>, target: &mut Target<'_>) -> Result<Option<Root>> {
     if source.codec.layout().has_seats() {
         // This generation has no seat, and needs none in memory.
         let (highest, fenced) = (source.highest_generation()?, source.codec.without_seats());
@@ -52,20 +87,23 @@ pub(super) fn replay(source: &mut Source<'_>) -> Result<()> {
         checksum,
     });
     let mut buffer = [0; BLOCK_BYTES];
+    let mut newest: Option<Root> = None;
     loop {
         let phase = store.poll(NOW, None);
         match store.poll_notice() {
             Some(Notice::Recovered { .. }) => _ = store.finish(),
+            // Only damage that stops the store ends the steps.
+            Some(Notice::Damaged(_)) if matches!(target, Target::Device(_)) => {}
             Some(Notice::Damaged(block)) => return Err(StoreError::NeedsRepair(block)),
             Some(Notice::Stuck {
                 block: Failure::NO_FREE_PAGE,
                 ..
-            }) => return Err(StoreError::NoFreePages),
+            }) => return Ok(None),
             Some(Notice::Stuck { block, .. } | Notice::Unreadable(block)) => {
                 return Err(StoreError::Beyond(block));
             }
             Some(_) => return Err(ChangeError::Changed.into()),
-            None if phase == Phase::Off => return Ok(()),
+            None if phase == Phase::Off => return Ok(Some(newest.expect("a recovery writes a root"))),
             None => {}
         }
         let Some(Transfer {
@@ -75,10 +113,16 @@ pub(super) fn replay(source: &mut Source<'_>) -> Result<()> {
             if store.next_deadline() == Some(NOW) {
                 continue;
             }
-            return Err(StoreError::NoFreePages);
+            return Ok(None);
         };
         let read = (action == Action::Read).then(|| source.read(first)).transpose()?;
         source.change(matches!(action, Action::Write | Action::WriteDurably).then_some((first, buffer)));
+        if action == Action::WriteDurably
+            && let Some(root) = source.codec.read_root(&buffer, first)
+            && newest.replace(root) != Some(root)
+        {
+            target.take_root(source, &root)?;
+        }
         let outcome = match read.as_deref() {
             Some([]) => DiskOutcome::Failed(DiskError::Medium),
             Some(bytes) => DiskOutcome::Read(bytes),

@@ -1,7 +1,8 @@
 //! Repairs, upgrades, rekeys and grows a store, while nobody is mounted.
 //!
 //! Each command first writes a draft as a new generation: markers, pages in free places, a map, and
-//! a root. Until that root, the store is as it was. For a new layout, the command then *closes* all
+//! a root. Until that root, the store is as it was. If the free pages are too few for that, the command
+//! first applies the log in steps. For a new layout, the command then *closes* all
 //! copies of the label, writes the map and the root again, and opens them. No leader uses a closed store, and
 //! each of these commands opens it.
 
@@ -10,12 +11,14 @@ use std::path::Path;
 use ostrakon_core::bounds::DEVICE_BLOCKS_LIMIT;
 use ostrakon_core::format::{Geometry, SuperBlock};
 use ostrakon_core::store::rules::RootName;
-use ostrakon_core::store::tools::{Codec, Placed};
+use ostrakon_core::store::tools::{Codec, Counters, Placed};
 use ostrakon_core::store::{HeadBlock, Layout, NewStore};
 use ostrakon_core::superblock::Copies;
 
 use super::growth::{Mode, plan_growth};
-use super::mend::clear_private;
+use super::mend::{clear_private, mend, remove};
+use super::packing::is_overfull;
+use super::steps::{Applied, Damage, apply_log};
 use super::survey::Progress;
 use super::{Draft, Flaw, Loss, Part, Result, Scope, Source, StoreError, StoreHead, Survey};
 use crate::disk::Access;
@@ -27,6 +30,9 @@ use crate::offline::format::{Leaders, StoreOptions};
 use crate::offline::seats::Seats;
 use crate::offline::volume::size_blocks;
 use crate::offline::{Region, Table, Volume, checksum};
+
+/// The pages that a command's own change of a draft may take: eight leaves, and their paths.
+const EDIT_PAGES: usize = 64;
 
 /// What the operator has said. Nobody ends a paused leader of a volume without a fence, and the device
 /// does not show it.
@@ -85,6 +91,78 @@ impl Held {
         Ok(())
     }
 
+    /// Prepares the device for a draft, and returns both as they are then.
+    fn make_room(
+        &self,
+        source: &mut Source<'_>,
+        scope: Scope,
+        (mut survey, mut draft): (Survey, Draft),
+        write: &mut Write<'_>,
+    ) -> Result<(Survey, Draft)> {
+        for damage in [Damage::Keep, Damage::Drop] {
+            if !draft.lacked_pages && draft.fits(source, &survey, EDIT_PAGES)? {
+                break;
+            }
+            let mut write_step = |source: &Source<'_>, blocks: Vec<Placed>| self.write(source, blocks, write);
+            let applied: Applied = apply_log(source, &survey, damage, &mut write_step)?;
+            if applied == Applied::Nothing {
+                continue;
+            }
+            let mut next: Survey = Survey::settled(source, scope, &mut |_, _| {})?;
+            if next.is_under_repair() {
+                // Unlike a later run, this one knows which rows were dropped.
+                let top = source.number(source.codec.page_block(next.root.tree.place));
+                next.flaws.retain(|flaw| flaw.block != top);
+                next.flaws
+                    .extend(survey.flaws.into_iter().filter(|flaw| flaw.part.loses_data()));
+            }
+            let expected: Counters = draft.root.counters;
+            (draft, survey) = (Draft::of(source, &next)?, next);
+            assert_eq!(
+                (draft.root.counters.applied, draft.revision()),
+                (expected.applied, expected.revision),
+                "the steps lose no record"
+            );
+            if applied == Applied::All {
+                break;
+            }
+        }
+        Ok((survey, draft))
+    }
+
+    /// Commits a draft, and removes its garbage in as many generations as the free pages demand.
+    fn commit_without_garbage(
+        &self,
+        source: &mut Source<'_>,
+        (mut survey, mut draft): (Survey, Draft),
+        write: &mut Write<'_>,
+    ) -> Result<()> {
+        let (garbage, mut is_committed): (Vec<Vec<u8>>, bool) = (std::mem::take(&mut draft.garbage), false);
+        let mut rest: &[Vec<u8>] = &garbage;
+        loop {
+            let mut count: usize = rest.len();
+            while count > 0 {
+                let mut smaller: Draft = draft.clone();
+                remove(source, &mut smaller, &rest[..count])?;
+                if smaller.fits(source, &survey, 0)? {
+                    draft = smaller;
+                    break;
+                }
+                count /= 2;
+            }
+            if count > 0 || !is_committed {
+                self.commit(source, &survey, &draft, write)?;
+            }
+            rest = &rest[count..];
+            if rest.is_empty() || count == 0 && is_committed {
+                return Ok(());
+            }
+            (*source, is_committed) = (Source::open(source.volume)?, true);
+            survey = intact_skeleton(source)?;
+            draft = Draft::of(source, &survey)?;
+        }
+    }
+
     fn commit(
         &self,
         source: &Source<'_>,
@@ -92,7 +170,7 @@ impl Held {
         draft: &Draft,
         write: &mut Write<'_>,
     ) -> Result<()> {
-        let (codec, checkpoint) = (source.codec, draft.checkpoint(source, survey)?);
+        let (codec, checkpoint) = (source.codec, draft.checkpoint(source, survey)?.blocks);
         let heads = survey
             .flaws
             .iter()
@@ -134,13 +212,14 @@ impl Held {
 
     /// Gives the store another layout with the same pages.
     fn convert(&self, source: &mut Source<'_>, new: Codec, write: &mut Write<'_>) -> Result<()> {
-        let mut survey = intact_skeleton(source)?;
+        let survey = intact_skeleton(source)?;
         allocate(
             self.volume.device().path(),
             source.number(new.layout().blocks()).0,
         )
         .map_err(StoreError::Allocation)?;
-        let mut draft = Draft::of(source, &survey)?;
+        let draft = Draft::of(source, &survey)?;
+        let (mut survey, mut draft) = self.make_room(source, Scope::Skeleton, (survey, draft), write)?;
         draft.leave_places(source, &new)?;
         survey
             .parents
@@ -153,16 +232,29 @@ impl Held {
             return Ok(());
         }
         survey = Survey::settled(source, Scope::Skeleton, &mut |_, _| {})?;
-        let mut bits = vec![0; new.layout().map_bytes()];
-        let map = new.map(survey.root.name, survey.places.into_iter(), &mut bits);
-        // The first copy of the root is in place. All copies of the old label are valid now.
-        let roots = Vec::from_iter(new.root(&survey.root).skip(1));
-        let labels = |is_closed| new.label_blocks().map(move |at| new.label(at, is_closed));
-        self.write(
-            source,
-            labels(true).chain(map).chain(roots).chain(labels(false)),
-            write,
-        )
+        // All copies of the old label are valid now.
+        let closed = || new.label_blocks().map(|at| new.label(at, true));
+        let Err(cause) = self.write(source, closed().chain(opening(&new, &survey)), write) else {
+            return Ok(());
+        };
+        let old: Codec = source.codec;
+        let added = new
+            .label_blocks()
+            .filter(|&at| old.label_blocks().all(|label| label != at));
+        // A device that still tears writes shows that in a free page, and not in another label.
+        let probe = survey
+            .free_places(&old)
+            .filter(|place| new.places().contains(place))
+            .take(1);
+        let rollback = probe
+            .map(|place| (old.page_block(place), [0; _]))
+            .chain(closed())
+            .chain(added.map(|at| (at, [0; _])))
+            .chain(opening(&old, &survey));
+        Err(match self.write(source, rollback, write) {
+            Ok(()) => cause,
+            Err(_) => StoreError::LeftClosed(Box::new(cause)),
+        })
     }
 
     fn upgrade(&self, leaders: Leaders, write: &mut Write<'_>) -> Result<()> {
@@ -178,7 +270,8 @@ impl Held {
             Err(error) => return Err(error),
         };
         let survey: Survey = intact_skeleton(&source)?;
-        let mut draft = Draft::of(&mut source, &survey)?;
+        let draft = Draft::of(&mut source, &survey)?;
+        let (survey, mut draft) = self.make_room(&mut source, Scope::Skeleton, (survey, draft), write)?;
         // An interrupted run may have left the new root without its second copy.
         if clear_private(&source, &mut draft, tokens_slot)? || !survey.flaws.is_empty() {
             self.commit(&source, &survey, &draft, write)?;
@@ -202,6 +295,16 @@ impl Held {
         }
         Ok(())
     }
+}
+
+/// The writes that open a closed store with this layout. The first copy of its root is in place.
+fn opening(codec: &Codec, survey: &Survey) -> Vec<Placed> {
+    let mut bits: Vec<u8> = vec![0; codec.layout().map_bytes()];
+    let map = codec.map(survey.root.name, survey.places.iter().copied(), &mut bits);
+    let labels = codec.label_blocks().map(|at| codec.label(at, false));
+    map.chain(codec.root(&survey.root).skip(1))
+        .chain(labels)
+        .collect()
 }
 
 /// Fails if a rewrite would lose data, which only a repair may do.
@@ -277,10 +380,21 @@ pub(crate) fn repair(
     let survey = Survey::settled(&source, Scope::Everything, progress)?;
     let draft = Draft::of(&mut source, &survey)?;
     tell(&survey.flaws, &draft.losses);
-    if !survey.flaws.is_empty() || survey.root.damaged != 0 {
-        held.commit(&source, &survey, &draft, write)?;
+    let is_broken: bool = !survey.flaws.is_empty() || draft.lacked_pages;
+    let mut garbage: Vec<Vec<u8>> = Vec::new();
+    if !survey.loses_data() {
+        // An interrupted repair may have left some.
+        let mut mended: Draft = draft.clone();
+        mend(&source, &[], &mut mended)?;
+        garbage = mended.garbage;
     }
-    Ok(!survey.flaws.is_empty())
+    let is_crowded: bool = is_overfull(source.codec.layout(), survey.root.used);
+    if is_broken || survey.root.damaged != 0 || is_crowded || !garbage.is_empty() {
+        let (survey, mut draft) = held.make_room(&mut source, Scope::Everything, (survey, draft), write)?;
+        draft.garbage.extend(garbage);
+        held.commit_without_garbage(&mut source, (survey, draft), write)?;
+    }
+    Ok(is_broken)
 }
 
 /// Where a store stands before a [`leap`].
@@ -312,7 +426,8 @@ pub(crate) fn leap(
     let held = Held { volume, region };
     let mut source = Source::open(&held.volume)?;
     let survey = Survey::settled(&source, Scope::Everything, &mut |_, _| {})?;
-    let mut draft = Draft::of(&mut source, &survey)?;
+    let draft = Draft::of(&mut source, &survey)?;
+    let (survey, mut draft) = held.make_room(&mut source, Scope::Everything, (survey, draft), write)?;
     let last = draft.revision();
     let position: Position = Position {
         revision: last,
@@ -320,9 +435,10 @@ pub(crate) fn leap(
         next_generation: draft.root.name.generation.number,
     };
     draft.leap(&source, plan(position))?;
-    held.commit(&source, &survey, &draft, write)?;
+    let new: u64 = draft.revision();
+    held.commit_without_garbage(&mut source, (survey, draft), write)?;
     drop(source);
-    Ok((held.volume, [last, draft.revision()]))
+    Ok((held.volume, [last, new]))
 }
 
 /// The store after an upgrade. `None` if there is nothing to do.

@@ -31,7 +31,7 @@ pub(crate) enum Scope {
 pub(crate) type Progress<'a> = &'a mut dyn FnMut(u64, u64);
 
 /// What one pass has found.
-#[derive(Default, Debug)]
+#[derive(Clone, Default, Debug)]
 pub(crate) struct Survey {
     /// The newest valid root on the device.
     stored: Option<Root>,
@@ -61,9 +61,7 @@ impl Survey {
             let suspects = HashSet::<Flaw>::from_iter(std::mem::take(&mut last.flaws));
             last = Pass::after(&last, source, scope, progress).run()?;
             if last.flaws.iter().all(|flaw| suspects.contains(flaw)) {
-                return match scope == Scope::Everything
-                    && last.flaws.iter().any(|flaw| flaw.part.loses_data())
-                {
+                return match scope == Scope::Everything && last.loses_data() {
                     true => last.rescued(source, progress),
                     false => Ok(last),
                 };
@@ -120,7 +118,16 @@ impl Survey {
         )
     }
 
-    const fn is_under_repair(&self) -> bool {
+    pub(super) fn loses_data(&self) -> bool {
+        self.flaws.iter().any(|flaw| flaw.part.loses_data())
+    }
+
+    /// The places that a new checkpoint may write. No leader runs, so they include all zones.
+    pub(super) fn free_places(&self, codec: &Codec) -> impl Iterator<Item = u32> {
+        codec.places().filter(|place| !self.places.contains(place))
+    }
+
+    pub(super) const fn is_under_repair(&self) -> bool {
         self.root.damaged == Root::UNDER_REPAIR
     }
 

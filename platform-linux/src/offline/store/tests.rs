@@ -503,3 +503,74 @@ fn no_key_needs_a_root_or_a_map() {
         );
     }
 }
+
+/// Release 0.6.0 has logged a transaction of 355 puts into this sparse store, and found no pages for it.
+#[test]
+fn each_tool_recovers_a_store_that_is_stuck_in_its_replay() {
+    let growth = Growth {
+        device_blocks: Some(4096),
+        voters: Voters::Stopped,
+        ..Growth::default()
+    };
+    let tools: [&dyn Fn(&Path) -> Result<()>; 2] = [
+        &|path| {
+            repair(
+                path,
+                Voters::Stopped,
+                &mut |_, _| {},
+                |_, _| {},
+                &mut write_durably,
+            )
+            .map(drop)
+        },
+        &|path| grow(path, growth, &mut write_durably).map(drop),
+    ];
+    let (content, flaws, before) = read(stored("0.6.0/store-stuck").path());
+    let is_of_transaction = |(_, [created, ..]): &&(Vec<u8>, [u64; 4])| *created == before.revision();
+    assert_eq!(
+        (content.values().filter(is_of_transaction).count(), flaws),
+        (355, vec![])
+    );
+    for tool in tools {
+        let file: NamedTempFile = stored("0.6.0/store-stuck");
+        tool(file.path()).unwrap();
+        let (found, flaws, after) = read(file.path());
+        assert!(found == content && flaws.is_empty() && !after.lacked_pages);
+    }
+}
+
+#[test]
+fn a_failed_write_leaves_the_store_open_with_its_old_layout() {
+    let upgrade = |path: &Path, write: &mut Write<'_>| upgrade(path, Voters::Stopped, write).map(drop);
+    let growth = Growth {
+        device_blocks: Some(4096),
+        ..Growth::default()
+    };
+    let grow = |path: &Path, write: &mut Write<'_>| grow(path, growth, write).map(drop);
+    let commands: [&dyn Fn(&Path, &mut Write<'_>) -> Result<()>; 2] = [&upgrade, &grow];
+    let before: Vec<u8> = released::stored("0.2.0/store.img").unwrap();
+    let (content, layouts) = (read(image(&before).path()).0, open_layouts(image(&before).path()));
+    for command in commands {
+        let mut writes: usize = 0;
+        let mut count =
+            |device: &_, at, block: &[u8]| write_durably(device, at, block).inspect(|()| writes += 1);
+        command(image(&before).path(), &mut count).unwrap();
+        // These close the labels, write the map and the root, and open the labels.
+        for failing in writes - 10..writes {
+            let (file, mut indexes) = (image(&before), 0..);
+            let outcome: Result<()> = command(file.path(), &mut |device, at, block| {
+                write_durably(device, at, block)?;
+                (indexes.next() != Some(failing))
+                    .then_some(())
+                    .ok_or(IoError::Medium)
+            });
+            assert!(matches!(outcome, Err(StoreError::Change(_))), "{failing}");
+            let (found, flaws, _) = read(file.path());
+            let is_closed: bool = flaws.iter().any(|flaw| flaw.part == Part::ClosedLabel);
+            assert!(
+                found == content && !is_closed && open_layouts(file.path()) == layouts,
+                "{failing}"
+            );
+        }
+    }
+}

@@ -14,6 +14,9 @@ use super::{Map, pick};
 /// More than an operation takes in a request, besides its key and its value.
 const OP_BYTES: usize = 32;
 
+/// The world's own limit on the time would take minutes to stop a busy leader.
+const STEPS_MAX: u32 = 2_000_000;
+
 /// What the keys of one run look like.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Shape {
@@ -130,7 +133,17 @@ impl Leader {
     /// Returns whether the change was acknowledged. Only a full store may refuse it.
     fn change(&mut self, change: Change) -> bool {
         let call: usize = change.begin(&mut self.world);
-        match self.world.finish(0, call).result {
+        let is_answered = |_| {
+            self.world.step();
+            self.world.call(0, call).result.is_some()
+        };
+        assert!(
+            (0..STEPS_MAX).any(is_answered),
+            "no progress: {:?}, {:?}",
+            self.world.layout,
+            self.world.machine
+        );
+        match self.world.call(0, call).result {
             Some(Ok(())) => change.apply(&mut self.keys),
             Some(Err(Failure::Full)) if matches!(change, Change::Puts(..)) => return false,
             other => panic!("{other:?}"),

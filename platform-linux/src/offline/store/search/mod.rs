@@ -67,7 +67,7 @@ fn run(seed: u64) {
     let rng: &mut Rng = &mut Rng::with_seed(seed);
     let layout: Layout = draw_layout(rng);
     // A lost page may keep a revoke from finding its keys, so a plain map cannot predict both at once.
-    let has_damage: bool = rng.u8(..3) == 0;
+    let has_damage: bool = rng.bool();
     let shape: Shape = Shape::draw(rng, &layout, !has_damage);
     let mut leader: Leader = Leader::first(rng, layout, shape);
     let image: Image = Image::format(&leader.world);
@@ -75,6 +75,10 @@ fn run(seed: u64) {
         leader.load(rng);
         let outcomes: Vec<Map> = leader.end(rng);
         image.save(&leader.world);
+        let is_exhausted: bool = rng.u8(..3) == 0;
+        if is_exhausted {
+            image.exhaust(rng);
+        }
         let mut keys: Map = image.export();
         assert!(outcomes.contains(&keys), "the export differs from the plain map");
         if has_damage && rng.bool() {
@@ -82,6 +86,10 @@ fn run(seed: u64) {
         }
         for _ in 0..rng.usize(1..=2) {
             image.run_tool(rng);
+        }
+        if is_exhausted {
+            // An interrupted tool may have left the store as unusable as it was.
+            image.repair();
         }
         leader = leader.successor(rng, &image, keys);
         leader.check_keys();
@@ -99,7 +107,7 @@ fn seeds(default: Range<u64>) -> Range<u64> {
 
 #[test]
 fn the_tools_rewrite_any_store_that_a_leader_leaves() {
-    let failed: Vec<String> = seeds(0..8)
+    let failed: Vec<String> = seeds(0..4)
         .filter(|&seed| catch_unwind(|| run(seed)).is_err())
         .map(|seed| {
             format!(

@@ -9,6 +9,7 @@ use ostrakon_core::NewVolume;
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::ids::BlockNo;
 use ostrakon_core::store::Layout;
+use ostrakon_core::store::tools::{Link, Placed, Row, Sheet};
 use tempfile::NamedTempFile;
 
 use super::world::World;
@@ -16,9 +17,10 @@ use super::{Map, pick};
 use crate::disk::{Access, DeviceFile, IoError};
 use crate::offline::exclusive::{Write, write_durably};
 use crate::offline::format::{Leaders, StoreOptions};
-use crate::offline::store::rewrite::{Growth, Voters, grow, leap, repair, upgrade};
+use crate::offline::store::draft::{Checkpoint, Leaf, pack};
+use crate::offline::store::rewrite::{Growth, Skip, Voters, grow, leap, repair, upgrade};
 use crate::offline::store::tests::{flip, image, read};
-use crate::offline::store::{Flaw, Loss, Result, Scope, Source, StoreError, Survey};
+use crate::offline::store::{Draft, Flaw, Loss, Result, Scope, Source, StoreError, Survey};
 use crate::offline::{Volume, checksum};
 
 #[derive(Clone, Copy, Debug)]
@@ -73,7 +75,14 @@ impl Tool {
                 Err(StoreError::GrownTooLittle(_)) => Ok(()),
                 grown => grown.map(drop),
             },
-            Self::Leap => leap(Volume::open(path, Access::ReadWrite)?, 1 << 20, write).map(drop),
+            Self::Leap => {
+                let skip = Skip {
+                    revisions: 1 << 20,
+                    generations: 1 << 20,
+                    checkpoints: 1 << 20,
+                };
+                leap(Volume::open(path, Access::ReadWrite)?, |_| skip, write).map(drop)
+            }
         }
     }
 }
@@ -99,7 +108,11 @@ impl Image {
     }
 
     pub(super) fn save(&self, world: &World) {
-        for (at, block) in &world.device.blocks {
+        self.write(world.device.blocks.iter().map(|(at, block)| (*at, &block[..])));
+    }
+
+    fn write<'a>(&self, blocks: impl Iterator<Item = (u64, &'a [u8])>) {
+        for (at, block) in blocks {
             let offset: u64 = (self.first + at) * BLOCK_BYTES as u64;
             self.file.as_file().write_all_at(block, offset).unwrap();
         }
@@ -128,15 +141,24 @@ impl Image {
 
     /// Damages some leaves. The repair may lose only the keys that it names.
     pub(super) fn damage_and_repair(&self, rng: &mut Rng, keys: &mut Map) {
+        // The history owns the chunks of old values, which lie in many leaves.
+        let (count, hits_history) = pick(
+            rng,
+            &[(1, false), (4, false), (17, false), (400, true), (400, true)],
+        );
         let leaves: Vec<u64> = self.with_source(|source| {
             let survey: Survey = Survey::settled(source, Scope::Skeleton, &mut |_, _| {}).unwrap();
-            let blocks = survey
-                .leaves
-                .iter()
-                .map(|(_, link)| source.codec.page_block(link.place));
-            blocks.map(|at| self.first + at).collect()
+            let is_history = |link: Link| {
+                let sheet: Sheet = source.page(link).unwrap().unwrap();
+                sheet
+                    .rows()
+                    .all(|(key, value)| matches!(Row::decode(key, value), Some(Row::Change(..))))
+            };
+            let links = survey.leaves.iter().map(|&(_, link)| link);
+            let hit = links.filter(|&link| !hits_history || is_history(link));
+            hit.map(|link| self.first + source.codec.page_block(link.place))
+                .collect()
         });
-        let count: usize = pick(rng, &[1, 4, 17]);
         for at in rng.choose_multiple(leaves, count) {
             flip(self.file.path(), at as usize);
         }
@@ -152,6 +174,47 @@ impl Image {
                 .all(|key| found.contains_key(key) || report.names(key))
         );
         *keys = found;
+    }
+
+    /// Splits leaves until hardly a page is free, as releases up to 0.6.0 could. The log stays.
+    pub(super) fn exhaust(&self, rng: &mut Rng) {
+        let blocks: Vec<Placed> = self.with_source(|source| {
+            let survey: Survey = Survey::settled(source, Scope::Skeleton, &mut |_, _| {}).unwrap();
+            let mut draft: Draft = Draft::as_found(&survey);
+            for (_, leaf) in &mut draft.leaves {
+                *leaf = Leaf::New(Box::new(leaf.read(source).unwrap()));
+            }
+            let used_max: usize = source.codec.places().len() - rng.usize(16..40);
+            loop {
+                let checkpoint: Checkpoint = draft.checkpoint(source, &Survey::default()).unwrap();
+                let mut splits: usize = used_max.saturating_sub(checkpoint.root.used as usize) / 2;
+                let before: usize = draft.leaves.len();
+                for (from, leaf) in std::mem::take(&mut draft.leaves) {
+                    let sheet: Sheet = leaf.read(source).unwrap();
+                    let rows = || sheet.rows().map(|(key, value)| (key.to_vec(), value));
+                    match rows().count() / 2 {
+                        half @ 1.. if splits > 0 => {
+                            draft.leaves.extend(pack(0, rows().take(half)));
+                            draft.leaves.extend(pack(0, rows().skip(half)));
+                            splits -= 1;
+                        }
+                        _ => draft.leaves.push((from, leaf)),
+                    }
+                }
+                if draft.leaves.len() == before {
+                    return checkpoint.blocks;
+                }
+            }
+        });
+        self.write(blocks.iter().map(|(at, block)| (*at, &block[..])));
+    }
+
+    pub(super) fn repair(&self) {
+        let report: &mut Report = &mut Report::default();
+        Tool::Repair
+            .run(self.file.path(), report, &mut write_durably)
+            .unwrap();
+        assert_eq!(report.losses, []);
     }
 
     fn draw_tool(&self, rng: &mut Rng) -> Tool {

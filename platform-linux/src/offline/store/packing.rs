@@ -1,0 +1,161 @@
+//! Frees pages by merging sparse ones. No row changes, so the log stays valid for the packed tree.
+//!
+//! Unlike a leader, a tool merges leaves of different parents, and may use the zones of all turns.
+
+use std::ops::Range;
+
+use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_core::store::Layout;
+use ostrakon_core::store::tools::{Codec, Link, Sheet};
+
+use super::draft::{Checkpoint, Leaves, pack};
+use super::replay::Target;
+use super::{Draft, Result, Scope, Source, StoreError, Survey};
+
+/// The new leaves that a run of old ones may become. Short runs come first: they free most for their cost.
+const RUN_LEAVES: [usize; 6] = [1, 2, 4, 8, 16, 32];
+
+/// The new pages of one checkpoint: 64 MiB.
+const STEP_PAGES_MAX: usize = 1 << 14;
+
+fn quota_pages(layout: &Layout) -> u32 {
+    (layout.capacity_bytes() / BLOCK_BYTES as u64) as u32
+}
+
+/// Whether a tree of so many pages leaves too few for the zones. The quota is 80 % of that limit.
+pub(super) fn is_overfull(layout: &Layout, used_pages: u32) -> bool {
+    used_pages / 5 > quota_pages(layout) / 4
+}
+
+/// One way to free pages.
+enum Merge {
+    /// Replaces these leaves by fewer.
+    Leaves(Range<usize>, Leaves),
+    /// Joins two parents of leaves, which are named by their first children.
+    Parents([Link; 2]),
+}
+
+/// Releases all zones, and packs the newest tree until a leader has space to work, or as far as it goes.
+/// Returns whether the tree has fewer pages now.
+pub(super) fn free_pages(source: &mut Source<'_>, target: &mut Target<'_>) -> Result<bool> {
+    let codec: Codec = source.codec;
+    // 95 % of what is not overfull, which is also a leader's limit for puts.
+    let used_max: u32 = quota_pages(codec.layout()) / 16 * 19;
+    // A search that has found nothing reads the whole tree, so it comes again only after all others.
+    let mut search: usize = 0;
+    let (mut has_gained, mut failures): (bool, usize) = (false, 0);
+    let mut survey: Survey = Survey::settled(source, Scope::Skeleton, &mut |_, _| {})?;
+    // A checkpoint would drop the damaged pages that the survey has met.
+    while survey.root.used > used_max && failures <= RUN_LEAVES.len() && !survey.loses_data() {
+        let run_leaves: Option<usize> = search.checked_sub(1).map(|index| RUN_LEAVES[index]);
+        let Some(step) = next_step(source, &survey, run_leaves, matches!(target, Target::Memory))? else {
+            (search, failures) = ((search + 1) % (RUN_LEAVES.len() + 1), failures + 1);
+            continue;
+        };
+        source.change(step.blocks);
+        target.take_root(source, &step.root)?;
+        (has_gained, failures) = (true, 0);
+        survey = Survey::settled(source, Scope::Skeleton, &mut |_, _| {})?;
+    }
+    let mut map: Vec<u8> = vec![0; codec.layout().map_bytes()];
+    source.change(codec.map(survey.root.name, survey.places.into_iter(), &mut map));
+    Ok(has_gained)
+}
+
+/// A checkpoint of the same generation with fewer pages. It shrinks runs of leaves to `run_leaves`, or
+/// else merges their parents.
+fn next_step(
+    source: &Source<'_>,
+    survey: &Survey,
+    run_leaves: Option<usize>,
+    may_overwrite: bool,
+) -> Result<Option<Checkpoint>> {
+    let budget: usize = match may_overwrite {
+        true => survey.root.used as usize / 4,
+        false => survey.free_places(&source.codec).count(),
+    };
+    let mut merges: Vec<Merge> = match run_leaves {
+        Some(leaves) => sparse_runs(source, survey, leaves, budget.min(STEP_PAGES_MAX) / leaves)?,
+        None => sparse_parents(survey),
+    };
+    while !merges.is_empty() {
+        match merged(source, survey, &merges, may_overwrite) {
+            Ok(step) if step.root.used < survey.root.used => return Ok(Some(step)),
+            Ok(_) | Err(StoreError::NoFreePages) => merges.truncate(merges.len() / 2),
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(None)
+}
+
+/// A tree that stays in memory may reuse the places of the leaves that it replaces.
+fn merged(source: &Source<'_>, survey: &Survey, merges: &[Merge], may_overwrite: bool) -> Result<Checkpoint> {
+    let (mut draft, mut stored): (Draft, Survey) = (Draft::as_found(survey), survey.clone());
+    for merge in merges.iter().rev() {
+        match merge {
+            Merge::Parents(firsts) => firsts.iter().for_each(|first| _ = stored.parents.remove(first)),
+            Merge::Leaves(old, new) => {
+                draft.leaves.splice(old.clone(), new.clone());
+                for (_, link) in survey.leaves[old.clone()].iter().filter(|_| may_overwrite) {
+                    stored.places.remove(&link.place);
+                }
+            }
+        }
+    }
+    draft.root.name.seq += 1;
+    draft.checkpoint(source, &stored)
+}
+
+/// The neighbours among the parents of leaves that fit into one page.
+fn sparse_parents(survey: &Survey) -> Vec<Merge> {
+    let has_parent = |&index: &usize| survey.parents.contains_key(&survey.leaves[index].1);
+    let mut starts: Vec<usize> = (0..survey.leaves.len()).filter(has_parent).collect();
+    starts.push(survey.leaves.len());
+    let fits = |bounds: &&[usize]| {
+        let mut sheet: Sheet = Sheet::new(1);
+        let children: &[(Vec<u8>, Link)] = &survey.leaves[bounds[0]..bounds[2]];
+        children
+            .iter()
+            .all(|(from, link)| sheet.push(from, &link.to_bytes()))
+    };
+    let merge = |bounds: &[usize]| Merge::Parents([0, 1].map(|side| survey.leaves[bounds[side]].1));
+    starts.windows(3).filter(fits).map(merge).collect()
+}
+
+/// Up to `runs_max` runs of leaves, each of which shrinks to at most `leaves_max`.
+fn sparse_runs(
+    source: &Source<'_>,
+    survey: &Survey,
+    leaves_max: usize,
+    runs_max: usize,
+) -> Result<Vec<Merge>> {
+    let (mut runs, mut start): (Vec<Merge>, usize) = (Vec::new(), 0);
+    while start < survey.leaves.len() && runs.len() < runs_max {
+        let (mut sheets, mut last, mut needed): (Vec<Sheet>, Sheet, usize) = (Vec::new(), Sheet::new(0), 1);
+        for (_, link) in &survey.leaves[start..] {
+            // A damaged leaf keeps its place.
+            let Some(sheet) = source.page(*link)? else { break };
+            for (key, value) in sheet.rows() {
+                while !last.push(key, value) {
+                    (last, needed) = (Sheet::new(0), needed + 1);
+                }
+            }
+            if needed > leaves_max {
+                break;
+            }
+            sheets.push(sheet);
+        }
+        let rows = sheets.iter().flat_map(Sheet::rows);
+        let mut new: Leaves = pack(0, rows.map(|(key, value)| (key.to_vec(), value)));
+        if new.len() >= sheets.len() {
+            start += (sheets.len() / 2).max(1);
+            continue;
+        }
+        if let Some((from, _)) = new.first_mut() {
+            from.clone_from(&survey.leaves[start].0);
+        }
+        runs.push(Merge::Leaves(start..start + sheets.len(), new));
+        start += sheets.len();
+    }
+    Ok(runs)
+}
