@@ -32,7 +32,7 @@ pub(in crate::store) struct Demand {
     pub(super) pages: u32,
     /// The rows that it may insert far from each other.
     pub(super) rows: u32,
-    /// Its charge in format 4.
+    /// Its charge: about the bytes of its rows in packed pages.
     pub(super) bytes: u32,
     /// It may exceed the quota.
     pub(super) uses_reserve: bool,
@@ -44,9 +44,11 @@ impl Demand {
     pub(super) fn add_put(&mut self, key_bytes: usize, value_bytes: usize, lease: LeaseId) {
         self.pages += (2 + value_bytes / (BLOCK_BYTES / 2)) as u32 + u32::from(levels(key_bytes));
         self.rows += (1 + u32::from(levels(key_bytes))) * (1 + u32::from(lease != LeaseId::NONE));
-        if SERVES_LARGE {
-            self.bytes += put_charge(key_bytes, value_bytes as u32, lease) as u32;
-        }
+        self.bytes += match SERVES_LARGE {
+            true => put_charge(key_bytes, value_bytes as u32, lease) as u32,
+            // Above the charge of any key that firmware takes, with its attachment.
+            false => (5 * key_bytes + 2 * value_bytes + 128) as u32,
+        };
     }
 }
 
@@ -61,12 +63,12 @@ impl Data<'_, '_> {
         let fits = |pages: u32, divisor: u32| {
             pages + split_pages.min(pages / divisor) <= layout.admitted_pages_max()
         };
+        let charged: u32 = demand.bytes.div_ceil(BLOCK_BYTES as u32).max(PUT_PAGES_MIN);
         let Some(ledger) = self.tree.space.ledger() else {
             let reserve: u32 = u32::from(demand.uses_reserve) * ((layout.room() - layout.used_max()) / 2);
-            let pages: u32 = used + demand.pages;
-            return pages <= layout.used_max() + reserve && fits(pages, REPACK_DIVISOR);
+            return used + demand.pages <= layout.used_max() + reserve
+                && fits(used + charged, REPACK_DIVISOR);
         };
-        let charged: u32 = demand.bytes.div_ceil(BLOCK_BYTES as u32).max(PUT_PAGES_MIN);
         // History yields so many pages in advance. A record that needs more takes them as it is applied.
         let new_pages: u32 = demand.pages.min(2 * charged + layout.room() / 10);
         if demand.uses_reserve || client.is_some_and(|rid| ledger.restorer == rid.value()) {
