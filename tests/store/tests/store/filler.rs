@@ -22,12 +22,13 @@ const OP_BYTES: usize = 24;
 
 const SHORT_KEY_BYTES: usize = 8;
 
-/// Larger groups take too long to write.
+/// Larger groups, and more keys that are mostly deleted again, take too long to write.
 const SPAN_MAX: usize = 48;
+const THINNED_KEYS_MAX: usize = 5000;
 
 const SCATTER_ROUNDS: usize = 3;
 
-static VALUE: [u8; 60_000] = [9; _];
+static VALUE: [u8; 100_000] = [9; _];
 
 /// What a seed chooses. Requests borrow their keys from here.
 pub(crate) struct Pattern {
@@ -64,6 +65,9 @@ impl Pattern {
             pattern.short_insert_bytes = (!pattern.shares_prefix && rng.bool()).then(|| rng.usize(..1000));
             pattern.kept = [pattern.kept, rng.usize(1..=pattern.kept)][rng.usize(..2)];
             pattern.shrinks = rng.bool();
+            if pattern.span > pattern.kept {
+                pattern.groups_max = pattern.groups_max.min(THINNED_KEYS_MAX / pattern.span);
+            }
         }
         Self {
             has_lease: rng.u8(..4) == 0,

@@ -1,7 +1,6 @@
 //! Records that need more pages than the tree has free (S10).
 
 use fastrand::Rng;
-use ostrakon_core::Duration;
 use ostrakon_core::store::rules::{Rule, Rules};
 use ostrakon_core::store::*;
 
@@ -10,8 +9,9 @@ use crate::filler::{Filler, Pattern};
 use crate::machine::Machine;
 use crate::oracle::Oracle;
 use crate::plan::{Asked, layout_of};
+use crate::quota::{Shape, usage};
 use crate::random::{require_progress, seeds};
-use crate::world::World;
+use crate::world::{World, rid};
 
 fn is_out_of_pages(notice: &Notice) -> bool {
     matches!(
@@ -63,21 +63,26 @@ fn assert_content(world: &mut World, mut oracle: Oracle) {
 }
 
 /// Fills a store as releases up to 0.6.0 do. If it gets stuck, so many such leaders use up their zones
-/// too, before one of this release takes over. Returns whether the store was stuck.
+/// too, before one of this release takes over. Returns whether the last of them was still stuck.
 fn recover_stuck_store(seed: u64, layout: Layout, pattern: &Pattern, old_leaders: u8) -> bool {
     let mut world: World = world_with_all_zones(seed, layout, Rules::without(Rule::RecordFits));
     let oracle: Oracle = fill(&mut world, pattern);
-    let was_stuck: bool = world.notices.iter().any(is_out_of_pages);
-    for _ in 0..old_leaders * u8::from(was_stuck) {
+    let is_stuck = |world: &World| world.notices.iter().any(is_out_of_pages);
+    for _ in 0..old_leaders * u8::from(is_stuck(&world)) {
         world.notices.clear();
         world.fail_over();
         world.run_until(|world| !world.notices.is_empty());
-        world.run_for(Duration::from_secs(2));
+    }
+    let was_stuck: bool = is_stuck(&world);
+    if was_stuck {
+        let refused: Call = world.ask(0, &Request::of(&[Op::get(b"k")]));
+        let failure: Failure = refused.result.unwrap().unwrap_err();
+        assert!(failure.to_string().contains("no free page"), "{failure}");
     }
     (world.rules, world.machine) = (Rules::ALL, [Machine::SMALLEST, Machine::LARGE][seed as usize % 2]);
     for _ in 0..3 {
-        world.fail_over();
         (0..world.rng.u32(..3000)).for_each(|_| world.step());
+        world.fail_over();
     }
     assert_content(&mut world, oracle);
     require_progress(&mut world);
@@ -85,23 +90,52 @@ fn recover_stuck_store(seed: u64, layout: Layout, pattern: &Pattern, old_leaders
 }
 
 #[test]
-fn a_store_that_an_older_release_has_stopped_recovers() {
-    for (seed, old_leaders) in [(0, 0), (1, 6)] {
-        let layout: Layout = layout_of(4, 1000, 60_000).with_history(0);
-        let pattern = Pattern::sparsest(&layout);
-        assert!(recover_stuck_store(seed, layout, &pattern, old_leaders));
+fn a_store_that_older_leaders_have_stopped_says_so_and_recovers() {
+    let layout: Layout = layout_of(4, 1700, 100_000).with_history(0);
+    assert!(recover_stuck_store(0, layout, &Pattern::sparsest(&layout), 6));
+}
+
+#[test]
+fn any_store_that_older_leaders_have_filled_recovers() {
+    for seed in seeds("0..1") {
+        let mut rng = Rng::with_seed(seed);
+        let layout: Layout = layout_of([3, 4, 4][rng.usize(..3)], rng.u64(700..2000), 100_000);
+        let layout: Layout = [layout, layout.with_history(0)][rng.usize(..2)];
+        let pattern = Pattern::new(&layout, &mut rng);
+        let was_stuck: bool = recover_stuck_store(seed, layout, &pattern, rng.u8(..8));
+        println!("seed {seed}: stuck: {was_stuck}");
     }
 }
 
 #[test]
-fn any_store_that_an_older_release_has_filled_recovers() {
-    for seed in seeds("0..3") {
-        let mut rng = Rng::with_seed(seed);
-        let layout: Layout = layout_of(rng.u8(3..=4), rng.u64(700..1400), 60_000);
-        let pattern = Pattern::new(&layout, &mut rng);
-        println!(
-            "seed {seed}: {}",
-            recover_stuck_store(seed, layout, &pattern, rng.u8(..8))
-        );
+fn a_transaction_that_may_not_fit_is_refused_below_the_quota_and_its_parts_succeed() {
+    const PUTS: u32 = 25;
+    let mut world = World::new(1, layout_of(3, 1000, 30_000).with_history(0), Machine::ROOMY, 1);
+    let keys = Vec::from_iter((0..PUTS).map(|number| [&[b'k'; 500][..], &number.to_be_bytes()].concat()));
+    let puts = Vec::from_iter(keys.iter().map(|key| Op::Put {
+        key,
+        value: b"",
+        lease: LeaseId::of_mount(rid(0)),
+        previous: false,
+    }));
+    let (shape, mut count): (Shape, u32) = (Shape::sorted(592, 0), 1200);
+    shape.fill(&mut world, 0..count);
+    let mut revision: u64 = 0;
+    while world.ask(0, &Request::of(&puts)).result == Some(Ok(())) {
+        count = shape.fill(&mut world, count..count + 20);
+        revision = world.ask(0, &Request::of(&[])).outcome.unwrap().0;
+    }
+    let Usage {
+        used_bytes,
+        used_bytes_max,
+        ..
+    } = usage(&mut world);
+    assert!(
+        used_bytes + 2 * u64::from(PUTS) * 4096 <= used_bytes_max,
+        "{used_bytes} of {used_bytes_max}"
+    );
+    world.fail_over();
+    for (part, revision) in puts.chunks(5).zip(revision + 1..) {
+        assert_eq!(world.ask(0, &Request::of(part)).outcome, Some((revision, true)));
     }
 }

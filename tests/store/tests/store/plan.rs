@@ -46,8 +46,10 @@ impl Plan {
 
     /// Draws the format, the seats, the history, the growths and the filling independently.
     pub(crate) fn mixed(rng: &mut Rng) -> Self {
-        let (blocks, request_bytes): (u64, usize) =
-            (rng.u64(450..1100), [16_000, 50_000, 50_000][rng.usize(..3)]);
+        let (blocks, request_bytes): (u64, usize) = (
+            [rng.u64(450..650), rng.u64(450..1200)][rng.usize(..2)],
+            [16_000, 50_000, 50_000][rng.usize(..3)],
+        );
         let format: u8 = [1, 2, 3, 3, 4, 4, 4, 4][rng.usize(..8)];
         let mut layout: Layout = layout_of(format, blocks, request_bytes);
         if rng.bool() {
@@ -60,7 +62,7 @@ impl Plan {
         let growths: Vec<Layout> = std::iter::successors(grow(&layout), grow)
             .take(rng.usize(..3))
             .collect();
-        let pattern: Option<Pattern> = rng.bool().then(|| Pattern::new(&layout, rng));
+        let pattern: Option<Pattern> = (rng.u8(..4) == 0).then(|| Pattern::new(&layout, rng));
         let mut plan: Self = Self::for_layout(layout, true, rng);
         plan.lacks_fence &= !layout.has_seats();
         if let Some(pattern) = &pattern {
