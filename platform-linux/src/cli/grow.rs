@@ -93,7 +93,7 @@ fn is_online(device: &Path, growth: &Growth) -> Result<bool, String> {
     let layout: Option<Layout> = StoreHead::read(&volume).and_then(|head| head.layout());
     if let Some(layout) = &layout {
         if growth.leaders == Leaders::Linux && !layout.is_large() {
-            return Err("--store-for-linux: a growth keeps the store's format. Run `ostrakon upgrade --store-for-linux` first".to_owned());
+            return Err("--store-for-linux: a growth keeps the store's format. Leave out this option, or see `ostrakon upgrade --help`".to_owned());
         }
         check_format(layout, growth.options, growth.leaders).map_err(|error| error.to_string())?;
     }

@@ -34,6 +34,7 @@ fn resolve_with(
     look_up: impl Fn(&str) -> io::Result<BTreeSet<IpAddr>>,
 ) -> Result<(), Failure> {
     let mut previous = String::new();
+    let (mut resolved, mut given): (Vec<SocketAddr>, Vec<String>) = (Vec::new(), Vec::new());
     for word in words.iter_mut().take_while(|word| *word != "--") {
         let text: String = word.to_string_lossy().into_owned();
         let (option, value) = text.split_once('=').unwrap_or((&previous, &text));
@@ -48,10 +49,24 @@ fn resolve_with(
                 })?,
             };
             *word = text.replace(value, &SocketAddr::new(ip, port).to_string()).into();
+            resolved.push(SocketAddr::new(ip, port));
+        } else if OPTIONS.contains(&option) || option == "--must-reach" {
+            given.extend(value.split(',').map(|address| address.trim().to_owned()));
         }
         previous = text;
     }
-    Ok(())
+    // The rules for options would refuse these addresses as a usage error.
+    let is_taken = |addr: &&SocketAddr| {
+        given.contains(&addr.to_string())
+            || given.contains(&addr.ip().to_string())
+            || resolved.iter().filter(|other| other == addr).count() > 1
+    };
+    resolved.iter().find(is_taken).map_or(Ok(()), |addr| {
+        Err(Cause::Host.because(format_args!(
+            "a host name resolves to {addr}, but --server-addr, --copy-addr and --must-reach must all differ. Correct \
+             these options, /etc/hosts or DNS"
+        )))
+    })
 }
 
 /// `None` for an IP address, even a mistyped one: the resolver would take 10.0.1 for 10.0.0.1.
@@ -84,7 +99,12 @@ fn only_address(name: &str, found: io::Result<BTreeSet<IpAddr>>) -> Result<IpAdd
         "address"
     };
     let unreachable: String = format!("resolves to the {kind} {ip}, which other hosts cannot reach");
-    if is_placeholder || is_link_local || ip.is_unspecified() || ip.is_multicast() {
+    if is_placeholder
+        || is_link_local
+        || ip.is_unspecified()
+        || ip.is_multicast()
+        || ip == Ipv4Addr::BROADCAST
+    {
         return Err(format!("this name {unreachable}"));
     } else if ip.is_loopback() {
         complain(format_args!("warning: {name} {unreachable}"));
@@ -130,6 +150,14 @@ mod tests {
             ("--server-addr no-dns:1", Err(Cause::Host)),
             ("--copy-addr link-local:1", Err(Cause::Host)),
             ("--server-addr blocked:1", Err(Cause::Host)),
+            (
+                "--server-addr a.example:1 --copy-addr 10.0.0.1:1",
+                Err(Cause::Host),
+            ),
+            (
+                "--server-addr a.example:1 --must-reach 10.0.0.1",
+                Err(Cause::Host),
+            ),
             ("--server-addr unknown:1", Err(Cause::Host)),
         ] {
             assert_eq!(resolved(line), expected.map(OsString::from), "{line}");

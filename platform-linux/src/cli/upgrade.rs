@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use ostrakon_core::format::Geometry;
 use ostrakon_core::store::Layout;
 
 use super::Exit;
@@ -14,7 +15,7 @@ use crate::complain::complain;
 use crate::disk::Access;
 use crate::offline::change::ChangeError;
 use crate::offline::exclusive::write_durably;
-use crate::offline::format::Leaders;
+use crate::offline::format::{Leaders, may_have_firmware_leader};
 use crate::offline::store::{quota, rewrite};
 use crate::offline::upgrade::{Idle, Upgrade, upgrade};
 use crate::offline::{StoreHead, Volume, mirror};
@@ -25,7 +26,8 @@ use crate::offline::{StoreHead, Volume, mirror};
 /// nodes. The volume ID, quorum count, terms, revisions and history are preserved. If the command is
 /// interrupted, run it again.
 ///
-/// A fenced store of up to 128M may be led by firmware, so it stops at format 3 without --store-for-linux.
+/// Firmware may lead a fenced store of up to 128M, or one for at most 64 clients. Such a store stops at
+/// format 3 without --store-for-linux.
 ///
 /// On a replicated volume, run it on the host that stopped last. The other replica is converted by its
 /// next resync. Details: docs/upgrading.md.
@@ -58,17 +60,24 @@ fn convert(args: &Args) -> Result<Exit, Exit> {
     let (name, voters) = (device.display(), args.stopped.voters());
     let leaders: Leaders = chosen_leaders(args.store_for_firmware, args.store_for_linux);
     let store: &Path = replica.as_ref().unwrap_or(&device);
-    let present: Option<Layout> = layout_of(store);
-    if leaders == Leaders::Linux
-        && present.is_some_and(|layout| layout.is_for_firmware() && !layout.is_large())
+    let present: Option<(Layout, Geometry)> = layout_of(store);
+    if let Some((layout, _)) = present.filter(|_| leaders == Leaders::Linux)
+        && layout.is_for_firmware()
+        && !layout.is_large()
     {
-        return Err(Exit::Refused.because(format_args!(
-            "{name}: this store was made for firmware, and stays in format 3. Import its keys into a volume that is \
-             formatted with --store-for-linux"
-        )));
+        let why: &str = match layout.is_for_small_caches() {
+            true => {
+                "was made for firmware, and stays in format 3. Import its keys into a volume that is formatted with --store-for-linux"
+            }
+            false => {
+                "has a request limit of 32K or less, which keeps it in format 3. Raise that first, with `ostrakon grow --store-request-max 64K`"
+            }
+        };
+        return Err(Exit::Refused.because(format_args!("{name}: this store {why}")));
     }
+    let suits_firmware = |(layout, geometry): &(Layout, Geometry)| may_have_firmware_leader(layout, geometry);
     let keeps_firmware: bool = leaders == Leaders::Firmware
-        || leaders == Leaders::Unspecified && present.is_some_and(|layout| layout.may_have_firmware_leader());
+        || leaders == Leaders::Unspecified && present.as_ref().is_some_and(suits_firmware);
     if !args.allow_full && !keeps_firmware {
         quota::check_upgrade(store).map_err(|error| store_refusal(store, error))?;
     }
@@ -82,10 +91,11 @@ fn convert(args: &Args) -> Result<Exit, Exit> {
             .map_err(|error| store_refusal(&device, error))?
             || volume == Upgrade::Converted
     };
-    let layout: Option<Layout> = layout_of(&device);
-    if layout.is_some_and(|layout| layout.may_have_firmware_leader() && !layout.is_for_firmware()) {
+    let result: Option<(Layout, Geometry)> = layout_of(&device);
+    let layout: Option<Layout> = result.map(|(layout, _)| layout);
+    if result.is_some_and(|store| suits_firmware(&store) && !store.0.is_for_firmware()) {
         complain(format_args!(
-            "{name}: firmware may lead this store, so it stays in format 3. If only Linux hosts lead it, add \
+            "{name}: firmware may lead this store, so it gets no format above 3. If only Linux hosts lead it, add \
              --store-for-linux for format 4"
         ));
     }
@@ -104,8 +114,9 @@ fn convert(args: &Args) -> Result<Exit, Exit> {
     Ok(print_line(&text))
 }
 
-fn layout_of(path: &Path) -> Option<Layout> {
-    StoreHead::read(&Volume::open(path, Access::Read).ok()?)?.layout()
+fn layout_of(path: &Path) -> Option<(Layout, Geometry)> {
+    let volume: Volume = Volume::open(path, Access::Read).ok()?;
+    Some((StoreHead::read(&volume)?.layout()?, volume.state().geometry))
 }
 
 /// Converts all but the store.

@@ -24,6 +24,12 @@ use crate::sys::durable;
 /// A client table of at most this size is taken for that of firmware. The bare image has memory for so many.
 const FIRMWARE_CLIENTS_MAX: u32 = 64;
 
+/// Whether firmware may lead this store. A growth enlarges the zones, but never the client table.
+pub(crate) const fn may_have_firmware_leader(layout: &Layout, geometry: &Geometry) -> bool {
+    layout.may_have_firmware_leader()
+        || !layout.is_large() && !layout.has_seats() && geometry.clients_max <= FIRMWARE_CLIENTS_MAX
+}
+
 /// Options of a new volume.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FormatOptions {
@@ -247,7 +253,8 @@ pub fn format(path: &Path, options: &FormatOptions) -> Result<Formatted, FormatE
     format_with(path, options, None)
 }
 
-/// Like [`format()`], with a store if `store` is given.
+/// Like [`format()`], with a store if `store` is given. A store of up to 128 MiB for at most 64 clients
+/// gets format 3, so that firmware can lead it. [`format_for_linux`] gives it format 4.
 ///
 /// # Panics
 /// If `quorum_count` is 0.
@@ -257,6 +264,18 @@ pub fn format_with(
     store: Option<StoreOptions>,
 ) -> Result<Formatted, FormatError> {
     format_for(path, options, store.map(|store| (store, Leaders::Unspecified)))
+}
+
+/// Like [`format_with`], for a store that only Linux hosts lead.
+///
+/// # Panics
+/// If `quorum_count` is 0.
+pub fn format_for_linux(
+    path: &Path,
+    options: &FormatOptions,
+    store: StoreOptions,
+) -> Result<Formatted, FormatError> {
+    format_for(path, options, Some((store, Leaders::Linux)))
 }
 
 /// Like [`format_with`], for a store that these leaders serve.

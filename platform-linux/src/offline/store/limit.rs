@@ -61,8 +61,11 @@ impl Limit {
             return format!("No store allows more than {}", self.ceiling());
         }
         let needs_format_4: bool = needed > self.firmware_ceiling() && !layout.is_large();
-        let upgrade: String = match needs_format_4 {
-            true => format!("stop all mounts, and run `{}`", upgrade_to_format_4(layout)),
+        let upgrade: String = match needs_format_4 && layout.may_have_firmware_leader() {
+            true => format!(
+                "make sure that no firmware leads this store, stop all nodes, and run `{}`",
+                upgrade_to_format_4(layout)
+            ),
             false => UPGRADE.to_owned(),
         };
         let grow = format!(
@@ -114,7 +117,7 @@ mod tests {
         for (limit, layout, needed, expected) in [
             (Limit::Key, new, 4097, &["No store"][..]),
             (Limit::Key, old, 593, &["upgrade"]),
-            (Limit::List, firmware, 129, &["firmware"]),
+            (Limit::List, firmware, 129, &["for firmware"]),
             (Limit::Request, firmware, 1 << 20, &["grow"]),
             (Limit::Request, old, 1 << 20, &["grow"]),
             (Limit::Request, old, 2 << 20, &["upgrade", "grow"]),
@@ -122,7 +125,7 @@ mod tests {
             (Limit::Request, new, 11 << 20, &["No store"]),
         ] {
             let remedy: String = limit.remedy(&layout, needed);
-            let words = ["No store", "firmware", "upgrade", "grow"].into_iter();
+            let words = ["No store", "for firmware", "upgrade", "grow"].into_iter();
             assert_eq!(
                 Vec::from_iter(words.filter(|word| remedy.contains(word))),
                 expected,

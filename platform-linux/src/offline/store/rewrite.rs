@@ -26,7 +26,7 @@ use crate::entropy;
 use crate::offline::allocation::{allocate, extend_image};
 use crate::offline::change::{self, ChangeError};
 use crate::offline::exclusive::{Write, check_idle, super_copies, write_all};
-use crate::offline::format::{Leaders, StoreOptions};
+use crate::offline::format::{Leaders, StoreOptions, may_have_firmware_leader};
 use crate::offline::seats::Seats;
 use crate::offline::volume::size_blocks;
 use crate::offline::{Region, Table, Volume, checksum};
@@ -443,14 +443,15 @@ pub(crate) fn leap(
 
 /// The store after an upgrade. `None` if there is nothing to do.
 pub(in crate::offline) fn plan_upgrade(source: &Source<'_>, leaders: Leaders) -> Result<Option<Codec>> {
-    let present: &Layout = source.codec.layout();
+    let suits_firmware: bool =
+        may_have_firmware_leader(source.codec.layout(), &source.volume.state().geometry);
     let new: Codec = match leaders {
         Leaders::Firmware => source
             .codec
             .for_small_caches()
             .ok_or(StoreError::NotForFirmware)?
             .upgraded(),
-        Leaders::Unspecified if present.may_have_firmware_leader() => source.codec.upgraded_to_third_format(),
+        Leaders::Unspecified if suits_firmware => source.codec.upgraded_to_third_format(),
         Leaders::Unspecified | Leaders::Linux | Leaders::Seats => source.codec.upgraded(),
     };
     Ok((new.layout() != source.codec.layout() || is_unfinished(source)?).then_some(new))

@@ -6,6 +6,8 @@ mod mounts;
 mod properties;
 
 use std::ffi::OsString;
+use std::io::ErrorKind;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use self::credentials::Credentials;
@@ -14,6 +16,7 @@ use self::mounts::{Mounts, Visibility};
 use self::properties::Properties;
 use super::finding::About;
 use super::{Cause, Failure, Findings, Options, Setup, Topic};
+use crate::net::port;
 use crate::sys::root::Root;
 
 /// With these settings the unit has another user or another root directory, which `check` cannot imitate.
@@ -129,7 +132,10 @@ impl OwnUnit {
                     "systemd will not start {name}, because {} of its {setting}= does not exist",
                     path.display()
                 ),
-                "Create that path, or put - before it",
+                match path.starts_with("/run") {
+                    true => "Name /run itself, because a reboot empties it",
+                    false => "Create that path, or put - before it",
+                },
             );
         }
         needs.extend(files::named_by(options));
@@ -238,15 +244,17 @@ impl OwnUnit {
         }
         // A symbolic link must be visible too.
         let visibility: Visibility = match mounts.visibility(&need.path) {
-            hidden @ (Visibility::Empty(_) | Visibility::Inaccessible(_)) => hidden,
+            hidden @ (Visibility::Private(_) | Visibility::Empty(_) | Visibility::Inaccessible(_)) => hidden,
             _ => mounts.visibility(real),
         };
         match visibility {
-            Visibility::Empty("PrivateTmp=") if need.usage == Usage::Scratch => None,
-            Visibility::Empty(setting) | Visibility::Inaccessible(setting) => Some(format!(
-                "does not see this path, because of {setting} in its sandbox. Use /etc/ostrakon or /var/lib/ostrakon, or \
+            Visibility::Private(_) if need.usage == Usage::Scratch => None,
+            Visibility::Private(setting) | Visibility::Empty(setting) | Visibility::Inaccessible(setting) => {
+                Some(format!(
+                    "does not see this path, because of {setting} in its sandbox. Move the file, or \
                  change that setting with `systemctl edit`"
-            )),
+                ))
+            }
             Visibility::Protected | Visibility::ReadOnly if need.usage != Usage::Read => Some(format!(
                 "sees {} read-only. Allow it with `systemctl edit`: add ReadWritePaths=, or StateDirectory= below /var/lib, \
                  or RuntimeDirectory= below /run",
@@ -259,6 +267,17 @@ impl OwnUnit {
 
 /// Repeats the examination of a start, in which fence agents and disk commands may need a capability.
 fn rehearse_start(options: &Options) -> Result<(), Failure> {
+    let is_forbidden =
+        |addr: &SocketAddr| port::hold(*addr).is_err_and(|error| error.kind() == ErrorKind::PermissionDenied);
+    if let Some(addr) = [options.server_addr, options.copy_addr()]
+        .into_iter()
+        .flatten()
+        .find(is_forbidden)
+    {
+        return Err(Cause::Host.because(format_args!(
+            "it may not listen at {addr}. Allow CAP_NET_BIND_SERVICE with `systemctl edit`"
+        )));
+    }
     let (setup, mut findings) = Setup::examine(options.clone());
     if options.copy.is_none()
         && let Some((volume, stack)) = options.open(crate::disk::Access::Read, || true)?

@@ -30,7 +30,9 @@ pub(super) enum Visibility {
     Protected,
     Writable,
     ReadOnly,
-    /// An empty directory, by the named setting.
+    /// An empty directory that the unit can write to, by the named setting.
+    Private(&'static str),
+    /// An empty directory that it cannot write to.
     Empty(&'static str),
     /// The unit sees the files of another directory here.
     Replaced,
@@ -61,25 +63,30 @@ impl Mounts {
         };
         mounts.add_protections(properties);
         let managed: Vec<PathBuf> = managed_directories(properties);
+        for entry in properties.list("TemporaryFileSystem") {
+            let (path, options) = entry.split_once(':').unwrap_or((&entry, ""));
+            let kind = match options.split(',').any(|option| option == "ro") {
+                true => Visibility::Empty,
+                false => Visibility::Private,
+            };
+            mounts.add(&[path], kind("TemporaryFileSystem="));
+        }
+        mounts.add(&managed, Visibility::Writable);
+        // The bind mounts come first: only they can bring a path back into an empty directory.
         for (setting, visibility) in [
+            ("BindPaths", Visibility::Writable),
+            ("BindReadOnlyPaths", Visibility::ReadOnly),
             ("ReadWritePaths", Visibility::Writable),
             ("ReadOnlyPaths", Visibility::ReadOnly),
             (
                 "InaccessiblePaths",
                 Visibility::Inaccessible("InaccessiblePaths="),
             ),
-            ("BindPaths", Visibility::Writable),
-            ("BindReadOnlyPaths", Visibility::ReadOnly),
         ] {
             for entry in properties.list(setting) {
                 mounts.add_entry(setting, &entry, visibility, &managed);
             }
         }
-        for entry in properties.list("TemporaryFileSystem") {
-            let path: &str = entry.split(':').next().unwrap_or_default();
-            mounts.add(&[path], Visibility::Empty("TemporaryFileSystem="));
-        }
-        mounts.add(&managed, Visibility::Writable);
         mounts
     }
 
@@ -108,7 +115,7 @@ impl Mounts {
             _ => {}
         }
         if properties.is_on("PrivateTmp") {
-            self.add(&["/tmp", "/var/tmp"], Visibility::Empty("PrivateTmp="));
+            self.add(&["/tmp", "/var/tmp"], Visibility::Private("PrivateTmp="));
         }
         if properties.is_on("PrivateDevices") {
             self.add(&["/dev"], Visibility::Empty("PrivateDevices="));
@@ -127,6 +134,13 @@ impl Mounts {
         let target: &Path = fields.next().map_or(source, Path::new);
         let is_missing: bool = resolve(source).is_some_and(|found: Resolved| !found.exists)
             && !managed.iter().any(|directory| directory.starts_with(source));
+        let is_hidden: bool = matches!(
+            self.visibility(source),
+            Visibility::Private(_) | Visibility::Empty(_)
+        );
+        if is_hidden && !setting.starts_with("Bind") {
+            return;
+        }
         if !is_missing {
             self.add(
                 &[target],
@@ -244,7 +258,12 @@ mod tests {
                 Protected,
             ),
             ("BindPaths=/usr/bin:/srv", "/srv/a", Replaced),
-            ("PrivateTmp=yes", "/var/tmp/key", Empty("PrivateTmp=")),
+            (
+                "TemporaryFileSystem=/usr\nReadWritePaths=/usr/bin",
+                "/usr/bin/a",
+                Private("TemporaryFileSystem="),
+            ),
+            ("PrivateTmp=yes", "/var/tmp/key", Private("PrivateTmp=")),
             ("PrivateDevices=yes", "/dev/sda", Empty("PrivateDevices=")),
         ] {
             let mounts: Mounts = Mounts::of(&Properties::of_text(settings));

@@ -92,6 +92,24 @@ fn check_predicts_whether_a_unit_with_a_drop_in_starts() {
             false,
             "TemporaryFileSystem=",
         ),
+        (
+            "TemporaryFileSystem=/run/ostrakon".into(),
+            "/srv",
+            true,
+            "blocks none",
+        ),
+        (
+            "TemporaryFileSystem=/srv/data\nReadWritePaths=/srv/data/v.img".into(),
+            "/srv",
+            false,
+            "TemporaryFileSystem=",
+        ),
+        (
+            "CapabilityBoundingSet=".into(),
+            "/srv",
+            false,
+            "CAP_NET_BIND_SERVICE",
+        ),
         (String::new(), "/srv/private", false, "no permission"),
         (
             "SupplementaryGroups=daemon".into(),

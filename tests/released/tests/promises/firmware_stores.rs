@@ -45,10 +45,14 @@ fn a_small_fenced_store_for_few_clients_suits_firmware_unless_an_option_says_oth
 }
 
 #[test]
-fn a_growth_keeps_the_format_that_was_chosen() {
+fn a_growth_and_a_plain_upgrade_keep_the_format_that_was_chosen() {
     let format: &str = "format IMAGE --quorum-count 1 --size 8M --clients-max 8 --store";
     for (option, expected) in [("", 3), ("--store-for-linux", 4)] {
-        let trial: Trial = after(&[&format!("{format} {option}"), "grow IMAGE --size 16M"]);
+        let trial: Trial = after(&[
+            &format!("{format} {option}"),
+            "grow IMAGE --size 140M",
+            "upgrade IMAGE",
+        ]);
         assert_eq!(store_format(&trial), Some(expected));
     }
 }

@@ -443,3 +443,25 @@ fn an_upgrade_that_would_fill_the_store_is_refused() {
     trial.elect(1).unwrap();
     trial.run("kv put IMAGE town Delphi").unwrap();
 }
+
+#[test]
+fn stores_of_0_6_0_need_no_upgrade_and_keep_their_keys() {
+    let mut trial: Trial = open("3e0988e9/firmware");
+    assert!(refusal(&trial, "upgrade IMAGE", 0).contains("for firmware already"));
+    assert_elects(&mut trial);
+    assert_eq!(trial.run("kv get IMAGE cfg/ --prefix --count").unwrap(), "202");
+
+    let mut trial: Trial = open("3e0988e9/fenced");
+    assert!(refusal(&trial, "upgrade IMAGE", 0).contains("format already"));
+    assert_elects(&mut trial);
+    for (range, expected) in [("''", "keys"), ("k/03/ --revision 61", "k03-at-61")] {
+        let found: String = trial
+            .run(&format!("kv get IMAGE {range} --prefix --json"))
+            .unwrap();
+        assert_holds(
+            &lines(&found),
+            &lines(&text(&format!("3e0988e9/{expected}.jsonl"))),
+            expected,
+        );
+    }
+}
