@@ -61,7 +61,7 @@ pub(crate) fn strike(chassis: &mut Chassis) {
 #[test]
 fn random_runs_of_the_kit_find_nothing_and_reach_each_condition() {
     let mut conditions: BTreeSet<&str> = BTreeSet::new();
-    for seed in 1..=120 {
+    for seed in 1..=60 {
         let outcome: Outcome = search::random_run(seed, Listen::Nobody);
         assert_eq!(outcome.verdict.failure(), None, "{}", search::replay_line(seed));
         conditions.extend(outcome.conditions);

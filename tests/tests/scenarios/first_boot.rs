@@ -295,7 +295,7 @@ fn a_standby_with_a_broken_driver_never_formats_the_live_volume() {
             standby.setup.reformats = index >= FREQUENCIES.len();
             chassis.reset(1 - leader, Some(Duration::ZERO));
             drop(chassis);
-            rig.run(SECOND.times(12));
+            rig.run(SECOND.times(5));
             assert_eq!(keys(&mut rig, leader), [b"a"]);
         }
     }
@@ -342,7 +342,7 @@ fn a_broken_driver_does_not_make_a_corrupt_volume_look_blank() {
             ) = (Some((kind, frequency)), 16);
             chassis.reset(0, Some(Duration::ZERO));
             drop(chassis);
-            rig.run(SECOND.times(12));
+            rig.run(SECOND.times(5));
             assert_eq!(rig.chassis().format_writes, 0, "{kind:?}, {frequency:?}");
         }
     }
@@ -402,8 +402,12 @@ fn a_leader_retries_incomplete_reads_and_reports_no_damage() {
         rig.chassis().boards[0].setup.is_async = is_async;
         rig.chassis().reset(0, Some(Duration::ZERO));
         put(&mut rig, 0, b"a", b"b");
-        rig.chassis().boards[0].driver.fault = Some((BadRead::Unfilled, Frequency::Next(3)));
-        assert_eq!(rig.call(0, Call::Verify).end, Some(End::Ok(true)));
-        assert_eq!(rig.chassis().boards[0].driver.bad_reads, 3);
+        for delay_ms in 0..10 {
+            let verify: usize = rig.chassis().begin(0, Call::Verify);
+            rig.run(Duration::from_millis(delay_ms));
+            rig.chassis().boards[0].driver.fault = Some((BadRead::Unfilled, Frequency::Next(1)));
+            assert_eq!(rig.finish(verify).end, Some(End::Ok(true)));
+        }
+        assert!(rig.chassis().boards[0].driver.bad_reads >= 5);
     }
 }

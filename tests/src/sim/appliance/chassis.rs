@@ -180,7 +180,7 @@ impl Chassis {
         }
     }
 
-    /// Lets a board stand still, with its disk request in hand.
+    /// Stalls a board, with its disk request in hand.
     pub fn freeze(&mut self, board: usize, time: Duration) {
         self.trace(board, format_args!("freezes for {time:?}"));
         self.boards[board].frozen_until = self.now + time;

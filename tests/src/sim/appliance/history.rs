@@ -83,15 +83,19 @@ pub(super) const fn is_in_doubt(end: End) -> bool {
 
 struct Checker<'a> {
     calls: &'a [Record],
+    reads_fail: bool,
     candidates: BTreeSet<Candidate>,
     /// The calls that are under way, and the writes in doubt.
     open: BTreeMap<CallId, Operation>,
 }
 
 /// Returns the first result that no order of the calls explains.
-pub(super) fn check(calls: &[Record], observations: &[Observation]) -> Result<(), String> {
+///
+/// If `reads_fail`, a call may report damage: the store takes a block for unreadable after three tries.
+pub(super) fn check(calls: &[Record], observations: &[Observation], reads_fail: bool) -> Result<(), String> {
     let mut checker: Checker<'_> = Checker {
         calls,
+        reads_fail,
         candidates: [Candidate::default()].into(),
         open: BTreeMap::new(),
     };
@@ -118,7 +122,7 @@ impl Checker<'_> {
             return Err("it reports lost keys, but no fault has destroyed any");
         }
         if let End::Failed(error) = end
-            && !is_expected(error)
+            && !(is_expected(error) || self.reads_fail && error == Error::Damaged)
         {
             return Err("no fault explains this error");
         }
@@ -217,7 +221,7 @@ mod tests {
                 end: Some(*end),
             }));
         let observations = (0..calls.len()).flat_map(|id| [Observation::Began(id), Observation::Ended(id)]);
-        check(&calls, &Vec::from_iter(observations))
+        check(&calls, &Vec::from_iter(observations), false)
     }
 
     #[test]

@@ -274,7 +274,12 @@ impl Run {
         let chassis: RefMut<'_, Chassis> = self.appliance.chassis();
         if !matches!(played, Err(Wrong::Safety(_))) {
             let count: usize = self.corrupted_after.unwrap_or(chassis.observations.len());
-            history::check(&chassis.calls, &chassis.observations[..count]).map_err(Wrong::Safety)?;
+            let reads_fail: bool = self
+                .faults
+                .iter()
+                .any(|(fault, _)| matches!(fault, Fault::DiskErrors | Fault::BadReads));
+            history::check(&chassis.calls, &chassis.observations[..count], reads_fail)
+                .map_err(Wrong::Safety)?;
             watches::check(&chassis.calls, &chassis.observations[..count]).map_err(Wrong::Safety)?;
         }
         played
