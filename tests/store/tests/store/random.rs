@@ -325,7 +325,11 @@ fn replay(world: &World, plan: &Plan, sent: &[Sent<'_>]) -> Oracle {
                         compares.iter().all(|compare| oracle.holds(compare)),
                         "{compares:?}"
                     );
-                    let expected = oracle.execute(&lists[usize::from(!succeeded)]);
+                    let ops: &[Op<'_>] = &lists[usize::from(!succeeded)];
+                    let mut expected = oracle.execute(ops);
+                    if plan.pattern.is_some() {
+                        accept_lower_bounds(ops, &call.lines, &mut expected);
+                    }
                     let may_be_cut = plan.compacts && call.result != Some(Ok(()));
                     let length = if may_be_cut {
                         call.lines.len()
@@ -355,6 +359,22 @@ fn replay(world: &World, plan: &Plan, sent: &[Sent<'_>]) -> Oracle {
     oracle
 }
 
+/// In a full store, a deletion can outgrow its history. Its count is then a lower bound, and says so.
+fn accept_lower_bounds(ops: &[Op<'_>], lines: &[String], expected: &mut [String]) {
+    let count = |line: &str| line.split(' ').nth(1).and_then(|count| count.parse::<u64>().ok());
+    let ends = lines
+        .iter()
+        .zip(expected)
+        .filter(|(_, exact)| exact.starts_with("done "));
+    for (op, (line, exact)) in ops.iter().zip(ends) {
+        let is_bound: bool =
+            line.starts_with("done ") && line.ends_with(" true") && count(line) <= count(exact);
+        if is_bound && matches!(op, Op::Delete { previous: false, .. }) {
+            exact.clone_from(line);
+        }
+    }
+}
+
 /// How sure it is that this request has made the next revision.
 fn claim(oracle: &Oracle, asked: &Asked<'_>, succeeded: bool, call: &Call) -> u8 {
     let ops = match asked {
@@ -368,6 +388,7 @@ fn claim(oracle: &Oracle, asked: &Asked<'_>, succeeded: bool, call: &Call) -> u8
         (Op::Delete { .. }, Some(count)) if !count.starts_with("done 0") => 3,
         // The compaction has taken the count.
         (Op::Delete { .. }, None) => 1,
+        (Op::Delete { .. }, Some(count)) if count.ends_with(" true") => 1,
         _ => 0,
     });
     claims.max().unwrap_or(0)
