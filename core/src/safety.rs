@@ -9,22 +9,22 @@
 pub const FOR_TESTS_ONLY: bool = cfg!(any(feature = "rules-off", ostrakon_sim));
 
 macro_rules! rules {
-    ($($(#[$doc:meta])* $rule:ident = $name:literal,)*) => {
+    ($($(#[$doc:meta])* $rule:ident = $name:literal $(if $only:meta)?,)*) => {
         /// A rule, or the part of a rule that can be left out by itself.
         #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
         pub enum Rule {
-            $($(#[$doc])* $rule,)*
+            $($(#[$doc])* $(#[cfg($only)])? $rule,)*
         }
 
         impl Rule {
             /// All rules.
-            pub const ALL: &'static [Self] = &[$(Self::$rule),*];
+            pub const ALL: &'static [Self] = &[$($(#[cfg($only)])? Self::$rule),*];
 
             /// The name on a command line. It begins with the number of the rule in the design
             /// document.
             pub const fn name(self) -> &'static str {
                 match self {
-                    $(Self::$rule => $name,)*
+                    $($(#[cfg($only)])? Self::$rule => $name,)*
                 }
             }
         }
@@ -84,6 +84,17 @@ rules! {
     WithinRight = "lease-within-right",
     /// Read lease: the clean stop, too, is written within the right.
     StopWithinRight = "lease-stop-within-right",
+    /// R12: elections go on after a partial collect.
+    OverflowRecovery = "r12-overflow-recovery" if feature = "rules-off",
+}
+
+/// Whether R12 holds. Only test builds name that rule, because the released [`Rule`] cannot grow.
+#[inline(always)]
+pub(crate) fn recovers_from_overflow() -> bool {
+    #[cfg(feature = "rules-off")]
+    return holds(Rule::OverflowRecovery);
+    #[cfg(not(feature = "rules-off"))]
+    true
 }
 
 /// Whether this rule holds.

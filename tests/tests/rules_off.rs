@@ -9,7 +9,10 @@
 use std::sync::Mutex;
 
 use ostrakon_core::safety::{Rule, switch_off, switch_on_all};
+use ostrakon_tests::sim::machine::Rules;
+use ostrakon_tests::sim::run::{Verdict, random_run_under};
 use ostrakon_tests::sim::stories::stories;
+use ostrakon_tests::sim::trace::Listen;
 use ostrakon_tests::sim::world::Wrong;
 
 /// Rules are switched off for the whole process, so only one test may run at a time.
@@ -56,6 +59,20 @@ fn noticed_without(rule: Rule) -> Option<Wrong> {
     noticed
 }
 
+/// Storms need no story: most of them overflow the log. Odd seeds have electors.
+#[test]
+fn r12_overflow_recovery() {
+    let _turn = TURN.lock();
+    switch_off(Rule::OverflowRecovery);
+    let stalls = |seed: u64| {
+        let verdict: Verdict = random_run_under(Rules::Storm, seed, Listen::Nobody).verdict;
+        matches!(verdict, Verdict::Wrong(Wrong::NoProgress(_)))
+    };
+    let noticed: [bool; 2] = [0, 1].map(|first| (first..16).step_by(2).any(stalls));
+    switch_on_all();
+    assert_eq!(noticed, [true; 2]);
+}
+
 macro_rules! rules_off {
     ($($test:ident $rule:ident)*) => {
         $(#[test]
@@ -68,7 +85,7 @@ macro_rules! rules_off {
 
         #[test]
         fn every_rule_is_left_out_once() {
-            let left_out = [$(Rule::$rule),*];
+            let left_out = [$(Rule::$rule,)* Rule::OverflowRecovery];
             let kept: Vec<_> = Rule::ALL.iter().copied().filter(|rule| !left_out.contains(rule)).collect();
             assert_eq!(kept, BY_EXHAUSTIVE_SEARCH);
         }

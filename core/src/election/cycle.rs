@@ -88,7 +88,10 @@ impl Election {
             Next::ReadSuper => self.step = Step::SuperDue { after: false },
             Next::ReadSuperAgain => self.step = Step::SuperDue { after: true },
             Next::Collect => self.begin_collect(now),
-            Next::Vote if self.voter.seen.may_write => self.step = Step::WriteDue(self.choose_block()),
+            Next::Vote if self.voter.seen.may_write => match self.choose_block() {
+                Some(index) => self.step = Step::WriteDue(index),
+                None => self.pause(now, RETRY_PAUSE),
+            },
             Next::Vote if now >= self.mute_until => self.begin_collect(now),
             Next::Vote | Next::Bell => self.step = Step::BellDue,
             Next::Update => self.step = Step::SuperWrite,
@@ -116,7 +119,7 @@ impl Election {
             self.stage = Stage::enter(now, voter);
         }
         // With no ballot to void, leave even if the device is unreadable or the log is full.
-        let stuck = voter.disk_failing || self.log_full;
+        let stuck = voter.disk_failing || voter.seen.overflow.is_partial;
         if stuck && !wanted && self.stage.ballot().is_none() && !voter.published.void_due {
             self.stage = Stage::Off;
         }
@@ -144,6 +147,7 @@ impl Election {
         let seen = &mut self.voter.seen;
         seen.collect_began = now;
         seen.may_write = false;
+        seen.begin_merge(self.stage.ballot().is_some());
         seen.look_for_holders();
         self.collect.begin(seen.seal.invalid_blocks());
         if safety::left_out(Rule::MergeAllTerms) {
@@ -203,6 +207,8 @@ impl Election {
                 None
             }
             Step::WriteDue(index) => {
+                let is_merged: bool = self.voter.seen.overflow.writable().has(index);
+                assert!(is_merged, "R12: a write keeps all entries of its block");
                 let id = self.ids.draw();
                 let first = self.encode_vote(index, &mut buffer[..BLOCK_BYTES])?;
                 self.voter.seen.may_write = safety::left_out(Rule::OneWrite);
@@ -266,41 +272,37 @@ impl Election {
         voter.seen.seal.complete();
         voter.disk_failing = false;
         voter.pace.cycle_took(now.since(self.cycle_began));
-        let full = voter.settle_log(self.stage.ballot_in_log()).is_err();
-        let again = core::mem::replace(&mut self.log_full, full);
-        if full {
-            // No write may rest on this collect.
-            voter.seen.seal.fail();
-            if again {
-                voter.tell(Event::Fault(Fault::LogFull));
-            }
-            let pause = if again {
-                Duration::from_secs(1)
-            } else {
-                Duration::ZERO
-            };
-            return self.pause(now, pause);
+        let was_partial: bool = voter.seen.overflow.is_partial;
+        if !voter.end_merge(now, self.stage.ballot_in_log()) {
+            return self.pause(now, RETRY_PAUSE.times(was_partial.into()));
         }
         let seals = self.stage.ballot_in_log().is_some();
-        voter.seen.advance_purge(now, voter.victims_write_time, seals);
+        let may_evict: bool = self.stage.may_evict(voter);
+        voter
+            .seen
+            .advance_purge(now, voter.victims_write_time, seals, may_evict);
         voter.seen.may_write = voter.seen.collect_began >= self.mute_until;
         let turn = self.stage.decide(now, &mut self.voter);
         self.go_on(now, &turn);
         self.voter.seen.peers.settle();
     }
 
-    fn choose_block(&mut self) -> usize {
+    /// The block of the next write. `None` if R12 protects all blocks.
+    fn choose_block(&mut self) -> Option<usize> {
         let random = self.voter.random();
         let spreads_void = self.voter.has_void_to_overwrite();
         let seal = &self.voter.seen.seal;
+        let writable: Blocks = self.voter.seen.overflow.writable();
         let mut damage = seal.damage().or(self.collect.lasting());
         // After a failed write a voter seems dead for W (R2), and a leader may be fenced for that.
         // So the owner of a sealed ballot keeps to one good block, and leaves repairs to others.
         let is_careful = self.stage.is_sealed() && seal.carriers().count() >= SEAL_BLOCKS;
         if self.stage.is_sealed() && damage.count() <= LEFT_OUT_MAX {
             damage = Blocks::NONE;
-            if let (true, Some(index)) = (is_careful, seal.own_carrier()) {
-                return index;
+            if let (true, Some(index)) = (is_careful, seal.own_carrier())
+                && writable.has(index)
+            {
+                return Some(index);
             }
         }
         let avoided = match self.voter.seen.blocks_to_purge() {
@@ -308,7 +310,10 @@ impl Election {
             Some(holders) => holders.complement(),
             None => seal.carriers(),
         };
-        crate::election::rules::block_choice::choose(avoided, damage, seal.refused(), random)
+        let excluded: Blocks = seal.refused().or(writable.complement());
+        let index: usize = crate::election::rules::block_choice::choose(avoided, damage, excluded, random);
+        // If each writable block has refused a write, one of them is tried again.
+        writable.has(index).then_some(index).or(writable.nth(0))
     }
 
     fn write_ended(&mut self, now: Instant, outcome: DiskOutcome<'_>, took: Duration, ring: bool) {
@@ -468,7 +473,8 @@ impl Voter {
             _ => false,
         };
         let due = self.published.write_nr.0.is_multiple_of(REGION_BLOCKS as u64);
-        seals && !due && self.seen.seal.has_completed()
+        // The entry that overflows the log may be that of the super block.
+        seals && !due && self.seen.seal.has_completed() && !self.seen.overflow.is_partial
     }
 
     /// The cycle time of a much slower voter that is sealing its ballot. A seal needs blocks that

@@ -1,5 +1,5 @@
 //! The election of one voter, as a state machine without I/O. `docs/internals/design.md` has its rules: R1 to
-//! R10, and those for progress.
+//! R12, and those for progress.
 //!
 //! - `cycle`: the order of reads, writes and pauses.
 //! - `super_steps`: the steps of the cycle that read and write the super block.
@@ -12,6 +12,7 @@
 //! - `failed_writes`: writes to the super block that failed, and may still land.
 //! - `right_to_act`: whether a leader may act, and until when.
 //! - `purge`: takes fenced leaders out of a log that is filling up (R11).
+//! - `overflow`: recovers from a region that lists more leaders than the log can hold (R12).
 //! - `disk_watch`: whether this voter's disk works.
 //! - [`rules`]: the decisions that safety rests on, without I/O.
 
@@ -19,6 +20,7 @@ mod cycle;
 mod disk_watch;
 mod encode;
 mod failed_writes;
+mod overflow;
 mod probe;
 mod purge;
 mod region_reader;
@@ -103,7 +105,6 @@ pub struct Election {
     io_began: Instant,
     /// When the newest write cannot land any more, if it has failed (R2). Otherwise zero.
     mute_until: Instant,
-    log_full: bool,
     /// Takes the place of a reading that is left out. The store's view would be too fresh, because
     /// readings for the client renew it.
     #[cfg(feature = "rules-off")]
@@ -134,7 +135,6 @@ impl Election {
             cycle_began: Instant(0),
             io_began: Instant(0),
             mute_until: Instant(0),
-            log_full: false,
             disk_watch: DiskWatch::NEW,
             #[cfg(feature = "rules-off")]
             last_read: None,

@@ -23,7 +23,11 @@ impl Election {
         let collect_pays = voter.config.transfer_blocks as usize >= REGION_BLOCKS && voter.is_in_company(now);
         let done = voter.seen.seal.expected_carriers(ballot);
         let spreads = done.count() < SEAL_BLOCKS && voter.told.wanted && safety::holds(Rule::Seal);
-        if !spreads || collect_pays || voter.seen.blocks_to_purge().is_some() {
+        if !spreads
+            || collect_pays
+            || voter.seen.overflow.is_partial
+            || voter.seen.blocks_to_purge().is_some()
+        {
             return None;
         }
         let (random, seal) = (voter.random(), &voter.seen.seal);

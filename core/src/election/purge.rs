@@ -36,13 +36,13 @@ impl Seen {
         entry.fence_confirmed() && Some(entry.ballot().rid) != self.named_rid()
     }
 
-    fn named_rid(&self) -> Option<Rid> {
+    pub(super) fn named_rid(&self) -> Option<Rid> {
         self.server().map(|server| server.rid)
     }
 
     /// Whether the log will get shorter without a claim.
     pub(super) fn may_purge(&self) -> bool {
-        self.purges(None)
+        self.overflow.is_evicting() || self.purges(None)
     }
 
     /// Whether this rid leaves the log, or any rid. Each block that lists it must be overwritten,
@@ -73,20 +73,38 @@ impl Seen {
     ///
     /// The voter remembers the entries until no block lists them. Otherwise it would take them
     /// from the next block again, perhaps without their confirmation.
-    pub(super) fn advance_purge(&mut self, now: Instant, write_time: Duration, seals: bool) {
+    ///
+    /// After a partial collect, a voter that `may_evict` frees its log at once. Its list of victims
+    /// remembers the entries instead (R12).
+    pub(super) fn advance_purge(&mut self, now: Instant, write_time: Duration, seals: bool, may_evict: bool) {
         if core::mem::take(&mut self.purge.has_news) {
             self.purge.quiet_at = now + write_time;
         }
         let is_due = !seals && self.collect_began > self.purge.quiet_at && self.may_purge();
+        self.purge.holders = self.purge.holders.and(self.overflow.writable());
         self.purge.is_on = is_due && self.purge.holders != Blocks::NONE;
-        if is_due && !self.purge.is_on {
+        let evicts: bool = is_due && may_evict && self.overflow.is_partial && !self.overflow.is_evicting();
+        // The set only shrinks, so the eviction ends even if another voter writes the entries back.
+        self.overflow.evicting = match (evicts, may_evict) {
+            (true, _) => self.seal.refused().complement(),
+            (false, true) => self
+                .overflow
+                .evicting
+                .and(self.purge.holders)
+                .and(self.seal.refused().complement()),
+            (false, false) => Blocks::NONE,
+        };
+        if evicts || (is_due && !self.purge.is_on) {
             self.log.forget_fenced(self.named_rid());
         }
     }
 
     /// The blocks to overwrite, during a purge.
     pub(super) fn blocks_to_purge(&self) -> Option<Blocks> {
-        self.purge.is_on.then_some(self.purge.holders)
+        match self.overflow.is_evicting() {
+            true => Some(self.overflow.evicting),
+            false => self.purge.is_on.then_some(self.purge.holders),
+        }
     }
 
     /// The log of the next write.

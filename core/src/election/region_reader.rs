@@ -192,7 +192,13 @@ impl Collect {
             Ok(RegionBlock::Written(head, entries)) => {
                 self.block_is_valid(index);
                 if head.writer != voter.config.rid {
-                    voter.seen.peers.note(now, &head);
+                    // Protected blocks are not overwritten, so their dead writers would displace
+                    // the living ones from the notes in every collect.
+                    let is_stale: bool = voter.seen.overflow.is_partial
+                        && voter.seen.seal.has_seen(index, head.writer, head.write_nr);
+                    if !(is_stale && voter.seen.peers.lacks_room_for(head.writer)) {
+                        voter.seen.peers.note(now, &head);
+                    }
                 } else if !voter.published.blocks.has(index) || head.write_nr.0 > voter.published.write_nr.0 {
                     voter.is_rid_in_use = true;
                 }
@@ -211,6 +217,9 @@ impl Collect {
                 };
                 if lists.purged {
                     voter.seen.note_holder(index);
+                }
+                if lists.unmerged {
+                    voter.seen.overflow.protect(index);
                 }
                 voter
                     .seen
@@ -249,6 +258,8 @@ struct Lists {
     target: bool,
     /// A leader that R11 takes out.
     purged: bool,
+    /// An entry that did not fit into the merged log (R12).
+    unmerged: bool,
 }
 
 impl Voter {
@@ -258,7 +269,11 @@ impl Voter {
         let mut lists = Lists::default();
         for entry in entries.packed() {
             lists.target |= Some(entry.ballot()) == target;
-            self.merge(entry);
+            if self.has_evicted(entry.ballot()) {
+                lists.purged = true;
+                continue;
+            }
+            lists.unmerged |= !self.merge(entry);
             lists.purged |= self.seen.purges(Some(entry.ballot().rid));
         }
         lists

@@ -49,8 +49,9 @@ impl Voter {
     }
 
     /// Ends a look. If it gives the right to act, the right lasts one lease from the beginning of
-    /// the collect.
+    /// the collect. A partial collect may have missed a successor, and gives none (R12).
     pub(super) fn extend_right(&mut self, gives_right: bool) {
+        let gives_right: bool = gives_right && !self.seen.overflow.is_partial;
         if let Some(lease) = self.settings.lease.filter(|_| gives_right) {
             self.right_until = self.right_until.max(self.seen.collect_began + lease);
         }

@@ -1,6 +1,7 @@
 //! What a voter has read from the device: the super block, the merged log, the other voters, the
 //! blocks of the region.
 
+use super::overflow::Overflow;
 use super::purge::Purge;
 use super::rules::log::{Log, LogFull};
 use super::rules::seal::SealCheck;
@@ -40,6 +41,7 @@ pub(super) struct Seen {
     /// No region write rests on the newest collect yet. Each collect is good for one write (R2).
     pub(super) may_write: bool,
     pub(super) purge: Purge,
+    pub(super) overflow: Overflow,
     pub(super) seal: SealCheck,
     pub(super) peers: Peers,
     pub(super) log: Log,
@@ -63,6 +65,7 @@ impl Seen {
             collect_began: Instant(0),
             may_write: false,
             purge: Purge::NEW,
+            overflow: Overflow::NONE,
         }
     }
 
@@ -70,6 +73,7 @@ impl Seen {
     pub(super) fn forget_region(&mut self) {
         // Cleared in place: a firmware stack has no room for a second copy.
         self.log.clear();
+        self.overflow.is_partial = false;
         self.peers.clear();
         self.seal.forget();
     }
@@ -123,12 +127,17 @@ impl Seen {
     }
 
     /// Merges a log entry (R1). `own` says up to which term this mount's own ballots are void.
-    pub(super) fn merge(&mut self, entry: &PackedEntry, own: (Rid, Term)) {
+    /// Returns `false` if the entry does not fit.
+    pub(super) fn merge(&mut self, entry: &PackedEntry, own: (Rid, Term)) -> bool {
         let void_term = voids(&self.peers, own);
         let ballot = entry.ballot();
         let is_news = entry.fence_confirmed() && !self.log.fence_confirmed(ballot);
-        self.log.add(entry, self.silent_up_to, &void_term);
+        let fits: bool = self.log.try_add(entry, self.silent_up_to, &void_term);
         self.purge.has_news |= is_news && self.log.fence_confirmed(ballot);
+        if !fits {
+            self.overflow.highest_term = self.overflow.highest_term.max(ballot.term);
+        }
+        fits
     }
 
     /// Adds the entry of this mount's ballot.
@@ -136,10 +145,10 @@ impl Seen {
         self.log.add(entry, self.silent_up_to, &|_| Term(0));
     }
 
-    /// Ends a merge; see [`Log::settle`].
+    /// Ends a merge; see [`Log::settle_partial`].
     pub(super) fn settle(&mut self, entry: Option<&LogEntry>, own: (Rid, Term)) -> Result<(), LogFull> {
         let void_term = voids(&self.peers, own);
-        self.log.settle(self.silent_up_to, &void_term, entry)
+        self.log.settle_partial(self.silent_up_to, &void_term, entry)
     }
 
     /// Whether this rid was seen to write in the region at `since` or later.
@@ -188,7 +197,8 @@ impl Seen {
     /// The highest term in blocks, entries and super block.
     pub(super) fn highest_term(&self) -> Term {
         let entries = self.log.ballots().map(|ballot| ballot.term);
-        entries.fold(self.term, Term::max).max(self.peers.highest_term())
+        let others: Term = self.term.max(self.overflow.highest_term);
+        entries.fold(others, Term::max).max(self.peers.highest_term())
     }
 }
 

@@ -255,15 +255,15 @@ impl Voter {
         self.settings.entry(&self.config, ballot)
     }
 
-    /// Merges a log entry (R1).
-    pub(super) fn merge(&mut self, entry: &PackedEntry) {
+    /// Merges a log entry (R1). Returns `false` if it does not fit.
+    pub(super) fn merge(&mut self, entry: &PackedEntry) -> bool {
         let (me, void_term) = (self.config.rid, self.published.void_term);
         // A confirmed fence ends the ballot in any case.
         if entry.ballot().rid == me && !entry.fence_confirmed() {
             self.is_rid_in_use |=
                 PackedEntry::from(&self.entry(entry.ballot())).as_bytes() != entry.as_bytes();
         }
-        self.seen.merge(entry, (me, void_term));
+        self.seen.merge(entry, (me, void_term))
     }
 
     /// Ends the merge of a collect, and adds `own` to the log.

@@ -209,7 +209,7 @@ pub enum GaveUp {
     /// A higher ballot is in the log (rule R5), or another voter is already taking over.
     Higher(Ballot),
     /// `silent_up_to` covers the ballot, or another leader has its term (rules R6 and R8). Or the
-    /// log says that the ballot was fenced.
+    /// log says that the ballot was fenced, or is too long to rule that out (R12).
     Overtaken,
     /// A predecessor could not be silenced.
     FenceRefused(Ballot),
@@ -259,7 +259,8 @@ pub enum Fault {
     DamagedBlock(BlockNo),
     /// A log entry in this block has an impossibly high term, and is ignored.
     AbsurdTerm(BlockNo),
-    /// The merged log has more entries than this voter has room for: nobody can be elected.
+    /// The merged log has more entries than this voter has room for. Nobody is elected until a
+    /// voter has fenced the leaders in it, which it does without an operator.
     LogFull,
     /// The log has no room for another leader. Without fences, this happens when some 34 leaders
     /// in a row die before they serve. For electors, some 20 are enough. `ostrakon clear-log`

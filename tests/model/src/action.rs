@@ -74,6 +74,8 @@ pub enum Violation {
     Forgotten(u8),
     /// A reader believed a state of the super block that was already old when the reading began.
     Stale,
+    /// No election can follow from this device.
+    Stuck,
 }
 
 fn name(process: u8) -> char {
@@ -175,6 +177,7 @@ impl fmt::Display for Violation {
             Self::Stale => {
                 f.write_str("a reading of the super block was believed that was stale when it began")
             }
+            Self::Stuck => f.write_str("no election can follow from this region"),
             Self::LostUpdate => f.write_str("an update of the super block was lost"),
         }
     }

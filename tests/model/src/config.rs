@@ -31,6 +31,12 @@ pub struct Rules {
     pub invalid_is_not_empty: bool,
     /// R11: a fenced ballot leaves the log only when its writes cannot land any more.
     pub purge_waits: bool,
+    /// R12: a process goes on after a partial collect.
+    pub overflow_recovery: bool,
+    /// R12: a write after a partial collect goes to a block whose entries were all merged.
+    pub merged_blocks_only: bool,
+    /// R12: no seal rests on a partial collect.
+    pub no_partial_seal: bool,
     /// R3: a process does not stand again after a stop that was not clean.
     pub one_ballot: bool,
     /// R3: after a failed claim, a process waits W before it reads the super block.
@@ -88,6 +94,7 @@ names! {
     second_collect, abort, abort_for_fenced, ballot_before_number, silence_named, check_silent, read_again, fence_stops_writes, fence_all, fence_confirmed, invalid_is_not_empty,
     one_ballot, wait_for_failed_claim, no_void_after_claim, copy_order, stop_in_both, two_passes, look_ends_with_super,
     stop_within_right, merge_all_terms, count_blocks, void_before_highest, purge_waits, probe_target,
+    overflow_recovery, merged_blocks_only, no_partial_seal,
 }
 
 /// A world: its size, its faults and its rules.
@@ -132,6 +139,9 @@ pub struct Config {
     pub fences_first: bool,
     /// Whether a process without a ballot may take fenced ballots out of its log (R11).
     pub purges: bool,
+    /// Number of entries that a process can merge (R12). With a limit, it is a violation if no
+    /// election can follow from a state.
+    pub log_limit: Option<u32>,
     /// Whether a super block write that a fenced process had in flight may land at any later time,
     /// or never.
     pub outlives_fence: bool,
@@ -175,6 +185,7 @@ impl fmt::Display for Config {
             (self.late, "late writes"),
             (self.left_out, "blocks that a collect may leave out"),
             (self.torn_updates, "torn updates of the super block"),
+            (self.log_limit.unwrap_or(0) as u8, "entries that a log holds"),
             (self.failing_updates, "failing updates of the super block"),
         ];
         for (count, what) in counted.iter().filter(|(count, _)| *count > 0) {
@@ -228,6 +239,7 @@ impl Config {
         confirmed: false,
         fences_first: false,
         purges: false,
+        log_limit: None,
         outlives_fence: false,
         loses_region: false,
         lease: false,

@@ -16,6 +16,7 @@
 //! - [`real`]: converts states to core's types and back.
 //! - [`world`], `walk`, `leadership`: the steps.
 //! - [`action`]: names of steps and violations.
+//! - `recovery`: whether an election can follow from a state (R12).
 //! - [`search`]: breadth-first search.
 //! - [`worlds`]: the worlds to explore, and for each rule a world that needs it.
 //!
@@ -27,6 +28,7 @@ pub mod action;
 pub mod config;
 mod leadership;
 pub mod real;
+mod recovery;
 pub mod search;
 pub mod state;
 pub mod store;

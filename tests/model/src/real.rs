@@ -132,6 +132,19 @@ impl<'a> Real<'a> {
         log
     }
 
+    /// R12: adds the entries of a block to a log that holds only `limit` entries. Returns the ballots
+    /// in the log, and whether all entries fitted.
+    pub fn merge_within(&self, limit: u32, process: &Process, block: Ballots) -> (Ballots, bool) {
+        let (mut log, silent_up_to): (Log, Mark) =
+            (Log::with_limit(limit as usize), self.mark(process.silent_up_to));
+        let void_term = self.void_term(process.voids | self.own_voids(process));
+        let mut fits: bool = true;
+        for number in members(process.log).chain(members(block)) {
+            fits &= log.try_add(&(&self.entry(number, 0)).into(), silent_up_to, &void_term);
+        }
+        (self.ballots(&log), fits)
+    }
+
     fn highest_of_each_rid(&self, ballots: Ballots) -> Ballots {
         members(ballots)
             .filter(|&low| {

@@ -10,6 +10,7 @@ use zerocopy::IntoBytes;
 
 use crate::action::{Action, Violation};
 use crate::config::Config;
+use crate::recovery::Recovery;
 use crate::state::State;
 use crate::world::World;
 
@@ -73,6 +74,7 @@ pub fn search(config: &Config) -> Report {
         took: began.elapsed(),
         violation,
     };
+    let mut recovery: Recovery = Recovery::default();
     for depth in 0.. {
         for state in &level {
             let from = hash(state);
@@ -86,6 +88,10 @@ pub fn search(config: &Config) -> Report {
                 let next = World::canonical(config, &next);
                 if let Entry::Vacant(entry) = seen.entry(hash(&next)) {
                     entry.insert(from);
+                    if recovery.is_stuck(config, &next) {
+                        let (steps, _) = trace(config, &seen, &first, hash(&next));
+                        return report(&seen, depth + 1, false, Some((Violation::Stuck, steps)));
+                    }
                     following.push(next);
                 }
             }

@@ -106,6 +106,10 @@ pub mod seen {
     pub const MINE: u8 = 32;
     /// The block held such a write when it was read.
     pub const MINE_READ: u8 = 64;
+    /// The last collect did not merge all entries of the block (R12).
+    pub const UNMERGED: u8 = 128;
+    /// The flags that matter also to a process that does not seal.
+    pub const OF_COLLECT: u8 = READ | UNMERGED;
 }
 
 /// One process. After a crash its memory is lost, and its slot holds a new mount.
@@ -138,6 +142,12 @@ pub struct Process {
     pub log: Ballots,
     /// Ballots whose fence this process knows to be confirmed.
     pub confirmed: Ballots,
+    /// Whether an entry did not fit into the log in the last collect (R12).
+    pub partial: bool,
+    /// With a limited log: the named server, until the collect ends.
+    pub named: Ballots,
+    /// Fenced ballots that collects skip (R12).
+    pub evicted: Ballots,
     /// Void ballots that the current collect has read.
     pub voids: Ballots,
     /// Predecessors to silence.

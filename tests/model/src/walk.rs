@@ -1,10 +1,10 @@
-//! The steps in the region: collect, merge, decide, write (R1, R2, R4, R5, R10, R11).
+//! The steps in the region: collect, merge, decide, write (R1, R2, R4, R5, R10 to R12).
 
 use ostrakon_core::election::rules::succession;
 use ostrakon_core::superblock::SuperView;
 
 use crate::action::Action;
-use crate::state::{Block, LATE_WRITES_MAX, LateWrite, Process, Stage, State, Step, members, seen};
+use crate::state::{Ballots, Block, LATE_WRITES_MAX, LateWrite, Process, Stage, State, Step, members, seen};
 use crate::world::{World, give_up, highest, land, let_go};
 
 /// Under the 2019 rules, a process leads after this many cycles with its entry in the log.
@@ -24,7 +24,11 @@ impl World<'_> {
         me.silent_up_to = silent_up_to;
         me.step = Step::Collect;
         (me.log, me.voids, me.left_out) = (0, 0, 0);
-        me.log |= self.named(view);
+        me.partial = false;
+        match self.config.log_limit {
+            None => me.log |= self.named(view),
+            Some(_) => me.named = self.named(view),
+        }
         (me.look_before, me.look_expired) = (0, false);
         for seen in &mut me.seen {
             let carried = *seen & seen::NOW != 0 && me.looked;
@@ -112,10 +116,12 @@ impl World<'_> {
                 (me.term, me.log) = (block.term, 0);
             }
         }
-        me.log |= block.log;
         me.confirmed |= block.confirmed;
         me.voids |= block.voids;
         let mut seen = me.seen[at] & (seen::BEFORE | seen::MINE) | seen::READ;
+        if !self.add_to_log(me, block.log & !me.evicted) {
+            seen |= seen::UNMERGED;
+        }
         if me.seen[at] & seen::CHANGED == 0 {
             seen |= seen::SAME;
         }
@@ -126,6 +132,17 @@ impl World<'_> {
             seen |= seen::NOW;
         }
         me.seen[at] = seen;
+    }
+
+    /// Merges ballots. Returns whether all of them fitted.
+    fn add_to_log(&self, me: &mut Process, ballots: Ballots) -> bool {
+        let (log, fits): (Ballots, bool) = match self.config.log_limit {
+            None => (me.log | ballots, true),
+            Some(limit) => self.real.merge_within(limit, me, ballots),
+        };
+        me.log = log;
+        me.partial |= !fits;
+        fits
     }
 
     fn read_block(&mut self, action: Action, p: usize, mut next: State) {
@@ -139,6 +156,14 @@ impl World<'_> {
     /// Ends a collect: merges the logs (R1) and decides.
     fn collected(&self, p: usize, next: &mut State) {
         let me = &mut next.processes[p];
+        if self.config.log_limit.is_some() {
+            // The smallest logs have no entry to spare for the named server.
+            me.log |= std::mem::take(&mut me.named);
+        }
+        if me.partial && !self.config.rules.overflow_recovery {
+            me.step = Step::Begin;
+            return;
+        }
         let voids = me.voids | self.real.own_voids(me);
         let log = self
             .real
@@ -153,7 +178,8 @@ impl World<'_> {
         if me.stage == Stage::Lead {
             return self.looked(me, higher);
         }
-        if higher && self.config.rules.abort && !me.claimed {
+        let is_blind: bool = me.partial && self.config.rules.no_partial_seal;
+        if (higher && self.config.rules.abort || is_blind) && !me.claimed {
             return give_up(me);
         }
         match me.stage {
@@ -233,6 +259,9 @@ impl World<'_> {
         if self.config.purges && me.own == 0 && me.log & me.confirmed != 0 && has_waited {
             let mut next = *self.state;
             next.processes[p].log &= !me.confirmed;
+            if me.partial {
+                next.processes[p].evicted |= me.log & me.confirmed;
+            }
             self.emit(Action::Purge(p as u8), next);
         }
         if self.config.blocks == 0 {
@@ -243,8 +272,15 @@ impl World<'_> {
             0 => !config.calm || is_picked(&me, at, config.blocks),
             probed => usize::from(probed) == at + 1,
         };
-        for at in (0..config.blocks).filter(is_target) {
-            if me.own == 0 {
+        if me.partial {
+            let mut next: State = *self.state;
+            next.processes[p].step = Step::Begin;
+            self.emit(Action::Cycle(p as u8), next);
+        }
+        let is_writable = |&at: &usize| me.seen[at] & seen::UNMERGED == 0 || !config.rules.merged_blocks_only;
+        let has_room: bool = config.log_limit.is_none_or(|limit| me.log.count_ones() < limit);
+        for at in (0..config.blocks).filter(is_target).filter(is_writable) {
+            if me.own == 0 && has_room && !me.partial {
                 self.elect(p, Some(at));
             }
             self.write_block(p, at, *self.state, None);

@@ -274,11 +274,12 @@ impl<'a> World<'a> {
         let known = if self.config.blocks == 0 { u8::MAX } else { known };
         for process in &mut next.processes {
             process.confirmed &= known;
+            process.evicted &= known;
             process.right_before &= waiting;
             process.look_before &= waiting;
             if process.stage != Stage::Seal {
                 process.looked = false;
-                process.seen.iter_mut().for_each(|seen| *seen &= seen::READ);
+                process.seen.iter_mut().for_each(|seen| *seen &= seen::OF_COLLECT);
             }
             if !self.config.lease || process.own == 0 {
                 (process.right, process.look_expired) = (false, false);
@@ -290,6 +291,10 @@ impl<'a> World<'a> {
             ) || (process.step == Step::AfterSeal);
             if !keeps_log {
                 process.log = 0;
+            }
+            if !matches!(process.step, Step::Collect | Step::Collected) {
+                process.partial = false;
+                process.seen.iter_mut().for_each(|seen| *seen &= !seen::UNMERGED);
             }
             if process.step != Step::Collect {
                 process.left_out = 0;
@@ -412,7 +417,7 @@ pub(crate) fn land(next: &mut State, writer: Option<usize>, at: usize, block: Bl
             process.seen[at] = (process.seen[at] | seen::CHANGED) & !seen::MINE;
         }
         if process.stage != Stage::Seal {
-            process.seen[at] &= seen::READ;
+            process.seen[at] &= seen::OF_COLLECT;
         }
     }
 }
@@ -441,7 +446,10 @@ pub(crate) fn let_go(process: &mut Process) {
         voids: process.voids,
         silent_up_to: process.silent_up_to,
         term: process.term,
-        seen: process.seen.map(|seen| seen & seen::READ),
+        seen: process.seen.map(|seen| seen & seen::OF_COLLECT),
+        partial: process.partial,
+        evicted: process.evicted,
+        named: process.named,
         left_out: process.left_out,
         ..Process::default()
     };

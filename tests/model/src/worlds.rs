@@ -69,6 +69,16 @@ const PURGES: Config = Config {
     ..OUTLIVES
 };
 
+/// Two candidates that do not see each other are enough to overflow this log.
+const OVERFLOW: Config = Config {
+    name: "two blocks, a log of one entry overflows",
+    ballots: 2,
+    fences_first: true,
+    purges: true,
+    log_limit: Some(1),
+    ..CONFIRMED
+};
+
 const LOST_REGION: Config = Config {
     name: "two blocks, the region is lost under a leader",
     loses_region: true,
@@ -157,6 +167,7 @@ pub const QUICK: &[Config] = &[
         purges: true,
         ..CONFIRMED
     },
+    OVERFLOW,
     LOST_REGION,
     LEASE,
     SUPER_ALONE,
@@ -212,6 +223,12 @@ pub const QUICK: &[Config] = &[
 
 /// Larger worlds.
 pub const FULL: &[Config] = &[
+    Config {
+        name: "two blocks, three ballots, a log of two entries overflows",
+        ballots: 3,
+        log_limit: Some(2),
+        ..OVERFLOW
+    },
     Config {
         name: "probes, three processes, three blocks, calm",
         processes: 3,
@@ -354,6 +371,26 @@ pub fn rows() -> Vec<Row> {
             .without("invalid_is_not_empty"),
         ),
         row("r11-purge-waits", "-", PURGES.without("purge_waits")),
+        row(
+            "r12-overflow-recovery",
+            "-",
+            OVERFLOW.without("overflow_recovery"),
+        ),
+        row(
+            "r12-merged-blocks-only",
+            "-",
+            OVERFLOW.without("merged_blocks_only"),
+        ),
+        row(
+            "r12-no-partial-seal",
+            "-",
+            Config {
+                blocks: 3,
+                calm: true,
+                ..OVERFLOW
+            }
+            .without("no_partial_seal"),
+        ),
         row(
             "r4-left-out-without-k",
             "36",

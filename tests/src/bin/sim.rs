@@ -68,6 +68,10 @@ struct Arguments {
     /// Run two boards with the firmware kit's store, blocking and async, from their first boot on
     #[arg(long, conflicts_with_all = ["rules", "store", "no_fence", "half_dead", "only", "rules_off", "draw"])]
     kit: bool,
+    /// Reset each winner before its claim until the election log overflows, and then require a
+    /// leader. Odd seeds have electors
+    #[arg(long, conflicts_with_all = ["rules", "store", "no_fence", "only", "half_dead", "kit"])]
+    storm: bool,
     /// Leave out this rule of the election, to see that the simulator notices. `list` prints all
     /// rules. Without options about seeds or runs, this plays the rule's story, if there is one.
     /// Otherwise it makes random runs
@@ -126,6 +130,8 @@ impl Arguments {
     const fn rules(&self) -> Rules {
         if self.half_dead {
             Rules::HalfDead
+        } else if self.storm {
+            Rules::Storm
         } else if self.no_fence {
             Rules::WithSeats
         } else if self.store {
@@ -359,7 +365,9 @@ fn run_all(plan: Plan, replay: &Replay<'_>) -> Summary {
         "the median run: {:.1} virtual seconds, {steps} events, {strikes} strikes of chaos",
         f64::from(ms) / 1e3
     );
-    if plan.rules != Rules::HalfDead {
+    if plan.rules == Rules::Storm {
+        eprintln!("{} reports of a full election log", counts.overflows);
+    } else if plan.rules != Rules::HalfDead {
         tell_courses(&summary.courses);
     }
     for (name, condition) in &summary.conditions {

@@ -261,7 +261,7 @@ impl World {
         let id = self.procs.len();
         let (voter, addr, seat) = (machine.voter, machine.addr, self.options.seat_of(host));
         let mount = match self.options.rules {
-            Rules::Ours | Rules::WithStore | Rules::WithSeats | Rules::HalfDead => {
+            Rules::Ours | Rules::WithStore | Rules::WithSeats | Rules::HalfDead | Rules::Storm => {
                 let clients = match voter {
                     true if small => 1,
                     true => self.options.clients_max as usize,

@@ -28,6 +28,8 @@ pub enum Rules {
     Electors,
     /// Our rules, with a half-dead host. The options of such a run say `Ours` or `Electors`.
     HalfDead,
+    /// Our rules, in a storm of failed takeovers. The options of such a run say `Ours` or `Electors`.
+    Storm,
     /// The rules of 2019.
     Of2019,
 }

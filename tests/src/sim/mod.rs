@@ -25,6 +25,7 @@
 //!   their time limits.
 //! - [`stability`]: mixed settings and wrong signals; bounded elections and no needless fence.
 //! - [`half_dead`]: runs with one lasting fault of one host, and the three promises about it.
+//! - [`storm`]: runs in which takeovers fail until the election log overflows.
 //! - [`runner`], [`course`]: many runs on all cores, and their summary.
 //! - [`scenario`], [`stories`], [`power_cut`]: scripted runs, those that show what each rule is
 //!   for, and scripted runs with power cuts.
@@ -67,6 +68,7 @@ pub mod service;
 pub mod stability;
 pub mod store;
 pub mod stories;
+pub mod storm;
 pub mod trace;
 pub mod world;
 

@@ -105,6 +105,9 @@ pub fn random_world(rules: Rules, seed: u64, listen: Listen) -> World {
     if rules == Rules::HalfDead {
         return super::half_dead::world(seed, listen);
     }
+    if rules == Rules::Storm {
+        return super::storm::world(seed, listen);
+    }
     let (options, dice) = random_options(rules, seed);
     World::new(options, dice, listen)
 }
@@ -178,6 +181,9 @@ impl World {
     fn play_random(&mut self) {
         if let Some(case) = self.case {
             return self.play_half_dead(case);
+        }
+        if self.storm.is_some() {
+            return self.play_storm();
         }
         self.begin_chaos();
         self.run_chaos();

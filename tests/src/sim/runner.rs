@@ -194,6 +194,7 @@ pub fn replay_line(rules: Rules, rules_off: Option<&str>, seed: u64) -> String {
         Rules::WithSeats => " --no-fence",
         Rules::Electors => " --rules electors",
         Rules::HalfDead => " --half-dead",
+        Rules::Storm => " --storm",
         Rules::Of2019 => " --rules 2019",
     };
     let off = rules_off.map_or(String::new(), |rule| format!(" --rules-off {rule}"));

@@ -171,6 +171,8 @@ pub struct World {
     pub(crate) seats: Seats,
     /// The fault of a run with a half-dead host.
     pub case: Option<Case>,
+    /// The storm of failed takeovers, in a run that has one.
+    pub storm: Option<super::storm::Storm>,
     pub(crate) stability: Option<Stability>,
     budget: Budget,
     queue: BinaryHeap<Reverse<Queued>>,
@@ -224,6 +226,7 @@ impl World {
             users: Users::default(),
             seats: Seats::default(),
             case: None,
+            storm: None,
             stability: None,
             budget: Budget::default(),
             queue: BinaryHeap::new(),

@@ -24,3 +24,4 @@ mod seats;
 mod specification;
 mod stability;
 mod store_mounts;
+mod storms;

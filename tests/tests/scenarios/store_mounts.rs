@@ -226,3 +226,39 @@ fn leaders_that_cannot_serve_the_store_hand_over_once_each() {
         ask(world, leader, Ask::Count(0));
     });
 }
+
+/// Starves the stores of both standbys, and stops the leader. Returns its successor that stays.
+fn leader_without_memory(world: &mut World) -> usize {
+    let first: usize = settled(world);
+    (0..3)
+        .filter(|&host| host != first)
+        .for_each(|host| world.starve_store(host));
+    world.unmount(first);
+    world.run_for(20_000);
+    world.expect_server()
+}
+
+#[test]
+fn a_leader_opens_its_store_when_the_memory_is_back() {
+    voters(3).store().seeds(2).play(|world| {
+        let leader: usize = leader_without_memory(world);
+        let ballot = world.serves(leader);
+        world.run_for(120_000);
+        world.end_starvation(leader);
+        world.run_for(10_000);
+        ask(world, leader, Ask::Count(0));
+        assert_eq!(world.serves(leader), ballot);
+    });
+}
+
+#[test]
+fn a_standby_that_lacked_memory_takes_over_when_the_memory_is_back() {
+    voters(3).store().seeds(2).play(|world| {
+        let leader: usize = leader_without_memory(world);
+        let standby: usize = world.other_voters(leader)[0];
+        world.end_starvation(standby);
+        world.expect("a leader with memory", |world| world.server() == Some(standby));
+        world.expect_connected_all();
+        ask(world, leader, Ask::Count(0));
+    });
+}

@@ -39,6 +39,14 @@ impl Log {
         Self::within(Limits::ROOM)
     }
 
+    /// An empty log for at most `entries` entries, for the small regions of the model.
+    pub fn with_limit(entries: usize) -> Self {
+        Self::within(Limits {
+            log_entries: entries.min(Limits::ROOM.log_entries),
+            ..Limits::ROOM
+        })
+    }
+
     /// An empty log that keeps to these limits.
     // Inlined to build the value in place, like `Voter::new`.
     #[inline(always)]
@@ -54,6 +62,12 @@ impl Log {
     pub fn clear(&mut self) {
         self.entries.clear();
         self.overflowed = false;
+    }
+
+    /// Removes all entries during a merge, which is then partial (R12).
+    pub(crate) fn displace_all(&mut self) {
+        self.entries.clear();
+        self.overflowed = true;
     }
 
     /// The entries, sorted by rid.
@@ -122,9 +136,15 @@ impl Log {
     /// ballot now, and to drop it in [`settle`](Self::settle) when the voids of this collect are
     /// known. Rule R1's order gives the same result.
     pub fn add(&mut self, entry: &PackedEntry, silent_up_to: Mark, void_term: Voids<'_>) {
+        self.try_add(entry, silent_up_to, void_term);
+    }
+
+    /// Like [`add`](Self::add). Returns `false` if the entry is needed and does not fit. Its block
+    /// must then not be overwritten (R12).
+    pub fn try_add(&mut self, entry: &PackedEntry, silent_up_to: Mark, void_term: Voids<'_>) -> bool {
         let ballot = entry.ballot();
         if !is_live(ballot, silent_up_to, void_term) {
-            return;
+            return true;
         }
         match self.place(ballot.rid) {
             Some(at) if self.entries[at].ballot() < ballot => self.entries[at] = *entry,
@@ -136,7 +156,10 @@ impl Log {
                 if self.is_full() {
                     self.drop_gone(silent_up_to, void_term);
                 }
-                self.overflowed |= self.is_full() || self.entries.push(*entry).is_err();
+                if self.is_full() || self.entries.push(*entry).is_err() {
+                    self.overflowed = true;
+                    return false;
+                }
                 // Sort the entry in by swaps, which takes less code than an insertion.
                 let mut at = self.entries.len().saturating_sub(1);
                 while at > 0 && self.entries[at - 1].ballot().rid > self.entries[at].ballot().rid {
@@ -145,6 +168,7 @@ impl Log {
                 }
             }
         }
+        true
     }
 
     /// Ends a collect: drops what `silent_up_to` covers or what is void, and adds the own live
@@ -159,12 +183,25 @@ impl Log {
         void_term: Voids<'_>,
         own: Option<&LogEntry>,
     ) -> Result<(), LogFull> {
+        self.settle_partial(silent_up_to, void_term, own)
+            .inspect_err(|LogFull| self.clear())
+    }
+
+    /// Like [`settle`](Self::settle), but keeps the entries that fit (R12).
+    ///
+    /// # Errors
+    /// [`LogFull`] if an entry did not fit. No seal and no right to act may rest on that collect.
+    pub fn settle_partial(
+        &mut self,
+        silent_up_to: Mark,
+        void_term: Voids<'_>,
+        own: Option<&LogEntry>,
+    ) -> Result<(), LogFull> {
         self.drop_gone(silent_up_to, void_term);
         if let Some(own) = own {
             self.add(&own.into(), silent_up_to, &|_| Term(0));
         }
-        if self.overflowed {
-            self.clear();
+        if core::mem::take(&mut self.overflowed) {
             return Err(LogFull);
         }
         Ok(())

@@ -196,6 +196,11 @@ impl Peers {
         self.limit - 2
     }
 
+    /// Whether a note on this writer would displace another one.
+    pub(crate) fn lacks_room_for(&self, rid: Rid) -> bool {
+        self.peers.len() >= self.limit && self.find(rid).is_none()
+    }
+
     /// Forgets everybody.
     pub fn clear(&mut self) {
         self.peers.clear();

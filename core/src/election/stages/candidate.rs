@@ -21,11 +21,8 @@ impl Candidate {
     /// room, or if the term would exceed `TERM_MAX`.
     pub(super) fn begin(now: Instant, voter: &mut Voter) -> Option<Self> {
         let rid = voter.config.rid;
-        // In a crowded log, a winner with a seat writes no entry. One that can fence makes room first.
-        let gets_room = match voter.seen.has_seats() {
-            true => voter.seen.log.has_room_for(rid, 1),
-            false => voter.settings.can_fence,
-        };
+        // In a crowded log, a winner with a seat needs no entry. One that can fence makes room first.
+        let gets_room: bool = voter.seen.has_seats() || voter.settings.can_fence;
         let term = Some(voter.highest_term().next()).filter(|term| term.0 <= crate::bounds::TERM_MAX);
         let Some(term) = term.filter(|_| gets_room || voter.has_room(now)) else {
             voter.tell(Event::Fault(Fault::LogAlmostFull));
@@ -69,7 +66,7 @@ impl Voter {
     /// Whether the log has a free entry for each active voter.
     pub(super) fn has_room(&self, now: Instant) -> bool {
         let active = 1 + self.seen.peers.count_active(self.recently(now));
-        self.seen.log.has_room_for(self.config.rid, active)
+        self.seen.log.has_room_for(self.config.rid, active) && !self.seen.overflow.is_partial
     }
 
     /// Adds the ballot to the log, so that each later write carries it (R4).

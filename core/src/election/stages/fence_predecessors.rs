@@ -3,10 +3,11 @@
 use super::claim::Claim;
 use super::{Next, Stage, Transition};
 use crate::bounds::{ASK_TIME, FENCE_RETRY_PAUSE, FENCE_TRIES, Limits, RING_PAUSE};
+use crate::election::rules::seal::Blocks;
 use crate::election::rules::succession;
 use crate::election::voter::Voter;
-use crate::format::LogEntry;
 use crate::format::ids::Ballot;
+use crate::format::{LogEntry, PackedEntry};
 use crate::platform::event::{Event, Fault, GaveUp, Silenced};
 use crate::platform::fence::{FenceOutcome, FenceRequest};
 use crate::platform::time::{Duration, Instant};
@@ -88,6 +89,7 @@ impl Victim {
 impl Silence {
     pub(super) fn begin(now: Instant, ballot: Ballot, sealed: bool, voter: &mut Voter) -> Self {
         voter.victims.clear();
+        voter.seen.overflow.evicting = Blocks::NONE;
         let mut longest = Duration::ZERO;
         for entry in succession::victims(&voter.seen.log, ballot) {
             let asked = voter.ask_time(entry.ballot());
@@ -151,7 +153,17 @@ impl Silence {
     }
 
     fn all_are_silent(&self, now: Instant, voter: &mut Voter) -> Transition {
+        if voter.seen.overflow.is_evicting() {
+            return (None, Next::Vote);
+        }
         if !self.sealed && !voter.has_room(now) {
+            let is_new =
+                |entry: &PackedEntry| voter.victims.iter().all(|victim| victim.ballot != entry.ballot());
+            if succession::victims(&voter.seen.log, self.ballot).any(is_new) {
+                // R12: the next ballots have found room in the log.
+                let next_round: Self = Self::begin(now, self.ballot, false, voter);
+                return (Some(Stage::Silence(next_round)), Next::Vote);
+            }
             if voter.seen.may_purge() && now < self.until {
                 return (None, Next::Vote);
             }
@@ -196,6 +208,12 @@ impl Stage {
     /// Whether fences of predecessors may still be under way.
     const fn awaits_fences(&self) -> bool {
         matches!(self, Self::Silence(_) | Self::Withdraw(_))
+    }
+
+    /// Whether this winner has silenced all victims before its seal, so that it may evict them (R12).
+    pub(in crate::election) fn may_evict(&self, voter: &Voter) -> bool {
+        matches!(self, Self::Silence(silence) if !silence.sealed)
+            && voter.victims.iter().all(Victim::is_silent)
     }
 
     /// The next predecessor to fence.

@@ -173,9 +173,13 @@ impl Stage {
         // This mount may have been fenced and still run. No successor will silence it again, so it
         // must end its ballot by itself.
         let fenced = voter.seen.log.fence_confirmed(own);
+        // R12: a partial collect may have missed any ballot. With seats, a claim needs no seal.
+        let is_blind: bool = voter.seen.overflow.is_partial
+            && self.ballot_in_log().is_some()
+            && !(voter.seen.has_seats() && matches!(self, Self::Claim(_)));
         if self.is_claimed() {
             // Any higher ballot ends this one, even if the higher one is not sealed.
-            return match (fenced, higher) {
+            return match (fenced || is_blind, higher) {
                 (true, _) => (Some(voter.stop_leading(now, own, None)), Next::AT_ONCE),
                 (false, Some(_)) => (Some(voter.stop_leading(now, own, higher)), Next::AT_ONCE),
                 (false, None) => (None, Next::ReadSuperAgain),
@@ -184,6 +188,7 @@ impl Stage {
         let why = match higher {
             _ if fenced => Some(GaveUp::Overtaken),
             Some(higher) => Some(GaveUp::Higher(higher)),
+            None if is_blind => Some(GaveUp::Overtaken),
             None if voter.told.wanted => None,
             None if voter.told.leaves => Some(GaveUp::Unmounting),
             None => Some(GaveUp::ServerReached),

@@ -281,20 +281,77 @@ fn an_absurd_term_is_told_of_and_nobody_follows_it() {
 }
 
 #[test]
-fn a_merged_log_that_does_not_fit_is_told_of_writes_nothing_and_keeps_nobody_from_leaving() {
+fn a_merged_log_that_does_not_fit_is_reported_loses_no_entry_and_keeps_nobody_from_leaving() {
     let mut world = World::voters(1, 1);
+    world.fence = Some(FenceOutcome::Failed);
     let each = LOG_ENTRIES_MAX as u64;
     for block in 0..2 {
         let log: Vec<_> = (0..each).map(|n| ballot(2, 100 + each * block + n)).collect();
         world.write_as(block, rid(40), |head| head.write_nr = WriteNr(block + 1), &log);
     }
+    let unmerged: Vec<u8> = world.disk.block(in_region(1)).to_vec();
     world.pass(SECOND.times(5));
-    assert_eq!(world.hosts[0].writes, 0, "what does not fit would be lost");
+    assert_eq!(
+        world.disk.view(in_region(1))[..],
+        unmerged,
+        "what does not fit would be lost"
+    );
     let told = world.count(0, |event| *event == Event::Fault(Fault::LogFull));
     assert!((3..=6).contains(&told), "about once a second: {told}");
     let now = world.now;
     world.nodes[0].election.set_wanted(now, false, None);
     world.expect(SECOND.times(2), |world| world.nodes[0].election.is_off());
+}
+
+#[test]
+fn r12_a_candidate_gives_up_when_its_log_overflows_and_then_fences_every_leader() {
+    let mut world = World::voters(2, 2);
+    let seals = |voter: &Voter| matches!(voter.election.stage, Stage::Seal(_));
+    world.write_as(63, rid(40), |head| head.term = Term(9), &[]);
+    world.expect(SECOND.times(5), |world| world.nodes.iter().any(seals));
+    let first: Option<Ballot> = world.nodes.iter().find_map(|voter| voter.election.own());
+    let log: Vec<Ballot> = (0..2 * LOG_ENTRIES_MAX as u64)
+        .map(|n| ballot(2, 100 + n))
+        .collect();
+    for (block, entries) in (0..8).zip(log.chunks(LOG_ENTRIES_MAX).cycle()) {
+        world.write_as(block, rid(40), |head| head.write_nr = WriteNr(block + 1), entries);
+    }
+    let leader: usize = world.expect_leader(SECOND.times(60));
+    assert!(world.nodes[leader].election.own() > first);
+    assert!(
+        log.iter()
+            .all(|ballot| world.hosts.iter().any(|host| host.fenced.contains(ballot)))
+    );
+}
+
+#[test]
+#[cfg(all(feature = "store", feature = "voter"))]
+fn r12_a_winner_with_a_seat_claims_above_a_log_that_is_full_or_overflows() {
+    for count in [LOG_ENTRIES_MAX as u64, LOG_ENTRIES_MAX as u64 + 1] {
+        let mut world = World::voters(1, 1);
+        world
+            .disk
+            .change_super(|state| state.geometry = state.geometry.with_seats());
+        world.nodes[0].election.use_seat();
+        let log: Vec<Ballot> = (0..count).map(|n| ballot(2 + n, 100 + n)).collect();
+        for (block, entries) in (0..).zip(log.chunks(LOG_ENTRIES_MAX)) {
+            world.write_as(block, rid(40), |head| head.write_nr = WriteNr(block + 1), entries);
+        }
+        world.expect_leader(SECOND.times(5));
+        assert!(world.nodes[0].election.own() > log.last().copied());
+    }
+}
+
+#[test]
+fn r12_a_partial_collect_gives_no_right_to_act() {
+    let mut world = World::voters(1, 0);
+    world.add(|voter| (voter.can_fence, voter.lease) = (false, Some(SECOND)));
+    world.expect_leader(SECOND.times(5));
+    let voter = &mut world.nodes[0].election.voter;
+    let before: Instant = voter.right_until;
+    (voter.seen.collect_began, voter.seen.overflow.is_partial) = (before, true);
+    voter.extend_right(true);
+    assert_eq!(voter.right_until, before);
 }
 
 #[test]

@@ -1,22 +1,99 @@
 //! An elector at its limits. See `docs/internals/design.md#the-limits-of-an-elector`.
 
 use super::*;
-use crate::bounds::{ELECTORS_MAX, Limits, REGION_BLOCKS, VOTERS_MAX};
-use crate::format::RegionBlock;
+use crate::bounds::{ELECTORS_MAX, LOG_ENTRIES_MAX, Limits, REGION_BLOCKS, VOTERS_MAX};
+use crate::format::{PackedEntry, RegionBlock, SUPER_COPIES, SuperBlock};
 
 const ENTRIES: usize = Limits::ELECTOR.log_entries;
 
 #[test]
-fn an_elector_writes_nothing_while_the_merged_log_exceeds_its_limit() {
+fn r12_no_entry_is_lost_and_nobody_is_elected_while_the_fences_of_an_overflow_are_refused() {
     let log = leftovers(ENTRIES + 1);
     for in_first_block in [ENTRIES / 2, ENTRIES + 1] {
         let mut world = World::electors(1, 1, |_| {});
+        world.fence = Some(FenceOutcome::Failed);
         world.write_region(0, 1, &log[..in_first_block]);
         world.write_region(63, 1, &log[in_first_block..]);
-        world.pass(SECOND.times(3));
-        assert_eq!(world.hosts[0].writes, 0, "an entry would be lost");
+        world.pass(SECOND.times(5));
+        assert!(world.hosts[0].writes > REGION_BLOCKS as _);
+        assert_eq!(ballots_in_region(&world), log);
         assert!(world.told(0, &Event::Fault(Fault::LogFull)));
+        assert!(!world.saw(0, |event| matches!(event, Event::Elected(_))));
     }
+}
+
+/// All ballots that the region lists, sorted.
+fn ballots_in_region(world: &World) -> Vec<Ballot> {
+    let mut ballots: Vec<Ballot> = Vec::new();
+    for at in (0..REGION_BLOCKS as u64).map(|index| BlockNo(Disk::geometry(0).region.0 + index)) {
+        if let Ok(RegionBlock::Written(_, log)) =
+            RegionBlock::decode(world.disk.view(at), at, VOLUME, portable)
+        {
+            ballots.extend(log.map(|entry| entry.ballot));
+        }
+    }
+    ballots.sort_unstable();
+    ballots.dedup();
+    ballots
+}
+
+/// Block `n` lists `length` ballots, from ballot `n * step` on. Each block has another dead writer, and
+/// every vote is needed.
+#[test]
+fn r12_electors_fence_every_leader_of_a_region_that_exceeds_their_log() {
+    for (count, length, step, blocks) in [
+        (1, ENTRIES, 1, 2),
+        (3, ENTRIES, 1, 4),
+        (1, ENTRIES, ENTRIES, 3),
+        (1, LOG_ENTRIES_MAX, 0, 1),
+    ] {
+        let mut world = World::electors(count as u16, count, |config| {
+            config.write_time_max = Duration::from_millis(250);
+        });
+        let mut log: Vec<Ballot> = leftovers((blocks - 1) * step + length);
+        // A ballot that does not fit must also be below the winner's.
+        log.last_mut().expect("an entry").term = Term(50);
+        for index in 0..REGION_BLOCKS {
+            world.write_region(index, 1, &log[index % blocks * step..][..length]);
+        }
+        let leader: usize = world.expect_lead(SECOND.times(120));
+        let is_fenced = |ballot: &Ballot| world.hosts.iter().any(|host| host.fenced.contains(ballot));
+        assert!(log.iter().all(is_fenced));
+        assert!(world.saw(
+            leader,
+            |event| matches!(event, Event::Elected(own) if own.term > Term(50))
+        ));
+    }
+}
+
+#[test]
+fn r12_a_full_log_and_a_named_server_that_it_lacks_are_all_fenced() {
+    let mut world = World::electors(2, 2, |config| config.write_time_max = Duration::from_millis(250));
+    let log: Vec<Ballot> = leftovers(ENTRIES + 1);
+    (0..REGION_BLOCKS).for_each(|index| world.write_region(index, 1, &log[1..]));
+    let named: PackedEntry = (&fencing(0).entry(&Basics::from(&Config::client(log[0].rid)), log[0])).into();
+    world.disk.change_super(|state| state.server = Some(log[0]));
+    let state: SuperBlock = world.disk.super_block();
+    for at in SUPER_COPIES {
+        state.encode_led(Some(&named), at, portable, world.disk.block(at));
+    }
+    world.expect_lead(SECOND.times(20));
+    assert!(
+        log.iter()
+            .all(|ballot| world.hosts.iter().any(|host| host.fenced.contains(ballot)))
+    );
+}
+
+#[test]
+fn r12_evicted_leaders_leave_the_region_only_when_their_writes_cannot_land() {
+    let mut world = World::electors(1, 1, |_| {});
+    let log: Vec<Ballot> = leftovers(ENTRIES + 1);
+    (0..REGION_BLOCKS).for_each(|index| world.write_region(index, 1, &log[index % 2..][..ENTRIES]));
+    assert!(world.run_until(SECOND.times(3), |world| !world.hosts[0].fenced.is_empty()));
+    let is_shorter = |world: &World| entries_in_blocks(world).any(|entries| entries < ENTRIES);
+    assert!(!world.run_until(Config::client(rid(0)).write_time_max, is_shorter));
+    world.expect_lead(SECOND.times(10));
+    assert_eq!(world.hosts[0].fenced.len(), log.len(), "one fence each");
 }
 
 #[test]

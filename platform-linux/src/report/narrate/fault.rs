@@ -25,7 +25,7 @@ pub(in crate::report) fn fault_words(fault: &Fault) -> (&'static str, String) {
         ),
         Fault::LogFull => (
             "log_full",
-            "the election log is full: nobody can be elected before leaders in it are fenced. See `ostrakon clear-log --help`".to_owned(),
+            "the election log is full: nobody can be elected before leaders in it are fenced. Voters that can fence do that by themselves. With leases only, see `ostrakon clear-log --help`".to_owned(),
         ),
         Fault::LogAlmostFull => (
             "log_almost_full",

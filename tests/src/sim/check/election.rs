@@ -198,6 +198,7 @@ impl World {
 
     pub(crate) fn elected(&mut self, proc: ProcId, ballot: Ballot) {
         self.check.counts.elected += 1;
+        self.note_winner(self.procs[proc].host);
         self.check_elections_are_bounded();
         if ballot.rid != self.procs[proc].rid {
             violate!(

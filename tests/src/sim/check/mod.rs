@@ -106,6 +106,8 @@ pub struct Counts {
     pub growths: u64,
     /// Writes that landed long after W.
     pub overdue: u64,
+    /// Reports of an election log that has overflowed.
+    pub overflows: u64,
 }
 
 /// Largest share of fences that may hit an innocent host, in percent. The measured share is four
@@ -153,6 +155,7 @@ impl Counts {
         self.replayed += other.replayed;
         self.growths += other.growths;
         self.overdue += other.overdue;
+        self.overflows += other.overflows;
     }
 }
 
@@ -432,6 +435,7 @@ impl World {
             Event::Fault(Fault::DiskNotShared { .. }) if !has_seats => {
                 violate!(self, "{} takes the one disk for a copy", self.procs[id].name);
             }
+            Event::Fault(Fault::LogFull) => self.check.counts.overflows += 1,
             Event::PlainClient => self.procs[id].turned_down = true,
             Event::VoterAfterAll => self.procs[id].turned_down = false,
             Event::Elected(ballot) => self.elected(id, *ballot),

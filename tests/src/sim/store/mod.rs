@@ -193,6 +193,15 @@ impl World {
         *ends.expect("the host has a store").backend.store.memory() = ends::Smallest::default();
     }
 
+    /// Gives the store of this host the memory that [`starve_store`](Self::starve_store) took.
+    pub fn end_starvation(&mut self, host: usize) {
+        let ends = self.hosts[host]
+            .process
+            .as_mut()
+            .and_then(|process| process.mount.store());
+        *ends.expect("the host has a store").backend.store.memory() = ends::Smallest::new(0);
+    }
+
     /// Checks what the store and the client of a process did in its last turn.
     pub(super) fn check_store(&mut self, process: &mut Process, had_right: bool) {
         let Some(ends) = process.mount.store() else {
