@@ -20,6 +20,10 @@ const HAND_OVER_INTERVAL: Duration = Duration::from_secs(2);
 /// How often that time doubles. The heir may be unable to serve, and each try interrupts the service.
 const HAND_OVER_DOUBLINGS_MAX: u8 = 5;
 
+/// How often a standby checks whether its backend is still unfit.
+#[cfg(feature = "store")]
+const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
+
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Fitness {
     /// Since when other hosts cannot reach this one; [`Instant::NEVER`] while they can.
@@ -30,6 +34,8 @@ pub(super) struct Fitness {
     hand_overs: u8,
     /// The backend cannot serve this volume.
     is_backend_unfit: bool,
+    #[cfg(feature = "store")]
+    recheck_at: Instant,
     spares: SpareCount,
     sharing: Sharing,
 }
@@ -40,6 +46,8 @@ impl Fitness {
         hand_over_at: Instant(0),
         hand_overs: 0,
         is_backend_unfit: false,
+        #[cfg(feature = "store")]
+        recheck_at: Instant(0),
         spares: SpareCount::NEW,
         sharing: Sharing::NEW,
     };
@@ -140,6 +148,19 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
         if election.watch_disk(now) {
             self.client.look(now);
+        }
+        // A standby has a turn with each ping, so this needs no deadline.
+        #[cfg(feature = "store")]
+        if self.served.is_some() {
+            self.fitness.recheck_at = now + RECHECK_INTERVAL;
+        } else if now >= self.fitness.recheck_at
+            && let Some(backend) = self.server.service().backend()
+        {
+            if backend.is_unfit() {
+                backend.recheck_fitness();
+            }
+            (self.fitness.is_backend_unfit, self.fitness.recheck_at) =
+                (backend.is_unfit(), now + RECHECK_INTERVAL);
         }
         let (sharing, own) = (&mut self.fitness.sharing, self.client.config().rid);
         if let Some(event) = self.supers.view().and_then(|view| sharing.see(own, &view.state)) {

@@ -254,6 +254,12 @@ pub trait Memory {
     ///
     /// The first call comes when this mount first leads, so the platform may allocate then.
     fn slots(&mut self) -> (&mut [ClientSlot], &mut [ConnSlot]);
+
+    /// Whether the slots are empty only because an allocation has failed, which a later call of
+    /// [`slots`](Self::slots) repeats. The voter then becomes a candidate again after a pause.
+    fn is_allocation_pending(&self) -> bool {
+        false
+    }
 }
 
 /// Recommended number of unauthenticated connections, where memory does not matter. After a

@@ -165,7 +165,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         self.start_backend(state, ballot);
         let memory = u32::try_from(self.memory.slots().0.len()).unwrap_or(u32::MAX);
         if memory < volume {
-            self.too_small = true;
+            self.too_small = !self.memory.is_allocation_pending();
             self.fail(Fault::TableTooLarge { volume, memory });
         }
     }

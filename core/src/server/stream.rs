@@ -124,6 +124,9 @@ pub trait Backend {
     fn unsupported_format(&self) -> Option<u32> {
         None
     }
+    /// Called now and then while this mount does not lead and the backend [is unfit](Self::is_unfit).
+    /// The backend may check, without I/O, whether the cause is gone.
+    fn recheck_fitness(&mut self) {}
     /// The leader stops cleanly, and no more frames come or go. Returns whether the backend has last
     /// writes to make. It is then polled until it is [`Phase::Off`], but only for a moment.
     fn finish(&mut self) -> bool {

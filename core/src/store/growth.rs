@@ -165,16 +165,16 @@ impl<M: StoreMemory> Store<M> {
             .needed_layout()
             .filter(|_| growth.outstanding == 0 && !is_closed)
         {
-            let (context, clients) = (
+            let (context, opening) = (
                 Context {
                     layout,
                     ..*parts.disk.context
                 },
-                growth.site.clients,
+                Opening::new(&growth.site, self.seat),
             );
             (growth.step, growth.due_at) = (Step::Recover, Some(now));
             self.memory.release();
-            self.life = self.run(context, Recovery::after_marker(), clients);
+            self.life = self.run(now, context, Recovery::after_marker(), &opening);
             return self.poll_growth(now);
         }
         growth.step = match growth.step {

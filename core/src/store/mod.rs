@@ -109,8 +109,8 @@ pub enum Notice {
         /// The records that were applied from the log.
         records: u64,
     },
-    /// The platform's memory is too small for this volume. The store stays off, and the mount hands
-    /// over to any voter that is ready.
+    /// The platform's memory is too small for this volume. The store asks for it again every few
+    /// seconds, and the mount hands over to any voter that is ready.
     LacksMemory(Needs),
     /// The volume has a store, but both copies of its label are damaged, or are of another version.
     /// Or only one of store and leader has seats. The store stays off. If this build only lacks the
@@ -176,6 +176,8 @@ pub struct Store<M> {
     is_unfit: bool,
     /// The format of that volume, if it was the reason.
     unsupported_format: Option<u32>,
+    /// The layout and the number of clients for which the platform has refused the memory.
+    refused: Option<(Layout, u32)>,
     notices: Notices,
     life: Life,
     growth: LargeOnly<Growth>,
@@ -191,6 +193,7 @@ impl<M: StoreMemory> Store<M> {
             seat: None,
             is_unfit: false,
             unsupported_format: None,
+            refused: None,
             notices: Notices(heapless::Deque::new()),
             life: Life::Off,
             growth: LargeOnly::NONE,
@@ -228,6 +231,11 @@ impl<M: StoreMemory> Store<M> {
     /// Whether the store recovers or serves.
     pub const fn is_on(&self) -> bool {
         !matches!(self.life, Life::Off)
+    }
+
+    /// Whether this leader has failed to open the store, and tries again.
+    pub fn is_retrying(&self) -> bool {
+        matches!(&self.life, Life::Opening(opening) if opening.is_repeated())
     }
 
     /// The [usage](Usage::used_bytes), and that above which puts are refused. `None` until the store
@@ -308,26 +316,36 @@ impl<M: StoreMemory> Store<M> {
                 blocks: self.parallel.write_blocks.max(1),
             },
         };
-        self.run(context, Recovery::new(turn), opening.site.clients)
+        self.run(now, context, Recovery::new(turn), opening)
     }
 
-    /// Runs a generation, if its layout fits into memory.
+    /// Asks the platform for the memory of this layout, and releases it unless it is enough.
+    fn acquire_memory(&mut self, layout: &Layout, clients: u32) -> bool {
+        let needs: Needs = Needs::of(layout, clients);
+        self.memory.prepare_for(layout, &needs);
+        self.is_unfit = !self.memory.areas().has(layout.cache_pages_min(), &needs);
+        self.refused = self.is_unfit.then_some((*layout, clients));
+        if self.is_unfit {
+            self.memory.release();
+        }
+        !self.is_unfit
+    }
+
+    /// Runs a generation, if its layout fits into memory. Otherwise `opening` is repeated.
     #[inline(always)]
-    fn run(&mut self, context: Context, recovery: Recovery, clients: u32) -> Life {
+    fn run(&mut self, now: Instant, context: Context, recovery: Recovery, opening: &Opening) -> Life {
         let layout: Layout = context.layout;
         self.unsupported_format = (!layout.is_supported()).then(|| layout.version());
         if self.unsupported_format.is_some() {
-            self.is_unfit = true;
+            (self.is_unfit, self.refused) = (true, None);
             self.notices.tell(Notice::NoLabel);
             return Life::Off;
         }
-        let needs = Needs::of(&layout, clients);
-        self.memory.prepare_for(&layout, &needs);
-        self.is_unfit = !self.memory.areas().has(layout.cache_pages_min(), &needs);
-        if self.is_unfit {
-            self.memory.release();
-            self.notices.tell(Notice::LacksMemory(needs));
-            return Life::Off;
+        let clients: u32 = opening.site.clients;
+        if !self.acquire_memory(&layout, clients) {
+            self.notices
+                .tell(Notice::LacksMemory(Needs::of(&layout, clients)));
+            return Life::Opening(opening.repeat_soon(now));
         }
         if let Some(growth) = self.growth.get_mut() {
             growth.begin(&layout);
@@ -379,6 +397,14 @@ impl<M: StoreMemory> Backend for Store<M> {
 
     fn unsupported_format(&self) -> Option<u32> {
         self.unsupported_format
+    }
+
+    fn recheck_fitness(&mut self) {
+        if let (Life::Off, Some((layout, clients))) = (&self.life, self.refused)
+            && self.acquire_memory(&layout, clients)
+        {
+            self.memory.release();
+        }
     }
 
     fn finish(&mut self) -> bool {

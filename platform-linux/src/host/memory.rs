@@ -40,13 +40,24 @@ impl HeapMemory {
 
 impl Memory for HeapMemory {
     fn slots(&mut self) -> (&mut [ClientSlot], &mut [ConnSlot]) {
-        if self.clients.len() < self.count {
-            let conns = self.count + unauthenticated();
-            self.clients = std::iter::repeat_with(ClientSlot::default)
-                .take(self.count)
-                .collect();
-            self.conns = std::iter::repeat_with(ConnSlot::default).take(conns).collect();
+        if self.is_allocation_pending()
+            && let Some(conns) = try_filled(self.count + unauthenticated(), ConnSlot::default)
+            && let Some(clients) = try_filled(self.count, ClientSlot::default)
+        {
+            (self.clients, self.conns) = (clients.into(), conns.into());
         }
         (&mut self.clients, &mut self.conns)
     }
+
+    fn is_allocation_pending(&self) -> bool {
+        self.clients.len() < self.count
+    }
+}
+
+/// `None` if the system refuses the memory. An ordinary allocation would end the process.
+pub(super) fn try_filled<T>(length: usize, value: impl FnMut() -> T) -> Option<Vec<T>> {
+    let mut items: Vec<T> = Vec::new();
+    items.try_reserve_exact(length).ok()?;
+    items.resize_with(length, value);
+    Some(items)
 }

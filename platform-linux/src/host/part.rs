@@ -23,6 +23,8 @@ pub enum Part {
     Copy,
     /// The witness of two copies.
     Witness,
+    /// The memory and the blocks that this host needs to open the store.
+    Store,
     /// A part that only a later release knows.
     #[serde(other)]
     Other,
@@ -30,7 +32,7 @@ pub enum Part {
 
 impl Part {
     /// The parts that this release watches.
-    pub(crate) const WATCHED: [Self; 8] = [
+    pub(crate) const WATCHED: [Self; 9] = [
         Self::Link,
         Self::Address,
         Self::Route,
@@ -39,6 +41,7 @@ impl Part {
         Self::Room,
         Self::Copy,
         Self::Witness,
+        Self::Store,
     ];
 
     /// Cause and remedy for [`SharedDisk`](Self::SharedDisk).
@@ -57,6 +60,7 @@ impl Part {
             Self::Room => "room",
             Self::Copy => "copy",
             Self::Witness => "witness",
+            Self::Store => "store",
             Self::Other => "other",
         }
     }

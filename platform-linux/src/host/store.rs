@@ -10,6 +10,7 @@ use ostrakon_core::store::{
     WithStreams,
 };
 
+use super::memory::try_filled;
 use super::{HeapMemory, HostEvent, Notice, Steer, Steering};
 
 /// Holds the pages that change in two checkpoints.
@@ -99,15 +100,19 @@ impl StoreMemory for StoreHeap {
         self.requests_bytes =
             REQUESTS_BYTES_MIN.max(needs.request_bytes + REQUESTS_SPARE_BYTES) + self.long_key_bytes;
         let length = pages * BLOCK_BYTES + LOG_BYTES + self.requests_bytes + needs.map_bytes;
-        // Without the mapping, the store reports that it lacks memory.
-        if let Ok(bytes) = MmapMut::map_anon(length) {
+        // Without any of these, the store reports that it lacks memory, and tries again.
+        if let Ok(bytes) = MmapMut::map_anon(length)
+            && let Some(frames) = try_filled(pages, || Frame::EMPTY)
+            && let Some(calls) = try_filled(CALLS, || CallSlot::EMPTY)
+            && let Some(seats) = try_filled(needs.seats, || SeatSlot::EMPTY)
+        {
             // Huge pages save a fault for each page that the recovery reads. They are optional.
             let _ = bytes.advise_range(Advice::HugePage, 0, pages * BLOCK_BYTES);
             *self = Self {
                 bytes: Some(bytes),
-                frames: vec![Frame::EMPTY; pages],
-                calls: vec![CallSlot::EMPTY; CALLS],
-                seats: vec![SeatSlot::EMPTY; needs.seats],
+                frames,
+                calls,
+                seats,
                 ..*self
             };
         }

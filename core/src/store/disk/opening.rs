@@ -14,6 +14,9 @@ use crate::store::rules::{Rules, SLOTS, TURNS};
 /// A leader with a seat gives way after the try that follows this pause.
 const LAST_PAUSE: Duration = Duration::from_secs(8);
 
+/// The longest pause before the platform is asked for memory again.
+const MEMORY_PAUSE_MAX: Duration = Duration::from_secs(8);
+
 /// Reads the label, the markers and the roots. It writes nothing.
 #[derive(Clone, Debug)]
 pub(in crate::store) struct Opening {
@@ -103,6 +106,14 @@ impl Opening {
         let mut next = Self::new(&self.site, self.seat);
         next.reader.pause = self.reader.pause;
         next.reader.back_off(now);
+        next
+    }
+
+    /// The next try after a lack of memory. It cannot stall the disk, so the pause stays short.
+    pub(in crate::store) fn repeat_soon(&self, now: Instant) -> Self {
+        let mut next: Self = self.repeat(now);
+        next.reader.retry_at = next.reader.retry_at.min(Some(now + MEMORY_PAUSE_MAX));
+        next.reader.pause = next.reader.pause.min(Some(MEMORY_PAUSE_MAX));
         next
     }
 

@@ -210,6 +210,10 @@ impl<M: StoreMemory> Backend for Maintained<M> {
         self.store.unsupported_format()
     }
 
+    fn recheck_fitness(&mut self) {
+        self.store.recheck_fitness();
+    }
+
     fn finish(&mut self) -> bool {
         self.site = None;
         matches!(self.task, Task::None) && self.store.finish()

@@ -10,6 +10,7 @@
 //! | core, and `fitness` | disk |
 //! | core, with `copy` | shared disk |
 //! | `room` | room |
+//! | the store | store |
 //! | the mirror | copy, witness |
 
 mod copy;
@@ -25,6 +26,7 @@ use ostrakon_core::format::ids::VolumeId;
 use ostrakon_core::mount::Eagerness;
 use ostrakon_core::platform::event::{Event, Fault};
 use ostrakon_core::platform::time::{Duration, Instant, earliest};
+use ostrakon_core::server::stream::Backend;
 
 pub(crate) use self::growth::Grower;
 
@@ -37,6 +39,11 @@ use super::roster::{COMMANDS, Message, Role, Roster, Voter};
 use super::successors::SuccessorWatch;
 use super::{Board, Edition, Examination, Member, MountId, StateDir, VoterMount};
 use crate::host::{Fill, HostEvent, Liaison, Notice, Orders, Part, Steer, Steering, WithStore};
+
+const NO_STORE_MEMORY: &str = "the system refuses the memory for the store. Raise the limits of memory and of \
+    locked memory, or lower --store-cache. This node tries again";
+const STORE_UNREADABLE: &str = "the store cannot be opened, because one of its first blocks is unreadable. Check \
+    the device. This leader tries again";
 
 /// Pause between two questions for a new roster.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -176,11 +183,16 @@ impl Vitals {
         let fill = store.room().map(|(used, most)| Fill::new(used, most));
         self.room.see(now, fill, store.refusals());
         let dropped: Option<u64> = self.history_drops.report(now, store.young_revisions_dropped());
+        let store_fault: Option<&str> = match store.is_unfit() {
+            true => Some(NO_STORE_MEMORY),
+            false => store.is_retrying().then_some(STORE_UNREADABLE),
+        };
         let is_copy = self.copied_disk.turn(mount);
         let more = [
             (Part::Disk, mount.disk_trouble().map(disk_words).or(write_fault)),
             (Part::SharedDisk, is_copy.then(|| Part::COPIED_DISK.to_owned())),
             (Part::Room, self.room.warning()),
+            (Part::Store, store_fault.map(str::to_owned)),
         ];
         found.extend(more.into_iter().filter_map(|(part, why)| Some((part, why?))));
         let mirror = self

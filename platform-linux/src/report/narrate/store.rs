@@ -40,8 +40,8 @@ pub(super) fn describe_store(notice: Notice, age: Duration) -> Description {
         Notice::LacksMemory(_) => say(
             "store_off",
             json!({ "why": "no_memory" }),
-            "the system refuses the memory for the store: raise the limits of memory and of locked memory, and \
-             restart this mount",
+            "the system refuses the memory for the store: raise the limits of memory and of locked memory. \
+             This node tries again",
         ),
         Notice::NoLabel => say(
             "store_off",

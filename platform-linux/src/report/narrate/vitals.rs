@@ -19,6 +19,7 @@ pub(super) fn impaired(part: Part, why: Option<&str>) -> Description {
         Part::Room => "the store has free space again, or this host no longer leads",
         Part::Copy => "the copy works again",
         Part::Witness => "the witness works again",
+        Part::Store => "this host can open the store again, or no longer leads",
         Part::Other => "the part works again",
     };
     say("restored", json!({ "part": part.name() }), text)

@@ -18,6 +18,7 @@ mod directives;
 mod fence_kill;
 mod guard;
 mod hooks;
+mod memory;
 mod mirror;
 mod mount;
 mod offline;

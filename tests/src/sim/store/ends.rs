@@ -141,6 +141,10 @@ impl Backend for Watched {
         self.store.is_unfit()
     }
 
+    fn recheck_fitness(&mut self) {
+        self.store.recheck_fitness();
+    }
+
     fn finish(&mut self) -> bool {
         self.store.finish()
     }
