@@ -86,7 +86,8 @@ fn program(name: &str, arguments: &[&str]) -> Result<Command> {
             search("--package ostrakon-tests --features rules-off")
         }
         "sim" => search("--package ostrakon-tests"),
-        "sim-copies" => search("--package ostrakon-mirror-tests"),
+        // It runs the offline tools of platform-linux, which refuses the flags of `search`.
+        "sim-copies" => Command::new(build("sim-copies", !wants_help)?),
         "model" => search("--package ostrakon-model"),
         "bench" => Command::new(build("ostrakon-bench", !wants_help)?),
         // In the build of the tests: what has grown there has grown in every build.

@@ -183,6 +183,9 @@ impl World {
             self.flights.insert(id, flight);
             return;
         }
+        if let (DiskRequest::Write { first, .. }, Device::Copy) = (flight.request, flight.device) {
+            self.check_not_abandoned(flight.host, first.0, &flight.bytes);
+        }
         let mut outcome = Err(DiskError::Failed);
         if self.drops(&flight) {
             outcome = Ok(None);
@@ -208,6 +211,7 @@ impl World {
         if matches!(flight.request, DiskRequest::Write { first, .. } if flight.device == Device::Copy && first.0 <= 32)
         {
             self.check_heads();
+            self.note_histories();
         }
         self.answer(&mut flight, outcome);
     }

@@ -71,6 +71,7 @@ impl World {
         self.tally.faults += 1;
         match fault {
             Fault::Crash { host, loses_power } => {
+                self.note_histories();
                 self.hosts[host].has_power &= !loses_power;
                 self.kill(host);
                 if loses_power {

@@ -10,7 +10,7 @@ use crate::volume;
 use crate::world::World;
 
 /// Each growth adds so many blocks.
-const STEP_BLOCKS: u64 = 300;
+pub(crate) const STEP_BLOCKS: u64 = 300;
 
 /// A host needs about so many turns to extend its replica.
 const ALLOCATION_TURNS: u64 = 20;
@@ -24,7 +24,7 @@ pub(crate) struct Growth {
 
 impl World {
     pub(crate) fn order_growth(&mut self) {
-        let blocks: u64 = self.growth.ordered.max(volume::state().geometry.reserved_blocks) + STEP_BLOCKS;
+        let blocks: u64 = self.growth.ordered.max(self.state.geometry.reserved_blocks) + STEP_BLOCKS;
         if blocks <= GROWN_BLOCKS_MAX {
             self.growth.ordered = blocks;
         }
@@ -36,7 +36,7 @@ impl World {
 
     /// The blocks that either replica has for the store.
     pub(crate) fn store_blocks(&self) -> Range<u64> {
-        let blocks: Range<u64> = store(&volume::state().geometry);
+        let blocks: Range<u64> = store(&self.state.geometry);
         let extents = self
             .hosts
             .iter()

@@ -3,6 +3,8 @@
 //!
 //! - `run`: the episodes of a run, and what each must lead to.
 //! - `faults`: the faults that pass.
+//! - `promotion`, `maintenance`: episodes with the real offline tools, which run on `images` of the disks.
+//! - `histories`: what a promotion may lose, and what it must not.
 //! - `world`: time, the hosts, and the checks after each step.
 //! - `process`: a mount with its mirror, and their platform.
 //! - `disk`, `net`: the devices and the connections.
@@ -13,8 +15,12 @@
 mod disk;
 mod faults;
 mod growth;
+mod histories;
+mod images;
+mod maintenance;
 mod net;
 mod process;
+mod promotion;
 mod resync;
 mod run;
 mod volume;

@@ -19,7 +19,7 @@ use ostrakon_tests::sim::store::StoreProfile;
 use ostrakon_tests::sim::store::ends::Ends;
 
 use crate::net::{EndId, Packet, Port};
-use crate::volume::{self, CLIENTS, CODEC};
+use crate::volume::{CLIENTS, CODEC};
 use crate::world::{Happening, MS, Time, World, note};
 
 /// The time of one turn.
@@ -66,6 +66,7 @@ pub(crate) struct Process {
     has_unmounted: bool,
     /// When the request of each lane began.
     pub(crate) asked_at: [Time; 4],
+    pub(crate) is_put: [bool; 4],
 }
 
 #[derive(Default)]
@@ -112,8 +113,8 @@ impl Process {
         let mut seeds = [[0; 32]; 2];
         world.dice.fill(seeds.as_flattened_mut());
         let settings = seat.map(|seat| Settings {
-            codec: CODEC,
-            state: volume::state(),
+            codec: world.codec,
+            state: world.state,
             seat,
             addr: addr(host, 341),
             write_time_max: config.write_time_max,
@@ -138,6 +139,7 @@ impl Process {
             is_unmounting: false,
             has_unmounted: false,
             asked_at: [0; _],
+            is_put: [false; _],
         }
     }
 

@@ -13,7 +13,7 @@ use crate::faults::Fault;
 use crate::process::Input;
 use crate::run::is_calm;
 use crate::volume::{self, CODEC};
-use crate::world::{MS, SECOND, World, note};
+use crate::world::{Happening, MS, SECOND, World, note};
 
 /// All corrupt blocks are alike to the store.
 fn intact_or_empty(at: u64, block: Block) -> Block {
@@ -65,10 +65,10 @@ impl World {
         };
         let id = label
             .undo
-            .filter(|&id| *undo.block(UNDO_HEADER.0) == CODEC.undo_header(id));
+            .filter(|&id| *undo.block(UNDO_HEADER.0) == self.codec.undo_header(id));
         let is_unchanged = |at: u64| {
             let saved: Option<Block> =
-                id.and_then(|id| CODEC.read_undo_entry(id, BlockNo(at), undo.block(at)));
+                id.and_then(|id| self.codec.read_undo_entry(id, BlockNo(at), undo.block(at)));
             intact_or_empty(at, saved.unwrap_or(*replica.block(at))) == intact_or_empty(at, *before.block(at))
         };
         let is_promotable: bool =
@@ -135,7 +135,7 @@ impl World {
         }
         self.pass(SECOND);
         self.expect_calm();
-        let blocks: Vec<u64> = store(&volume::state().geometry)
+        let blocks: Vec<u64> = store(&self.state.geometry)
             .filter(|&at| self.replicas_differ(at))
             .collect();
         self.expect_of_disks("that the lost write is repaired", 20 * SECOND, |world| {
@@ -183,8 +183,11 @@ impl World {
         outage.inspect(|&fault| self.mend(fault));
     }
 
-    /// The witness forgets a claim, and both hosts go standalone. Once they know, neither takes over.
+    /// The witness forgets a claim, and both hosts go standalone. Once they know, neither takes over,
+    /// until one is promoted.
     pub(crate) fn split_brain(&mut self, host: usize) {
+        self.track_histories();
+        self.histories.is_tracking = false;
         (self.has_work, self.has_old_copy, self.checks_answers) = (false, true, false);
         let (witness, first) = (self.witness.clone(), self.cut_power(1 - host));
         self.expect("a standalone host", 20 * SECOND, |world| {
@@ -211,5 +214,10 @@ impl World {
         if self.run_until(6 * SECOND, |world| world.tally.leaders > leaders) {
             self.violate("a host has taken over after split brain".to_owned());
         }
+        let kept: usize = self.dice.below(2) as usize;
+        self.stop_all();
+        (self.has_work, self.checks_answers) = (true, true);
+        self.after(0, Happening::Work);
+        self.recover_by_promotion(kept);
     }
 }

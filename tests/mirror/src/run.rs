@@ -13,6 +13,7 @@ use ostrakon_tests::sim::store::ledger::KEYS;
 
 use crate::disk::{Disk, Path};
 use crate::faults::Fault;
+use crate::histories::Histories;
 use crate::process::Process;
 use crate::volume::{self, CODEC};
 use crate::world::{HOSTS, Happening, MS, SECOND, Time, World, note};
@@ -21,7 +22,7 @@ use crate::world::{HOSTS, Happening, MS, SECOND, Time, World, note};
 const FAIL_OVER_TIME: Time = 8 * SECOND;
 
 /// After the last fault, there are two copies within this time.
-const RECOVERY_TIME: Time = 60 * SECOND;
+pub(crate) const RECOVERY_TIME: Time = 60 * SECOND;
 
 /// What happens between two calm states.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
@@ -38,7 +39,7 @@ pub enum Episode {
     Cut,
     /// Blocks of one copy are damaged.
     Damage,
-    /// Parts are lost for good in a storm. The store may stop, but gives no wrong answer. The run ends.
+    /// Parts are lost for good in a storm. The store may stop until a promotion, but gives no wrong answer.
     Ruin,
     /// A resync is interrupted at any step, and its target must be promotable without the leader's disk.
     InterruptedResync,
@@ -46,10 +47,14 @@ pub enum Episode {
     LostWrite,
     /// Both hosts restart in turn, with or without the witness.
     RollingRestart,
-    /// The witness is restored while a host is standalone. The run ends.
+    /// The witness is restored while a host is standalone. Then one replica is promoted.
     SplitBrain,
-    /// The store grows twice: in a storm, and while a host is lost. Then a resync is interrupted.
+    /// The store grows twice: in a storm or among promotions, and while a host is lost. Then a resync is interrupted.
     Growth,
+    /// Either replica is promoted, several times, with or without the witness and with interruptions.
+    Promotion,
+    /// The stopped store is upgraded, repaired or grown, up to three times and with interruptions.
+    Maintenance,
 }
 
 /// Decides a run.
@@ -90,6 +95,18 @@ pub struct Tally {
     pub lost_writes: u64,
     /// Replicas that were checked for a promotion in the middle of a resync.
     pub interrupted_resyncs: u64,
+    /// Acknowledged puts.
+    pub puts: u64,
+    /// Completed promotions.
+    pub promotions: u64,
+    /// Offline upgrades that have changed the format.
+    pub upgrades: u64,
+    /// Offline repairs that have found damage.
+    pub repairs: u64,
+    /// Offline growths.
+    pub growths: u64,
+    /// Offline commands that were interrupted.
+    pub interrupted_commands: u64,
 }
 
 impl AddAssign for Tally {
@@ -101,6 +118,12 @@ impl AddAssign for Tally {
         self.healed += other.healed;
         self.lost_writes += other.lost_writes;
         self.interrupted_resyncs += other.interrupted_resyncs;
+        self.puts += other.puts;
+        self.promotions += other.promotions;
+        self.upgrades += other.upgrades;
+        self.repairs += other.repairs;
+        self.growths += other.growths;
+        self.interrupted_commands += other.interrupted_commands;
     }
 }
 
@@ -110,15 +133,18 @@ impl AddAssign for Tally {
 /// The first wrong answer, or the first promise that was not kept.
 pub fn run(plan: &Plan) -> Result<Tally, String> {
     use Episode::{
-        Cut, Damage, Growth, InterruptedResync, LostCopy, LostHost, LostWitness, LostWrite, RollingRestart,
-        Ruin, SplitBrain, Storm,
+        Cut, Damage, Growth, InterruptedResync, LostCopy, LostHost, LostWitness, LostWrite, Maintenance,
+        Promotion, RollingRestart, Ruin, SplitBrain, Storm,
     };
     let mut world = World::new(plan);
     world.expect_calm();
-    let old = (
-        world.hosts.each_ref().map(|host| host.copy.clone()),
-        world.witness.clone(),
-    );
+    let snapshot = |world: &World| {
+        (
+            world.hosts.each_ref().map(|host| host.copy.clone()),
+            world.witness.clone(),
+        )
+    };
+    let mut old = snapshot(&world);
     for _ in 0..1 + u8::from(world.dice.one_in(4)) {
         let drawn = world.dice.pick(&[
             Storm,
@@ -135,6 +161,9 @@ pub fn run(plan: &Plan) -> Result<Tally, String> {
             LostWrite,
             RollingRestart,
             SplitBrain,
+            Promotion,
+            Promotion,
+            Maintenance,
         ]);
         let (episode, host) = (
             plan.grows()
@@ -156,18 +185,31 @@ pub fn run(plan: &Plan) -> Result<Tally, String> {
             InterruptedResync => world.interrupt_resync(host),
             LostWrite => world.lose_write(host),
             RollingRestart => world.restart_in_turn(host),
-            SplitBrain => {
-                world.split_brain(host);
-                return world.wrong.map_or(Ok(world.tally), Err);
-            }
+            SplitBrain => world.split_brain(host),
+            Promotion => world.promote_in_turn(host),
+            Maintenance => world.maintain(host),
             Ruin => {
-                world.storm(true);
-                world.pass(3 * SECOND);
-                return world.wrong.map_or(Ok(world.tally), Err);
+                world.track_histories();
+                match world.dice.one_in(4) {
+                    true => world.lose_standalone_host_and_witness(host),
+                    false => world.storm(true),
+                }
+                if !world.recover_from_ruin(host) {
+                    return world.wrong.map_or(Ok(world.tally), Err);
+                }
             }
         }
         world.expect_calm();
+        world.histories = Histories::default();
+        if episode == Maintenance {
+            // The old devices may belong to an earlier conversion.
+            old = snapshot(&world);
+        }
     }
+    let puts: u64 = world.tally.puts;
+    world.expect("a leader and an acknowledged put", RECOVERY_TIME, |world| {
+        world.tally.puts > puts && world.leader().is_some()
+    });
     world.expect_all_keys();
     world.wrong.map_or(Ok(world.tally), Err)
 }
@@ -193,7 +235,7 @@ impl World {
     }
 
     /// Waits for the answer to a request that begins from now on.
-    fn expect_service(&mut self, time: Time) {
+    pub(crate) fn expect_service(&mut self, time: Time) {
         let from = self.now;
         self.expect("an answer", time, |world| world.answered_from > from);
     }
@@ -229,7 +271,7 @@ impl World {
         (0..2).find(|&host| self.hosts[host].process.as_deref().is_some_and(leads))
     }
 
-    fn storm(&mut self, ruins: bool) {
+    pub(crate) fn storm(&mut self, ruins: bool) {
         self.is_stormy = true;
         for _ in 0..self.dice.between(2, 7) {
             let (fault, host) = (self.draw_fault(), self.dice.below(2) as usize);
@@ -243,7 +285,7 @@ impl World {
         }
         self.is_stormy = false;
         // The last fault has ended by then, and the last late write has landed.
-        self.run_until(10 * SECOND, |world| !ruins && !world.has_faults());
+        self.run_until(10 * SECOND, |world| !world.has_faults());
     }
 
     fn grow(&mut self, host: usize, old: &Disk) {
@@ -252,20 +294,22 @@ impl World {
             let pause: Time = self.dice.scattered(MS, SECOND);
             self.pass(pause);
             match is_stormy {
+                true if self.dice.one_in(4) => self.promote_in_turn(host),
                 true => self.storm(false),
                 false => self.lose_host(host, old),
             }
             self.expect("a grown store", RECOVERY_TIME, Self::has_grown);
             self.expect_calm();
+            self.histories = Histories::default();
         }
         self.interrupt_resync(1 - host);
     }
 
-    fn has_faults(&self) -> bool {
+    pub(crate) fn has_faults(&self) -> bool {
         self.mends > 0 || self.flights.values().any(|flight| flight.is_hung)
     }
 
-    fn replace_copy(&mut self, host: usize, copy: Disk) {
+    pub(crate) fn replace_copy(&mut self, host: usize, copy: Disk) {
         let loses_power = true;
         self.begin(Fault::Crash { host, loses_power });
         self.hosts[host].copy = copy;
@@ -273,7 +317,7 @@ impl World {
     }
 
     /// Makes the witness anew in its place, or restores it. No host is told.
-    fn replace_witness(&mut self, old: Option<&Disk>) {
+    pub(crate) fn replace_witness(&mut self, old: Option<&Disk>) {
         note!(
             self,
             "FAULT: the witness is {}",
@@ -281,7 +325,9 @@ impl World {
         );
         let id = WitnessId::new(self.number()).expect("it is not 0");
         self.tally.faults += 1;
-        self.witness = old.cloned().unwrap_or_else(|| volume::witness(id));
+        self.witness = old
+            .cloned()
+            .unwrap_or_else(|| volume::witness(self.codec, self.state, id));
     }
 
     fn lose_host(&mut self, host: usize, old: &Disk) {
@@ -388,8 +434,7 @@ impl World {
 
     /// The leader hides all damage. The other host may lead before its one damaged block has healed.
     fn damage(&mut self, host: usize) {
-        let mut blocks =
-            Vec::from_iter(store(&volume::state().geometry).filter(|&at| self.is_whole(host, at)));
+        let mut blocks = Vec::from_iter(store(&self.state.geometry).filter(|&at| self.is_whole(host, at)));
         self.dice.shuffle(&mut blocks);
         let moves = self.leader() != Some(host) && self.dice.one_in(2);
         blocks.truncate(if moves {
@@ -425,7 +470,7 @@ impl World {
             copy.bad.is_empty()
                 && LABELS
                     .iter()
-                    .all(|&at| CODEC.read_label(at, copy.block(at.0)).is_some())
+                    .all(|&at| world.codec.read_label(at, copy.block(at.0)).is_some())
         });
     }
 

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::store::rules::{Marker, SEAT_TURNS, TURNS};
-use ostrakon_core::store::{NewStore, SeatNumber, tools};
+use ostrakon_core::store::{Layout, NewStore, SeatNumber, tools};
 use ostrakon_core::{BlockNo, Geometry, NewVolume, SuperBlock, VolumeId, VolumeKey};
 use ostrakon_mirror::blocks::{self, Codec, CopyLabel, Identity, LABELS, Label};
 use ostrakon_mirror::rules::WitnessId;
@@ -40,28 +40,32 @@ fn put(disk: &mut Disk, at: BlockNo, bytes: &[u8]) -> Result<(), Infallible> {
     Ok(())
 }
 
-fn with_election() -> Disk {
-    let (mut disk, state) = (blank(), state());
+fn with_election(state: SuperBlock) -> Disk {
+    let mut disk: Disk = blank();
     let Ok(()) = NewVolume { state }.lay_out(CODEC.checksum, &mut [0; BLOCK_BYTES], |at, bytes| {
         put(&mut disk, at, bytes)
     });
     disk
 }
 
-pub(crate) fn witness(id: WitnessId) -> Disk {
-    let mut disk = with_election();
-    for (at, block) in CODEC.new_witness(state().geometry, id) {
+pub(crate) fn witness(codec: Codec, state: SuperBlock, id: WitnessId) -> Disk {
+    let mut disk = with_election(state);
+    for (at, block) in codec.new_witness(state.geometry, id) {
         disk.write(at.0, &block, true);
     }
     disk
 }
 
 pub(crate) fn first_copy(witness: WitnessId, grows: bool) -> Disk {
-    let layout = if grows { growable_layout } else { layout };
-    let (mut disk, state) = (with_election(), state());
-    let store = NewStore::new(&state, layout(true), CODEC.checksum);
+    // A store for small caches would stay in format 3 at an upgrade.
+    let layout: Layout = match grows {
+        true => growable_layout(true),
+        false => layout(false).for_large_caches().with_seats(),
+    };
+    let (mut disk, state) = (with_election(state()), state());
+    let store = NewStore::new(&state, layout, CODEC.checksum);
     let Ok(()) = store.lay_out(&mut [0; BLOCK_BYTES], |at, bytes| put(&mut disk, at, bytes));
-    let codec = tools::Codec::of_layout(&state, CODEC.checksum, layout(true)).expect("it fits");
+    let codec = tools::Codec::of_layout(&state, CODEC.checksum, layout).expect("it fits");
     for turn in 0..TURNS {
         let (number, host) = (
             0,

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use ostrakon_core::Instant;
 use ostrakon_core::store::{Block, Failure, Lane, Notice};
-use ostrakon_mirror::blocks::Label;
+use ostrakon_core::{Instant, SuperBlock};
+use ostrakon_mirror::blocks::{Codec, Label};
 use ostrakon_mirror::rules::{Head, Rules, Standing, WitnessId};
 use ostrakon_mirror::{Device, Report};
 use ostrakon_tests::sim::dice::Dice;
@@ -15,6 +15,7 @@ use ostrakon_tests::sim::store::ledger::{KEYS, Ledger};
 use crate::disk::{Disk, Flight, Path};
 use crate::faults::Fault;
 use crate::growth::Growth;
+use crate::histories::Histories;
 use crate::net::{End, EndId, Packet};
 use crate::process::{BUFFER_BYTES, Input, Process};
 use crate::run::{Plan, Tally};
@@ -67,6 +68,8 @@ pub(crate) struct Host {
     pub(crate) openings: [u64; 3],
     pub(crate) has_power: bool,
     pub(crate) is_frozen: bool,
+    /// The operator keeps its process stopped.
+    pub(crate) is_disabled: bool,
     pub(crate) is_cut_off: bool,
     /// The next read of a whole part gives wrong bytes.
     pub(crate) garbles: bool,
@@ -84,6 +87,11 @@ pub(crate) struct World {
     numbers: u64,
     pub(crate) hosts: [Host; HOSTS],
     pub(crate) witness: Disk,
+    /// These two change when the volume is converted again.
+    pub(crate) codec: Codec,
+    pub(crate) state: SuperBlock,
+    /// Whether the third host runs a client.
+    pub(crate) has_client: bool,
     pub(crate) flights: BTreeMap<u64, Flight>,
     pub(crate) ends: BTreeMap<EndId, End>,
     /// The hosts of the copies do not reach each other.
@@ -106,7 +114,8 @@ pub(crate) struct World {
     pub(crate) write_time: Time,
     pub(crate) work_pause: Time,
     pub(crate) buffer: Vec<u8>,
-    ledger: Ledger,
+    pub(crate) ledger: Ledger,
+    pub(crate) histories: Histories,
     /// When the newest request began that has an answer.
     pub(crate) answered_from: Time,
     pub(crate) tally: Tally,
@@ -133,6 +142,7 @@ impl World {
 
             has_power: true,
             is_frozen: false,
+            is_disabled: false,
             is_cut_off: false,
             garbles: false,
             fuse: None,
@@ -145,7 +155,10 @@ impl World {
             queue: BTreeMap::new(),
             numbers: 0,
             hosts: std::array::from_fn(host),
-            witness: volume::witness(WitnessId::MIN),
+            witness: volume::witness(volume::CODEC, volume::state(), WitnessId::MIN),
+            codec: volume::CODEC,
+            state: volume::state(),
+            has_client: false,
             flights: BTreeMap::new(),
             ends: BTreeMap::new(),
             is_parted: false,
@@ -163,12 +176,14 @@ impl World {
             work_pause: dice.scattered(50 * MS, 500 * MS),
             buffer: vec![0; BUFFER_BYTES],
             ledger: Ledger::default(),
+            histories: Histories::default(),
             answered_from: 0,
             tally: Tally::default(),
             wrong: None,
             dice,
         };
-        for host in 0..HOSTS - world.dice.below(2) as usize {
+        world.has_client = world.dice.below(2) == 0;
+        for host in 0..HOSTS - usize::from(!world.has_client) {
             let after = world.dice.below(100 * MS);
             world.after(after, Happening::Start(host));
         }
@@ -317,7 +332,7 @@ impl World {
     /// A voter starts if it can read its copy or the witness.
     fn start(&mut self, host: usize) {
         let machine = &self.hosts[host];
-        if machine.process.is_some() {
+        if machine.process.is_some() || machine.is_disabled {
             return;
         }
         let works = |device: Device| matches!(machine.paths[device as usize], Path::Works | Path::Slow(_));
@@ -396,6 +411,7 @@ impl World {
         };
         ends.begin(lane, self.ledger.begin((rid, lane), ask));
         process.asked_at[usize::from(lane.0)] = self.now;
+        process.is_put[usize::from(lane.0)] = matches!(ask, Ask::Put(_));
         self.turn(host);
         true
     }
@@ -425,6 +441,10 @@ impl World {
             if heard == Heard::Ended(Ok(())) {
                 self.answered_from = self.answered_from.max(process.asked_at[usize::from(lane.0)]);
                 self.tally.answers += 1;
+                self.tally.puts += u64::from(process.is_put[usize::from(lane.0)]);
+            }
+            if let Heard::Outcome(revision, _) = heard {
+                self.histories.note_revision(revision);
             }
         }
     }

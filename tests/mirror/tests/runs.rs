@@ -7,7 +7,7 @@ use ostrakon_mirror::rules::{Rule, Rules};
 use ostrakon_mirror_tests::{Episode, Plan, Tally, run};
 
 /// Rules that a run of this episode soon misses.
-const RULES: [(Rule, Episode); 13] = [
+const RULES: [(Rule, Episode); 14] = [
     (Rule::NamedWitness, Episode::Ruin),
     (Rule::Consent, Episode::LostWitness),
     (Rule::ConsentDurable, Episode::Storm),
@@ -21,6 +21,7 @@ const RULES: [(Rule, Episode); 13] = [
     (Rule::SaveFirst, Episode::InterruptedResync),
     (Rule::NewerWins, Episode::LostWrite),
     (Rule::HaltOnSplit, Episode::SplitBrain),
+    (Rule::OwnHistory, Episode::Promotion),
 ];
 
 const SEEDS_MAX: u64 = 400;
@@ -51,9 +52,23 @@ fn each_kind_of_episode_keeps_its_promises() {
             && tally.answers > 5_000
             && tally.healed > 0
             && tally.lost_writes > 0
-            && tally.interrupted_resyncs > 0,
+            && tally.interrupted_resyncs > 0
+            && tally.promotions > 0
+            && tally.upgrades > 0
+            && tally.repairs > 0
+            && tally.growths > 0
+            && tally.interrupted_commands > 0,
         "{tally:?}"
     );
+}
+
+/// The offline tools draw random ids, which must not steer a run.
+#[test]
+fn a_seed_decides_a_run_with_the_offline_tools() {
+    for episode in [Episode::Promotion, Episode::Maintenance] {
+        let [first, second] = [(); 2].map(|()| run(&plan(1, episode, Rules::ALL)));
+        assert_eq!(first, second, "{episode:?}");
+    }
 }
 
 /// The model shows this for each rule. These runs show that the code obeys the decisions.

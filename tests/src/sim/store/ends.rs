@@ -86,9 +86,9 @@ impl StoreMemory for Smallest {
 
     fn prepare_for(&mut self, layout: &Layout, needs: &Needs) {
         self.prepare(needs);
+        self.pages.resize(layout.cache_pages_min(), [0xa5; BLOCK_BYTES]);
+        self.frames.resize(self.pages.len(), Frame::EMPTY);
         if layout.is_large() {
-            self.pages.resize(layout.cache_pages_min(), [0xa5; BLOCK_BYTES]);
-            self.frames.resize(self.pages.len(), Frame::EMPTY);
             self.requests
                 .resize(needs.request_bytes + self.calls.len() * LONG_KEY_CALL_BYTES, 0xa5);
         }

@@ -103,7 +103,7 @@ fn ensure(holds: bool, wrong: &'static str) -> Checked {
 }
 
 /// All that clients have asked and heard.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Ledger {
     calls: BTreeMap<(Rid, Lane), Call>,
     requests: u64,
@@ -141,6 +141,17 @@ impl Ledger {
         };
         self.calls.insert((rid, lane), call);
         call.encode(rid)
+    }
+
+    /// Continues at `revision` from an `earlier` state, as after the promotion of a replica. What was heard
+    /// since then may be lost. All clients have ended.
+    pub fn rewind(&mut self, earlier: &Self, revision: u64) {
+        *self = Self {
+            calls: BTreeMap::new(),
+            requests: self.requests,
+            revision,
+            ..earlier.clone()
+        };
     }
 
     /// Drops a request that was rightly refused.

@@ -1,0 +1,133 @@
+//! The disks of one host as files, on which the real offline tools run.
+
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_core::store::Block;
+use ostrakon_linux::offline::in_process::{Failure, WriteLimit};
+use ostrakon_mirror::blocks::{UNDO_HEADER, witness_blocks};
+use tempfile::TempDir;
+
+use crate::disk::Disk;
+use crate::faults::Fault;
+use crate::run::RECOVERY_TIME;
+use crate::volume;
+use crate::world::{HOSTS, Happening, World};
+
+const BLANK: Block = [0; BLOCK_BYTES];
+
+/// About the writes of a command on the simulated store.
+const WRITES_MAX: u64 = 40;
+
+pub(crate) struct Images {
+    pub(crate) witness: PathBuf,
+    pub(crate) replica: PathBuf,
+    undo: PathBuf,
+    _directory: TempDir,
+}
+
+fn save(disk: &Disk, blocks: u64, path: &Path) {
+    let file: File = File::create(path).expect("the scratch directory is writable");
+    let written = (0..blocks)
+        .filter(|&at| *disk.block(at) != BLANK)
+        .try_for_each(|at| file.write_all_at(disk.block(at), at * BLOCK_BYTES as u64));
+    (written.and_then(|()| file.set_len(blocks * BLOCK_BYTES as u64)))
+        .expect("the scratch directory has space");
+}
+
+/// The tools flush, so all of it is durable.
+fn load(path: &Path) -> Disk {
+    let (mut disk, bytes): (Disk, Vec<u8>) = (volume::blank(), fs::read(path).expect("the image exists"));
+    for (at, block) in (0..)
+        .zip(bytes.as_chunks().0)
+        .filter(|(_, block)| **block != BLANK)
+    {
+        disk.write(at, block, true);
+    }
+    disk
+}
+
+impl World {
+    /// Crashes all processes, keeps them stopped, and waits for their last transfers.
+    pub(crate) fn stop_all(&mut self) {
+        (0..HOSTS).for_each(|host| self.disable(host));
+        self.expect("the end of all transfers", RECOVERY_TIME, |world| {
+            !world.has_faults() && world.flights.is_empty()
+        });
+        self.note_histories();
+    }
+
+    pub(crate) fn disable(&mut self, host: usize) {
+        let loses_power: bool = self.dice.one_in(2);
+        self.hosts[host].is_disabled = true;
+        self.begin(Fault::Crash { host, loses_power });
+    }
+
+    /// Starts a voter, and the plain client if the run has one.
+    pub(crate) fn enable(&mut self, voter: usize) {
+        for host in [voter].into_iter().chain(self.has_client.then_some(HOSTS - 1)) {
+            self.hosts[host].is_disabled = false;
+            self.after(0, Happening::Start(host));
+        }
+    }
+
+    /// Runs `commands` on this host's replica and undo file, and on the witness if the host reaches it.
+    pub(crate) fn with_images<T>(
+        &mut self,
+        host: usize,
+        has_witness: bool,
+        commands: impl FnOnce(&mut Self, &Images) -> T,
+    ) -> T {
+        let directory: TempDir =
+            TempDir::new_in(ostrakon_harness::scratch::folder()).expect("the scratch directory is writable");
+        let [witness, replica, undo] =
+            ["witness", "replica", "replica.undo"].map(|name| directory.path().join(name));
+        let images: Images = Images {
+            witness,
+            replica,
+            undo,
+            _directory: directory,
+        };
+        let blocks: u64 = self.store_blocks().end;
+        save(&self.hosts[host].copy, blocks, &images.replica);
+        if *self.hosts[host].undo.block(UNDO_HEADER.0) != BLANK {
+            save(&self.hosts[host].undo, blocks, &images.undo);
+        }
+        if has_witness {
+            save(
+                &self.witness,
+                witness_blocks(&self.state.geometry),
+                &images.witness,
+            );
+        }
+        let outcome: T = commands(self, &images);
+        self.hosts[host].copy = load(&images.replica);
+        if !images.undo.exists() {
+            self.hosts[host].undo = volume::blank();
+        }
+        if has_witness {
+            self.witness = load(&images.witness);
+        }
+        outcome
+    }
+
+    /// Interrupts one command in three.
+    pub(crate) fn draw_write_limit(&mut self) -> WriteLimit {
+        self.dice.one_in(3).then(|| self.dice.between(1, WRITES_MAX))
+    }
+
+    /// Repeats a command until it is not interrupted.
+    pub(crate) fn complete<T>(
+        &mut self,
+        command: impl Fn(WriteLimit) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        loop {
+            match command(self.draw_write_limit()) {
+                Err(Failure::Interrupted) => self.tally.interrupted_commands += 1,
+                outcome => return outcome,
+            }
+        }
+    }
+}

@@ -1,0 +1,238 @@
+//! Episodes with the real `ostrakon mirror promote`.
+
+use ostrakon_linux::offline::in_process::{self, Failure, WriteLimit};
+use ostrakon_mirror::blocks::{Label, UNDO_HEADER};
+use ostrakon_mirror::rules::{Rank, Standing};
+use ostrakon_mirror::{Obstacle, Redundancy};
+
+use crate::disk::Disk;
+use crate::faults::Fault;
+use crate::run::RECOVERY_TIME;
+use crate::volume;
+use crate::world::{MS, SECOND, Time, World, note};
+
+/// The witness during a promotion.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Witness {
+    /// It has the cards of both hosts.
+    Present,
+    /// The command does not reach it, and the voters do.
+    Unreachable,
+    /// It was created just before, or has been replaced at any time.
+    New,
+}
+
+impl World {
+    fn is_promotable(&self, host: usize) -> bool {
+        let Some(Label::Copy(label)) = volume::label(&self.hosts[host].copy) else {
+            return false;
+        };
+        let has_undo = |id| *self.hosts[host].undo.block(UNDO_HEADER.0) == self.codec.undo_header(id);
+        label.is_consistent || label.undo.is_some_and(has_undo)
+    }
+
+    /// Promotes this replica, or the other one if the operator's mind changes after an interruption.
+    /// Returns the host that may serve now.
+    fn promote(&mut self, mut host: usize, witness: Witness) -> usize {
+        while self.wrong.is_none() {
+            host = if self.is_promotable(host) { host } else { 1 - host };
+            let limit: WriteLimit = self.draw_write_limit();
+            let outcome: Result<[u64; 2], Failure> =
+                self.with_images(host, witness != Witness::Unreachable, |_, images| {
+                    in_process::promote(&images.witness, &images.replica, limit)
+                });
+            note!(
+                self,
+                "PROMOTION of host {host}, witness {witness:?}: {outcome:?}, {:?}",
+                self.head(host)
+            );
+            let [rank, theirs] = [host, 1 - host].map(|host| self.head(host).rank());
+            match outcome {
+                Ok([_, revision]) => {
+                    self.tally.promotions += 1;
+                    self.has_old_copy = true;
+                    let is_informed: bool = self.histories.is_exceeded_by(rank);
+                    self.begin_history(host, revision, witness == Witness::Present);
+                    if !is_informed {
+                        self.drop_higher_ranks(host, rank, theirs);
+                    }
+                    self.note_histories();
+                    break;
+                }
+                Err(Failure::Interrupted) => {
+                    self.tally.interrupted_commands += 1;
+                    host = if self.dice.one_in(3) { 1 - host } else { host };
+                }
+                Err(Failure::Reported(why)) if why.contains("already") && rank > theirs => break,
+                Err(failure) => self.violate(format!("the promotion of host {host} fails: {failure:?}")),
+            }
+        }
+        host
+    }
+
+    /// A promotion has missed an earlier one. As the guide asks, the operator gives up the witness, and
+    /// the other replica. Only one with the same rank stays, because it must be detected as split brain.
+    fn drop_higher_ranks(&mut self, host: usize, rank: Option<Rank>, theirs: Option<Rank>) {
+        self.replace_witness(None);
+        if theirs > rank {
+            self.hosts[1 - host].copy = volume::blank();
+        }
+        if theirs != rank {
+            self.histories.forget_earlier();
+        }
+    }
+
+    fn serve_for_a_while(&mut self) {
+        let time: Time = self.dice.scattered(10 * MS, 2 * SECOND);
+        self.pass(time);
+    }
+
+    /// Each restart begins a generation.
+    fn serve_standalone(&mut self, host: usize) {
+        for restarts_left in (0..self.dice.scattered(1, 4)).rev() {
+            self.enable(host);
+            self.expect_service(RECOVERY_TIME);
+            self.serve_for_a_while();
+            if restarts_left > 0 {
+                self.disable(host);
+            }
+        }
+    }
+
+    /// The abandoned replica must learn of the promotion before any fault cuts it off.
+    fn bring_back(&mut self, host: usize) {
+        self.enable(host);
+        self.expect("that the abandoned replica is given up", RECOVERY_TIME, |world| {
+            world
+                .report(host)
+                .is_some_and(|report| report.standing == Some(Standing::Behind))
+        });
+    }
+
+    fn resync_partly(&mut self, host: usize) {
+        self.bring_back(host);
+        self.run_until(20 * SECOND, |world| {
+            (world.report(1 - host)).is_some_and(|report| matches!(report.replicas, Redundancy::Resyncing(_)))
+        });
+        let last_step: u64 = self.tally.steps + self.dice.below(1_000);
+        self.run_until(SECOND, |world| world.tally.steps >= last_step);
+        self.disable(host);
+    }
+
+    /// Both replicas were promoted to the same rank. Returns the host that the operator keeps.
+    fn resolve_split(&mut self, host: usize) -> usize {
+        self.enable(1 - host);
+        self.expect("that both hosts report split brain", 5 * SECOND, |world| {
+            let is_split =
+                |host: usize| world.report(host).and_then(|report| report.obstacle) == Some(Obstacle::Split);
+            is_split(0) && is_split(1)
+        });
+        // Both hosts write their cards meanwhile.
+        self.pass(SECOND);
+        self.stop_all();
+        let choice: usize = self.dice.below(2) as usize;
+        self.promote(choice, Witness::Present)
+    }
+
+    fn promote_and_serve(&mut self, host: usize, witness: Witness) -> usize {
+        let mut kept: usize = self.promote(host, witness);
+        self.serve_standalone(kept);
+        if self.head(0).rank() == self.head(1).rank() {
+            kept = self.resolve_split(kept);
+            self.serve_standalone(kept);
+        }
+        kept
+    }
+
+    pub(crate) fn promote_in_turn(&mut self, mut host: usize) {
+        self.track_histories();
+        if self.dice.one_in(4) {
+            self.storm(false);
+            self.expect_calm();
+        }
+        if !self.dice.one_in(4) {
+            self.disable(host);
+            self.expect_fail_over();
+        }
+        self.serve_for_a_while();
+        let mut kept: usize = host;
+        for _ in 0..self.dice.between(1, 3) {
+            self.stop_all();
+            let witness: Witness = match self.dice.below(6) {
+                0 => Witness::Unreachable,
+                1 => Witness::New,
+                _ => Witness::Present,
+            };
+            if witness == Witness::New {
+                self.replace_witness(None);
+            }
+            kept = self.promote_and_serve(host, witness);
+            match self.dice.below(6) {
+                0 | 1 => self.resync_partly(1 - kept),
+                2 => {
+                    self.bring_back(1 - kept);
+                    self.storm(false);
+                    self.expect_calm();
+                }
+                _ => {}
+            }
+            host = if self.dice.one_in(4) { kept } else { 1 - kept };
+        }
+        self.pair_again(kept);
+    }
+
+    /// The abandoned disk returns, perhaps only after a blank one has taken its place. Then the leader changes.
+    fn pair_again(&mut self, kept: usize) {
+        let other: usize = 1 - kept;
+        if self.hosts[other].is_disabled && self.dice.one_in(4) {
+            self.stop_all();
+            let abandoned: [Disk; 2] = [
+                std::mem::replace(&mut self.hosts[other].copy, volume::blank()),
+                std::mem::replace(&mut self.hosts[other].undo, volume::blank()),
+            ];
+            (0..2).for_each(|host| self.enable(host));
+            self.expect_calm();
+            self.has_old_copy = true;
+            self.disable(other);
+            self.cut_flights(|flight| flight.host == other);
+            self.expect_fail_over();
+            [self.hosts[other].copy, self.hosts[other].undo] = abandoned;
+        }
+        self.enable(other);
+        self.expect_calm();
+        self.begin(Fault::Move);
+        self.pass(100 * MS);
+    }
+
+    /// All processes are stopped, and the witness may have forgotten anything.
+    pub(crate) fn recover_by_promotion(&mut self, host: usize) {
+        let kept: usize = self.promote_and_serve(host, Witness::New);
+        self.pair_again(kept);
+    }
+
+    /// Only the stale replica of this host is left, and the new witness lacks the other host's claim.
+    pub(crate) fn lose_standalone_host_and_witness(&mut self, host: usize) {
+        self.disable(host);
+        self.expect_fail_over();
+        self.serve_for_a_while();
+        self.stop_all();
+        self.replace_witness(None);
+        self.enable(host);
+    }
+
+    /// Returns `false` if no consistent replica is left, so that only a backup helps.
+    pub(crate) fn recover_from_ruin(&mut self, host: usize) -> bool {
+        // A wiped host restarts, and the probes find a new witness.
+        self.pass(3 * SECOND);
+        let from: Time = self.now;
+        if self.run_until(10 * SECOND, |world| world.answered_from > from) {
+            return true;
+        }
+        self.stop_all();
+        let has_data: bool = (0..2).any(|host| self.is_promotable(host));
+        if has_data {
+            self.recover_by_promotion(host);
+        }
+        has_data
+    }
+}
