@@ -187,7 +187,10 @@ impl Lineage {
     pub fn of_heads(own: &Head, theirs: &Head) -> Self {
         let was_paired_together: bool =
             own.pair.is_some() && own.epoch == theirs.epoch && theirs.pair.or(own.pair) == own.pair;
-        match was_paired_together {
+        // The leader pairs first. Until its own flush, the peer can lose the resync's writes, and
+        // keeps the head of the invitation, which names no witness.
+        let has_paired: bool = theirs.standing == Standing::Paired || theirs.witness.is_some();
+        match was_paired_together && has_paired {
             true => Self::SamePairing,
             false => Self::Unrelated,
         }

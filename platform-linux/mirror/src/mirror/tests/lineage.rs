@@ -69,7 +69,11 @@ fn a_replica_that_missed_the_last_pairing_gives_nothing() {
         pair: Some(OTHER_PAIR),
         ..OUTRANKED
     };
-    for theirs in [of_earlier_epoch, of_unfinished_resync] {
+    let of_unflushed_resync: Head = Head {
+        witness: None,
+        ..head(Behind)
+    };
+    for theirs in [of_earlier_epoch, of_unfinished_resync, of_unflushed_resync] {
         let rig: Rig = before_resync([Rules::ALL; 2], [head(Alone), theirs], [BLANK, map(9)]);
         assert!(outcome(rig) == [BLANK; 2], "{theirs:?}");
     }
