@@ -5,6 +5,8 @@
 //!   decides everything, and invariants are checked after every step. There are scenarios and
 //!   random runs.
 
+#![forbid(unsafe_code)]
+
 pub mod sim;
 
 /// The porting guide's examples are compiled with the other documentation tests.

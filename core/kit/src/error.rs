@@ -77,7 +77,7 @@ impl fmt::Display for Error {
             Self::LineSpeed(bits) => return write!(f, "a line of {bits} bit/s, expected at least 9600"),
             #[cfg(feature = "kv")]
             Self::StoreFormat(found) => {
-                return write!(f, "the store has format {found}, expected at most 3: format the volume with --store-for-firmware");
+                return write!(f, "the store has format {found}, expected at most 3: import its keys into a volume that is formatted with --store-for-firmware");
             }
             Self::Buffer => "the disk's buffer is too small, expected 4096 bytes for each of transfer_blocks",
             Self::NoVoter => "the configuration has no voter, which an elector needs",

@@ -2,8 +2,9 @@
 
 #![forbid(unsafe_code)]
 
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
+use std::process::{Command, ExitCode};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
@@ -27,6 +28,9 @@ use ostrakon_tests::sim::world::Wrong;
 
 /// Exit code after a usage error, the same as clap's.
 const EXIT_USAGE: u8 = 2;
+
+/// Each simulated boot of the kit leaks its static memory, so a long search continues in a new process.
+const KIT_RUNS_PER_PROCESS: u64 = 500;
 
 /// Simulates clusters with every fault that the design must survive. One seed decides each run.
 ///
@@ -422,9 +426,12 @@ fn run_all(plan: Plan, replay: &Replay<'_>) -> Summary {
 /// Makes the runs of the kit, and prints how many of them met each condition.
 fn run_kit(arguments: &Arguments) -> Summary {
     let (mut plan, listen): (Plan, Listen) = (arguments.plan(), arguments.listen());
-    if arguments.is_single() {
-        plan.runs = Some(1);
-    }
+    let wanted: u64 = if arguments.is_single() {
+        1
+    } else {
+        plan.runs.unwrap_or(u64::MAX)
+    };
+    plan.runs = Some(wanted.min(KIT_RUNS_PER_PROCESS));
     let (start, mut last): (Instant, Instant) = (Instant::now(), Instant::now());
     let summary: Summary = run_many_of(
         &|seed| kit::random_run(seed, listen),
@@ -440,6 +447,17 @@ fn run_kit(arguments: &Arguments) -> Summary {
     progress(start, &summary);
     for (name, condition) in &summary.conditions {
         eprintln!("{name:>24}: {:6} runs", condition.runs);
+    }
+    let time_left: Option<Duration> = plan.time.map(|time| time.saturating_sub(start.elapsed()));
+    if summary.violations() == 0 && summary.runs < wanted && time_left != Some(Duration::ZERO) {
+        println!("{summary}, from seed {}", plan.first_seed);
+        let (seed, runs): (u64, u64) = (plan.first_seed.wrapping_add(summary.runs), wanted - summary.runs);
+        let error: std::io::Error = Command::new(std::env::current_exe().expect("this program has a path"))
+            .args(format!("--kit --seed {seed} --runs {runs} --jobs {}", plan.jobs).split(' '))
+            .args(time_left.map(|time| format!("--minutes={}", time.as_secs_f64() / 60.0)))
+            .args([format!("--failures={}", plan.failures_max)])
+            .exec();
+        panic!("cannot continue in a new process: {error}");
     }
     summary
 }

@@ -9,14 +9,13 @@ use ostrakon_harness::failure::{During, Failure, Result};
 const LINES_MAX: usize = 600;
 
 /// The workspace denies `unsafe`. Only platforms may allow it again, and code that speaks C or
-/// names symbols for a linker. The simulated boards need it to free their static memory.
-const WITH_UNSAFE: [&str; 6] = [
+/// names symbols for a linker.
+const WITH_UNSAFE: [&str; 5] = [
     "platform-",
     "core/c/",
     "core/kit/src/virtio/device.rs",
     "core/size/probe/",
     "tests/fuzz/src/bin/guided.rs",
-    "tests/src/sim/appliance/ram.rs",
 ];
 
 /// Folders that hold sources.

@@ -19,7 +19,6 @@ mod history;
 mod keys;
 mod line;
 mod medium;
-mod ram;
 pub mod search;
 mod watches;
 
@@ -187,7 +186,9 @@ impl Appliance {
                 scheduler,
                 alarm,
             };
-            let outcome: Result<(), kv::Error> = ram::boot(hardware);
+            // The kit borrows its memory permanently, so each boot leaks about 0.2 MiB.
+            let outcome: Result<(), kv::Error> =
+                firmware::run(hardware, Box::leak(Box::new(firmware::Ram::new())));
             hardware.chassis().trace(board, format_args!("ends: {outcome:?}"));
             hardware.chassis().reset(board, Some(BOOT_TIME));
         });

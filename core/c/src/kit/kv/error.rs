@@ -107,7 +107,7 @@ impl ostrakon_kv_error {
             226 => c"peer is empty or this controller, expected the other's fence_param",
             227 => c"the volume has another format version: run the firmware that wrote it",
             228 => c"the disk reads as blank or half formatted, and formatting is forbidden: check the disk and its driver, or call ostrakon_kv_reformat",
-            229 => c"the store has format 4, expected at most 3: format the volume with --store-for-firmware",
+            229 => c"the store has format 4, expected at most 3: import its keys into a volume that is formatted with --store-for-firmware",
             _ => return None,
         })
     }
