@@ -235,13 +235,14 @@ impl Image {
         )
     }
 
-    /// After a fault, the tool runs again only if a power cut has left the label closed.
+    /// After a fault, the tool runs again only if a power cut has left the label closed. So does a
+    /// promotion, whose replica cannot lead until it has ended.
     pub(super) fn run_tool(&self, rng: &mut Rng) {
         let (tool, report) = (self.draw_tool(rng), &mut Report::default());
         let fault: Option<Fault> = self.interrupt(rng, tool, report);
         let is_closed: bool = self.with_source(|source| source.open_layout().is_err());
         assert!(!is_closed || fault != Some(Fault::FailedWrite), "{tool:?}");
-        if fault.is_none() || is_closed {
+        if fault.is_none() || is_closed || matches!(tool, Tool::Leap) {
             tool.run(self.file.path(), report, &mut write_durably)
                 .unwrap_or_else(|error| panic!("{tool:?}: {error}"));
         }
