@@ -120,7 +120,7 @@ uint32_t ostrakon_platform_crc32c(const uint8_t *bytes, size_t length);
 #define OSTRAKON_REQUEST_BYTES 48
 
 // Bytes of memory for an elector, aligned to `OSTRAKON_MOUNT_ALIGN`.
-#define OSTRAKON_ELECTOR_BYTES 11520
+#define OSTRAKON_ELECTOR_BYTES 11584
 
 // The `count` of SUPER_DAMAGED: a read has failed, so the disk may well hold a good volume.
 #define OSTRAKON_SUPER_UNREADABLE 1

@@ -18,7 +18,7 @@ pub(crate) use platform::Port;
 pub use platform::{ostrakon_elector_platform, ostrakon_elector_run, ostrakon_elector_turn};
 
 /// Bytes of memory for an elector, aligned to `OSTRAKON_MOUNT_ALIGN`.
-pub const OSTRAKON_ELECTOR_BYTES: usize = 11520;
+pub const OSTRAKON_ELECTOR_BYTES: usize = 11584;
 
 const _: () = assert!(
     OSTRAKON_ELECTOR_BYTES - size_of::<Inside<ostrakon_elector>>() < 512,
