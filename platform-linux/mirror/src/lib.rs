@@ -1,7 +1,7 @@
 //! Keeps the store in two *replicas*, one on each host, with a passive *witness*.
 //!
 //! A [`Mirror`] stands between a mount and its disks. It does no I/O, so Linux and the simulator
-//! run the same code. `docs/internals/two-copies.md` has the rules C1 to C16.
+//! run the same code. `docs/internals/two-copies.md` has the rules C1 to C17.
 //!
 //! This crate is a part of `ostrakon-linux`. Its interface may change in any release.
 //!

@@ -172,8 +172,11 @@ impl fmt::Display for Failure {
                 "block {} of the store is damaged: stop all mounts, and run `ostrakon kv repair`",
                 block.0
             ),
-            Self::Stuck { block: Self::NO_FREE_PAGE, .. } => f.write_str(
-                "the store has no free page to apply its log: stop all mounts, and expand it with `ostrakon grow`",
+            Self::Stuck {
+                block: Self::NO_FREE_PAGE,
+                ..
+            } => f.write_str(
+                "the store has no free page to apply its log: stop all nodes, and run `ostrakon kv repair`",
             ),
             Self::Stuck { block, revision } => write!(
                 f,

@@ -1,7 +1,7 @@
 //! Verifies and repairs a running store (M4 to M6 in `docs/internals/maintenance.md`).
 //!
 //! A repair changes the tree in the cache, like any request, and ordinary checkpoints write it. So it
-//! needs no memory that grows with the store, and the rules S1 to S9 cover its writes.
+//! needs no memory that grows with the store, and the rules S1 to S10 cover its writes.
 
 use super::pause::{LiveRows, LostTables};
 use super::{Mode, Parts, ROUNDS_PER_POLL};

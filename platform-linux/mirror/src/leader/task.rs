@@ -461,9 +461,13 @@ impl Task {
         *context.healed += heals;
         self.stage = Stage::Ending;
         self.give(context, gives, peer.is_in_sync);
+        // The peer is in sync before the label says so.
         let was_paired: bool = context.replica.head().is_some_and(|head| head.pair.is_some());
         assert!(
-            takes == 0 || was_paired && peer.lineage != Lineage::Unrelated || rules != Rules::ALL,
+            takes == 0
+                || peer.is_in_sync
+                || was_paired && peer.lineage != Lineage::Unrelated
+                || rules != Rules::ALL,
             "C16: a leader takes no block from a replica that may hold another history"
         );
         self.take(context, takes, &theirs);

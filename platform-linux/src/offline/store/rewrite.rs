@@ -118,11 +118,10 @@ impl Held {
             }
             let expected: Counters = draft.root.counters;
             (draft, survey) = (Draft::of(source, &next)?, next);
-            assert_eq!(
-                (draft.root.counters.applied, draft.revision()),
-                (expected.applied, expected.revision),
-                "the steps lose no record"
-            );
+            // The steps lose no record, unless the device returns other blocks than before.
+            if (draft.root.counters.applied, draft.revision()) != (expected.applied, expected.revision) {
+                return Err(ChangeError::Changed.into());
+            }
             if applied == Applied::All {
                 break;
             }

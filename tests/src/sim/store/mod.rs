@@ -255,14 +255,15 @@ impl World {
     }
 
     /// Ends the random requests. Each connected mount must get all its answers, and its watch must
-    /// catch up. Then one mount reads every key, and takes the lock unless a mounted client has it.
+    /// catch up. Then one mount reads every key, makes a put, and takes the lock unless a mounted
+    /// client has it.
     pub fn expect_store_answers(&mut self) {
         if self.options.store.is_none() || self.wrong.is_some() {
             return;
         }
         self.end_work();
         let reads = (0..KEYS).map(Ask::Read);
-        for ask in reads.chain([Ask::Lock]) {
+        for ask in reads.chain([Ask::Put(0), Ask::Lock]) {
             if !self.run_until_holds("every answer of the store", Self::is_store_idle) {
                 return;
             }
