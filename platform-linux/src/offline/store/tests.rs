@@ -512,7 +512,8 @@ fn each_tool_recovers_a_store_that_is_stuck_in_its_replay() {
         voters: Voters::Stopped,
         ..Growth::default()
     };
-    let tools: [&dyn Fn(&Path) -> Result<()>; 2] = [
+    type Tool<'a> = &'a dyn Fn(&Path) -> Result<()>;
+    let tools: [Tool<'_>; 2] = [
         &|path| {
             repair(
                 path,
@@ -547,7 +548,8 @@ fn a_failed_write_leaves_the_store_open_with_its_old_layout() {
         ..Growth::default()
     };
     let grow = |path: &Path, write: &mut Write<'_>| grow(path, growth, write).map(drop);
-    let commands: [&dyn Fn(&Path, &mut Write<'_>) -> Result<()>; 2] = [&upgrade, &grow];
+    type Command<'a> = &'a dyn Fn(&Path, &mut Write<'_>) -> Result<()>;
+    let commands: [Command<'_>; 2] = [&upgrade, &grow];
     let before: Vec<u8> = released::stored("0.2.0/store.img").unwrap();
     let (content, layouts) = (read(image(&before).path()).0, open_layouts(image(&before).path()));
     for command in commands {
