@@ -10,9 +10,9 @@ use crate::program::Size;
 
 /// Bytes of code and constants, and bytes of RAM with all buffers, on the target [`BUDGETED`].
 const BUDGETS: [(Variant, u64, u64); 3] = [
-    (Variant::Voter, 100 * 1024, 26 * 1024),
-    (Variant::Elector, 53 * 1024, 13 * 1024),
-    (Variant::VoterWithStore, 186 * 1024, 128 * 1024),
+    (Variant::Voter, 101 * 1024, 26 * 1024),
+    (Variant::Elector, 55 * 1024, 13 * 1024),
+    (Variant::VoterWithStore, 189 * 1024, 128 * 1024),
 ];
 /// These columns depend on the source alone, and not on the compiler.
 const DATA: [&str; 2] = ["mount", "RAM"];

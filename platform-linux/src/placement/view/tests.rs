@@ -16,7 +16,7 @@ enum Fault {
 }
 
 /// Each fault, and whether its host can still vote, and be the target of a switchover.
-const FAULTS: [(Fault, bool, bool); 13] = [
+const FAULTS: [(Fault, bool, bool); 14] = [
     (Fault::None, true, true),
     (Fault::Failed(Part::Link), true, false),
     (Fault::Failed(Part::Address), true, false),
@@ -26,6 +26,7 @@ const FAULTS: [(Fault, bool, bool); 13] = [
     (Fault::Failed(Part::Room), true, false),
     (Fault::Failed(Part::Copy), true, false),
     (Fault::Failed(Part::Witness), true, true),
+    (Fault::Failed(Part::Store), true, false),
     (Fault::Failed(Part::Other), true, false),
     (Fault::Setup, true, false),
     (Fault::Fence, true, true),
@@ -131,7 +132,7 @@ fn every_combination_of_role_fault_host_count_and_quorum_agrees_with_core() {
     // A service needs a fence, so it never meets a voter without a seat.
     for roles in [[Role::Service, Role::Server], [Role::Server, Role::OnlyVotes]] {
         let kinds = (0..FAULTS.len()).flat_map(|fault| roles.map(|role| (role, fault)));
-        assert_eq!(check_all(roles[0], &Vec::from_iter(kinds), &[]), 27_405);
+        assert_eq!(check_all(roles[0], &Vec::from_iter(kinds), &[]), 35_960);
     }
 }
 

@@ -155,10 +155,17 @@ impl Checker<'_> {
     fn apply_open_calls(&mut self) {
         let mut unexplored: Vec<Candidate> = Vec::from_iter(self.candidates.iter().cloned());
         while let Some(candidate) = unexplored.pop() {
+            // A write in doubt takes effect before its board's next successful call, or never.
+            let is_overtaken = |id: CallId| {
+                candidate.applied.range(id + 1..).any(|(&later, _)| {
+                    let Record { board, end, .. } = self.calls[later];
+                    board == self.calls[id].board && matches!(end, Some(End::Ok(_)))
+                })
+            };
             for (&id, operation) in self
                 .open
                 .iter()
-                .filter(|(id, _)| !candidate.applied.contains_key(id))
+                .filter(|&(&id, _)| !candidate.applied.contains_key(&id) && !is_overtaken(id))
             {
                 let mut next: Candidate = candidate.clone();
                 let response: Response = operation.apply(&mut next.contents);
