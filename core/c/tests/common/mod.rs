@@ -93,6 +93,11 @@ pub(crate) fn assert_exports_only_the_interface(archive: &Path) {
 
 /// Takes the symbols of two programs.
 pub(crate) fn assert_only_the_mount_has_cryptography(mount: &str, elector: &str) {
+    // All crates share one instance of this generic copy, and its symbol names the crate that made it.
+    let elector: String = elector
+        .lines()
+        .filter(|line| !line.contains("copy_from_slice_impl"))
+        .collect();
     for name in ["25519", "blake2", "chacha", "poly1305"] {
         assert!(mount.contains(name) && !elector.contains(name), "{name}");
     }
