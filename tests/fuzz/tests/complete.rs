@@ -12,7 +12,7 @@ const FUZZ: &str = env!("CARGO_MANIFEST_DIR");
 const ROOMS: [&str; 3] = [
     "../../core/src/format",
     "../../core/src/session/handshake",
-    "../../platform-linux/mirror/src",
+    "../../core/mirror/src",
 ];
 
 fn sources(folder: &Path) -> Vec<PathBuf> {

@@ -50,7 +50,7 @@ const HOUSES: [House; 4] = [
         ],
     },
     House {
-        sources: "platform-linux/mirror/src/",
+        sources: "core/mirror/src/",
         within: &[],
         floors: &[
             &["regions", "rules"],
