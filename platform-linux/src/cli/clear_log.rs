@@ -1,4 +1,5 @@
-//! `ostrakon clear-log`.
+//! `ostrakon clear-log`: empties a full election log while the voters are stopped.
+//! The log lists former leaders that may still need fencing. `offline::log` does the work.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,7 @@
-//! The three daemons, and the command line that a configuration file gives each of them.
+//! The long-running subcommands (`mount`, `run` and `etcd`), and how a configuration file becomes their
+//! command line. Used before clap parses the arguments, and by `ostrakon check`.
+//!
+//! The *subject* of a command line is its positional argument: a device, or the NAME of a configuration.
 
 use std::ffi::OsString;
 use std::fmt;
@@ -16,7 +19,7 @@ use crate::setup::{Cause, Failure};
 static MOUNT: LazyLock<Command> = LazyLock::new(|| mount_args::Args::augment_args(Command::new("mount")));
 static RUN: LazyLock<Command> = LazyLock::new(|| run::Args::augment_args(Command::new("run")));
 
-/// Any of these options makes a configuration that of a service.
+/// A configuration with any of these options describes a service, and so is for `ostrakon run`.
 const SERVICE_PARTS: [&str; 5] = [file::PROGRAM, "ocf", "unit", "filesystem", "address"];
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -31,7 +34,7 @@ pub(super) fn run_options() -> impl Iterator<Item = &'static Arg> {
     RUN.get_arguments()
 }
 
-/// The position of the first word that is neither an option nor its value: a device, or a NAME.
+/// The index of the subject: the first argument that is neither an option nor an option's value.
 pub(super) fn subject_index(words: &[OsString]) -> Option<usize> {
     let mut words = words
         .iter()
@@ -66,7 +69,7 @@ pub(super) fn subject_first(words: &[OsString]) -> Vec<OsString> {
 impl Daemon {
     pub(super) const ALL: [Self; 3] = [Self::Mount, Self::Run, Self::Etcd];
 
-    /// The only daemon that takes this option. `None` if all do, or none.
+    /// The daemon to which this option is exclusive. `None` for a shared or unknown option.
     pub(super) fn owning(option: &str) -> Option<Self> {
         let takes = |command: &Command| {
             command
@@ -106,13 +109,14 @@ impl Daemon {
         }
     }
 
-    /// Reads the configuration file that the first word names. `None` if that is a device.
+    /// Reads the configuration file named by the first argument. `None` if that argument is a device.
     pub(super) fn find_file(self, words: &[OsString]) -> Result<Option<ServiceFile>, Failure> {
         let [name, given @ ..] = words else {
             return Ok(None);
         };
         if let Some(path) = file::path_of(name) {
-            // `mount` and `etcd` have always taken a volume in the working directory for the device.
+            // For compatibility, `mount` and `etcd` prefer a volume in the working directory to a
+            // configuration of the same name.
             let is_device = || Volume::open(Path::new(name), Access::Read).is_ok();
             return match self != Self::Run && path != *name && is_device() {
                 true => Ok(None),
@@ -133,7 +137,7 @@ impl Daemon {
         }
     }
 
-    /// Replaces the name of `file`, which is the first word, by its options, and resolves host names.
+    /// Replaces the first argument, which names `file`, with the file's options, and resolves host names.
     pub(super) fn expand(
         self,
         words: &[OsString],

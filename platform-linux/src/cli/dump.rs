@@ -1,4 +1,5 @@
-//! `ostrakon dump`.
+//! `ostrakon dump`: decodes a volume's metadata blocks for debugging, without writing or joining the
+//! cluster. Each part is built as JSON, and the text output is derived from that.
 
 use std::path::PathBuf;
 
@@ -62,7 +63,7 @@ pub(super) fn run(args: &Args) -> Exit {
     if wanted(Part::Super) {
         parts.insert("super".to_owned(), supers(&device));
     }
-    // The other parts can only be found with a valid super block.
+    // The superblock holds the location of the other parts.
     let error = match Volume::on(device) {
         Ok(volume) => {
             if wanted(Part::Quorum) {
@@ -98,7 +99,8 @@ pub(super) fn run(args: &Args) -> Exit {
     conclude(args, printed, error)
 }
 
-/// `dump super` also works on an invalid super block. The other parts need a valid one.
+/// Chooses the exit code. `error` is why the volume did not open, in which case only the superblock
+/// copies were dumped.
 fn conclude(args: &Args, printed: Exit, error: Option<OfflineError>) -> Exit {
     match error {
         Some(error) => Exit::of(&error).because(match args.part {

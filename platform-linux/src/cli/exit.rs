@@ -1,4 +1,5 @@
-//! Exit codes, and how errors are printed.
+//! The exit codes of all subcommands, and the mapping from errors to them.
+//! Scripts and the packaged systemd units depend on the numbers.
 
 use std::fmt::Display;
 use std::path::Path;
@@ -10,7 +11,7 @@ use crate::offline::change::ChangeError;
 use crate::offline::store::StoreError;
 use crate::setup::Cause;
 
-/// How a command ended.
+/// The exit code of a command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum Exit {
@@ -18,23 +19,23 @@ pub enum Exit {
     Done = 0,
     /// An error of the system or the device.
     Failed = 1,
-    /// The command line is wrong.
+    /// Invalid arguments.
     Usage = 2,
-    /// The device holds something or is in use.
+    /// The operation was refused, for example because the device contains data or is in use.
     Refused = 3,
     /// There is no volume, or it cannot be read.
     NoVolume = 4,
-    /// The mount did not end cleanly.
+    /// The node did not leave the cluster cleanly.
     NotClean = crate::node::NOT_CLEAN,
-    /// The service does not run, or is not healthy.
+    /// The service is not running, or is unhealthy.
     Down = 6,
     /// No key was found, a condition does not hold, or another client has the lock.
     No = 7,
-    /// No server has answered in time.
+    /// No leader responded in time.
     NoServer = 8,
     /// The lock was lost, and its program was killed.
     LockLost = 9,
-    /// An export or a repair is complete, but has left out damaged blocks.
+    /// An export or a repair completed, but skipped corrupt blocks.
     Salvaged = 10,
 }
 
@@ -51,7 +52,7 @@ impl Exit {
         self
     }
 
-    /// The exit code of an error of a volume.
+    /// The exit code for a volume error.
     pub(super) fn of(error: &OfflineError) -> Self {
         Cause::of(error).into()
     }
@@ -76,7 +77,7 @@ pub(super) fn refusal(device: &Path, error: ChangeError) -> Exit {
     }
 }
 
-/// The exit code of an error of an offline tool for the store.
+/// The exit code for an error from an offline store tool.
 pub(super) fn of_store_error(error: &StoreError) -> Exit {
     match error {
         StoreError::Change(ChangeError::Volume(error)) => Exit::of(error),

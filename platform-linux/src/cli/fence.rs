@@ -1,4 +1,5 @@
-//! `ostrakon fence`.
+//! `ostrakon fence`: fences a former leader (the *victim*) by hand, or takes the operator's confirmation
+//! that it is off. The result is recorded in the runtime directory, where this host's nodes find it.
 
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
@@ -99,8 +100,8 @@ pub(super) fn run(args: &Args) -> Exit {
         }
     };
     if matches!(how, How::DeadProcess | How::EarlierBoot) {
-        // The mounts also wait until the victim's writes are over. Only they know how long that
-        // takes.
+        // Record no confirmation: the nodes must still wait for the victim's in-flight writes, and only
+        // they know how long those can take.
         return print_line(&format!(
             "mount {} at {}: {how}; the mounts of this host find that out by themselves",
             rid, victim.addr
@@ -120,6 +121,7 @@ pub(super) fn run(args: &Args) -> Exit {
     ))
 }
 
+/// Makes one fencing attempt with the given agents, and returns how the victim was fenced.
 fn ask(args: &Args, volume: &Volume, runtime: &RuntimeDir, victim: LogEntry) -> Result<How, String> {
     args.fence.iter().try_for_each(FenceAgent::check)?;
     let (wake, woken) = mpsc::channel();
@@ -131,10 +133,10 @@ fn ask(args: &Args, volume: &Volume, runtime: &RuntimeDir, victim: LogEntry) -> 
         reservation: None,
         map,
         time_max,
-        // Zero, because this command does not act on the fence. The mount that does so asks again.
+        // No need to wait for in-flight writes: this command does not take over. The node that does runs
+        // its own fence request.
         write_time_max: Duration::ZERO,
-        // This command is not a mount, so it has neither an address nor a plug that could be the
-        // victim's.
+        // This command is not a node, so it has no address or plug that could match the victim's.
         own: LogEntry {
             host: machine::host_id(),
             boot: machine::boot_id(),
@@ -147,7 +149,7 @@ fn ask(args: &Args, volume: &Volume, runtime: &RuntimeDir, victim: LogEntry) -> 
         disks: crate::program::Disks::All,
     };
     let wake = move || {
-        // The receiver is gone once the answer is known.
+        // The receiver is dropped once the result is known.
         let _ = wake.send(());
     };
     let mut fencer = Fencer::new(means, Arc::new(wake));

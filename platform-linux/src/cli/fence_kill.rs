@@ -1,4 +1,5 @@
-//! `ostrakon fence-kill`: a fence agent that kills a process.
+//! `ostrakon fence-kill`: a fence agent for tests and demos, which kills a node's process on this host.
+//! This file implements the ClusterLabs agent protocol; `fence::kill` finds and kills the process.
 
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal, Read};
@@ -90,7 +91,7 @@ fn act(args: &Args) -> Result<ExitCode, String> {
         .or(victim)
         .ok_or("no victim: expected ostrakon_rid= or --rid")?;
     let rid = parse_rid(victim)?;
-    // A member of one volume must not be able to kill a mount of another volume.
+    // A member of one volume must not be able to kill a node of another volume.
     let volume = named("ostrakon_volume").map(parse_volume).transpose()?;
     let dirs = RuntimeDir::candidates();
     if action == "status" {
@@ -101,7 +102,7 @@ fn act(args: &Args) -> Result<ExitCode, String> {
         };
     }
     let limit = timeout(args, named("timeout_ms"))?;
-    // The mount is gone, whether or not anybody reads this.
+    // The fence has succeeded even if printing fails.
     print_line(
         &match kill(&dirs, volume, rid, limit).map_err(|error| error.to_string())? {
             Killed::Before => format!("mount {rid} was gone already"),

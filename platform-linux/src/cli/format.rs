@@ -1,4 +1,5 @@
-//! `ostrakon format`.
+//! `ostrakon format`: validates the options, calls `offline::format`, and describes the new volume.
+//! The store options defined here are shared with `grow` and `mirror create`.
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -85,7 +86,8 @@ impl StoreArgs {
         }
     }
 
-    /// Refuses options that ask for both formats of a new store with a fence.
+    /// Rejects `--store-for-linux` together with a request limit so low that it marks a new fenced store
+    /// as a firmware store.
     pub(super) fn check_fenced(&self) -> Result<(), &'static str> {
         let is_for_firmware = |bytes: usize| {
             Layout::plan_large(u64::from(u32::MAX), Some(bytes)).is_ok_and(|layout| layout.is_for_firmware())

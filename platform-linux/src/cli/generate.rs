@@ -10,10 +10,10 @@ use clap_complete::Shell;
 use super::Exit;
 use super::daemon::Daemon;
 
-/// Write man pages, shell completions and systemd units to a folder.
+/// Write man pages, shell completions and systemd units to a directory.
 #[derive(clap::Args, Debug)]
 pub(super) struct Args {
-    /// The folder, laid out like the root of a system. Made if it does not exist
+    /// The directory, laid out like the root of a system. Made if it does not exist
     root: PathBuf,
 }
 

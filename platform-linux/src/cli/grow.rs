@@ -1,4 +1,6 @@
-//! `ostrakon grow`.
+//! `ostrakon grow`: expands a store, or adds one to a volume.
+//! If a leader is running, it grows the store online (`service::growth`). Otherwise this command rewrites
+//! the volume offline.
 
 use std::path::Path;
 
@@ -24,7 +26,7 @@ use crate::offline::{StoreHead, Volume};
 
 const UNCHANGED: &str = "no additional space to use, so the size and limits are unchanged";
 
-/// The largest store has 32 GiB of pages, and its logs.
+/// Enough for the largest store: 32 GiB of pages, plus its logs.
 const VOLUME_GIB_MAX: u64 = 33;
 
 /// Expand the store, online or offline.
@@ -85,7 +87,8 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
     Ok(print_line(&format!("{}: {words}", device.display())))
 }
 
-/// Whether the leader must grow the store. The offline growth reports a volume that cannot be read.
+/// Whether to grow online, through the leader. An unreadable volume yields `false`, so that the offline
+/// path reports the error.
 fn is_online(device: &Path, growth: &Growth) -> Result<bool, String> {
     let Ok(volume) = Volume::open(device, Access::Read) else {
         return Ok(false);

@@ -1,4 +1,5 @@
-//! Makes `--help` short. It shows the first paragraph about each option, and the man page shows all.
+//! The layout of `--help`: groups subcommands and options, and keeps only the first paragraph about each
+//! option. The man pages come from the same definitions, and keep the full text.
 
 use clap::{Arg, Command};
 
@@ -52,7 +53,7 @@ or in /etc/ostrakon/NAME.toml, which groups them into tables such as [program]. 
 
 Try the same arguments with `ostrakon check` first. Details: `man ostrakon-run`, docs/services.md.";
 
-/// The same command line, without the text that only the man page has.
+/// Strips the text that belongs only in the man pages from a command and its subcommands.
 pub(super) fn shorten(command: Command) -> Command {
     let description = match command.get_name() {
         "mount" => Some(MOUNT.into()),
@@ -98,7 +99,8 @@ fn grouped_commands(root: &Command) -> String {
     lines.join("\n")
 }
 
-/// A service is refused on a volume with seats. The options still parse, so that the refusal can say why.
+/// Hides the seat options from `run`, because a service cannot run on a `--no-fence` volume. They still
+/// parse, so that the error can explain this.
 fn hide_seat_option(argument: Arg) -> Arg {
     match argument.get_id().as_str() {
         "seat" | "copy" | "copy_addr" => argument.hide(true),

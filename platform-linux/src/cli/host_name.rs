@@ -1,7 +1,8 @@
 //! Resolves host names in a command line, once and before it is parsed.
 //!
-//! A parse error has the exit code after which systemd does not restart a unit. No result of a lookup
-//! may have it: DNS can be late at boot, and other sources then return other addresses.
+//! systemd does not restart a unit that exits with a usage error, so no lookup result may cause one: at
+//! boot, DNS may not be up yet, and other name sources then return different addresses. Such results are
+//! reported as host errors instead.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -55,7 +56,7 @@ fn resolve_with(
         }
         previous = text;
     }
-    // The rules for options would refuse these addresses as a usage error.
+    // Catch duplicate addresses here, because option validation would report them as a usage error.
     let is_taken = |addr: &&SocketAddr| {
         given.contains(&addr.to_string())
             || given.contains(&addr.ip().to_string())
@@ -78,7 +79,8 @@ fn name_and_port(value: &str) -> Option<(&str, u16)> {
     is_name.then_some((name, port.parse().ok()?))
 }
 
-/// Also refuses the addresses that the rules for options would refuse later, as a usage error.
+/// Requires exactly one address. Also rejects unreachable ones, which option validation would later
+/// report as a usage error.
 fn only_address(name: &str, found: io::Result<BTreeSet<IpAddr>>) -> Result<IpAddr, String> {
     let found: BTreeSet<IpAddr> = found.map_err(|error| format!("cannot resolve this name ({error})"))?;
     let list: String = Vec::from_iter(found.iter().map(IpAddr::to_string)).join(", ");

@@ -1,4 +1,5 @@
-//! The description of `ostrakon fence-kill` for cluster software.
+//! The fence agent metadata of `ostrakon fence-kill`.
+//! Cluster managers read it to learn an agent's parameters and actions.
 
 /// The XML document that fence agents print for the action `metadata`.
 pub(super) const METADATA: &str = r#"<?xml version="1.0" ?>

@@ -1,4 +1,7 @@
-//! `ostrakon mirror`.
+//! `ostrakon mirror`: creates, converts and recovers a replicated volume, which has a replica (`--copy`)
+//! on each of two hosts and a tie-breaker disk, the witness.
+//!
+//! `offline::mirror` does the work. This file checks preconditions and prints the next steps.
 
 use std::path::{Path, PathBuf};
 
@@ -96,7 +99,7 @@ pub(super) struct Stopped {
 }
 
 impl Paths {
-    /// Refuses while either device names a leader that answers.
+    /// Fails if the witness or the replica names a leader that still responds.
     fn refuse_leader(&self) -> Result<(), MirrorError> {
         let leader = |path: &Path| {
             let volume = witness::open(path, witness::TIMEOUT).ok()?;
@@ -123,7 +126,7 @@ impl Paths {
             .ok_or_else(|| MirrorError::Refused(why.to_owned()))
     }
 
-    /// The beginning of a voter's command line.
+    /// An example command line that starts the voter of `seat`.
     fn start(&self, seat: &str) -> String {
         let [witness, copy] = [&self.witness, &self.copy].map(|path| path.to_string_lossy());
         shell_line(&["ostrakon", "etcd", &witness, "--copy", &copy, "--seat", seat])

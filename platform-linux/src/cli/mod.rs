@@ -1,4 +1,7 @@
-//! The `ostrakon` command, one file for each subcommand.
+//! The `ostrakon` command line, with one module per subcommand.
+//!
+//! [`main`] expands a configuration name into options, parses the arguments and dispatches. The same
+//! executable also runs a node's helper processes, which a special first argument selects.
 
 mod check;
 mod clear_log;
@@ -128,7 +131,8 @@ pub fn main() -> ExitCode {
     dispatch(std::env::args_os().collect()).unwrap_or_else(ExitCode::from)
 }
 
-/// Prints the help or the mistake, if the arguments are no command.
+/// Parses the command line. For `--help`, `--version` or a usage error, prints the text and returns the
+/// exit code as the error.
 fn parse(arguments: &[OsString], file: &ServiceFile) -> Result<Cli, Exit> {
     let parsed = help::shorten(command())
         .try_get_matches_from(arguments)
@@ -192,14 +196,15 @@ fn dispatch(arguments: Vec<OsString>) -> Result<ExitCode, Exit> {
 /// Must run before there are other threads.
 fn prepare_process() {
     panic::abort_on_panic();
-    // A kernel without this function lets users delay a leader, as docs/security.md says.
+    // Reading /proc/PID/cmdline takes a lock that allocations need. If the kernel cannot hide the
+    // arguments, local users can stall a leader that way (docs/security.md).
     let _ = kernel::hide_arguments();
     kernel::keep_exit_codes();
     temp_dir::select();
 }
 
-/// Every command reads the volume's key, which must not get into a core dump. Programs that a
-/// command starts may dump core again.
+/// Keeps the volume key, which every command reads, out of core dumps. Programs that the command executes
+/// can still dump core.
 fn forbid_core_dumps() -> Result<(), Exit> {
     rustix::process::set_dumpable_behavior(DumpableBehavior::NotDumpable)
         .map_err(|errno| Exit::Failed.because(format_args!("core dumps cannot be switched off: {errno}")))
@@ -229,7 +234,7 @@ fn expand(mut arguments: Vec<OsString>) -> Result<(Vec<OsString>, ServiceFile), 
     Ok((arguments, ServiceFile::default()))
 }
 
-/// The options with which `ostrakon run` would run this service.
+/// Loads a service's configuration, and returns the options that `ostrakon run` would use.
 fn options_of(service: &std::ffi::OsStr) -> Result<crate::setup::Options, Exit> {
     let expanded = expand(vec!["ostrakon".into(), "run".into(), service.into()]);
     let (arguments, file) = expanded.map_err(|failure| check::refuse(&failure))?;
@@ -242,11 +247,14 @@ fn options_of(service: &std::ffi::OsStr) -> Result<crate::setup::Options, Exit> 
     }
 }
 
-/// Runs as supervisor, steward or reporter, if a mount started this process as one.
+/// Runs a helper process if a node started this executable as one, and returns its exit code.
+///
+/// The supervisor kills the service when it must stop, the steward starts and monitors it, and the
+/// reporter notifies the other voters if the node dies.
 fn as_helper() -> Option<u8> {
     let mut arguments = std::env::args_os().skip(1);
     let first = arguments.next()?;
-    // Otherwise `ps` shows "exe". A kill of all processes named ostrakon must miss these.
+    // Without a name, `ps` shows "exe". The name is not "ostrakon", so helpers survive `killall ostrakon`.
     let name = |name| rustix::thread::set_name(name).unwrap_or(());
     if first == program::SUPERVISOR_ARGUMENT {
         name(c"supervisor");
@@ -262,7 +270,7 @@ fn as_helper() -> Option<u8> {
     })
 }
 
-/// The definition of the command line, from which documents are made.
+/// The clap definition of the command line. Man pages and shell completions are generated from it.
 pub fn command() -> clap::Command {
     let coverage = format!("{}\n\n{EXIT_CODES}", coverage::table());
     let cli = Cli::command()

@@ -1,4 +1,5 @@
-//! `ostrakon mount` and `ostrakon run`: starts the node, and turns its end into an exit code.
+//! The common body of `ostrakon mount` and `ostrakon run`: runs the preflight checks and the node, and
+//! maps the node's outcome to an exit code.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,5 @@
-//! The arguments of `ostrakon mount`.
+//! The arguments of `ostrakon mount`, which `run`, `etcd` and `check` share.
+//! Each value is parsed here. `setup` validates their combination, as [`Options`].
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -208,7 +209,7 @@ pub(super) struct Args {
     /// Make each disk operation take this much longer
     #[arg(long, value_name = "MS", default_value_t = 0, hide = true)]
     io_delay_ms: u64,
-    /// Read what sysfs says of the device from this folder
+    /// Read what sysfs says of the device from this directory
     #[arg(long, value_name = "FOLDER", hide = true)]
     pretend_sysfs: Option<PathBuf>,
     /// Make each disk operation hang while this file exists. If its text is "writes", only writes
@@ -227,7 +228,8 @@ pub(super) fn parse_server_addr(text: &str) -> Result<SocketAddr, String> {
     })
 }
 
-/// A new leader sets up the cache's index in its event loop, which a larger cache would stall.
+/// The size is capped because a new leader initializes the cache index in its event loop, which must not
+/// stall.
 fn parse_store_cache(text: &str) -> Result<u64, String> {
     let bytes = Some(parse_size(text)?).filter(|bytes| (4 << 20..=8 << 30).contains(bytes));
     bytes.ok_or_else(|| "expected a size from 4M to 8G, such as 256M".to_owned())
@@ -273,7 +275,7 @@ pub(super) fn parse_agent(text: &str) -> Result<FenceAgent, String> {
 }
 
 pub(super) fn milliseconds(least: u64) -> clap::builder::RangedU64ValueParser<u64> {
-    // At most a day. A longer time is a typing error, and days are far from any overflow.
+    // At most a day: anything longer is a typo, and the cap keeps time arithmetic far from overflow.
     clap::value_parser!(u64).range(least..=86_400_000)
 }
 

@@ -1,13 +1,13 @@
 //! Ends the whole process when one of its threads panics.
 //!
-//! Otherwise a leader could go on without the thread that runs its service or checks its keys. Other
-//! hosts take over from a process that has ended.
+//! Otherwise a leader could continue without the thread that runs its service or checks its reservation
+//! keys. A dead process, in contrast, triggers a failover.
 
 use crate::complain::abort;
 
 pub(super) fn abort_on_panic() {
     std::panic::set_hook(Box::new(|panic| {
-        // The default hook would wait for a full stderr.
+        // The default hook would block if stderr is a full pipe.
         abort(format_args!("{panic}\nThe process ends. Please report this bug"))
     }));
 }

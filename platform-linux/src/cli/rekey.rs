@@ -1,4 +1,5 @@
-//! `ostrakon rekey`.
+//! `ostrakon rekey`: replaces the cluster key and revokes etcd auth tokens while all nodes are stopped.
+//! Calls the offline tool for either a single-disk or a replicated volume.
 
 use std::path::Path;
 

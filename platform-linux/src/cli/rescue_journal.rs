@@ -1,4 +1,5 @@
-//! `ostrakon rescue-journal`.
+//! `ostrakon rescue-journal`: keeps the next mount from discarding an ext4 journal after a failed unmount.
+//! It is the manual form of a step that `ostrakon run --filesystem` performs automatically.
 
 use std::path::Path;
 
@@ -33,7 +34,7 @@ pub(super) fn run(Args { device }: &Args) -> Exit {
             "{device} carries other devices; expected the partition, logical volume or multipath device that you will mount"
         ));
     }
-    // The cache may have a super block from before the failed unmount on another host.
+    // Drop the page cache, which may hold a superblock from before another host's failed unmount.
     let no_volume = Path::new("");
     let purged = disk.purge(no_volume);
     match purged.and_then(|()| Ok(rescue_journal(device)?)) {

@@ -1,4 +1,5 @@
-//! `ostrakon run`.
+//! `ostrakon run`: a node that also runs a service while it leads.
+//! Combines the arguments of `mount` with those in `service::args`. `ostrakon check` parses the same set.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -61,7 +62,7 @@ pub(super) struct Args {
 }
 
 impl Args {
-    /// Arguments that name no part of a service are those of `ostrakon mount`.
+    /// For `ostrakon check`: without a file or any service option, the arguments are those of `mount`.
     pub(super) fn options_of_run_or_mount(&self, file: &ServiceFile) -> Result<Options, String> {
         match file.name().is_none() && self.service.is_empty() {
             true => Ok(self.mount.options()),
@@ -69,7 +70,7 @@ impl Args {
         }
     }
 
-    /// Prints why, if the arguments describe no service.
+    /// The options for `ostrakon run`. Prints the error if the arguments describe no valid service.
     pub(super) fn options(&self, file: &ServiceFile) -> Result<Options, Exit> {
         self.service_options(file).map_err(|why| Exit::Usage.because(why))
     }

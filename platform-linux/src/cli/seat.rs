@@ -1,4 +1,7 @@
-//! `ostrakon seat`, and what other commands need on a volume without a fence.
+//! `ostrakon seat`: reassigns a seat to this host. A *seat* is one of the two leader slots of a
+//! `--no-fence` volume, and only its holder may write its blocks.
+//!
+//! Also defines `--voters-are-stopped`, which offline commands require on such a volume.
 
 use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
@@ -20,7 +23,7 @@ use crate::offline::{Table, Volume};
 use crate::runtime::{LastMount, RuntimeDir};
 use crate::setup::hold_port;
 
-/// How long a server has to show that it lives.
+/// Timeout of the connection that tests whether the leader is alive.
 const CONNECT_TIME: Duration = Duration::from_secs(1);
 
 /// Replace one of the two hosts of a --no-fence volume.
@@ -78,6 +81,7 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
     } else if !args.old_host_is_off {
         return Err(Exit::Refused.because(who_must_be_off(&volume, seat, old).map_err(failed)?));
     }
+    // Exclude this host's offline tools, and any local voter that uses the seat or the address.
     if !volume.device().hold(Hold::Shared).is_ok_and(|is_held| is_held) {
         return Err(Exit::Refused.because("another tool changes the volume. Wait until that has ended"));
     }
@@ -91,6 +95,7 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
             ))
         })?;
     let _port = hold_port(args.server_addr).map_err(|why| Exit::from(why.cause).because(why.why))?;
+    // Let the old host's in-flight writes land before reading the seat again.
     std::thread::sleep(Duration::from_millis(args.io_timeout_ms));
     volume.reread().map_err(|error| failed(error.into()))?;
     let source = Source::open(&volume).map_err(failed)?;
@@ -109,6 +114,7 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
     Ok(print_line(&format!("{device}: seat {seat} belongs to {new} now")))
 }
 
+/// The error message for a missing `--old-host-is-off`.
 fn who_must_be_off(volume: &Volume, seat: SeatNumber, old: Tenant) -> Result<String, StoreError> {
     const RISK: &str = "writes again, the store may lose data";
     let writers = Seats::read(&Source::open(volume)?)?.writers(seat)?;
@@ -126,7 +132,8 @@ fn who_must_be_off(volume: &Volume, seat: SeatNumber, old: Tenant) -> Result<Str
     })
 }
 
-/// Whether a server answers that counts this voter as mounted. It evicts one that is off.
+/// Whether the client table lists this voter and the leader is reachable. A live leader evicts a voter
+/// that is off.
 fn is_alive(volume: &Volume, voter: SocketAddr) -> bool {
     let (state, table) = (volume.state(), Table::read(volume));
     let mut records = table.records(state.unmount_barrier);
@@ -136,7 +143,7 @@ fn is_alive(volume: &Volume, voter: SocketAddr) -> bool {
             .is_some_and(|server| TcpStream::connect_timeout(&server, CONNECT_TIME).is_ok())
 }
 
-// The option of the commands that change a volume while nobody is mounted.
+// The option shared by the commands that change a volume offline.
 #[derive(clap::Args, Debug)]
 pub(super) struct Stopped {
     /// Confirm that the voters of both seats have exited. Only needed for a --no-fence volume

@@ -1,4 +1,5 @@
-//! `ostrakon set-quorum-count`.
+//! `ostrakon set-quorum-count`: changes the number of votes that elect a leader.
+//! `offline::change` verifies that all nodes are stopped, and rewrites the superblock.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,5 @@
-//! Parts of volumes as JSON, the same for every command.
+//! Output helpers shared by the subcommands: the JSON form of on-disk structures, so that `dump` and
+//! `status` agree, and printing to stdout.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -15,10 +16,10 @@ use crate::offline::seats::Tenant;
 use crate::report::ballot;
 use crate::untrusted::printable;
 
-/// The first release's names for `silent_up_to` and `unreachable`. JSON has them too, for scripts.
+/// Legacy names of `silent_up_to` and `unreachable`, which the JSON output keeps for existing scripts.
 pub(super) const FIRST_NAMES: [&str; 2] = ["fenced", "barren"];
 
-/// Moves to the top, clears the rest of each line, and then everything below. This avoids flicker.
+/// Wraps text in escape codes that redraw the terminal. Clearing only what follows the text avoids flicker.
 pub(super) fn whole_screen(text: &str) -> String {
     format!("\x1b[H{}\x1b[K\x1b[J", text.replace('\n', "\x1b[K\n"))
 }
@@ -31,7 +32,7 @@ pub(super) fn text_of(param: &FenceParam) -> String {
     printable(published(param))
 }
 
-/// A super block without its key, which is secret.
+/// A superblock without the secret volume key.
 pub(super) fn super_block(state: &SuperBlock) -> Value {
     let geometry = &state.geometry;
     json!({
@@ -147,7 +148,7 @@ pub(super) fn quorum_head(head: &QuorumHead) -> Value {
     })
 }
 
-/// Prints on stdout. It is no error if the reader is gone.
+/// Prints a line on stdout. A broken pipe is not an error.
 pub(super) fn print_line(text: &str) -> super::Exit {
     use std::io::Write;
     match writeln!(std::io::stdout().lock(), "{text}") {
@@ -167,7 +168,7 @@ pub(super) fn seat(seat: SeatNumber, tenants: [Tenant; 2]) -> Value {
     json!({ "seat": seat.index() + 1, "holder": tenant.to_string(), "addr": addr })
 }
 
-/// The label of a store.
+/// A store's label, which records its format version and limits.
 pub(super) fn store_label(layout: &Layout) -> Value {
     json!({
         "version": layout.version(),
@@ -179,7 +180,7 @@ pub(super) fn store_label(layout: &Layout) -> Value {
     })
 }
 
-/// A root of a store.
+/// A store's checkpoint record. `generation` is the epoch of the leader that wrote it.
 pub(super) fn store_root(root: &RootSummary) -> Value {
     json!({
         "generation": root.generation,

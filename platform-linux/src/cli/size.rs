@@ -1,4 +1,5 @@
-//! Parses sizes as people write them.
+//! Parses byte sizes with binary units.
+//! Used as the clap value parser of options such as `--size` and `--store-cache`.
 
 /// Parses a number with a unit, such as `64M`, `10GiB` or `4096`. Units are powers of 1024.
 pub(super) fn parse_size(text: &str) -> Result<u64, String> {

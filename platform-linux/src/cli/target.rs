@@ -1,4 +1,5 @@
-//! The volume of a command that works both on one disk and on replicas.
+//! The `NAME|DEVICE` and `--copy` arguments of `grow`, `rekey` and `upgrade`, which work on both
+//! single-disk and replicated volumes. A NAME is resolved through its configuration files.
 
 use std::path::{Path, PathBuf};
 
@@ -31,7 +32,7 @@ impl Target {
     }
 }
 
-/// For a command that was given no replica.
+/// Fails if the device belongs to a replicated volume. Call it when no replica was given.
 pub(super) fn refuse_replicated(device: &Path) -> Result<(), Exit> {
     if Volume::open(device, Access::Read).is_ok_and(|volume| volume.mirror().is_some()) {
         return Err(Exit::Refused.because(format_args!(

@@ -1,12 +1,13 @@
-//! Times with units, in files and options.
+//! Parses durations with units, such as `5s`.
+//! Used for configuration files and the etcd gateway's options.
 
 use std::time::Duration;
 
 /// The longest time that an option takes.
 const TIME_MAX: Duration = Duration::from_secs(86_400);
 
-/// A time as systemd writes it. A number alone is refused: systemd means seconds, and the options mean
-/// milliseconds.
+/// Parses a duration in systemd's syntax. A bare number is ambiguous and rejected: it means seconds in
+/// systemd, but milliseconds in ostrakon's options.
 pub(super) fn parse(text: &str) -> Result<Duration, String> {
     let too_long = || format!("found {text:?}, expected a time of at most \"24h\"");
     match humantime::parse_duration(text.trim()) {

@@ -1,4 +1,5 @@
-//! `ostrakon upgrade`.
+//! `ostrakon upgrade`: converts a stopped volume, and then its store, to the current on-disk format.
+//! Firmware cannot lead a format 4 store, so a store that firmware may lead stops at format 3 by default.
 
 use std::path::Path;
 

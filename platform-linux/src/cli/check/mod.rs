@@ -1,4 +1,5 @@
-//! `ostrakon check`: prints the examination. It has no check of its own.
+//! `ostrakon check`: runs the preflight checks of `setup`, and prints the findings as text or JSON.
+//! It has no checks of its own, so it rejects what a real start would reject.
 
 mod subject;
 #[cfg(test)]
@@ -19,7 +20,7 @@ use crate::setup::{
 };
 use crate::untrusted::{printable, printable_json};
 
-/// `typed` follows `ostrakon check`.
+/// `typed` holds the arguments after `ostrakon check`.
 pub(super) fn run(typed: &[OsString]) -> Result<Exit, Exit> {
     let subject = Subject::of(typed).map_err(|failure| refuse(&failure))?;
     let files = subject.file.paths().flat_map(std::path::absolute);
@@ -47,7 +48,7 @@ pub(super) fn run(typed: &[OsString]) -> Result<Exit, Exit> {
         findings,
         file: &subject.file,
     };
-    // In a configuration, this option is about events.
+    // Only a `--json` on the command line counts. In a configuration it selects the event format.
     Ok(report.print(split_program(typed).0.iter().any(|word| word == "--json")))
 }
 
@@ -89,7 +90,8 @@ fn gateway_options(subject: &Subject, needs: &mut Vec<Need>) -> Result<(Options,
     Ok((parsed.options, front))
 }
 
-/// Ends any command whose arguments cannot be used. `check --json` still prints its document.
+/// Reports any command's unusable arguments, and returns the exit code. `check --json` also prints a JSON
+/// report.
 pub(super) fn refuse(Failure { cause, why }: &Failure) -> Exit {
     let mut words = std::env::args_os().skip(1).take_while(|word| word != "--");
     if words.next().is_some_and(|word| word == "check") && words.any(|word| word == "--json") {
@@ -122,7 +124,7 @@ impl Report<'_> {
         self.verdict().map_or(printed, |(exit, why)| exit.because(why))
     }
 
-    /// Why the set-up cannot work. A refusal has the exit code of a start.
+    /// Why the setup cannot work, if so. A refusal gets the exit code that a real start would return.
     fn verdict(&self) -> Option<(Exit, String)> {
         if let Err(refusal) = self.findings.accept() {
             return Some((refusal.cause.into(), lines(&self.file.locate(&refusal.why), "\n")));
@@ -152,7 +154,7 @@ impl Report<'_> {
         ))
     }
 
-    /// The words of a finding, with the line of the service file that it objects to.
+    /// A finding's message, with the location of the offending option in the configuration file.
     fn message(&self, finding: &Finding) -> String {
         match finding.level {
             Level::Refusal(_) => self.file.locate(&finding.text),
@@ -166,7 +168,7 @@ impl Report<'_> {
     fn text(&self) -> String {
         const NEXT_LINE: &str = "\n         ";
         let mut text = self.plan().map(|plan| plan + "\n\n").unwrap_or_default();
-        // The worst findings come last, where the reader's eye is.
+        // Print the worst findings last, so that they stay on screen.
         for wanted in ["good", "warning", "refusal"] {
             for finding in self
                 .findings

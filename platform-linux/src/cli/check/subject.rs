@@ -1,4 +1,6 @@
-//! What `check` examines: a command line, or a configuration as its systemd unit will see it.
+//! Resolves what `ostrakon check` should check: a plain command line, or a configuration as its systemd
+//! unit will see it. For a configuration, infers the daemon and reconstructs the unit's arguments and
+//! environment.
 
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
@@ -29,7 +31,7 @@ fn invalid(why: String) -> Failure {
 }
 
 impl Subject {
-    /// `typed` follows `ostrakon check`.
+    /// `typed` holds the arguments after `ostrakon check`.
     pub(super) fn of(typed: &[OsString]) -> Result<Self, Failure> {
         let typed: &[OsString] = &subject_first(typed);
         let first: &OsStr = typed.first().map_or("".as_ref(), OsString::as_os_str);
@@ -59,7 +61,7 @@ impl Subject {
             path.with_extension("conf"),
             path.parent() == Some(FOLDER.as_ref()),
         );
-        // Elsewhere, a file of that name may belong to the service itself.
+        // Outside /etc/ostrakon, NAME.conf may be the managed program's own configuration.
         if conf.is_none() && is_installed && conf_path.exists() {
             conf = UnitFile::load(conf_path.as_os_str()).map_err(invalid)?;
         }
@@ -120,7 +122,7 @@ impl Subject {
         })
     }
 
-    /// Adds the place to a mistake in the options, and the ignored lines that may have caused it.
+    /// Adds the file location to an option error, and mentions ignored lines that may have caused it.
     pub(super) fn explain(&self, why: &str) -> Failure {
         let mut text: String = match (&self.unit, self.file.name()) {
             (Some(unit), None) => format!("{}: {why}", unit.configuration.display()),
@@ -136,7 +138,7 @@ impl Subject {
     }
 }
 
-/// The words before `--`, and the rest.
+/// Splits the arguments at `--`, which stays in the second part.
 pub(super) fn split_program(words: &[OsString]) -> (&[OsString], &[OsString]) {
     words.split_at(words.iter().position(|word| word == "--").unwrap_or(words.len()))
 }

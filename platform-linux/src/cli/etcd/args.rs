@@ -1,4 +1,5 @@
-//! The arguments of `ostrakon etcd`, and of `kv import --from-etcd`.
+//! The arguments of `ostrakon etcd` and `kv import --from-etcd`, and the validation of their URLs and TLS
+//! settings. `sources` merges etcd's variables and configuration file in before these are parsed.
 
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -12,17 +13,17 @@ use crate::cli::{help, mount_args, time};
 use crate::offline::store::limit::Limit;
 use crate::sys::root::Root;
 
-/// Shorter times would only keep the front busy.
+/// Shorter intervals would only waste the gateway's CPU time.
 const TIME_MIN: Duration = Duration::from_millis(10);
 
-/// etcd's default. The store may allow less.
+/// The default of `--max-request-bytes`, as in etcd. The store may allow less.
 pub const REQUEST_BYTES_MAX: usize = 1536 * 1024;
 
 const PROGRESS_INTERVAL: &str = "10m";
 
 const METRICS_OPTION: &str = "--listen-metrics-urls";
 
-/// These options of `mount` matter little here. The man page of `mount` has them.
+/// Options of `mount` that are rarely useful here, and hidden from the help.
 const RARE: [&str; 4] = ["on_elected", "on_deposed", "on_connected", "disk"];
 
 const ABOUT: &str = "Serve the etcd v3 API to etcdctl, Kubernetes or Patroni";
@@ -37,7 +38,7 @@ voter, and is restarted if it dies.
 With a NAME, the options come from /etc/ostrakon/NAME.toml. etcd's own options and ETCD_ variables are recognized. The log lists those that have no effect here. \
 Details: docs/etcd.md, and docs/etcd-options.md for the options that are not shown below.";
 
-// A doc comment would give way to that of `mount`: see `explain`.
+// The doc comment of `mount` would override one here, so `explain` sets the help text.
 #[derive(clap::Args, Debug)]
 #[group(id = "etcd")]
 pub(in crate::cli) struct Args {
@@ -55,7 +56,7 @@ pub(in crate::cli) fn explain(command: Command) -> Command {
         .long_about(format!("{ABOUT}.\n\n{DETAILS}"))
 }
 
-// The options of the front. They have etcd's names.
+// The gateway's options, named as in etcd.
 #[derive(clap::Args, Debug)]
 #[non_exhaustive]
 #[allow(missing_docs)]
@@ -108,7 +109,7 @@ pub struct Settings {
     pub client_crl_file: Option<PathBuf>,
     #[arg(long, hide = true, value_name = "NAMES", value_delimiter = ',')]
     pub client_cert_allowed_hostname: Vec<String>,
-    // etcd has this only in its file.
+    // etcd accepts this only in its configuration file.
     #[arg(long, hide = true, value_name = "NAMES", value_delimiter = ',')]
     pub client_cert_allowed_cn: Vec<String>,
     #[arg(long, hide = true, value_name = "NAMES", value_delimiter = ',')]
@@ -147,7 +148,7 @@ pub enum TlsVersion {
     V13,
 }
 
-// A running etcd. The options have the names of etcdctl's.
+// How to connect to the etcd that is imported. The options are named as in etcdctl.
 #[derive(clap::Args, Clone, Debug)]
 #[non_exhaustive]
 #[allow(missing_docs)]
@@ -173,7 +174,7 @@ fn parse_time(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// etcd takes a bare number, and NAME.toml has units elsewhere.
+/// Accepts a bare number of seconds, like etcd, or a duration with a unit, like the rest of NAME.toml.
 fn parse_seconds(text: &str) -> Result<u32, String> {
     match text
         .parse()
@@ -213,7 +214,7 @@ fn remove_covered(urls: &mut Vec<Url>, covers: impl Fn(&Url, &Url) -> bool) {
 }
 
 impl Args {
-    /// Refuses options that cannot work together, or that would open the store by mistake.
+    /// Rejects options that conflict, or that would accidentally expose the store.
     pub(super) fn check(&self) -> Result<(), String> {
         let mount = self.mount.options();
         self.front
@@ -345,7 +346,7 @@ impl Settings {
         ops.into_iter().chain(bytes).collect()
     }
 
-    /// What the options ask for in vain.
+    /// Warnings about options that will not have the expected effect.
     pub(super) fn notes(&self) -> Vec<String> {
         let mut notes: Vec<String> = Vec::new();
         let restricts_tls = !self.cipher_suites.is_empty() || self.tls_min_version > TlsVersion::V12;

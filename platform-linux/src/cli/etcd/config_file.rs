@@ -1,4 +1,5 @@
-//! etcd's `--config-file`: its options as YAML or JSON.
+//! Reads etcd's `--config-file` (YAML or JSON) and flattens it into command-line options, which `sources`
+//! merges with the others. Supports YAML anchors and merge keys, within size limits.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -19,7 +20,7 @@ const DEPTH_MAX: usize = 16;
 
 const MERGE_KEY: &str = "<<";
 
-/// The sections, and what stands before their keys in the names of options.
+/// Each section, and the prefix that turns its keys into option names.
 const SECTIONS: [(&str, &str); 4] = [
     (CLIENT_SECURITY, ""),
     ("peer-transport-security", "peer-"),
@@ -27,7 +28,7 @@ const SECTIONS: [(&str, &str); 4] = [
     ("discovery-config", ""),
 ];
 
-/// The keys whose option has another name.
+/// Keys whose command-line option has a different name.
 const RENAMED: [(&str, &str); 5] = [
     ("allowed-cn", "client-cert-allowed-cn"),
     ("allowed-hostname", "client-cert-allowed-hostname"),
@@ -163,7 +164,7 @@ impl Reader {
         format!("line {}: expected {what}", self.line)
     }
 
-    /// `prefix` is that of the section, if this is one.
+    /// Reads a mapping whose start was just consumed. `prefix` is the section's, or `None` at the top level.
     fn mapping(&mut self, prefix: Option<&str>) -> Result<(), String> {
         // The keys that follow a merge override it, and so does an earlier mapping in its list.
         let (mut merged, mut merged_at): (Vec<Key>, usize) = (Vec::new(), 0);

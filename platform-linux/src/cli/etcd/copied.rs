@@ -1,4 +1,4 @@
-//! The pipe from `ostrakon-etcd` to `ostrakon kv import`.
+//! The record format of the pipe over which `ostrakon-etcd` sends an etcd's contents to `kv import`.
 //!
 //! A record has five 64-bit words (its kind, two numbers and two lengths), and then two byte strings.
 
@@ -9,7 +9,7 @@ const LEASE: u64 = 2;
 const USERS: u64 = 3;
 const END: u64 = 4;
 
-/// A part of an etcd's content. Leases have their IDs in the store.
+/// One record of an etcd's contents. Lease IDs are those that the store will use.
 #[derive(PartialEq, Eq, Debug)]
 #[allow(missing_docs)]
 pub enum Copied<'a> {
@@ -38,7 +38,7 @@ impl<'a> Copied<'a> {
     /// The buffer at each end: as large as the pipe's own.
     pub const BUFFER_BYTES: usize = 64 << 10;
 
-    /// Fails if `out` does.
+    /// Encodes the record. Fails if writing to `out` does.
     pub fn write(&self, out: &mut impl Write) -> io::Result<()> {
         let (words, strings): ([u64; 3], [&[u8]; 2]) = match *self {
             Self::Key {

@@ -1,6 +1,7 @@
-//! The options of etcd 3.4 to 3.7 that have no effect here.
+//! The options of etcd 3.4 to 3.7 that the gateway ignores, such as those for Raft peers.
+//! `sources` accepts them with a warning, so that existing etcd configurations keep working.
 
-/// These take a value. `experimental-` may stand before each name.
+/// Options that take a value. Any name may have the prefix `experimental-`.
 const WITH_VALUE: &str = "\
     auth-token auto-compaction-mode auto-compaction-retention backend-batch-interval backend-batch-limit \
     backend-bbolt-freelist-type bootstrap-defrag-threshold-megabytes client-cert-file client-key-file \
@@ -19,7 +20,7 @@ const WITH_VALUE: &str = "\
     quota-backend-bytes raft-read-timeout raft-write-timeout self-signed-cert-validity snapshot-catchup-entries \
     snapshot-count v2-deprecation wal-dir warning-apply-duration warning-unary-request-duration";
 
-/// These take a value only behind `=`.
+/// Boolean options, which take a value only as `--name=value`.
 const SWITCHES: &str = "\
     auto-tls compact-hash-check-enabled debug discovery-insecure-skip-tls-verify discovery-insecure-transport \
     enable-distributed-tracing enable-lease-checkpoint enable-lease-checkpoint-persist enable-log-rotation \
@@ -29,7 +30,7 @@ const SWITCHES: &str = "\
     socket-reuse-port stop-grpc-service-on-defrag strict-reconfig-check txn-mode-write-with-shared-buffer \
     unsafe-no-fsync";
 
-/// The beginnings of names, and what takes the place of these options.
+/// Option name prefixes, each with the reason why those options do not apply.
 const INSTEAD: [(&str, &str); 5] = [
     (
         "data-dir",
@@ -47,7 +48,7 @@ pub(super) enum Form {
     Switch,
 }
 
-/// `None` if etcd has no such option, or if the front obeys it.
+/// The syntax of an ignored option. `None` if etcd has no such option, or the gateway implements it.
 pub(super) fn form(name: &str) -> Option<Form> {
     let name = name.strip_prefix("experimental-").unwrap_or(name);
     let lists = [(WITH_VALUE, Form::WithValue), (SWITCHES, Form::Switch)];
@@ -62,7 +63,7 @@ pub(super) fn instead(name: &str) -> Option<&'static str> {
         .map(|&(_, text)| text)
 }
 
-/// Why the front must not start with this value, although the option is otherwise harmless.
+/// The error message, if this value asks for something that the gateway must not silently ignore.
 pub(super) fn refusal(name: &str, value: &str, has_certificate: bool) -> Option<&'static str> {
     let is_on = super::args::parse_switch(value) != Ok(false);
     match name {

@@ -1,4 +1,5 @@
-//! What the program `ostrakon-etcd` gets from this library. Nothing here is for other programs.
+//! The interface between this library and the etcd gateway ("front"), `ostrakon-etcd`. Not for other
+//! programs.
 //!
 //! `ostrakon` starts that program with its own command line, so both read the same options.
 
@@ -23,19 +24,19 @@ pub use crate::offline::store::limit::Limit;
 pub use crate::placement::roster::hand_over;
 use crate::{clock, disk, machine, node, text_file};
 
-/// No file of certificates is longer.
+/// Size limit for certificate and configuration files.
 const TEXT_BYTES_MAX: u64 = 4 << 20;
 
 /// The end of the year 9999. A later time cannot be printed.
 const LAST_MS: u64 = 253_402_300_799_999;
 
-/// What the program is to do.
+/// The task that `ostrakon-etcd` was started for.
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant)]
 pub enum Job {
     /// Serve etcd clients.
     Serve(Settings, Target),
-    /// Only read the files that a start would read.
+    /// Only validate the files that the gateway reads at startup, for `ostrakon check`.
     Examine(Settings),
     /// Print the content of an etcd, as [`Copied`] records.
     Copy(Source, Url),
@@ -44,18 +45,18 @@ pub enum Job {
     Load { checks_hash: bool },
 }
 
-/// The store that a front serves.
+/// The store that a gateway serves.
 #[derive(Debug)]
 #[non_exhaustive]
 #[allow(missing_docs)]
 pub struct Target {
     pub device: PathBuf,
-    /// A number that stands for the volume's id.
+    /// A hash of the volume ID.
     pub number: u64,
     /// The term of the last leader.
     pub term: u64,
     pub layout: Layout,
-    /// The `--server-addr` of this front's voter.
+    /// The `--server-addr` of the voter that started this gateway.
     pub voter: Option<SocketAddr>,
     pub seat: Option<SeatNumber>,
 }
@@ -102,7 +103,7 @@ fn begin_to_serve() -> Result<Job, Exit> {
     }
     node::raise_file_limit();
     disk::keep_threads_ordinary();
-    // A unit protects the voter from a lack of memory. The front should be killed first.
+    // Drop the OOM protection inherited from the voter's unit: the gateway should be killed first.
     let _ = std::fs::write("/proc/self/oom_score_adj", "0");
     let (state, layout) = kv::newest_store(&options.device)?;
     for (option, limit, asked) in settings.chosen_limits() {
@@ -119,7 +120,7 @@ fn begin_to_serve() -> Result<Job, Exit> {
     Ok(Job::Serve(settings, target))
 }
 
-/// Prints a line with the time on stderr, and never waits.
+/// Logs a timestamped line to stderr without blocking.
 pub fn log(text: impl Display) {
     log_as(Priority::Info, text);
 }
@@ -132,7 +133,7 @@ fn log_as(priority: Priority, text: impl Display) {
     );
 }
 
-/// Like [`log`], for what needs an operator.
+/// Like [`log`], at warning priority.
 pub fn warn(text: impl Display) {
     log_as(Priority::Warning, text);
 }
@@ -152,7 +153,7 @@ pub fn number_of(bytes: &[u8]) -> u64 {
     machine::fnv1a(bytes)
 }
 
-/// The text of a file, however an editor has saved it. `None` if the file is no text.
+/// Reads a short UTF-8 or UTF-16 text file. `None` if it cannot be decoded.
 ///
 /// # Errors
 /// If the file cannot be read, or is too long.

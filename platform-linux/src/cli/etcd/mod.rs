@@ -1,9 +1,9 @@
-//! `ostrakon etcd`: a voter, and the etcd front in a process of its own.
+//! `ostrakon etcd`: runs the etcd gateway (`ostrakon-etcd`) as a child process, and optionally a voter.
 //!
 //! - `args`, `url`: the options.
-//! - `sources`, `config_file`, `foreign`: the options as etcd takes them.
-//! - `front`: what the program `ostrakon-etcd` gets from this library.
-//! - `copied`: what that program sends to an import.
+//! - `sources`, `config_file`, `ignored`: compatibility with etcd's flags, variables and configuration file.
+//! - `front`: the interface that the gateway program uses.
+//! - `copied`: the records that this program sends to `kv import`.
 
 mod args;
 mod config_file;
@@ -32,7 +32,7 @@ use crate::sys::child::describe;
 
 const FRONT_PROGRAM: &str = "ostrakon-etcd";
 
-/// Tells the front only to read its files.
+/// If set, the gateway only validates its files, and exits.
 const EXAMINE_VARIABLE: &str = "OSTRAKON_EXAMINE";
 
 /// The options of `ostrakon etcd`, from all their sources.
@@ -40,14 +40,13 @@ const EXAMINE_VARIABLE: &str = "OSTRAKON_EXAMINE";
 pub(super) struct Parsed {
     pub(super) options: Options,
     pub(super) settings: front::Settings,
-    /// What has no effect.
+    /// Warnings about options that have no effect.
     pub(super) notes: Vec<String>,
     /// The variables and the file from which options were taken.
     taken: Vec<String>,
 }
 
-/// `words` follow `ostrakon etcd`, and `variables` are its environment. The error says why that
-/// command would refuse them.
+/// Parses and validates the arguments after `ostrakon etcd`, with `variables` as the environment.
 pub(super) fn parse(words: &[OsString], variables: &[(OsString, OsString)]) -> Result<Parsed, String> {
     let sources::Joined {
         words,
@@ -84,7 +83,7 @@ fn parse_own() -> Result<Parsed, String> {
     )
 }
 
-/// Makes the command line of `ostrakon etcd` one that clap can read. Any other stays as it is.
+/// Rewrites an `ostrakon etcd` command line into one that clap accepts. Other commands pass unchanged.
 pub(super) fn expand(arguments: Vec<OsString>) -> Result<Vec<OsString>, String> {
     match &arguments[..] {
         [_, command, words @ ..]
@@ -107,7 +106,7 @@ pub(super) fn first_paragraph(error: &clap::Error) -> String {
     Vec::from_iter(paragraph.split_whitespace()).join(" ")
 }
 
-/// Lets the front read its certificates. It opens no port and no device.
+/// Runs the gateway just to validate its certificates. It opens no port and no device.
 pub(super) fn examine_front(words: &[OsString], variables: &[(OsString, OsString)]) -> Result<(), String> {
     let mut command = installed_front()?;
     command
@@ -155,7 +154,8 @@ pub(super) fn cannot_start(error: &io::Error) -> String {
     format!("cannot start {FRONT_PROGRAM}: {error}")
 }
 
-/// Each mount does this too, but then the front has said that it serves.
+/// Checks the device early. Every mount repeats the check, but only after the gateway has logged that it
+/// is serving.
 fn examine_device(setup: &Setup) -> Result<(), Failure> {
     match setup.options.open(Access::ReadWrite, || true)? {
         Some((volume, stack)) => setup.examine_device(&volume, &stack).accept().map(drop),
@@ -163,8 +163,8 @@ fn examine_device(setup: &Setup) -> Result<(), Failure> {
     }
 }
 
-/// `words` include the options from `file`. The gateway gets them too, so its restart depends neither on
-/// that file nor on DNS.
+/// `words` are the arguments, with `file` expanded and host names resolved. The gateway gets the same
+/// arguments, so restarting it depends on neither that file nor DNS.
 pub(super) fn run(words: &[OsString], file: &ServiceFile) -> Result<ExitCode, ExitCode> {
     let refused = |failure: Failure| mount::failed(failure.cause.because(file.locate(&failure.why)));
     let Parsed {
@@ -184,7 +184,7 @@ pub(super) fn run(words: &[OsString], file: &ServiceFile) -> Result<ExitCode, Ex
     }
     let program = front_with(std::iter::once("etcd".into()).chain(words.iter().cloned()))
         .map_err(|why| Exit::Failed.because(why))?;
-    // The front comes first, so that a wrong port or certificate causes no election.
+    // Start the gateway first, so that a bad port or certificate fails before any election.
     let front = Companion::start(program).map_err(|failure| match failure {
         NoCompanion::CannotStart(error) => Exit::Failed.because(cannot_start(&error)).into(),
         NoCompanion::Ended(status) => match status.code() {

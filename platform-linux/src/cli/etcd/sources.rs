@@ -1,5 +1,8 @@
-//! Joins etcd's three sources of options into one command line for clap. The command line counts
-//! first, then `--config-file`, and then the `ETCD_` variables.
+//! Merges etcd's three sources of options into one command line for clap. The order of precedence is
+//! flags, `--config-file`, `ETCD_` variables.
+//!
+//! Options that only etcd implements are dropped with a warning. Conflicting values of an option that
+//! restricts access are an error.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -19,7 +22,7 @@ const CONFIG_FILE: &str = "config-file";
 /// etcd takes 0 for the default of these.
 const ZERO_IS_DEFAULT: [&str; 2] = ["auth-token-ttl", "bcrypt-cost"];
 
-/// If two sources differ in one of these, either could be the stricter one.
+/// Options that restrict access. Conflicting values are an error, because either could be the stricter one.
 const RESTRICTING: [&str; 11] = [
     "auth-token-ttl",
     "cipher-suites",
@@ -34,11 +37,11 @@ const RESTRICTING: [&str; 11] = [
     "trusted-ca-file",
 ];
 
-/// A command line without the options that only etcd has.
+/// The merged command line, without the ignored etcd options.
 #[derive(Default, Debug)]
 pub(in crate::cli) struct Joined {
     pub(in crate::cli) words: Vec<OsString>,
-    /// What has no effect.
+    /// Warnings about options that have no effect.
     pub(in crate::cli) notes: Vec<String>,
     /// The variables and the file from which options were taken.
     pub(in crate::cli) taken: Vec<String>,
@@ -48,12 +51,12 @@ pub(in crate::cli) struct Joined {
 struct Given {
     name: String,
     value: OsString,
-    /// What the user has written, without the value.
+    /// The flag, variable or file key as the user wrote it, for messages.
     label: String,
 }
 
 struct Joiner {
-    /// The first source of each option of the front.
+    /// The value in effect for each gateway option.
     chosen: BTreeMap<String, Given>,
     foreign: Vec<Given>,
     unknown: Vec<String>,
@@ -86,7 +89,7 @@ fn find(name: &str) -> Option<&'static Arg> {
     OWN.get_arguments().find(has_name)
 }
 
-/// The name of the option in a word of a command line.
+/// The option name in an argument. `None` if the argument is not an option.
 pub(in crate::cli) fn option_name(word: &OsStr) -> Option<&str> {
     split(word).map(|(name, _)| name)
 }
@@ -112,7 +115,7 @@ pub(in crate::cli) fn takes_one_value(name: &str) -> bool {
     find(name).is_some_and(|own| own.get_value_delimiter().is_none())
 }
 
-/// The options that the gateway obeys.
+/// The names of the options that the gateway implements.
 pub(in crate::cli) fn gateway_options<'a>() -> impl Iterator<Item = &'a str> {
     let own: &Command = &OWN;
     own.get_arguments().filter_map(Arg::get_long)
@@ -138,7 +141,7 @@ fn means_the_same(option: &Arg, one: &OsStr, other: &OsStr) -> bool {
     }
 }
 
-/// `words` follow `ostrakon etcd`.
+/// Merges the arguments after `ostrakon etcd` with the configuration file and the environment.
 pub(in crate::cli) fn join(words: &[OsString], variables: &[(OsString, OsString)]) -> Result<Joined, String> {
     let mut joiner = Joiner {
         chosen: BTreeMap::new(),
@@ -165,14 +168,14 @@ fn of_variable((variable, value): &(OsString, OsString)) -> Option<Given> {
     let variable = variable.to_str()?;
     Some(Given {
         name: variable.strip_prefix("ETCD_")?.to_lowercase().replace('_', "-"),
-        // A file with the line ends of Windows leaves them in the values.
+        // An environment file with CRLF line endings leaves a CR in each value.
         value: OsStr::from_bytes(value.as_bytes().trim_ascii()).to_owned(),
         label: printable(variable),
     })
 }
 
 impl Joiner {
-    /// Returns the words from `--` on.
+    /// Consumes the options, and returns the remaining arguments, from `--` on.
     fn take_words<'a>(&mut self, mut words: &'a [OsString]) -> Result<&'a [OsString], String> {
         while let [word, rest @ ..] = words
             && word != "--"
@@ -332,7 +335,7 @@ impl Joiner {
     }
 }
 
-/// Tries a value alone, so that its fault is told with its source.
+/// Parses one value in isolation, so that an error can name the variable or key that it came from.
 fn examine(option: &Arg, value: &OsStr) -> Result<(), String> {
     let alone = Arg::new("value")
         .value_parser(option.get_value_parser().clone())

@@ -1,4 +1,5 @@
-//! The URLs of etcd's options.
+//! Parses the URLs in etcd's options, such as `--listen-client-urls`.
+//! A URL names a TCP endpoint or a Unix socket, with or without TLS.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -26,7 +27,7 @@ const SCHEMES: [(&str, Scheme); 4] = [
 ];
 
 impl Scheme {
-    /// Whether connections begin with a handshake of TLS.
+    /// Whether connections use TLS.
     pub const fn has_tls(self) -> bool {
         matches!(self, Self::Https | Self::Unixs)
     }

@@ -1,4 +1,4 @@
-//! The file of an export. Each line is one object of JSON:
+//! The backup format that `kv export` writes and `kv import` reads. Each line is a JSON object:
 //!
 //! ```text
 //! {"ostrakon_export":1,"revision":7}
@@ -23,7 +23,7 @@ use super::users::Users;
 use crate::kv::LeaseId;
 use crate::untrusted::printable_json;
 
-/// An export without users has the first version, which each release imports.
+/// An export without users keeps version 1, so that every release can import it.
 pub(super) const VERSION_WITHOUT_USERS: u64 = 1;
 pub(super) const VERSION_WITH_USERS: u64 = 2;
 

@@ -1,4 +1,6 @@
-//! `ostrakon kv verify` and `repair`.
+//! `ostrakon kv verify` and `kv repair`, which access the device directly instead of asking a leader.
+//! `offline::store` scans for corrupt blocks and plans the repair. `verify` prints what that repair would
+//! lose, without writing it.
 
 use std::path::PathBuf;
 
@@ -17,7 +19,7 @@ use crate::offline::exclusive::write_durably;
 use crate::offline::store::{Draft, Flaw, Loss, Part, Scope, Source, StoreError, Survey, rewrite};
 use crate::untrusted::{printable_json, shell_word};
 
-// The arguments of the commands that need no server.
+// The arguments of the commands that need no leader.
 #[derive(clap::Args, Debug)]
 pub(in crate::cli) struct Args {
     /// Block device or image file
@@ -78,7 +80,7 @@ pub(super) fn verify(args: &Args) -> Result<Exit, Stop> {
             args.report(&[], &draft.losses);
             draft.lacked_pages
         }
-        // A leader that makes checkpoints has applied the log itself.
+        // A leader wrote a checkpoint meanwhile, which proves that it could replay the log.
         Err(StoreError::Change(ChangeError::Changed)) => false,
         Err(error) => return Err(error.into()),
     };

@@ -1,4 +1,5 @@
-//! Where an export goes. It is durable before the command reports success.
+//! The output of `kv export`: stdout, or a file that is replaced atomically.
+//! A file is synced before the command reports success.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -13,14 +14,15 @@ use crate::offline::mirror::Content;
 use crate::offline::witness;
 use crate::sys::durable::sync_with_name;
 
-/// The device may be a witness that hangs. A volume is still recognized by its content then.
+/// Canonicalizes the path with a timeout, because the device may be a hung witness. After a timeout, the
+/// caller still recognizes a volume by its content.
 fn resolve(device: &Path) -> io::Result<PathBuf> {
     witness::call(device, Duration::from_secs(1), Path::canonicalize)?
 }
 
 pub(super) enum Destination {
     Stdout(File),
-    /// The file gets its name only when it is complete. Only its owner can read it.
+    /// A temporary file, readable only by its owner, that is renamed to the path when it is complete.
     Replacing(NamedTempFile, PathBuf),
 }
 
@@ -30,7 +32,7 @@ impl Destination {
         let Some(path) = path.filter(|path| path.as_os_str() != "-") else {
             return Ok(Self::Stdout(io::stdout().as_fd().try_clone_to_owned()?.into()));
         };
-        // A link stays a link.
+        // Replace the target of a symlink, not the link.
         let path = fs::canonicalize(path).or_else(|_| std::path::absolute(path))?;
         if fs::metadata(&path).is_ok_and(|found| !found.is_file()) {
             return Err(io::Error::other("expected a regular file, or a new name"));
@@ -48,7 +50,7 @@ impl Destination {
         Ok(Self::Replacing(file, path))
     }
 
-    /// The reader of a pipe or a socket must sync its own file.
+    /// Makes the export durable. For a pipe or a socket, that is up to the reader.
     pub(super) fn commit(self) -> io::Result<()> {
         match self {
             Self::Stdout(file) => match file.metadata()?.file_type() {

@@ -1,4 +1,6 @@
-//! `ostrakon kv export`.
+//! `ostrakon kv export`: writes a backup in the `archive` format.
+//! It normally reads one revision from the leader. With `--salvage` it first tries to read the device
+//! directly, skipping corrupt blocks.
 
 use std::collections::BTreeSet;
 use std::io::{self, BufWriter};
@@ -63,7 +65,7 @@ pub(super) fn export(args: &Export) -> Result<Exit, Stop> {
     })
 }
 
-/// Returns the number of damaged blocks that were left out.
+/// Exports with one range request. Returns the number of corrupt blocks that were skipped.
 fn ask_leader(args: &Export, writer: &mut Out) -> Result<usize, Stop> {
     let range = Range {
         revision: args.revision.unwrap_or(0),
@@ -73,7 +75,7 @@ fn ask_leader(args: &Export, writer: &mut Out) -> Result<usize, Stop> {
     let session = args.volume.join()?;
     let mut lost = BTreeSet::new();
     let users = match Users::read(&session) {
-        // A damaged store may still answer these ranges.
+        // A corrupt store may still serve a salvaging or historical range, so read the users from disk.
         Err(Error::Store(Failure::Damaged(block) | Failure::Stuck { block, .. }))
             if args.salvage || args.revision.is_some() =>
         {
@@ -96,7 +98,7 @@ fn ask_leader(args: &Export, writer: &mut Out) -> Result<usize, Stop> {
                 let what = key.map_or("some keys are".to_owned(), |key| {
                     format!("key {} is", printable(key))
                 });
-                // Unlike `complain`, this waits for a slow reader: no loss may go unnamed.
+                // Unlike `complain`, this blocks on a slow reader: every loss must be reported.
                 eprintln!("ostrakon: block {block} is damaged: {what} left out");
             }
             _ => {}
@@ -105,7 +107,7 @@ fn ask_leader(args: &Export, writer: &mut Out) -> Result<usize, Stop> {
     Ok(lost.len())
 }
 
-/// The users, and whether they are whole.
+/// Reads the users directly from the device. Also returns whether they are intact.
 fn users_on_device(volume: &Volume) -> Result<(Users, bool), Stop> {
     if volume
         .layout()?
@@ -119,7 +121,7 @@ fn users_on_device(volume: &Volume) -> Result<(Users, bool), Stop> {
     users_in(&Draft::of(&mut source, &survey)?, &source)
 }
 
-/// The same of a repair that is not written. Names what is lost.
+/// The users in a planned repair, and whether they are intact. Prints what is lost.
 fn users_in(draft: &Draft, source: &Source<'_>) -> Result<(Users, bool), Stop> {
     let mut values = draft.private_values(source)?.into_iter();
     let users = Users {
@@ -136,8 +138,9 @@ fn failed(error: io::Error) -> Stop {
     Stop::failed("cannot write the export", &error)
 }
 
-/// Reads the device itself, which finds more keys than a leader can. `None` if a leader makes
-/// checkpoints meanwhile: its store works, and it must be asked.
+/// Exports directly from the device, which recovers more keys than a leader can, and returns the number
+/// of lost blocks. `None` means that the caller must ask the leader, for example because one is working
+/// and wrote a checkpoint during the scan.
 fn salvage(volume: &Volume, writer: &mut Out) -> Result<Option<usize>, Stop> {
     let volume = volume.open()?;
     let mut source = Source::open(&volume)?;

@@ -1,4 +1,5 @@
-//! The program of `ostrakon lock`, and the processes that it starts.
+//! Runs the program of `ostrakon lock` in its own session, and kills that session before the lock can
+//! expire. A watchdog process, the *keeper*, enforces the deadline even if ostrakon is killed or stopped.
 
 use std::io::{self, PipeWriter};
 use std::os::fd::OwnedFd;
@@ -11,12 +12,12 @@ use rustix::time::{Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, 
 use crate::clock;
 use crate::sys::{kernel, processes};
 
-/// The keeper kills the program's session if ostrakon dies, or is stopped beyond the deadline. It
-/// is a shell, so that a kill of all processes named ostrakon misses it. Its input has the group,
-/// and ends when ostrakon does. Its descriptor 1 is a timer, which gives 8 bytes at the deadline.
+/// The keeper kills the program's session if ostrakon dies or misses the deadline. It is a shell, so it
+/// survives `killall ostrakon`. Its stdin delivers the process group ID, and reaches EOF when ostrakon
+/// exits. Its descriptor 1 is a timerfd, which yields 8 bytes at the deadline.
 ///
-/// A shell reads byte by byte, which is too slow on a busy host. So grep finds the session first.
-/// `command eval` survives a failed fork, and the later rounds need no new process.
+/// A shell reads /proc byte by byte, which is too slow on a busy host, so grep finds the session's
+/// members first. `command eval` survives a failed fork, and the later rounds need no new process.
 const KEEPER_SCRIPT: &str = r#"trap '' HUP INT QUIT TERM
 read -r group || exit
 sweep() {
@@ -36,8 +37,8 @@ end() {
 read -r nothing
 end"#;
 
-/// The session of the program. It has ended when this value was dropped. A session may have further
-/// process groups: `timeout` makes one, and so does a shell with job control.
+/// The program's session. Dropping this kills all its processes, and waits until they are gone. A session
+/// can have several process groups: `timeout` creates one, and so does a shell with job control.
 #[derive(Debug)]
 pub(super) struct Holder {
     pub(super) group: Pid,
@@ -50,8 +51,8 @@ impl Holder {
     pub(super) fn start(mut program: Command, until: Instant) -> io::Result<(Self, Child)> {
         let keeper = Keeper::start()?;
         keeper.set_deadline(until)?;
-        // The keeper must know the group before the program can have children. This process could
-        // die before it has told the keeper.
+        // The keeper must know the group before the program can fork. The child sends its own PID,
+        // because this process could die before doing so.
         kernel::in_own_session(&mut program);
         kernel::announce_pid(&mut program, keeper.input.try_clone()?.into());
         kernel::start_before(&mut program, until);
@@ -73,7 +74,7 @@ impl Holder {
 
 impl Drop for Holder {
     fn drop(&mut self) {
-        // The search for the members of the group takes time, so the kill comes first.
+        // Scanning /proc for the session's other groups takes time, so kill the main group first.
         let _ = rustix::process::kill_process_group(self.group, Signal::KILL);
         let own = |(group, session)| Pid::from_raw(group).filter(|_| session == self.group.as_raw_pid());
         while let groups @ [_, ..] = &Vec::from_iter(processes::groups_and_sessions().filter_map(own))[..] {
@@ -85,7 +86,7 @@ impl Drop for Holder {
     }
 }
 
-/// Runs [`KEEPER_SCRIPT`]. If this value is dropped, the keeper ends without a kill.
+/// Runs [`KEEPER_SCRIPT`]. Dropping this stops the keeper without triggering it.
 #[derive(Debug)]
 struct Keeper {
     process: Child,
@@ -99,7 +100,7 @@ impl Keeper {
         let timer = rustix::time::timerfd_create(TimerfdClockId::Boottime, TimerfdFlags::CLOEXEC)?;
         let mut shell = Command::new("/bin/sh");
         shell.args(["-c", KEEPER_SCRIPT]).env_clear();
-        // A kill of the own session must miss the keeper.
+        // The keeper must survive if ostrakon's own session is killed.
         kernel::in_own_session(&mut shell);
         shell
             .stdin(stdin)

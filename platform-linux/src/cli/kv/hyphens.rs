@@ -1,4 +1,5 @@
-//! Keys and values that look like options. None is taken for an option in silence.
+//! Guards against keys and values that look like options, as in `kv put DEVICE KEY -V`.
+//! clap would silently treat them as options, and a script would believe that its write succeeded.
 
 use std::ffi::OsString;
 use std::io;
@@ -13,8 +14,9 @@ use crate::untrusted::printable;
 const REMEDY: &str =
     "If it is a key or a value, put -- before the key, as in `ostrakon kv put DEVICE -- KEY -V`";
 
-/// Refuses a command line of the store that asks for the help or the version among other
-/// arguments. It would end with 0 and do nothing. `arguments` begin with the subcommand.
+/// Rejects a `kv` or `lock` command that has a help or version flag among other arguments, because it
+/// would do nothing and exit with 0. Call it when clap has found such a flag. `arguments` begin with the
+/// subcommand.
 pub(in crate::cli) fn refuse_stray_help(root: &clap::Command, arguments: &[OsString]) -> Result<(), String> {
     if !arguments
         .first()
@@ -39,8 +41,8 @@ pub(in crate::cli) fn refuse_stray_help(root: &clap::Command, arguments: &[OsStr
     ))
 }
 
-/// The value of a `put` that names none. `kv put DEVICE KEY --json` may mean the value `--json`, so
-/// that form needs a pipe or a file as its input.
+/// Reads the value of a `put` from stdin. `kv put DEVICE KEY --json` may mean the value `--json`, so that
+/// form requires stdin to be a pipe or a file.
 pub(super) fn value_from_input() -> Result<Vec<u8>, Stop> {
     let is_option = |word: &&OsString| word.len() > 1 && word.as_encoded_bytes().starts_with(b"-");
     let arguments = Vec::from_iter(std::env::args_os());

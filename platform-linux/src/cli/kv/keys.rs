@@ -1,4 +1,5 @@
 //! `ostrakon kv get`, `put`, `del` and `watch`.
+//! Each sends one request to the leader through `session`, and prints the response.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
@@ -10,7 +11,7 @@ use super::session::{Stop, Target};
 use crate::cli::Exit;
 use crate::kv::{self, Detail, Keys, LeaseId, Op, Part, Range, Request, Role};
 
-// The keys of a command.
+// The key or key range that a command operates on.
 #[derive(clap::Args, Debug)]
 struct Selection {
     /// The key

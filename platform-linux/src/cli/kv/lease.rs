@@ -1,4 +1,5 @@
-//! `ostrakon kv lease`.
+//! `ostrakon kv lease`: grants, renews, revokes and lists store leases.
+//! As in etcd, a lease has a TTL, and its keys are deleted when it expires.
 
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use crate::untrusted::{printable, printable_json};
 /// Ten years. A longer time is a typing error.
 const TIME_MS_MAX: u64 = 10 * 365 * 86_400_000;
 
-/// A lease is kept alive this often within its time, but at least every five seconds.
+/// Keep-alives per TTL. The interval is capped at `PAUSE_MAX`.
 const RENEWALS: u32 = 4;
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
@@ -133,7 +134,7 @@ fn grant_as(target: &Target, id: LeaseId, time_ms: u64) -> Result<Exit, Stop> {
     }
 }
 
-/// Never ends with 0, because a script must notice that its lease is gone.
+/// Renews the lease indefinitely. Never exits with 0, because a script must notice that its lease is gone.
 fn keep_alive(One { target, id }: &One) -> Result<Exit, Stop> {
     let session = target.volume.join()?;
     let pause = (Duration::from_millis(session.keep_alive(*id)?.time_ms) / RENEWALS).min(PAUSE_MAX);
@@ -169,7 +170,7 @@ fn keys(One { target, id }: &One) -> Result<Exit, Stop> {
         .unwrap_or(Exit::Done))
 }
 
-/// One answer has only some leases.
+/// Lists all leases, one page per request.
 fn list(target: &Target) -> Result<Exit, Stop> {
     let session = target.volume.join()?;
     let mut output = Output::new(target.json, Style::List);

@@ -1,4 +1,5 @@
-//! Names the limit that a request passes. The server only says that it is invalid.
+//! Checks a request against the store's limits before it is sent, so that the error can name the exceeded
+//! limit and its remedy. The leader would only report that the request is invalid.
 
 use ostrakon_core::store::Layout;
 
@@ -6,7 +7,7 @@ use crate::kv::{Op, Request};
 use crate::offline::store::limit::Limit;
 pub(super) use crate::offline::store::limit::UPGRADE;
 
-/// `layout` is that of the store, if its label can be read.
+/// Checks key lengths and operation counts. Without the store's `layout`, the highest possible limits apply.
 pub(super) fn check(request: &Request<'_>, layout: Option<Layout>) -> Result<(), String> {
     let (compares, then, otherwise) = match *request {
         Request::Txn {
@@ -34,7 +35,7 @@ pub(super) fn check(request: &Request<'_>, layout: Option<Layout>) -> Result<(),
     })
 }
 
-/// A key that is put.
+/// Checks the key of a put, which also must not be empty.
 pub(super) fn check_key(key: &[u8], layout: Option<Layout>) -> Result<(), String> {
     match key.len() {
         0 => Err("found an empty key, expected at least 1 byte".to_owned()),

@@ -1,4 +1,7 @@
-//! `ostrakon lock`.
+//! `ostrakon lock`: runs a program while holding a lock in the store.
+//!
+//! A thread keeps confirming the lock with the leader. Each confirmation yields a deadline before which
+//! the lock cannot expire, and `holder` kills the program if that deadline passes.
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal};
@@ -22,11 +25,11 @@ use crate::kv::{Connection, Error, LeaseId, Lock, Op, Request, Tenure};
 use crate::sys::{kernel, memory_lock};
 use crate::untrusted::printable;
 
-/// The lock is confirmed this often within its safe time, but at least once a second.
+/// Confirmations per safe time (the validity of one confirmation). The interval is capped at `PAUSE_MAX`.
 const CONFIRMATIONS: u64 = 9;
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// The longest wait without a look at the clock. A wait does not count the time of a suspend.
+/// The longest wait between clock checks. A wait's timeout does not advance while the host is suspended.
 const WAIT_MAX: Duration = Duration::from_millis(100);
 
 const EXIT_CODES: &str = "\
@@ -72,7 +75,7 @@ pub(in crate::cli) struct Args {
     program: Vec<OsString>,
 }
 
-/// Where signals go.
+/// The program's state, shared with the thread that forwards signals to it.
 #[derive(Clone, Default)]
 struct Group(Arc<Mutex<Program>>);
 
@@ -81,7 +84,7 @@ enum Program {
     #[default]
     NotStarted,
     Runs(Pid),
-    /// This command releases the lock, and ends. A signal would leave the lock behind.
+    /// The command is releasing the lock. Signals are ignored, because exiting now would leave it held.
     Ended,
 }
 
@@ -90,7 +93,8 @@ impl Group {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns whether this command goes on. If not, no program can start any more.
+    /// Forwards a signal to the program. Returns `false` if it has not started: the command must then
+    /// exit, and the program can no longer start.
     fn pass_on(&self, signal: i32) -> bool {
         let slot = self.slot();
         match (*slot, Signal::from_named_raw(signal)) {
@@ -131,7 +135,7 @@ fn lock_and_run(args: &Args) -> Result<ExitCode, Stop> {
     };
     let ended = hold(&session, args, (&lock, tenure, until), &group);
     *group.slot() = Program::Ended;
-    // A lock that was lost is not released, because there may be no server. Its tenure ends it.
+    // Do not release a lost lock, because there may be no leader. It expires with its lease or mount.
     if !matches!(ended, Ok(Err(_)))
         && let Err(error) = lock.release(&session)
     {
@@ -147,7 +151,8 @@ fn lock_and_run(args: &Args) -> Result<ExitCode, Stop> {
     }
 }
 
-/// Takes the lock, and returns until when it is safe. `None` if the command does not wait for it.
+/// Acquires the lock, and returns the time until which it is guaranteed. `None` if it is held and
+/// `--no-wait` was given.
 fn take(store: &Connection, args: &Args, tenure: Tenure) -> Result<Option<(Lock, Instant)>, Error> {
     let host = rustix::system::uname();
     let value = format!(
@@ -165,7 +170,7 @@ fn take(store: &Connection, args: &Args, tenure: Tenure) -> Result<Option<(Lock,
                 store.lock(key, value, tenure)?
             }
         };
-        // An answer that took long leaves too little time.
+        // After a slow confirmation too little time is left, so confirm again.
         while let Some(until) = lock.confirm(store)? {
             if until.since(clock::now()).0 >= tenure.safe_time().0 / 2 {
                 return Ok(Some((lock, until)));
@@ -174,7 +179,8 @@ fn take(store: &Connection, args: &Args, tenure: Tenure) -> Result<Option<(Lock,
     }
 }
 
-/// An ordinary wait is told only to a terminal, because cron mails all output.
+/// Reports what blocks the lock. An ordinary wait is reported only on a terminal, because cron mails all
+/// output.
 fn explain_wait(store: &Connection, key: &[u8]) -> Result<(), Error> {
     let name = printable(key);
     match store.get(key)? {
@@ -192,14 +198,14 @@ fn explain_wait(store: &Connection, key: &[u8]) -> Result<(), Error> {
     Ok(())
 }
 
-/// Runs the program, and ends its session afterwards. The inner error says why it was killed.
+/// Runs the program, and kills what is left of its session. The inner error says why the program was killed.
 fn hold(
     session: &Session,
     args: &Args,
     (lock, tenure, until): (&Lock, Tenure, Instant),
     group: &Group,
 ) -> io::Result<Result<ExitStatus, String>> {
-    // A terminal must not stop this process, because the keeper would kill the program.
+    // Ignore job control: if this process were stopped, the deadline would pass and kill the program.
     for signal in [SIGTSTP, SIGTTIN, SIGTTOU] {
         signal_hook::flag::register(signal, Arc::default())?;
     }
@@ -241,7 +247,7 @@ fn follow(
 ) -> io::Result<Result<ExitStatus, String>> {
     while clock::now() < until {
         match news.recv_timeout(clock::std_duration(until.since(clock::now()).min(WAIT_MAX))) {
-            // The keeper may have ended the program.
+            // After the deadline, the exit may be the result of the kill in `holder`.
             Ok(News::Ended(_)) if clock::now() >= until => break,
             Ok(News::Ended(status)) => return status.map(Ok),
             Ok(News::Confirmed(_)) if !holder.has_keeper()? => {

@@ -1,15 +1,9 @@
-//! `ostrakon kv` and `ostrakon lock`: the commands of the store.
+//! `ostrakon kv` and `ostrakon lock`: the key-value store's command-line client.
 //!
-//! - `session`: the connection of a command, its signals and its exit code.
-//! - `print`: answers as text or JSON.
-//! - `keys`, `txn`, `lease`: the commands that send one request.
-//! - `hyphens`: keys and values that look like options.
-//! - `limits`: names the limit that a request passes.
-//! - `export`, `import`, `archive`: backups, and their file.
-//! - `destination`, `sorted`, `users`: where a backup goes, the order of its keys, and its users.
-//! - `window`: reads values back from a file.
-//! - `damage`: verify and repair.
-//! - `lock`, `holder`: runs a program under a lock.
+//! - `keys`, `txn`, `lease`: ordinary requests. `lock` and `holder` run a program under a lock.
+//! - `session`, `print`, `progress`, `hyphens`, `limits`: the connection, output and argument checks.
+//! - `export`, `import`: backups, built on `archive`, `destination`, `sorted`, `users` and `window`.
+//! - `verify`: finds and repairs corruption.
 
 mod archive;
 mod damage;

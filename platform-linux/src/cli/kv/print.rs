@@ -1,4 +1,5 @@
-//! Prints answers, as text or as JSON.
+//! Prints the store's responses for the `kv` commands, as text or JSON lines.
+//! A response is a stream of [`Part`]s, which are formatted as they arrive.
 
 use std::io::{self, BufWriter, IsTerminal, StdoutLock, Write};
 
@@ -10,7 +11,7 @@ use crate::cli::Exit;
 use crate::kv::{Entry, LeaseId, Part, Role, Usage};
 use crate::untrusted::{printable, printable_json};
 
-/// The form of a command's text output. JSON has every part.
+/// Which parts of a response the text output shows. JSON output shows all of them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Style {
     Nothing,
@@ -28,11 +29,11 @@ pub(super) enum Style {
     Revision,
     /// The id of a lease.
     LeaseId,
-    /// The revision, and the use of space.
+    /// The revision and the space usage.
     Everything,
 }
 
-/// The facts of an answer that decide the exit code.
+/// The properties of a response that determine the exit code.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Summary {
     pub(super) has_failed_compare: bool,
@@ -50,7 +51,7 @@ impl Summary {
     }
 }
 
-/// Standard output. A write may block, because the mount has a thread of its own.
+/// Buffered stdout. Blocking is harmless, because the connection runs on its own thread.
 pub(super) struct Output {
     out: BufWriter<StdoutLock<'static>>,
     json: bool,
@@ -80,7 +81,7 @@ impl Output {
     pub(super) fn finish(mut self) -> Result<Summary, Stop> {
         match self.out.flush() {
             Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(self.stop(&error)),
-            // The answer is whole, so it decides the exit code even if nobody reads it.
+            // The response is complete, so it determines the exit code even after a broken pipe.
             _ => Ok(self.summary),
         }
     }
@@ -112,7 +113,7 @@ impl Output {
     }
 }
 
-/// The id of a lease, in hexadecimal. A JSON number could not hold the id of a mount's lease.
+/// A lease ID in hexadecimal. The ID of a mount-bound lease is too large for a JSON number.
 pub(super) fn lease_name(lease: LeaseId) -> String {
     format!("{:x}", lease.0)
 }

@@ -1,4 +1,5 @@
-//! The progress of a long command, on stderr.
+//! Rate-limited progress lines on stderr, for long `kv` commands such as `import` and `verify`.
+//! They are less frequent if stderr is not a terminal.
 
 use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
@@ -8,7 +9,7 @@ use crate::complain::complain;
 const TERMINAL_PAUSE: Duration = Duration::from_secs(1);
 const LOG_PAUSE: Duration = Duration::from_secs(5);
 
-/// Takes how many things are done, and how many there are. A quick command prints nothing.
+/// Returns a callback that takes the completed and the total count. It prints nothing in the first second.
 pub(super) fn of(things: &'static str) -> impl FnMut(u64, u64) {
     let pause = if io::stderr().is_terminal() {
         TERMINAL_PAUSE

@@ -1,4 +1,6 @@
-//! The connection of a command, its signals and its exit code.
+//! What all `kv` commands share: the device arguments, the connection to the leader, and the mapping from
+//! errors to exit codes. A command joins the cluster as a non-voting client, and leaves it before
+//! exiting, even on a signal.
 
 use std::io::{self, Read};
 use std::ops::Deref;
@@ -34,7 +36,7 @@ pub(in crate::cli) struct Volume {
     layout: OnceLock<Option<Layout>>,
 }
 
-// The arguments of the commands that print an answer.
+// The arguments of the commands that print a response.
 #[derive(clap::Args, Debug)]
 pub(in crate::cli) struct Target {
     #[command(flatten)]
@@ -45,7 +47,7 @@ pub(in crate::cli) struct Target {
 }
 
 impl Target {
-    /// Sends one request, and prints its answer.
+    /// Sends one request, and prints the response.
     pub(super) fn ask(&self, request: &Request<'_>, style: Style) -> Result<Summary, Stop> {
         self.volume.check(request)?;
         let session = self.volume.join()?;
@@ -75,7 +77,7 @@ impl Volume {
         Ok(*self.layout.get_or_init(|| layout))
     }
 
-    /// Reads the device in another thread, so that the time-out holds although a read hangs.
+    /// Reads the device on another thread, so that `--timeout-ms` applies even if a read hangs.
     fn in_time<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Path) -> Result<T, Error> + Send + 'static,
@@ -94,7 +96,7 @@ impl Volume {
             .map_err(late)??)
     }
 
-    /// Refuses a request that passes a fixed limit.
+    /// Rejects a request that exceeds one of the store's fixed limits.
     pub(super) fn check(&self, request: &Request<'_>) -> Result<(), Stop> {
         let layout: Option<Layout> = self.layout()?;
         limits::check(request, layout).map_err(|why| Stop::Because(Exit::Usage, why))?;
@@ -113,9 +115,10 @@ impl Volume {
         self.join_with(|_| false)
     }
 
-    /// Like [`join`](Self::join), unless `takes` returns `true` for the signal.
+    /// Like [`join`](Self::join), but each signal goes to `intercept` first, which returns `true` to
+    /// consume it.
     pub(super) fn join_with(&self, takes: impl Fn(i32) -> bool + Send + 'static) -> Result<Session, Stop> {
-        // Without a leader, nobody else would say so.
+        // Fail early if the volume has no store: there may be no leader to report that.
         self.layout()?;
         let timeout = Duration::from_millis(self.timeout_ms);
         let connection = self.in_time(move |device| Connection::open_with_timeout(device, timeout))?;
@@ -144,8 +147,7 @@ pub(super) fn demand_newest_format(layout: Layout) -> Result<Layout, Stop> {
         .ok_or_else(|| Stop::Because(Exit::Refused, why()))
 }
 
-/// The super block of a volume, and the layout of its store, which must have the newest format.
-/// Prints why not.
+/// Reads a volume's superblock and store layout. Prints an error unless the store has format 2 or later.
 pub(in crate::cli) fn newest_store(device: &Path) -> Result<(SuperBlock, Layout), Exit> {
     let read = || {
         let volume = open(device)?;
@@ -199,7 +201,7 @@ impl Drop for Session {
 #[derive(Debug)]
 pub(super) enum Stop {
     Request(Error),
-    /// The reader of stdout is gone. The code says what the command has found out so far.
+    /// The reader closed stdout. The exit code reflects the response so far.
     Unread(Exit),
     Because(Exit, String),
 }
@@ -224,7 +226,7 @@ impl Stop {
     /// Prints the reason, and returns the exit code.
     pub(super) fn exit(self) -> Exit {
         match self {
-            // Only the thread of the signals closes a connection early, and it ends the process.
+            // Only the signal thread closes a connection early. Wait for it to end the process.
             Self::Request(Error::Closed) => loop {
                 std::thread::park();
             },

@@ -1,14 +1,15 @@
-//! Sorts more keys than fit into memory, in temporary files.
+//! An external merge sort in temporary files, built on `grenad`.
+//! `kv import` and the etcd gateway use it for more keys than fit in memory.
 
 use std::borrow::Cow;
 use std::convert::Infallible;
 use std::fs::File;
 use std::io::{self, BufWriter};
 
-/// The keys that are sorted in memory at once.
+/// The size of the in-memory sort buffer.
 const MEMORY_BYTES: usize = 10 << 20;
 
-/// So many files are merged at once.
+/// The maximum number of sorted runs that are merged at once.
 const FILES_MAX: usize = 64;
 
 struct KeepLast;
@@ -21,7 +22,7 @@ impl grenad::MergeFunction for KeepLast {
     }
 }
 
-/// Takes keys with short values, in any order. The last value of a key counts.
+/// Collects keys with short values, in any order. For a duplicate key, the last value wins.
 #[derive(Debug)]
 pub struct Sorter(grenad::Sorter<KeepLast>);
 
@@ -55,7 +56,7 @@ impl Sorter {
     }
 }
 
-/// Keys in their order. They can be read many times.
+/// The sorted keys, which can be iterated repeatedly.
 pub struct Sorted(grenad::ReaderCursor<File>);
 
 impl Sorted {

@@ -1,4 +1,5 @@
-//! `ostrakon kv txn`.
+//! `ostrakon kv txn`: parses `--if`, `--then` and `--else` into one etcd-style transaction, and sends it
+//! to the leader.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
@@ -33,7 +34,8 @@ pub(in crate::cli) struct Args {
     lease: Option<LeaseId>,
 }
 
-/// The words of each `--then`, and of each `--else`. A derived parser would join them.
+/// The arguments of each `--then` and each `--else`. Parsed by hand, because a derived parser would
+/// flatten them into one list.
 #[derive(Debug)]
 struct Lists([Vec<Vec<OsString>>; 2]);
 
@@ -84,7 +86,7 @@ pub(super) fn run(args: &Args) -> Result<Exit, Stop> {
     let compares = compares.as_chunks().0.iter().map(compare);
     let compares = compares.collect::<Result<Vec<_>, _>>().map_err(wrong)?;
     let lease = args.lease.unwrap_or_default();
-    // A wrong operation is refused before standard input is read.
+    // Reject an invalid operation before blocking on stdin.
     operations(then, &[], lease)
         .and(operations(otherwise, &[], lease))
         .map_err(wrong)?;

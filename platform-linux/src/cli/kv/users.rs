@@ -1,22 +1,24 @@
-//! The users of the etcd front, as a backup carries them.
+//! Backs up and restores the etcd gateway's users and roles.
+//! They are kept in one of the store's *private values*: numbered slots outside the key space.
 
 use crate::kv::{Connection, Error, Failure, TOKENS_SLOT, USERS_SLOT};
 
-/// The users and roles of a store. Its other private values belong to one volume, and stay there.
+/// The users and roles of a store. The other private values are specific to a volume, and are not backed up.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
 pub struct Users {
-    /// The private value. Only the etcd front looks inside.
+    /// The encoded users and roles. Only the etcd gateway interprets them.
     pub directory: Vec<u8>,
-    /// Whether authentication is on, which is the guard of the store.
+    /// Whether authentication is enabled. The store calls this flag its guard.
     pub is_enforced: bool,
 }
 
 impl Users {
-    /// Asks the leader. An older format has no users.
+    /// Reads both fields from the leader, and retries if they change meanwhile. A store format without
+    /// private values has no users.
     ///
     /// # Errors
-    /// Those of the connection.
+    /// If a request fails.
     pub fn read(store: &Connection) -> Result<Self, Error> {
         loop {
             let status = match store.status() {
@@ -38,9 +40,9 @@ impl Users {
         *self == Self::default()
     }
 
-    /// The users come first, so that root can log in as soon as authentication is on.
+    /// Writes the users before the flag, so that root can log in as soon as authentication is enabled.
     pub(super) fn write(&self, store: &Connection) -> Result<(), Error> {
-        // No earlier token may hold for these users. The front makes a new key at the next login.
+        // Invalidate all earlier tokens. The gateway creates a new token key at the next login.
         store.set_private(TOKENS_SLOT, &[])?;
         store.set_private(USERS_SLOT, &self.directory)?;
         store.set_guard(self.is_enforced)

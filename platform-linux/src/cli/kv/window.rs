@@ -1,4 +1,5 @@
-//! Reads many short parts of a file with few system calls.
+//! A read-ahead buffer for many short reads at arbitrary file offsets.
+//! It saves system calls when an import reads values back from a file.
 
 use std::fs::File;
 use std::io;
@@ -7,7 +8,7 @@ use std::os::unix::fs::FileExt;
 /// Copying this much costs about as much as the system call, so random access loses little.
 const WINDOW_BYTES: usize = 16 << 10;
 
-/// The last bytes that were read from a file that does not change.
+/// Caches the most recently read range of a file, which must not change.
 #[derive(Debug)]
 pub struct Window<'a> {
     file: &'a File,
@@ -18,7 +19,7 @@ pub struct Window<'a> {
 
 /// Each method fails if the file does.
 impl<'a> Window<'a> {
-    /// Reads nothing yet.
+    /// Creates an empty window.
     pub fn new(file: &'a File) -> io::Result<Self> {
         Ok(Self {
             file,
@@ -28,7 +29,7 @@ impl<'a> Window<'a> {
         })
     }
 
-    /// Exactly `length` bytes.
+    /// Returns exactly `length` bytes at `offset`.
     pub fn read(&mut self, offset: u64, length: usize) -> io::Result<&[u8]> {
         if offset < self.offset
             || offset.saturating_add(length as u64) > self.offset + self.bytes.len() as u64

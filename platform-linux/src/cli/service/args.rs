@@ -1,4 +1,5 @@
-//! The options of `ostrakon run` that describe a service.
+//! The options of `ostrakon run` that describe a service: its program, filesystems, addresses, health
+//! checks and placement. They are converted to [`ServiceOptions`], which `setup` validates.
 
 use std::ffi::{OsStr, OsString};
 use std::time::Duration;
@@ -250,7 +251,8 @@ impl Args {
         })
     }
 
-    /// A filesystem or a sign of readiness shows that the program was forgotten.
+    /// Whether the service is only floating IPs. A filesystem or a `--ready` method suggests a forgotten
+    /// program.
     fn is_addresses_alone(&self) -> bool {
         !self.address.is_empty() && self.filesystem.is_empty() && self.ready == Ready::Check
     }
@@ -263,7 +265,7 @@ impl Args {
         }
     }
 
-    /// The agent advises the time limits that the operator has not set.
+    /// Configures the OCF agent. Timeouts that the operator has not set come from the agent's metadata.
     fn agent(&self, ocf: &Ocf) -> Ocf {
         let mut ocf = ocf.with(self.ocf_parameter.clone(), self.ocf_contained);
         ocf.timeouts = self.timeouts().or(ocf.advice().unwrap_or_default());

@@ -1,4 +1,7 @@
-//! Joins the cluster of a service as a plain client, for one command.
+//! A command's access to a running cluster, for `status`, `move`, `drill`, `grow` and the like.
+//!
+//! Each query joins as a non-voting client and reads what the leader publishes: the *roster* (the voters
+//! and their health) and, if there is a service, the *bulletin* (its status on each host).
 
 use std::path::{Path, PathBuf};
 
@@ -15,25 +18,25 @@ use crate::offline::Volume;
 use crate::placement::roster::Caller;
 use crate::placement::{ClusterView, Edition, Progress, StandbyOrder, Subject};
 
-/// How long a command waits for a server.
+/// How long a command waits for a leader.
 const SERVER_TIME: Duration = Duration::from_secs(3);
 
 fn failed(why: String) -> Exit {
     Exit::Failed.because(why)
 }
 
-/// The cluster of a service.
+/// The cluster that a command operates on.
 pub(super) struct Cluster {
-    /// The argument of the command.
+    /// The NAME or DEVICE that the user gave.
     pub(super) name: String,
     pub(super) device: PathBuf,
     pub(super) file: ServiceFile,
-    /// Whether the voters run a service. Otherwise only their roster tells about them.
+    /// Whether the voters run a service. If not, the leader publishes only the roster.
     pub(super) has_service: bool,
     orders: Orders,
 }
 
-/// Without a file, only the volume and its leader can tell.
+/// Without a configuration file, asks the volume and its leader. `true` if they cannot rule a service out.
 fn may_have_service(device: &Path) -> bool {
     let Ok(volume) = Volume::open(device, Access::Read) else {
         return true;
@@ -50,7 +53,8 @@ fn may_have_service(device: &Path) -> bool {
 }
 
 impl Cluster {
-    /// The argument is the name of a service or a unit, its file, or its device.
+    /// `argument` is the name of a service or a unit, its file, or its device. Also installs the signal
+    /// handlers.
     pub(super) fn of(argument: &Path) -> Result<Self, Exit> {
         let wrong = |why| Exit::Usage.because(why);
         let unit = UnitFile::find(argument.as_os_str()).map_err(wrong)?;
@@ -99,8 +103,8 @@ impl Cluster {
         Volume::open(&self.device, access).map_err(|error| Exit::of(&error).because(error))
     }
 
-    /// Sends the order, and shows each new bulletin to `decide`. `None` if no server answers, if
-    /// `decide` is not done within `patience`, or after a signal.
+    /// Sends the standby command, if any, and passes each service status update to `decide`. `None` if no
+    /// leader responds, if `decide` is not done within `timeout`, or after a signal.
     pub(super) fn visit<T>(
         &self,
         order: Option<StandbyOrder>,
@@ -111,7 +115,7 @@ impl Cluster {
         Ok(self.caller().visit(order, patience, decide).map_err(failed)?.1)
     }
 
-    /// The first edition for which the condition holds, or the last one within `patience`.
+    /// The first service status that satisfies `holds`, or else the last one received within `timeout`.
     pub(super) fn await_edition(
         &self,
         patience: Duration,
@@ -123,7 +127,7 @@ impl Cluster {
         Ok(reply.map_err(failed)?.and_then(|reply| reply.edition))
     }
 
-    /// Opens the volume for a command that changes the cluster. Steering a service needs write access.
+    /// Opens the volume for a command that changes the cluster. Controlling a service requires write access.
     pub(super) fn open_to_steer(&self) -> Result<Volume, Exit> {
         self.open(if self.has_service {
             Access::ReadWrite

@@ -1,4 +1,8 @@
 //! `ostrakon move`, `standby`, `maintenance` and `cleanup`.
+//!
+//! Each sends its request, waits until the leader reports the effect, and prints the cluster's status.
+//! The *bulletin* is the service status that the leader publishes. A *directive* is a cluster-wide
+//! setting in it, such as maintenance mode, that every host persists.
 
 use std::path::PathBuf;
 
@@ -74,7 +78,7 @@ pub(in crate::cli) struct Common {
     wait_ms: u64,
 }
 
-/// The end of a command: the exit code, and the reason if it failed.
+/// A command's result. A failure has an exit code and a message.
 type Outcome = Result<(), (Exit, String)>;
 type Step = Progress<Outcome>;
 
@@ -131,7 +135,7 @@ fn finish(cluster: &Cluster, outcome: Outcome) -> Result<Exit, Exit> {
     cluster.fail_if_interrupted()?;
     let printed = show::print_line(&health.text());
     outcome.map(|()| printed).map_err(|(exit, why)| {
-        // A service's command that was accepted stays in effect, and has merely timed out.
+        // A service command that was accepted but timed out stays in effect, so do not report "down".
         let is_down = !(health.answers() || cluster.has_service && exit == Exit::Failed);
         if is_down { Exit::Down } else { exit }.because(printable(why))
     })
@@ -140,7 +144,7 @@ fn finish(cluster: &Cluster, outcome: Outcome) -> Result<Exit, Exit> {
 /// On a replicated volume, success means that both replicas are in sync under the chosen leader.
 fn switch_over(cluster: &Cluster, host: Option<&str>, patience: Duration, is_replicated: bool) -> Outcome {
     let resynced = is_replicated.then(|| replicas::await_running_resync(cluster, patience));
-    // A refusal of the target is more specific than a failed resync, so it goes first.
+    // A rejected target is a more specific error than a failed resync, so it takes precedence.
     match (
         cluster
             .caller()
@@ -158,8 +162,8 @@ fn switch_over(cluster: &Cluster, host: Option<&str>, patience: Duration, is_rep
     .map_err(|why| (Exit::Failed, why))
 }
 
-/// Sends a directive, and waits until every host has it on its disk. A server that dies may lose
-/// the directive, so each new server gets it unless it `has_arrived`.
+/// Returns a callback that sends a directive and waits until every host has persisted it. A failover can
+/// lose the directive, so it is resent to each new leader until `has_arrived` holds.
 fn direct(
     message: Message,
     mut has_arrived: impl FnMut(&Directives) -> bool,
@@ -172,7 +176,7 @@ fn direct(
                 Exit::Failed,
                 "another command has replaced this order".to_owned(),
             ))),
-            // Send at least once, to outrank an older directive of a host that is off.
+            // Send at least once, to supersede an older directive stored on a host that is down.
             _ => {
                 sent_to = Some(bulletin.leader);
                 Progress::Send(message.clone())
@@ -210,11 +214,11 @@ pub(super) fn find<'a>(bulletin: &'a Bulletin, name: &str) -> Result<(MountId, &
     }
 }
 
-/// Waits until the host has noticed its standby, and the service has found its place.
+/// Done once the host has applied its standby setting, and the service is running or has nowhere to run.
 fn await_standby(bulletin: &Bulletin, node: &str, on: bool, was_heard: bool) -> Step {
     let host = match find(bulletin, node) {
         Ok((_, host)) => host,
-        // The host has handed over, and has not reported to the new server yet.
+        // The host has handed over, and has not reported to the new leader yet.
         Err(_) if was_heard && !bulletin.works() => return Progress::Wait,
         Err(_) if was_heard => return Progress::Done(Ok(())),
         Err(why) => {

@@ -1,4 +1,5 @@
-//! Reads a file as systemd's `EnvironmentFile=` does: see systemd.exec(5).
+//! Parses a file as systemd's `EnvironmentFile=` does (systemd.exec(5)).
+//! Also records the lines that systemd would skip, so that `ostrakon check` can report them.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -20,7 +21,7 @@ pub(in crate::cli) struct EnvironmentFile {
 pub(in crate::cli) struct SkippedLine {
     /// It may contain a password, so it is never printed.
     pub(in crate::cli) text: String,
-    /// The place, the cause, and the remedy as a second sentence.
+    /// File, line and cause, with the remedy as a second sentence.
     pub(in crate::cli) message: String,
 }
 
@@ -91,7 +92,7 @@ fn why_skipped(name: &str) -> String {
     }
 }
 
-/// Reads a value up to the end of its line. A quote counts only before the first plain letter.
+/// Reads a value up to the end of its line. Quotes are special only before the first unquoted character.
 /// Also returns whether a quote is still open at the end of the file.
 fn value(letters: &mut Chars<'_>) -> (String, bool) {
     let (mut value, mut quote, mut is_plain) = (String::new(), None, false);

@@ -1,4 +1,6 @@
-//! `ostrakon grow` on a running cluster. Each host checks its own storage before any of them changes it.
+//! Coordinates `ostrakon grow` on a running cluster. Each step is sent through the leader, and the hosts'
+//! responses come back in the *roster*, the leader's list of voters. Every host checks its storage before
+//! any host changes it.
 
 use std::path::Path;
 
@@ -19,7 +21,7 @@ use crate::placement::roster::{
 };
 use crate::untrusted::printable;
 
-/// The command starts over after a failover, up to so many times.
+/// The command starts over after a failover, for at most this many attempts.
 const ATTEMPTS_MAX: usize = 4;
 
 /// After an election, each running voter reports within this time.
@@ -35,14 +37,14 @@ pub(in crate::cli) struct Request {
     pub(in crate::cli) patience: Duration,
 }
 
-/// The store at the end.
+/// Whether the store grew, and a description of its final layout.
 #[derive(Clone, Debug)]
 pub(in crate::cli) struct Outcome {
     pub(in crate::cli) has_grown: bool,
     pub(in crate::cli) store: String,
 }
 
-/// Why no further step follows.
+/// How an attempt ended.
 enum End {
     Reached(Outcome),
     Refused(String),
@@ -50,7 +52,7 @@ enum End {
     LeaderLost,
 }
 
-/// The name of a host, and the blocks in its answer.
+/// A host's name, and the size in blocks that it reported.
 type Size = (String, u64);
 
 struct Coordinator<'a> {
@@ -63,7 +65,7 @@ struct Coordinator<'a> {
 pub(in crate::cli) fn grow(device: &Path, request: Request) -> Result<Outcome, Exit> {
     let cluster = Cluster::of(device)?;
     let volume: Volume = cluster.open(Access::Read)?;
-    // Only a user who may write the volume may grow it. A replica stands in for a lost witness.
+    // Only a user who may write the volume may grow it. If the witness is lost, this is the replica.
     DeviceFile::open(volume.device().path(), Access::ReadWrite)
         .map_err(|error| Exit::Failed.because(error))?;
     let mut coordinator = Coordinator {
@@ -86,7 +88,7 @@ pub(in crate::cli) fn grow(device: &Path, request: Request) -> Result<Outcome, E
     fail(Exit::Failed, &format!("the leader keeps changing. {UNFINISHED}"))
 }
 
-/// The voters that must answer this step.
+/// The voters that must respond to this step.
 fn asked(roster: &Roster, step: GrowthStep) -> impl Iterator<Item = &Voter> {
     let voters = roster
         .voters
@@ -116,7 +118,7 @@ fn require_release(roster: &Roster) -> Result<(), End> {
         })
 }
 
-/// Names a host whose storage is smaller than that of another.
+/// An error that names the host with the smallest storage, if the sizes differ by a growth step or more.
 fn shortfall(sizes: &[Size]) -> Option<End> {
     let (small, found) = sizes.iter().min_by_key(|size| size.1)?;
     let (large, expected) = sizes.iter().max_by_key(|size| size.1)?;
@@ -137,6 +139,15 @@ impl Coordinator<'_> {
         }
     }
 
+    /// Runs the steps in order. Nothing is changed before step 4.
+    ///
+    /// 1. Each host measures its storage. The smallest size is the default target.
+    /// 2. The leader plans the new layout, and reports the size that it needs.
+    /// 3. Each host checks that it can provide that size.
+    /// 4. Each host allocates it, so that the space exists before the store uses it.
+    /// 5. The leader commits the layout.
+    ///
+    /// Any step can end the attempt, so success is returned as `Err(AttemptEnd::Reached)`.
     fn attempt(&mut self) -> Result<std::convert::Infallible, End> {
         let is_replicated: bool = self.volume.mirror().is_some();
         self.await_voters()?;
@@ -148,7 +159,7 @@ impl Coordinator<'_> {
         };
         let uneven: Option<End> =
             shortfall(&sizes).filter(|_| self.request.device_blocks.is_none() && !self.has_ordered_commit);
-        // Replicas may differ in size, as long as the smaller one gains room.
+        // Replicas may differ in size, as long as the smaller one has space to grow into.
         let needed: u64 = match (self.order(GrowthStep::Plan(goal)), uneven) {
             (Err(End::Reached(_)), Some(refusal)) => return Err(refusal),
             (_, Some(refusal)) if !is_replicated => return Err(refusal),
@@ -196,7 +207,7 @@ impl Coordinator<'_> {
         require_release(&roster)
     }
 
-    /// Returns the sizes in the answers.
+    /// Sends one step, waits for the responses, and returns the sizes in them.
     fn order(&self, step: GrowthStep) -> Result<Vec<Size>, End> {
         let order = GrowthOrder {
             id: entropy::rid().value(),

@@ -1,16 +1,9 @@
-//! The parts of the command line that concern a service, or any running cluster.
+//! Service configuration, and the commands that operate on a running cluster.
 //!
-//! - `args`: the options of `ostrakon run` that describe a service.
-//! - `file`: turns a service file into such options.
-//! - `plan`: the text of `ostrakon check`.
-//! - `cluster`: joins the cluster for one command.
-//! - `health`, `status`: check a cluster's health, and print it.
-//! - `commands`: move, standby, maintenance and cleanup.
-//! - `standby`: brings a standby to its host.
-//! - `drill`: tries the moves and the fence.
-//! - `growth`: grows the store while it serves.
-//! - `replicas`: waits until both replicas are in sync.
-//! - `unit_file`, `environment_file`: the arguments and variables of a packaged unit.
+//! - Configuration: `args` (options), `file` (NAME.toml), `unit_file` and `environment_file` (NAME.conf).
+//! - Reports: `plan` for `ostrakon check`; `health` and `status` for `ostrakon status`.
+//! - Operations: `commands` (move, standby, maintenance, cleanup), `drill` and `growth`. They build on
+//!   `cluster`, `standby` and `replicas`.
 
 pub(super) mod args;
 mod cluster;

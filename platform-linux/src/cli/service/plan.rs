@@ -1,4 +1,5 @@
-//! Says what `ostrakon run` would do with a service.
+//! The plan that `ostrakon check` prints for a service: how `ostrakon run` would start, monitor, stop and
+//! fence it. This module only formats text.
 
 use std::time::Duration;
 

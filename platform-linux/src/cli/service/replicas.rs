@@ -1,4 +1,5 @@
-//! Waits for the replicas before and after a planned handover.
+//! Waits for both replicas to be in sync, around a switchover or before an online growth.
+//! Their state comes from the *roster*, the leader's list of voters and their health.
 
 use ostrakon_core::platform::time::Duration;
 
@@ -45,7 +46,7 @@ fn why_degraded(roster: &Roster) -> String {
     )
 }
 
-/// Waits until both replicas are in sync. Gives up after `patience` without resync progress.
+/// Waits until both replicas are in sync. Gives up after `timeout` without resync progress.
 pub(super) fn await_in_sync(cluster: &Cluster, patience: Duration) -> Result<(), String> {
     let mut progress: Option<u8> = None;
     loop {

@@ -1,4 +1,6 @@
-//! Brings the order of `ostrakon standby` to its host, which keeps it in a file.
+//! Delivers the setting of `ostrakon standby` to its host, which persists it in a file.
+//! For this host, the command writes the file itself. For another one, it sends the setting through the
+//! leader, and waits for the confirmation in the service status (the *bulletin*).
 
 use ostrakon_core::platform::time::Duration;
 
@@ -11,10 +13,10 @@ use crate::placement::roster::ARRIVAL_TIME;
 use crate::placement::{Edition, MountId, Obstacle, Progress, StandbyOrder, StateDir};
 use crate::untrusted::printable;
 
-/// A mount of this machine notices a change of its file within this time.
+/// A local node notices a change of its standby file within this time.
 const NOTICE_TIME: Duration = Duration::from_secs(3);
 
-/// Returns the name of the host, and whether the leader hears it.
+/// Returns the host's name, and whether it is connected to the leader.
 pub(super) fn order(
     cluster: &Cluster,
     node: Option<&str>,
@@ -36,7 +38,7 @@ pub(super) fn order(
         Some(host) if edition.annex.profiles.contains_key(&host) => {
             send(cluster, (host, node), on, patience)?
         }
-        // The name may be that of a mount of this machine, which got it from a flag.
+        // Without a profile, the host cannot get commands. It may be a local node, named with --node.
         Some(_) => note_here().and_then(|()| await_notice(cluster, node, on))?,
         None => {
             note_here()?;
@@ -48,7 +50,7 @@ pub(super) fn order(
     Ok((node.to_owned(), host.is_some()))
 }
 
-/// Sends the order through the server, and waits until the host has it on its disk.
+/// Sends the setting through the leader, and waits until the host has persisted it.
 fn send(cluster: &Cluster, (host, node): (MountId, &str), on: bool, patience: Duration) -> Result<(), Exit> {
     let order = StandbyOrder {
         number: entropy::rid().value(),
@@ -63,7 +65,7 @@ fn send(cluster: &Cluster, (host, node): (MountId, &str), on: bool, patience: Du
             .and_then(|host| host.obeyed.clone())
         {
             Some((number, result)) if number == order.number => Progress::Done(result),
-            // The host may have handed over to a server that publishes no annex.
+            // The host may have handed over to a leader of an old release, which relays no confirmations.
             None if edition.annex.profiles.is_empty() && has_noticed(edition, node, on) => {
                 Progress::Done(Ok(()))
             }

@@ -1,4 +1,5 @@
-//! `ostrakon status` of a service or unit.
+//! `ostrakon status` for one configuration, or for all in /etc/ostrakon.
+//! `health` produces each report. This file adds `--watch`, `--require-successor` and the exit code.
 
 use std::path::Path;
 use std::time::Duration;
@@ -14,7 +15,7 @@ use crate::cli::{Exit, show};
 use crate::placement::ClusterView;
 use crate::untrusted::{printable, printable_json};
 
-/// How long `--require-successor` waits for hosts that are examining themselves.
+/// How long `--require-successor` waits for hosts to finish their self-checks.
 const EXAMINATION_TIME: time::Duration = time::Duration::from_secs(10);
 
 const UNKNOWN: &str = "unknown: see the error message";
@@ -48,7 +49,7 @@ pub(in crate::cli) fn run(service: &Path, view: View) -> Result<Exit, Exit> {
     })
 }
 
-/// The names of the services and units in a folder.
+/// The names of the services and units in a directory.
 fn services_in(folder: &Path) -> std::io::Result<Vec<String>> {
     let files = match std::fs::read_dir(folder) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
@@ -66,7 +67,7 @@ fn services_in(folder: &Path) -> std::io::Result<Vec<String>> {
     Ok(names)
 }
 
-/// Prints the status of each service of this host. One that cannot be asked hides no other.
+/// Prints the status of each service configured on this host. An error for one does not hide the others.
 pub(in crate::cli) fn list(view: View) -> Result<Exit, Exit> {
     let names = services_in(Path::new(FOLDER));
     let names =
@@ -107,7 +108,7 @@ pub(in crate::cli) fn list(view: View) -> Result<Exit, Exit> {
     })
 }
 
-/// `look` returns `None` after a signal.
+/// Prints the status once, or repeatedly with `--watch`. `poll` returns `None` after a signal.
 fn repeat(view: View, look: impl Fn() -> Result<Option<Status>, Exit>) -> Result<Exit, Exit> {
     while let Some(status) = look()? {
         let printed = show::print_line(&match (view.json, view.pause) {
@@ -121,7 +122,7 @@ fn repeat(view: View, look: impl Fn() -> Result<Option<Status>, Exit>) -> Result
             _ => return Ok(status.exit),
         }
     }
-    // A monitor that ends this command at a time-out must not read success.
+    // A monitor that terminates this command on a timeout must not see success.
     Ok(if view.requires_successor {
         Exit::Failed
     } else {

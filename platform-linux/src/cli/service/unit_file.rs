@@ -1,5 +1,5 @@
-//! `/etc/ostrakon/NAME.conf`, the environment of a packaged unit. Its `OSTRAKON_ARGS` takes the place
-//! of `NAME.toml`.
+//! Reads `/etc/ostrakon/NAME.conf`, the environment file of a packaged systemd unit, so that commands can
+//! resolve a NAME as the unit does. If the file sets `OSTRAKON_ARGS`, that replaces `NAME.toml`.
 
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
@@ -10,13 +10,13 @@ use crate::cli::daemon;
 
 pub(in crate::cli) const ARGUMENTS: &str = "OSTRAKON_ARGS";
 
-/// With one of these words, the arguments are those of `ostrakon run`.
+/// Any of these arguments marks a command line as one for `ostrakon run`.
 const OF_A_SERVICE: [&str; 4] = ["--", "--ocf", "--unit", "--address"];
 
 #[derive(Debug)]
 pub(in crate::cli) struct UnitFile {
     pub(in crate::cli) path: PathBuf,
-    /// The words after `ostrakon etcd`, `mount` or `run`.
+    /// The arguments after `ostrakon etcd`, `mount` or `run`.
     pub(in crate::cli) arguments: Vec<OsString>,
     pub(in crate::cli) environment: EnvironmentFile,
 }
@@ -43,7 +43,7 @@ impl UnitFile {
             _ if argument.as_encoded_bytes().ends_with(b".conf") => PathBuf::from(argument),
             Some(name) => {
                 let path = Path::new(FOLDER).join(format!("{name}.conf"));
-                // A file here that has this name was a device in every earlier release.
+                // For compatibility, a file of this name in the working directory counts as a device.
                 let is_device = || {
                     file::path_of(argument).is_none() && Path::new(name).exists() && !Path::new(name).is_dir()
                 };
@@ -111,7 +111,7 @@ impl UnitFile {
         names.any(|name| OF_A_SERVICE.contains(&name))
     }
 
-    /// The first word that is neither an option nor its value: a device, or the name of a service.
+    /// The positional argument: a device, or the name of a service.
     pub(in crate::cli) fn subject(&self) -> Result<&Path, String> {
         let index = daemon::subject_index(&self.arguments)
             .ok_or_else(|| format!("{}: {ARGUMENTS} names no device", self.path.display()))?;
@@ -119,7 +119,7 @@ impl UnitFile {
     }
 }
 
-/// Splits a variable as `ExecStart=` does. Unlike a shell, it knows no comments.
+/// Splits a variable as `ExecStart=` does. Unlike in a shell, `#` does not start a comment.
 fn words(line: &str) -> Option<Vec<String>> {
     const STAND_IN: &str = "\0";
     let words = shlex::split(&line.replace('#', STAND_IN))?;

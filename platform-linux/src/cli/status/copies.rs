@@ -1,4 +1,7 @@
-//! What the label of a copy, or the cards of a witness, say about the copies. This needs no leader.
+//! The replica states that `ostrakon status` can read from disk, without a leader.
+//!
+//! The source is a replica's label, or the status record ([`Card`]) that each host keeps on the witness.
+//! A replica is standalone (`Alone`), out of date (`Behind`), or was last recorded as `Paired`.
 
 use ostrakon_core::store::SeatNumber;
 use ostrakon_mirror::blocks::Card;
@@ -10,7 +13,8 @@ use crate::offline::{Volume, witness};
 use crate::runtime::RuntimeDir;
 use crate::untrusted::printable;
 
-/// A card is as old as the last run of its host, so a higher rank of the other host counts.
+/// A status record is stale while its host is down. So a replica is out of date if either record knows of
+/// a newer rank (epoch and standalone flag) than its own.
 fn standing(card: &Card, cards: &[Option<Card>; 2]) -> Standing {
     let newest = cards.iter().flatten().map(|card| card.newest).max();
     match card.own.filter(|&own| Some(own) == newest) {
@@ -48,7 +52,7 @@ pub(super) fn document(volume: &Volume) -> Option<Value> {
     )
 }
 
-/// The lines for that document.
+/// The text form of [`document`].
 pub(super) fn lines(mirror: &Value) -> Vec<String> {
     let line = |copy: &Value| {
         let meaning = match copy["standing"].as_str() {
@@ -74,7 +78,7 @@ pub(super) fn lines(mirror: &Value) -> Vec<String> {
         .collect()
 }
 
-/// What to wait for while no host leads. `None` for an ordinary volume.
+/// Advice on which voter to start while there is no leader. `None` for an ordinary volume.
 pub(in crate::cli) fn awaited(volume: &Volume) -> Option<String> {
     const IF_LOST: &str = "If that replica is permanently lost, see `ostrakon mirror promote --help`";
     const IF_BOTH_LOST: &str = "If both are permanently lost, see `ostrakon mirror promote --help`";

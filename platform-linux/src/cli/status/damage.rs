@@ -1,4 +1,5 @@
-//! The corruption that a quick read of the volume shows. This needs no leader.
+//! The quick corruption check of `ostrakon status`, which reads the volume directly and needs no leader.
+//! `ostrakon kv verify` does the full scan.
 
 use ostrakon_core::Copies;
 use serde_json::{Value, json};
@@ -6,7 +7,7 @@ use serde_json::{Value, json};
 use crate::offline::store::{Scope, Source, Survey};
 use crate::offline::{StoreHead, Table, Volume};
 
-/// What a glance at the store shows, besides the damage in its `head`, and what its leaders have noted.
+/// The corrupt blocks that a quick scan finds or that leaders have recorded, except those already in `head`.
 pub(super) fn store_damage(volume: &Volume, head: &StoreHead) -> Vec<Value> {
     let survey =
         Source::open(volume).and_then(|source| Survey::settled(&source, Scope::Glance, &mut |_, _| {}));
@@ -19,7 +20,8 @@ pub(super) fn store_damage(volume: &Volume, head: &StoreHead) -> Vec<Value> {
         .collect()
 }
 
-/// `None` if there is none. Replicas repair each other, and report that through their voters.
+/// What to do about corruption, if there is any. `None` for replicas: they repair each other, and their
+/// voters report that.
 pub(in crate::cli) fn advice(volume: &Volume) -> Option<String> {
     let is_corrupt =
         |head: StoreHead| head.damaged().next().is_some() || !store_damage(volume, &head).is_empty();

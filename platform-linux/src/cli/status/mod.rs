@@ -1,4 +1,6 @@
-//! `ostrakon status`.
+//! `ostrakon status`. A configuration NAME is handled by `service::status`. For a DEVICE, this module
+//! prints the cluster's health, followed by the on-disk state: superblock, clients, election log and
+//! store.
 
 pub(super) mod copies;
 pub(super) mod damage;
@@ -270,7 +272,7 @@ fn text(status: &Value) -> String {
     lines.join("\n")
 }
 
-/// The warning about the last checkpoint, which needs no leader.
+/// Warns if the store was nearly full at its last checkpoint. This works without a leader.
 fn room_line(store: &Value) -> Option<String> {
     let fill = Fill::new(
         store["root"]["used_bytes"].as_u64()?,
@@ -348,7 +350,7 @@ fn client_line(client: &Value) -> String {
     }
 }
 
-/// A leader in the election log, and whether a successor must still silence it.
+/// A leader in the election log, and whether a successor must still make sure that it has stopped writing.
 fn entry_line(entry: &Value, status: &Value) -> String {
     let is_server = ["rid", "term"]
         .iter()

@@ -1,4 +1,5 @@
-//! Reads a running etcd, or a snapshot, through the program `ostrakon-etcd`, which knows their formats.
+//! Import input from a running etcd or a snapshot. Only `ostrakon-etcd` knows their formats, so it runs
+//! as a child process and sends the contents over a pipe.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read};
@@ -19,9 +20,9 @@ fn failed(why: impl ToString) -> Stop {
     Stop::Because(Exit::Failed, why.to_string())
 }
 
-/// What the program gets as its standard input.
+/// The child's standard input.
 pub(super) enum Feed {
-    /// Its command line names a running etcd.
+    /// No input: the command line names a running etcd.
     None,
     File(File),
     /// The bytes that were read already, and the rest.
@@ -34,7 +35,7 @@ pub(super) fn read(feed: Feed, input: &mut Input) -> Result<Origin, Stop> {
         Feed::File(file) => file.into(),
         Feed::Stream(head, rest) => {
             let (reader, mut writer) = io::pipe().map_err(failed)?;
-            // After an error, the program finds that the snapshot was cut.
+            // If the copy fails, the child reports a truncated snapshot.
             let pass_on = move || io::copy(&mut head.as_slice().chain(rest), &mut writer);
             std::thread::Builder::new().spawn(pass_on).map_err(failed)?;
             reader.into()
@@ -48,7 +49,7 @@ pub(super) fn read(feed: Feed, input: &mut Input) -> Result<Origin, Stop> {
     let mut child = started.map_err(|error| failed(cannot_start(&error)))?;
     let mut records = BufReader::with_capacity(Copied::BUFFER_BYTES, child.stdout.take().expect("a pipe"));
     let read = read_records(&mut records, input);
-    // After a refusal, the program would complain of the closed pipe.
+    // If the input was rejected early, kill the child before it reports a broken pipe.
     let _ = child.kill();
     let _ = child.wait();
     read

@@ -1,4 +1,5 @@
-//! Reads the whole input of an import, and checks it against an empty store.
+//! The first phase of `kv import`: detects the input format, spools all keys to temporary files, and
+//! checks that they would fit into an empty store. Nothing is written to the store yet.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -18,18 +19,18 @@ use crate::cli::kv::session::{Stop, demand_newest_format};
 use crate::kv::LeaseId;
 use crate::untrusted::printable;
 
-/// Repeated keys and keys with a lease need no room. Input of so many times the room is refused
-/// all the same, because it may be endless.
+/// Input larger than this multiple of the store's capacity is rejected early, because it may be endless.
+/// The margin allows for duplicate and skipped leased keys, which need no space.
 const INPUT_PER_ROOM_MAX: u64 = 2;
 
-/// The first bytes of a file tell its kind.
+/// How many leading bytes identify the file type.
 const HEAD_BYTES: u64 = 20;
 
-/// The magic number of bbolt, and its place.
+/// The magic number of bbolt, etcd's snapshot format, and its offset.
 const SNAPSHOT_MARK: &[u8] = b"\xed\xda\x0c\xed";
 const SNAPSHOT_MARK_AT: usize = 16;
 
-/// The first bytes of packed files, and the commands that unpack them.
+/// The magic numbers of compressed files, and the commands that decompress them.
 const PACKED: [(&[u8], &str); 5] = [
     (b"\x1f\x8b", "zcat"),
     (b"\x28\xb5\x2f\xfd", "zstdcat"),
@@ -38,7 +39,7 @@ const PACKED: [(&[u8], &str); 5] = [
     (b"PK\x03\x04", "unzip -p"),
 ];
 
-/// Takes the input while it is read.
+/// Accumulates the input while it is read.
 pub(super) struct Input {
     layout: Layout,
     spool: Spool,
@@ -56,9 +57,10 @@ pub(super) struct Content {
     pub(super) values: Values,
     /// Keys that are left out, because their lease is not copied.
     pub(super) left_out: u64,
-    /// The store has no keys besides these, so the check of their space was exact.
+    /// Whether the import may use the store's reserved space. It may if the store has no other keys,
+    /// because the capacity check was then exact.
     pub(super) may_use_reserve: bool,
-    /// The leases to grant, with their times in milliseconds.
+    /// The leases to grant, with their TTLs in milliseconds.
     pub(super) leases: BTreeMap<LeaseId, u64>,
 }
 

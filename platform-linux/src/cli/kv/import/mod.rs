@@ -1,11 +1,9 @@
-//! `ostrakon kv import`.
+//! `ostrakon kv import`. All input is read and validated before the first write.
 //!
-//! - `input`: reads all of the input before the first change. `repeats` ends an endless one.
-//! - `objects`, `reader`: the JSON of a file, and the keys in it.
-//! - `etcd`: a running etcd, or a snapshot, as input.
-//! - `spool`: keeps and sorts the keys.
-//! - `room`, `revision`: whether they fit, and the revision of the new store.
-//! - `putter`: puts them.
+//! 1. `input` reads JSON (`objects`, `reader`, `repeats`), or an etcd or its snapshot (`etcd`).
+//! 2. `spool` sorts the keys in temporary files, and `capacity` checks that they fit.
+//! 3. `revision` picks the store's new revision, and the users are restored.
+//! 4. `loader` writes the keys.
 
 mod etcd;
 mod input;
@@ -122,7 +120,8 @@ fn check_stored_users(stored: &Users, new: &Users, force: bool) -> Result<(), St
     Err(refused(why.to_owned()))
 }
 
-/// Checks the store, and then sets its revision and its users. Returns the number of first keys that it has already.
+/// Checks the store, and then sets its revision and its users. Returns how many leading keys are already
+/// stored and can be skipped.
 fn prepare(store: &Connection, content: &mut Content, force: bool, layout: Layout) -> Result<u64, Stop> {
     let first = Range {
         detail: Detail::Keys,
@@ -143,7 +142,8 @@ fn prepare(store: &Connection, content: &mut Content, force: bool, layout: Layou
     if !users.is_empty() {
         check_stored_users(&Users::read(store)?, users, force)?;
     }
-    // Also with --force: nothing tells the original from a new store that has counted as far.
+    // Advance even with --force: the source store cannot be distinguished from a new one that has reached
+    // the same revision.
     match content.origin.revision {
         Some(original) if layout.version() >= 2 => {
             store.advance(revision::after(original, clock::unix_ms())?)?
@@ -157,7 +157,7 @@ fn prepare(store: &Connection, content: &mut Content, force: bool, layout: Layou
         }
         None => {}
     }
-    // No key may be there before the users that protect it.
+    // Restore the users before any key, so that no key is ever unprotected.
     if !users.is_empty() {
         users.write(store)?;
         let state = if users.is_enforced { "on" } else { "off" };

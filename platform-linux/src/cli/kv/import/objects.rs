@@ -1,5 +1,5 @@
-//! The objects in a text of JSON, however it was saved: one a line, indented, or in an array. Only
-//! one object is in memory at a time.
+//! A streaming JSON parser for `kv import`. It yields objects to `reader` whether they are one per line,
+//! pretty-printed or in an array, and keeps only one in memory at a time.
 
 use std::cell::Cell;
 use std::fmt;
@@ -11,18 +11,18 @@ use serde_json::{Map, Value};
 
 use crate::text_file::Utf8Stream;
 
-/// An escape of JSON takes six bytes for one.
+/// Allows for JSON escapes, which take six bytes per byte.
 const OBJECT_BYTES_MAX: usize = 7 * LARGE_REQUEST_BYTES_LIMIT;
 
-/// A value takes far more memory than its text. So only this many fields of an object are read, and
-/// only this many of an object within it are kept.
+/// A parsed value takes far more memory than its text. So an object with more than `FIELDS_MAX` fields is
+/// rejected, and a nested object is truncated to `INNER_FIELDS_MAX`.
 const FIELDS_MAX: usize = 1024;
 const INNER_FIELDS_MAX: usize = 16;
 
-/// The list of keys in an answer of etcdctl. Its objects come before the rest of that answer.
+/// The key list in etcdctl's output. Its objects are yielded before the enclosing response.
 const ETCD_KEYS: &str = "kvs";
 
-/// Takes an object, and whether it stands in etcdctl's list. An error ends the reading.
+/// Receives an object, and whether it is in etcdctl's key list. An error stops the parser.
 pub(super) type Take<'a> = &'a mut dyn FnMut(Value, bool) -> Result<(), String>;
 
 pub(super) fn each_object(input: impl BufRead, take: Take<'_>) -> serde_json::Result<()> {
@@ -32,7 +32,7 @@ pub(super) fn each_object(input: impl BufRead, take: Take<'_>) -> serde_json::Re
         allowance: &allowance,
     };
     let mut json = serde_json::Deserializer::from_reader(BufReader::new(input));
-    // `end` consumes only blanks.
+    // `end` consumes only whitespace.
     while let Err(error) = json.end() {
         if error.is_io() {
             return Err(error);
@@ -47,7 +47,8 @@ pub(super) fn each_object(input: impl BufRead, take: Take<'_>) -> serde_json::Re
     Ok(())
 }
 
-/// Ends endless input.
+/// A reader that fails after `allowance` bytes, to stop endless input. Each complete key resets the
+/// allowance.
 struct Limited<'a, R> {
     input: R,
     allowance: &'a Cell<usize>,
@@ -125,7 +126,7 @@ impl<'de> Visitor<'de> for Objects<'_> {
     }
 }
 
-/// Reads a value without its lists, and without its deeper objects.
+/// Deserializes a value, discarding the contents of arrays and of more deeply nested objects.
 #[derive(Clone, Copy)]
 struct Shallow {
     fields_max: usize,

@@ -1,4 +1,5 @@
-//! Puts the keys of an import, in many transactions.
+//! The last phase of `kv import`: grants the leases, and writes the keys in pipelined transactions.
+//! Leased keys keep their creation order, because it decides who holds an etcd lock.
 
 use std::collections::BTreeMap;
 
@@ -13,13 +14,13 @@ use crate::kv::{
     Relation, Request,
 };
 
-/// A transaction of an import ends at this length, so that other clients get their turns.
+/// Size limit of a transaction, so that other clients are not starved.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// A long transaction has one put for so many bytes of the quota, because each put needs two free pages.
+/// A large transaction gets one put per this many bytes of quota, because each put needs two free pages.
 const QUOTA_BYTES_PER_PUT: u64 = 64 << 10;
 
-/// So many leases are granted at once, and then get their keys at once. They share a write of the log.
+/// This many leases are granted concurrently, and then get their keys concurrently, to share log writes.
 const GRANTS_AT_ONCE: usize = 32;
 
 /// An upper bound for the encoding of a condition, without its key.
@@ -27,7 +28,8 @@ const CONDITION_BYTES: usize = 32;
 
 type Pair = (Vec<u8>, Vec<u8>);
 
-/// One transaction. Keys of different leases get different revisions, so that no two hold one lock.
+/// One transaction, whose keys all have the same lease. Keys of different leases need different
+/// revisions, or two clients could both hold one lock.
 struct Batch {
     pairs: Vec<Pair>,
     lease: LeaseId,
@@ -47,14 +49,13 @@ struct Putter<'a> {
     layout: Layout,
     may_use_reserve: bool,
     in_flight: Vec<(Batch, Answer)>,
-    /// The leases that are yet to be granted, with their times.
+    /// The leases not yet granted, with their TTLs in milliseconds.
     leases: BTreeMap<LeaseId, u64>,
-    /// Keys that were left out, because their lease had ended.
+    /// The number of keys skipped because their lease had expired.
     ended: u64,
 }
 
-/// Puts all keys but the first ones, which are `done`. Returns the number of keys that were left
-/// out, because their lease had ended.
+/// Puts all keys except the first `done`. Returns the number skipped because their lease had expired.
 pub(super) fn put_all(store: &Connection, content: Content, done: u64, layout: Layout) -> Result<u64, Stop> {
     let Content {
         mut slips,
@@ -83,7 +84,7 @@ pub(super) fn put_all(store: &Connection, content: Content, done: u64, layout: L
         }
         let value = value_of(&slip)?;
         let length: usize = request_bytes(&slip.key, &value);
-        // A batch's condition names a key of the batch before, so the group has counted that key.
+        // A batch's condition names a key of the previous batch, whose length `group.bytes` already includes.
         if group.puts == puts_max
             || group.bytes + length + CONDITION_BYTES > bytes_max
             || group.batches.len() == GRANTS_AT_ONCE
@@ -109,7 +110,8 @@ pub(super) fn put_all(store: &Connection, content: Content, done: u64, layout: L
 }
 
 impl Batch {
-    /// `None` without a lease: the order of such keys decides nothing.
+    /// A condition that holds once this batch is applied. `None` without a lease, where order does not
+    /// matter.
     fn is_applied(&self) -> Option<Compare<'_>> {
         let (key, _) = self.pairs.last().filter(|_| self.lease != LeaseId::NONE)?;
         Some(Compare {
@@ -121,9 +123,10 @@ impl Batch {
 }
 
 impl Putter<'_> {
-    /// Concurrent requests have no order, so each batch is conditional on the one before.
+    /// Sends a group after the previous one completes. Concurrent requests can be reordered, so a batch
+    /// that follows a leased batch is conditional on it.
     fn send(&mut self, Group { batches, .. }: Group) -> Result<(), Error> {
-        // A lease begins as late as it can, so that it does not end during the import.
+        // Grant each lease as late as possible, so that it does not expire during the import.
         let due: Vec<(LeaseId, u64)> = batches
             .iter()
             .filter_map(|batch| self.leases.remove_entry(&batch.lease))
@@ -140,7 +143,7 @@ impl Putter<'_> {
         Ok(())
     }
 
-    /// Waits for the group in flight, and repeats each batch that came too early.
+    /// Waits for the group in flight, and resends, in order, each batch that overtook its predecessor.
     fn settle(&mut self) -> Result<(), Error> {
         for (Batch { pairs, lease }, mut answer) in std::mem::take(&mut self.in_flight) {
             let result: Result<(), Error> = match answer.next() {
@@ -159,7 +162,7 @@ impl Putter<'_> {
                 self.ended += pairs.len() as u64;
                 Ok(())
             }
-            // The store reserves room for the worst case of each put, so fewer puts may still fit.
+            // The store reserves space for the worst case of each put, so half the batch may still fit.
             (Err(Error::Store(Failure::Full)), (first @ [_, ..], second)) => [first, second]
                 .into_iter()
                 .try_for_each(|half| self.conclude(half, lease, wait(put(store, &[], half, lease)))),
@@ -168,7 +171,8 @@ impl Putter<'_> {
         }
     }
 
-    /// If the store is full, repeats a request without history, and then with the reserve.
+    /// Runs a request. If the store is full, retries after compacting a fixed-size history, and then with
+    /// the store's reserved space if that is allowed.
     fn with_room(&mut self, request: impl Fn() -> Result<(), Error>) -> Result<(), Error> {
         match request() {
             Err(Error::Store(Failure::Full)) => self.settle()?,
@@ -191,7 +195,7 @@ fn wait(mut answer: Answer) -> Result<(), Error> {
     answer.try_for_each(|part| part.map(drop))
 }
 
-/// A lease that exists is kept alive: an interrupted import may have granted it long ago.
+/// Grants the leases, and renews those that exist: an interrupted import may have granted them long ago.
 fn grant(store: &Connection, leases: &[(LeaseId, u64)]) -> Result<(), Error> {
     let ask = |&(id, time_ms)| (id, store.send_extension(&Extension::Grant { id, time_ms }));
     for (id, answer) in Vec::from_iter(leases.iter().map(ask)) {

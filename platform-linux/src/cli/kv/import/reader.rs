@@ -1,4 +1,5 @@
-//! Reads keys from an export, from plain objects with `key` and `value`, or from etcdctl's JSON.
+//! Turns the JSON objects of an import into key records. The input may be an export, whose checksum is
+//! verified here, plain objects with `key` and `value`, or the output of `etcdctl get -w json`.
 
 use std::io::{self, BufRead};
 
@@ -21,12 +22,12 @@ pub(super) struct Record {
     pub(super) lease: LeaseId,
 }
 
-/// What the input says besides its keys.
+/// Metadata about the source of an import.
 #[derive(Default, PartialEq, Eq, Debug)]
 pub(super) struct Origin {
     /// The revision of the store that the keys come from.
     pub(super) revision: Option<u64>,
-    /// The damaged blocks that the export has left out.
+    /// The number of corrupt blocks that the export skipped.
     pub(super) lost_blocks: u64,
     /// The export is complete, but its checksum does not match.
     pub(super) is_changed: bool,
@@ -37,11 +38,11 @@ pub(super) struct Origin {
 
 enum Stage {
     Start,
-    /// The first line of an export with users has given this revision.
+    /// Expects the users line of an export. Holds the revision from the header.
     Users(u64),
-    /// Writes the export again. So its checksum holds in any spelling of the same JSON.
+    /// Inside an export. Re-encodes it to compute the checksum, so that reformatted JSON still matches.
     Export(Writer<io::Sink>),
-    /// The keys since the last answer of etcdctl.
+    /// Plain objects or etcdctl output. Counts the keys since the end of the last etcdctl response.
     Plain(u64),
     End,
 }

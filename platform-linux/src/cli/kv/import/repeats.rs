@@ -1,15 +1,18 @@
-//! Ends a stream that repeats its keys for ever. Such keys need no room, so no store is too small.
+//! Detects piped `kv import` input that repeats its keys endlessly, and so would never fill the store.
+//!
+//! Each new key adds to a byte allowance, and each duplicate draws from it. Memory is bounded, because
+//! only recent keys and a sample of all keys are remembered.
 
 use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
 
-/// The hashes of so many recent keys are remembered, and as many of a sample of all keys.
+/// The capacity of both the table of recent hashes and the sample.
 const REMEMBERED: usize = 1 << 16;
 
-/// A key counts as its bytes and so many more, because reading it takes time too.
+/// A fixed cost added to each record's size, because parsing a small record takes time too.
 const KEY_WEIGHT_BYTES: u64 = 1024;
 
-/// The repeats may weigh this much, and so many times the other keys.
+/// The initial allowance. Each new key adds `REPEATS_PER_KEY` times its weight.
 const FREE_BYTES: u64 = 64 << 20;
 const REPEATS_PER_KEY: u64 = 8;
 

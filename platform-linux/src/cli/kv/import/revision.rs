@@ -1,23 +1,24 @@
 //! The revision at which a restored store begins.
 //!
-//! It must be above all revisions of the original, and of each earlier restore of the same file. The
-//! file knows neither. So the revision comes from the clock, which runs faster than any store counts.
+//! Revisions serve as fencing tokens, so it must exceed every revision of the source, and of any earlier
+//! restore of the same backup. The backup records neither. The revision is therefore derived from the
+//! wall clock, at a rate that no store reaches.
 
 use super::refused;
 use crate::cli::kv::session::Stop;
 use crate::complain::complain;
 
-/// The begin of 2025, in UTC.
+/// The start of 2025, in UTC.
 const EPOCH_MS: u64 = 1_735_689_600_000;
 
 /// Three times the rate of the fastest store in `docs/benchmarks.md`. A higher rate would sooner
 /// need more than the 14 digits that Lua prints.
 const REVISIONS_PER_MS: u64 = 250;
 
-/// The room for the original's later revisions, if the clock cannot tell.
+/// The margin for the source's revisions since the backup, if the clock is implausible.
 const GAP: u64 = 1_000_000_000;
 
-/// The store advances no further.
+/// The highest revision to which a store can be advanced.
 const REVISION_MAX: u64 = 1 << 52;
 
 pub(super) fn after(original: u64, unix_ms: u64) -> Result<u64, Stop> {

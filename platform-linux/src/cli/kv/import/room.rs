@@ -1,4 +1,5 @@
-//! Whether the keys of an import fit, and what the store has of them already.
+//! Capacity checks that `kv import` runs before its first write: request limits and the store's quota.
+//! Also finds the point at which an interrupted import can resume.
 
 use ostrakon_core::store::Layout;
 use ostrakon_core::store::tools::{LEASE_CHARGE, Packing, put_charge};
@@ -69,7 +70,7 @@ pub(super) fn check_room(needed: u64, room: u64) -> Result<(), Stop> {
     (needed <= room).then_some(()).ok_or_else(|| refused(why()))
 }
 
-/// Counts the room of keys that come in their order.
+/// Sums the space needed by keys that are added in sorted order.
 #[derive(Default)]
 struct Packer {
     packing: Packing,
@@ -109,7 +110,8 @@ impl Packer {
     }
 }
 
-/// A backup may exceed the quota, because its source may have had another format, or smaller rings.
+/// Checks that the input fits into an empty store. A backup may exceed the quota if it physically fits,
+/// because its source may have had another format or smaller logs.
 pub(super) fn check_empty_store(
     slips: &mut Slips,
     leases: usize,
@@ -161,8 +163,8 @@ fn entries(
     })
 }
 
-/// An overwritten key is taken to need no more room than it has. The history gives way. Returns whether
-/// the store has other keys.
+/// Checks that the new keys fit beside the stored ones. Assumes that overwriting a key needs no extra
+/// space, and that the history can be discarded. Returns whether the store has keys that the input lacks.
 pub(super) fn check_beside_keys(store: &Connection, slips: &mut Slips, layout: Layout) -> Result<bool, Stop> {
     let mut stored = entries(store, b"", Detail::Keys);
     let (mut next, mut new, mut has_others) = (stored.next().transpose()?, Packer::default(), false);
@@ -189,7 +191,7 @@ pub(super) fn check_beside_keys(store: &Connection, slips: &mut Slips, layout: L
     check_room(new.usage_bytes(layout), usage.used_bytes_max.saturating_sub(kept)).map(|()| true)
 }
 
-/// The number of first puts that would change nothing, as after an import that was interrupted.
+/// The number of leading puts that would change nothing, as after an interrupted import.
 pub(super) fn count_done(store: &Connection, slips: &mut Slips, values: &Values) -> Result<u64, Stop> {
     let (mut stored, mut done, mut value_of) = (None, 0, values.reader()?);
     for slip in slips.in_order_of_puts() {

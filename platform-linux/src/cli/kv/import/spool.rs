@@ -1,5 +1,6 @@
-//! Keeps the keys of an import in temporary files until all are checked, and gives them out in their
-//! order. Sorted keys fill their pages, so their room is known beforehand.
+//! Buffers an import in temporary files until all of it is validated: the values in one file, and a
+//! sorted index of the keys. Inserting in key order fills the tree's pages, which makes the required
+//! space predictable.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
@@ -15,15 +16,15 @@ pub(super) fn failed(error: io::Error) -> Stop {
     Stop::failed("cannot keep the keys in a temporary file under TMPDIR", &error)
 }
 
-/// A key that keeps its lease.
+/// The lease that a key stays attached to.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Tenancy {
-    /// The revision that created the key in the original.
+    /// The key's create revision in the source.
     pub(super) created: u64,
     pub(super) lease: LeaseId,
 }
 
-/// A key, and the place of its value.
+/// A key, and the location of its value in the values file.
 pub(super) struct Slip {
     pub(super) key: Vec<u8>,
     offset: u64,
@@ -47,7 +48,7 @@ pub(super) struct Spool {
     values: BufWriter<File>,
     length: u64,
     keys: Sorter,
-    /// The keys with a lease again, each behind the revision that created it.
+    /// A second index of the leased keys, each prefixed with its create revision.
     tenants: Sorter,
 }
 
@@ -61,7 +62,7 @@ impl Spool {
         })
     }
 
-    /// A key with a tenancy must come only once.
+    /// A key with an attachment must be added only once.
     pub(super) fn add(&mut self, key: &[u8], value: &[u8], tenancy: Option<Tenancy>) -> io::Result<()> {
         let lease = tenancy.map_or(LeaseId::NONE, |tenancy| tenancy.lease);
         let place = [self.length, value.len() as u64, lease.0].map(u64::to_be_bytes);

@@ -1,4 +1,6 @@
-//! `ostrakon drill --fence`: fences one host, and looks which host goes silent.
+//! `ostrakon drill --fence`: really fences one host, and verifies that it and no other host went down.
+//! This detects swapped power plugs. A host counts as down when it drops out of the *bulletin*, the
+//! service status that the leader publishes.
 
 use std::path::Path;
 use std::time::Instant;
@@ -17,7 +19,7 @@ use crate::placement::{Blocker, Bulletin, ClusterView, Edition, MountId};
 use crate::setup::Setup;
 use crate::untrusted::printable;
 
-/// Within this time, the server leaves a silent host out of its bulletin.
+/// The leader drops an unresponsive host from the bulletin within this time.
 const SILENCE_TIME: Duration = Duration::from_secs(5);
 
 /// The host that the operator has agreed to fence.
@@ -32,7 +34,7 @@ fn refused(why: String) -> Exit {
 
 impl<'a> Target<'a> {
     pub(super) fn confirmed(service: &Path, node: &'a str, yes: bool) -> Result<Self, Exit> {
-        // The findings do not matter here: a service that runs has its disks and addresses in use.
+        // Ignore the findings: a running service has its disks and addresses in use.
         let (setup, _) = Setup::examine(options_of(service.as_os_str())?);
         let options = &setup.options;
         if options.fence_map.is_some() && setup.map.is_none() {
@@ -73,6 +75,8 @@ impl<'a> Target<'a> {
         Ok(Self { node, setup })
     }
 
+    /// Moves the service off the target if necessary, waits for a stable cluster, fences the target, and
+    /// compares the connected hosts before and after.
     pub(super) fn fence(&self, drill: &Drill, edition: &Edition, view: &ClusterView<'_>) -> Result<(), Exit> {
         let (node, volume) = (self.node, drill.cluster.open(Access::Read)?);
         let (id, _) = find(&edition.bulletin, node).map_err(refused)?;
@@ -83,7 +87,7 @@ impl<'a> Target<'a> {
         })?;
         let means = self.setup.means(volume.state().volume, entropy::rid());
         let means = means.ok_or_else(|| refused("this host has no server-addr".to_owned()))?;
-        // A move interrupts the service, so all that can be known is checked before it.
+        // A move interrupts the service, so check as much as possible first.
         means.chain().can_fence(&means.own, &victim).map_err(refused)?;
         check_calm(&edition.bulletin).map_err(refused)?;
         if id == edition.bulletin.leader {
@@ -104,7 +108,7 @@ impl<'a> Target<'a> {
         check_calm(&before.bulletin).map_err(refused)?;
         let is_confirmed = switch_off(&means, victim, node);
         let has_answered = drill.cluster.await_edition(SILENCE_TIME, |_| false)?.is_some();
-        // Asked anew, because a leader that has died meanwhile leaves its last edition behind.
+        // Query again: if the leader died during the wait, the wait returned its stale last status.
         let after = drill
             .cluster
             .await_edition(Duration::ZERO, |_| true)?
@@ -122,7 +126,7 @@ impl<'a> Target<'a> {
     }
 }
 
-/// Refuses while somebody works on the service, or while it may go to the victim.
+/// Fails if the service is down, is being worked on, or is about to move, possibly to the victim.
 fn check_calm(bulletin: &Bulletin) -> Result<(), String> {
     if bulletin.directives.maintenance {
         Err("the service is in maintenance".to_owned())
@@ -137,7 +141,7 @@ fn check_calm(bulletin: &Bulletin) -> Result<(), String> {
     }
 }
 
-/// What the fence would know of this host if it had led.
+/// The election log entry that this host would have as a leader, which is what a fence agent needs.
 fn entry(volume: &Volume, edition: &Edition, id: MountId) -> Option<LogEntry> {
     let table = Table::read(volume);
     let record = table
@@ -168,7 +172,7 @@ fn switch_off(means: &Means, victim: LogEntry, node: &str) -> bool {
     agent.is_some()
 }
 
-/// Compares the hosts before and after the fence. `after` is `None` if no server answers.
+/// Compares the hosts before and after the fence. `after` is `None` if no leader responds.
 fn judge(
     before: &Bulletin,
     after: Option<&Bulletin>,

@@ -1,4 +1,5 @@
-//! `ostrakon drill`.
+//! `ostrakon drill`: tests and times a switchover to each standby and back, on a live cluster.
+//! `fence` implements `--fence`, and `trial_key` checks that the store's data survives each move.
 
 mod fence;
 mod trial_key;
@@ -53,7 +54,7 @@ struct Drill {
 }
 
 pub(in crate::cli) fn run(args: &Args) -> Result<(), Exit> {
-    // The question comes before the handlers of signals, so that Ctrl-C ends it.
+    // Prompt before the signal handlers are installed, so that Ctrl-C aborts the prompt.
     let target = args
         .fence
         .as_deref()

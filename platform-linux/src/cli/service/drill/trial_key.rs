@@ -1,4 +1,5 @@
-//! In a drill without a service, each leader writes a key, and the next one must have it.
+//! The canary key of a drill without a service. It is written before each switchover, and read back from
+//! the new leader. A missing write shows that the hosts do not share one disk.
 
 use std::path::Path;
 

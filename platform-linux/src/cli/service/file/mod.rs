@@ -1,4 +1,7 @@
-//! Configuration files. Each key becomes an option of `run`, `mount` or `etcd`, so both have one definition.
+//! Configuration files: `NAME.toml`, which all hosts share, overlaid by this host's `NAME.host.toml`.
+//!
+//! Each key is translated into a command-line option of `run`, `mount` or `etcd`, so clap validates both
+//! forms. Settings remember their file and line for error messages.
 
 mod parser;
 
@@ -16,13 +19,13 @@ use crate::runtime::RuntimeDir;
 use crate::sys::device_tag;
 use parser::parse;
 
-/// The folder of service files that are called by their name.
+/// The directory in which a configuration NAME is looked up.
 pub(in crate::cli) const FOLDER: &str = "/etc/ostrakon";
 
 /// Longest service file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// The keys that are not options, but the first and the last arguments.
+/// The keys that become positional arguments instead of options.
 const DEVICE: &str = "device";
 pub(in crate::cli) const PROGRAM: &str = "exec";
 
@@ -43,7 +46,7 @@ struct Setting {
 pub(in crate::cli) struct ServiceFile {
     path: PathBuf,
     settings: Vec<Setting>,
-    /// A hash of the settings that all hosts have in common.
+    /// A hash of the shared file's settings, which `status` compares between hosts.
     pub(super) hash: Option<u64>,
 }
 
@@ -54,7 +57,7 @@ impl ServiceFile {
         path_of(argument).map(|path| Self::load(path, parse)).transpose()
     }
 
-    /// Names the missing file, if this argument can only be the name of a service.
+    /// The error message for an argument that can only be a configuration name, but has no file.
     pub(in crate::cli) fn missing(argument: &OsStr) -> Option<String> {
         let name = argument
             .to_str()
@@ -95,7 +98,7 @@ impl ServiceFile {
         if is_there(&own) {
             file.overlay(read(&own)?);
         }
-        // After the hash, because the result may differ between hosts.
+        // Resolve device tags only after hashing, because the paths may differ between hosts.
         for Setting {
             option,
             value,
@@ -110,8 +113,8 @@ impl ServiceFile {
         Ok(file)
     }
 
-    /// What a command needs from a file with a mistake. The service may still run with the file as it
-    /// was.
+    /// Recovers the device and node name from an invalid file, and prints a warning. The service may
+    /// still be running with an earlier version of the file, and must stay manageable.
     fn despite(mistake: String, argument: &OsStr) -> Result<Self, String> {
         let file = path_of(argument).and_then(|path| Self::load(path, parser::salvage).ok());
         let Some(file) = file.filter(|file| file.device().is_ok()) else {
@@ -154,7 +157,7 @@ impl ServiceFile {
             .filter(|path| is_there(path))
     }
 
-    /// The settings that have a line in a file, unlike the default of a service.
+    /// The explicit settings, without the built-in default.
     fn written(&self) -> impl Iterator<Item = &Setting> + Clone {
         self.settings
             .iter()
@@ -166,7 +169,7 @@ impl ServiceFile {
         Daemon::implied_by(self.written().map(|setting| &*setting.option))
     }
 
-    /// `None` if the keys do not tell, because the program may be on the command line.
+    /// `None` if the keys are inconclusive: the program may be given on the command line.
     pub(in crate::cli) fn has_service(&self) -> Option<bool> {
         let by_daemon: Option<bool> = self.daemon().map(|daemon| daemon == Daemon::Run);
         by_daemon.or(self.has("seat").then_some(false))
@@ -260,7 +263,7 @@ impl ServiceFile {
         message.replace("NAME.host.toml", &format!("{}{state}", own.display()))
     }
 
-    /// Puts file and line before a message about an option, or about a value.
+    /// Prefixes a message with the file and line of the option or value that it mentions.
     pub(in crate::cli) fn locate(&self, message: &str) -> String {
         let message = &self.name_host_file(message);
         let words = message.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '-');
@@ -308,7 +311,8 @@ pub(in crate::cli) fn path_of(argument: &OsStr) -> Option<PathBuf> {
     Some(Path::new(FOLDER).join(format!("{name}.toml"))).filter(|path| is_there(path))
 }
 
-/// A link to a missing file counts, so that reading it names that file.
+/// Whether the path exists. A dangling symlink counts, so that it causes a read error instead of being
+/// ignored.
 pub(super) fn is_there(path: &Path) -> bool {
     path.symlink_metadata().is_ok()
 }

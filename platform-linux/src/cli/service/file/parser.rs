@@ -1,4 +1,5 @@
-//! Turns the keys of one service file into settings.
+//! Parses one TOML configuration file into settings, each the equivalent of a command-line option.
+//! The valid top-level keys are derived from the clap definitions.
 
 use std::path::Path;
 
@@ -51,7 +52,7 @@ pub(super) fn parse(path: &Path, bytes: &[u8]) -> Result<Vec<Setting>, String> {
     Ok(parser.settings)
 }
 
-/// Reads `device` and `node` from a file that may have mistakes. Fails if the device is in doubt.
+/// Reads `device` and `node` from a file that may be invalid. Fails if the `device` line itself is.
 pub(super) fn salvage(path: &Path, bytes: &[u8]) -> Result<Vec<Setting>, String> {
     parse(path, bytes).or_else(|_| {
         let text = text_file::decode(bytes).unwrap_or_else(|_| String::from_utf8_lossy(bytes).into_owned());
@@ -70,7 +71,7 @@ pub(super) fn salvage(path: &Path, bytes: &[u8]) -> Result<Vec<Setting>, String>
     })
 }
 
-/// Describes a character in this line that looks right, and comes from a web page or a word processor.
+/// Explains a copy-and-paste artifact in the line at `offset`, such as a typographic quote.
 fn stray_character(text: &str, offset: usize) -> Option<&'static str> {
     let start = text.get(..offset)?.rfind('\n').map_or(0, |end| end + 1);
     if text[start..].starts_with("```") {
@@ -88,7 +89,7 @@ fn stray_character(text: &str, offset: usize) -> Option<&'static str> {
         })
 }
 
-/// A truth value as TOML or systemd writes it.
+/// A boolean in TOML or systemd syntax.
 fn truth(value: &DeValue<'_>) -> Option<bool> {
     value
         .as_bool()
@@ -133,7 +134,7 @@ impl Parser<'_> {
         });
     }
 
-    /// Takes a key that is in no table.
+    /// Parses a top-level key.
     fn entry(&mut self, key: &str, value: &Value<'_>) -> Result<(), String> {
         match (key, value.get_ref()) {
             ("program" | "check", DeValue::Table(table)) => table.iter().try_for_each(|(inner, value)| {
@@ -247,7 +248,7 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// Takes one `[[filesystem]]` or `[[address]]`.
+    /// Parses one `[[filesystem]]` or `[[address]]` table.
     fn part(&mut self, kind: &str, part: &Value<'_>) -> Result<(), String> {
         // Each key, what comes before its value in the option, and whether it is required.
         let keys: &[(&str, &str, bool)] = match kind {

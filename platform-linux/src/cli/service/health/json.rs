@@ -1,4 +1,5 @@
-//! The two JSON documents of `status`. Their fields are released interface.
+//! The output of `status --json`: one document for a service, and one for a cluster without a service.
+//! The field names are a stable interface.
 
 use serde_json::{Value, json};
 

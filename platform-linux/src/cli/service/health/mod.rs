@@ -1,8 +1,8 @@
-//! Checks a cluster's health: asks the leader for its view, and compares that with the device.
+//! The health check behind `ostrakon status`: queries the leader, and compares its view with the volume.
 //!
 //! - `summary`: one sentence on the service or the leader.
-//! - `report`: the verdict, the table of hosts, and what to do.
-//! - `json`: the same for programs.
+//! - `report`: the verdict, the host table and the recommended actions.
+//! - `json`: the same as JSON.
 
 mod json;
 mod report;
@@ -24,12 +24,14 @@ use crate::placement::roster::{ARRIVAL_TIME, Caller, Silence, greets};
 use crate::placement::{ClusterView, HostView, LeaderReply, MountId, Subject};
 
 enum Leader {
-    /// The device names none.
+    /// The superblock names no live leader.
     None,
     Answers(SocketAddr, Box<LeaderReply>),
-    /// It does not answer here, but has written to the device meanwhile.
+    /// It does not respond to this host, but is alive: it wrote to the device during the check.
     Unreachable(SocketAddr),
+    /// It cannot admit this command, because the client table is full.
     TableFull(SocketAddr),
+    /// It neither responds nor writes.
     Silent(SocketAddr),
 }
 
@@ -41,11 +43,11 @@ pub(in crate::cli) struct Health<'a> {
     volume: Volume,
     leader: Leader,
     pub(super) has_store: bool,
-    /// The voters that the device names, and the leader does not.
+    /// The voters that are recorded on the volume, but not connected to the leader.
     absent: BTreeSet<SocketAddr>,
-    /// Those of them at which another leader listens.
+    /// The absent voters that answer as leaders themselves, which suggests a cloned disk.
     rivals: BTreeSet<SocketAddr>,
-    /// What the device says to do.
+    /// Advice derived from the on-disk state alone.
     device_advice: Option<String>,
 }
 
@@ -97,7 +99,7 @@ impl<'a> Health<'a> {
         };
         let named = |volume: &Volume| volume.view().live_server().and(volume.state().server_addr);
         let before = last_write(&volume);
-        // For a service, the visit also waits for an election that is under way.
+        // For a service, query even without a leader, to wait out an election in progress.
         let reply = match named(&volume).is_some() || caller.subject == Subject::Service {
             true => caller.await_view(ARRIVAL_TIME, is_settled)?,
             false => None,
@@ -142,7 +144,7 @@ impl<'a> Health<'a> {
         self.reply().map(LeaderReply::view).unwrap_or_default()
     }
 
-    /// Whether the leader responds to questions about the subject.
+    /// Whether the leader responded, and for a service, whether it published the service's status.
     pub(super) fn answers(&self) -> bool {
         match self.subject {
             Subject::Voters => matches!(self.leader, Leader::Answers(..) | Leader::TableFull(_)),
@@ -158,7 +160,7 @@ impl<'a> Health<'a> {
         }
     }
 
-    /// Decides the exit code.
+    /// Whether the service, or else the leader and its store, is serving. Determines the exit code.
     pub(super) fn works(&self) -> bool {
         match self.subject {
             Subject::Voters => self.reply().is_some() && self.store_fault().is_none(),

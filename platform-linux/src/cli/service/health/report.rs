@@ -1,4 +1,5 @@
-//! The text of `status`: the verdict, a table of hosts, and what to do.
+//! The text output of `ostrakon status`: the verdict, a table of hosts, and recommended actions.
+//! [`ClusterView`] decides which hosts could take over; this file presents the result.
 
 use std::fmt;
 
@@ -57,7 +58,7 @@ impl Health<'_> {
         sections.join("\n\n")
     }
 
-    /// The JSON field of this name: one line per host, then the findings.
+    /// The JSON field `details`: one line per host, then the findings.
     pub(in crate::cli) fn details(&self) -> Vec<String> {
         self.table().into_iter().skip(1).chain(self.findings()).collect()
     }
@@ -74,7 +75,8 @@ impl Health<'_> {
         }
     }
 
-    /// The name and address of each host that the leader should hear. Only one of the two is known.
+    /// The name and address of each expected host that is not connected to the leader. Only one of the
+    /// two is known.
     fn missing_hosts(&self, view: &ClusterView<'_>) -> Vec<[String; 2]> {
         let is_missing =
             |node: &&str| view.edition.is_some() && view.hosts.iter().all(|it| it.node() != *node);
@@ -242,7 +244,7 @@ fn row(view: &ClusterView<'_>, host: HostView<'_>) -> [String; 5] {
             .map(|fill| format!("store {}% full", fill.percent())),
     );
     state.extend(host.faults().map(|(part, _)| format!("{} impaired", part.name())));
-    // A standby may not know yet that it has fallen behind, so the leader's report counts.
+    // A standby may not know yet that its replica is out of date, so trust the leader's report.
     let replica = match (
         view.replicas(),
         host.voter.and_then(|it| it.copies.as_ref()?.standing),

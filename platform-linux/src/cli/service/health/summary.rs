@@ -1,4 +1,5 @@
-//! One sentence that says who serves, or why nobody does.
+//! The one-line summary of `ostrakon status`: which host serves, or why none does.
+//! It uses the leader's report if there is one, and otherwise the election log on the volume.
 
 use std::time::Duration;
 
@@ -51,7 +52,8 @@ impl Health<'_> {
         })
     }
 
-    /// Only the device can tell why no leader answers.
+    /// Explains an unresponsive or missing leader from the election log and this host's recorded fence
+    /// failures.
     fn why_no_answer(&self) -> String {
         let state = self.volume.state();
         let unsilenced = Region::read(&self.volume).live_entries(self.volume.view().silent_up_to());
