@@ -1,4 +1,5 @@
-//! Refuses a shared filesystem that this host would mount by itself, beside the leader.
+//! Preflight check that neither /etc/fstab nor a mount unit mounts a shared data disk.
+//! This host would mount it at boot while another host leads, and both could write to it.
 
 use std::path::{Path, PathBuf};
 
@@ -53,13 +54,13 @@ pub(super) fn is_on(root: &Root, source: &str, disk: &Path) -> bool {
         tag.as_ref()
             .map_or(source.to_owned(), |(tag, value)| device_tag::link(tag, value)),
     );
-    // The source of a bind mount may be on a share that hangs.
+    // Do not access the path: the source of a bind mount may be on a hung network share.
     if !node.starts_with("/dev") {
         return node == disk;
     }
     match (root.disk(&node), root.disk(disk), tag) {
         (Some(upper), Some(lower), _) => upper.lies_on(&lower),
-        // Without udev, only the disk knows its tags.
+        // Without udev there are no symlinks for tags such as UUID=, so read the tag from the disk.
         (None, Some(_), Some((tag, value))) if !root.has(device_tag::UDEV) => {
             let arguments = [
                 "-c",

@@ -1,9 +1,10 @@
-//! What no host can see, so that only the operator can confirm it.
+//! The safety assumptions that no host can verify by itself.
+//! `ostrakon check` lists them at the end, for the operator to confirm.
 
 use super::Options;
 use super::advice::has_iscsi;
 
-/// The statements that apply to this set-up.
+/// The assumptions that apply to these options.
 pub(crate) fn left_to_operator(options: &Options) -> Vec<&'static str> {
     let is_voter = options.is_voter();
     let has_user = options

@@ -1,4 +1,6 @@
-//! Opens the volume, and examines its device and the data disks.
+//! Opens the volume with a timeout, and checks its device and the data disks. Before every mount, a voter
+//! checks that the device is writable, has no host-local layer such as RAID or a cache, and cannot delay
+//! a write for longer than its fencing method allows.
 
 use std::path::Path;
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -14,22 +16,22 @@ use crate::host::Notice;
 use crate::offline::{OfflineError, Region, StoreHead, Volume};
 use crate::program::Disks;
 
-/// Longest time to open the volume, in I/O time-outs. It reads a few blocks, some of them twice.
+/// The limit for opening the volume, in I/O timeouts. Opening reads a few blocks, some of them twice.
 const OPEN_TIMEOUTS: u32 = 8;
 
-/// How often the caller is asked whether it still waits for the volume.
+/// How often the caller is polled for cancellation.
 const ASK_INTERVAL: std::time::Duration = std::time::Duration::from_millis(50);
 
 /// The remedy for a disk that is missing.
 pub(super) const FIND_DISK: &str =
     "If `lsblk` shows the disk, and only its name is missing, run `udevadm trigger --subsystem-match=block`";
 
-/// The remedy for a lease on a driver that never gives up.
+/// The remedy if lease fencing is used with a driver that retries writes forever.
 const NO_SETTING: &str = "No setting changes that. Give --watchdog too, or use a fence agent without a lease";
 
 impl Options {
-    /// Opens the volume in its own thread, so that a device that hangs is reported. `None` if the
-    /// caller no longer `waits`.
+    /// Opens the volume on a separate thread, so that a hung device causes an error. `None` if `waits`
+    /// returns `false` first.
     pub(crate) fn open(
         &self,
         access: Access,
@@ -75,7 +77,7 @@ impl Options {
 }
 
 impl Setup {
-    /// Refuses a device on which this voter could not lead, or could not be succeeded safely.
+    /// Rejects a device on which this voter could not lead, or from which failover would be unsafe.
     pub(crate) fn examine_device(&self, volume: &Volume, stack: &Stack) -> Findings {
         let (options, mut findings) = (&self.options, Findings::default());
         if options.is_voter() && !super::mirror::examine(options, volume, &mut findings) {
@@ -93,7 +95,7 @@ impl Setup {
     }
 }
 
-/// A host that was away during an online growth may still see the old size.
+/// A host that was down during an online growth may still see the old device size.
 fn grown_size(volume: &Volume, findings: &mut Findings) {
     if let Some(Err(error)) = StoreHead::quick_layout(volume).map(|layout| volume.require_store(&layout)) {
         findings.about(Topic::Volume).refuse(
@@ -105,7 +107,7 @@ fn grown_size(volume: &Volume, findings: &mut Findings) {
 }
 
 impl Cause {
-    /// The cause of an error of a volume.
+    /// Classifies a volume error.
     pub(crate) fn of(error: &OfflineError) -> Self {
         match error {
             _ if error.is_of_mirror() => Self::Unusable,
@@ -117,13 +119,13 @@ impl Cause {
     }
 }
 
-/// Takes the shared hold on the device first, so that no tool rewrites it meanwhile.
+/// Takes the shared lock on the device before reading, so that no local offline tool rewrites it meanwhile.
 fn open_now(path: &Path, access: Access, pretence: Pretence) -> Result<(Volume, Stack), Failure> {
     let failed = |error: OfflineError| Cause::of(&error).because(error);
     let mut device = DeviceFile::open(path, access).map_err(|error| failed(error.into()))?;
     device.set_delay(pretence.io_delay);
     device.set_stall(pretence.io_stall_file);
-    // The voter of a copy holds it alone.
+    // A replica is locked exclusively by its voter, so failing to lock one is no error.
     let is_copy = || crate::offline::mirror::identify(&device).is_some();
     let held = device
         .hold(Hold::Shared)
@@ -175,8 +177,8 @@ pub(super) fn examine_data_disks(options: &Options, findings: &mut Findings) {
     }
 }
 
-/// Refuses a service on shared storage whose disks are unknown. Nobody could tell a forgotten mount
-/// of its disk from a mount of another service. With a lease alone, a program has no disks.
+/// Rejects a service on shared storage that does not name its disks: a leftover mount of its disk would
+/// look like another service's. With a lease and no watchdog, a program cannot open block devices anyway.
 fn disks_are_named(options: &Options, findings: &mut Findings) {
     let writes = (options.service.is_some() || options.on_elected.is_some()) && !options.is_lease_alone();
     if writes && options.disks() == Disks::All && !options.is_on_image() {
@@ -189,10 +191,10 @@ fn disks_are_named(options: &Options, findings: &mut Findings) {
     }
 }
 
-/// Refuses a voter that needs the kernel's facts about block devices, if they are hidden. Every check
-/// of a disk would then find nothing.
+/// Rejects a voter that needs sysfs if that is hidden. All disk checks would then pass without checking
+/// anything.
 fn sysfs(options: &Options, findings: &mut Findings) {
-    // This file begins with a heading. If it is hidden too, there may be disks.
+    // The first line is a header. If this file is hidden too, assume that there are disks.
     let has_disks =
         || !options.root.has("/proc/partitions") || options.root.text("/proc/partitions").lines().count() > 1;
     let is_needed = match options.disks() {
@@ -258,11 +260,12 @@ fn write_time(options: &Options, stack: &Stack, findings: &mut Findings) {
         limit.as_millis_ceil()
     );
     if options.lacks_fence {
-        // No host waits for another, and this one waits for the kernel.
+        // With seats, no host waits for another's writes, and this one waits until the kernel finishes
+        // its own.
         return;
     }
-    // A write that hangs outlives the lease. A reset of its host ends it. An agent does not count,
-    // because the next leader relies on the lease when the agent fails.
+    // A hung write can outlive the lease, unless a watchdog resets the host. A fence agent does not help,
+    // because the next leader falls back on the lease if the agent fails.
     if options.is_lease_alone() {
         let text = format!("--fence lease cannot hold on {text}");
         return about.refuse(Cause::Host, text, shorter_writes(stack, disk, limit));

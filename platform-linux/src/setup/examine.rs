@@ -1,11 +1,11 @@
-//! The order of the examination, for each occasion.
+//! Selects and orders the preflight checks for startup, `ostrakon check` and a standby's self-check.
 //!
-//! | part | start | `check` | standby |
+//! | checks | startup | `check` | standby |
 //! |---|---|---|---|
-//! | rules, service, fences, device | yes | yes | what a take-over needs |
-//! | port, watchdog, files | takes them | foresees that | has them |
-//! | status of hosts | its own, later | all | the leader's |
-//! | advice | from settings | all | tools |
+//! | options, service, fences, device | yes | yes | those that a takeover needs |
+//! | port, watchdog, files | acquires them | dry run | already held |
+//! | power status from fence agents | this host, later | all hosts | the leader |
+//! | advice | from settings only | all | missing tools |
 
 use ostrakon_core::format::LogEntry;
 use ostrakon_core::format::ids::VolumeId;
@@ -19,11 +19,11 @@ use crate::disk::Access;
 use crate::entropy;
 use crate::untrusted::shell_line;
 
-/// For a question about the status of a host, where the volume is not at hand.
+/// A placeholder for fence agent status queries when the volume is not open.
 const ANY_VOLUME: VolumeId = VolumeId([0; 16]);
 
 impl Setup {
-    /// Examines all but the volume. The set-up may be used only if no finding is a refusal.
+    /// Checks everything except the volume. The setup is usable only if no finding is a refusal.
     pub(crate) fn examine(mut options: Options) -> (Self, Findings) {
         let mut findings = Findings::default();
         options.lacks_fence = seat::is_meant_to_lack_a_fence(&options);
@@ -51,7 +51,8 @@ impl Setup {
         (setup, findings)
     }
 
-    /// The same, with advice unless this is a trial. Each mount then examines its device.
+    /// The checks at startup. Adds advice, unless the volume is an image file. Each mount checks the
+    /// device later.
     pub(crate) fn examine_for_start(options: Options) -> (Self, Findings) {
         let (setup, mut findings) = Self::examine(options);
         if !setup.options.is_on_image() {
@@ -60,7 +61,8 @@ impl Setup {
         (setup, findings)
     }
 
-    /// Finds all that a start would refuse, in the same order, and all else that this host can see.
+    /// For `ostrakon check`: finds all that startup would reject, in the same order, and runs every other
+    /// check.
     pub(crate) fn examine_all(options: Options) -> (Self, Findings) {
         let (setup, mut findings) = Self::examine(options);
         let (options, opened) = (&setup.options, setup.options.open(Access::Read, || true));
@@ -100,7 +102,7 @@ impl Setup {
         if volume.is_some() && leader.is_none() {
             advice::rivals(options, &mut findings);
         }
-        // Without their map, agents would ask their default devices.
+        // If the fence map failed to load, agents would contact their default devices.
         let has_map = options.fence_map.is_some() == setup.map.is_some();
         if let Some(means) = setup.means(id, entropy::rid()).filter(|_| has_map) {
             power::of_all(options, &means, &mut findings);
@@ -113,8 +115,8 @@ impl Setup {
         (setup, findings)
     }
 
-    /// What would keep this host from taking over now. Findings about the fence of the `leader`
-    /// have [`Topic::FenceStatus`]. This blocks, and is only for a host that does not lead.
+    /// A standby's self-check: what would keep this host from taking over now. Findings about fencing
+    /// `leader` have [`Topic::FenceStatus`]. This blocks, and must not run on the leader.
     pub(crate) fn obstacles(&self, leader: Option<&LogEntry>) -> Vec<Finding> {
         let (options, mut findings) = (&self.options, Findings::default());
         if let Some(service) = &options.service {
@@ -128,7 +130,7 @@ impl Setup {
         for disk in &disks {
             head::read(options, disk, &mut findings);
         }
-        // A mirror tries both its devices by itself.
+        // The mirror probes its replica and witness itself.
         if options.copy.is_none() {
             self.trial_write.examine(options, &mut findings);
         }

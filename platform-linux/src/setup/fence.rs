@@ -1,5 +1,5 @@
-//! What the fences need of this host. What is missing may appear later, for example on a
-//! filesystem that is not mounted yet.
+//! Preflight checks of the fence agents, the fence map and SCSI reservations. A missing file is a host
+//! error and not a usage error, because it may appear later, for example when a filesystem is mounted.
 
 use ostrakon_core::platform::time::Duration;
 
@@ -31,7 +31,8 @@ pub(super) fn open_map(options: &Options, findings: &mut Findings) -> Option<Fen
     map.ok()
 }
 
-/// Examines the agents together with their map. Returns the time for a fence.
+/// Checks the agents together with their map. Returns the fence timeout, configured or derived from the
+/// agents.
 pub(super) fn examine_chain(options: &Options, map: Option<&FenceMap>, findings: &mut Findings) -> Duration {
     let (agents, mut about) = (options.agents(), findings.about(Topic::FenceAgent));
     let chain = Chain::new(&agents, map);
@@ -46,8 +47,8 @@ pub(super) fn examine_chain(options: &Options, map: Option<&FenceMap>, findings:
     time
 }
 
-/// Asks the disks, and changes none. Refuses those that may forget a fence, unless the operator
-/// accepts them.
+/// Queries the disks without changing them. Rejects those that may lose their reservations on a storage
+/// restart, unless `scsi:volatile` accepts that.
 pub(super) fn examine_reservations(options: &Options, findings: &mut Findings) {
     if !options.is_scsi() {
         return;

@@ -1,10 +1,11 @@
-//! The verdicts of an examination.
+//! The results of the preflight checks. A [`Finding`] has a topic, a severity, a message and a remedy.
+//! `ostrakon check` prints all findings. Startup logs the warnings, and fails on the first *refusal*.
 
 use std::fmt::{self, Display};
 
 use crate::host::Notice;
 
-/// What a finding is about.
+/// What a finding is about. The names appear in `check --json`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Topic {
@@ -42,15 +43,17 @@ pub(crate) enum Topic {
     Network,
     SharedDisk,
     Scheduler,
+    /// The etcd gateway.
     Front,
+    /// A replica.
     Copy,
     Witness,
 }
 
-/// Why a mount cannot start or go on. Each cause has its exit code.
+/// Why a node cannot start or continue. Each cause has its own exit code.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Cause {
-    /// The options are wrong, so another try is useless.
+    /// The options are invalid, so retrying is useless.
     Options,
     /// This host lacks something, which may appear later.
     Host,
@@ -67,20 +70,20 @@ impl Cause {
     }
 }
 
-/// The reason for which the process ends.
+/// A fatal error, with the cause that selects the exit code.
 #[derive(Debug)]
 pub(crate) struct Failure {
     pub(crate) cause: Cause,
     pub(crate) why: String,
 }
 
-/// How bad a finding is.
+/// The severity of a finding.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Level {
     Good,
     Warning,
-    /// A warning with which a fail-over would not work. A mount still starts, because its vote
-    /// counts, and the fault may pass while it runs.
+    /// A warning that failover would not work. The node still starts, because its vote counts and the
+    /// fault may clear.
     NoFailOver,
     Refusal(Cause),
 }
@@ -91,7 +94,7 @@ impl Level {
     }
 }
 
-/// One verdict.
+/// The result of one check.
 #[derive(Clone, Debug)]
 pub(crate) struct Finding {
     pub(crate) topic: Topic,
@@ -100,7 +103,7 @@ pub(crate) struct Finding {
     pub(crate) text: String,
     /// What to do. Only a good finding has none.
     pub(crate) remedy: Option<String>,
-    /// The event of a warning that has one of its own.
+    /// The event to log for this warning, instead of the generic `set_up_warning`.
     pub(crate) notice: Option<Notice>,
 }
 
@@ -113,7 +116,7 @@ impl Display for Finding {
     }
 }
 
-/// Findings, in the order of the examination.
+/// Findings, in the order in which the checks ran.
 #[derive(Default, Debug)]
 pub(crate) struct Findings(Vec<Finding>);
 
@@ -122,7 +125,7 @@ impl Findings {
         self.0.iter()
     }
 
-    /// The events of the warnings, or the first refusal.
+    /// Returns the warnings as events, or fails with the first refusal.
     pub(crate) fn accept(&self) -> Result<Vec<Notice>, Failure> {
         let notices = self.iter().filter_map(|finding| match finding.level {
             Level::Good => None,
@@ -149,7 +152,7 @@ impl Findings {
     }
 }
 
-/// The result of [`Findings::about`].
+/// Adds findings under one topic. Returned by [`Findings::about`].
 pub(super) struct About<'a> {
     findings: &'a mut Findings,
     topic: Topic,
@@ -161,7 +164,7 @@ impl About<'_> {
         self.add(Level::Good, text, None);
     }
 
-    /// Adds a good finding, unless something else was found.
+    /// Adds a good finding if no other was added through this value.
     pub(super) fn otherwise(mut self, text: impl Display) {
         if self.is_empty {
             self.good(text);
@@ -192,14 +195,14 @@ impl About<'_> {
         self.add_error(Level::Warning, &error.to_string(), remedy);
     }
 
-    /// The error of another module says what to do from its second sentence on. `remedy` is for one
-    /// that has no such sentence.
+    /// Splits another module's error into a message (its first sentence) and a remedy (the rest).
+    /// `remedy` is the fallback for a single sentence.
     fn add_error(&mut self, level: Level, error: &str, remedy: &str) {
         let (text, remedy) = error.split_once(". ").unwrap_or((error, remedy));
         self.add(level, text, Some(remedy.to_owned()));
     }
 
-    /// Gives the last finding its own event.
+    /// Sets the event that is logged for the last finding.
     pub(super) fn tell_as(&mut self, notice: Notice) {
         if let Some(last) = self.findings.0.last_mut() {
             last.notice = Some(notice);

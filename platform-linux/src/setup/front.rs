@@ -1,4 +1,5 @@
-//! What `ostrakon etcd` needs beside its voter.
+//! The checks that `ostrakon check` adds for the etcd gateway: the volume has a store with sufficient
+//! limits, the certificates are usable, and the client ports are free.
 
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};
@@ -8,11 +9,11 @@ use crate::disk::Access;
 use crate::offline::StoreHead;
 use crate::offline::store::limit::Limit;
 
-/// What the command line has found out about the front.
+/// The facts about the gateway that `cli` has collected.
 pub(crate) struct Front {
-    /// Each address with its option.
+    /// Each listen address, with its option.
     pub(crate) listeners: Vec<(&'static str, SocketAddr)>,
-    /// Whether the front's program is there, and can use its certificates.
+    /// Whether the gateway program is installed, and can load its certificates.
     pub(crate) files: Result<(), String>,
     /// The options that set a limit, with their values.
     pub(crate) limits: Vec<(&'static str, Limit, usize)>,

@@ -1,4 +1,5 @@
-//! Reads the first blocks of a disk, past the kernel's cache and with a time limit.
+//! Reads the first blocks of a disk, bypassing the page cache and with a timeout.
+//! The preflight checks use this to test that a data disk responds, and to identify its contents.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -11,7 +12,7 @@ use crate::clock;
 use crate::disk::{Access, AlignedBuffer, DeviceFile};
 use crate::sys::bounded;
 
-/// Enough for the super block of a btrfs, which begins at 64 KiB.
+/// Enough to include the btrfs superblock, which is at 64 KiB.
 const HEAD_BLOCKS: u64 = 17;
 
 type Head = Result<Vec<u8>, Box<dyn std::error::Error>>;

@@ -1,4 +1,7 @@
-//! Opens and examines the devices of a voter with a replica.
+//! Preflight checks for a voter of a replicated volume: its replica (`--copy`), the witness (the
+//! tie-breaker disk) and the replication link. Either device may hang, so they are probed with timeouts.
+//!
+//! A *seat* is one of the two leader slots, and a *card* is its host's status record on the witness.
 
 use std::io::Read;
 use std::net::{SocketAddr, TcpStream};
@@ -19,10 +22,10 @@ use crate::offline::mirror::Location;
 use crate::offline::witness::{self, open};
 use crate::placement::roster::{Caller, Roster};
 
-/// A voter that can read its copy waits this long for the witness.
+/// A voter that can read its replica waits only this long for the witness.
 const WITNESS_TIME: Duration = Duration::from_secs(1);
 
-/// For messages, because most voters do not give this option.
+/// The option's name in messages. It mentions the default, because most voters do not set it.
 pub(crate) const COPY_ADDR: &str = "--copy-addr (by default the port above --server-addr)";
 
 const CONNECT_TIME: Duration = Duration::from_millis(300);
@@ -48,7 +51,7 @@ impl Options {
     }
 }
 
-/// The witness, or else the copy. Either has the volume's key.
+/// Opens the witness, or failing that the replica. Both hold the volume key.
 pub(super) fn open_either(options: &Options, copy: &Path) -> Result<Volume, Failure> {
     let (witness, limit) = (&options.device, clock::std_duration(options.io_timeout));
     let own = open(copy, limit)
@@ -75,7 +78,8 @@ pub(super) fn open_either(options: &Options, copy: &Path) -> Result<Volume, Fail
     }
 }
 
-/// Refuses a voter whose options are for another kind of volume. Returns whether the volume has copies.
+/// Checks the replica and the witness, and that the options name them. `false` if the volume is not
+/// replicated.
 pub(super) fn examine(options: &Options, volume: &Volume, findings: &mut Findings) -> bool {
     let Some((identity, _)) = volume.mirror() else {
         return false;
@@ -152,7 +156,8 @@ fn rival(volume: &Volume, seat: SeatNumber, own: Option<SocketAddr>) -> Option<S
     (!has_swapped).then_some(addr)
 }
 
-/// While a voter has no replication link, seat 1 starts a handshake and seat 2 closes the connection.
+/// Identifies the seat of a voter that has no replication link: seat 1 starts a handshake, and seat 2
+/// closes the connection.
 fn seat_of_unlinked(mut stream: TcpStream) -> Option<SeatNumber> {
     stream
         .set_read_timeout(Some(clock::std_duration(SETTLING_TIME)))
@@ -200,7 +205,8 @@ fn examine_witness(options: &Options, volume: &Volume, seat: SeatNumber, finding
     }
 }
 
-/// What only `check` looks at: the port, where the devices lie, and what the running hosts say.
+/// The checks that only `ostrakon check` runs: the replication port, the devices' locations, and the
+/// running hosts' reports.
 pub(super) fn examine_more(options: &Options, volume: &Volume, runs_here: bool, findings: &mut Findings) {
     if let (Some(copy), Some(addr)) = (&options.copy, options.copy_addr()) {
         examine_places(options, volume, (copy, addr), runs_here, findings);

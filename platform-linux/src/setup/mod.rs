@@ -1,22 +1,8 @@
-//! The set-up of a mount on this host, and its examination.
+//! Preflight checks, shared by node startup, `ostrakon check` and a standby's self-check.
 //!
-//! `cli` turns flags and files into [`Options`]. The examination looks at them and at this host,
-//! changes nothing, and returns [`Findings`]. A start ends at the first refusal.
-//!
-//! - `examine`: which parts run at a start, for `check`, and on a standby.
-//! - `rules`: options that cannot work together. No system call.
-//! - `service`, `unit`, `boot_mounts`: what a service needs of this host.
-//! - `fence`: agents, their map, and reservations.
-//! - `device`: the volume, which is examined again for each mount.
-//! - `seat`: a volume without a fence.
-//! - `mirror`, `replica`: a replicated volume.
-//! - `front`: the ports and files of `ostrakon etcd`.
-//! - `own_unit`: the sandbox and the environment of ostrakon's own systemd unit.
-//! - `power`, `head`, `trial_write`: questions to the fence agents, and to the disks.
-//! - `network`: the link, the addresses that a leader must reach, and a visit to the leader.
-//! - `rehearsal`: the port, the watchdog and the files that a start takes.
-//! - `advice`: warnings about settings of this host.
-//! - `confirm`: what is left to the operator.
+//! `cli` turns flags and files into [`Options`]. The checks validate them against this host without
+//! changing it, and return [`Findings`]. Startup fails on the first *refusal*, a fatal finding. Begin
+//! with `examine`, which selects and orders the checks. Most other modules check one topic each.
 
 mod advice;
 mod boot_mounts;
@@ -62,13 +48,13 @@ use crate::host::HookCommands;
 use crate::program::ProgramOptions;
 use crate::runtime::RuntimeDir;
 
-/// Options, and what the examination has looked up for them on this host.
+/// The options, together with what the preflight checks resolved for them on this host.
 #[derive(Clone)]
 pub(crate) struct Setup {
     pub(crate) options: Options,
     /// Parameters of fence agents for each victim.
     pub(crate) map: Option<FenceMap>,
-    /// Made once, because they name the file of this program, which an upgrade replaces.
+    /// Built once, because they contain this executable's path, and an upgrade replaces that file.
     pub(crate) hooks: HookCommands,
     /// How to run the service, if there is one.
     pub(crate) program: Option<ProgramOptions>,
@@ -76,7 +62,7 @@ pub(crate) struct Setup {
 }
 
 impl Setup {
-    /// What a mount with this rid fences with, if it is a voter. It has no reservation yet.
+    /// The fencing configuration of a mount with this rid, without a reservation yet. `None` for a non-voter.
     pub(crate) fn means(&self, volume: VolumeId, rid: Rid) -> Option<Means> {
         let (options, config) = (&self.options, self.options.config(rid));
         config.voter.map(|voter| Means {

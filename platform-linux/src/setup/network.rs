@@ -1,4 +1,5 @@
-//! The link of this host, the addresses that it must reach, and its way to the leader.
+//! Preflight checks of the network: this host's link, the `--must-reach` addresses, and the connection to
+//! the leader. The last one also verifies that both hosts use the same disk, and not a clone.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -76,7 +77,8 @@ pub(super) fn examine(options: &Options, findings: &mut Findings) {
     }
 }
 
-/// Joins the cluster for a moment. The leader then writes a record, which this host must see.
+/// Briefly joins the cluster. The leader then writes a client record, which this host sees only if they
+/// share the disk.
 pub(super) fn leader(options: &Options, volume: &Volume, findings: &mut Findings) {
     let (mut about, device) = (findings.about(Topic::SharedDisk), options.device.display());
     if let Some(addr) = rival(&options.device, options.server_addr) {
@@ -88,7 +90,7 @@ pub(super) fn leader(options: &Options, volume: &Volume, findings: &mut Findings
     }
     let named = volume.view().live_server().and(volume.state().server_addr);
     let Some(addr) = named.filter(|&addr| Some(addr) != options.server_addr) else {
-        // A host sees its own writes on any disk.
+        // Without a leader on another host there is no proof: a host sees its own writes on a clone too.
         return match named.is_some_and(greets) {
             true => about.good("this host leads, so only a check on another host can show that the disk is shared"),
             false => about.warn(

@@ -1,4 +1,5 @@
-//! What the operator asks for, and what follows from it. Nothing here is checked yet.
+//! A node's options, and the values derived from them, such as core's [`Config`] and the hook commands.
+//! `cli` builds them, and the other modules of `setup` validate them.
 
 use std::ffi::OsString;
 use std::net::{IpAddr, SocketAddr};
@@ -30,14 +31,14 @@ pub(crate) struct Options {
     pub(crate) must_reach: Vec<IpAddr>,
     pub(crate) fences: Vec<Fence>,
     pub(crate) seat: Option<SeatNumber>,
-    /// With a copy, `device` is the witness.
+    /// This host's replica. If it is set, `device` is the witness.
     pub(crate) copy: Option<PathBuf>,
     pub(crate) named_copy_addr: Option<SocketAddr>,
-    /// Whether this is a voter for a volume without a fence. The examination finds that out.
+    /// Whether this is a voter of a `--no-fence` volume. Set by the preflight checks.
     pub(crate) lacks_fence: bool,
     pub(crate) fence_param: Option<FenceParam>,
     pub(crate) fence_map: Option<PathBuf>,
-    /// If the operator has set none, the examination asks the agents.
+    /// If it is not configured, the preflight checks derive it from the agents.
     pub(crate) fence_timeout: Option<Duration>,
     pub(crate) lease_time: Duration,
     pub(crate) watchdog: Option<PathBuf>,
@@ -55,7 +56,7 @@ pub(crate) struct Options {
     pub(crate) events_file: Option<PathBuf>,
     pub(crate) json: bool,
     pub(crate) service: Option<ServiceOptions>,
-    /// Where the examination finds this host.
+    /// The filesystem root through which the checks inspect this host. Tests substitute their own.
     pub(crate) root: Root,
     /// For `check`: systemd creates these directories before it starts the unit.
     pub(crate) managed_directories: Vec<PathBuf>,
@@ -67,7 +68,7 @@ pub(crate) struct Options {
 pub(crate) struct ServiceOptions {
     /// The name of the service file, if there is one.
     pub(crate) name: Option<String>,
-    /// Without its user, whom the examination looks up.
+    /// The service, without its user, which the preflight checks resolve.
     pub(crate) parts: Service,
     pub(crate) user: Option<String>,
     pub(crate) group: Option<String>,
@@ -78,7 +79,7 @@ pub(crate) struct ServiceOptions {
     pub(crate) carrier_delay: std::time::Duration,
 }
 
-/// The hidden options, with which tests imitate devices.
+/// Hidden options with which tests simulate devices and their faults.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Pretence {
     pub(crate) watchdog_timeout: Option<Duration>,
@@ -88,7 +89,7 @@ pub(crate) struct Pretence {
     pub(crate) sysfs: Option<PathBuf>,
 }
 
-/// A way to silence earlier leaders.
+/// A `--fence` method, which stops former leaders from writing.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Fence {
     Agent(FenceAgent),
@@ -115,19 +116,20 @@ impl Options {
         self.server_addr.is_some()
     }
 
-    /// The seat of this host, and how the device names this host.
+    /// This host's seat (leader slot), and the identity under which the volume records its holder.
     pub(crate) fn seat(&self) -> Option<(SeatNumber, SeatHolder)> {
         Some((self.seat?, SeatHolder::new(machine::host_id(), self.server_addr?)))
     }
 
-    /// Where a voter with a copy listens for the other one. `None` too if no port is above the server's.
+    /// The listen address of the replication link. `None` without a replica, or if the default port would
+    /// overflow.
     pub(crate) fn copy_addr(&self) -> Option<SocketAddr> {
         let above = |server: SocketAddr| Some(SocketAddr::new(server.ip(), server.port().checked_add(1)?));
         self.copy.as_ref()?;
         self.named_copy_addr.or_else(|| above(self.server_addr?))
     }
 
-    /// Whether the volume is no block device, as in a trial.
+    /// Whether the volume is an image file and not a block device.
     pub(crate) fn is_on_image(&self) -> bool {
         let root = self.root.clone();
         self.inspect_device(move |device| root.disk(device))
@@ -135,12 +137,13 @@ impl Options {
             .is_none()
     }
 
-    /// The folder of locks and notes, for the examination.
+    /// The runtime directory with this host's locks, resolved under `root`.
     pub(crate) fn runtime(&self) -> RuntimeDir {
         RuntimeDir::at(&self.root.path(RuntimeDir::default_dir().path()))
     }
 
-    /// Whether a stop must prove that nothing is left of a program or hook.
+    /// Whether there is a service or an --on-deposed hook, so that a clean stop must verify that nothing
+    /// is left behind.
     pub(crate) const fn has_duties(&self) -> bool {
         self.service.is_some() || self.on_deposed.is_some()
     }
@@ -158,12 +161,12 @@ impl Options {
         self.fences.contains(&Fence::Lease).then_some(self.lease_time)
     }
 
-    /// Whether only time silences this host: it has a lease, but no watchdog that would reset it.
+    /// Whether this host uses lease fencing without a watchdog to reset it.
     pub(crate) fn is_lease_alone(&self) -> bool {
         self.lease().is_some() && self.watchdog.is_none()
     }
 
-    /// Whether a reservation bars victims.
+    /// Whether fencing uses persistent reservations.
     pub(crate) fn is_scsi(&self) -> bool {
         self.fences.iter().any(|fence| matches!(fence, Fence::Scsi(_)))
     }
@@ -176,7 +179,8 @@ impl Options {
         }
     }
 
-    /// How others silence this mount when it led, if it is a voter.
+    /// The methods that stop this node from writing after it has led. `None` for a non-voter, or without
+    /// fencing.
     pub(crate) fn silencing(&self) -> Option<Silencing> {
         let agents = self.agents();
         (self.is_voter() && !self.lacks_fence).then(|| Silencing {
@@ -194,7 +198,7 @@ impl Options {
             .map_or(&[], |service| &service.parts.filesystems)
     }
 
-    /// The systemd unit that stands for the program.
+    /// The systemd unit that the service runs in place of a program.
     pub(crate) fn unit(&self) -> Option<&str> {
         match &self.service.as_ref()?.parts.launch {
             Launch::Unit(unit) => Some(unit),
@@ -246,9 +250,9 @@ impl Options {
 
     /// Core's configuration of a mount with this rid.
     pub(crate) fn config(&self, rid: Rid) -> Config {
-        // A victim on this host is not fenced: the fencer waits for W, and for the silence of an
-        // earlier boot. Core's time limit must cover that, or core would repeat the request for
-        // ever.
+        // A former leader on this host is not powered off. The fencer instead waits one I/O timeout, and
+        // for a leader from an earlier boot to stay inactive. Core's fence timeout must cover that wait,
+        // or core would repeat the request forever.
         let outwait = self.io_timeout + DEAD_AFTER_MIN.times(2);
         let voter = self.server_addr.map(|addr| VoterConfig {
             can_fence: !self.agents().is_empty() || self.is_scsi(),

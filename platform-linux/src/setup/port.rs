@@ -1,4 +1,5 @@
-//! The address and port of a voter.
+//! Reserves a voter's ports, and explains why that failed.
+//! `node` holds them for the life of the process, and `ostrakon check` only tests them.
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -7,13 +8,13 @@ use std::os::fd::OwnedFd;
 use super::{Cause, Failure};
 use crate::net::port;
 
-/// Takes the port before this host is elected. Nobody else can then take it, and a wrong address is
-/// noticed at the start.
+/// Binds the port before this host is elected, so that no other program can take it, and a wrong address
+/// shows at startup and not during a failover.
 pub(crate) fn hold_port(addr: SocketAddr) -> Result<OwnedFd, Failure> {
     hold_port_of("--server-addr", addr)
 }
 
-/// The same for the address of this option.
+/// Like [`hold_port`], but errors name `option`.
 pub(crate) fn hold_port_of(option: &str, addr: SocketAddr) -> Result<OwnedFd, Failure> {
     port::hold(addr).map_err(|error| match error.kind() {
         ErrorKind::AddrNotAvailable => Cause::Host.because(format_args!(

@@ -1,4 +1,5 @@
-//! Asks the fence agents for the status of hosts. That tests addresses, passwords and plugs.
+//! Queries the fence agents for the power status of hosts, for `ostrakon check` and a standby's self-check.
+//! This tests the addresses, passwords and plugs (outlet or VM names) without fencing anyone.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,7 @@ use crate::fence::{HostStatus, Means, Power};
 const CORRECT_MAP: &str =
     "Give the right address, password and plug in a fence map (--fence-map), on all hosts";
 
-/// Asks for this host, and for each host of the map.
+/// Queries the status of this host, and of each host in the fence map.
 pub(super) fn of_all(options: &Options, means: &Means, findings: &mut Findings) {
     // An agent that is missing has its own finding.
     if means.agents.iter().all(|agent| agent.check().is_err()) {
@@ -36,7 +37,7 @@ pub(super) fn of_all(options: &Options, means: &Means, findings: &mut Findings) 
         .status_of_all(means.volume, means.time_max)
         .unwrap_or_default();
     let own_names = [means.own.addr.to_string(), means.own.addr.ip().to_string()];
-    // A map without any host's line may serve all hosts by their addresses.
+    // A map without per-host lines can still work, because the plug defaults to the host's address.
     let has_lines = !all.is_empty();
     let mut others = BTreeMap::<_, Vec<_>>::new();
     for status in all.into_iter().filter(|status| !own_names.contains(&status.host)) {
@@ -70,7 +71,8 @@ pub(super) fn of_leader(options: &Options, means: &Means, leader: &LogEntry, fin
     }
 }
 
-/// True if a take-over from this leader needs an agent, and one has parameters for it.
+/// Whether a takeover from this leader needs an agent, and one has parameters for it. Adds a finding if
+/// none has.
 pub(super) fn is_in_map(
     options: &Options,
     means: &Means,
@@ -87,14 +89,14 @@ pub(super) fn is_in_map(
     means.chain().can_fence(&means.own, leader).map_err(tell).is_ok()
 }
 
-/// What is known of a host without its agents.
+/// What is known about a host's state, independently of the agents.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Known {
     Runs,
     Nothing,
 }
 
-/// Judges what all agents say about one host. One agent that works is enough for a fail-over.
+/// Evaluates all agents' responses for one host. One working agent is enough for a failover.
 fn judge(about: &mut About<'_>, answers: &[HostStatus], known: Known, needs_agent: bool) {
     let all_fail = answers
         .iter()
@@ -105,7 +107,7 @@ fn judge(about: &mut About<'_>, answers: &[HostStatus], known: Known, needs_agen
             Power::NoStatus => about.good(format!(
                 "{agent} has no status for {host}, so only a drill tests it"
             )),
-            // This agent would confirm a fence at once, whatever the others say.
+            // This agent would falsely confirm a fence, even if the others work.
             Power::Off if known == Known::Runs => {
                 about.no_fail_over(
                     format!("{agent} says that {host} is off, but it runs"),

@@ -1,4 +1,5 @@
-//! Foresees what a start learns when it takes its port, its watchdog and its files.
+//! A dry run of startup for `ostrakon check`: predicts whether the node could acquire its port, watchdog,
+//! files and SCSI registration. It must not disturb a node that is already running on this host.
 
 use std::path::{Path, PathBuf};
 
@@ -12,7 +13,7 @@ use crate::host::Watchdog;
 use crate::remains::{Left, OpenDevice};
 use crate::untrusted::shell_line;
 
-/// Whether ostrakon has mounted this volume here. That mount has the port and the watchdog.
+/// Whether a node of this volume runs on this host, and so already holds the port and the watchdog.
 pub(super) fn runs_here(options: &Options, volume: VolumeId) -> bool {
     options.runtime().neighbour(volume, entropy::rid()).is_some()
 }
@@ -70,10 +71,10 @@ pub(super) fn before_volume(options: &Options, runs_here: bool, findings: &mut F
     }
 }
 
-/// The steps after it.
+/// The steps after the volume is opened.
 pub(super) fn after_volume(setup: &Setup, volume: VolumeId, runs_here: bool, findings: &mut Findings) {
     let (options, runtime) = (&setup.options, setup.options.runtime());
-    // A witness may be away, or hang.
+    // Do not touch a witness, which may be missing or hung.
     let written = match &options.copy {
         Some(replica) => replica.exists().then(|| (replica, may_write(replica))),
         None => (!options.has_witness()).then(|| (&options.device, may_write(&options.device))),
@@ -117,7 +118,7 @@ fn registration(options: &Options, volume: VolumeId, findings: &mut Findings) {
     let (runtime, mut about) = (options.runtime(), findings.about(Topic::Disk));
     let mut refuse =
         |cause, why| about.refuse_error(cause, format!("--fence scsi: {why}"), "Reboot this host");
-    // Disks that cannot be covered have their own finding.
+    // Disks that cannot be reserved have their own finding.
     let covered = Covered::find(&options.device, &options.disks()).ok();
     if let Some(covered) = &covered
         && let Err(why) = covered.foresee_assignment(&runtime, volume)
@@ -132,8 +133,8 @@ fn registration(options: &Options, volume: VolumeId, findings: &mut Findings) {
     }
 }
 
-/// A leadership needs free data disks. This looks only at the mount table, because an exclusive open
-/// could spoil a take-over at the same moment.
+/// Checks that no data disk is mounted here. Reads only the mount table, because an exclusive open could
+/// make a concurrent takeover fail.
 pub(super) fn mounted_disks(options: &Options, findings: &mut Findings) {
     let (root, runtime, mut about) = (&options.root, options.runtime(), findings.about(Topic::Disk));
     for mount in root
@@ -159,7 +160,7 @@ pub(super) fn mounted_disks(options: &Options, findings: &mut Findings) {
     }
 }
 
-/// `written` is the file itself, or the folder in which it is made.
+/// `written` is the file itself, or the directory in which it is created.
 fn file(option: &str, path: &Path, written: &Path, findings: &mut Findings) {
     let (mut about, option) = (
         findings.about(Topic::Files),

@@ -1,4 +1,6 @@
-//! Examines the replica of a voter, and the storage below it.
+//! Preflight checks of a voter's replica: its contents, the size and durability of its storage, and the
+//! space for the undo file, which keeps it promotable during a resync. `mirror` calls this with a
+//! timeout.
 
 use std::path::Path;
 
@@ -25,8 +27,8 @@ pub(super) struct Expected {
     pub(super) is_only_current: bool,
 }
 
-/// Blocks as long as the disk does. A storage fault is no refusal: the voter keeps retrying, and
-/// serves its clients from the other host meanwhile.
+/// Blocks if the disk hangs. A storage fault does not prevent startup: the voter keeps retrying, and the
+/// other host serves its clients meanwhile.
 pub(super) fn examine(replica: &Path, expected: Expected) -> Result<Findings, String> {
     let Expected {
         identity,

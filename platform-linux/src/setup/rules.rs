@@ -1,4 +1,5 @@
-//! Options that cannot work together. These rules hold on every host, and make no system call.
+//! Rejects invalid or unsafe combinations of options, such as a service that its fence could not stop.
+//! These preflight checks depend only on the options, and make no system calls.
 
 use std::ffi::OsString;
 use std::fmt::Display;
@@ -144,7 +145,7 @@ impl Rules<'_> {
             "the other replica needs an address and a port of its own to reach this one",
             "Give --copy-addr with an address of this host, and another port than that of --server-addr",
         );
-        // The other host would need the number of its own interface.
+        // A link-local address needs an interface index, which differs on the other host.
         let is_link_local =
             |addr: SocketAddr| matches!(addr.ip(), IpAddr::V6(ip) if ip.is_unicast_link_local());
         self.refuse_if(
@@ -255,7 +256,7 @@ impl Rules<'_> {
     }
 }
 
-/// The name of the program, if it is known to have a daemon of the host start the service.
+/// The program's name, if it is a known client such as `docker`, whose daemon starts the real process.
 pub(super) fn daemon_client(command: &[OsString]) -> Option<&str> {
     let name = Path::new(command.first()?).file_name()?.to_str()?;
     let is_client = match name {

@@ -1,4 +1,5 @@
-//! Examines a voter of a volume without a fence, and its seat.
+//! Preflight checks for a `--no-fence` volume, which has two leader slots, called *seats*.
+//! The voter's options must match the kind of volume, and its seat must be free or its own.
 
 use std::path::Path;
 
@@ -11,7 +12,7 @@ use crate::offline::Volume;
 use crate::offline::seats::{Seats, Tenant};
 use crate::untrusted::shell_line;
 
-/// A voter with neither a fence nor a seat only votes, if its volume has no fence.
+/// Whether this voter runs without fencing: it has a seat, or it only votes on a `--no-fence` volume.
 pub(super) fn is_meant_to_lack_a_fence(options: &Options) -> bool {
     let has_seats = |(volume, _): (Volume, _)| volume.state().geometry.has_seats();
     let may_only_vote = options.is_voter() && options.fences.is_empty();

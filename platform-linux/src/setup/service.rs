@@ -1,4 +1,5 @@
-//! What a service needs of this host: its devices, folders, interfaces, user and program.
+//! Preflight checks that this host has what the service needs: devices, mount points, interfaces, user,
+//! program and namespaces. They also produce the [`ProgramOptions`] with which the node runs it.
 
 use std::path::Path;
 
@@ -7,13 +8,13 @@ use crate::program::service::{Launch, Service, User};
 use crate::program::{ProgramOptions, find_program, namespace};
 use crate::untrusted::shell_line;
 
-/// Returns how to run the service, but not whether it [has namespaces](has_namespaces).
+/// Checks the service, and returns how to run it. The caller sets `namespaces` from [`has_namespaces`].
 pub(super) fn examine(
     options: &Options,
     service: &ServiceOptions,
     findings: &mut Findings,
 ) -> ProgramOptions {
-    // After a kill, a unit and its filesystems stay until the next leadership of this host.
+    // If ostrakon was killed, its unit and filesystems stay active until this host next leads.
     let is_left = options.unit().is_some() && options.runtime().has_hooked();
     filesystems(options, is_left, findings);
     addresses(&service.parts, findings);

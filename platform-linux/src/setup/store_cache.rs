@@ -1,4 +1,5 @@
-//! The size of the store's cache.
+//! Sizes the store's page cache, from `--store-cache` or the usable memory.
+//! The preflight check rejects a size above half of that memory.
 
 use super::{Cause, Findings, Options, Topic};
 use crate::host::CacheSize;

@@ -1,7 +1,7 @@
-//! Tries whether a standby could write to its volume. Core tries only reads, and storage may take
-//! those while it refuses or holds every write.
+//! The part of a standby's self-check that tests whether it can write to the volume. Core probes only
+//! with reads, and storage may serve those while it rejects or stalls every write.
 //!
-//! The trial writes a free block back as it was read. So it does no harm, however late it lands.
+//! The test rewrites an unused block with its own contents, so it is harmless however late it lands.
 
 use std::error::Error;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,10 +14,10 @@ use crate::clock;
 use crate::disk::{Access, AlignedBuffer, DeviceFile};
 use crate::offline::Volume;
 
-/// It lies between the super blocks and everything else.
+/// An unused block between the superblocks and the rest of the volume.
 const BLOCK: BlockNo = BlockNo(48);
 
-/// Keeps the device open between trials, because udev examines a disk after each close by a writer.
+/// Keeps the device open between tests, because udev probes a disk whenever a writer closes it.
 #[derive(Clone, Default)]
 pub(crate) struct TrialWrite(Arc<Mutex<Option<Volume>>>);
 
@@ -53,7 +53,7 @@ impl TrialWrite {
 
     fn write(&self, options: &Options) -> Result<(), Box<dyn Error>> {
         let mut open = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        // After an error the device is opened again, because the kernel may have made it anew.
+        // After an error, reopen the device, because the kernel may have recreated it.
         let volume = match open.take() {
             Some(mut volume) => volume.reread().map(|()| volume)?,
             None => {

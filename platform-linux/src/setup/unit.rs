@@ -1,4 +1,5 @@
-//! A systemd unit as the program of a service.
+//! Support for `--unit`, where the service is a systemd unit: its preflight checks, and the hook commands
+//! that mount its filesystems and stop it. `own_unit` checks the unit that runs ostrakon itself.
 
 use super::{Cause, Findings, Options, Topic};
 use crate::program::service::{Filesystem, STOP_UNIT, Service};
@@ -9,7 +10,7 @@ const PROPERTIES: &str = "--property=Id,LoadState,UnitFileState,KillMode,Collect
                           Type,ExecStop,ExecStopPost,ActiveState,TriggeredBy,WantedBy,RequiredBy,UpheldBy";
 
 /// Checks that only ostrakon starts this unit, and that its stop ends all that it has started.
-/// `is_left` says that another mount of this host may have started it.
+/// `has_leftovers` means that another mount on this host may have started it.
 pub(super) fn examine(options: &Options, unit: &str, is_left: bool, findings: &mut Findings) {
     let mut about = findings.about(Topic::Unit);
     if !options.filesystems().is_empty() && has_own_mounts(&options.root) {
@@ -106,8 +107,8 @@ fn has_own_mounts(root: &Root) -> bool {
     of("self").zip(of("1")).is_some_and(|(own, first)| own != first)
 }
 
-/// The commands for --on-elected and --on-deposed that a unit needs. As hooks, they also run after
-/// ostrakon was killed, and their mounts are checked.
+/// The --on-elected and --on-deposed commands for a unit. They are hooks so that the stop also runs after
+/// ostrakon was killed, and so that the clean-stop check covers their mounts.
 pub(super) fn hooks(unit: &str, service: &Service) -> (String, String) {
     let filesystems = &service.filesystems;
     // A hook has no time limit. `--foreground` keeps the command in the hook's process group.
@@ -120,7 +121,7 @@ pub(super) fn hooks(unit: &str, service: &Service) -> (String, String) {
     let rescue =
         |each: &Filesystem| shell_line(&[&*itself.to_string_lossy(), "rescue-journal", &each.device]);
     let mount = |each: &Filesystem| shell_line(&each.mount_command());
-    // A rescue needs a free device, and subvolumes of a btrfs share theirs. So all rescues come first.
+    // `rescue-journal` needs an unmounted device, and btrfs subvolumes share one. So run it before any mount.
     let mounts = filesystems
         .iter()
         .map(rescue)
@@ -135,7 +136,7 @@ pub(super) fn hooks(unit: &str, service: &Service) -> (String, String) {
         format!("{{ umount {directory} 2>/dev/null || {is_gone} || {by_force}; }}")
     });
     let all = |first: String, rest: Vec<String>| [vec![first], rest].concat().join(" && ");
-    // A unit that was started by hand has the wrong files open.
+    // Stop the unit first: if it was started by hand, it has files open underneath the mount points.
     let elected = all(shell_line(&["systemctl", "stop", "--", unit]), mounts.collect());
     (
         elected,

@@ -1,4 +1,5 @@
-//! What the data disks hold. docs/filesystems.md has the reasons.
+//! Warnings from `ostrakon check` about the contents of the data disks: risky ext4 setups, a wrong
+//! filesystem type, and LVM or RAID autoactivation. docs/filesystems.md has the reasons.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -163,7 +164,7 @@ fn calls(options: &Options, command: &str) -> bool {
     words.any(|word| word.rsplit('/').next() == Some(command))
 }
 
-/// `report` is the command of LVM that knows this kind of device.
+/// Warns if the volume group autoactivates. `report` is `lvs` or `pvs`, depending on the kind of device.
 fn volume_group(root: &Root, report: &str, node: &str, about: &mut About<'_>) {
     let arguments = [
         report,

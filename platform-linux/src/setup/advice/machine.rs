@@ -1,4 +1,5 @@
-//! The machine as a whole: its address, identity and clock, and whether it can stand still.
+//! Preflight warnings about the host as a whole: its address, machine ID, clock and watchdog, whether it
+//! can be paused or suspended, and whether its fence agents depend on DNS or expose passwords.
 
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -29,7 +30,7 @@ const IPMI_AGENTS: [&str; 7] = [
     "fence_imm",
 ];
 
-/// The names of other agents for real machines begin so.
+/// Name prefixes of the other agents for physical machines.
 const HARDWARE_AGENTS: [&str; 6] = [
     "fence_redfish",
     "fence_ilo",
@@ -64,7 +65,7 @@ pub(super) fn identity(options: &Options, findings: &mut Findings) {
     if host_id_from(&root.path("/etc/machine-id")) == HostId(0) {
         about.warn("/etc/machine-id has no id, so this host cannot tell that an earlier leader ran before its reboot", "Run `systemd-machine-id-setup`");
     }
-    // The host of such containers has both folders.
+    // An OpenVZ host has both directories, and its containers only the first.
     if root.has("/proc/vz") && !root.has("/proc/bc") {
         about.warn(
             "OpenVZ makes up boot ids, so a restart of this container looks like a reboot",

@@ -1,11 +1,9 @@
-//! Warnings about settings of this host. None of them keeps a mount from starting, because each is
-//! harmless in some set-up, and the host cannot tell.
+//! Preflight warnings about this host's settings. None prevents startup, because each setting is harmless
+//! in some setups, and the host cannot tell which one it is in.
 //!
-//! - `paths`: the way to the disks, and its time-outs.
-//! - `storage`: write caches, and the I/O scheduler.
-//! - `content`: what the data disks hold.
-//! - `machine`: identity, clock, sleep, and virtual machines.
-//! - `surroundings`: what the service meets on this host.
+//! - `paths`, `storage`, `content`: storage paths, write caches and schedulers, and the data disks' contents.
+//! - `machine`: identity, clock, suspend and virtualization.
+//! - `environment`: the privileges, tools and network shares that affect the service.
 
 mod content;
 mod machine;
@@ -19,7 +17,7 @@ pub(super) use surroundings::{rivals, tools};
 
 use super::{Findings, Options, Setup};
 
-/// The advice that reads only settings, so that a start can afford it.
+/// The checks that only read settings, and so are cheap enough for startup.
 pub(super) fn from_settings(options: &Options, findings: &mut Findings) {
     if options.is_voter() {
         paths::names(options, findings);
@@ -32,7 +30,8 @@ pub(super) fn from_settings(options: &Options, findings: &mut Findings) {
     }
 }
 
-/// The advice that reads disks or asks other programs, or that a start would repeat in vain.
+/// The checks for `ostrakon check` only: they read disks, run other programs, or would be noise at every
+/// startup.
 pub(super) fn from_inquiries(setup: &Setup, findings: &mut Findings) {
     let options = &setup.options;
     if options.is_voter() {

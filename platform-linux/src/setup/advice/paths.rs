@@ -1,4 +1,5 @@
-//! The way to the volume and the data disks. docs/storage.md has the reasons.
+//! Preflight warnings about the storage paths to the volume and the data disks: unstable device names,
+//! and iSCSI or multipath settings that let a write land late. docs/storage.md has the reasons.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -12,7 +13,8 @@ use crate::sys::block_device::BlockDevice;
 use crate::sys::inspect;
 use crate::untrusted::shell_line;
 
-/// Seconds in which tgt can drop a silent connection. No target is known to be faster.
+/// The shortest time, in seconds, in which the tgt iSCSI target drops a dead connection. No known target
+/// is faster.
 const DROP_TIME_OF_TGT: u64 = 4;
 
 /// The same for LIO and SCST.
@@ -28,7 +30,7 @@ fn devices(options: &Options) -> BTreeSet<PathBuf> {
         .collect()
 }
 
-/// The disks below all layers.
+/// The disks at the bottom of each device's block stack.
 fn lowest(options: &Options) -> BTreeSet<BlockDevice> {
     below(options, devices(options))
 }
@@ -45,7 +47,7 @@ pub(in crate::setup) fn has_iscsi(options: &Options) -> bool {
     lowest(options).iter().any(|disk| disk.iscsi_session().is_some())
 }
 
-/// The time that the operator allows a write, in whole seconds.
+/// The I/O timeout, rounded up to seconds.
 fn seconds(options: &Options) -> u64 {
     options.io_timeout.as_millis_ceil().div_ceil(1000)
 }
@@ -92,7 +94,7 @@ pub(super) fn connections(options: &Options, findings: &mut Findings) {
                 format!("Run `echo 1 >/sys/block/{name}/queue/iostats`"),
             );
         }
-        // With reservations this is a refusal.
+        // With reservations, `setup::fence` already reports this as fatal.
         if !options.is_scsi()
             && let Err(why) = check_stall(disk, clock::std_duration(options.io_timeout))
         {
@@ -131,7 +133,7 @@ fn iscsi(options: &Options, disk: &BlockDevice, session: &Path, about: &mut Abou
     if disk.multipath_above().is_none() {
         return;
     }
-    // With a watchdog, io-timeout must also outlast a change of paths.
+    // With a watchdog, io-timeout must also outlast a path failover.
     let least = if options.watchdog.is_some() {
         drop_time + 1
     } else {
@@ -169,7 +171,7 @@ fn iscsi(options: &Options, disk: &BlockDevice, session: &Path, about: &mut Abou
     }
 }
 
-/// A new login must wait for the writes of the old one. Only iscsid knows that time.
+/// Checks that an iSCSI re-login waits out the old session's writes. Only iscsid knows that delay.
 pub(super) fn logins(options: &Options, findings: &mut Findings) {
     let (root, limit, mut about) = (&options.root, seconds(options), findings.about(Topic::Paths));
     let sessions = lowest(options)

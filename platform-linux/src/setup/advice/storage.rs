@@ -1,4 +1,5 @@
-//! What lies below the volume: caches, and the I/O scheduler.
+//! Preflight warnings about volatile write caches and the I/O scheduler.
+//! They are part of the device checks that a voter runs before each mount.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +10,7 @@ use crate::host::Notice;
 use crate::offline::{StoreHead, Volume};
 use crate::setup::{Findings, Options, Topic};
 
-/// The start of the vendor's name that the disks of hypervisors have.
+/// Vendor name prefixes of virtual disks.
 const VIRTUAL_VENDORS: [&str; 5] = ["QEMU", "VMware", "Msft", "VBOX", "Google"];
 
 const AT_THE_HYPERVISOR: &str = "Turn the cache off in the hypervisor (under QEMU: cache mode directsync): see docs/storage.md#shared-disks";
@@ -39,7 +40,7 @@ fn is_on_file(stack: &Stack) -> bool {
     stack.disks.iter().any(|disk| disk.name.starts_with("loop"))
 }
 
-/// A guest cannot save a setting in a virtual disk.
+/// The remedy for this kind of disk. A guest cannot persist the setting on a virtual disk.
 fn turn_cache_off(options: &Options, name: &str) -> String {
     let disk = options.root.disk_named(name);
     let text = |attribute| {
@@ -65,7 +66,7 @@ fn turn_cache_off(options: &Options, name: &str) -> String {
     }
 }
 
-/// A scheduler may hold the store's writes back behind one request of the election that hangs.
+/// Warns about an I/O scheduler, which may queue the store's writes behind one hung election request.
 pub(in crate::setup) fn scheduler(options: &Options, volume: &Volume, findings: &mut Findings) {
     if StoreHead::read(volume).is_none() {
         return;

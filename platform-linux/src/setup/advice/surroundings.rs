@@ -1,4 +1,5 @@
-//! What a service meets on this host: rights, tools, shares, and the limits of systemd.
+//! Preflight warnings about the service's environment on this host: privileges, tools, health checks,
+//! address conflicts, network shares and systemd's stop timeout.
 
 use std::time::Duration;
 
@@ -9,10 +10,10 @@ use crate::setup::{Findings, Options, Setup, Topic, rules};
 use crate::sys::mounted;
 use crate::untrusted::shell_line;
 
-/// Time of a stop beyond its time-outs, in which the kernel writes its caches.
+/// Extra time for a stop, beyond its timeouts, in which the kernel flushes its caches.
 const STOP_MARGIN: Duration = Duration::from_secs(20);
 
-/// Warns of work that goes on after a fence.
+/// Warns if the service could keep running after this host is fenced.
 pub(super) fn reach_of_fence(options: &Options, findings: &mut Findings) {
     const POWER: &str = "Use a fence agent that switches the host off";
     let (service, mut about) = (options.service.as_ref(), findings.about(Topic::FenceAgent));
@@ -36,7 +37,7 @@ pub(super) fn reach_of_fence(options: &Options, findings: &mut Findings) {
     }
 }
 
-/// A start tells these limits in its own words.
+/// Warns about missing privileges. Startup reports these with its own messages.
 pub(super) fn rights(setup: &Setup, findings: &mut Findings) {
     let (options, mut about) = (&setup.options, findings.about(Topic::Rights));
     if options.unit().is_none() && setup.program.as_ref().is_some_and(|program| !program.namespaces) {
@@ -50,7 +51,7 @@ pub(super) fn rights(setup: &Setup, findings: &mut Findings) {
     }
 }
 
-/// The programs that mount and unmount the filesystems.
+/// Checks that the programs that mount and unmount the filesystems are installed.
 pub(in crate::setup) fn tools(options: &Options, findings: &mut Findings) {
     if options.filesystems().is_empty() {
         return;
@@ -75,7 +76,7 @@ pub(in crate::setup) fn tools(options: &Options, findings: &mut Findings) {
     }
 }
 
-/// The command lines of the operator.
+/// Checks that the programs in the hooks and the health check exist.
 pub(super) fn commands(options: &Options, findings: &mut Findings) {
     let (service, mut about) = (options.service.as_ref(), findings.about(Topic::Program));
     let hooks = [
@@ -87,7 +88,7 @@ pub(super) fn commands(options: &Options, findings: &mut Findings) {
         .into_iter()
         .chain(service.map(|service| ("--check", &service.parts.health.check)))
     {
-        // Only a plain path is certain to be a program. The shell has other commands of its own.
+        // Check only plain absolute paths: anything else may be a shell builtin.
         let first = line
             .as_deref()
             .and_then(|line| shlex::Shlex::new(line).next())
@@ -151,7 +152,8 @@ pub(super) fn health(options: &Options, findings: &mut Findings) {
     }
 }
 
-/// Call this only while no host leads, because a leader answers too.
+/// Warns if another machine has a floating IP. Call it only while there is no leader, which would have it
+/// too.
 pub(in crate::setup) fn rivals(options: &Options, findings: &mut Findings) {
     for address in options
         .service

@@ -1,4 +1,5 @@
-//! The groups and capabilities of a unit that runs as root, and a thread that has them.
+//! Runs checks with the groups and capabilities of a systemd unit that runs as root.
+//! Linux credentials are per thread, so the rest of `ostrakon check` keeps its privileges.
 
 use rustix::process::{self, Gid};
 use rustix::thread::{self, CapabilitySet};
@@ -57,7 +58,7 @@ impl Credentials {
         let mut sets = thread::capabilities(None)?;
         sets.effective &= self.capabilities;
         sets.permitted &= self.capabilities;
-        // Otherwise a program of root regains all capabilities.
+        // Otherwise root regains all capabilities on exec.
         thread::set_no_new_privs(true)?;
         thread::set_capabilities(None, sets)
     }

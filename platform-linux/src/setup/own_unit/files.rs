@@ -1,4 +1,5 @@
-//! The files that a daemon uses: those that its options name, and those that it creates by itself.
+//! Lists the files that a daemon needs, named by its options or created by itself, and tests access to
+//! them. `ostrakon check` compares them with the systemd unit's sandbox.
 
 use std::ffi::OsString;
 use std::os::unix::fs::MetadataExt;
@@ -18,7 +19,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Usage {
     Read,
-    /// In place. A missing file is created.
+    /// Written in place. A missing file is created.
     Write,
     /// The file is replaced, so only its directory matters.
     Create,
@@ -32,7 +33,7 @@ pub(crate) struct Need {
     pub(super) option: &'static str,
     pub(super) path: PathBuf,
     pub(super) usage: Usage,
-    /// What is lost without it, if the daemon runs all the same.
+    /// For an optional file, the consequence of running without it.
     pub(super) loss: Option<&'static str>,
 }
 
@@ -58,7 +59,7 @@ fn resolve_blocking(path: &Path) -> Resolved {
             .ancestors()
             .find_map(through)
             .unwrap_or_else(|| path.to_owned()),
-        // A directory that this thread may not enter proves nothing.
+        // Without permission to search a directory, assume that the path exists.
         exists: path.try_exists().unwrap_or(true),
     }
 }

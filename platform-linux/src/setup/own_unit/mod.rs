@@ -1,4 +1,6 @@
-//! The systemd unit that runs ostrakon. Its sandbox allows less than the shell in which `check` runs.
+//! Checks a configuration against the systemd unit that will run ostrakon. The unit's sandbox allows less
+//! than the shell that runs `ostrakon check`, so this module models its mounts, and repeats the file and
+//! startup checks on a thread with the unit's groups and capabilities.
 
 mod credentials;
 mod files;
@@ -27,7 +29,7 @@ pub(crate) struct OwnUnit {
     /// The absolute path of `NAME.toml` or `NAME.conf`.
     pub(crate) configuration: PathBuf,
     pub(crate) problems: Vec<UnitProblem>,
-    /// Whether the configuration is where the unit reads it. Otherwise it is a draft, or a trial by hand.
+    /// Whether the configuration is in /etc/ostrakon. Otherwise it is a draft, or is meant to be run by hand.
     is_installed: bool,
     properties: Properties,
 }
@@ -51,7 +53,7 @@ impl UnitProblem {
 }
 
 impl OwnUnit {
-    /// Asks systemd, which knows the drop-ins. Without it, the `packaged` text of the unit counts.
+    /// Queries systemd, which includes the drop-ins. Falls back on `packaged`, the text of the shipped unit.
     pub(crate) fn new(
         root: &Root,
         name: String,
@@ -179,8 +181,8 @@ impl OwnUnit {
         });
     }
 
-    /// Why the unit cannot use a file, with the remedy. This thread has the unit's credentials. Below
-    /// the `reassigned` directories, today's permissions mean nothing.
+    /// Why the unit cannot use a file, with the remedy. Must run with the unit's credentials. Permissions
+    /// below `reassigned` are ignored, because systemd will chown those directories.
     fn obstacle(&self, need: &Need, mounts: &Mounts, reassigned: &[PathBuf]) -> Option<UnitProblem> {
         let problem = |why: &str, is_fatal: bool| {
             let (fact, remedy) = why.split_once(". ").unwrap_or((why, ""));
@@ -220,7 +222,7 @@ impl OwnUnit {
             );
             return problem(&why, true);
         }
-        // A trial keeps its files beside its configuration, and has no unit.
+        // Files beside an uninstalled configuration belong to a manual test, which has no sandbox.
         if !self.is_installed
             && self
                 .configuration
@@ -265,7 +267,8 @@ impl OwnUnit {
     }
 }
 
-/// Repeats the examination of a start, in which fence agents and disk commands may need a capability.
+/// Repeats the startup checks, because ports, fence agents and disk commands may need a capability that
+/// the unit lacks.
 fn rehearse_start(options: &Options) -> Result<(), Failure> {
     let is_forbidden =
         |addr: &SocketAddr| port::hold(*addr).is_err_and(|error| error.kind() == ErrorKind::PermissionDenied);

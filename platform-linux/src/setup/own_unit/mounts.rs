@@ -1,4 +1,4 @@
-//! The filesystem as a unit sees it, by the rules of systemd.exec(5).
+//! Models the filesystem inside a unit's sandbox, for `ostrakon check`, by the rules of systemd.exec(5).
 //!
 //! Each setting adds mounts. The deepest mount above a path decides, except that nothing can be nested
 //! in an inaccessible directory.
@@ -19,7 +19,7 @@ const MANAGED: [(&str, &str); 5] = [
     ("ConfigurationDirectory", "/etc"),
 ];
 
-/// What a mount makes of the host's files below it. Of two mounts at one path, the later variant wins.
+/// How the unit sees the host's files below a mount. Of two mounts at one path, the later variant wins.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Visibility {
     /// `ProtectSystem=strict` leaves this directory to other settings.

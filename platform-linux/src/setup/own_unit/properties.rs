@@ -1,4 +1,5 @@
-//! The settings of a unit, as `systemctl show` prints them.
+//! The sandbox and environment settings of ostrakon's systemd unit, for `ostrakon check`.
+//! They come from `systemctl show`, or else from the packaged unit file. Both consist of `KEY=VALUE` lines.
 
 use std::path::Path;
 
