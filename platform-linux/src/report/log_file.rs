@@ -1,13 +1,14 @@
-//! A file of events that follows a rotation. It needs no signal: SIGHUP belongs to the program.
+//! The `--events` log file. It detects log rotation by comparing inodes, because the usual signal,
+//! SIGHUP, is forwarded to the service.
 
 use std::fs::{File, Metadata, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-/// Appends to the file that has this path at the beginning of each line.
+/// An append-only file that is reopened, between lines, if its path now names another file.
 pub(super) struct LogFile {
-    /// The path without links. `None` for a pipe, a terminal and the like.
+    /// The canonical path. `None` for a pipe, a terminal and the like.
     path: Option<PathBuf>,
     file: File,
     is_within_line: bool,
@@ -39,7 +40,8 @@ impl LogFile {
         let identity = |found: io::Result<Metadata>| found.ok().map(|file| (file.dev(), file.ino()));
         if let Some(path) = &self.path
             && identity(path.metadata()) != identity(self.file.metadata())
-            // The owner of the folder must not make root write elsewhere, or wait for a pipe.
+            // The directory's owner must not be able to redirect root with a symlink, or block it with a
+            // FIFO.
             && let Ok(file) = open(path, libc::O_NOFOLLOW | libc::O_NONBLOCK)
         {
             self.file = file;

@@ -23,17 +23,16 @@ use crate::host::{Fill, HostEvent, Notice};
 use crate::program::RunnerEvent;
 use crate::program::service::Service;
 
-/// How often the file is written without a change. If it is older, ostrakon was killed.
+/// How often the file is rewritten even without a change, so that a stale file reveals a dead process.
 const REFRESH: Duration = Duration::from_secs(15);
 
-/// How long the last write may take.
+/// How long shutdown waits for the final write.
 const LAST_WRITE: Duration = Duration::from_secs(1);
 
 /// Counts events. A separate thread writes the file, because a file system that hangs must not stop
 /// a leader.
 pub(crate) struct Metrics {
-    /// The newest state, and a signal to the thread that it has changed. Older states are not
-    /// written.
+    /// The latest text, which the writer thread picks up when `changed` wakes it. It may skip versions.
     newest: Arc<Mutex<String>>,
     changed: Option<SyncSender<()>>,
     done: Receiver<()>,
@@ -47,7 +46,7 @@ pub(crate) struct Metrics {
     term: u64,
     clients: u64,
     is_store_damaged: bool,
-    /// A leader tries a stuck store again, and the block may then be readable.
+    /// Unlike corruption, this can clear: the leader retries the block, which may become readable.
     is_store_stuck: bool,
     service: Option<ServiceGauges>,
     voter: Option<VoterGauges>,
@@ -114,7 +113,8 @@ impl Metrics {
         self.publish();
     }
 
-    /// The name has its own metric, because another label would begin new series of all others.
+    /// Sets the service name. It gets its own metric, because a new label would break all existing time
+    /// series.
     pub(crate) fn named(mut self, name: Option<&str>) -> Self {
         self.name = name.map(|name| {
             name.replace('\\', r"\\")
@@ -167,7 +167,7 @@ impl Metrics {
 
     fn publish(&self) {
         *self.newest.lock().unwrap_or_else(PoisonError::into_inner) = self.text();
-        // If a signal is waiting already, the thread will find this state too.
+        // If a wakeup is already pending, the thread will pick up this text too.
         let _ = self.changed.as_ref().map(|changed| changed.try_send(()));
     }
 
@@ -280,12 +280,12 @@ fn line(text: &mut String, line: std::fmt::Arguments<'_>) {
     writeln!(text, "{line}").expect("a String takes everything");
 }
 
-/// Replaces the file at once, so that a reader finds the old state or the new one.
+/// Replaces the file atomically.
 fn write(path: &Path, text: &str) -> std::io::Result<()> {
     let mut name = path.as_os_str().to_owned();
     name.push(".new");
     let new = PathBuf::from(name);
-    // Makes a new file. Otherwise a link under this name could make root write to any file.
+    // Always create a new file, or a planted symlink could make root write anywhere.
     match std::fs::remove_file(&new) {
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
         _ => {}

@@ -1,4 +1,6 @@
-//! Tells what a mount does: in words, as JSON, as metrics, and to systemd.
+//! Publishes a node's events: as text or JSON log lines, as Prometheus metrics, and to systemd.
+//! The event loop passes each event to [`Reporter`]. File and log I/O happens on other threads, because a
+//! leader that stalls is fenced.
 
 mod log_file;
 mod metrics;

@@ -1,4 +1,5 @@
-//! Adds the names of hosts to events, which know only rids.
+//! Adds host names to events. Core identifies a node only by its random ID (rid), so the reporter
+//! remembers the names announced by `host` events.
 
 use std::collections::VecDeque;
 
@@ -8,7 +9,7 @@ use serde_json::{Value, json};
 use super::Description;
 use crate::untrusted::printable;
 
-/// The most mounts whose hosts are remembered.
+/// The maximum number of rids remembered.
 const MOUNTS_MAX: usize = 256;
 
 /// The fields that hold a rid, and the fields for the name of its host.
@@ -20,7 +21,7 @@ const FIELDS: [(&str, &str); 5] = [
     ("client", "client_node"),
 ];
 
-/// Rids as events show them, and their hosts. The newest comes first.
+/// Pairs of formatted rid and host name, newest first.
 #[derive(Debug, Default)]
 pub(super) struct Names(VecDeque<(String, String)>);
 
@@ -40,7 +41,7 @@ impl Names {
                 .and_then(Value::as_str);
             if let Some((rid, node)) = self.0.iter().find(|(known, _)| Some(&**known) == rid) {
                 fields.insert(named.to_owned(), json!(node));
-                // Only the first, because a later one is part of a command to copy.
+                // Only the first occurrence: a later one is part of a command that the operator may copy.
                 *text = text.replacen(rid, &format!("{rid} on {}", printable(node)), 1);
             }
         }

@@ -1,5 +1,5 @@
-//! Reports to systemd (`sd_notify`) with datagrams to a socket that the environment names. This
-//! file is small, and saves a dependency.
+//! Reports readiness, status and watchdog heartbeats to systemd, as datagrams to `$NOTIFY_SOCKET`.
+//! The `sd_notify` protocol is simple enough to need no dependency.
 
 use std::ffi::OsString;
 use std::io::ErrorKind;
@@ -13,7 +13,7 @@ use ostrakon_core::platform::event::Event;
 use super::Description;
 use crate::host::{HostEvent, Notice};
 
-/// Tries to report readiness while the manager's queue is full, and the pause between two tries.
+/// How often `READY=1` is retried while the manager's queue is full.
 const READY_TRIES: u32 = 500;
 const RETRY_PAUSE: Duration = Duration::from_millis(1);
 
@@ -31,8 +31,8 @@ impl Notify {
         self.0.is_some()
     }
 
-    /// Sends a text, and returns whether it was sent. Never waits: any user can fill the manager's
-    /// queue.
+    /// Sends a message, and returns `false` only if the manager's queue is full. Never blocks, because
+    /// any user can fill that queue.
     pub(crate) fn tell(&self, text: &str) -> bool {
         let full = |error: std::io::Error| error.kind() == ErrorKind::WouldBlock;
         !self
@@ -58,10 +58,10 @@ impl Notify {
             Host(Notice::Silencing(_) | Notice::SetUp(_) | Notice::Host(..) | Notice::Successors(_)) => {
                 return;
             }
-            // Ready as soon as the volume was found. A server needs a quorum of hosts, and these
-            // may boot only after this host is ready.
+            // Report ready as soon as the volume is open. Electing a leader needs a quorum, and the other
+            // hosts may boot only after this one is ready.
             Mount(Event::Started) => (format!("READY=1\n{status}"), READY_TRIES),
-            // The manager kills a process that goes on after this.
+            // Not before a remount: the manager kills a process that keeps running after `STOPPING=1`.
             Mount(Event::Unmounting) if is_ending => (format!("STOPPING=1\n{status}"), 0),
             _ => (status, 0),
         };
@@ -72,8 +72,7 @@ impl Notify {
     }
 }
 
-/// Interval of the signs of life that the manager expects. It is half the time after which it takes
-/// the process for dead.
+/// The interval for `WATCHDOG=1` messages: half the manager's timeout. `None` if its watchdog is off.
 pub(crate) fn heartbeat_interval() -> Option<Duration> {
     let pid = std::env::var("WATCHDOG_PID").ok();
     if pid.is_some_and(|pid| pid != std::process::id().to_string()) {

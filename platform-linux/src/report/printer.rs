@@ -1,5 +1,5 @@
-//! Prints lines on stdout or stderr in a separate thread. A reader that does not read must not stop
-//! a leader.
+//! Writes event lines to stdout, stderr or a file on a separate thread. A blocked reader must not stall
+//! the leader's event loop, so lines are dropped when the queue is full.
 
 use std::io::{self, ErrorKind, Write};
 use std::os::fd::AsFd;
@@ -9,16 +9,16 @@ use std::time::Duration;
 use super::log_file::LogFile;
 use crate::complain::{complain, is_journal};
 
-/// Lines that can wait for the reader. Further ones are dropped and counted.
+/// The queue's capacity. Further lines are dropped and counted.
 const LINES_MAX: usize = 4096;
 
-/// How long the last lines may take when the command ends.
+/// How long shutdown waits for the queue to drain.
 const LAST_WORDS: Duration = Duration::from_secs(1);
 
-/// Pause before another try to write to an output that is full.
+/// The retry interval if the output would block.
 const FULL_PAUSE: Duration = Duration::from_millis(10);
 
-/// Writes lines without ever waiting.
+/// A line writer that does not block its caller.
 pub(crate) struct Printer {
     /// Each line, and how many were dropped before it.
     lines: Option<SyncSender<(String, u64)>>,
@@ -56,8 +56,8 @@ impl Printer {
         std::thread::Builder::new()
             .name("ostrakon-print".to_owned())
             .spawn(move || {
-                // A line is lost if the reader is gone or the disk is full. Later lines are still
-                // tried, because the disk may have room again.
+                // A line is lost if the reader is gone or the disk is full. Keep trying later lines,
+                // because space may be freed.
                 let mut begins = "";
                 for (line, lost) in waiting {
                     if lost > 0 {
@@ -77,8 +77,7 @@ impl Printer {
         })
     }
 
-    /// Queues a line. Once there is room again, returns how many lines were dropped before this
-    /// one.
+    /// Queues a line, and returns how many were dropped just before it. Returns 0 if it is dropped itself.
     pub(crate) fn line(&mut self, line: String) -> u64 {
         match self
             .lines

@@ -1,4 +1,5 @@
-//! How urgent an event is, for the journal.
+//! Maps events to syslog priorities. The reporter adds them when it writes to the journal, so that
+//! `journalctl -p warning` shows what needs attention.
 
 use serde_json::Value;
 
@@ -17,7 +18,7 @@ const ERRORS: [&str; 8] = [
     "unregistered",
 ];
 
-/// The operator should look.
+/// The operator should investigate.
 const WARNINGS: [&str; 20] = [
     "check_failed",
     "client_evicted",

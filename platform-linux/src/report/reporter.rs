@@ -1,4 +1,5 @@
-//! Gives each event to all who listen.
+//! Fans each event out to the log, the metrics file and systemd.
+//! A node has one [`Reporter`], which runs on the event loop's thread and survives remounts.
 
 use std::net::SocketAddr;
 
@@ -26,12 +27,13 @@ pub(crate) struct Reporter {
     /// How long the service may take to stop.
     stop_time: Option<Duration>,
     narrator: Option<Narrator>,
-    /// The last state of the copies that was logged.
+    /// The last replica state that was logged, to suppress near-identical lines.
     copies: Option<Copies>,
 }
 
 impl Reporter {
-    /// The orders show whether the process ends when its mount does.
+    /// The last argument shows whether shutdown was requested, which distinguishes a final unmount from a
+    /// remount.
     pub(crate) fn new(printer: Printer, json: bool, metrics: Option<Metrics>, orders: Orders) -> Self {
         Self {
             printer,
@@ -46,7 +48,7 @@ impl Reporter {
         }
     }
 
-    /// Says that this host runs a service.
+    /// Enables the metrics and the extended stop timeout for a host that runs a service.
     pub(crate) fn watch(&mut self, program: &ProgramOptions) {
         self.stop_time = Some(program.stop_time());
         if let Some(metrics) = &mut self.metrics {
@@ -54,7 +56,7 @@ impl Reporter {
         }
     }
 
-    /// The way to the service manager.
+    /// The connection to the service manager.
     pub(crate) const fn notify(&self) -> &Notify {
         &self.notify
     }
@@ -68,10 +70,10 @@ impl Reporter {
         }
     }
 
-    /// Reports an event. Never waits.
+    /// Reports an event, without waiting for the log or the metrics file.
     pub(crate) fn tell(&mut self, event: &HostEvent) {
         if let HostEvent::Notice(Notice::StoreFill(fill)) = *event {
-            // The number changes too often for a log.
+            // Store usage changes too often to log, so it only updates the metrics.
             return self.metrics.iter_mut().for_each(|metrics| metrics.set_fill(fill));
         }
         let narrator = self

@@ -1,4 +1,5 @@
-//! The gauges that only a host with a service has.
+//! The Prometheus gauges of a host that runs a service: ready, healthy and in maintenance.
+//! `metrics` feeds them the node's events, and writes them out.
 
 use ostrakon_core::platform::event::Event;
 
@@ -15,7 +16,7 @@ enum Health {
 
 #[derive(Debug)]
 pub(super) struct ServiceGauges {
-    /// Nothing reports on a bare program, so it counts as ready while it runs.
+    /// A bare program has no readiness signal, so it counts as ready while it runs.
     is_ready_at_start: bool,
     health: Health,
     maintenance: bool,

@@ -1,4 +1,5 @@
-//! The gauges that only a voter has.
+//! The Prometheus metrics of a voter: standbys, failed components, store usage and replica state.
+//! `metrics` feeds them the node's events, and writes them out.
 
 use std::collections::BTreeSet;
 
@@ -30,7 +31,7 @@ impl VoterGauges {
         }
     }
 
-    /// The name, help and value of each gauge. A host without a server knows of no successor.
+    /// The name, help text and value of each gauge. Without a leader connection, `successors` is 0.
     pub(super) fn gauges(&self, connected: bool, leads: bool) -> Vec<(&'static str, &'static str, u64)> {
         let mut gauges = vec![
             (
@@ -97,7 +98,7 @@ impl VoterGauges {
         )
     }
 
-    /// The lines of the gauge that has a series for each part.
+    /// The `ostrakon_impaired` gauge, with one series per monitored component.
     pub(super) fn impairments(&self, labels: &str) -> String {
         let head = "# HELP ostrakon_impaired Whether this part of the host does not work.\n\
                     # TYPE ostrakon_impaired gauge\n";

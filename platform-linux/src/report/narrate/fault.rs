@@ -1,4 +1,5 @@
-//! Describes the faults that core reports.
+//! The messages for core's faults, which are logged as the `error` event.
+//! Each fault also has a stable kind, used in JSON and as the label of `ostrakon_errors_total`.
 
 use ostrakon_core::format::hello::Offer;
 use ostrakon_core::platform::event::Fault;

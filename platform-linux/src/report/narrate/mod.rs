@@ -1,4 +1,5 @@
-//! Describes events: a stable name, fields for programs, and a sentence for people.
+//! Turns each event of core or the host into a [`Description`]: a stable name, JSON fields and a log
+//! message. Scripts depend on the names and fields. The submodules each cover one group of events.
 
 mod fault;
 mod placement;
@@ -21,18 +22,19 @@ use crate::fence::{FenceReport, How};
 use crate::host::{HostEvent, Notice};
 use crate::untrusted::{printable, printable_json};
 
-/// An event, described.
+/// An event in the form in which it is logged.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Description {
-    /// Name of the event. It never changes once it was published.
+    /// The event's name, which is stable across releases.
     pub event: &'static str,
-    /// Further fields, for programs.
+    /// The event's JSON fields.
     pub fields: Map<String, Value>,
-    /// The sentence for people.
+    /// The human-readable message.
     pub text: String,
 }
 
-/// Describes the events of one mount.
+/// The event formatter: turns the events of one mount into text or JSON log lines.
+#[doc(alias = "event formatter")]
 #[derive(Clone, Debug)]
 pub struct Narrator {
     rid: Rid,
@@ -58,14 +60,14 @@ fn say(event: &'static str, value: Value, text: impl Into<String>) -> Descriptio
     Description {
         event,
         fields: fields(value),
-        // The text may contain words of agents, hooks and the system. It goes to terminals, logs
-        // and the service manager.
+        // Escape control characters: the text may include the output of agents and hooks, and goes to
+        // terminals, logs and the service manager.
         text: printable(text.into()),
     }
 }
 
 impl Narrator {
-    /// A narrator for the mount with this rid and server address.
+    /// Creates a formatter for the mount with this rid and server address.
     pub const fn new(rid: Rid, volume: VolumeId, server_addr: Option<SocketAddr>) -> Self {
         Self {
             rid,
@@ -86,7 +88,7 @@ impl Narrator {
         printable_json(&Value::Object(line).to_string())
     }
 
-    /// One line for people, with the time of day in UTC.
+    /// A human-readable line, with the time of day in UTC.
     pub fn text_line(&self, description: &Description, at_ms: u64) -> String {
         let (ms, s) = (at_ms % 1000, at_ms / 1000);
         let (hours, minutes, seconds) = (s / 3600 % 24, s / 60 % 60, s % 60);
@@ -96,7 +98,7 @@ impl Narrator {
         )
     }
 
-    /// Like [`text_line`](Self::text_line), with the date. The first word is a time of RFC 3339.
+    /// Like [`text_line`](Self::text_line), but begins with a full RFC 3339 timestamp.
     pub fn dated_line(&self, description: &Description, at_ms: u64) -> String {
         /// The end of the year 9999.
         const LAST_MS: u64 = 253_402_300_799_999;
@@ -109,7 +111,7 @@ impl Narrator {
         )
     }
 
-    /// Describes an event. No other function names events.
+    /// Describes an event. All event names are assigned here.
     pub fn describe(&mut self, event: &HostEvent) -> Description {
         match event {
             HostEvent::Mount(event) => self.describe_mount(event),
@@ -227,7 +229,7 @@ impl Narrator {
                     self.describe_victim("silenced", *victim, None, Some("lease_ran_out"))
                 }
             },
-            // Core may have an event that this build has no words for.
+            // Core may add events that have no description here yet.
             other => say(
                 "other",
                 json!({ "debug": format!("{other:?}") }),

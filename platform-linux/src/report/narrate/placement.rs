@@ -1,4 +1,5 @@
-//! Describes where a service may run, and what the hosts have learned of one another.
+//! Log events about service placement: whether this host is eligible, which hosts could take over,
+//! maintenance and handovers, and the names and I/O timeouts of the other hosts.
 
 use serde_json::json;
 

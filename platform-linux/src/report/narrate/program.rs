@@ -1,4 +1,5 @@
-//! Describes the events of a program.
+//! Log events for the lifecycle of the service that `ostrakon run` manages: its start, readiness, health
+//! checks, stop and cleanup.
 
 use serde_json::json;
 

@@ -1,4 +1,5 @@
-//! Describes the notices of the store.
+//! Log events for the key-value store on a leader: recovery, corruption, and why it cannot serve.
+//! In `store_ready`, `generation` is this leader's epoch of the store.
 
 use ostrakon_core::platform::time::Duration;
 use ostrakon_core::store::{Failure, Notice};

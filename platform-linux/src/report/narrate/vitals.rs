@@ -1,4 +1,5 @@
-//! Describes the parts of a host that fail, and that work again.
+//! Log events about a host's health: a component ([`Part`]) that fails or recovers, store usage, the
+//! state of the replicas, and the number of ready standbys.
 
 use ostrakon_core::platform::event::Event;
 use serde_json::json;
@@ -61,7 +62,7 @@ pub(super) fn copies(copies: &Copies) -> Description {
     say("copies", json!(copies), text)
 }
 
-/// `None` for an event that is about something else.
+/// Describes one of core's health events. `None` for any other event.
 pub(super) fn of_core(event: &Event) -> Option<Description> {
     Some(match event {
         Event::DiskReturned => impaired(Part::Disk, None),

@@ -1,4 +1,5 @@
-//! Describes what a mount waits for: what is missing, what would help, and how to leave anyway.
+//! The `waiting` event, which explains why a node makes no progress: what it waits for, what the operator
+//! can do, and during shutdown, how to force an exit.
 
 use serde_json::json;
 
