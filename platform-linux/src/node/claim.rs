@@ -1,4 +1,5 @@
-//! Keeps other tools of this host from the device of a mount.
+//! Holds an exclusive open (`O_EXCL`) of the volume's block device while the node is mounted, so that
+//! local tools such as `mkfs` refuse to overwrite it. This has no effect on other hosts.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -9,11 +10,11 @@ use crate::host::Notice;
 /// How long a mount tries to claim its device. An earlier mount of this host may be about to end.
 const CLAIM_TIME: Duration = Duration::from_secs(1);
 
-/// How often it tries.
+/// The retry interval.
 const CLAIM_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Claims a block device while the result is kept, so that other tools refuse to overwrite it. Only
-/// one of several mounts on a host has the claim, and `is_shared` says whether there are others.
+/// Claims the device for as long as the returned file stays open. Only one node per host can, so a
+/// failure is `Ok(None)` if `is_shared` reports another local node.
 ///
 /// # Errors
 /// A warning if something else uses the device.

@@ -1,9 +1,9 @@
-//! A second process that lives as long as this one: the etcd front.
+//! Supervises the etcd gateway, a child process of `ostrakon etcd`.
 //!
-//! Its standard input is a socket. The companion sends one byte there when it is ready, and stops
-//! at the end of that input. It goes on to send a byte each second, and is killed if it falls silent.
-//! So it also stops if this process is killed. Exit code 0 means that
-//! somebody has stopped it, and then this process stops too. After any other end it is started again.
+//! The gateway's stdin is a socket, on which it sends one byte when it is ready and then one per second.
+//! It is killed if these heartbeats stop. It exits at EOF, and so never outlives this process. Exit code
+//! 0 means that it was stopped on purpose, and this process then stops too. After any other exit it is
+//! restarted.
 
 use std::io::{self, Read};
 use std::net::Shutdown;
@@ -18,20 +18,20 @@ use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use crate::complain::complain;
 use crate::sys::child::{describe, wait_for_end};
 
-/// The companion waits for this many milliseconds before it begins. This process must not wait,
-/// because the same thread obeys its signals.
+/// The restart backoff in milliseconds. The gateway itself sleeps, because the thread that restarts it
+/// also handles signals and must not block.
 pub(crate) const PAUSE_VARIABLE: &str = "OSTRAKON_START_PAUSE_MS";
 
-/// The pause doubles with each death, unless the companion has lived for `STEADY_TIME`.
+/// The backoff doubles with each crash, and is reset if the gateway ran for `STEADY_TIME`.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 const STEADY_TIME: Duration = Duration::from_secs(10);
 
-/// A companion hangs if it has missed this many signs of life in a row.
+/// The gateway counts as hung after `HEARTBEATS_MISSED_MAX` such intervals without a heartbeat.
 const SIGN_INTERVAL: Duration = Duration::from_secs(1);
 const SIGNS_MISSED_MAX: u32 = 15;
 
-/// A companion that needs longer to stop is killed.
+/// A gateway that takes longer to stop is killed.
 const STOP_TIME: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug)]
@@ -56,7 +56,7 @@ struct Running {
 #[derive(Debug)]
 pub(crate) enum NoCompanion {
     CannotStart(io::Error),
-    /// It has ended before it was ready, and has said why.
+    /// It exited before it was ready, and has printed the reason.
     Ended(ExitStatus),
 }
 
@@ -64,7 +64,7 @@ impl Running {
     fn start(command: &mut Command) -> io::Result<Self> {
         let (line, other_end) = UnixStream::pair()?;
         let process = command.stdin(OwnedFd::from(other_end)).spawn();
-        // The command would keep the other end open.
+        // Drop `command`'s copy of the child's socket, or this process would never see EOF.
         command.stdin(Stdio::null());
         Ok(Self {
             process: process?,
@@ -73,7 +73,7 @@ impl Running {
         })
     }
 
-    /// Kills the process if it hangs. It is then started again, as after any death.
+    /// Starts a thread that kills the gateway if it hangs. It is then restarted, as after any crash.
     fn watch(&self) -> io::Result<()> {
         let (line, process) = (
             self.line.try_clone()?,
@@ -93,9 +93,10 @@ impl Running {
     }
 }
 
-/// `false` when the line has ended. Time-outs are counted, so that a pause of the host is only one.
+/// Blocks until the heartbeats stop (`true`) or the socket closes (`false`). Counts timeouts instead of
+/// elapsed time, so that a paused host misses only one heartbeat.
 fn falls_silent(mut line: impl Read) -> bool {
-    // A front may wait for its device before its first sign.
+    // Count only from the first heartbeat: until then, the gateway may be waiting for its device.
     let mut missed = None;
     while missed < Some(SIGNS_MISSED_MAX) {
         missed = match line.read(&mut [0; 64]).map_err(|error| error.kind()) {
@@ -130,7 +131,7 @@ impl Companion {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Starts the companion again if it has died. Returns whether it runs.
+    /// Restarts the gateway if it has crashed. Returns whether it is running.
     pub(crate) fn revive(&self) -> bool {
         let state = &mut *self.state();
         let Some(running) = &mut state.running else {
@@ -171,17 +172,17 @@ impl Companion {
         !state.is_lost
     }
 
-    /// Tells the companion to stop, and does not wait.
+    /// Asks the gateway to stop, without waiting.
     pub(crate) fn dismiss(&self) {
         let mut state = self.state();
         state.is_wanted = false;
         if let Some(running) = &state.running {
-            // This fails only if the companion has ended already.
+            // This fails only if the gateway has already exited.
             let _ = running.line.shutdown(Shutdown::Write);
         }
     }
 
-    /// Stops the companion, and waits for its end. Returns `false` if it could not be started again.
+    /// Stops the gateway, and waits for it to exit. Returns `false` if an earlier restart failed.
     pub(crate) fn finish(&self) -> bool {
         self.dismiss();
         let running = self.state().running.take();

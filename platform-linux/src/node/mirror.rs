@@ -1,4 +1,5 @@
-//! Prepares the mirror of one mount.
+//! Builds the replication (*mirror*) settings for a voter with `--copy`, which `mount` passes to the
+//! event loop. For such a voter, the device argument is the witness.
 
 use std::sync::Arc;
 
@@ -12,12 +13,12 @@ use crate::offline::{Volume, mirror};
 use crate::runtime::RuntimeDir;
 use crate::setup::{Cause, Failure, Options};
 
-/// The pings of --must-reach show a cut this much later than the peer's silence does.
+/// The pings of --must-reach detect a partition this much later than the replication peer's timeout does.
 const PING_DELAY: Duration = Duration::from_millis(800);
 
 const SCRUB_PERIOD: Duration = Duration::from_secs(24 * 3600);
 
-/// Lets the front and the commands of this host find the copy if the witness is lost.
+/// Records the replica's path, so that the gateway and local commands can find it if the witness is lost.
 pub(super) fn note_paths(options: &Options) -> Result<(), Failure> {
     let Some((copy, seat)) = options.copy.as_ref().zip(options.seat) else {
         return Ok(());
@@ -30,7 +31,7 @@ pub(super) fn note_paths(options: &Options) -> Result<(), Failure> {
     })
 }
 
-/// `None` for a mount without a copy. `volume` is the witness or the copy.
+/// `None` for a node without a replica. `volume` is the witness or the replica.
 pub(super) fn mirror_options(
     options: &Options,
     volume: &Volume,
@@ -54,7 +55,7 @@ pub(super) fn mirror_options(
         },
         copy: options.copy.clone()?,
         witness: options.device.clone(),
-        // Without them, the election begins as if nobody were mounted.
+        // The election's blocks. If they are unreadable, the election starts as if nobody were mounted.
         front: mirror::read(volume.device(), BlockNo(0), state.geometry.reserved.0).unwrap_or_default(),
         io_delay: options.pretence.io_delay,
         stall_files: [

@@ -1,11 +1,9 @@
-//! The daemon: holds the port and the watchdog, obeys signals, and runs one mount after another.
+//! The daemon behind `ostrakon mount`, `run` and `etcd`. It holds the ports and the watchdog, and runs
+//! one *mount* after another. A mount is one membership of the cluster, under a fresh random ID (rid).
 //!
-//! - `mount`: prepares and runs one mount.
-//! - `claim`, `reserve`: its claim of the device, and its registration for `--fence scsi`.
-//! - `seat`: its seat on a volume without a fence.
-//! - `mirror`: its copy and its witness, if it has them.
-//! - `companion`: the process of the etcd front.
-//! - `stall`: ends a process whose loop hangs.
+//! - `mount` runs one, after `claim`, `reserve`, `seat` and `mirror` have acquired its storage.
+//! - `profile` describes this host to the others.
+//! - `signals`, `gateway` and `stall` handle signals, the etcd gateway process and a hung event loop.
 
 mod claim;
 mod companion;
@@ -39,13 +37,12 @@ use crate::report::{Metrics, Notify, Printer, Reporter};
 use crate::runtime::RuntimeDir;
 use crate::setup::{COPY_ADDR, Cause, Failure, Options, Setup, hold_port, hold_port_of};
 
-/// Pause between an eviction and the next mount, so that a mount that is evicted again and again
-/// causes little load.
+/// Pause before remounting, so that a node that keeps being evicted causes little load.
 const REMOUNT_PAUSE: Duration = Duration::from_secs(1);
 
-/// How the last mount has ended.
+/// How the last mount ended.
 pub(crate) enum Outcome {
-    /// With the last end of the program, if it has ended by itself.
+    /// Holds the program's last exit status, if it exited by itself.
     Clean(Option<Ending>),
     NotClean,
 }
@@ -53,7 +50,7 @@ pub(crate) enum Outcome {
 /// What all mounts of this process share.
 struct Node {
     setup: Setup,
-    /// The warnings of the examination, until the first mount tells them.
+    /// Preflight warnings, held until the first mount emits them as events.
     warnings: Vec<Notice>,
     orders: Orders,
     reporter: Reporter,
@@ -74,13 +71,13 @@ struct Lasting {
     victims: Victims,
     liaison: Arc<Liaison>,
     has_mounted: bool,
-    /// Whether the last mount has lost a registration, or may have.
+    /// Whether the last mount lost its SCSI registration, or may have.
     registers_again: bool,
 }
 
 impl Lasting {
     const fn mounts_again(&self, how: Unmounted) -> bool {
-        // Forced without an order: the device was removed, and may be back.
+        // A forced unmount that nobody requested means that the device was removed. It may be back.
         self.registers_again
             || matches!(
                 how,
@@ -89,9 +86,9 @@ impl Lasting {
     }
 }
 
-/// Examines this host for a start. Returns the set-up and its warnings.
+/// Runs the preflight checks. Returns the validated setup and its warnings.
 pub(crate) fn prepare(options: Options) -> Result<(Setup, Vec<Notice>), Failure> {
-    // The examination refuses a missing disk.
+    // Restore missing device symlinks first, or the checks would reject those disks.
     options.inspect_device(restore_link);
     options.disks().restore_links();
     let (setup, findings) = Setup::examine_for_start(options);
@@ -100,7 +97,7 @@ pub(crate) fn prepare(options: Options) -> Result<(Setup, Vec<Notice>), Failure>
     Ok((setup, warnings))
 }
 
-/// Mounts until the order to leave, and runs the service while this host leads.
+/// Mounts and remounts until shutdown is requested, and runs the service while this host leads.
 pub(crate) fn run(
     setup: Setup,
     warnings: Vec<Notice>,
@@ -130,7 +127,7 @@ pub(crate) fn run(
     outcome
 }
 
-/// Keeps a companion running without a mount, until a signal or the companion's own stop.
+/// Supervises a gateway that has no voter, until a signal arrives or the gateway stops.
 pub(crate) fn accompany(companion: Companion) -> Result<Outcome, Failure> {
     let (orders, notify, waiter) = (
         Orders::default(),
@@ -225,8 +222,8 @@ fn start_watchdog(options: &Options) -> Result<Option<Watchdog>, WatchdogError> 
     options.watchdog.as_deref().map(start).transpose()
 }
 
-/// Raises the limit of open files, because a server has one for each client. If it cannot be
-/// raised, the server accepts fewer clients.
+/// Raises the open file limit, because a leader needs a socket per client. If that fails, it accepts
+/// fewer clients.
 pub(crate) fn raise_file_limit() {
     let mut limit = rustix::process::getrlimit(Resource::Nofile);
     limit.current = limit.maximum;

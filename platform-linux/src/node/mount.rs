@@ -1,4 +1,5 @@
-//! Prepares and runs one mount.
+//! Runs one *mount*: one membership of the cluster under a fresh random ID (rid), from opening the volume
+//! until the event loop ends. [`Node`] repeats this after an eviction or a lost device.
 
 use std::sync::Arc;
 
@@ -30,6 +31,14 @@ use crate::setup::{Cause, Failure, leader};
 use crate::{clock, entropy};
 
 impl Node {
+    /// Acquires all that a mount needs, and then runs it.
+    ///
+    /// 1. Open and check the volume again, because the device may have changed since the last mount.
+    /// 2. Open it exclusively and, on a `--no-fence` volume, take this host's seat (leader slot).
+    /// 3. Take the host-local mount lock, and only then register for `--fence scsi`, so that concurrent
+    ///    mounts detect each other.
+    /// 4. On the first mount, start the health monitors.
+    /// 5. Run the event loop.
     pub(super) fn mount_once(&mut self) -> Result<Unmounted, Failure> {
         let Some((volume, stack)) = self.open()? else {
             return Ok(Unmounted::NeverMounted);
@@ -44,7 +53,7 @@ impl Node {
                 .probe(id)
                 .map_err(|why| Cause::Host.because(why))?;
         }
-        // A mirror holds its copy, and that stands for its seat.
+        // The mirror locks its replica, which takes the place of both the device claim and the seat.
         let mirror = mirror_options(options, &volume, &self.lasting.liaison);
         let claim = match volume.mirror() {
             Some(_) => Ok(None),
@@ -78,12 +87,13 @@ impl Node {
         self.drive(host, (seat.as_ref(), mirror), &notices, barrier)
     }
 
-    /// `None` if the order to leave came first.
+    /// Opens the volume. `None` if shutdown was requested meanwhile.
     fn open(&self) -> Result<Option<(Volume, Stack)>, Failure> {
         self.setup.options.open(Access::ReadWrite, || self.stays())
     }
 
-    /// Whether a wait before the mount goes on. The service manager gets a sign of life.
+    /// Whether to keep waiting before the mount, that is, no shutdown was requested. Also feeds systemd's
+    /// watchdog.
     pub(super) fn stays(&self) -> bool {
         if notify::heartbeat_interval().is_some() {
             self.reporter.notify().tell("WATCHDOG=1");
@@ -117,7 +127,7 @@ impl Node {
         })
     }
 
-    /// Gives a voter its reservation. False if the order to leave came first.
+    /// Registers a voter's reservation key. `false` if shutdown was requested meanwhile.
     fn reserve(
         &self,
         host: &mut HostOptions,
@@ -129,7 +139,8 @@ impl Node {
         };
         let registered = reserve::register(self, means, host.claim.is_some());
         let Ok(Some(reservation)) = registered else {
-            // Nobody asks for a mount that never wrote, and a service manager may try again for ever.
+            // A mount that never wrote is never fenced, so its lock file is not needed. Remove it, or
+            // endless restarts would pile them up.
             host.lock.iter().for_each(MountLock::remove);
             return registered.map(|_| false);
         };
@@ -145,8 +156,8 @@ impl Node {
         Ok(true)
     }
 
-    /// Lets this host take part in the placement of its service, if it has one. Every voter
-    /// compares its write time with those of the others.
+    /// Starts the monitors that outlive a mount, if they are not running yet: a voter's health checks,
+    /// the comparison of its I/O timeout with the other voters', and the placement of its service.
     fn join_placement(
         &mut self,
         volume: VolumeId,
@@ -199,7 +210,7 @@ impl Node {
         Ok(())
     }
 
-    /// Runs the mount to its end. The `notices` are told when it has started.
+    /// Runs the event loop until the mount ends. `notices` are emitted right after the `started` event.
     fn drive(
         &mut self,
         mut host: HostOptions,
@@ -253,7 +264,7 @@ impl Node {
             seat.end_quietly();
         }
         if let Some(reservation) = &reservation {
-            // A barred host may fail to step down before it notices the loss.
+            // A fenced host may fail to step down before it notices that its key is gone.
             self.lasting.registers_again = reservation.lost().is_some() || how == Unmounted::NotSteppedDown;
             reserve::unregister(&self.setup.options.device, reservation, how, barrier);
         }
@@ -261,8 +272,8 @@ impl Node {
     }
 }
 
-/// Under a service manager, the loop gives signs of life: to the manager if that asks for them, and
-/// else to a watch of this process.
+/// The event loop's heartbeat under a service manager. It goes to the manager's watchdog if that is
+/// enabled, and otherwise to a [`StallWatch`].
 fn heartbeat() -> std::io::Result<Option<Heartbeat>> {
     let every = |interval: std::time::Duration| Duration(interval.as_micros() as u64);
     let notify = Notify::from_environment();

@@ -1,4 +1,5 @@
-//! What this host tells the others about its set-up.
+//! Translates this host's setup into the inputs of `placement`: the settings that it publishes to the
+//! other hosts, its network requirements, and the self-check that decides whether it could take over.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -35,7 +36,7 @@ pub(super) fn profile(options: &Options) -> Profile {
     }
 }
 
-/// The entry of this voter in the roster.
+/// This voter's entry in the roster, the leader's list of voters.
 pub(super) fn voter(options: &Options, addr: SocketAddr) -> Voter {
     match &options.service {
         Some(service) => Voter::new(service.policy.node.clone(), addr, Role::Service),
@@ -58,7 +59,7 @@ pub(super) fn needs(options: &Options, addr: SocketAddr) -> Needs {
     }
 }
 
-/// `param` is what this host publishes for its fence.
+/// Builds the check that a standby runs on itself. `param` is the fence parameter that this host publishes.
 pub(super) fn examination(setup: Setup, param: FenceParam) -> Examination {
     Examination(Arc::new(move |scope| {
         let has_fence = scope == Scope::HostAndFence && !setup.options.lacks_fence;
@@ -91,7 +92,7 @@ pub(super) fn examination(setup: Setup, param: FenceParam) -> Examination {
     }))
 }
 
-/// Why a host without agents cannot silence this leader, which has no lease.
+/// Why a host without fence agents cannot fence this leader, which has no lease.
 fn lacks_means(options: &Options, param: FenceParam, leader: &LogEntry) -> Option<String> {
     let why = match options.is_scsi() {
         _ if !options.agents().is_empty() => return None,

@@ -1,4 +1,6 @@
-//! Registers a voter at its disks for `--fence scsi`, and removes the registration.
+//! Registers a voter's persistent reservation key for `--fence scsi` before a mount, and removes it
+//! afterwards. A registration gives the whole host write access again, so it must wait until nothing from
+//! an earlier, possibly fenced mount can still write.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -16,16 +18,16 @@ use crate::remains::notes;
 use crate::runtime::RuntimeDir;
 use crate::setup::{Cause, Failure};
 
-/// Pause between two looks at what an earlier mount has left.
+/// The polling interval while waiting for an earlier mount's leftovers to disappear.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A mount that waits to register repeats the reason after this time.
+/// How often the reason for the wait is logged again.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Time for one try to register, without its waits.
+/// Time allowed for one registration attempt, excluding its waits for in-flight writes.
 const TRY_TIME: Duration = Duration::from_secs(30);
 
-/// How often a try may wait W: once in any case, and once for each unit with a path that hangs.
+/// How many I/O timeouts an attempt may wait: always one, plus one for each LUN with a hung path.
 const WAITS_OF_A_TRY: u32 = 4;
 
 /// Another mount of this volume on this host.
@@ -38,17 +40,17 @@ pub(super) fn neighbour(volume: VolumeId, rid: Rid) -> Option<String> {
     look()
 }
 
-/// Registers a voter, which must not write before that. It must have taken its lock, so that of two
-/// mounts that start at once, at least one sees the other.
+/// Registers a voter, which must not write before that. It must already hold its mount lock, so that of
+/// two mounts that start concurrently, at least one sees the other.
 ///
-/// The first mount of a process is refused if something is left of an earlier mount. A later one
-/// waits for that, and returns `None` at the order to leave.
+/// If an earlier mount has left anything behind, the first mount of a process fails. A remount waits
+/// instead, and returns `None` if shutdown is requested.
 pub(super) fn register(node: &Node, means: &Means, has_claim: bool) -> Result<Option<Reservation>, Failure> {
     let failed = |why: String| Cause::Host.because(format_args!("--fence scsi: {why}"));
     let notify = node.reporter.notify();
     let (mut told, mut told_at) = (String::new(), Instant::now());
     loop {
-        // This extends both the start's time-out and `WatchdogSec=`.
+        // This extends both systemd's start timeout and `WatchdogSec=`.
         let allowed = TRY_TIME + means.write_time_max * WAITS_OF_A_TRY;
         notify.tell(&format!("EXTEND_TIMEOUT_USEC={}", allowed.as_micros()));
         let covered = Covered::find(&means.device, &means.disks).map_err(failed)?;
@@ -56,7 +58,8 @@ pub(super) fn register(node: &Node, means: &Means, has_claim: bool) -> Result<Op
         let Some(why) = obstacle(means, &covered, has_claim) else {
             let (victims, volatile) = (node.lasting.victims.clone(), node.setup.options.volatile_disks());
             let reservation = Reservation::take(covered, means, victims, volatile).map_err(failed)?;
-            // The kernel may have scanned the disks again, which can let it erase blocks.
+            // Check again: a rescan by the kernel may have re-enabled erase commands, for which some
+            // targets ignore reservations.
             Covered::find(&means.device, &means.disks).map_err(failed)?;
             return Ok(Some(reservation));
         };
@@ -88,8 +91,9 @@ fn obstacle(means: &Means, covered: &Covered, has_claim: bool) -> Option<String>
     proof.err().map(|left| left.before_registering())
 }
 
-/// Removes the mount's key when it leaves and others stay. The last mounts leave their keys, so
-/// that the reservation goes on barring fenced hosts.
+/// Removes the mount's key if it left cleanly and other voters remain. The last voters keep their keys,
+/// so that the reservation still excludes fenced hosts. `barrier` is the unmount barrier at mount time,
+/// which advances when the last voters leave.
 pub(super) fn unregister(device: &Path, reservation: &Reservation, how: Unmounted, barrier: u64) {
     let left = matches!(how, Unmounted::Farewell | Unmounted::NeverMounted);
     let others_stay = || {

@@ -1,4 +1,8 @@
-//! Takes the seat of this host for one mount (F1, F2).
+//! Takes this host's seat before a mount of a `--no-fence` volume.
+//!
+//! A *seat* is one of two leader slots, with blocks that only its host writes (rule F1 in
+//! docs/internals/store-without-fence.md). A new mount must not lead until the seat is *quiet*, meaning
+//! that no write of an earlier mount can still land (F2).
 
 use std::time::{Duration, Instant};
 
@@ -15,10 +19,10 @@ use crate::offline::store::{Source, StoreError};
 use crate::runtime::{LastMount, RuntimeDir, SeatLock};
 use crate::setup::{Cause, Failure};
 
-/// How often a mount looks whether the requests of an earlier one have ended.
+/// The polling interval while an earlier mount has disk requests in flight.
 const LOOK_INTERVAL: Duration = Duration::from_millis(10);
 
-/// After this time, the mount says what it waits for.
+/// After waiting this long, the node logs the reason.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 /// The seat of one mount.
@@ -27,7 +31,7 @@ pub(super) struct HeldSeat {
     pub(super) holder: SeatHolder,
     lock: SeatLock,
     signature: Signature,
-    /// When no write of an earlier mount can land.
+    /// The time from which no write of an earlier mount can land.
     quiet_at: Instant,
 }
 
@@ -36,7 +40,8 @@ impl HeldSeat {
         Instant::now() >= self.quiet_at
     }
 
-    /// The mount has ended, and no write of it can land.
+    /// Lets the next mount skip its wait, if the seat is quiet. Call it only after this mount has ended,
+    /// and none of its own writes can still land.
     pub(super) fn end_quietly(&self) {
         if self.is_quiet() {
             self.lock.end_quietly(self.signature.0);
@@ -45,7 +50,13 @@ impl HeldSeat {
 }
 
 impl Node {
-    /// `None` if the order to leave came first.
+    /// Takes the seat. `None` if shutdown was requested meanwhile.
+    ///
+    /// 1. Lock it against other local processes, and wait for the previous mount's hung requests.
+    /// 2. Claim it on the device, if it is free.
+    /// 3. Work out when it is quiet: at once if it was free, or if the device still has the signature of
+    ///    a local mount that ended quietly. Otherwise after one I/O timeout.
+    /// 4. Write a new signature, which invalidates such records in other runtime directories.
     pub(super) fn take_seat(
         &self,
         (number, holder): (SeatNumber, SeatHolder),
@@ -66,7 +77,7 @@ impl Node {
             |error: StoreError| Cause::Host.because(format_args!("cannot take seat {number}: {error}"));
         let source = Source::open(volume).map_err(of_store)?;
         let seats = Seats::read(&source).map_err(of_store)?;
-        // The examination has refused a seat of another host.
+        // The preflight check has already rejected a seat that belongs to another host.
         let recorded: Option<SeatHolder> = seats.tenant(number).map_err(of_store)?.name_of(holder);
         let (holder, is_new) = (recorded.unwrap_or(holder), recorded.is_none());
         if is_new
@@ -96,7 +107,7 @@ impl Node {
         }))
     }
 
-    /// Waits while a request of the last mount hangs. `false` if the order to leave came first.
+    /// Waits while a disk request of the previous mount hangs. `false` if shutdown was requested meanwhile.
     fn outwait(&self, lock: &SeatLock) -> bool {
         let mut tell_at = Some(Instant::now() + PATIENCE);
         while lock.last_mount() == LastMount::Hangs {

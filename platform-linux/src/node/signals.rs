@@ -1,4 +1,5 @@
-//! Turns signals into orders.
+//! The signal thread of the daemon and of cluster commands. It turns signals into shutdown requests for
+//! the event loop, forwards others to the service, and restarts the etcd gateway on SIGCHLD.
 
 use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGWINCH};
 use signal_hook::iterator::Signals;
@@ -9,8 +10,9 @@ use crate::host::{Guard, Order, Orders};
 /// The exit code of a process whose mount did not end cleanly.
 pub(crate) const NOT_CLEAN: u8 = 5;
 
-/// The first signal makes the mount leave cleanly, the second by force, and the third at once.
-/// Other signals are passed on to the program. A companion and the mount stop together.
+/// Starts the signal thread. The first SIGTERM or SIGINT requests a clean unmount, the second forces it,
+/// and the third exits immediately. Other signals are forwarded to the program; without one, SIGHUP and
+/// SIGQUIT also unmount. The gateway and the node stop together.
 pub(crate) fn obey_signals(
     orders: Orders,
     has_program: bool,
@@ -23,13 +25,13 @@ pub(crate) fn obey_signals(
     }
     if companion.is_some() {
         signals.add_signal(SIGCHLD)?;
-        // The companion may have died before this handler was there.
+        // The gateway may have died before the handler was installed.
         signal_hook::low_level::raise(SIGCHLD)?;
     }
     std::thread::Builder::new()
         .name("ostrakon-signal".to_owned())
         .spawn(move || {
-            // Counts signals and not orders, because the end of the program may also give an order.
+            // Track signals separately, because the program's exit can also request an unmount.
             let mut was_asked = false;
             for signal in signals.forever() {
                 match signal {
@@ -39,13 +41,13 @@ pub(crate) fn obey_signals(
                     }
                     SIGTERM | SIGINT if std::mem::replace(&mut was_asked, true) => orders.give(Order::Force),
                     SIGTERM | SIGINT => orders.give(Order::Unmount),
-                    // A terminal that is closed may send it twice.
+                    // These never escalate, because a closing terminal may send SIGHUP twice.
                     SIGHUP | SIGQUIT if !has_program => orders.give(Order::Unmount),
                     SIGCHLD if companion.as_ref().is_some_and(Companion::revive) => {}
                     SIGCHLD => orders.give(Order::Unmount),
                     _ => orders.pass_on(signal),
                 }
-                // At once, because the last voter waits for its clients.
+                // Stop the gateway now: it is a client, and the last voter waits for its clients to leave.
                 if orders.standing() != Order::Stay {
                     companion.iter().for_each(Companion::dismiss);
                 }
@@ -54,7 +56,7 @@ pub(crate) fn obey_signals(
         .map(drop)
 }
 
-/// Whether this process was started with `nohup`, and is to go on when its terminal is closed.
+/// Whether SIGHUP is ignored, as under `nohup`. The process must then survive the closing of its terminal.
 pub(crate) fn ignores_hangups() -> std::io::Result<bool> {
     let status = std::fs::read_to_string("/proc/self/status")?;
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));

@@ -1,7 +1,7 @@
-//! Ends this process if the loop of its mount hangs, so that the service manager starts it again.
+//! Aborts the process if its event loop hangs, so that the service manager restarts it.
 //!
-//! systemd's `WatchdogSec=` measures time, and so also ends a process that wakes from a pause. This
-//! thread counts its own wake-ups, and a pause of any length is only one of them.
+//! systemd's `WatchdogSec=` measures elapsed time, so it also kills a process that resumes after a pause.
+//! This thread counts its own wakeups instead, and a pause of any length counts as one.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -12,13 +12,13 @@ use crate::complain::abort;
 
 const TICK: Duration = Duration::from_secs(5);
 
-/// The loop hangs if it has given no sign of life during this many ticks.
+/// The event loop counts as hung after this many ticks without a heartbeat.
 const TICKS_MAX: u32 = 6;
 
-/// The loop must give a sign of life this often.
+/// The event loop's heartbeat interval.
 pub(super) const BEAT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Counts the ticks since the last sign of life. The thread ends when this value is dropped.
+/// Counts the ticks since the last heartbeat. Dropping it stops the thread.
 pub(super) struct StallWatch(Arc<AtomicU32>);
 
 impl StallWatch {
