@@ -1,30 +1,32 @@
-//! What servers have granted to a mount: a record, and perhaps a voter's place.
+//! Tracks the client's membership: whether a server has given it a record in the client table, and one of
+//! the limited voter slots. The client asks with a *greeting*, and the server grants both in its
+//! *welcome*.
 
 use crate::format::wire::Welcome;
 use crate::platform::event::Event;
 
-/// The standing of a mount with its servers. It outlasts connections and fail-overs.
+/// This node's membership, which outlasts connections and failovers.
 #[derive(Default)]
 pub(super) struct Admission {
     /// The newest welcome.
     pub(super) welcome: Option<Welcome>,
-    /// A greeting was not answered, and may have made a record.
+    /// A greeting got no response, and may have created a record.
     pub(super) greeting_open: bool,
-    /// This mount's own server has refused the greeting, and still runs.
+    /// This node's own server has refused the greeting, and still runs.
     pub(super) refused_here: bool,
-    /// In the last try, the peer at the server's address sent a challenge, and no valid reply.
+    /// In the last attempt, the peer sent a handshake challenge but no valid reply.
     pub(super) is_rebuffed: bool,
-    /// The platform was told that this voter has no voter's place.
+    /// `Event::PlainClient` was emitted: this voter has no voter slot.
     told_plain: bool,
 }
 
 impl Admission {
-    /// Whether the client table may hold a record of this mount.
+    /// Whether the client table may hold a record of this node.
     pub(super) const fn may_have_record(&self) -> bool {
         self.welcome.is_some() || self.greeting_open
     }
 
-    /// The time between two pings, as the server wants it.
+    /// The ping interval that the server requested.
     pub(super) fn ping_ms(&self) -> u16 {
         self.welcome.map_or(0, |welcome| welcome.ping_ms)
     }
@@ -35,7 +37,8 @@ impl Admission {
         }
     }
 
-    /// Takes the first welcome on a connection. Returns news about the voter's place.
+    /// Handles a connection's first welcome. Returns an event if a voter slot was newly denied, or
+    /// granted after a denial.
     pub(super) fn welcomed(&mut self, welcome: Welcome, wants_place: bool) -> Option<Event> {
         self.welcome = Some(welcome);
         if welcome.voter {
@@ -44,7 +47,7 @@ impl Admission {
         (wants_place && !core::mem::replace(&mut self.told_plain, true)).then_some(Event::PlainClient)
     }
 
-    /// Takes a further welcome. It answers a repeated greeting, or grants a voter's place.
+    /// Handles a later welcome, which responds to a repeated greeting or grants a voter slot.
     pub(super) fn welcomed_again(&mut self, again: Welcome) -> Option<Event> {
         let welcome = self.welcome.as_mut()?;
         if again.server != welcome.server || !again.voter {

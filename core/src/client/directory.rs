@@ -1,4 +1,5 @@
-//! What a client knows about who serves, and whether it has to read the super block again.
+//! Leader discovery: picks the server that the client connects to, and tracks whether the superblock,
+//! which names that server, must be read again.
 
 use core::net::SocketAddr;
 
@@ -15,19 +16,19 @@ pub(super) struct Target {
     pub(super) conn: ConnId,
     /// The ballot of the server.
     pub(super) server: Ballot,
-    /// `None` for the server of this mount.
+    /// `None` for the server of this node.
     pub(super) addr: Option<SocketAddr>,
 }
 
-/// Chooses the server, from the mount's view of the super block.
+/// Chooses the server, from the node's view of the superblock.
 pub(super) struct Directory {
-    /// The own setting of a voter, and the server's for a plain client.
+    /// The failure-detection time: a voter uses its own, and a plain client its server's.
     pub(super) detection: Detection,
-    /// When the election of this mount last shared a reading.
+    /// When the election of this node last shared a read.
     pub(super) shared_at: Instant,
-    /// The client has asked the mount for a reading of the super block.
+    /// The client has asked `Mount` for a read of the superblock.
     pub(super) awaits_reading: bool,
-    /// The ballot of this mount's own server, while that serves.
+    /// The ballot of this node's own server, while that serves.
     pub(super) local: Option<Ballot>,
 }
 
@@ -41,17 +42,17 @@ impl Directory {
         }
     }
 
-    /// Whether the election has just shared a reading, so that the client needs none of its own.
+    /// Whether the election has just shared a read, so that the client needs none of its own.
     pub(super) fn is_fresh(&self, now: Instant) -> bool {
         now.since(self.shared_at) <= self.detection.scale(RECONNECT_WAIT_MIN)
     }
 
-    /// Asks for a reading, unless the election has just shared one.
+    /// Asks for a read, unless the election has just shared one.
     pub(super) fn refresh(&mut self, now: Instant) {
         self.awaits_reading |= !self.is_fresh(now);
     }
 
-    /// The server that the mount `own` should connect to.
+    /// The server that the node `own` should connect to.
     pub(super) fn target(&self, view: &SuperView, own: Rid) -> Option<Target> {
         if let Some(server) = self.local {
             return Some(Target {

@@ -1,10 +1,11 @@
-//! The faults that a client meets while it looks for a server. The platform hears of each once.
+//! Deduplicates the faults that a client meets while it reconnects, so that the platform gets each one
+//! once rather than at every attempt.
 
 use crate::format::wire::Status;
 use crate::platform::event::Fault;
 use crate::superblock::SuperError;
 
-/// Unfinished handshakes that make a fault. A single one may only mean that the server has stopped.
+/// Failed handshakes before a fault is reported. A single one may only mean that the server has stopped.
 const UNPROVEN_MAX: u8 = 3;
 
 /// The faults since the client started, or lost its server.
@@ -22,7 +23,7 @@ impl Faults {
         unproven: 0,
     };
 
-    /// The super block could not be read. Returns the fault if it is new.
+    /// The superblock could not be read. Returns the fault if it is new.
     pub(super) fn unreadable(&mut self, error: SuperError) -> Option<Fault> {
         if self.error.as_ref() == Some(&error) {
             return None;
@@ -31,7 +32,7 @@ impl Faults {
         Some(Fault::Super(error))
     }
 
-    /// The super block was read, so the next error is new.
+    /// The superblock was read, so the next error is new.
     pub(super) const fn readable(&mut self) {
         self.error = None;
     }
@@ -41,7 +42,7 @@ impl Faults {
         (self.refusal.replace(status) != Some(status)).then_some(Fault::Refused(status))
     }
 
-    /// A server did not prove that it knows the key. Returns whether to report that now.
+    /// A server failed to authenticate. Returns whether to report that now.
     pub(super) const fn unproven(&mut self, certain: bool) -> bool {
         if self.unproven == UNPROVEN_MAX {
             return false;

@@ -1,4 +1,7 @@
-//! The ways in which a mount ends.
+//! The client's side of an unmount or an eviction.
+//!
+//! A node leaves cleanly when its record in the client table is deleted: on its own request (the
+//! *farewell*), or when the leader raises the superblock's *unmount barrier*, which deletes all records.
 
 use super::{Client, Phase};
 use crate::bounds::EVICTED_FAREWELL_TIME;
@@ -7,13 +10,13 @@ use crate::platform::event::{Event, Unmounted};
 use crate::platform::time::Instant;
 use crate::superblock::{Copies, SuperView};
 
-/// A mount that leaves.
+/// An unmount in progress.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Leaving {
     since: Instant,
     /// The farewell, once it was submitted.
     farewell: Option<RequestId>,
-    /// This mount was evicted, and only gives its voter's place back.
+    /// This node was evicted, and only has to release its voter slot.
     evicted: bool,
 }
 
@@ -42,9 +45,9 @@ impl Client {
 
     /// Submits the farewell if it is due and not `held`. Call this after each [`poll`](Self::poll).
     ///
-    /// A farewell frees the voter's place for another one, so no write of this mount may reach the
-    /// quorum region after it (assumption A5). It is the last request, and takes the place of a
-    /// kept answer. So the platform must have been told of every answer in an earlier turn.
+    /// A farewell frees the voter slot, so no write of this node may reach the quorum region after it
+    /// (A5). It is the last request, and overwrites a stored response, so all responses must have been
+    /// reported to the platform in an earlier event loop iteration.
     pub fn poll_farewell(&mut self, held: bool) {
         self.farewell_held = held;
         let due = !held && matches!(self.phase, Phase::Connected { .. }) && self.requests.all_answered();
@@ -57,7 +60,7 @@ impl Client {
         }
     }
 
-    /// Whether the mount is leaving.
+    /// Whether the node is leaving.
     pub const fn is_leaving(&self) -> bool {
         self.leaving.is_some()
     }
@@ -73,18 +76,18 @@ impl Client {
         self.ended = Some(how);
     }
 
-    /// Ends a mount that has left.
+    /// Ends a node that has left.
     pub(super) fn end_left(&mut self, how: Unmounted) {
         self.end(self.unless_evicted(how));
     }
 
-    /// An evicted mount ends as `Evicted`, whatever `how` says, so that its host mounts again.
+    /// An evicted node ends as `Evicted`, whatever `how` says, so that its host mounts again.
     pub(crate) fn unless_evicted(&self, how: Unmounted) -> Unmounted {
         let evicted = self.leaving.is_some_and(|leaving| leaving.evicted);
         if evicted { Unmounted::Evicted } else { how }
     }
 
-    /// Whether this mount is leaving, and the reading shows that the barrier deleted its record.
+    /// Whether this node is leaving, and the read shows that the barrier deleted its record.
     pub(super) fn released_by(&self, view: &SuperView) -> bool {
         let barrier = self.admission.welcome.map(|welcome| welcome.barrier);
         // A successor may miss a barrier that is in only one copy so far.
@@ -93,8 +96,7 @@ impl Client {
         self.leaving.is_some() && raised && !half_written
     }
 
-    /// The server says that this mount was evicted. The mount only has to give back its voter's
-    /// place, if it has one.
+    /// Handles the server's notice of eviction. The node then only releases its voter slot, if it has one.
     pub(super) fn was_evicted(&mut self, now: Instant) {
         if self.leaving.is_some_and(|leaving| leaving.evicted) {
             return;
@@ -105,15 +107,14 @@ impl Client {
         self.seek.hurry(now);
     }
 
-    /// The device says that this mount was evicted. The server is out of reach, so the mount ends
-    /// without a farewell.
+    /// Handles an eviction that was read from the disk. The server is unreachable, so no farewell is sent.
     pub(crate) fn end_evicted(&mut self) {
         self.tell(Event::Evicted);
         self.end(Unmounted::Evicted);
     }
 
-    /// The server has no record of this leaving mount. Either the mount was released before and the
-    /// answer was lost, or its first greeting never made a record. Nothing is left to ask for.
+    /// Ends a leaving node of which the server has no record. Either its farewell succeeded and the
+    /// response was lost, or it was evicted, or its first greeting never created a record.
     pub(super) fn is_forgotten(&mut self) {
         let asked = self.has_said_farewell();
         self.end_left(match self.admission.welcome {
@@ -146,14 +147,14 @@ impl Client {
         }
     }
 
-    /// When the mount stops waiting for a server to delete its record.
+    /// When the node stops waiting for a server to delete its record.
     pub(crate) fn leaving_deadline(&self, view: Option<&SuperView>) -> Option<Instant> {
         let leaving = self.leaving?;
         let time = if leaving.evicted {
             Some(EVICTED_FAREWELL_TIME)
         } else if self.admission.welcome.is_none() && view.is_some_and(|view| view.live_server().is_none()) {
-            // No server ever said that this mount is mounted, and none is there to ask. If it has a
-            // record, the next recovery deletes it.
+            // This node was never admitted, and no server is running. If it has a record after all, the
+            // next leader's recovery deletes it.
             let patience = self.config.recovery_time;
             Some(
                 self.config

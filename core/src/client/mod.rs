@@ -1,17 +1,9 @@
-//! The client finds the server through the super block, greets it, keeps in touch, sends requests
-//! again, and leaves.
+//! The client half of every `Mount`: it finds the leader's server through the superblock, joins with a
+//! *greeting* (to which the server responds with a *welcome*), sends keep-alives, resends requests after
+//! a failover, and leaves with a *farewell*.
 //!
-//! - `directory`: which server to connect to.
-//! - `seek`: when to try.
-//! - `faults`: which failed tries the platform hears of.
-//! - `talk`: messages in both directions.
-//! - `stream`: the frames of the stream to the server's backend.
-//! - `admission`: what servers have granted to this mount.
-//! - `leave`: the ways in which a mount ends.
-//! - `timers`: the deadlines.
-//!
-//! The client does no disk I/O. The mount reads the super block for it while it looks for a server,
-//! and lends it the newest `view` in each call that needs one.
+//! The client does no disk I/O. The `Mount` reads the superblock for it, and passes the newest `view` to
+//! each call that needs one.
 
 mod admission;
 mod directory;
@@ -47,10 +39,10 @@ use crate::session::handshake::{Entropy, KeyPair};
 use crate::session::{Requests, Violation};
 use crate::superblock::{SuperError, SuperView};
 
-/// The state of a client's connection, as the mount sees it.
+/// The state of a client's connection, as `Mount` sees it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Link {
-    /// The client looks for a server.
+    /// The client searches for a server.
     Seeking {
         /// When the client started, or lost its server.
         since: Instant,
@@ -59,7 +51,7 @@ pub enum Link {
         lost: Option<Ballot>,
         /// How the connection to the lost server ended.
         parting: Parting,
-        /// Failed tries since then: failed connects, and unanswered or refused greetings.
+        /// Failed attempts since then: failed connects, and unanswered or refused greetings.
         failures: u32,
     },
     /// A server has welcomed the client: see [`Client::connected_to`].
@@ -76,15 +68,15 @@ enum Phase {
     Seeking,
     /// The client has asked the platform for a connection.
     Connecting { to: Target, until: Instant },
-    /// The client waits for the welcome. At `until` it checks whether the super block names another
-    /// server. It gives up after [`WELCOME_LOOKS_MAX`] such looks.
+    /// The client waits for the welcome. At `until` it checks whether the superblock names another
+    /// server. It gives up after [`WELCOME_CHECKS_MAX`] such checks.
     Greeting { to: Target, until: Instant, looks: u8 },
     /// The server has welcomed the client.
     Connected { to: Target },
 }
 
-/// Requests for connections that the platform has not taken yet. A name is closed before it is
-/// opened again.
+/// Network requests that the platform has not polled yet. Closes go first, so that a connection ID is
+/// free before it is reused.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 struct Wires {
     close_remote: bool,
@@ -92,7 +84,7 @@ struct Wires {
     connect: bool,
 }
 
-/// The client of one mount.
+/// The client of one node.
 ///
 /// # Order of calls
 ///
@@ -103,21 +95,20 @@ struct Wires {
 ///    `None`.
 /// 4. [`Self::next_deadline`].
 ///
-/// Spurious calls do nothing. While [`Self::wants_reading`] is true, the mount reads the super
-/// block and passes the result to [`Self::super_read`].
+/// Spurious calls do nothing. While [`Self::wants_reading`] is true, `Mount` reads the superblock
+/// and passes the result to [`Self::super_read`].
 ///
-/// The client's connection is [`ConnId::CLIENT`], or [`ConnId::LOCAL`] if the server belongs to the
-/// same mount. The mount itself carries out requests for the local connection: it asks its server
-/// for a `Connect`, and tells it of a `Close`.
+/// The client's connection is [`ConnId::CLIENT`], or [`ConnId::LOCAL`] if the server is on the same node.
+/// The `Mount` itself executes `Connect` and `Close` for the local connection.
 ///
-/// The client tells [`Event::Connected`], [`Event::PlainClient`], [`Event::Disconnected`],
-/// [`Event::Evicted`], [`Event::Answered`] and [`Event::Fault`]. The mount tells that it begins to
-/// leave and that it has ended; [`ended`](Self::ended) says how.
+/// The client emits [`Event::Connected`], [`Event::PlainClient`], [`Event::Disconnected`],
+/// [`Event::Evicted`], [`Event::Answered`] and [`Event::Fault`]. The `Mount` reports the start and the
+/// end of an unmount, with the outcome from [`ended`](Self::ended).
 // Large fields come last, because a short offset takes less code.
 #[repr(C)]
 pub struct Client {
     ended: Option<Unmounted>,
-    /// The mount still has, or may yet begin, a write to the quorum region.
+    /// The farewell must wait, because this node may still write to the quorum region.
     farewell_held: bool,
     /// The state that a voter reports in its pings.
     pub(crate) readiness: Readiness,
@@ -130,15 +121,15 @@ pub struct Client {
     talk: Talk,
     config: Config,
     entropy: Entropy,
-    /// Proves that this mount owns its rid. The key is drawn at the first connect, because firmware
-    /// has little stack left while it builds a mount.
+    /// Proves that this node owns its rid. Generated at the first connect, because firmware has little
+    /// stack left while it constructs a `Mount`.
     identity: Option<KeyPair>,
     requests: Requests,
     events: heapless::Deque<Event, EVENTS_MAX>,
 }
 
 impl Client {
-    /// Begins to look for a server. Keys for its connections are drawn from `entropy`.
+    /// Creates a client that starts searching for a server. `entropy` supplies its connection keys.
     pub fn new(now: Instant, config: Config, mut entropy: Entropy) -> Self {
         let early = entropy.draw_number() as u32;
         Self {
@@ -160,12 +151,12 @@ impl Client {
         }
     }
 
-    /// The configuration of this mount.
+    /// The configuration of this node.
     pub(crate) const fn config(&self) -> &Config {
         &self.config
     }
 
-    /// The fingerprint of the key that identifies this mount to servers.
+    /// The fingerprint of the key that identifies this node to servers.
     pub fn fingerprint(&mut self) -> Fingerprint {
         KeyPair::kept(&mut self.identity, &mut self.entropy).fingerprint()
     }
@@ -178,13 +169,13 @@ impl Client {
         let _ = self.events.push_back(event);
     }
 
-    /// Takes a new view from the election. The client asks for no reading of its own
-    /// while one comes every [`RECONNECT_WAIT_MIN`](crate::bounds::RECONNECT_WAIT_MIN).
+    /// Handles a superblock view that the election has read. The client requests no reads of its own
+    /// while one arrives every [`RECONNECT_WAIT_MIN`](crate::bounds::RECONNECT_WAIT_MIN).
     pub fn see_super(&mut self, now: Instant, view: &SuperView) {
         self.directory.awaits_reading = false;
         self.directory.shared_at = now;
         self.adopt(now, view);
-        // A client goes to the successor of its server, whether that server has answered it or not.
+        // Switch to a successor, even if the current server still responds.
         if let Some(to) = self.to()
             && view.live_server().is_some_and(|server| server > to.server)
             && to.addr.is_some()
@@ -194,7 +185,7 @@ impl Client {
         }
     }
 
-    /// Acts on a new view.
+    /// Ends the client if the unmount barrier has released it. Retries at once if the server has changed.
     fn adopt(&mut self, now: Instant, view: &SuperView) {
         if self.ended.is_some() {
             return;
@@ -209,7 +200,7 @@ impl Client {
         }
     }
 
-    /// Sets the ballot under which this mount's own server serves. While there is one, the client
+    /// Sets the ballot under which this node's own server serves. While there is one, the client
     /// connects only to that server.
     pub fn set_local_server(&mut self, now: Instant, server: Option<Ballot>) {
         if self.directory.local == server || self.ended.is_some() {
@@ -225,11 +216,11 @@ impl Client {
     }
 
     /// Sends a request to the server's service. [`Event::Answered`] follows, across any number of
-    /// fail-overs. Returns `None` in these cases:
+    /// failovers. Returns `None` in these cases:
     ///
-    /// - [`crate::bounds::REQUESTS_IN_FLIGHT_MAX`] requests are under way.
+    /// - [`crate::bounds::REQUESTS_IN_FLIGHT_MAX`] requests are in flight.
     /// - The body is longer than [`crate::bounds::REQUEST_KEPT_BYTES`].
-    /// - The mount is leaving.
+    /// - The node is leaving.
     ///
     /// # Panics
     /// If `command` is below [`Command::SERVICE`]. Lower commands belong to the protocol.
@@ -244,14 +235,13 @@ impl Client {
         self.requests.submit(command, body)
     }
 
-    /// The kept part of the answer that [`Event::Answered`] told of. The client keeps it until
-    /// [`REQUESTS_IN_FLIGHT_MAX`](crate::bounds::REQUESTS_IN_FLIGHT_MAX) more requests were
-    /// submitted.
+    /// The stored part of the response that [`Event::Answered`] announced. It stays available until
+    /// [`REQUESTS_IN_FLIGHT_MAX`](crate::bounds::REQUESTS_IN_FLIGHT_MAX) more requests were submitted.
     pub fn answer(&self, id: RequestId) -> &[u8] {
         self.requests.answered(id)
     }
 
-    /// Asks for a reading of the super block, unless the election has just shared one. A client
+    /// Asks for a read of the superblock, unless the election has just shared one. A client
     /// without a server reads anyway.
     pub(crate) fn look(&mut self, now: Instant) {
         if self.connected_to().is_some() {
@@ -259,21 +249,21 @@ impl Client {
         }
     }
 
-    /// Whether the mount should read the super block for the client.
+    /// Whether `Mount` should read the superblock for the client.
     pub const fn wants_reading(&self) -> bool {
         let looking = !matches!(self.phase, Phase::Connecting { .. });
         self.directory.awaits_reading && looking && self.ended.is_none()
     }
 
-    /// Takes the result of the reading that the client asked for. `Ok(None)` says that the reading
-    /// named an older server than the view does.
+    /// Handles the superblock read that the client requested. `Ok(None)` means that the read named an
+    /// older server than the current view does.
     pub fn super_read(&mut self, now: Instant, result: Result<Option<&SuperView>, SuperError>) {
         if !core::mem::take(&mut self.directory.awaits_reading) {
-            // The election has shared another reading meanwhile.
+            // The election has shared another read meanwhile.
             return;
         }
         match result {
-            // The client still has a connection, and only looked for a successor.
+            // The client still has a connection, and was only checking for a successor.
             Ok(Some(view)) if self.phase != Phase::Seeking => self.see_super(now, view),
             _ if self.phase != Phase::Seeking => {}
             Ok(Some(view)) => {
@@ -365,8 +355,8 @@ impl Client {
         }
     }
 
-    /// Reports a peer that has not proved that it knows the key. The report comes at once if the
-    /// failure is `certain`, and otherwise after several such connections.
+    /// Reports a peer that failed to authenticate: at once if the failure is `certain`, and otherwise
+    /// after several such connections.
     fn doubt(&mut self, certain: bool) {
         let greeting = matches!(self.phase, Phase::Greeting { .. });
         let addr = self.to().and_then(|to| to.addr).filter(|_| greeting);
@@ -391,7 +381,7 @@ impl Client {
         }
     }
 
-    /// Closes the connection, and looks for a server again.
+    /// Closes the connection, and searches for a server again.
     fn disconnect(&mut self, now: Instant, parting: Parting) {
         self.hang_up();
         self.lose(now, parting);
@@ -477,7 +467,7 @@ impl Client {
         Some((conn, length))
     }
 
-    /// Uses up the keys of the connection, as four billion frames would.
+    /// Exhausts the connection's keys, as four billion frames would.
     #[cfg(test)]
     pub(crate) fn wear_out(&mut self) {
         self.talk.line.wear_out();
@@ -508,7 +498,7 @@ impl Client {
         self.talk.is_doubted.then_some(server)
     }
 
-    /// When the client last heard its present or lost server.
+    /// When the current or lost server last responded.
     pub const fn heard(&self) -> Instant {
         match self.phase {
             Phase::Connected { .. } => self.talk.heard,
@@ -516,7 +506,7 @@ impl Client {
         }
     }
 
-    /// The ballot and address of the connected server. This mount's own server has no address.
+    /// The ballot and address of the connected server. This node's own server has no address.
     pub fn connected_to(&self) -> Option<(Ballot, Option<SocketAddr>)> {
         // A welcome is accepted only from the server of the target.
         match &self.phase {
@@ -525,23 +515,23 @@ impl Client {
         }
     }
 
-    /// Whether this mount's own server has answered the greeting. A refusal counts as an answer.
+    /// Whether this node's own server has answered the greeting. A refusal counts as an answer.
     pub(crate) fn is_answered_here(&self) -> bool {
         matches!(self.connected_to(), Some((_, None))) || self.admission.refused_here
     }
 
-    /// Whether no server has admitted this mount yet, and another one than the super block names
-    /// seems to listen at that server's address.
+    /// Whether this node was never admitted, and the server at the published address seems not to be the
+    /// one that the superblock names.
     pub(crate) const fn meets_unknown_server(&self) -> bool {
         self.admission.is_rebuffed && self.admission.welcome.is_none()
     }
 
-    /// The newest welcome: whether the mount was ever admitted, and as what.
+    /// The newest welcome: whether the node was ever admitted, and as what.
     pub const fn welcome(&self) -> Option<&Welcome> {
         self.admission.welcome.as_ref()
     }
 
-    /// How the client ended, if it has. The mount still polls the network until all is closed.
+    /// How the client ended, if it has. `Mount` still polls the network until all is closed.
     pub const fn ended(&self) -> Option<Unmounted> {
         self.ended
     }

@@ -1,4 +1,7 @@
-//! When the client tries to reach a server.
+//! Schedules the client's connection attempts, with backoff and jitter.
+//!
+//! An attempt reads the superblock, unless the view is fresh, and connects to the server named there.
+//! Attempts are frequent just after a server was lost, to keep failover short.
 
 use super::directory::Target;
 use super::faults::Faults;
@@ -13,50 +16,51 @@ use crate::platform::event::Fault;
 use crate::platform::time::{Duration, Instant};
 use crate::superblock::{SuperError, SuperView};
 
-/// The time for a plain client's first connect to the server that it has lost. A listener that is
-/// closing may drop the request, and TCP repeats it only after a second. A far server gets
-/// [`CONNECT_TIMEOUT`] in the next try. So does a voter at once, whose failures count in an election.
+/// Timeout of a plain client's first reconnect to a lost server. A closing listener may drop the SYN,
+/// which TCP retransmits only after a second. A distant server gets [`CONNECT_TIMEOUT`] in the next
+/// attempt. Voters always use that, because their failures can start an election.
 const FIRST_RECONNECT_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// The pace of the tries to reach a server, and what they found.
+/// The retry schedule, and the results of the attempts so far.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Seek {
     since: Instant,
     lost: Option<Ballot>,
     /// How the connection to the lost server ended.
     parting: Parting,
-    /// When the lost server was last heard.
+    /// When the lost server last responded.
     pub(super) heard: Instant,
     failures: u32,
-    /// When the next try is due, and the shortest wait after that.
+    /// When the next attempt is due, and the shortest delay after that.
     pub(super) next_try: Instant,
     wait: Duration,
     /// When the client lost its server, or last learned of a change. A server is likely to appear
     /// soon after that.
     pace_since: Instant,
-    /// When the newest try began.
+    /// When the latest attempt began.
     try_began: Instant,
-    /// The earliest time of the next try to reach the lost server.
+    /// The earliest time to try the lost server again.
     retry_lost_at: Instant,
-    /// The super block was read for the try that is due.
+    /// The superblock was read for the attempt that is due.
     has_read: bool,
-    /// A random number that shortens the next wait. Without it, thousands of mounts that lose
-    /// one server would all read the device at the same moments. It changes with each try, because a
-    /// fixed period could always miss the moment at which a flooded server makes room.
+    /// A random number that shortens the next delay. Without it, thousands of nodes that lose one server
+    /// would all read the device at once. It changes with each attempt, because a fixed period could
+    /// always miss the moment at which a flooded server frees a slot.
     early: u32,
-    /// The first try after a loss goes where the last connection went, without reading.
+    /// The first attempt after a loss reuses the old address, without reading the superblock.
     at_once: bool,
-    /// The target of the newest try.
+    /// The target of the latest attempt.
     pub(super) tried: Option<Target>,
     pub(super) faults: Faults,
 }
 
-/// How the connection to a server ended.
+/// The reason for a disconnect.
+#[doc(alias = "disconnect reason")]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Parting {
-    /// The connection broke. The server may live.
+    /// The connection broke. The server may be alive.
     Broke,
-    /// The server was silent for so long that the connection was closed. It may live.
+    /// The connection timed out. The server may be alive.
     Silent,
     /// The server said that it resigns, and stops cleanly.
     Resigned,
@@ -89,30 +93,29 @@ impl Seek {
         self.at_once
     }
 
-    /// Makes the next try due now, and resets the pace.
+    /// Makes the next attempt due now, and resets the backoff.
     pub(super) const fn hurry(&mut self, now: Instant) {
         (self.next_try, self.pace_since) = (now, now);
         self.wait = Duration::ZERO;
     }
 
-    /// Notes the start of a try.
+    /// Records the start of an attempt.
     pub(super) const fn begin(&mut self, now: Instant) {
         self.try_began = now;
     }
 
-    /// The client's own reading has ended, so the try goes on at once.
+    /// The client's superblock read has completed, so the attempt continues at once.
     pub(super) const fn read(&mut self, now: Instant) {
         self.next_try = now;
         self.has_read = true;
     }
 
-    /// Whether the super block was read for the try that is due.
     pub(super) const fn has_read(&self) -> bool {
         self.has_read
     }
 
-    /// Whether `to` is the lost server, and a try to reach it has just failed. The client then
-    /// looks for a successor first.
+    /// Whether `server` is the lost server, and an attempt to reach it has just failed. The client then
+    /// checks for a successor first.
     pub(super) fn has_just_failed(&self, now: Instant, server: Ballot) -> bool {
         self.lost == Some(server) && now < self.retry_lost_at
     }
@@ -135,9 +138,9 @@ impl Seek {
         self.lost.is_some() && now.since(self.since) < LOST_TIME
     }
 
-    /// The wait between two tries. It grows with the time since the server was lost, so that the
-    /// next server is found soon, with few readings. It also grows with the time that a try takes,
-    /// because thousands may come together.
+    /// The delay between attempts. It grows with the time since the loss, so that a successor is found
+    /// quickly but with few reads. It also grows with the duration of an attempt, because thousands of
+    /// clients may reconnect together.
     fn pace(&self, now: Instant) -> Duration {
         if !self.has_just_lost(now) {
             return RECONNECT_WAIT_MIN;
@@ -147,18 +150,18 @@ impl Seek {
         lasts.max(took).clamp(LOST_WAIT_MIN, LOST_WAIT_MAX)
     }
 
-    /// The try found no server to connect to.
+    /// The attempt found no server to connect to.
     pub(super) fn found_nobody(&mut self, now: Instant) {
         self.later(now);
     }
 
-    /// The super block could not be read. Returns the fault if it is new.
+    /// The superblock could not be read. Returns the fault if it is new.
     pub(super) fn could_not_read(&mut self, now: Instant, error: SuperError) -> Option<Fault> {
         self.later(now);
         self.faults.unreadable(error)
     }
 
-    /// A try to reach a server failed.
+    /// A connection attempt failed.
     pub(super) fn failed(&mut self, now: Instant) {
         self.waited();
         // The wait is bounded, because a jump of the clock looks like a slow server.
@@ -167,7 +170,7 @@ impl Seek {
         self.later(now);
     }
 
-    /// Counts a failure. A late welcome counts too, although its try goes on.
+    /// A late welcome counts as a failure too, although its attempt continues.
     pub(super) fn waited(&mut self) {
         self.failures = self.failures.saturating_add(1);
     }
@@ -178,7 +181,7 @@ impl Seek {
         self.faults.refused(status)
     }
 
-    /// A server of this volume answered, but does not admit this mount. This is no reason for an
+    /// A server of this volume answered, but does not admit this node. This is no reason for an
     /// election, because another server would do the same.
     pub(super) fn turned_away(&mut self, now: Instant) {
         (self.since, self.lost, self.failures) = (now, None, 0);
@@ -224,7 +227,7 @@ impl Client {
         }
     }
 
-    /// The next try to reach a server, if it is time for one.
+    /// Starts or continues a connection attempt, if one is due.
     pub(super) fn poll_seeking(&mut self, now: Instant, view: Option<&SuperView>) {
         if !self.is_due(Timer::Try, now) {
             return;

@@ -1,4 +1,6 @@
-//! Sends the frames of this mount's stream.
+//! Sends the client's *stream*: frames that carry store traffic over the connection to the server. A
+//! `Caller`, such as the store client, supplies their contents, and starts a new stream on each
+//! connection.
 
 use super::{Client, Parting, Phase};
 use crate::format::wire::{Command, RequestId};

@@ -1,4 +1,5 @@
-//! Messages between the client and a server.
+//! The client's wire protocol on one connection: the handshake, then the *greeting* (join request) and
+//! its *welcome* (response), then requests and keep-alive pings.
 
 use super::{Client, Parting, Phase, Timer};
 use crate::bounds::{LOST_WAIT_MAX, PINGS_PER_SILENCE};
@@ -15,13 +16,13 @@ use crate::session::Violation;
 use crate::session::handshake::{Broken, Heard, Initiator, KeyPair, Secret};
 use crate::superblock::SuperView;
 
-/// A turn that comes later than this after its deadline follows a pause of this host.
+/// A poll that misses its deadline by more than this means that this host was paused.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 
-/// Takes a frame of the stream.
+/// Receives the frames of the store's stream.
 pub(crate) type StreamSink<'a> = &'a mut dyn FnMut(&Message<'_>) -> Result<(), Violation>;
 
-/// The state of one connection: keys, keep-alive, and the due messages other than requests.
+/// The state of one connection: keys, keep-alive, and pending control messages.
 #[derive(Clone, Debug)]
 pub(super) struct Talk {
     /// Encrypts and decrypts the messages of this connection.
@@ -33,16 +34,16 @@ pub(super) struct Talk {
     pub(super) pinged: Instant,
     /// The server did not answer the newest ping in time.
     pub(super) is_doubted: bool,
-    /// When the client looks next whether a doubted server was succeeded.
+    /// When to check next whether a suspected server has a successor.
     pub(super) look_at: Instant,
     /// The peer has sent a challenge.
     pub(super) is_challenged: bool,
     greeting_due: bool,
     ping_due: bool,
     pong_due: bool,
-    /// The greeting that was sent says that the mount leaves.
+    /// The greeting that was sent says that the node leaves.
     pub(super) greeted_leaving: bool,
-    /// The caller knows of this connection.
+    /// The `Caller` has begun its stream on this connection.
     #[cfg(feature = "store")]
     pub(super) has_stream: bool,
 }
@@ -84,7 +85,8 @@ impl Talk {
 }
 
 impl Client {
-    /// Pings the server, and acts on its silence. Only a `remote` server can have a successor.
+    /// Pings the server. If it does not respond, checks for a successor, and finally disconnects. Only a
+    /// `remote` server can have a successor.
     pub(super) fn keep_alive(&mut self, now: Instant, remote: bool) {
         let late = now.since(self.due_at(Timer::Ping).min(self.due_at(Timer::Doubt)));
         // Only one pause counts, or a host that is always late would never find its server dead.
@@ -146,7 +148,7 @@ impl Client {
         Ok(length)
     }
 
-    /// Hangs up if the server shares no protocol version with this client. The server knows both
+    /// Disconnects if the server shares no protocol version with this client. The server knows both
     /// offers, so it needs no explanation.
     fn take_offer(&mut self, now: Instant, offer: Offer) {
         if Offer::OURS.agree(offer).is_some() {
@@ -169,7 +171,8 @@ impl Client {
                 (self.talk.heard, self.talk.paused) = (now, Duration::ZERO);
                 self.admission.set_ping_ms(ping_ms);
                 if self.config.voter.is_none() {
-                    // A plain client's doubt only makes it look for a successor, so it follows its server.
+                    // A plain client's suspicion only causes a superblock read, so it can adopt the
+                    // server's failure-detection time.
                     let silence_max =
                         Duration::from_millis(u64::from(ping_ms) * u64::from(PINGS_PER_SILENCE));
                     self.directory.detection = Detection::of(silence_max);
@@ -197,7 +200,7 @@ impl Client {
         };
         match message.status {
             Status::Ok => {}
-            // `Taken` means that another mount has this rid. That is as final as an eviction.
+            // `Taken` means that another node has this rid. That is as final as an eviction.
             Status::Evicted | Status::Taken => {
                 self.disconnect(now, Parting::Broke);
                 self.was_evicted(now);
@@ -223,7 +226,7 @@ impl Client {
         let Ok(welcome) = &Welcome::decode(message.body) else {
             return Err(Violation);
         };
-        // A peer that knows the key can claim any ballot, so the super block decides who serves.
+        // A peer that knows the key can claim any ballot, so the superblock decides who serves.
         // The client also rejects a server that has a successor and does not know it yet.
         if welcome.server != to.server || view.state.server.is_some_and(|named| named > welcome.server) {
             return Err(Violation);
@@ -256,7 +259,7 @@ impl Client {
     }
 
     fn take_answer(&mut self, message: &Message<'_>) {
-        // A repeated answer is ignored.
+        // Duplicate responses are ignored.
         if let Some(length) = self.requests.answer(message.id, message.body) {
             self.tell(Event::Answered {
                 id: message.id,
@@ -295,7 +298,7 @@ impl Client {
         let leaving = self.leaving.is_some();
         self.talk.greeting_due = false;
         self.talk.greeted_leaving = leaving;
-        // A greeting makes a record unless the mount wants to leave.
+        // A greeting makes a record unless the node wants to leave.
         self.admission.greeting_open |= !leaving;
         let greeting = Greeting {
             volume,

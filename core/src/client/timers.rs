@@ -1,7 +1,5 @@
-//! The deadlines of a client, in one table.
-//!
-//! Each deadline follows from the client's state. So no change of that state can leave an old
-//! deadline behind.
+//! All of the client's deadlines. Each is computed from the current state rather than stored, so a state
+//! change cannot leave a stale timer behind.
 
 use super::{Client, Phase};
 use crate::bounds::VOTER_PINGS_PER_SILENCE;
@@ -12,18 +10,18 @@ use crate::superblock::SuperView;
 /// The name of a deadline.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Timer {
-    /// The next try to reach a server.
+    /// The next connection attempt.
     Try,
     /// The connection or the welcome is late.
     Arrival,
-    /// The next ping. It waits for the answer to the previous one. So if only the direction to the
-    /// client is cut, the server hears nothing either, and looks at the doorbell.
+    /// The next ping, which waits for the previous pong. So if only the direction towards the client is
+    /// cut, the server receives nothing either, and checks the doorbell.
     Ping,
     /// The server has not answered a ping in time.
     Doubt,
-    /// The client looks whether a doubted server has a successor.
+    /// The client checks whether a suspected server has a successor.
     Look,
-    /// The server was silent for so long that the client closes the connection.
+    /// The server was unresponsive for so long that the client closes the connection.
     Silence,
 }
 
@@ -67,7 +65,7 @@ impl Client {
     /// The timers that wake the client.
     const fn waking(&self) -> &'static [Timer] {
         match self.phase {
-            // The end of the reading wakes the mount.
+            // The end of the read wakes the node.
             Phase::Seeking if self.directory.awaits_reading => &[],
             Phase::Seeking => &[Timer::Try],
             Phase::Connecting { .. } | Phase::Greeting { .. } => &[Timer::Arrival],
