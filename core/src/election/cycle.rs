@@ -1,4 +1,8 @@
-//! A voter's cycle: read the super block, collect the region, write one block, pause.
+//! The election's I/O loop. One *cycle* reads the superblock, reads the whole quorum region (a
+//! *collect*), writes one region block, and pauses. The current stage decides after each read, and this
+//! file turns its decisions into disk requests, one at a time.
+//!
+//! A write that fails may still land for W (`write_time_max`), so no region write follows it until then (R2).
 
 use crate::bounds::{
     ASKING_TIME, BLOCK_BYTES, COLLECT_AGE_MAX, CYCLE_PAUSE, HELPERS_MAX, LEFT_OUT_MAX, LONELY_PAUSE_MAX,
@@ -19,23 +23,23 @@ use super::region_reader::Progress;
 use super::stages::{Next, Stage, Transition};
 use super::voter::Voter;
 
-/// The disk operation of this voter that is due or under way. At most one write is outstanding. The
-/// next write rests on a collect or probe that began after that write had completed (rule R2).
+/// The disk operation that is due or in flight. At most one write is outstanding, and the next one is
+/// based on a collect or probe that began after it completed (R2).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) enum Step {
     /// Waits until this time.
     Pause(Instant),
     /// A write failed or timed out: it counts as outstanding until W has passed (R2).
     Hold(Instant),
-    /// A read of the super block is due, before a collect or after it.
+    /// A read of the superblock is due, before a collect or after it.
     SuperDue { after: bool },
-    /// Reads the super block.
+    /// Reads the superblock.
     Super { after: bool },
     /// Reads the region.
     Collect,
     /// Reads the invalid blocks of the region again at this time.
     Reread(Instant),
-    /// A probe of this block of the region is due.
+    /// A probe is due: a read of only this region block, which is overwritten next.
     ProbeDue(usize),
     /// Probes this block.
     Probe(IoId, usize),
@@ -51,7 +55,7 @@ pub(super) enum Step {
     BellDue,
     /// Reads the doorbell.
     Bell(IoId),
-    /// Updates the super block (R8 or R9).
+    /// Updates the superblock (R8 or R9).
     SuperWrite,
 }
 
@@ -72,7 +76,7 @@ impl Election {
             self.stage = *stage;
         }
         if now < self.mute_until && !matches!(self.stage, Stage::Lead(_)) {
-            // Only a leader reads on while its failed write may still land.
+            // Only a leader keeps reading while its failed write may still land.
             self.step = Step::Hold(self.mute_until);
             return;
         }
@@ -81,7 +85,8 @@ impl Election {
 
     fn take_step(&mut self, now: Instant, next: Next) {
         match next {
-            // A stop pauses without any I/O in between, so it would spin.
+            // Pauses shrink to zero just before a clock may wrap. A stop does no I/O between its pauses,
+            // so it is exempt: it would spin.
             Next::Pause(pause) if matches!(self.stage, Stage::Stop(_)) => self.pause(now, pause),
             Next::Pause(pause) => self.pause(now, pause.min(now.vigil().since(now))),
             Next::Sleep => self.step = Step::Pause(Instant::NEVER),
@@ -131,8 +136,8 @@ impl Election {
                 Some(index) => return self.step = Step::ProbeDue(index),
                 None => (None, Next::Collect),
             },
-            // The seal has shown all predecessors, so the claim needs no further collect. Under a
-            // lease the right counts from the newest collect, which must have completed.
+            // The seal has shown all predecessors, so the claim needs no further collect. A lease counts
+            // from the latest collect, which must therefore have completed.
             Stage::Silence(silence)
                 if wanted && silence.is_over(&self.voter) && self.voter.seen.seal.has_completed() =>
             {
@@ -199,7 +204,7 @@ impl Election {
                 self.step = Step::Probe(id, index);
                 Some(read(id, self.voter.seen.region_block(index)?, 1))
             }
-            // This voter was frozen since its collect, and may have lost its place (A5).
+            // This voter was frozen since its collect, and may have lost its voter slot (A5).
             Step::WriteDue(_) if now.since(self.voter.seen.collect_began) >= COLLECT_AGE_MAX => {
                 self.voter.seen.may_write = false;
                 self.voter.seen.seal.fail();
@@ -236,7 +241,7 @@ impl Election {
         request
     }
 
-    /// Takes the outcome of a disk request.
+    /// Handles the outcome of a disk request.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub fn handle_disk(&mut self, now: Instant, supers: &mut SuperStore, id: IoId, outcome: DiskOutcome<'_>) {
         let took = now.since(self.io_began);
@@ -266,7 +271,8 @@ impl Election {
         }
     }
 
-    /// The collect is complete: merge, decide, and write or look again.
+    /// Finishes a collect. The merge and the purge come first, so that the stage decides on the final
+    /// log. Peers are marked as known last, so that the stage can tell which of them are new.
     fn collected(&mut self, now: Instant) {
         let voter = &mut self.voter;
         voter.seen.seal.complete();
@@ -281,13 +287,17 @@ impl Election {
         voter
             .seen
             .advance_purge(now, voter.victims_write_time, seals, may_evict);
+        // R2: a collect that began while a failed write could still land permits no write.
         voter.seen.may_write = voter.seen.collect_began >= self.mute_until;
         let turn = self.stage.decide(now, &mut self.voter);
         self.go_on(now, &turn);
         self.voter.seen.peers.settle();
     }
 
-    /// The block of the next write. `None` if R12 protects all blocks.
+    /// Chooses the block for the next write. `None` if R12 protects all blocks.
+    ///
+    /// Normally that is a block which lacks the ballot being sealed. To erase a void or purged ballot, it
+    /// is a block which still lists it.
     fn choose_block(&mut self) -> Option<usize> {
         let random = self.voter.random();
         let spreads_void = self.voter.has_void_to_overwrite();
@@ -334,7 +344,7 @@ impl Election {
             if let Stage::Lead(lead) = &mut self.stage {
                 lead.plan_refresh(now, voter);
             }
-            // Time-outs must allow for a collect, so a cycle with a probe is not measured.
+            // Timeouts must allow for a collect, so a cycle with a probe is not measured.
             if voter.seen.collect_began >= self.cycle_began {
                 voter.pace.cycle_took(now.since(self.cycle_began));
             }
@@ -372,7 +382,7 @@ impl Election {
         let again = self.mute_until != Instant(0);
         self.mute_until = self.over_at(now);
         if matches!(self.stage, Stage::Lead(_)) && !again {
-            // One block may be bad. The leader serves on, and tries another block after W.
+            // A single block may be bad. The leader keeps serving, and tries another block after W.
             self.pause(now, Duration::ZERO);
             return self.leader_read_failed(now);
         }
@@ -442,7 +452,7 @@ impl Election {
 }
 
 impl Voter {
-    /// Whether the last collect found this mount's void ballot in a block. Counts one write.
+    /// Whether the last collect found this node's void ballot in a block. Counts one write.
     fn has_void_to_overwrite(&mut self) -> bool {
         let Some((ballot, writes)) = self.published.void_spreads else {
             return false;
@@ -462,7 +472,7 @@ impl Voter {
         rival.is_some_and(|rival| !self.seen.is_sealed_elsewhere(rival)) && self.are_few(now)
     }
 
-    /// Whether the next cycle skips the super block, which is read after the seal anyway (R6). One
+    /// Whether the next cycle skips the superblock, which is read after the seal anyway (R6). One
     /// cycle in 64 still reads it, and so does the cycle after a failure. Only there does a
     /// candidate learn that `silent_up_to` covers its ballot, so that its seal cannot succeed.
     fn reads_only_the_region(&self, now: Instant, stage: &Stage) -> bool {
@@ -473,7 +483,7 @@ impl Voter {
             _ => false,
         };
         let due = self.published.write_nr.0.is_multiple_of(REGION_BLOCKS as u64);
-        // The entry that overflows the log may be that of the super block.
+        // The entry that overflows the log may be that of the superblock.
         seals && !due && self.seen.seal.has_completed() && !self.seen.overflow.is_partial
     }
 

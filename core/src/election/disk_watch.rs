@@ -1,5 +1,5 @@
-//! Finds out whether a voter's disk works, from the reads that the voter makes anyway. It also says
-//! when an idle voter has to make one.
+//! Monitors a voter's disk health by timing the single-block reads that it makes anyway, and schedules a
+//! read when it is idle. `Mount` and `Elector` feed it their requests and completions.
 
 use super::Election;
 use crate::platform::disk::{DiskError, DiskOutcome, DiskRequest, IoId};
@@ -10,8 +10,8 @@ use crate::superblock::SuperError;
 /// An idle voter reads this often.
 const TRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Replaces [`TRY_INTERVAL`] during trouble. Trouble is reported if it is still there after this
-/// time. So one error is not reported, and neither is a pause of the host.
+/// Replaces [`IDLE_READ_INTERVAL`] during trouble. Only trouble that lasts this long is reported, which
+/// filters out single errors and host pauses.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A read of one block is slow if it takes longer.
@@ -20,7 +20,7 @@ const SLOW_AFTER: Duration = Duration::from_secs(1);
 /// A read hangs if it takes longer. W may be too long to wait for.
 const HANGS_AFTER: Duration = Duration::from_secs(5);
 
-/// Trouble is over after this time without more. So a disk that comes and goes is reported once.
+/// The disk has recovered after this long without trouble, so a flapping disk is reported once.
 const CALM_TIME: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug)]
@@ -47,7 +47,7 @@ impl DiskWatch {
 }
 
 impl Election {
-    /// Notes a request that was given to the platform.
+    /// Records a request that was given to the platform.
     pub(crate) fn disk_begun(&mut self, now: Instant, request: &DiskRequest) {
         let watch = &mut self.disk_watch;
         if let (None, &DiskRequest::Read { id, count: 1, .. }) = (watch.sample, request) {
@@ -55,7 +55,7 @@ impl Election {
         }
     }
 
-    /// Notes the outcome of any request.
+    /// Records the outcome of any request.
     pub(crate) fn disk_ended(&mut self, now: Instant, id: IoId, outcome: DiskOutcome<'_>) {
         let watch = &mut self.disk_watch;
         if watch.sample != Some(id) {
@@ -67,7 +67,7 @@ impl Election {
             DiskOutcome::Failed(DiskError::TimedOut) => self.note_trouble(now, DiskTrouble::Hangs),
             DiskOutcome::Failed(DiskError::Failed) => self.note_trouble(now, DiskTrouble::Fails),
             _ if took > SLOW_AFTER => self.note_trouble(now, DiskTrouble::Slow),
-            // A bad block is an answer of a disk that works.
+            // A medium error counts as healthy here: the disk did respond.
             _ if now.since(watch.troubled_at) >= CALM_TIME => {
                 watch.troubled_from = Instant::NEVER;
                 if watch.told.take().is_some() {
@@ -78,7 +78,7 @@ impl Election {
         }
     }
 
-    /// Notes a reading of the super block that has failed. Its reads may have succeeded.
+    /// Records a failure to read the superblock, even if the underlying I/O succeeded.
     pub(crate) fn reading_failed(&mut self, now: Instant, error: &SuperError) {
         match error {
             SuperError::Io(DiskError::TimedOut) => self.note_trouble(now, DiskTrouble::Hangs),
@@ -106,7 +106,7 @@ impl Election {
             }
     }
 
-    /// Lets time pass. Returns whether the voter should read now, because it was idle.
+    /// Detects a hung read. Returns whether the voter should read now, because it was idle.
     pub(crate) fn watch_disk(&mut self, now: Instant) -> bool {
         if now < self.disk_watch_due() {
             return false;
@@ -118,7 +118,7 @@ impl Election {
         self.disk_watch.sample.is_none()
     }
 
-    /// The trouble that was reported, until the disk has returned.
+    /// The trouble that was reported, until the disk recovers.
     pub(crate) const fn disk_trouble(&self) -> Option<DiskTrouble> {
         self.disk_watch.told
     }

@@ -1,4 +1,5 @@
-//! What a voter writes: its vote with the merged log, and the doorbell.
+//! Builds the two blocks that `cycle` writes: a quorum region block, with this voter's vote and merged
+//! log, and the doorbell, which asks the leader to show that it is alive.
 
 use crate::format::ids::{BlockNo, Rid, WriteNr};
 use crate::format::{Doorbell, QuorumHead, VoteKind, encode_entries};
@@ -44,7 +45,7 @@ impl Election {
             void_term: voter.published.void_term,
             won,
             sealed: won && stage.is_sealed(),
-            // A leader sets the flag only to call for an heir.
+            // A leader sets this flag only to ask a reachable voter to take over.
             unreachable: voter.told.is_cut_off
                 || (voter.yielded.was_alone() && !matches!(stage, Stage::Lead(_))),
             doublings: voter.yielded.next_doublings(voter.seen.collect_began),

@@ -1,20 +1,12 @@
-//! The election of one voter, as a state machine without I/O. `docs/internals/design.md` has its rules: R1 to
-//! R12, and those for progress.
+//! One voter's election state machine, which `Mount` and `Elector` drive. It does no I/O itself.
 //!
-//! - `cycle`: the order of reads, writes and pauses.
-//! - `super_steps`: the steps of the cycle that read and write the super block.
-//! - `region_reader`: reads the region, and tells valid blocks from invalid ones.
-//! - `probe`: reads one block instead, during a seal.
-//! - `stages`: the stages of a voter, from taking no part to leading and stopping.
-//! - `seen`: what was read from the device.
-//! - `voter`: the state that all stages share.
-//! - `encode`: the blocks that a voter writes.
-//! - `failed_writes`: writes to the super block that failed, and may still land.
-//! - `right_to_act`: whether a leader may act, and until when.
-//! - `purge`: takes fenced leaders out of a log that is filling up (R11).
-//! - `overflow`: recovers from a region that lists more leaders than the log can hold (R12).
-//! - `disk_watch`: whether this voter's disk works.
-//! - [`rules`]: the decisions that safety rests on, without I/O.
+//! Voters communicate through the *quorum region*. In each *cycle*, a voter reads the superblock, reads
+//! the whole region (a *collect*), and writes one block with its vote and the *log* of elected ballots. A
+//! winner *seals* its ballot (writes it to so many blocks that every later collect sees it), *silences*
+//! its predecessors (makes sure that they write no more), and *claims* the superblock.
+//!
+//! Start with `cycle`, which orders the I/O, and `stages`, which decides what to do next. [`rules`] has
+//! the pure decisions on which safety depends, and [`crate::safety`] explains the rule numbers.
 
 mod cycle;
 mod disk_watch;
@@ -50,12 +42,12 @@ use region_reader::Collect;
 use stages::Stage;
 use voter::Voter;
 
-/// Facts about the server that runs under this mount's ballot.
+/// Facts about the server that runs under this node's ballot.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct LeaderFacts {
     /// The server's address is published.
     pub serving: bool,
-    /// Voters heard since [`Election::bell_since`], including this mount.
+    /// Voters that have responded since [`Election::bell_since`], including this node.
     pub voters: u16,
     /// Voters that reach this server, including those that were not seen to write.
     pub in_reach: u16,
@@ -63,20 +55,22 @@ pub struct LeaderFacts {
     pub remote_seen: bool,
 }
 
-/// How this mount lost its server.
+/// How this node lost its server.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Lost {
     /// The server that was lost.
     pub server: Ballot,
-    /// When the server was heard last.
+    /// When the server last responded.
     pub heard: Instant,
-    /// Whether the server is taken for dead without a ring of the doorbell. Its host has proved
-    /// that its process has died, or the heartbeat of an elector has ended.
+    /// The server is presumed dead without ringing the doorbell: its host has proved that the process
+    /// died, or an elector's heartbeat has stopped.
     pub died: bool,
 }
 
-/// How soon a voter becomes a candidate when there is no server. A voter always votes for others.
-/// This only changes who is likely to win. Safety does not depend on it.
+/// Election priority: how soon a voter becomes a candidate when there is no leader.
+///
+/// A voter always votes for others. This only changes who is likely to win, and does not affect safety.
+#[doc(alias = "priority")]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Eagerness {
     /// At once, if the leader has stopped cleanly. For the host to which a leader hands over. This
@@ -103,10 +97,10 @@ pub struct Election {
     ids: IoIds,
     cycle_began: Instant,
     io_began: Instant,
-    /// When the newest write cannot land any more, if it has failed (R2). Otherwise zero.
+    /// If the latest write failed, the time until which it may still land (R2). Otherwise zero.
     mute_until: Instant,
-    /// Takes the place of a reading that is left out. The store's view would be too fresh, because
-    /// readings for the client renew it.
+    /// Stands in for a read that a disabled rule skips. The `SuperStore`'s view would be too fresh,
+    /// because reads for the client update it.
     #[cfg(feature = "rules-off")]
     last_read: Option<crate::superblock::SuperView>,
     disk_watch: DiskWatch,
@@ -117,13 +111,13 @@ pub struct Election {
 
 impl Election {
     /// The election of a voter that does not take part yet. `seed` decides every random choice.
-    // Inlined to build the value in place: a firmware stack has no room for a second copy.
+    // Inlined to build the value in place: a firmware stack cannot hold a second copy.
     #[inline(always)]
     pub fn new(config: &Config, voter: VoterConfig, seed: u64) -> Self {
         Self::within(config, voter, seed, Limits::ROOM)
     }
 
-    /// Like [`new`](Self::new), for a voter that keeps to these limits.
+    /// Like [`new`](Self::new), with explicit limits.
     #[inline(always)]
     pub(crate) fn within(config: &Config, voter: VoterConfig, seed: u64, limits: Limits) -> Self {
         Self {
@@ -151,7 +145,7 @@ impl Election {
         }
     }
 
-    /// Sets whether a server has admitted this voter. An admitted voter needs no entry wait (A5).
+    /// Sets whether a server has admitted this voter, which then skips the wait before its first write (A5).
     pub const fn set_admitted(&mut self, admitted: bool) {
         self.voter.told.admitted = admitted;
     }
@@ -162,13 +156,13 @@ impl Election {
         self.voter.told.may_use_seat = true;
     }
 
-    /// Says that leaders have a heartbeat. A candidate gives up when it hears one again, so it does
-    /// not ring for its predecessors. A failed ring would stop its writes for W.
+    /// Declares that leaders write a heartbeat. A candidate gives up when the heartbeat resumes, so it
+    /// need not ring the doorbell for its predecessors. A failed ring would block its writes for W.
     pub(crate) const fn rely_on_heartbeat(&mut self) {
         self.voter.told.has_heartbeat = true;
     }
 
-    /// Makes a leader read the super block and the region at once.
+    /// Makes a leader read the superblock and the region at once.
     pub(crate) fn look(&mut self, now: Instant) {
         if let Stage::Lead(lead) = &mut self.stage {
             lead.doubts_volume = true;
@@ -193,7 +187,7 @@ impl Election {
             self.voter.yielded.reached_others();
         }
         match &mut self.stage {
-            // Voters that wait between two pre-votes see this write, and ask at once.
+            // Voters that are backing off see this write, and start a pre-vote at once.
             Stage::Lead(lead) if is_cut_off => lead.refresh_at = now,
             Stage::Ask(_) | Stage::BackOff(_) => self.stage = self.voter.follow_anew(now),
             _ => {}
@@ -201,7 +195,7 @@ impl Election {
         self.wake(now);
     }
 
-    /// Takes the level of the peer signal. Returns whether that raises an alarm. Only a change from
+    /// Handles the level of the peer signal, and returns whether it raises an alarm. Only a change from
     /// alive to down does, so a stuck signal has no effect.
     pub(crate) fn set_peer_signal(&mut self, now: Instant, signal: PeerSignal) -> bool {
         let told = &mut self.voter.told;
@@ -223,25 +217,26 @@ impl Election {
         }
     }
 
-    /// Whether an alarm of the peer signal makes this voter ask, although it is connected. The alarm
-    /// is refuted if the server was `heard` after it.
+    /// Whether a peer signal alarm makes this voter start a pre-vote although it is connected. A later
+    /// response from the server (`heard`) cancels the alarm.
     #[cfg_attr(not(feature = "voter"), allow(dead_code))]
     pub(crate) fn is_alarmed(&self, now: Instant, heard: Instant) -> bool {
         self.voter.is_alarmed(now) && self.alarm_end(heard) <= self.voter.told.alarm_until
     }
 
-    /// By then the usual detection has noticed a real failure.
+    /// When an alarm expires. Normal failure detection has noticed a real failure by then.
     fn alarm_end(&self, raised: Instant) -> Instant {
         raised + self.voter.config.silence_max + DEAD_AFTER_MIN
     }
 
-    /// Whether this leader is cut off, and a voter that is not asks for votes.
+    /// Whether this leader is cut off from the network, and a reachable voter could take over.
     #[cfg_attr(not(feature = "voter"), allow(dead_code))]
     pub(crate) const fn has_heir(&self) -> bool {
         matches!(&self.stage, Stage::Lead(lead) if lead.has_heir)
     }
 
-    /// Sets whether this voter's disk is a copy of the leader's. It is then no candidate.
+    /// Sets whether this voter's disk is a clone of the leader's rather than the same device. It then
+    /// never becomes a candidate.
     #[cfg_attr(not(feature = "voter"), allow(dead_code))]
     pub(crate) const fn set_has_a_copy(&mut self, has_a_copy: bool) {
         self.voter.told.has_a_copy = has_a_copy;
@@ -259,18 +254,18 @@ impl Election {
         self.voter.told.may_use_seat
     }
 
-    /// This mount is connected to another host's server, so it is no longer cut off.
+    /// This node is connected to another host's server, so it is no longer cut off.
     pub const fn reached_server(&mut self) {
         self.voter.yielded.reached_others();
     }
 
-    /// This mount's server does not answer its pings. A server that yields says so, and does not
-    /// fall silent. So something has changed, and a change of leader may help again.
+    /// Reports that the server does not respond to pings. A server that yields announces it, so this is a
+    /// new fault, and a change of leader may help again.
     pub fn server_is_silent(&mut self, now: Instant) {
         self.voter.yielded.network_changed(now);
     }
 
-    /// Takes new facts about the server under this mount's ballot.
+    /// Updates the state of the server that runs under this node's ballot.
     pub fn set_facts(&mut self, now: Instant, facts: LeaderFacts) {
         let before = core::mem::replace(&mut self.voter.told.facts, facts);
         if let (true, false, Stage::Lead(lead)) = (facts.serving, before.serving, &mut self.stage) {
@@ -297,7 +292,7 @@ impl Election {
         }
     }
 
-    /// Whether a successor has silenced this ballot, as the super block says.
+    /// Whether a successor has silenced this ballot, as the superblock says.
     pub fn is_replaced(&self, ballot: Ballot) -> bool {
         self.voter.seen.silent_up_to().covers(ballot)
     }
@@ -307,7 +302,7 @@ impl Election {
         self.voter.victims_quiet_at
     }
 
-    /// Sets how long a write of another voter may take. The own W counts if it is longer.
+    /// Sets how long another voter's write may take. This node's W is the lower bound.
     pub(crate) fn set_others_write_time(&mut self, time: Duration) {
         self.voter.victims_write_time = time.max(self.voter.config.write_time_max);
     }
@@ -319,12 +314,12 @@ impl Election {
         self.voter.is_rid_in_use || (is_named && self.voter.published.write_nr.0 == 0)
     }
 
-    /// The ballot of this mount that is neither void nor stopped cleanly.
+    /// The ballot of this node that is neither void nor stopped cleanly.
     pub const fn own(&self) -> Option<Ballot> {
         self.stage.ballot()
     }
 
-    /// The own ballot, once its claim was issued (R8).
+    /// This node's ballot, once its claim was issued (R8).
     pub(crate) fn claimed(&self) -> Option<Ballot> {
         self.own().filter(|_| self.stage.is_claimed())
     }
@@ -333,12 +328,12 @@ impl Election {
         &self.voter.config
     }
 
-    /// Adds an event of the owner to the queue.
+    /// Queues an event on behalf of the `Mount` or `Elector`.
     pub(crate) fn tell(&mut self, event: Event) {
         self.voter.tell(event);
     }
 
-    /// The predecessors whose fence was confirmed before this mount led.
+    /// The predecessors whose fence was confirmed before this node led.
     pub fn fenced_predecessors(&self) -> impl Iterator<Item = Rid> {
         let fenced = self
             .voter
@@ -353,14 +348,14 @@ impl Election {
         self.voter.seen.wrote_since(rid, since)
     }
 
-    /// Ends any candidacy or leadership, because this mount leaves.
+    /// Ends any candidacy or leadership, because this node leaves.
     pub fn leave(&mut self, now: Instant) {
         self.voter.told.leaves = true;
         self.set_wanted(now, false, None);
         self.resign(now);
     }
 
-    /// Begins a clean stop if this mount leads.
+    /// Begins a clean stop if this node leads.
     pub fn resign(&mut self, now: Instant) {
         if matches!(self.stage, Stage::Lead(_)) {
             self.stop_leading(now);
@@ -374,13 +369,13 @@ impl Election {
         }
     }
 
-    /// Makes this mount only vote for a while, because it won and could not serve. The time grows
-    /// with each failure in a row.
+    /// Suspends this node's candidacies, because it won and could not serve. It still votes. The holdoff
+    /// grows with each consecutive failure.
     pub fn leave_to_others(&mut self, now: Instant) {
         self.voter.only_votes.begin(now);
     }
 
-    /// Whether this mount has failed to serve, and other voters have not had their turn yet. They
+    /// Whether this node has failed to serve, and other voters have not had their turn yet. They
     /// may need its vote.
     pub fn gives_others_a_turn(&self, now: Instant) -> bool {
         let only_votes = &self.voter.only_votes;
@@ -388,7 +383,7 @@ impl Election {
         waits && self.voter.is_in_company(now)
     }
 
-    /// Makes this mount only vote from now on, because its server can never serve this volume.
+    /// Makes this node only vote from now on, because its server can never serve this volume.
     pub const fn only_vote(&mut self) {
         self.voter.only_votes.for_good();
     }
@@ -407,13 +402,13 @@ impl Election {
         }
     }
 
-    /// Whether this mount can neither stop cleanly nor void its ballot. The host must then mount
-    /// anew with a fresh rid.
+    /// Whether this node can neither stop cleanly nor void its ballot. The host must then remount with a
+    /// fresh rid.
     pub const fn is_abandoned(&self) -> bool {
         matches!(self.stage, Stage::Abandoned(_))
     }
 
-    /// Whether only the last readings and writes of a clean stop are left (R9).
+    /// Whether only the last reads and writes of a clean stop are left (R9).
     pub const fn is_stopping(&self) -> bool {
         matches!(self.stage, Stage::Stop(stop) if stop.fresh)
     }
@@ -458,13 +453,13 @@ impl Election {
         is_due
     }
 
-    /// Takes the answer to a fence request.
+    /// Handles the outcome of a fence request.
     pub fn handle_fence(&mut self, now: Instant, victim: Ballot, outcome: FenceOutcome) {
         self.stage.fence_answered(now, victim, outcome, &mut self.voter);
         self.wake(now);
     }
 
-    /// Lets time pass: begins the next cycle when it is due.
+    /// Begins the next cycle when it is due, and reports an expired lease.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub fn poll(&mut self, now: Instant) {
         self.step_poll(now);

@@ -1,8 +1,8 @@
 //! R12: recovery from a region that lists more ballots than the merged log can hold.
 //!
-//! Such a collect is *partial*. It gives no seal and no right to act, and its write goes to a block
-//! whose entries were all merged. A winner fences the ballots that fit, and then *evicts* them from
-//! its log, so that the next ones fit.
+//! A collect (a read of the whole region) is then *partial*. It can neither seal a ballot nor renew a
+//! lease, and the next write may replace only a block whose entries were all merged. A winner fences the
+//! ballots that fit, and then *evicts* them from its log, so that the next ones fit.
 
 use super::rules::seal::Blocks;
 use super::seen::Seen;
@@ -52,8 +52,8 @@ impl Overflow {
 }
 
 impl Seen {
-    /// A collect begins. If no block fitted last time, a voter without a ballot starts with an empty
-    /// log. The first block then fits, and takes its votes.
+    /// Starts a collect's merge. If no block fitted last time, a voter without a ballot empties its log.
+    /// The first block then fits, which gives it somewhere to write its votes.
     pub(super) fn begin_merge(&mut self, has_ballot: bool) {
         if self.overflow.writable() == Blocks::NONE && !has_ballot {
             self.log.displace_all();
@@ -74,7 +74,7 @@ impl Voter {
         if !is_partial {
             return true;
         }
-        // A block that was left out may list a ballot that did not fit from any other block.
+        // A skipped invalid block may list one of the ballots that did not fit, so protect it too.
         let left_out: Blocks = seen.seal.invalid_blocks().and(seen.seal.damage().complement());
         seen.overflow.protected = seen.overflow.protected.or(left_out);
         if was_partial && now >= seen.overflow.report_at {

@@ -1,6 +1,8 @@
-//! The probe: between two writes, a sealing candidate reads only the block that it overwrites (R2).
+//! Speeds up the seal: between two writes, the candidate *probes* only the block that it will overwrite,
+//! instead of reading the whole region (a *collect*).
 //!
-//! A probe merges nothing. If the block has changed since the last collect, a collect follows.
+//! A probe merges nothing. So if the block has changed since the last collect, a collect must follow, or
+//! the write could erase a log entry (R2).
 
 use super::Election;
 use super::cycle::Step;
@@ -19,7 +21,8 @@ impl Election {
         let (&Stage::Seal(ballot), voter) = (&self.stage, &mut self.voter) else {
             return None;
         };
-        // A collect shows the blocks that helpers have written, which saves more than one request.
+        // If a collect takes a single request, prefer it: it also shows which blocks other voters have
+        // already written for this seal.
         let collect_pays = voter.config.transfer_blocks as usize >= REGION_BLOCKS && voter.is_in_company(now);
         let done = voter.seen.seal.expected_carriers(ballot);
         let spreads = done.count() < SEAL_BLOCKS && voter.told.wanted && safety::holds(Rule::Seal);
@@ -39,7 +42,7 @@ impl Election {
         ))
     }
 
-    /// Takes the outcome of the probe of block `index`.
+    /// Handles the outcome of the probe of block `index`.
     pub(super) fn probed(&mut self, now: Instant, index: usize, outcome: DiskOutcome<'_>) {
         match outcome {
             DiskOutcome::Read(bytes) if self.is_merged(index, bytes) => self.step = Step::WriteDue(index),

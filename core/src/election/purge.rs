@@ -1,7 +1,8 @@
-//! R11: takes fenced leaders out of a log that is filling up.
+//! R11: purges fenced leaders from an election log that is filling up.
 //!
-//! Usually the next claim empties the log. A claim needs a free entry, and leaders that are reset
-//! before their claims use up all of them.
+//! Normally the log empties when the next leader claims the superblock. But that leader needs a free
+//! entry, and winners that are reset before their claims can use up all of them. `cycle` advances the
+//! purge after each collect (a read of the whole quorum region).
 
 use super::rules::seal::Blocks;
 use super::seen::Seen;
@@ -11,7 +12,7 @@ use crate::platform::time::{Duration, Instant};
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Purge {
-    /// The log has got another confirmed fence since the last collect ended.
+    /// Another fence was confirmed in the log since the last collect ended.
     pub(super) has_news: bool,
     /// The next write leaves the fenced leaders out.
     is_on: bool,
@@ -31,7 +32,7 @@ impl Purge {
 }
 
 impl Seen {
-    /// The named server stays, because each reading of the super block brings its entry back.
+    /// The named server stays, because each read of the superblock brings its entry back.
     fn is_purged(&self, entry: &PackedEntry) -> bool {
         entry.fence_confirmed() && Some(entry.ballot().rid) != self.named_rid()
     }
@@ -45,8 +46,8 @@ impl Seen {
         self.overflow.is_evicting() || self.purges(None)
     }
 
-    /// Whether this rid leaves the log, or any rid. Each block that lists it must be overwritten,
-    /// even if its entry there lacks the confirmation.
+    /// Whether `rid` is to be purged, or with `None`, whether any is. Each block that lists it must be
+    /// overwritten, even if the entry there lacks the fence confirmation.
     #[inline(never)]
     pub(super) fn purges(&self, rid: Option<Rid>) -> bool {
         let is_it =
@@ -54,7 +55,7 @@ impl Seen {
         self.log.is_half_full() && self.log.entries().iter().any(is_it)
     }
 
-    /// A collect begins.
+    /// Starts a collect's search for the blocks that list a fenced leader.
     pub(super) fn look_for_holders(&mut self) {
         self.purge.is_on = false;
         self.purge.holders = if self.may_purge() {
@@ -68,8 +69,9 @@ impl Seen {
         self.purge.holders.set(index, true);
     }
 
-    /// A collect has completed. A voter that `seals` or leads does not purge, because its claim
-    /// empties the log.
+    /// Advances the purge after a collect. It starts only `write_time` after the latest fence
+    /// confirmation, when the victim's claim can no longer land. A voter that `seals` or leads does not
+    /// purge, because its claim empties the log.
     ///
     /// The voter remembers the entries until no block lists them. Otherwise it would take them
     /// from the next block again, perhaps without their confirmation.
@@ -109,7 +111,7 @@ impl Seen {
 
     /// The log of the next write.
     pub(super) fn entries_to_write(&self) -> impl Iterator<Item = &PackedEntry> {
-        // A fence that was confirmed since the collect is too fresh.
+        // The victim of a fence confirmed since the collect may still have a write in flight.
         let purges = self.purge.is_on && !self.purge.has_news;
         let entries = self.log.entries().iter();
         entries.filter(move |entry| !(purges && self.is_purged(entry)))

@@ -1,4 +1,7 @@
-//! One collect: reads every block of the region, and reads invalid blocks again (rule R10).
+//! Performs one *collect* for `cycle`: reads every block of the quorum region, and merges their logs.
+//!
+//! An invalid block may be in the middle of a write, so it is read again. It counts as *damaged*, and
+//! thus as empty, only when it has stayed the same for longer than a write can take (W, rule R10).
 
 use crate::bounds::{BLOCK_BYTES, LEFT_OUT_MAX, REGION_BLOCKS, REREADS};
 use crate::election::rules::seal::Blocks;
@@ -16,7 +19,7 @@ const REREAD_PAUSE: Duration = Duration::from_millis(2);
 /// How often that pause doubles. It ends at 64 ms, far below the W after which damage is certain.
 const REREAD_PAUSE_DOUBLES_MAX: u8 = 5;
 
-/// Stands for the bytes of a block that the device says it cannot read.
+/// The content fingerprint of an unreadable block.
 const MEDIUM_FINGERPRINT: u32 = u32::MAX;
 
 /// Which blocks are still to be read, and which were invalid.
@@ -30,7 +33,7 @@ pub(super) struct Collect {
     /// the read of other blocks.
     alone: Blocks,
     round: u8,
-    /// The number of next blocks among which one is unreadable.
+    /// While bisecting a failed read: the number of upcoming blocks that contain the unreadable one.
     suspects: u8,
     issued: Option<(IoId, usize, usize)>,
     /// When the newest read was issued.
@@ -114,7 +117,8 @@ impl Collect {
         self.suspects = count as u8;
     }
 
-    /// The next step, where `damaged` blocks count as empty.
+    /// Decides whether to read on, pause or finish. `damaged` blocks count as empty. Up to K other
+    /// invalid blocks may be skipped once they were reread.
     fn next(&mut self, damaged: Blocks) -> Progress {
         if self.due.count() > 0 {
             return Progress::Read;
@@ -136,7 +140,7 @@ impl Collect {
 }
 
 impl Collect {
-    /// Takes the outcome of a region read. Returns `None` if `id` belongs to another request.
+    /// Handles the outcome of a region read. Returns `None` if `id` belongs to another request.
     pub(super) fn handle(
         &mut self,
         now: Instant,
@@ -192,8 +196,8 @@ impl Collect {
             Ok(RegionBlock::Written(head, entries)) => {
                 self.block_is_valid(index);
                 if head.writer != voter.config.rid {
-                    // Protected blocks are not overwritten, so their dead writers would displace
-                    // the living ones from the notes in every collect.
+                    // Protected blocks (R12) are not overwritten, so their dead writers would displace
+                    // live ones from the peer table in every collect.
                     let is_stale: bool = voter.seen.overflow.is_partial
                         && voter.seen.seal.has_seen(index, head.writer, head.write_nr);
                     if !(is_stale && voter.seen.peers.lacks_room_for(head.writer)) {
@@ -251,7 +255,7 @@ impl Collect {
     }
 }
 
-/// The entries in the log of a block.
+/// Which entries of interest a block's log contains.
 #[derive(Clone, Copy, Default)]
 struct Lists {
     /// The ballot whose seal is checked.

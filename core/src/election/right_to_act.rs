@@ -1,5 +1,8 @@
-//! The right to act as leader. Under a lease each look at the device gives it for a while (see the
-//! read lease in `docs/internals/design.md`). Without a lease a leader always has it.
+//! The read lease: whether this node has the *right* to act as leader, and until when.
+//!
+//! A leader with a lease renews it by reading the quorum region and then the superblock, and finding no
+//! successor. A successor can therefore wait instead of fencing. Without a lease, the right never
+//! expires.
 
 use super::Election;
 use super::stages::Stage;
@@ -9,8 +12,8 @@ use crate::platform::time::Instant;
 use crate::safety::{self, Rule};
 
 impl Election {
-    /// The ballot under which this mount may act as leader at this moment (see the read lease in
-    /// `docs/internals/design.md`).
+    /// The ballot under which this node may act as leader now. `None` if it does not lead, or its lease
+    /// has expired.
     pub fn right(&self, now: Instant) -> Option<Ballot> {
         let acts = match &self.stage {
             Stage::Lead(_) => true,
@@ -43,13 +46,14 @@ impl Election {
 }
 
 impl Voter {
-    /// Whether a leader may act now: always, unless it promised a lease that has run out.
+    /// Whether a leader may act now: always, unless it promised a lease that has expired.
     pub(super) fn lease_holds(&self, now: Instant) -> bool {
         self.settings.lease.is_none() || now < self.right_until || safety::left_out(Rule::WithinRight)
     }
 
-    /// Ends a look. If it gives the right to act, the right lasts one lease from the beginning of
-    /// the collect. A partial collect may have missed a successor, and gives none (R12).
+    /// Renews the lease if `gives_right`. It counts from the start of the region read, because a
+    /// successor may have sealed since then. A partial merge may have missed a successor, and renews
+    /// nothing (R12).
     pub(super) fn extend_right(&mut self, gives_right: bool) {
         let gives_right: bool = gives_right && !self.seen.overflow.is_partial;
         if let Some(lease) = self.settings.lease.filter(|_| gives_right) {

@@ -1,5 +1,6 @@
-//! What a voter has read from the device: the super block, the merged log, the other voters, the
-//! blocks of the region.
+//! A voter's picture of the disk, on which the stages base their decisions: superblock fields, the merged
+//! election log, the other voters, and the state of each region block. Each superblock read and each
+//! *collect* (a read of the whole quorum region) updates it.
 
 use super::overflow::Overflow;
 use super::purge::Purge;
@@ -12,7 +13,7 @@ use crate::format::{LogEntry, PackedEntry, VoteKind};
 use crate::platform::time::Instant;
 use crate::superblock::SuperView;
 
-/// Where the blocks of the election lie. This never changes.
+/// The location of the election's blocks, which never changes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Volume {
     pub(super) id: VolumeId,
@@ -20,8 +21,8 @@ pub(super) struct Volume {
     pub(super) doorbell: BlockNo,
 }
 
-/// The first fields come from the election's own readings and updates of the super block. A
-/// reading for the client does not change them, because the rules prescribe the order of readings.
+/// The first fields come from the election's own reads and updates of the superblock. A read
+/// for the client does not change them, because the rules prescribe the order of reads.
 #[derive(Clone, Debug)]
 // Large fields come last, because a short offset takes less code.
 #[repr(C)]
@@ -34,11 +35,11 @@ pub(super) struct Seen {
     server: Option<Ballot>,
     /// The same ballot if it is live.
     live_server: Option<Ballot>,
-    /// The highest term in the super block.
+    /// The highest term in the superblock.
     term: Term,
     /// When the newest collect began.
     pub(super) collect_began: Instant,
-    /// No region write rests on the newest collect yet. Each collect is good for one write (R2).
+    /// The latest collect has not been used for a region write yet. Each collect permits one (R2).
     pub(super) may_write: bool,
     pub(super) purge: Purge,
     pub(super) overflow: Overflow,
@@ -71,14 +72,14 @@ impl Seen {
 
     /// Forgets the region.
     pub(super) fn forget_region(&mut self) {
-        // Cleared in place: a firmware stack has no room for a second copy.
+        // Cleared in place: a firmware stack cannot hold a second copy.
         self.log.clear();
         self.overflow.is_partial = false;
         self.peers.clear();
         self.seal.forget();
     }
 
-    /// Takes what the rules need from a super block that the election has read or written.
+    /// Copies the fields that the rules need from a superblock that the election has read or written.
     pub(super) fn show(&mut self, view: &SuperView) {
         let state = &view.state;
         self.volume = Some(Volume {
@@ -102,7 +103,7 @@ impl Seen {
         self.silent_up_to
     }
 
-    /// The ballot that the super block names as server.
+    /// The ballot that the superblock names as server.
     pub(super) const fn server(&self) -> Option<Ballot> {
         self.server
     }
@@ -121,12 +122,13 @@ impl Seen {
         self.quorum_count
     }
 
-    /// Whether the volume has no fence. Its leaders silence nobody, and safety rests on the store.
+    /// Whether the volume has seats instead of a fence. Leaders then silence nobody, and the store
+    /// ensures safety.
     pub(super) const fn has_seats(&self) -> bool {
         cfg!(feature = "store") && self.has_seats
     }
 
-    /// Merges a log entry (R1). `own` says up to which term this mount's own ballots are void.
+    /// Merges a log entry (R1). `own` says up to which term this node's own ballots are void.
     /// Returns `false` if the entry does not fit.
     pub(super) fn merge(&mut self, entry: &PackedEntry, own: (Rid, Term)) -> bool {
         let void_term = voids(&self.peers, own);
@@ -140,7 +142,7 @@ impl Seen {
         fits
     }
 
-    /// Adds the entry of this mount's ballot.
+    /// Adds the entry of this node's ballot.
     pub(super) fn add_own(&mut self, entry: &PackedEntry) {
         self.log.add(entry, self.silent_up_to, &|_| Term(0));
     }
@@ -168,17 +170,17 @@ impl Seen {
         highest.filter(|&ballot| !self.silent_up_to.covers(ballot))
     }
 
-    /// A voter that asked in this collect.
+    /// A voter that this collect saw writing a pre-vote request.
     pub(super) fn asker(&self) -> Option<&Peer> {
         let mut active = self.peers.active(self.collect_began);
         active.find(|peer| peer.kind == VoteKind::Ask)
     }
 
-    /// The asker that a follower supports, and its round. `None` if a candidate of `term` is
-    /// active.
+    /// The pre-candidate that a follower supports, and its pre-vote round. `None` if a candidate of
+    /// `term` is active.
     ///
-    /// An asker that was seen to write in this collect comes first. Otherwise a slow asker keeps
-    /// the support, because it needs more time to see it.
+    /// One that this collect saw writing has priority. Otherwise a slow one keeps the support, because it
+    /// needs more time to see it.
     pub(super) fn asker_to_support(&self, term: Term) -> Option<(Rid, u32)> {
         let mut asker: Option<(bool, &Peer)> = None;
         for peer in self.peers.taking_part(self.collect_began) {
@@ -194,7 +196,7 @@ impl Seen {
         asker.map(|(_, peer)| (peer.rid, peer.round))
     }
 
-    /// The highest term in blocks, entries and super block.
+    /// The highest term in blocks, entries and superblock.
     pub(super) fn highest_term(&self) -> Term {
         let entries = self.log.ballots().map(|ballot| ballot.term);
         let others: Term = self.term.max(self.overflow.highest_term);
@@ -202,7 +204,7 @@ impl Seen {
     }
 }
 
-/// The term up to which each rid has declared its ballots void, this mount included.
+/// The term up to which each rid has declared its ballots void, this node included.
 fn voids(peers: &Peers, (me, own): (Rid, Term)) -> impl Fn(Rid) -> Term + '_ {
     move |rid| if rid == me { own } else { peers.void_term(rid) }
 }

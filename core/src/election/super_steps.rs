@@ -1,4 +1,6 @@
-//! The steps of the cycle that read and write the super block, through the mount's [`SuperStore`].
+//! The election's superblock I/O, through the node's [`SuperStore`]: reads before and after a collect (a
+//! read of the whole quorum region), and the first and last writes of a leadership, the *claim* (R8) and
+//! the *clean stop* (R9).
 
 use super::Election;
 use super::cycle::Step;
@@ -13,7 +15,7 @@ use crate::safety::{self, Rule};
 use crate::superblock::{Reading, Refused, SuperError, SuperStore, SuperView};
 
 impl Election {
-    /// Begins a reading, before a collect or `after` it.
+    /// Begins a read, before a collect or `after` it.
     pub(super) fn begin_reading(&mut self, now: Instant, supers: &mut SuperStore, after: bool) {
         self.voter.failed_writes.reading_begins(now);
         #[cfg(feature = "rules-off")]
@@ -24,7 +26,7 @@ impl Election {
         self.step = Step::Super { after };
     }
 
-    /// Whether the rule that demands this reading is left out.
+    /// Whether a test has disabled the rule that requires this read.
     #[cfg(feature = "rules-off")]
     fn skips_reading(&self, after: bool) -> bool {
         match self.stage {
@@ -40,7 +42,7 @@ impl Election {
         self.last_read.replace(*view);
     }
 
-    /// Takes the completion of a read.
+    /// Handles the completion of a read.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub(super) fn handle_reading(
         &mut self,
@@ -51,7 +53,7 @@ impl Election {
         after: bool,
     ) {
         let (checksum, voter) = (self.voter.config.checksum, &mut self.voter);
-        // R1: each copy of the super block holds the log entry of its server.
+        // R1: each copy of the superblock holds the log entry of its server.
         let mut merge = |entry: &PackedEntry| {
             if safety::holds(Rule::SilenceNamed) {
                 voter.merge(entry);
@@ -68,6 +70,7 @@ impl Election {
         }
     }
 
+    /// Acts on a completed read. R6 comes first, so that an overtaken ballot neither fences nor claims.
     fn super_read(&mut self, now: Instant, supers: &mut SuperStore, reading: Reading, after: bool) {
         self.see(&reading);
         if self.stage.is_overtaken(&reading) && safety::holds(Rule::CheckSilent) {
@@ -107,7 +110,7 @@ impl Election {
         });
     }
 
-    /// Issues the next write of the update, if this mount has the right to act now.
+    /// Issues the next write of the update, unless the lease has expired.
     pub(super) fn request_super_write(
         &mut self,
         now: Instant,
@@ -117,7 +120,7 @@ impl Election {
         let writer = supers.writer().filter(|writer| writer.is_due())?;
         let stops = matches!(self.stage, Stage::Stop(_)) && safety::left_out(Rule::StopWithinRight);
         if !self.voter.lease_holds(now) && !stops {
-            // If a later look renews the right, the update begins again from a fresh reading.
+            // If the lease is renewed later, the update restarts from a fresh read.
             self.pause(now, Duration::ZERO);
             return None;
         }
@@ -130,7 +133,7 @@ impl Election {
         writer.poll_disk(self.ids.draw(), limit, checksum, leader.as_ref(), buffer)
     }
 
-    /// Takes the completion of a write.
+    /// Handles the completion of a write.
     pub(super) fn handle_update(
         &mut self,
         now: Instant,
@@ -142,7 +145,7 @@ impl Election {
             return;
         };
         self.voter.pace.io_took(now, now.since(self.io_began));
-        // The cycle goes on after a failure too, or the others elect a new leader.
+        // Keep cycling after a failure too, or the other voters would elect a new leader.
         self.pause(now, Duration::ZERO);
         match result {
             Ok(view) => self.see(view),

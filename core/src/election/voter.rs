@@ -1,4 +1,8 @@
-//! The state of a voter that all stages share.
+//! The state that all election stages share: inputs from the `Mount` or `Elector`, what this voter has
+//! published in the quorum region, and the backoffs that keep leadership from flapping.
+//!
+//! A *void* ballot is one that its owner has given up, and that needs no fence. A leader *yields* when it
+//! stops voluntarily, so that a better connected voter can lead.
 
 use rand_core::{Rng, SeedableRng};
 use rand_xoshiro::Xoshiro128PlusPlus;
@@ -28,26 +32,25 @@ use crate::platform::time::{Duration, Instant};
 /// The most events that one input can cause.
 pub(super) const EVENTS_MAX: usize = 12;
 
-/// Places in the queue that silencing leaves for other events. Further victims wait for the next
-/// cycle.
+/// Queue slots that fencing leaves free for other events. Further victims wait for the next cycle.
 const EVENTS_SPARE: usize = 4;
 
-/// What the mount has told its election.
+/// The inputs that the `Mount` or `Elector` sets.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Told {
     /// This voter should take part.
     pub(super) wanted: bool,
-    /// The mount is leaving.
+    /// The node is leaving.
     pub(super) leaves: bool,
     /// A server has admitted this voter.
     pub(super) admitted: bool,
     /// Leaders have a heartbeat, so none needs a ring to learn of a candidate.
     pub(super) has_heartbeat: bool,
-    /// The platform's wish. [`Voter::eagerness`] is what counts.
+    /// As the platform set it. [`Voter::eagerness`] gives the effective value.
     pub(super) eagerness: Eagerness,
     /// The platform says that other hosts cannot reach this one.
     pub(super) is_cut_off: bool,
-    /// This voter's disk is a copy of the leader's.
+    /// This voter's disk is a clone of the leader's, not the same device.
     pub(super) has_a_copy: bool,
     /// The peer signal has said "alive" since it last said "down".
     pub(super) peer_was_alive: bool,
@@ -55,60 +58,59 @@ pub(super) struct Told {
     pub(super) alarm_until: Instant,
     /// The leader's death is not confirmed yet, so a candidate goes no further than its seal.
     pub(super) holds_back: bool,
-    /// The client table says that this mount was evicted.
+    /// The client table says that this node was evicted.
     pub(super) is_evicted: bool,
     pub(super) lost: Option<Lost>,
     pub(super) facts: LeaderFacts,
-    /// This mount's server is off and has no write outstanding, and its platform has stepped down.
+    /// This node's server is off and has no write outstanding, and its platform has stepped down.
     pub(super) server_off: bool,
-    /// This mount has a seat, and no earlier write of its host can land (F2).
+    /// This node has a seat, and no earlier write of its host can land (F2).
     pub(super) may_use_seat: bool,
 }
 
-/// The statements of this mount in the region, which it must not contradict.
+/// What this node has published in the region, and must not contradict.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Published {
     pub(super) term: Term,
     /// The vote in `term`. It never changes within a term.
     pub(super) voted: Option<Rid>,
-    /// The highest term on the device when this voter came. It votes only in later terms.
+    /// The highest term on the device when this voter joined. It votes only in later terms.
     pub(super) abstain: Option<Term>,
     /// All its ballots up to this term are void.
     pub(super) void_term: Term,
     /// `void_term` has not been written yet.
     pub(super) void_due: bool,
-    /// A ballot that was given up and still stands in logs, and how many more writes may be spent
-    /// on it. The blocks that carry the ballot are overwritten. Otherwise a voter could find the
-    /// ballot after the void itself was overwritten.
+    /// A void ballot that some blocks still list, and the remaining write budget for overwriting them.
+    /// Otherwise a voter could find the ballot after the declaration that voids it was overwritten.
     pub(super) void_spreads: Option<(Ballot, u32)>,
     pub(super) write_nr: WriteNr,
-    /// The blocks of the region to which this mount has ever issued a write.
+    /// The blocks of the region to which this node has ever issued a write.
     pub(super) blocks: Blocks,
-    /// A region write of this mount has succeeded.
+    /// A region write of this node has succeeded.
     pub(super) wrote: bool,
     pub(super) ring: u64,
     pub(super) round: u32,
 }
 
-/// The memory of a leader that yielded or was deposed. This mount deposes no leader that has at
+/// Flap damping for a leader that yielded or was deposed: for a while, it deposes no leader that has at
 /// least as many voters as it had.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Yielded {
-    /// The voters that this mount heard when it last led, including itself; `None` once forgotten.
+    /// The voters that reached this node when it last led, including itself. `None` once expired.
     had: Option<u16>,
-    /// How often the time for which this mount remembers `had` has doubled.
+    /// How many times the retention period of `voters` has doubled.
     doublings: u8,
-    /// The asker to which this leader yielded because no remote client had reached it.
+    /// The pre-candidate to which this leader yielded because no remote client had reached it.
     pub(super) to: Option<Rid>,
-    /// When this mount yielded.
+    /// When this node yielded.
     at: Instant,
-    /// Whether this mount has yielded for lack of a quorum since its last calm time.
+    /// This node has yielded for lack of a quorum since the last stable period.
     pub(super) made_room: bool,
-    /// Nobody rang for a minute while this mount led. So the last change of leader has helped.
+    /// Nobody rang for a minute while this node led. So the last change of leader has helped.
     pub(super) has_helped: bool,
 }
 
-/// How long a voter that won and could not serve leaves candidacies to others.
+/// The time during which a voter that won but could not serve only votes, and is no candidate.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct OnlyVotes {
     in_a_row: u8,
@@ -125,7 +127,7 @@ pub(super) struct OnlyVotes {
 #[repr(C)]
 pub(super) struct Voter {
     pub(super) disk_failing: bool,
-    /// The device has this rid in a block or an entry that this mount has not written.
+    /// The device has this rid in a block or an entry that this node has not written.
     pub(super) is_rid_in_use: bool,
     /// This evicted voter could have become a candidate, and remounts instead.
     pub(super) skips_candidacy: bool,
@@ -137,27 +139,27 @@ pub(super) struct Voter {
     pub(super) pace: Pace,
     pub(super) yielded: Yielded,
     pub(super) only_votes: OnlyVotes,
-    /// The leader that was taken for dead when it did not answer, and when that was. The stage
-    /// `Ask` sets this; `Silence` then fences that leader at once.
+    /// The leader that was presumed dead, and when. The `PreVote` stage sets this, and `Silence` then
+    /// fences that leader without a grace period.
     pub(super) dead: Option<(Ballot, Instant)>,
-    /// When the right to act ends. Used only under a lease.
+    /// When the lease expires. Unused without a lease.
     pub(super) right_until: Instant,
     pub(super) failed_writes: FailedWrites,
     /// The time after which no write of a fenced predecessor can land (A4). It also covers the
     /// writes that this host made while its disk failed.
     pub(super) victims_quiet_at: Instant,
-    /// How long a write of a predecessor may take. At least the own W.
+    /// How long a predecessor's write may take. At least this node's W.
     pub(super) victims_write_time: Duration,
     pub(super) settings: VoterConfig,
     pub(super) seen: Seen,
-    /// The predecessors of this mount's ballot, and how far each is silenced. The stage `Silence`
-    /// fills this; the claim, and the server of this mount, read it.
+    /// The predecessors of this node's ballot, and how far each is silenced. The stage `Silence`
+    /// fills this; the claim, and the server of this node, read it.
     pub(super) victims: Victims,
     events: heapless::Deque<Event, EVENTS_MAX>,
 }
 
 impl Voter {
-    // Inlined to build the value in place: a firmware stack has no room for a second copy.
+    // Inlined to build the value in place: a firmware stack cannot hold a second copy.
     #[inline(always)]
     pub(super) fn new(config: Basics, settings: VoterConfig, seed: u64, limits: Limits) -> Self {
         let mut rng = Xoshiro128PlusPlus::seed_from_u64(seed);
@@ -240,7 +242,7 @@ impl Voter {
         self.events.pop_front()
     }
 
-    /// Whether the queue of events has room for one more victim that is silenced.
+    /// Whether the event queue has space to report one more silenced victim.
     pub(super) fn can_tell_more(&self) -> bool {
         self.events.len() + EVENTS_SPARE < EVENTS_MAX
     }
@@ -250,7 +252,7 @@ impl Voter {
         self.rng.next_u32()
     }
 
-    /// The log entry of this mount's ballot.
+    /// The log entry of this node's ballot.
     pub(super) fn entry(&self, ballot: Ballot) -> LogEntry {
         self.settings.entry(&self.config, ballot)
     }
@@ -282,7 +284,7 @@ impl Voter {
         }
     }
 
-    /// Whether this voter tells the others that it would be no better as leader.
+    /// Whether this voter advertises that others probably could not reach it as leader.
     pub(super) const fn seems_unreachable(&self) -> bool {
         self.told.is_cut_off || self.yielded.was_alone()
     }
@@ -298,14 +300,14 @@ impl Voter {
         now < self.told.alarm_until
     }
 
-    /// Whether the leader has fallen silent or is reported down, rather than having resigned.
+    /// Whether the leader is unresponsive or reported down, rather than having resigned.
     pub(super) fn suspects(&self, now: Instant, leader: Ballot) -> bool {
         let doubt = Duration(self.config.silence_max.0 / 4);
         let is_silent = |lost: &Lost| lost.server == leader && now.since(lost.heard) >= doubt;
         self.is_alarmed(now) || self.told.lost.as_ref().is_some_and(is_silent)
     }
 
-    /// Whether one voter alone can fence the leader. It then keeps asking while it has no connection.
+    /// Whether a single voter can fence the leader. It then stays in its pre-vote while it is disconnected.
     pub(super) const fn one_voter_fences(&self) -> bool {
         self.seen.quorum_count() == 1 && !self.seen.has_seats()
     }
@@ -336,7 +338,7 @@ impl Voter {
         Stage::Follow(self.timer(now, TimerKind::StandsBack))
     }
 
-    /// Gives a ballot up for good (R5): declares it void with every write from now on.
+    /// Gives up a ballot permanently (R5): every later write declares it void.
     pub(super) fn give_up(&mut self, now: Instant, ballot: Ballot, in_log: bool, why: GaveUp) -> Stage {
         if matches!(why, GaveUp::FenceRefused(_) | GaveUp::CannotFence(_)) {
             self.only_votes.begin(now);
@@ -371,8 +373,8 @@ impl Voter {
         let _ = self.settle_log(None);
     }
 
-    /// Remembers how many voters this leader had when it yields. The other voters say how long,
-    /// too: an evicted voter mounts anew, and then does not know how often it has yielded.
+    /// Records this leader's voter count when it yields. The retention period also uses the doublings
+    /// that other voters publish, because an evicted voter remounts, and loses its own count.
     pub(super) fn remember_yield(&mut self, now: Instant, had: u16) {
         let others = self.seen.peers.active(self.recently(now)).map(Peer::doublings);
         let yielded = &mut self.yielded;
@@ -395,28 +397,28 @@ impl Voter {
 }
 
 impl Yielded {
-    /// Whether this mount heard no other voter when it last led.
+    /// Whether no other voter reached this node when it last led.
     pub(super) const fn was_alone(&self) -> bool {
         matches!(self.had, Some(1))
     }
 
-    /// How many of these `votes` this mount expects to keep as leader.
+    /// How many of these `votes` this node expects to keep as leader.
     pub(super) fn likely(&self, votes: u16) -> u16 {
         self.had.unwrap_or(u16::MAX).min(votes)
     }
 
-    /// Whether this mount led alone, and yielded so recently that others may not have noticed.
+    /// Whether this node led alone, and yielded so recently that others may not have noticed.
     pub(super) fn is_fresh(&self, now: Instant) -> bool {
         self.was_alone() && now.since(self.at) < UNREACHABLE_TIME
     }
 
-    /// Forgets `had`, because this mount has a connection with another host.
+    /// Forgets `voters`, because this node has a connection to another host.
     pub(super) const fn reached_others(&mut self) {
         self.had = None;
     }
 
-    /// Starts again with the shortest memory time, because earlier yields say nothing about the
-    /// network as it is now. A yield of the last minute still counts.
+    /// Resets the retention period, because earlier yields say nothing about the changed network. A yield
+    /// within the last minute still counts.
     pub(super) fn network_changed(&mut self, now: Instant) {
         if now.since(self.at) >= UNREACHABLE_FORGOTTEN {
             (self.at, self.doublings, self.made_room) = (Instant(0), 0, false);
@@ -429,13 +431,13 @@ impl Yielded {
         self.has_helped || !self.made_room || now.since(self.at) >= self.memory()
     }
 
-    /// Whether this mount has not yielded for a long time, or never, or has led undisturbed since.
+    /// Whether this node has not yielded for a long time, or never, or has led undisturbed since.
     pub(super) fn is_calm(&self, now: Instant) -> bool {
         self.has_helped || now.since(self.at) >= self.memory().times(4) || self.at == Instant(0)
     }
 
-    /// The value of `doublings` if this mount yields now. It grows if the mount yields soon after
-    /// it forgot `had`. Otherwise leaders would keep taking turns while the network is down.
+    /// The value of `doublings` if this node yields now. It grows if the node yields soon after `voters`
+    /// expired. Otherwise leadership would keep rotating while the network is down.
     pub(super) fn next_doublings(&self, now: Instant) -> u8 {
         if self.is_calm(now) {
             return 0;
@@ -443,7 +445,7 @@ impl Yielded {
         DOUBLINGS_MAX.min(self.doublings + u8::from(now.since(self.at) >= self.memory()))
     }
 
-    /// Forgets `had` after a while, because the network may work again.
+    /// Forgets `voters` after the retention period, because the network may have recovered.
     pub(super) fn forget_in_time(&mut self, now: Instant) {
         if self.had.is_some() && now.since(self.at) >= self.memory() {
             (self.had, self.to) = (None, None);
@@ -461,17 +463,16 @@ impl OnlyVotes {
         now >= self.until
     }
 
-    /// Whether another voter has its turn. This voter still asks, so that a leader knows of it.
+    /// Whether other voters have priority. This one still runs its pre-vote, so that a leader sees it.
     pub(super) fn is_turn_of_others(&self, now: Instant) -> bool {
         now < self.turns_until
     }
 
-    /// Whether this voter leaves candidacies to others now, but not for good.
+    /// Whether a temporary holdoff is in effect.
     pub(super) fn is_pausing(&self, now: Instant) -> bool {
         now < self.until.max(self.turns_until) && self.until != Instant::NEVER
     }
 
-    /// This voter becomes a candidate.
     pub(super) const fn stands(&mut self, now: Instant) {
         self.stood_at = now;
     }
@@ -494,14 +495,13 @@ impl OnlyVotes {
         self.until = now + pause.min(ONLY_VOTES_MAX);
     }
 
-    /// Ends the pause, unless it is for good. The next pause is the shortest again.
+    /// Ends the holdoff unless it is permanent, and resets the backoff.
     pub(super) fn end(&mut self) {
         if self.until != Instant::NEVER {
             (self.in_a_row, self.until, self.turns_until) = (0, Instant(0), Instant(0));
         }
     }
 
-    /// Begins a pause that never ends.
     pub(super) const fn for_good(&mut self) {
         self.until = Instant::NEVER;
     }

@@ -1,9 +1,11 @@
-//! Which block to write.
+//! Chooses the quorum region block that a voter overwrites next. Voters have no assigned blocks, because
+//! the volume has no member list.
 
 use super::seal::Blocks;
 
-/// Chooses a random block that is not among the `carriers`, or any block if all are. A lone voter
-/// thus seals in about N cycles. Blocks that `refused` a write are left out.
+/// Chooses a random block outside `carriers` (those that already list the ballot), or any block if none
+/// is left. A lone voter thus seals in about `SEAL_BLOCKS` cycles. Blocks that `refused` a write are
+/// avoided.
 ///
 /// Half of the choices prefer a `damaged` block. If all did, a block that no write can repair would
 /// get every write.

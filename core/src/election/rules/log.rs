@@ -1,4 +1,8 @@
-//! The merged election log (rule R1).
+//! The merged election log (R1): the union of the elected ballots that the quorum region's blocks list.
+//!
+//! A voter merges every block in each *collect* (a read of the whole region), and writes the result back
+//! with its vote, so a new leader finds every predecessor that it must fence. An entry is obsolete when
+//! its owner has declared it *void*, or the superblock's `silent_up_to` shows that it writes no more.
 
 use crate::bounds::{Limits, VOTERS_MAX};
 use crate::format::ids::{Ballot, Mark, Rid, Term};
@@ -47,7 +51,7 @@ impl Log {
         })
     }
 
-    /// An empty log that keeps to these limits.
+    /// An empty log with these limits.
     // Inlined to build the value in place, like `Voter::new`.
     #[inline(always)]
     pub(crate) const fn within(limits: Limits) -> Self {
@@ -119,7 +123,7 @@ impl Log {
         self.entries.len() >= usize::from(self.limit / 4)
     }
 
-    /// Whether the log is so full that voters take fenced leaders out of it (R11).
+    /// Whether the log is so full that voters purge fenced leaders from it (R11).
     pub fn is_half_full(&self) -> bool {
         self.entries.len() > usize::from(self.limit / 2)
     }
@@ -153,6 +157,7 @@ impl Log {
             }
             Some(_) => {}
             None => {
+                // Entries may have become obsolete since they were merged. Never drop a live one for space.
                 if self.is_full() {
                     self.drop_gone(silent_up_to, void_term);
                 }
@@ -171,12 +176,12 @@ impl Log {
         true
     }
 
-    /// Ends a collect: drops what `silent_up_to` covers or what is void, and adds the own live
-    /// ballot.
+    /// Ends a collect: drops void entries and those that `silent_up_to` covers, then adds this node's
+    /// live ballot. Dropping comes first, to free space.
     ///
     /// # Errors
-    /// [`LogFull`] if an entry did not fit. No write may rest on that collect. The log is cleared,
-    /// so the next collect starts from the device alone.
+    /// [`LogFull`] if an entry did not fit. No write may be based on that collect. The log is cleared, so
+    /// the next collect starts from the device alone.
     pub fn settle(
         &mut self,
         silent_up_to: Mark,
@@ -190,7 +195,7 @@ impl Log {
     /// Like [`settle`](Self::settle), but keeps the entries that fit (R12).
     ///
     /// # Errors
-    /// [`LogFull`] if an entry did not fit. No seal and no right to act may rest on that collect.
+    /// [`LogFull`] if an entry did not fit. That collect must neither seal a ballot nor renew a lease.
     pub fn settle_partial(
         &mut self,
         silent_up_to: Mark,

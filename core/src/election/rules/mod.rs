@@ -1,4 +1,5 @@
-//! The election's pure decisions. They do no I/O and read no clock.
+//! The election's pure decisions. They do no I/O and read no clock, so the model checker can call the
+//! same code as the stages.
 
 pub mod block_choice;
 pub mod log;

@@ -1,36 +1,38 @@
-//! Decides whether an *asker*, a voter in its pre-vote, may become a candidate. See "Ask first" and
-//! "Few do not depose many" in `docs/internals/design.md`.
+//! Decides whether a *pre-candidate*, a voter in its pre-vote, may raise the term and become a candidate.
+//!
+//! It needs a quorum of supporters. To depose a leader that answers the doorbell, it also needs more
+//! voters than that leader has, so a minority cannot disrupt a working cluster.
 
 use crate::format::Answer;
 
-/// What an asker has seen of the leader that the super block names.
+/// What a pre-candidate has seen of the leader that the superblock names.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum LeaderSeen {
-    /// The super block names no live leader.
+    /// The superblock names no live leader.
     None,
     /// The leader has answered since the bell was rung.
     Answers(Answer),
     /// The leader has not answered yet.
     MayAnswer,
-    /// The leader has not answered for so long that it is taken for dead.
+    /// The leader has not answered for so long that it is presumed dead.
     Dead,
 }
 
-/// The next step of an asker.
+/// A pre-candidate's next step.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Verdict {
     /// Becomes a candidate.
     Stand,
-    /// Goes on asking.
+    /// Continues the pre-vote.
     GoOnAsking,
-    /// Waits for a while, because the leader answers and the asker has too few voters.
+    /// Backs off, because the leader answers and the pre-candidate has too few voters.
     Outvoted,
 }
 
-/// Judges a pre-vote. `votes` includes the asker's own vote.
+/// Evaluates a pre-vote. `votes` includes the pre-candidate's own.
 ///
-/// `likely` is the number of voters that the asker expects to have as leader. It deposes a living
-/// leader only if this number is higher than the leader's.
+/// `likely` is the number of voters that it expects to keep as leader. It deposes a live leader only if
+/// this exceeds the leader's count.
 pub const fn judge(votes: u16, likely: u16, quorum_count: u16, leader: LeaderSeen) -> Verdict {
     match leader {
         LeaderSeen::MayAnswer => Verdict::GoOnAsking,

@@ -1,5 +1,8 @@
-//! What two consecutive collects saw of each block, and whether a ballot is sealed (rules R4 and
-//! R10).
+//! Decides whether a ballot is *sealed* (R4): listed in so many region blocks at one instant that
+//! concurrent, torn and late writes cannot erase it from all of them. Every later candidate then sees it.
+//!
+//! A *collect* (a read of the whole region) is not atomic. So a block counts only if it provably
+//! *carried* (listed) the ballot when the collect began. This file also tracks invalid blocks (R10).
 
 use core::ops::Range;
 
@@ -122,17 +125,20 @@ impl LastReadings {
 #[repr(C)]
 pub struct SealCheck {
     target: Option<Ballot>,
+    /// Blocks that carried the target in the previous collect.
     carried: Blocks,
+    /// Blocks that carry it in this collect.
     carries: Blocks,
+    /// Blocks with the same writer and write number as when they were last read.
     unchanged: Blocks,
     damaged: Blocks,
     refused: Blocks,
-    /// Blocks that this mount wrote for its seal, and that no collect has found overwritten.
+    /// Blocks that this node wrote for its seal, and that no collect has found overwritten.
     spread: Blocks,
     /// The previous collect completed, and had the same target.
     follows: bool,
     completed: bool,
-    /// The newest write of this mount: block, writer and write number.
+    /// The newest write of this node: block, writer and write number.
     own: Option<(usize, Rid, WriteNr)>,
     seen: LastReadings,
 }
@@ -224,7 +230,7 @@ impl SealCheck {
         self.spread = self.spread.and(self.carries);
     }
 
-    /// Whether the newest collect completed, and no write of this mount has failed since.
+    /// Whether the newest collect completed, and no write of this node has failed since.
     pub const fn has_completed(&self) -> bool {
         self.completed
     }
@@ -247,7 +253,7 @@ impl SealCheck {
         index
     }
 
-    /// This mount issues a write to block `index` (whether or not it will complete).
+    /// This node issues a write to block `index` (whether or not it will complete).
     pub const fn wrote(&mut self, index: usize, writer: Rid, write_nr: WriteNr) {
         self.own = Some((index, writer, write_nr));
     }
@@ -257,13 +263,13 @@ impl SealCheck {
         self.spread = Blocks::NONE;
     }
 
-    /// The write to block `index` is part of this mount's seal. It must complete or
+    /// The write to block `index` is part of this node's seal. It must complete or
     /// [`fail`](Self::fail) before the next collect begins.
     pub const fn spread_to(&mut self, index: usize) {
         self.spread.set(index, true);
     }
 
-    /// The blocks that the next collect should find with this mount's ballot `own`.
+    /// The blocks that the next collect should find with this node's ballot `own`.
     pub(crate) fn expected_carriers(&self, own: Ballot) -> Blocks {
         match self.target == Some(own) {
             true => self.spread.or(self.carries),
@@ -276,11 +282,11 @@ impl SealCheck {
         self.seen.is_written(index, writer, write_nr)
     }
 
-    /// The blocks that count for the seal of the target:
+    /// The blocks that count for the seal, because they all carried the target when this collect began:
     ///
     /// - each block that carried the target in both collects and did not change between them;
-    /// - the block of this mount's newest write, if it still holds that write;
-    /// - each block that still holds a write of this mount's seal. One collect confirms these.
+    /// - the block of this node's newest write, if it still holds that write;
+    /// - each block that still holds a write of this node's seal. One collect confirms these.
     pub fn sealing(&self) -> Blocks {
         if !self.completed {
             return Blocks::NONE;
@@ -308,23 +314,23 @@ impl SealCheck {
         self.target.is_some() && self.sealing().count() >= blocks
     }
 
-    /// Blocks that carry the target, as the collect under way or the last one found.
+    /// Blocks that carry the target, according to the current or last collect.
     pub const fn carriers(&self) -> Blocks {
         self.carries
     }
 
-    /// The block of this mount's newest write, if that block carries the target.
+    /// The block of this node's newest write, if that block carries the target.
     pub fn own_carrier(&self) -> Option<usize> {
         let own = self.own.map(|(index, ..)| index);
         own.filter(|&index| self.carries.has(index))
     }
 
-    /// Blocks to which a write of this mount failed.
+    /// Blocks to which a write of this node failed.
     pub const fn refused(&self) -> Blocks {
         self.refused
     }
 
-    /// Blocks that are damaged, as the collect under way or the last one found.
+    /// Blocks that have stayed invalid for longer than W, according to the current or last collect.
     pub const fn damage(&self) -> Blocks {
         self.damaged
     }

@@ -1,5 +1,9 @@
-//! The decisions that safety rests on, one small function for each rule. The election calls them,
-//! and so does the exhaustive search of `tests/model`.
+//! The decisions that prevent split brain, one small function per rule. Both the election stages and the
+//! model checker call them.
+//!
+//! A leader is *silent* when it issues no more writes, as are all ballots up to the superblock's
+//! `silent_up_to`. A *void* ballot was given up before it served. The *claim* names a leader in the
+//! superblock.
 
 use crate::bounds::READINGS_TO_VOID;
 use crate::election::rules::log::Log;
@@ -26,15 +30,14 @@ pub const fn is_overtaken(view: &SuperView, own: Ballot) -> bool {
     view.state.silent_up_to.covers(own)
 }
 
-/// R6 and R8: whether a lower ballot of the same term has claimed the super block. `own` then must
+/// R6 and R8: whether a lower ballot of the same term has claimed the superblock. `own` then must
 /// not claim it, because programs use the term as a fencing token.
 pub fn is_term_taken(view: &SuperView, own: Ballot) -> bool {
     let server = view.state.server;
     server.is_some_and(|server| server.term == own.term && server.rid < own.rid)
 }
 
-/// R7: every lower ballot that the sealing collect merged. Each must be silent before `own` is
-/// claimed.
+/// R7: the lower ballots of other nodes in the merged log. Each must be silent before `own` is claimed.
 pub fn victims(log: &Log, own: Ballot) -> impl Iterator<Item = &PackedEntry> {
     let lower = move |entry: &&PackedEntry| entry.ballot() < own && entry.ballot().rid != own.rid;
     let only = if safety::holds(Rule::SilenceAll) {
@@ -54,8 +57,8 @@ pub fn victims(log: &Log, own: Ballot) -> impl Iterator<Item = &PackedEntry> {
 
 /// R7: why a predecessor is silent without a new fence, if it is.
 ///
-/// `quiet_ms` is the quiet time that its entry promises, or 0 without a lease. `waited` is the time
-/// since the seal.
+/// `quiet_ms` is the time within which its lease guarantees that it stops writing, or 0 without a lease.
+/// `waited` is the time since the seal.
 pub fn is_silent(
     victim: Ballot,
     quiet_ms: u32,
@@ -84,7 +87,7 @@ pub const fn quiet_time(quiet_ms: u32, clock_error_ppm: u32) -> Duration {
     Duration(quiet.0 + quiet.divided(1_000).divided(1_000).0 * error + error)
 }
 
-/// R8: whether the super block names another live server that was not silenced. If so, `own` may
+/// R8: whether the superblock names another live server that was not silenced. If so, `own` may
 /// not claim yet.
 pub fn is_named_beside(view: &SuperView, own: Ballot, mut silenced: impl Iterator<Item = Ballot>) -> bool {
     let named = view.live_server().filter(|named| named.rid != own.rid);
@@ -100,17 +103,17 @@ pub const fn claim(state: &mut SuperBlock, own: Ballot) {
     state.server_addr = None;
 }
 
-/// R9: the result of a reading of the super block for a leader that stops.
+/// R9: the result of a read of the superblock for a leader that stops.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Stopping {
     /// Nothing is left to write.
     Over {
-        /// This leader's own clean stop stands in both copies.
+        /// This leader's own clean stop is completely written.
         clean: bool,
     },
-    /// The super block does not name the ballot: its claim has not landed.
+    /// The superblock does not name the ballot: its claim has not landed.
     Unnamed,
-    /// The super block names the ballot: the clean stop is to be written.
+    /// The superblock names the ballot: the clean stop is to be written.
     Named,
 }
 
@@ -132,7 +135,7 @@ pub fn stop(state: &mut SuperBlock, own: Ballot) {
     state.server_addr = None;
 }
 
-/// R3: counts a reading that does not name a ballot whose claim failed. The count restarts unless
+/// R3: counts a read that does not name a ballot whose claim failed. The count restarts unless
 /// both copies are equal.
 pub const fn unnamed_readings(copies: Copies, before: u8) -> u8 {
     match copies {
@@ -142,13 +145,14 @@ pub const fn unnamed_readings(copies: Copies, before: u8) -> u8 {
 }
 
 /// R3: whether a ballot may be declared void. That is allowed before its claim is issued. After a
-/// failed claim and W, it takes enough consecutive readings that do not name the ballot.
+/// failed claim and W, it takes enough consecutive reads that do not name the ballot.
 pub fn may_void(claimed: bool, unnamed: u8) -> bool {
     !claimed || unnamed >= READINGS_TO_VOID || safety::left_out(Rule::NoVoidAfterClaim)
 }
 
-/// Read lease: whether a look gives `own` the right to act. The collect must show no higher live
-/// ballot, and the super block that was read after it must not have moved past `own`.
+/// Whether a leadership check renews the read lease of `own`. The region must show no higher ballot, and
+/// the superblock, read afterwards, must not have moved past `own`.
+#[doc(alias = "lease renewal")]
 pub fn look_gives_right(log: &Log, view: &SuperView, own: Ballot) -> bool {
     // On a new volume no ballot was named yet.
     let named = view.state.server.is_none_or(|server| server <= own);

@@ -1,4 +1,7 @@
-//! Time-outs that scale with the measured speed of the disk.
+//! Election and failure-detection timeouts that scale with measured disk latency.
+//!
+//! The unit is the *cycle*: one read of the quorum region and one write. Voters publish their cycle
+//! times, so that others can allow for a slow disk.
 
 use crate::bounds::{
     ANSWER_INTERVAL_MIN, DEAD_CYCLES, ELECTION_TIMEOUT_CYCLES, ELECTION_TIMEOUT_MIN, SEAL_BLOCKS,
@@ -8,13 +11,13 @@ use crate::platform::time::{Duration, Instant};
 /// The longest I/O is kept for each period of this length. The last two periods are "recent".
 const BUCKET: Duration = Duration::from_secs(10);
 
-/// A published cycle of this length adds a fifth of a second to a fail-over.
+/// A published cycle of this length adds a fifth of a second to a failover.
 const STRETCHED_AFTER: Duration = Duration::from_millis(100);
 
-/// Measured times of this mount's cycles and I/Os.
+/// Measured times of this node's cycles and I/Os.
 ///
-/// No I/O counts for more than W. A clock jumps when a machine was suspended, and a time-out that
-/// was drawn from such a jump could last for hours.
+/// Each sample is capped at the write timeout W. The clock jumps after a suspend, and a timeout derived
+/// from that jump could last for hours.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Pace {
     write_time_max: Duration,
@@ -46,7 +49,7 @@ impl Pace {
     /// One I/O took this long.
     pub fn io_took(&mut self, now: Instant, span: Duration) {
         if now.since(self.bucket) > BUCKET.times(2) {
-            // This voter was idle, and what it measured before says nothing about today's disk.
+            // This voter was idle, so its measurements are stale.
             (self.cycle, self.longest[0]) = (Duration::ZERO, Duration::ZERO);
         }
         if now.since(self.bucket) > BUCKET {
@@ -60,7 +63,7 @@ impl Pace {
         self.cycle = Duration::ZERO;
     }
 
-    /// Whether the times that this voter publishes would delay a fail-over noticeably.
+    /// Whether the times that this voter publishes would delay a failover noticeably.
     pub fn is_stretched(&self) -> bool {
         self.cycle.max(self.longest_io()) > STRETCHED_AFTER
     }
@@ -75,13 +78,13 @@ impl Pace {
         self.longest[0].max(self.longest[1])
     }
 
-    /// The slower of this mount's cycle and a published one. Both have the same upper limit.
+    /// The slower of this node's cycle and a published one. Both have the same upper limit.
     fn slower(&self, published: Duration) -> Duration {
         self.cycle
             .max(published.min(self.write_time_max.times(IOS_PER_CYCLE)))
     }
 
-    /// An election time-out, drawn with `random`. `slowest` is the longest cycle that other voters
+    /// An election timeout, drawn with `random`. `slowest` is the longest cycle that other voters
     /// publish.
     pub fn election_timeout(&self, slowest: Duration, random: u32) -> Duration {
         let base = ELECTION_TIMEOUT_MIN.max(self.slower(slowest).times(ELECTION_TIMEOUT_CYCLES));
@@ -106,7 +109,7 @@ impl Pace {
             .min(ANSWER_INTERVAL_MIN.max(self.write_time_max.times(4)))
     }
 
-    /// How long a leader may leave the doorbell unanswered before it is taken for dead. On a fast
+    /// How long a leader may leave the doorbell unanswered before it is presumed dead. On a fast
     /// disk this is about `least`. `cycle` and `interval` are the times that the leader published.
     pub fn dead_after(&self, least: Duration, cycle: Duration, interval: Option<Duration>) -> Duration {
         let leaders = self.cycle.max(self.believed(Some(cycle)));

@@ -1,4 +1,7 @@
-//! Tracks what the other voters write in the region, and counts their votes and pre-votes.
+//! The peer table: the newest quorum region block of each other voter, from which votes are counted.
+//!
+//! Blocks outlive their writers. So a voter counts as *active* only when its write number has advanced
+//! between two collects (reads of the whole region).
 
 use crate::bounds::Limits;
 use crate::format::ids::{Ballot, Rid, Term, WriteNr};
@@ -98,7 +101,7 @@ impl Peer {
         self.is(SEALED)
     }
 
-    /// The voter heard no other voter when it last led.
+    /// The voter is cut off from the network, or no other voter reached it when it last led.
     pub const fn unreachable(&self) -> bool {
         self.is(UNREACHABLE)
     }
@@ -180,7 +183,7 @@ impl Peers {
         Self::within(Limits::ROOM)
     }
 
-    /// An empty list that keeps to these limits.
+    /// An empty list with these limits.
     // Inlined to build the value in place, like `Voter::new`.
     #[inline(always)]
     pub(crate) const fn within(limits: Limits) -> Self {
@@ -190,18 +193,18 @@ impl Peers {
         }
     }
 
-    /// The active writers that this list can show, however many there are. Further ones take turns
-    /// in its last two places, and are never seen to write.
+    /// The most active writers that this list can detect. Further ones keep displacing each other in its
+    /// last two slots, and are never seen to write.
     pub const fn countable(&self) -> usize {
         self.limit - 2
     }
 
-    /// Whether a note on this writer would displace another one.
+    /// Whether recording this writer would displace another one.
     pub(crate) fn lacks_room_for(&self, rid: Rid) -> bool {
         self.peers.len() >= self.limit && self.find(rid).is_none()
     }
 
-    /// Forgets everybody.
+    /// Removes all peers.
     pub fn clear(&mut self) {
         self.peers.clear();
     }
@@ -216,7 +219,7 @@ impl Peers {
             return;
         }
         // The region also holds older blocks of this writer. So two write numbers in its first
-        // collect do not show that it lives.
+        // collect do not show that it is alive.
         peer.flags |= before.flags & (KNOWN | SEEN_WRITING);
         peer.advanced = before.advanced;
         if before.is(KNOWN) {
@@ -302,9 +305,9 @@ impl Peers {
         votes.count() as u16
     }
 
-    /// Counts the voters, `asker` excluded, that would vote for `asker` in its `round`. These are
-    /// the voters that say so, and the voters that have asked at `since` or later. A voter that
-    /// asks reaches no server, and votes for the first candidate of a new term.
+    /// Counts the other voters that would vote for the pre-candidate `asker` in its `round`: those that
+    /// say so, and those with a pre-vote of their own at `since` or later. The latter reach no server
+    /// either, and vote for the first candidate of a new term.
     pub fn supporters(&self, asker: Rid, round: u32, since: Instant) -> u16 {
         let supporters = self.peers.iter().filter(|peer| {
             peer.rid != asker

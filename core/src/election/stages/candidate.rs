@@ -1,4 +1,6 @@
-//! The candidacy: raises the term, counts the votes, and puts the ballot into the log.
+//! The candidate stage, which follows a successful pre-vote: raises the term and counts the votes. The
+//! winner adds its ballot to the election log, which starts the seal. If that log is crowded, it fences
+//! its predecessors first, so that their entries can be purged.
 
 use super::Stage;
 use super::claim::Claim;
@@ -17,11 +19,11 @@ pub(in crate::election) struct Candidate {
 }
 
 impl Candidate {
-    /// Becomes a candidate of a new term, and votes for itself. Returns `None` if the log has no
-    /// room, or if the term would exceed `TERM_MAX`.
+    /// Becomes a candidate in a new term, and votes for itself. Returns `None` if the log has no space,
+    /// or if the term would exceed `TERM_MAX`.
     pub(super) fn begin(now: Instant, voter: &mut Voter) -> Option<Self> {
         let rid = voter.config.rid;
-        // In a crowded log, a winner with a seat needs no entry. One that can fence makes room first.
+        // In a crowded log, a winner with a seat needs no entry, and one that can fence frees entries first.
         let gets_room: bool = voter.seen.has_seats() || voter.settings.can_fence;
         let term = Some(voter.highest_term().next()).filter(|term| term.0 <= crate::bounds::TERM_MAX);
         let Some(term) = term.filter(|_| gets_room || voter.has_room(now)) else {
@@ -46,7 +48,7 @@ impl Candidate {
             voter.give_up(now, ballot, false, GaveUp::Higher(rival))
         } else if votes >= voter.seen.quorum_count() {
             if voter.seen.has_seats() && voter.seen.log.is_crowded() {
-                // Only a claim empties the log, and no safety rests on the seal here.
+                // Only a claim empties the log, and with seats, safety does not depend on the seal.
                 voter.tell(Event::Elected(ballot));
                 Stage::Claim(Claim::begin(ballot))
             } else if voter.settings.can_fence && voter.seen.log.is_crowded() {

@@ -1,4 +1,6 @@
-//! Claims the super block when all predecessors are silent (R8).
+//! The last stage before leading (R8). Once no predecessor can issue writes, the winner rereads the
+//! superblock and *claims* it: one update names its ballot as server, and marks all lower ballots as
+//! silent.
 
 use super::lead::Lead;
 use super::{Next, Stage, Transition};
@@ -23,13 +25,14 @@ impl Claim {
         }
     }
 
-    /// Decides on a fresh reading of the super block whose `silent_up_to` is below this ballot.
+    /// Decides on a fresh superblock read whose `silent_up_to` is below this ballot: leads if the claim
+    /// is complete, seals again if an unknown server is named, waits for late writes, or else writes the
+    /// claim.
     pub(super) fn go_on(&self, now: Instant, reading: &Reading, voter: &mut Voter) -> Transition {
         let ballot = self.ballot;
         voter.extend_right(succession::look_gives_right(&voter.seen.log, reading, ballot));
         let waits = match voter.failed_writes.refused_copy {
-            // The claim will stand in one copy alone. A late write of a fenced predecessor would
-            // destroy it.
+            // The claim will be in only one copy, where a fenced predecessor's late write would destroy it.
             Some(_) if self.issued => now < voter.victims_quiet_at,
             // A copy that refused a write of an earlier ballot is tried again.
             Some(_) => false,

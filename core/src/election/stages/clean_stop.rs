@@ -1,4 +1,6 @@
-//! Writes that a leader has stopped cleanly (R9). `mount/leave.rs` lists all steps of a clean end.
+//! The *clean stop* (R9): a leader's last superblock write, which says that it will write no more, so
+//! that its successor need not fence it. It must therefore follow every other write of this leadership.
+//! `mount/leave.rs` lists all steps of a clean shutdown.
 
 use super::{Next, Stage, Transition};
 use crate::bounds::{RETRY_PAUSE, STALLED_MIN};
@@ -18,9 +20,9 @@ const STOPS_PER_QUIET_TIME: u64 = 3;
 pub(in crate::election) struct Stop {
     pub(in crate::election) ballot: Ballot,
     since: Instant,
-    /// Consecutive readings of both copies that do not name the ballot.
+    /// Consecutive reads of both copies that do not name the ballot.
     unnamed: u8,
-    /// The server is off, and all readings from now on begin after its last write.
+    /// The server is off, and all reads from now on begin after its last write.
     pub(in crate::election) fresh: bool,
 }
 
@@ -34,7 +36,7 @@ impl Stop {
         }
     }
 
-    /// Reads the super block once the server is off and no write of a fenced predecessor can land.
+    /// Reads the superblock once the server is off and no write of a fenced predecessor can land.
     /// The wait is needed because the next leader takes a clean stop for the end of all earlier
     /// writes.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
@@ -48,7 +50,7 @@ impl Stop {
             return (None, Next::ReadSuper);
         }
         let next = if now.since(self.since) >= RETRY_PAUSE {
-            // Keep writing to the region, so that no voter takes this mount for dead.
+            // Keep writing to the region, so that no voter takes this node for dead.
             Next::Collect
         } else {
             Next::Pause(RETRY_PAUSE)
@@ -56,7 +58,7 @@ impl Stop {
         (None, next)
     }
 
-    /// Decides on the super block, read before a collect or `after` it.
+    /// Decides on the superblock, read before a collect or `after` it.
     pub(in crate::election) fn go_on(
         &mut self,
         now: Instant,
@@ -65,22 +67,22 @@ impl Stop {
         voter: &mut Voter,
     ) -> Transition {
         let ballot = self.ballot;
-        // A look renews the right while the super block names this ballot. This holds even if one
-        // copy has the clean stop already, because the second write needs the right too.
+        // Renew the lease while the superblock names this ballot, even if one copy already has the clean
+        // stop: the second write needs a valid lease too.
         let leads = reading.names(ballot) && succession::aborts_for(&voter.seen.log, ballot).is_none();
         voter.extend_right(after && leads);
-        // The clean stop must be the last write (R9), so its reading must begin after all earlier
+        // The clean stop must be the last write (R9), so its read must begin after all earlier
         // writes are over. That includes a failed write of the stop itself: if it lands late, the
-        // stop is complete, and nobody fences this mount. Meanwhile, writes to the region show that
-        // this mount lives.
+        // stop is complete, and nobody fences this node. Meanwhile, writes to the region show that
+        // this node is alive.
         if !self.fresh || voter.failed_writes.may_outdate_reading() {
             return (None, if after { Next::Vote } else { Next::Collect });
         }
         match succession::stopping(reading, ballot) {
             Stopping::Over { clean } => return (Some(voter.stopped(now, self, clean)), Next::AT_ONCE),
             Stopping::Unnamed => return self.not_named(now, reading, voter),
-            // This ballot counts as fenced, though its mount lives. A successor that believed the
-            // fence may be writing the super block.
+            // This ballot counts as fenced although its node is alive. A successor that trusted the fence
+            // may be writing the superblock.
             Stopping::Named if voter.seen.log.fence_confirmed(ballot) => return voter.abandon(ballot),
             Stopping::Named => {}
         }
@@ -95,7 +97,7 @@ impl Stop {
     }
 
     /// Waits for a stop that is blocked, and abandons the ballot after a while. The cause is a
-    /// higher ballot that does not serve, or a damaged copy of the super block. A new mount with a
+    /// higher ballot that does not serve, or a damaged copy of the superblock. A new mount with a
     /// fresh rid can then silence this ballot like any other.
     fn wait_or_abandon(&self, now: Instant, voter: &mut Voter) -> Transition {
         let lease = voter.settings.lease.unwrap_or(Duration::ZERO);
@@ -107,7 +109,7 @@ impl Stop {
     }
 
     /// The claim (R8) failed and may never have reached the device. The ballot may still be voided
-    /// when W has passed and two readings of both copies do not name it (R3).
+    /// when W has passed and two reads of both copies do not name it (R3).
     fn not_named(&mut self, now: Instant, reading: &Reading, voter: &mut Voter) -> Transition {
         self.unnamed = succession::unnamed_readings(reading.copies, self.unnamed);
         if !succession::may_void(true, self.unnamed) {
@@ -119,7 +121,7 @@ impl Stop {
 }
 
 impl Voter {
-    /// Ends this mount without a clean stop. The ballot stays in the log.
+    /// Ends this node without a clean stop. The ballot stays in the log.
     fn abandon(&mut self, ballot: Ballot) -> Transition {
         self.tell(Event::StoppedServing { ballot, clean: false });
         (Some(Stage::Abandoned(ballot)), Next::Sleep)
@@ -129,7 +131,7 @@ impl Voter {
     pub(in crate::election) fn stopped(&mut self, now: Instant, stop: &Stop, clean: bool) -> Stage {
         let Stop { ballot, since, .. } = *stop;
         if !self.only_votes.is_over(since) {
-            // This mount could not serve. The others may fail too, and need as long to stop.
+            // This node could not serve. The others may fail too, and need as long to stop.
             self.let_others_try(now, now.since(since).min(STALLED_MIN));
         }
         self.disk_failing = false;

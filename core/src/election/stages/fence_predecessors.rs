@@ -1,4 +1,8 @@
-//! Silences every predecessor before this mount leads (R7).
+//! *Silences* every predecessor before this node leads: makes sure that it issues no more writes (R7).
+//!
+//! Each lower ballot in the log is a *victim*. Unless it is presumed dead, it first gets a grace period
+//! to stop by itself. Then the platform fences it, or this node waits for its lease to expire. If neither
+//! works, the candidate withdraws. W is the longest time that a write may take.
 
 use super::claim::Claim;
 use super::{Next, Stage, Transition};
@@ -39,14 +43,14 @@ pub(in crate::election) struct Withdraw {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(in crate::election) struct Victim {
     pub(in crate::election) ballot: Ballot,
-    /// The quiet time that the entry promises. The rest of the entry stays in the log.
+    /// The time within which its lease guarantees silence, or 0. The rest of the entry stays in the log.
     quiet_ms: u32,
     state: VictimState,
     /// Earliest time of the next fence attempt.
     due: Instant,
 }
 
-/// The predecessors of this mount's ballot. They are kept until the next `Silence` begins.
+/// The predecessors of this node's ballot. They are kept until the next `Silence` begins.
 pub(in crate::election) type Victims = heapless::Vec<Victim, { Limits::ROOM.log_entries }>;
 
 /// How far a predecessor is silenced.
@@ -56,9 +60,9 @@ enum VictimState {
     Asked,
     /// The victim must be fenced.
     FenceDue { attempt: u16 },
-    /// The platform was told to fence the victim.
+    /// A fence request is in flight.
     Fencing { attempt: u16 },
-    /// This mount waits until the victim's lease has run out.
+    /// This node waits until the victim's lease has expired.
     Waiting,
     /// The fence was confirmed: the victim issues no more writes.
     Fenced,
@@ -121,7 +125,8 @@ impl Silence {
         self.sealed && voter.victims.iter().all(Victim::is_silent)
     }
 
-    /// Brings every victim one step further; claims the super block when all are silent.
+    /// Advances every victim, and moves on when all are silent. Withdraws if a victim without a lease
+    /// cannot be fenced in time, or its fence keeps failing while another voter could try.
     pub(in crate::election) fn go_on(&self, now: Instant, voter: &mut Voter) -> Transition {
         let in_company = voter.is_in_company(now);
         let mut refused = None;
@@ -152,6 +157,8 @@ impl Silence {
         })
     }
 
+    /// After the seal, proceeds to the claim. Before it, first frees log space for this ballot, by
+    /// purging (R11) and by further rounds of fencing (R12), and then seals.
     fn all_are_silent(&self, now: Instant, voter: &mut Voter) -> Transition {
         if voter.seen.overflow.is_evicting() {
             return (None, Next::Vote);
@@ -160,14 +167,14 @@ impl Silence {
             let is_new =
                 |entry: &PackedEntry| voter.victims.iter().all(|victim| victim.ballot != entry.ballot());
             if succession::victims(&voter.seen.log, self.ballot).any(is_new) {
-                // R12: the next ballots have found room in the log.
+                // R12: more ballots now fit into the log, and must be fenced too.
                 let next_round: Self = Self::begin(now, self.ballot, false, voter);
                 return (Some(Stage::Silence(next_round)), Next::Vote);
             }
             if voter.seen.may_purge() && now < self.until {
                 return (None, Next::Vote);
             }
-            // This voter goes on purging as a follower, if there is anything to purge.
+            // This voter continues to purge as a follower, if there is anything to purge.
             voter.tell(Event::Fault(Fault::LogAlmostFull));
             let stays = voter.victims.first().map_or(self.ballot, |victim| victim.ballot);
             return (Some(self.withdraw(GaveUp::FenceRefused(stays))), Next::Vote);
@@ -205,7 +212,7 @@ impl Withdraw {
 }
 
 impl Stage {
-    /// Whether fences of predecessors may still be under way.
+    /// Whether fences of predecessors may still be in flight.
     const fn awaits_fences(&self) -> bool {
         matches!(self, Self::Silence(_) | Self::Withdraw(_))
     }
@@ -222,17 +229,16 @@ impl Stage {
         if !matches!(self, Self::Silence(_)) || !voter.told.wanted || voter.told.holds_back {
             return None;
         }
-        // A fence is repeated only after a new collect. Another leader may have silenced the victim
-        // while this mount was frozen or had no disk, and the victim's host may be in use again.
+        // Retry a fence only after rereading the region. Another leader may have silenced the victim
+        // while this node was frozen or had no disk, and the victim's host may be in use again.
         let (began, completed) = (voter.seen.collect_began, voter.seen.seal.has_completed());
         let log = &mut voter.seen.log;
         for victim in &mut voter.victims {
             if let VictimState::FenceDue { attempt } = victim.state
                 && victim.due <= now
                 && (attempt == 1 || completed && victim.due <= began)
-                // The log keeps the highest ballot of a rid, and a fence of the rid covers all its
-                // ballots. A victim that has left the log is void or stopped. The next look finds
-                // that.
+                // The log keeps a rid's highest ballot, and fencing the rid covers all its ballots. A
+                // victim that has left the log is void or stopped, which the next cycle detects.
                 && let Some(entry) = &log.of_rid(victim.ballot.rid)
             {
                 victim.state = VictimState::Fencing { attempt };
@@ -253,7 +259,7 @@ impl Stage {
         None
     }
 
-    /// Takes the answer to a fence request.
+    /// Handles a fence outcome. Unless it is `Drained`, a victim's write may still land for W (A4).
     pub(in crate::election) fn fence_answered(
         &self,
         now: Instant,
@@ -362,7 +368,7 @@ impl Voter {
         }
     }
 
-    /// Whether this leader was taken for dead, and has not been seen to write since.
+    /// Whether this leader was presumed dead, and has not been seen to write since.
     fn is_dead(&self, ballot: Ballot) -> bool {
         let peer = self.seen.peers.owner(ballot);
         let writes = |since| peer.is_some_and(|peer| peer.is_active(since));
@@ -378,7 +384,7 @@ impl Voter {
     ///   write that stalled or failed it seems dead for W (R2), so it gets that long at least.
     fn withdraws(&self, now: Instant, sealed_at: Instant, victim: &Victim) -> bool {
         let ballot = victim.ballot;
-        // This holds even if one copy of the super block has the victim's clean stop already.
+        // This holds even if one copy of the superblock has the victim's clean stop already.
         let leads = self.seen.server() == Some(ballot);
         let (since, patience) = if leads {
             let quiet = Duration::from_millis(victim.quiet_ms.into()).max(self.victims_write_time);

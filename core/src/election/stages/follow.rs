@@ -1,4 +1,7 @@
-//! The stages without a ballot: the entry wait, and following until the election timer runs out.
+//! The first stages of a voter. In the *entry wait*, a voter that no server has admitted checks that not
+//! too many others are active (A5). As a follower, it votes for other candidates until its election timer
+//! expires, and then starts a pre-vote. Both decide after each collect (a read of the whole quorum
+//! region).
 
 use super::prevote::Ask;
 use super::{Next, Stage, Transition};
@@ -33,7 +36,7 @@ pub(in crate::election) struct Timer {
 /// The purpose of an election timer.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(in crate::election) enum TimerKind {
-    /// The first timer since this mount lost its server.
+    /// The first timer since this node lost its server.
     Fresh,
     /// Any later timer.
     Plain,
@@ -125,7 +128,7 @@ impl Entry {
 }
 
 impl Voter {
-    /// Whether an election timer has run out. Its length follows the present cycle time, so one
+    /// Whether an election timer has expired. Its length follows the present cycle time, so one
     /// slow cycle or a jump of the clock does not delay a later election. The long timer applies
     /// only while another voter takes part.
     pub(super) fn is_over(&self, now: Instant, timer: Timer) -> bool {
@@ -144,7 +147,8 @@ impl Voter {
         (!self.seen.has_seats() || self.told.may_use_seat) && self.only_votes.is_over(now)
     }
 
-    /// An overtaken leader only votes until its old leadership has ended on this host (R3).
+    /// Whether to start a pre-vote. An overtaken leader only votes until its old leadership has ended on
+    /// this host (R3).
     fn may_ask(&self, now: Instant, timer: Timer) -> bool {
         let is_willing = match self.eagerness() {
             Eagerness::Invited | Eagerness::Usual => true,
@@ -157,9 +161,9 @@ impl Voter {
             && !self.awaits_sealed(now)
     }
 
-    /// Whether an elector has lately seen a write of a sealed candidate. That candidate may wait
-    /// for a lease or a slow fence, and its successor would begin again. So it gets as long as a
-    /// leader without a heartbeat.
+    /// Whether an elector recently saw a sealed candidate write. That candidate may be waiting for a
+    /// lease or a slow fence, and a successor would have to start over. So it gets as long as a leader
+    /// whose heartbeat has stopped.
     fn awaits_sealed(&self, now: Instant) -> bool {
         let patience = self.detection.towards(Detection::default()).micros();
         let (seen, lately) = (&self.seen, now.back(Duration(patience.into())));
@@ -170,9 +174,9 @@ impl Voter {
         self.told.has_heartbeat && seen.peers.active(lately).any(waits)
     }
 
-    /// Whether this voter may ask without waiting: the server has died, is silent or has handed over
-    /// to this voter, and this is the first timer since. All voters may ask at once, because
-    /// [`Ask`] lets one of them go first.
+    /// Whether to skip the election timer: the server is dead, is unresponsive or has handed over to this
+    /// voter, and this is the first timer since. All voters may do so together, because [`PreVote`] lets
+    /// one of them go first.
     fn may_ask_at_once(&self, now: Instant, timer: Timer) -> bool {
         let is_gone = match self.seen.live_server() {
             Some(server) => self.has_died(server) || self.suspects(now, server),
@@ -207,7 +211,7 @@ impl Voter {
         Next::Vote
     }
 
-    /// The highest term known, that of this mount included.
+    /// The highest term known, that of this node included.
     pub(super) fn highest_term(&self) -> Term {
         self.published.term.max(self.seen.highest_term())
     }

@@ -1,5 +1,9 @@
-//! The leader looks at the device, answers the doorbell, and yields if another leader would be
-//! better.
+//! The leader's stage: checks the disk for a successor, renews the lease and the seal, and yields if a
+//! better connected voter could lead.
+//!
+//! Between checks it only polls the *doorbell*, a block that a *pre-candidate* (a voter in its pre-vote)
+//! writes when it cannot reach the leader. The leader *answers* with a region block that holds its voter
+//! count.
 
 use super::{Next, Stage, Transition};
 use crate::bounds::{
@@ -17,17 +21,17 @@ use crate::platform::time::{Duration, Instant};
 use crate::safety::{self, Rule};
 use crate::superblock::Reading;
 
-/// With three looks in each lease, a failed look can be repeated before the right runs out.
+/// With three renewals per lease, a failed one can be retried before the lease expires.
 const LOOKS_PER_LEASE: u16 = 3;
 
-/// A leader that has published stretched times measures again after this time. If they are still
-/// stretched, it repeats that once in each [`LOOK_INTERVAL`].
+/// A leader that has published high disk latencies measures again after this time, and then once per
+/// [`LOOK_INTERVAL`] while they stay high.
 const REFRESH_AFTER: Duration = Duration::from_secs(10);
 
 /// By this time the other voters have connected, and overwrite no more blocks.
 const ANNOUNCE_AFTER: Duration = Duration::from_secs(2);
 
-/// How far a leader is in replacing its published times.
+/// Progress in replacing the published disk latencies.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Refresh {
     Waits,
@@ -44,33 +48,33 @@ pub(in crate::election) struct Lead {
     since: Instant,
     /// The time by which all voters can have connected.
     counts_from: Instant,
-    /// The last ring seen: asker and number.
+    /// The last ring seen: its writer and sequence number.
     bell: Option<(Rid, u64)>,
     /// When the doorbell began to ring; `None` while it is quiet.
     pub(in crate::election) bell_since: Option<Instant>,
     /// The doorbell counts as ringing until this time.
     ringing_until: Instant,
-    /// Since when one asker has kept the doorbell ringing.
+    /// Since when the same voter has kept the doorbell ringing.
     asker_since: Instant,
     /// No write has followed the last ring yet.
     owes_answer: bool,
-    /// When the bell was last looked at.
+    /// When the doorbell was last read.
     bell_looked: Instant,
     /// When the last cycle began.
     looked: Instant,
     /// When the seal must be renewed.
     reseal_at: Instant,
-    /// When this leader writes its block anew, although nobody asks.
+    /// When this leader rewrites its block without being asked.
     pub(in crate::election) refresh_at: Instant,
     refresh: Refresh,
-    /// This leader is cut off, and the last collect showed an asker that is not.
+    /// This leader is cut off from the network, and the region shows a reachable voter that could win.
     pub(in crate::election) has_heir: bool,
     /// Reads that failed in a row.
     reads_failed: u32,
-    /// The doorbell does not belong to this volume: somebody may have formatted the device anew.
-    /// Or a heartbeat has failed. Only a look at the super block tells.
+    /// The superblock must be read now: the doorbell does not belong to this volume, which may have been
+    /// reformatted, or a heartbeat has failed.
     pub(in crate::election) doubts_volume: bool,
-    /// The right to act has run out, and this was reported.
+    /// The lease has expired, and that was reported.
     lapsed: bool,
 }
 
@@ -111,7 +115,7 @@ impl Lead {
         self.counts_from = now + COMING_TIME + voter.pace.answer_interval();
     }
 
-    /// Reports once each time that the right to act runs out while the server serves.
+    /// Reports each lease expiry once, while the server is serving.
     pub(in crate::election) fn tell_lapse(&mut self, now: Instant, voter: &mut Voter) {
         let lapsed = voter.told.facts.serving && !voter.lease_holds(now);
         if lapsed && !self.lapsed {
@@ -120,7 +124,7 @@ impl Lead {
         self.lapsed = lapsed;
     }
 
-    /// Begins a cycle, or only looks at the doorbell.
+    /// Begins a full leadership check if one is due, and otherwise polls the doorbell.
     pub(in crate::election) fn next_look(&mut self, now: Instant, voter: &mut Voter) -> Next {
         if self.refresh_at <= now && self.refresh == Refresh::Waits {
             voter.pace.forget_cycle();
@@ -128,7 +132,7 @@ impl Lead {
         }
         let interval = match voter.settings.lease {
             Some(lease) => lease.divided(LOOKS_PER_LEASE),
-            // An elector has no address to lose, and a slow look would delay its heartbeat.
+            // An elector has no address to lose, and a slow check would delay its heartbeat.
             None if voter.told.has_heartbeat => RESEAL_INTERVAL,
             None if voter.seen.has_seats() => SEAT_LOOK_INTERVAL,
             None => LOOK_INTERVAL,
@@ -141,8 +145,8 @@ impl Lead {
         }
     }
 
-    /// A write to the region has completed. The others judge this leader by the times in that block
-    /// until the next one, so times from a stall must not stay there.
+    /// Called after a region write. Other voters derive their timeouts from the latencies in that block,
+    /// so values from a stall must be replaced later.
     pub(in crate::election) fn plan_refresh(&mut self, now: Instant, voter: &Voter) {
         self.owes_answer = false;
         (self.refresh, self.refresh_at) = match self.refresh {
@@ -152,24 +156,24 @@ impl Lead {
         };
     }
 
-    /// Whether this leader writes to the region: while it starts, answers the bell, or renews its
-    /// seal or its times.
+    /// Whether this leader must write to the region: while it starts, answers the doorbell, or renews its
+    /// seal or its published latencies.
     fn shows_itself(&self, now: Instant, voter: &Voter) -> bool {
         let age = now.since(self.since);
-        // Collects would delay the server's start, so a leader that nobody watches puts them off.
+        // Region reads would delay the server's start, so defer them while no other voter is watching.
         let is_watched = age >= BELL_INTERVAL || voter.settings.lease.is_some() || voter.is_in_company(now);
         let starting = !voter.told.facts.serving && age < voter.settings.fence_time_max && is_watched;
-        // A standby without a network rings for as long as the fault lasts. It gets one write a ring.
+        // A standby without a network rings for as long as the fault lasts. It gets one write per ring.
         let is_routine = voter.one_voter_fences() && now.since(self.asker_since) >= STALLED_MIN;
         let answers = now < self.ringing_until && (self.owes_answer || !is_routine);
         starting || answers || self.reseal_at.min(self.refresh_at) <= now
     }
 
-    /// The pause until this leader looks again.
+    /// The pause until the next doorbell poll or lease renewal.
     fn pause(&self, now: Instant, voter: &Voter) -> Next {
         let unhurried = if now < self.ringing_until {
-            // After a stall of the disk the interval is long. Limit the pause, because askers learn
-            // the interval only from the answer.
+            // After a disk stall the interval is long. Cap the pause, because pre-candidates learn the
+            // interval only from the answer.
             let interval = Duration(voter.pace.answer_interval().0 / 4).min(BELL_INTERVAL);
             let due = self.answer_due().filter(|&due| now < due);
             due.map_or(interval, |due| interval.min(due.since(now)))
@@ -183,7 +187,7 @@ impl Lead {
         } else {
             unhurried
         };
-        // Electors judge their leader by its heartbeat.
+        // Electors detect failure by the heartbeat, so they need no faster doorbell polls.
         let pause = match voter.told.has_heartbeat {
             true => pause,
             false => pause.min(voter.detection.scale(BELL_INTERVAL)),
@@ -195,7 +199,8 @@ impl Lead {
         Next::Pause(look.map_or(pause, |look| pause.min(look)))
     }
 
-    /// Decides on a collect.
+    /// Decides after a read of the whole region. Reasons to stop come first. A lease is renewed only
+    /// after the superblock was read too, because a successor's claim may be visible only there.
     pub(super) fn decide(&mut self, now: Instant, voter: &mut Voter) -> Transition {
         (self.reads_failed, self.doubts_volume) = (0, false);
         let ballot = self.ballot;
@@ -219,8 +224,8 @@ impl Lead {
 
     /// Whether this leader stops because others ask for it. There are three reasons:
     ///
-    /// - A quorum has elected another leader, with more voters than this leader hears.
-    /// - This leader hears no quorum, but its voters and the askers together are one.
+    /// - A quorum has elected another leader, with more voters than reach this one.
+    /// - This leader has no quorum, but its voters and the pre-candidates together form one.
     /// - No remote client has reached this server, so its `server_addr` may be wrong.
     fn yields(&self, now: Instant, voter: &mut Voter) -> bool {
         voter.yielded.forget_in_time(now);
@@ -264,7 +269,7 @@ impl Lead {
         let askers = active.filter(|peer| peer.kind == VoteKind::Ask).count();
         let (quorum, in_reach) = (voter.seen.quorum_count(), voter.told.facts.in_reach.max(1));
         let all = usize::from(in_reach) + askers;
-        // A lone leader gains nothing from askers that reach nobody either.
+        // A lone leader gains nothing from pre-candidates that reach nobody either.
         let helps = askers > 0 && (in_reach > 1 || voter.has_reachable_asker());
         let lacks = in_reach < quorum && helps && all >= usize::from(quorum);
         if !lacks || !voter.yielded.may_make_room(now) {
@@ -272,14 +277,14 @@ impl Lead {
         }
         voter.remember_yield(now, answer.voters);
         voter.yielded.made_room = true;
-        // A voter waits for one election time-out before it asks, and for one before it stands.
+        // A voter waits one election timeout before its pre-vote, and one before its candidacy.
         let slowest = voter.seen.peers.slowest_cycle(voter.seen.collect_began);
         let turn = STALLED_MIN + voter.pace.election_timeout(slowest, 0).times(2);
         voter.only_votes.let_others_try(now, all - 1, turn.min(TURN_MAX));
         true
     }
 
-    /// Ends a look under a lease, and renews the right if [`succession::look_gives_right`].
+    /// Completes a leadership check, and renews the lease if [`succession::look_gives_right`].
     pub(super) fn look_ended(&mut self, now: Instant, reading: &Reading, voter: &mut Voter) -> Transition {
         voter.extend_right(succession::look_gives_right(
             &voter.seen.log,
@@ -290,10 +295,10 @@ impl Lead {
         (None, next)
     }
 
-    /// Writes to the region if that is due; else only looks at the doorbell.
+    /// Writes to the region if that is due, and otherwise polls the doorbell.
     fn write(&mut self, now: Instant, voter: &Voter) -> Next {
         // Repair the region if more than K blocks are damaged. Collects are so slow then that a
-        // lease may run out.
+        // lease may expire.
         let damaged = voter.seen.seal.damage().count() > LEFT_OUT_MAX;
         if self.reseal_at <= now && voter.seen.seal.is_sealed() && !damaged {
             self.reseal_at = now + RESEAL_INTERVAL;
@@ -325,7 +330,7 @@ impl Lead {
         self.bell_looked = now;
         voter.yielded.has_helped |= now.since(self.ringing_until) >= UNREACHABLE_FORGOTTEN;
         self.doubts_volume |= matches!(bell, Err(BlockError::Magic { .. } | BlockError::Volume { .. }));
-        // Ignore a damaged doorbell: the askers ring again.
+        // Ignore a corrupt doorbell: the voters will ring again.
         let ring = bell.ok().and_then(|bell| Some((bell.rid?, bell.ring)));
         let ring = ring.filter(|&(rid, _)| rid != voter.config.rid);
         if ring.is_some() && ring != self.bell {
@@ -335,7 +340,7 @@ impl Lead {
             (self.bell, self.owes_answer) = (ring, true);
             self.bell_since.get_or_insert(now);
             self.ringing_until = now + RINGING_TIME;
-            // Show at once that this leader lives. The number of voters follows when they have had
+            // Show at once that this leader is alive. The number of voters follows when they have had
             // time to answer.
             return Next::AT_ONCE;
         }
@@ -370,7 +375,8 @@ impl Lead {
 }
 
 impl Voter {
-    /// A short setting is announced once more, because voters may have overwritten the leader's blocks.
+    /// A short failure-detection time is announced again, because voters may have overwritten the
+    /// leader's blocks.
     fn first_refresh_at(&self, now: Instant) -> Instant {
         match self.detection.is_short() && !self.told.has_heartbeat {
             true => now + ANNOUNCE_AFTER,
@@ -378,7 +384,7 @@ impl Voter {
         }
     }
 
-    /// The time after `wait`, if the published times are stretched. Electors do not use these times.
+    /// `now + wait` if the published latencies are high, and otherwise never. Electors do not use them.
     fn refresh_at(&self, now: Instant, wait: Duration) -> Instant {
         let is_stretched =
             self.pace.is_stretched() || self.pace.cycle() > self.detection.scale(BELL_INTERVAL);
@@ -393,7 +399,7 @@ impl Voter {
         active.any(|peer| peer.kind == VoteKind::Ask && !peer.unreachable())
     }
 
-    /// Whether a voter asks that is not cut off, and enough voters are there to elect it.
+    /// Whether there is a reachable pre-candidate, and enough voters to elect it.
     fn sees_heir(&self) -> bool {
         let others = self
             .seen
@@ -404,7 +410,7 @@ impl Voter {
     }
 
     /// The higher ballot for which this leader stops. That ballot must be sealed and not fenced.
-    /// Under a lease, any higher ballot counts once less than half of the right is left.
+    /// Under a lease, any higher ballot counts once less than half of the lease is left.
     fn successor(&self, now: Instant, own: Ballot) -> Option<Ballot> {
         let higher = succession::aborts_for(&self.seen.log, own)?;
         let half_over = |lease: Duration| self.right_until.since(now).0 < lease.0 / 2;
@@ -412,7 +418,7 @@ impl Voter {
         (lives || self.settings.lease.is_some_and(half_over)).then_some(higher)
     }
 
-    /// Whether a quorum has elected another leader, with more voters than this one hears.
+    /// Whether a quorum has elected another leader, with more voters than reach this one.
     fn is_outvoted(&self, own: Ballot, mine: u16) -> bool {
         let (quorum, peers) = (self.seen.quorum_count(), &self.seen.peers);
         let votes = |ballot: Ballot| 1 + peers.votes(ballot.term, ballot.rid);

@@ -1,16 +1,8 @@
-//! The stages of a voter, from taking no part to leading and stopping.
+//! A voter's stages. A successful election passes through `Follow`, `PreVote`, `Candidate`, `Seal`,
+//! `Silence`, `Claim`, `Lead` and finally `Stop`.
 //!
-//! Each stage holds its own data. It decides on what was read from the device, and returns the next
-//! stage and the next step of the cycle.
-//!
-//! - `follow`: takes part without a ballot.
-//! - `prevote`: asks whether a quorum would elect this voter, and whether the leader is dead.
-//! - `candidate`: counts the votes, and begins the seal.
-//! - `fence_predecessors`: makes sure that no predecessor writes any more, by fences or otherwise
-//!   (R7).
-//! - `claim`: names the ballot as server in the super block.
-//! - `lead`: looks at the device, answers the doorbell, yields to others.
-//! - `clean_stop`: writes the clean stop (R9).
+//! `cycle` calls the current stage after a collect (a read of the whole quorum region) or a superblock
+//! read. The stage returns a `Transition`: its successor, and the next I/O.
 
 pub(super) mod candidate;
 pub(super) mod claim;
@@ -52,11 +44,11 @@ pub(super) enum Stage {
     BackOff(BackOff),
     /// Raised the term and voted for itself.
     Candidate(Candidate),
-    /// Has won the votes, and writes blocks until its ballot is sealed (R4).
+    /// Has won the votes, and writes its ballot to so many blocks that every later collect sees it (R4).
     Seal(Ballot),
-    /// Silences every lower ballot (R7).
+    /// Makes sure that no lower ballot writes any more, by fencing if necessary (R7).
     Silence(Silence),
-    /// All predecessors are silent: reads the super block again and names itself there (R8).
+    /// All predecessors are silent: reads the superblock again and names itself there (R8).
     Claim(Claim),
     /// Gives up its ballot once its fences are answered (R3).
     Withdraw(Withdraw),
@@ -72,23 +64,23 @@ pub(super) enum Stage {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u32)]
 pub(super) enum Next {
-    /// Pauses, then begins anew.
+    /// Pauses, then starts a new cycle.
     Pause(Duration),
-    /// Does nothing until the mount wakes the election.
+    /// Does nothing until the node wakes the election.
     Sleep,
-    /// Reads the super block, then the region.
+    /// Reads the superblock, then the region.
     ReadSuper,
     /// Reads the region.
     Collect,
-    /// Reads the super block again.
+    /// Reads the superblock again.
     ReadSuperAgain,
     /// Writes its vote to a block of the region.
     Vote,
-    /// Looks at the doorbell.
+    /// Reads the doorbell.
     Bell,
-    /// Writes the claim or the clean stop, starting from the reading that has just ended.
+    /// Writes the claim or the clean stop, starting from the read that has just ended.
     Update,
-    /// The reading shows the claim complete. The server's updates start from that reading.
+    /// The read shows the claim complete. The server's updates start from that read.
     Claimed,
 }
 
@@ -96,12 +88,12 @@ pub(super) enum Next {
 pub(super) type Transition = (Option<Stage>, Next);
 
 impl Next {
-    /// Begins anew at once.
+    /// Starts a new cycle at once.
     pub(super) const AT_ONCE: Self = Self::Pause(Duration::ZERO);
 }
 
 impl Stage {
-    /// The ballot of this mount that is neither void nor stopped cleanly.
+    /// The ballot of this node that is neither void nor stopped cleanly.
     pub(super) const fn ballot(&self) -> Option<Ballot> {
         match self {
             Self::Off | Self::Entry(_) | Self::Follow(_) | Self::Ask(_) | Self::BackOff(_) => None,
@@ -116,7 +108,7 @@ impl Stage {
         }
     }
 
-    /// This mount's ballot, once its seal has begun.
+    /// This node's ballot, once its seal has begun.
     pub(super) fn ballot_in_log(&self) -> Option<Ballot> {
         let in_log = match self {
             Self::Candidate(_) => false,
@@ -127,7 +119,7 @@ impl Stage {
         self.ballot().filter(|_| in_log)
     }
 
-    /// Whether this mount's ballot is sealed (R4), and this mount is not giving it up.
+    /// Whether this node's ballot is sealed (R4), and this node is not giving it up.
     pub(super) const fn is_sealed(&self) -> bool {
         match self {
             Self::Silence(silence) => silence.sealed,
@@ -167,10 +159,11 @@ impl Stage {
         }
     }
 
-    /// Decides for a ballot that does not lead yet.
+    /// Decides for a ballot that does not lead yet. Every reason to give up is checked before the stage
+    /// may advance. Once the claim was issued, the ballot must be stopped instead of voided (R3).
     fn stand(&mut self, now: Instant, own: Ballot, voter: &mut Voter) -> Transition {
         let higher = succession::aborts_for(&voter.seen.log, own);
-        // This mount may have been fenced and still run. No successor will silence it again, so it
+        // This node may have been fenced and still run. No successor will silence it again, so it
         // must end its ballot by itself.
         let fenced = voter.seen.log.fence_confirmed(own);
         // R12: a partial collect may have missed any ballot. With seats, a claim needs no seal.
@@ -225,7 +218,7 @@ impl Stage {
         };
     }
 
-    /// Whether the super block forbids the own ballot to serve (R6).
+    /// Whether the superblock forbids this node's ballot to serve (R6).
     pub(super) fn is_overtaken(&self, reading: &Reading) -> bool {
         self.ballot().is_some_and(|own| {
             succession::is_overtaken(reading, own)
@@ -233,7 +226,7 @@ impl Stage {
         })
     }
 
-    /// Ends this mount's ballot, because `silent_up_to` covers it.
+    /// Ends this node's ballot, because `silent_up_to` covers it.
     pub(super) fn overtaken(&mut self, now: Instant, voter: &mut Voter) {
         let Some(ballot) = self.ballot().filter(|_| !matches!(self, Self::Stop(_))) else {
             return;
@@ -249,8 +242,8 @@ impl Stage {
         *self = voter.stand_back(now);
     }
 
-    /// Decides on the super block that was read again: after the seal (R6), before the claim (R8),
-    /// or as the end of a look.
+    /// Decides on a superblock read that follows a collect: after the seal (R6), before the claim (R8),
+    /// or to complete a lease renewal.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub(super) fn look_again(&mut self, now: Instant, reading: &Reading, voter: &mut Voter) -> Transition {
         match self {

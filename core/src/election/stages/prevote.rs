@@ -1,5 +1,8 @@
-//! The pre-vote: would a quorum elect this voter, and is the leader that the super block names
-//! dead?
+//! The pre-vote stage. Before it raises the term, a *pre-candidate* finds out whether a quorum would
+//! elect it, and whether the leader that the superblock names is dead.
+//!
+//! It *rings* the doorbell by writing that block. A live leader *answers* in the quorum region, with its
+//! voter count. `rules::prevote` makes the decision, and this file handles the timing.
 
 use super::candidate::Candidate;
 use super::{Next, Stage, Transition};
@@ -18,7 +21,7 @@ use crate::platform::detection::Detection;
 use crate::platform::event::Event;
 use crate::platform::time::{Duration, Instant};
 
-/// An asker on a slow disk rings once in each cycle. After this many cycles it was held up.
+/// On a slow disk a pre-candidate rings once per cycle. A gap of this many cycles means that it stalled.
 const CYCLES_PER_RING_MAX: u64 = 4;
 
 /// A pre-vote.
@@ -26,7 +29,7 @@ const CYCLES_PER_RING_MAX: u64 = 4;
 pub(in crate::election) struct Ask {
     /// When this pre-vote began, or `leader` last changed.
     pub(in crate::election) since: Instant,
-    /// The leader that the super block names.
+    /// The leader that the superblock names.
     pub(in crate::election) leader: Option<Ballot>,
     /// The times of the first and the last ring.
     rang: Option<(Instant, Instant)>,
@@ -44,7 +47,7 @@ pub(in crate::election) struct Ask {
     pub(in crate::election) votes: u16,
 }
 
-/// The wait of an asker that has too few votes against a leader that answers.
+/// The backoff of a pre-candidate with too few votes to depose a live leader.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(in crate::election) struct BackOff {
     until: Instant,
@@ -72,13 +75,13 @@ impl Ask {
         }
     }
 
-    /// Whether a leader answers, and stays.
+    /// Whether the leader answers, and this voter cannot depose it.
     pub(in crate::election) const fn is_outvoted(&self) -> bool {
         self.outvoted.is_some()
     }
 
-    /// Whether this asker has settled down beside a leader that it cannot reach. It then asks
-    /// seldom, to spare the flash.
+    /// Whether this voter has become a standby for a live leader that it cannot reach. It then writes
+    /// less often, to limit flash wear.
     pub(in crate::election) fn is_standing_by(&self, now: Instant, voter: &Voter) -> bool {
         let is_settled = self
             .outvoted
@@ -86,8 +89,8 @@ impl Ask {
         is_settled && voter.one_voter_fences()
     }
 
-    /// Whether this asker needs no votes, and has rung for a silent leader. One collect at the end of
-    /// the wait is then enough.
+    /// Whether this voter needs no votes, and has rung for an unresponsive leader. One region read at the
+    /// end of the timeout is then enough.
     pub(in crate::election) fn awaits_only_the_leader(&self, now: Instant, voter: &Voter) -> bool {
         let is_silent =
             |leader: Ballot| voter.suspects(now, leader) && !voter.seen.wrote_since(leader.rid, self.since);
@@ -96,15 +99,15 @@ impl Ask {
             && self.until_dead(now, voter) != Duration(u64::MAX)
     }
 
-    /// Counts and judges a pre-vote.
+    /// Counts supporters and checks the leader. Then becomes a candidate, backs off, or keeps asking.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub(super) fn go_on(&mut self, now: Instant, voter: &mut Voter) -> Transition {
         let leader = voter.seen.live_server();
         if self.leader != leader {
             *self = Self::about(now, leader, BACKOFF_MIN, self.votes);
         }
-        // A leader answers only while the bell rings. So an asker that could not ring for a while
-        // has missed the answer, and waits anew.
+        // A leader answers only while the doorbell rings. A voter that could not ring for a while has
+        // missed the answer, and must restart its timeout.
         let gap = RINGING_TIME.max(voter.pace.cycle().times(CYCLES_PER_RING_MAX));
         self.rang.take_if(|(_, last)| now.since(*last) >= gap);
         let since = self.since.max(voter.recently(now));
@@ -155,11 +158,11 @@ impl Ask {
         }
     }
 
-    /// Whether this asker waits for another one to become a candidate.
+    /// Whether this voter lets another one become a candidate first.
     ///
-    /// If all askers became candidates at once, each would vote for itself, and none would win. So
-    /// the highest rid goes first, unless its disk is much slower or its host is cut off. The
-    /// others wait for one election time-out.
+    /// If all became candidates at once, each would vote for itself, and none would win. So the highest
+    /// rid goes first, unless its disk is much slower or its host is cut off. The others wait for one
+    /// election timeout.
     fn lets_another_first(&mut self, now: Instant, voter: &Voter) -> bool {
         if voter.only_votes.is_turn_of_others(now) && voter.is_in_company(now) {
             return true;
@@ -182,8 +185,8 @@ impl Ask {
         higher && now.since(since) < voter.pace.election_timeout(slowest, 0)
     }
 
-    /// Judges the leader that the super block names. It is dead if that is proven, or if it does
-    /// not answer the doorbell in time.
+    /// Checks the leader that the superblock names. It is dead if that is proven, or if it does not
+    /// answer the doorbell in time.
     fn look_at_leader(&mut self, now: Instant, voter: &mut Voter) -> LeaderSeen {
         let Some(leader) = self.leader else {
             return LeaderSeen::None;
@@ -192,7 +195,7 @@ impl Ask {
             voter.dead = Some((leader, now));
             return LeaderSeen::Dead;
         }
-        // This counts once, because a full list of writers may drop and meet a dead leader again.
+        // This counts only once, because a full peer table may drop a dead leader and add it again.
         if voter.seen.peers.owner(leader).is_some_and(Peer::is_new)
             && !core::mem::replace(&mut self.has_appeared, true)
         {
@@ -205,8 +208,7 @@ impl Ask {
         let lately = self.since.max(now.back(patience));
         if let (Some(answer), true) = (answer, voter.seen.wrote_since(leader.rid, lately)) {
             voter.dead = None;
-            // The network may only be slow, or gone for a moment. So a living leader gets
-            // `silence_max` to be heard again.
+            // The network may only be slow or briefly down, so a live leader gets `silence_max` to respond.
             let lost_lately = |lost: Lost| now.since(lost.heard) < voter.config.silence_max;
             return if voter.told.lost.is_some_and(lost_lately) {
                 LeaderSeen::MayAnswer
@@ -238,15 +240,15 @@ impl Ask {
         }
     }
 
-    /// Whether no voter but the leader takes part. A follower says yes only in its next block, so
-    /// an asker must read often while there is one.
+    /// Whether no other voter but the leader takes part. A follower grants the pre-vote only in its next
+    /// block, so a pre-candidate must read often while there is one.
     pub(in crate::election) fn is_alone(&self, now: Instant, voter: &Voter) -> bool {
         let leader = self.leader.map(|leader| leader.rid);
         let mut others = voter.seen.peers.taking_part(voter.recently(now));
         self.votes <= 1 && others.all(|peer| Some(peer.rid) == leader)
     }
 
-    /// Whether this asker waits only for votes, which should come soon.
+    /// Whether this voter waits only for votes, which should come soon.
     pub(in crate::election) fn is_in_haste(&self, now: Instant, voter: &Voter) -> bool {
         let died = self.leader.is_some_and(|leader| voter.has_died(leader));
         let is_heir = self.leader.is_none() && voter.eagerness() == Eagerness::Invited;
@@ -261,8 +263,8 @@ impl Ask {
                 .is_none_or(|(_, last)| now.since(last) >= voter.detection.scale(RING_PAUSE))
     }
 
-    /// The leader has written, but has not counted its voters yet. The wait for its answer begins
-    /// anew. This asker goes on ringing, because the leader stops counting when the bell is quiet.
+    /// Restarts the timeout, because the leader has written but has not counted its voters yet. The
+    /// ringing continues, because the leader stops counting when the doorbell is quiet.
     pub(super) fn leader_wrote(&mut self, now: Instant) {
         if let Some((first, _)) = &mut self.rang {
             *first = now;
@@ -278,8 +280,8 @@ impl Ask {
 }
 
 impl BackOff {
-    /// Asks again when the wait is over, when another voter asks, or when the leader calls for an
-    /// heir.
+    /// Starts another pre-vote when the backoff ends, another voter starts one, or the leader reports
+    /// that it is cut off.
     pub(super) fn go_on(&self, now: Instant, voter: &mut Voter) -> Transition {
         if voter.seen.live_server() != Some(self.leader) {
             let stage = voter.follow_anew(now);
@@ -306,7 +308,7 @@ impl Voter {
         let wrote = peer.and_then(Peer::advanced);
         let announced = Detection::announced_in(peer.map_or(0, |peer| peer.write_nr.0));
         let detection = self.detection.towards(announced);
-        // Only an interval above the floor tells of a slow disk.
+        // Only an interval above the minimum indicates a slow disk.
         let interval = answer
             .map(|answer| answer.interval)
             .filter(|&interval| interval > ANSWER_INTERVAL_MIN);
