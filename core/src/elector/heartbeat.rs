@@ -1,7 +1,8 @@
-//! The heartbeat. The leader writes it to the two doorbells in turn, and the other electors read
-//! them in turn.
+//! The electors' disk heartbeat. It only decides when an election begins, and does not affect safety.
 //!
-//! The heartbeat only decides when an election begins. Safety does not depend on it.
+//! The leader writes a counter (a *beat*) to the two doorbell blocks alternately, and followers read them
+//! alternately. A follower also *rings* (writes) a doorbell, to report its presence, and to test that
+//! writes work before it declares the leader dead. One I/O is in flight at a time.
 
 use core::num::NonZeroU64;
 
@@ -21,23 +22,23 @@ const SLOW: u64 = 1 << 63;
 /// The time between two slow beats.
 const SLOW_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A leader with a slow heartbeat is dead after this many readings without a beat: 12 s.
+/// A leader with a slow heartbeat is dead after this many reads without a beat: 12 s.
 const SLOW_MISSED_MAX: u32 = 120;
 
 /// A follower of such a leader reports this many times less often.
 const SLOW_REPORT_FACTOR: u8 = 4;
 
-/// The pause between two beats or readings, in microseconds.
+/// The pause between two beats or reads, in microseconds.
 fn interval_us(detection: Detection) -> u32 {
     (detection.micros() / BEATS_MISSED_MIN).min(BEAT_INTERVAL.0 as u32)
 }
 
-/// The use that an elector makes of the doorbells.
+/// How an elector uses the doorbells.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Role {
     /// Does nothing, because there is no leader or no volume yet.
     Idle,
-    /// Shows that the own ballot lives.
+    /// Writes the heartbeat of its own ballot.
     Beats(Ballot),
     /// Watches this leader.
     Watches(Ballot),
@@ -56,20 +57,20 @@ enum Step {
 struct Watch {
     /// The number of the last beat in each doorbell.
     beats: [Option<NonZeroU64>; 2],
-    /// Readings in a row that showed no new beat. They are counted instead of time, so that a disk
+    /// Reads in a row that showed no new beat. They are counted instead of time, so that a disk
     /// that stalls for all hosts makes no leader seem dead.
     missed: u32,
-    /// So many of the next requests are rings.
+    /// The number of rings to write before the next read.
     rings_due: u8,
     /// The failure-detection time in the newest beat, and whether that beat was a slow one.
     announced: Detection,
     is_slow: bool,
     /// The peer signal says that the leader is down, and the disk has not decided yet.
     is_alarmed: bool,
-    /// New beats in the first doorbell until the next report to the leader. A report erases a beat
-    /// in the second one, which other followers can spare only while the first one works.
+    /// New beats in the first doorbell until the next report to the leader. A report overwrites a beat in
+    /// the second one, which other followers can tolerate only while the first one works.
     report_after: u8,
-    /// The doorbells that have taken a write of this follower since the last beat.
+    /// The doorbells that this follower has written successfully since the last beat.
     rung: [bool; 2],
     verdict: Verdict,
 }
@@ -107,16 +108,16 @@ pub(super) struct Heartbeat {
     /// The platform allows a slow heartbeat, and its peer signal says "alive".
     pub(super) may_slow_down: bool,
     pub(super) is_peer_alive: bool,
-    /// The heartbeat stays fast until this time, because a follower has doubted it.
+    /// The heartbeat stays fast until this time, because a follower has suspected a failure.
     fast_until: Instant,
     /// When the next slow beat is due.
     slow_beat_at: Instant,
-    /// Microseconds of beat intervals since the roll last aged.
+    /// Microseconds of beat intervals since the follower table was last aged.
     round_us: u32,
     /// For reads and for writes, and for each doorbell: the last request has failed, and that was
     /// reported.
     is_failing: [[bool; 2]; 2],
-    /// The super block may name another leader, or none.
+    /// A beat was missed, so the superblock may name another leader, or none.
     doubts_leader: bool,
 }
 
@@ -172,7 +173,7 @@ impl Heartbeat {
         self.watch.is_alarmed
     }
 
-    /// The watched leader, if it is taken for dead or reported down.
+    /// The watched leader, if it is presumed dead or reported down.
     pub(super) const fn dead(&self) -> Option<Ballot> {
         match self.role {
             Role::Watches(leader) if self.is_alarmed() || matches!(self.watch.verdict, Verdict::Dead) => {
@@ -192,12 +193,12 @@ impl Heartbeat {
         }
     }
 
-    /// Whether the heartbeat of the living leader has changed more than once.
+    /// Whether the heartbeat of the live leader has changed more than once.
     pub(super) const fn lives_on(&self) -> bool {
         matches!(self.watch.verdict, Verdict::LivesOn)
     }
 
-    /// The followers that have lately reported to this leader.
+    /// The followers that have recently reported to this leader.
     pub(super) fn spares(&self, needed: u16) -> Spares {
         self.roll.spares(needed)
     }
@@ -222,8 +223,8 @@ impl Heartbeat {
         BlockNo(volume.geometry.doorbell.0 + u64::from(self.bell))
     }
 
-    /// Whether a leader reads the next doorbell before it writes there. It leaves out a doorbell that
-    /// refuses its writes, because an old report would stay there.
+    /// Whether a leader reads the next doorbell for reports before it overwrites it. It does not while
+    /// writes to the second doorbell fail, because a stale report would stay there.
     fn calls_next(&self, now: Instant) -> bool {
         (self.bell || self.is_slow(now)) && !self.has_called && !self.is_failing[1][1]
     }
@@ -244,7 +245,7 @@ impl Heartbeat {
         }
     }
 
-    /// The watched leader is dead after this many readings without a new beat.
+    /// The watched leader is dead after this many reads without a new beat.
     fn missed_max(&self) -> u32 {
         let detection = self.detection.towards(self.watch.announced);
         let usual = detection.micros() / interval_us(detection);
@@ -309,7 +310,8 @@ impl Heartbeat {
         })
     }
 
-    /// Takes the outcome of a disk request. Returns the first of several faults in a row.
+    /// Handles a disk completion, and schedules the next request. Of consecutive faults, returns only the
+    /// first.
     pub(super) fn handle_disk(
         &mut self,
         now: Instant,
@@ -344,7 +346,7 @@ impl Heartbeat {
                     pause_from += took.times(2).min(config.write_time_max);
                 }
             }
-            // A reading that began before an alarm may show the last beat of a dead leader.
+            // A read that began before an alarm may show the last beat of a dead leader.
             Role::Watches(leader) if self.watch.rings_due == 0 => self.judge(leader, found, config.rid),
             Role::Beats(own) if !write => {
                 (self.has_called, self.read_took) = (self.take_call(now, own, found), took);
@@ -372,7 +374,7 @@ impl Heartbeat {
     fn next_bell(&mut self) {
         const ROUND_US: u32 = 2 * BEAT_INTERVAL.0 as u32;
         self.bell = !self.bell;
-        // Followers with a longer setting report at the default rate, so the roll ages at that rate.
+        // Followers with a longer detection time report at the default rate, so age the table at that rate.
         self.round_us += interval_us(self.detection);
         if self.round_us >= ROUND_US {
             self.round_us -= ROUND_US;
@@ -380,7 +382,7 @@ impl Heartbeat {
         }
     }
 
-    /// Takes the leader's reading of a doorbell. Returns whether a beat is due there.
+    /// Handles the leader's read of a doorbell. Returns whether a beat is due there.
     fn take_call(&mut self, now: Instant, own: Ballot, found: Option<Doorbell>) -> bool {
         let Some(Doorbell {
             rid: Some(rid), ring, ..
@@ -393,17 +395,18 @@ impl Heartbeat {
         }
         match self.bell {
             true => self.roll.note(rid, ring),
-            // Only a follower that doubts rings the first doorbell. It ignores its signal for a while.
+            // Only a follower that suspects a failure rings the first doorbell. It then ignores its peer
+            // signal for a while.
             false => self.fast_until = now + ALARM_INTERVAL.times(2),
         }
         true
     }
 
-    /// Takes a reading of a doorbell. `None` if the block was invalid or unreadable.
+    /// Handles a follower's read of a doorbell. `found` is `None` if the block was invalid or unreadable.
     ///
-    /// Before its last two readings the follower rings both doorbells. If writes stall or hang for
-    /// the leader, they do so for the follower, and the leader gets time. If neither doorbell
-    /// works, each successor would be fenced too, so the leader is never taken for dead.
+    /// Before its last two reads, the follower rings both doorbells. If writes stall for the leader, they
+    /// stall for the follower too, which gives the leader time. If neither doorbell works, the leader is
+    /// never presumed dead, because every successor would be fenced as well.
     fn judge(&mut self, leader: Ballot, found: Option<Doorbell>, own: Rid) {
         let missed_max = self.missed_max();
         let (watch, bell) = (&mut self.watch, usize::from(self.bell));
@@ -445,7 +448,7 @@ impl Heartbeat {
             return;
         }
         watch.missed += 1;
-        // One more reading is allowed, because the last one may be of a bad doorbell.
+        // One more read is allowed, because the last one may be of a bad doorbell.
         match (missed_max + 1).saturating_sub(watch.missed) {
             0 | 1 if found.is_some() && watch.rung[bell] => {
                 (watch.verdict, watch.is_alarmed) = (Verdict::Dead, false)

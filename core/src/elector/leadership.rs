@@ -1,4 +1,6 @@
-//! When the platform of an elector leads and steps down, and how an elector leaves.
+//! Turns the election's result into `Lead` and `StepDown` commands for an elector's platform, and handles
+//! resignation and shutdown. The election may record a clean stop, which saves this host from being
+//! fenced, only after the platform has stepped down (R9).
 
 use super::{Elector, Life};
 use crate::bounds::{DEPOSED_TIME, STEP_DOWN_LATE_MAX};
@@ -101,12 +103,12 @@ impl Elector {
             .map(|office| office.ballot)
     }
 
-    /// Whether this elector was told to leave, and its platform does not act as leader.
+    /// Whether this elector is unmounting, and its platform no longer acts as leader.
     pub(super) fn is_leaving(&self) -> bool {
         self.life != Life::Stays && self.acts_under().is_none()
     }
 
-    /// Lets the platform lead and step down, as the election goes.
+    /// Starts or ends the platform's leadership to match the election.
     pub(super) fn keep_office(&mut self, now: Instant) {
         if self.is_leaving() {
             self.election.leave(now);
@@ -133,7 +135,7 @@ impl Elector {
         }
     }
 
-    /// When the platform's answer is too late.
+    /// The deadline for the platform to confirm that it has stepped down.
     fn late_at(&self) -> Option<Instant> {
         Some(self.office?.duty.steps_down_by()? + STEP_DOWN_LATE_MAX)
     }

@@ -1,10 +1,7 @@
-//! The election alone, for hosts that have no network between them. See "Electors" in
-//! `docs/internals/design.md`.
+//! Leader election for hosts that share a disk but no network. Start with [`Elector`].
 //!
-//! - `heartbeat`: how the leader shows on the disk that it lives.
-//! - `leadership`: when the platform leads, and how an elector leaves.
-//! - `roll`: how the leader learns of its followers.
-//! - `run`: the loop, and the trait [`ElectorPlatform`] that a port implements.
+//! An elector runs the same election as a `Mount`, under the same safety rules. It detects a failed
+//! leader by a heartbeat on the disk, instead of by a connection.
 
 mod heartbeat;
 mod leadership;
@@ -34,25 +31,43 @@ pub use run::ElectorPlatform;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Life {
     Stays,
-    /// Was told to leave, and stops waiting for its device at this time.
+    /// Is unmounting, and stops waiting for the device at `until`.
     Leaves {
         until: Option<Instant>,
     },
     Ended(Unmounted),
 }
 
-/// A voter that takes part in the election and does nothing else. It has no server, no client and
-/// no network. Its volume is formatted for no clients.
+/// A voter without a network: it takes part in the election, and has no server or client.
 ///
-/// A platform passes its input to the `handle_*` methods, and [`turn`](Self::turn) gives all output
-/// to the [`ElectorPlatform`]. A turn is due after any input, and at
-/// [`next_deadline`](Self::next_deadline).
+/// Its volume must be formatted for zero clients. Pass I/O completions to the `handle_*` methods, and
+/// call [`turn`](Self::turn) after any input and at [`next_deadline`](Self::next_deadline).
+/// [`run`](Self::run) does that in a loop, or you can write your own:
+///
+/// ```
+/// use ostrakon_core::{Config, Elector, ElectorPlatform, FenceParam, Rid, Unmounted};
+///
+/// fn run(board: &mut impl ElectorPlatform, rid: Rid, seed: u64, healthy: fn() -> bool) -> Unmounted {
+///     let config = Config::elector(rid, FenceParam::default());
+///     let mut elector = Elector::new(board.now(), config, seed);
+///     loop {
+///         if !healthy() {
+///             elector.resign(board.now()); // Let another host lead.
+///         }
+///         if let Some(outcome) = elector.turn(board) {
+///             return outcome;
+///         }
+///         let deadline = elector.next_deadline();
+///         board.wait(&mut elector, deadline);
+///     }
+/// }
+/// ```
 // Large fields come last, because a short offset takes less code.
 #[repr(C)]
 pub struct Elector {
-    /// [`Event::Started`] was told.
+    /// [`Event::Started`] was emitted.
     has_started: bool,
-    /// The last reading of the super block has failed, and that was reported.
+    /// The last read of the superblock has failed, and that was reported.
     super_fails: bool,
     /// An input came during the turn, so the next turn is due at once.
     has_input: bool,
@@ -61,9 +76,9 @@ pub struct Elector {
     ids: IoIds,
     life: Life,
     office: Option<Office>,
-    /// The heartbeat of the own ballot ends at this time, unless it has the right to act by then.
+    /// When this elector's heartbeat stops, unless it has the right to act as leader by then.
     beats_until: Option<Instant>,
-    /// When this elector reads the super block next, if the election does not read it.
+    /// When this elector reads the superblock next, if the election does not read it.
     reads_super_at: Option<Instant>,
     step_down_time: Duration,
     unmount_time_max: Option<Duration>,
@@ -75,12 +90,12 @@ pub struct Elector {
 }
 
 impl Elector {
-    /// Begins to take part. `seed` is a random number, which decides the lengths of time-outs and
-    /// the blocks to write. Make the configuration with [`Config::elector`].
+    /// Creates an elector. `seed` is a random number, which randomizes timeouts and the choice of blocks.
+    /// Build the configuration with [`Config::elector`].
     ///
     /// # Panics
     /// If [`Config::check`] rejects the configuration, or if it has no `voter`.
-    // Inlined to build the value in place. A firmware's stack has no room for a second copy.
+    // Inlined to build the value in place: a firmware stack cannot hold a second copy.
     #[inline(always)]
     pub fn new(now: Instant, config: Config, seed: u64) -> Self {
         let (Some(voter), Ok(())) = (config.voter, config.check()) else {
@@ -106,8 +121,8 @@ impl Elector {
         }
     }
 
-    /// Like [`new`](Self::new), but builds the elector in `place`. An optimized build then needs no
-    /// room for an elector on its stack.
+    /// Like [`new`](Self::new), but constructs the elector in `place`, so that an optimized build needs
+    /// no stack space for it.
     ///
     /// # Panics
     /// As `new` does.
@@ -116,7 +131,7 @@ impl Elector {
         place.write(Self::new(now, config, seed))
     }
 
-    /// A disk request ended.
+    /// Handles the completion of a disk request.
     pub fn handle_disk(&mut self, now: Instant, id: IoId, outcome: DiskOutcome<'_>) {
         if self.has_ended() {
             return;
@@ -145,12 +160,12 @@ impl Elector {
         };
         if let Some(fault) = fault {
             self.election.tell(Event::Fault(fault));
-            // A fence may be the cause, and a bad doorbell shows no beats of the successor.
+            // This host may have been fenced, and a bad doorbell would hide the successor's heartbeat.
             self.election.look(now);
         }
     }
 
-    /// Takes the outcome of the fence request for this victim.
+    /// Handles the outcome of the fence request for this victim.
     pub fn handle_fence(&mut self, now: Instant, victim: Ballot, outcome: FenceOutcome) {
         if !self.has_ended() {
             self.election.handle_fence(now, victim, outcome);
@@ -188,7 +203,7 @@ impl Elector {
         self.heartbeat.may_slow_down = is_allowed;
     }
 
-    /// The ballot of another elector that leads, as long as its heartbeat is heard.
+    /// The ballot of another elector that leads, as long as its heartbeat advances.
     pub const fn follows(&self) -> Option<Ballot> {
         self.heartbeat.living()
     }
@@ -204,7 +219,8 @@ impl Elector {
         self.election.disk_trouble()
     }
 
-    /// The last [`Event::Spares`] of this leadership. Electors before 0.4 are not counted.
+    /// The standby count from this leadership's last [`Event::Spares`]. Electors before 0.4 are not counted.
+    #[doc(alias = "standbys")]
     pub const fn spares(&self) -> Option<Spares> {
         self.spares.told()
     }
@@ -214,7 +230,7 @@ impl Elector {
         self.election.config().rid
     }
 
-    /// The newest reading of the super block.
+    /// The newest read of the superblock.
     pub const fn super_view(&self) -> Option<&SuperView> {
         self.supers.view()
     }
@@ -229,7 +245,7 @@ impl Elector {
         if self.has_ended() {
             return None;
         }
-        // A reading that is due already has been issued, or waits for the election or a buffer.
+        // A read that is due already has been issued, or waits for the election or a buffer.
         let reading = self.reads_super_at.filter(|&at| at > self.polled_at);
         earliest(&[
             self.has_input.then_some(self.polled_at),
@@ -257,8 +273,8 @@ impl Elector {
         self.end_if_due(now);
     }
 
-    /// Whether the super block was read. Ends this elector if the volume is for mounts: they would
-    /// find no server to join, and would depose it.
+    /// Whether the superblock was read. Ends this elector if the volume is for networked nodes (`Mount`),
+    /// which would find no server to join, and would depose it.
     fn knows_volume(&mut self) -> bool {
         let Some(view) = self.supers.view() else {
             return false;
@@ -289,7 +305,7 @@ impl Elector {
             self.reads_super_at = Some(now);
         }
         if self.heartbeat.living().is_some() {
-            // The entry wait would delay the take-over. It is meant for hosts that start together.
+            // Skip the entry wait, which is meant for hosts that start together, and would delay a takeover.
             self.election.set_admitted(true);
         }
         self.election.hold_back(now, self.heartbeat.is_alarmed());
@@ -302,7 +318,7 @@ impl Elector {
         let has_claimed = self.election.claimed().is_some();
         let wanted = !self.is_leaving() && (has_claimed || other.is_none() || dead.is_some());
         self.election.set_wanted(now, wanted, lost);
-        // No other leader could hear more voters, so this one never yields.
+        // Report the maximum voter count, so that this leader never yields to a better connected one.
         let facts = LeaderFacts {
             serving: self.election.elected().is_some(),
             voters: VOTERS_MAX as u16,
@@ -312,7 +328,7 @@ impl Elector {
         self.election.set_facts(now, facts);
     }
 
-    /// A follower says what it could do, and a leader tells what its followers have said.
+    /// Sets what a follower reports about itself. On a leader, counts those reports, and emits any change.
     fn count_spares(&mut self, now: Instant) {
         let election = &mut self.election;
         self.heartbeat.would_lead = election

@@ -1,5 +1,6 @@
-//! How a leader learns of its followers. Now and then each follower rings the second doorbell, and
-//! the leader reads that doorbell before it writes there.
+//! A leading elector's table of followers, from which it counts its standbys. Each follower periodically
+//! writes a report to the second doorbell block, and the leader reads that block before its next
+//! heartbeat there.
 //!
 //! Both sides count beats and not time, so a slow disk causes no false alarm.
 
@@ -22,7 +23,7 @@ pub(super) const fn rounds_to_report(rid: Rid, written: u64) -> u8 {
     REPORT_ROUNDS_MIN + (mixed >> 29) as u8
 }
 
-/// The number of a follower's ring. It is odd if the follower would not lead.
+/// The sequence number in a follower's report. It is odd if the follower would not lead.
 pub(super) const fn ring_number(written: u64, would_lead: bool) -> u64 {
     2 * written + !would_lead as u64
 }
@@ -31,12 +32,12 @@ pub(super) const fn ring_number(written: u64, would_lead: bool) -> u64 {
 struct Follower {
     /// The low half of the rid.
     name: u32,
-    /// 0 for a free place.
+    /// 0 for a free slot.
     rounds_left: u8,
     would_lead: bool,
 }
 
-/// The followers that have reported lately.
+/// The followers that have reported recently.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Roll([Follower; ELECTORS_MAX - 1]);
 
@@ -48,7 +49,7 @@ impl Roll {
         }
     }
 
-    /// Takes the ring of a follower.
+    /// Records a follower's report in its own slot, or else in the one that expires first.
     pub(super) fn note(&mut self, rid: Rid, number: u64) {
         let name = rid.value() as u32;
         let place = crate::least(self.0.iter_mut(), |follower| match follower.name == name {

@@ -1,4 +1,5 @@
-//! The loop around an elector. A port implements [`ElectorPlatform`].
+//! An elector's event loop, and the [`ElectorPlatform`] trait through which it reaches the clock, disk
+//! and fence. A *turn* is one iteration of that loop.
 
 use super::{Elector, Life};
 use crate::platform::disk::DiskRequest;
@@ -8,38 +9,42 @@ use crate::platform::leadership::{Breach, Leadership, Remains};
 use crate::platform::logging;
 use crate::platform::time::Instant;
 
-/// The trait that a port without a network implements. Only [`wait`](Self::wait) may wait.
+/// The interface that a port without a network implements. Only [`wait`](Self::wait) may block.
 pub trait ElectorPlatform {
-    /// Microseconds of one monotonic clock that goes on while the machine is suspended.
+    /// The time on a monotonic clock that keeps running while the machine is suspended.
     fn now(&self) -> Instant;
 
-    /// Waits until the disk or a fence answers, or until `deadline`. `None` means no deadline.
-    /// Then passes all answers to [`Elector::handle_disk`] and [`Elector::handle_fence`].
+    /// Blocks until a disk or fence request completes, or until `deadline`, if any. Then passes all
+    /// completions to [`Elector::handle_disk`] and [`Elector::handle_fence`].
     fn wait(&mut self, elector: &mut Elector, deadline: Option<Instant>);
 
-    /// Starts or stops acting as leader. After stepping down, returns what is left running.
+    /// Starts or stops the service, as `leadership` commands. Called in every turn.
+    ///
+    /// For `StepDown`, returns `None` while the service is stopping, and then what is left running.
+    #[doc(alias = "set_leadership")]
     fn follow(&mut self, leadership: Leadership) -> Option<Remains>;
 
-    /// Sets a watchdog, which must reset a host that hangs beyond this time. The time is the end of
-    /// this elector's right to write, or `None` without that right. Only a lease needs a watchdog.
+    /// Arms a watchdog, which must reset a host that hangs beyond this time. The time is the end of this
+    /// elector's right to write, or `None` without that right. Only a lease needs a watchdog.
     ///
-    /// The time of a `Lead` comes here before it comes to [`follow`](Self::follow). After `None`,
-    /// keep the last time for as long as anything of the leadership still runs.
+    /// This is called before [`follow`](Self::follow) receives a `Lead` with that time. After `None`,
+    /// keep the last deadline for as long as any part of the service still runs.
+    #[doc(alias = "watchdog")]
     fn guard(&mut self, _until: Option<Instant>) {}
 
     /// Reports an event. [`Event::Unmounted`] is the last.
+    #[doc(alias = "on_event")]
     fn tell(&mut self, event: Event);
 
     /// Begins to fence a victim. Returns the outcome if it is known at once; otherwise
     /// [`Elector::handle_fence`] takes it later.
     fn fence(&mut self, request: &FenceRequest) -> Option<FenceOutcome>;
 
-    /// The buffer of the next disk request, with room for `transfer_blocks` blocks. `None` while
-    /// every buffer is in use.
+    /// The buffer for the next disk request, `transfer_blocks` blocks long. `None` while all are in use.
     fn disk_buffer(&mut self) -> Option<&mut [u8]>;
 
-    /// Begins a disk request with the buffer that [`disk_buffer`](Self::disk_buffer) gave out last.
-    /// The buffer holds the bytes of a write, and is free again when the request has ended.
+    /// Starts a disk request with the buffer that [`disk_buffer`](Self::disk_buffer) last returned. The
+    /// buffer holds a write's data, and is free again when the request completes.
     fn disk(&mut self, request: DiskRequest);
 }
 
@@ -56,10 +61,12 @@ impl Elector {
         }
     }
 
-    /// Gives all requests and events to the platform. Returns how the elector ended, once it has.
+    /// Runs one event loop iteration, and passes all requests and events to the platform. Returns how the
+    /// elector ended, once it has.
     ///
     /// Pass all pending input first. The next turn is due at
     /// [`next_deadline`](Self::next_deadline), or when input arrives.
+    #[doc(alias = "tick")]
     pub fn turn(&mut self, platform: &mut impl ElectorPlatform) -> Option<Unmounted> {
         let now = platform.now();
         self.end_at_breach(now, platform);
@@ -92,7 +99,7 @@ impl Elector {
 
     fn give_leadership(&mut self, platform: &mut impl ElectorPlatform) {
         if let Leadership::Lead { until, .. } = self.leadership(platform.now()) {
-            // Before anything starts, because the host may freeze until the right is over.
+            // Arm the watchdog before the service starts: the host may freeze until the lease has expired.
             platform.guard(Some(until));
         }
         // The clock is read again, because no watchdog has covered a freeze up to here.
