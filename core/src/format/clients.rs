@@ -1,4 +1,6 @@
-//! The client table: the durable acknowledgement of every mount and unmount.
+//! The on-disk format of the client table: the cluster's membership, with one record per admitted node.
+//! The leader writes it before it acknowledges a join or a leave, and its successor loads it. Each block
+//! has two copies.
 
 use core::mem::offset_of;
 use core::net::SocketAddr;
@@ -25,12 +27,12 @@ pub const CLIENTS_PER_BLOCK: usize =
 pub struct ClientRecord {
     /// The client.
     pub rid: Rid,
-    /// The unmount barrier when the client mounted. A higher barrier in the super block deletes the
+    /// The unmount barrier when the client mounted. A higher barrier in the superblock deletes the
     /// record.
     pub barrier: u64,
     /// Takes part in elections.
     pub voter: bool,
-    /// The client did not return in time. An evicted voter keeps its place until it is known to
+    /// The client did not reconnect in time. An evicted voter keeps its voter slot until it is known to
     /// write no more.
     pub evicted: bool,
     /// The client's machine.
@@ -39,7 +41,7 @@ pub struct ClientRecord {
     pub boot: BootId,
     /// Where a voter would serve.
     pub addr: Option<SocketAddr>,
-    /// Fingerprint of the client's public key. Only the mount that has that key is this client.
+    /// Fingerprint of the client's public key. Only the node that has that key is this client.
     pub fingerprint: Fingerprint,
 }
 
@@ -47,7 +49,7 @@ const FLAG_VOTER: u32 = 1;
 const FLAG_EVICTED: u32 = 2;
 const FLAGS_KNOWN: u32 = FLAG_VOTER | FLAG_EVICTED;
 
-/// A record on the device; all zero where the place is free.
+/// A record on the device. A free slot is all zero.
 #[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned, Debug)]
 #[repr(C)]
 struct RecordBytes {
@@ -110,7 +112,7 @@ impl From<&ClientRecord> for RecordBytes {
 impl RecordBytes {
     fn judge(&self) -> Result<(), BadField> {
         if self.rid.get() == 0 {
-            // The place of a deleted record is written as zeros.
+            // A deleted record is written as zeros.
             return zero(Field::Record, self.as_bytes());
         }
         zero(Field::RecordReserved84, &self.reserved_84)?;
@@ -118,7 +120,7 @@ impl RecordBytes {
         self.addr.judge()
     }
 
-    /// The record, after [`judge`](Self::judge) has verified it.
+    /// The record, which must have passed [`validate`](Self::validate).
     fn get(&self) -> Option<ClientRecord> {
         let flags = self.flags.get();
         Some(ClientRecord {
@@ -166,7 +168,7 @@ impl<'a> TableBlock<'a> {
         })
     }
 
-    /// The record at `index` (below [`CLIENTS_PER_BLOCK`]); `None` where the place is free.
+    /// The record at `index` (below [`CLIENTS_PER_BLOCK`]), or `None` for a free slot.
     pub fn record(&self, index: usize) -> Option<ClientRecord> {
         self.records.get(index)?.get()
     }
@@ -187,11 +189,11 @@ impl<'a> TableBlock<'a> {
     }
 }
 
-/// Writes a copy of a table block for block `at`. `records` yields at most [`CLIENTS_PER_BLOCK`]
-/// places in order. The remaining places are free.
+/// Encodes a copy of a table block for block `at`. `records` yields at most [`CLIENTS_PER_BLOCK`] slots
+/// in order. The remaining slots are free.
 ///
 /// # Panics
-/// If `block` is not one whole block long or `records` yields more places than a block has.
+/// If `block` is not exactly one block long, or `records` yields too many slots.
 pub fn encode_table_block(
     seq: u64,
     records: impl Iterator<Item = Option<ClientRecord>>,

@@ -1,4 +1,6 @@
-//! The doorbell: one block that voters without a server write, and that the leader reads.
+//! The on-disk format of the doorbell, a one-block mailbox that the leader polls. A voter that cannot
+//! reach the leader *rings* it, by writing the block, to ask for a sign of life. Electors also use it for
+//! their heartbeat.
 
 use core::mem::offset_of;
 
@@ -12,14 +14,14 @@ use super::{BlockError, Field, Kind};
 use crate::bounds::BLOCK_BYTES;
 use crate::platform::checksum::Checksum;
 
-/// The last ring. An unwritten or damaged doorbell is ignored, because askers ring again.
+/// The last write to the leader's mailbox block. A corrupt one is ignored, because voters ring again.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Doorbell {
     /// The voter that rang; `None` on a new volume.
     pub rid: Option<Rid>,
     /// Counts the rings of this rid; 0 where nobody rang.
     pub ring: u64,
-    /// The term the asker is in; 0 where nobody rang.
+    /// The writer's term; 0 if nobody rang.
     pub term: Term,
 }
 

@@ -1,4 +1,5 @@
-//! Why a block is invalid.
+//! The errors that the block decoders return, and the field names that they and the wire decoders use to
+//! say which value was invalid.
 
 use core::fmt;
 
@@ -25,7 +26,7 @@ pub enum BlockError {
         /// Version in the block.
         found: u16,
     },
-    /// The block is torn or damaged.
+    /// The block is torn or corrupt.
     Checksum {
         /// Checksum in the block.
         found: u32,
@@ -97,7 +98,7 @@ macro_rules! fields {
         }
 
         impl Field {
-            /// The name of the field, as in `docs/internals/formats.md`.
+            /// The field's name in the format specification.
             pub const fn name(self) -> &'static str {
                 match self {
                     $(Self::$field => $name,)*

@@ -1,4 +1,5 @@
-//! Pieces that several blocks and messages share: addresses, ballots, flags, reserved bytes.
+//! Encoding and validation of the fields that several block and message formats share: addresses,
+//! ballots, flags and reserved bytes. Decoders validate first, so the accessors cannot fail.
 
 use core::net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6};
 
@@ -30,7 +31,7 @@ impl From<BadField> for WireError {
     }
 }
 
-/// Refuses `found` unless `possible`.
+/// Rejects `found` unless `is_valid`.
 pub(super) fn check(possible: bool, name: Field, found: u64) -> Result<(), BadField> {
     if possible {
         Ok(())
@@ -72,7 +73,7 @@ pub(super) fn term(name: Field, stored: U64) -> Result<Term, BadField> {
     Ok(Term(stored.get()))
 }
 
-/// Whether a stored term is absurd: above what any history of elections can reach.
+/// Whether a stored term is higher than any sequence of elections can reach.
 pub(super) fn is_absurd(stored: U64) -> bool {
     stored.get() > TERM_MAX
 }
@@ -201,12 +202,12 @@ impl AddrBytes {
         self.family != FAMILY_NONE
     }
 
-    /// The address, after [`judge`](Self::judge) has verified it.
+    /// The address, which must have passed [`validate`](Self::validate).
     pub(crate) fn get(&self) -> Option<SocketAddr> {
         self.is_some().then(|| self.verified())
     }
 
-    /// The address, after [`judge_some`](Self::judge_some) has verified it.
+    /// The address, which must have passed [`validate_present`](Self::validate_present).
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub(crate) fn verified(&self) -> SocketAddr {
         if self.family == FAMILY_IPV6 {

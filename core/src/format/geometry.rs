@@ -1,4 +1,5 @@
-//! Where everything lies on the device.
+//! The volume's layout: where the quorum region, doorbell, client table and store are. It is planned at
+//! format time, and stored in the superblock, whose two copies have fixed positions.
 
 use core::mem::offset_of;
 
@@ -10,15 +11,15 @@ use super::{CLIENTS_PER_BLOCK, Field};
 use crate::bounds::{CLIENTS_LIMIT, DEVICE_BLOCKS_LIMIT, REGION_BLOCKS};
 use crate::format::ids::BlockNo;
 
-/// Copies of the super block.
+/// Copies of the superblock.
 pub const SUPER_COPIES: [BlockNo; 2] = [BlockNo(16), BlockNo(32)];
 
-/// Where `plan` puts the quorum region: 256 KiB from the start, well behind both super copies.
+/// Where `plan` puts the quorum region: at 256 KiB, well after both superblock copies.
 const REGION_FIRST: u64 = 64;
 
 const _: () = assert!(REGION_FIRST > SUPER_COPIES[1].0 && SUPER_COPIES[1].0 > SUPER_COPIES[0].0);
 
-/// Where everything lies on the device, in blocks. Fixed when the volume is formatted.
+/// The volume's layout, in blocks. Chosen when the volume is formatted.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Geometry {
     /// First block of the quorum region ([`crate::bounds::REGION_BLOCKS`] blocks).
@@ -30,11 +31,11 @@ pub struct Geometry {
     pub clients: BlockNo,
     /// Logical blocks of the table (half of what it takes on the device).
     pub clients_blocks: u32,
-    /// Clients that the table has room for.
+    /// The table's capacity, in clients.
     pub clients_max: u32,
-    /// First block of the region reserved for later use.
+    /// First block of the reserved area, which holds the store if there is one.
     pub reserved: BlockNo,
-    /// Blocks reserved for later use.
+    /// Blocks in the reserved area.
     pub reserved_blocks: u64,
 }
 
@@ -87,8 +88,8 @@ impl Geometry {
         }
     }
 
-    /// Whether the volume has no fence, and only two *seats* lead. Its doorbell lies just before
-    /// the region, so builds that know no seats refuse it.
+    /// Whether the volume has no fence, so that only the holders of its two *seats* (leader slots) may
+    /// lead. Its doorbell is just before the region, so builds without seat support reject it.
     pub const fn has_seats(&self) -> bool {
         cfg!(feature = "store") && self.doorbell.0 < self.region.0
     }
@@ -114,7 +115,7 @@ const fn table_blocks(clients_max: u32) -> u32 {
     clients_max.div_ceil(CLIENTS_PER_BLOCK as u32)
 }
 
-/// The geometry as it stands in the super block.
+/// The geometry as stored in the superblock.
 #[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 pub(super) struct GeometryBytes {
@@ -194,7 +195,7 @@ impl GeometryBytes {
         )
     }
 
-    /// The geometry, after [`judge`](Self::judge) has verified it.
+    /// The geometry, which must have passed [`validate`](Self::validate).
     pub(super) fn get(&self) -> Geometry {
         Geometry {
             region: BlockNo(self.region.get()),

@@ -1,4 +1,5 @@
-//! The 64 bytes that every block begins with.
+//! The 64-byte header of every block. It holds the checksum, the block's kind, its volume and its own
+//! block number, so that readers detect torn, foreign and misdirected writes.
 
 use core::mem::offset_of;
 
@@ -19,7 +20,7 @@ pub const VERSION: u16 = 1;
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[repr(u16)]
 pub enum Kind {
-    /// One of the two copies of the super block.
+    /// One of the two copies of the superblock.
     Super = 1,
     /// A block of the quorum region.
     Quorum = 2,
@@ -29,15 +30,15 @@ pub enum Kind {
     Clients = 4,
     /// The size and the limits of the store.
     StoreLabel = 5,
-    /// The newest generation of one turn of the store.
+    /// An epoch record: names the leader's epoch that last used one of the store's block sets.
     StoreMarker = 6,
-    /// A root of the store.
+    /// A checkpoint record of the store.
     StoreRoot = 7,
-    /// A block of the store's map of used pages.
+    /// A block of the store's page allocation map.
     StoreMap = 8,
-    /// A block of the store's log.
+    /// A block of the store's write-ahead log.
     StoreLog = 9,
-    /// A page of the store's tree.
+    /// A page of the store's B+tree.
     StorePage = 10,
 }
 
@@ -88,8 +89,8 @@ pub(super) const fn covered(block: &[u8; BLOCK_BYTES]) -> &[u8] {
 
 /// Verifies the header and the checksum of a block.
 ///
-/// The order names the likeliest cause first: a foreign block, a block of a newer build, a damaged
-/// block, and last a whole block in the wrong place.
+/// The checks are ordered to report the likeliest cause: a foreign block, a newer format, corruption, and
+/// last an intact block in the wrong place.
 pub(crate) fn verify<'a>(
     bytes: &'a [u8],
     at: BlockNo,
@@ -214,7 +215,7 @@ pub(crate) fn has_kind(block: &[u8; BLOCK_BYTES], kind: Kind) -> bool {
     (header.version.get(), header.kind.get()) == (VERSION, kind as u16)
 }
 
-/// Whether these bytes are a block of any kind that was written to this place of this volume.
+/// Whether these bytes are an intact block, of any kind, that belongs at this position of this volume.
 #[doc(hidden)]
 pub fn is_whole(bytes: &[u8], at: BlockNo, volume: &VolumeId, checksum: Checksum) -> bool {
     AnyBlock::ref_from_bytes(bytes).is_ok_and(|AnyBlock { header, .. }| {
@@ -223,7 +224,7 @@ pub fn is_whole(bytes: &[u8], at: BlockNo, volume: &VolumeId, checksum: Checksum
     })
 }
 
-/// Returns the volume that a super block belongs to. Only the header and the checksum are verified.
+/// Returns the volume that a superblock belongs to. Only the header and the checksum are verified.
 ///
 /// # Errors
 /// The first fault found in the header or the checksum.

@@ -1,4 +1,5 @@
-//! The messages before a session: challenge, hello and reply, with the offers of both sides.
+//! The handshake messages: the server's challenge, the client's hello and the server's reply. The last
+//! two each carry an *offer* of protocol versions and features.
 //!
 //! This module has only the layout. [`crate::session::handshake`] authenticates the messages.
 
@@ -16,7 +17,7 @@ pub const HANDSHAKE: u16 = 1;
 /// Bytes of a challenge. They are random, and reveal nothing about the server.
 pub const CHALLENGE_BYTES: usize = 16;
 
-/// Bytes of a handshake message: the ephemeral public key, the mount's public key with a tag, and
+/// Bytes of a handshake message: the ephemeral public key, the node's public key with a tag, and
 /// an [`Offer`] with a tag.
 pub const SHAKE_BYTES: usize = 32 + 32 + 16 + Offer::BYTES + 16;
 

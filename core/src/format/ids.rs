@@ -1,13 +1,15 @@
-//! Identities and their order. Each has its own type, so that they cannot be mixed up.
+//! The identifiers and counters that blocks and messages contain, and their ordering. Each has its own
+//! type, so that they cannot be mixed up.
 
 use core::cmp::Ordering;
 use core::fmt;
 
-/// Random identity of a volume, drawn when it is formatted.
+/// A volume's random ID, generated when it is formatted.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct VolumeId(pub [u8; 16]);
 
-/// Random 64-bit identity of one mount instance. Never 0; a new one for each mount.
+/// A node's random 64-bit ID. It is never 0, and must be new at every start.
+#[doc(alias = "node id")]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Rid(core::num::NonZeroU64);
 
@@ -20,7 +22,7 @@ impl Rid {
         }
     }
 
-    /// The value as it stands in a block or a message.
+    /// The value as stored in a block or a message.
     pub const fn value(self) -> u64 {
         self.0.get()
     }
@@ -87,7 +89,7 @@ impl PartialOrd for Ballot {
     }
 }
 
-/// An upper bound of ballots, used for `silent_up_to`. A mark need not be a valid [`Ballot`].
+/// A high-water mark over ballots, used for `silent_up_to`. It need not be a valid [`Ballot`].
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Mark {
     /// Term of the highest ballot covered.
@@ -163,12 +165,12 @@ pub struct BlockNo(pub u64);
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub struct WriteNr(pub u64);
 
-/// Fingerprint of a mount's public key. It takes 2^128 tries to find another key with the same
+/// Fingerprint of a node's public key. It takes 2^128 tries to find another key with the same
 /// fingerprint.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Fingerprint(pub [u8; 16]);
 
-/// Secret of a volume, drawn when it is formatted. Never printed.
+/// A volume's shared secret, generated when it is formatted. Never printed.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct VolumeKey(pub [u8; 32]);
 

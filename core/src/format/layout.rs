@@ -1,19 +1,21 @@
-//! Laying out a new volume: which blocks are written, in which order, with which bytes.
+//! The sequence of writes that formats a volume. It takes no lock and does not check that the disk is
+//! blank: `volume::Opener` adds both.
 
 use super::ids::BlockNo;
 use super::{Doorbell, SUPER_COPIES, SuperBlock, encode_empty, encode_table_block, header};
 use crate::bounds::REGION_BLOCKS;
 use crate::platform::checksum::Checksum;
 
-/// The writes that format a new volume, for a platform without a format tool.
+/// The raw writes that format a volume. Prefer [`Opener`](crate::volume::Opener), which also locks the
+/// disk and checks that it is blank.
 ///
 /// [`lay_out`](Self::lay_out) makes all writes. A platform that cannot wait for a write takes them
-/// one by one from [`write`](Self::write). The copies of the super block are erased first and
+/// one by one from [`write`](Self::write). The copies of the superblock are erased first and
 /// written last, so an interrupted format leaves no half-made volume. The caller must check that
 /// the device holds nothing of value.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct NewVolume {
-    /// The first super block of the volume.
+    /// The first superblock of the volume.
     pub state: SuperBlock,
 }
 
@@ -21,8 +23,8 @@ const SUPERS: u64 = SUPER_COPIES.len() as u64;
 const REGION: u64 = REGION_BLOCKS as u64;
 
 impl NewVolume {
-    /// Lays the volume out: calls `write` for each block, which must be durable before `write`
-    /// returns. `block` is the buffer of one whole block.
+    /// Formats the volume: calls `write` for each block, which must be durable before `write` returns.
+    /// `block` is a scratch buffer.
     ///
     /// # Errors
     /// The first error of `write`. The device then holds no volume.

@@ -1,7 +1,8 @@
 //! Encodes and verifies every block on the device and every message on the wire.
 //!
-//! `docs/internals/formats.md` is the specification; this folder is its implementation. Invalid bytes from the
-//! device or from a peer cause an error that names the reason, never a panic.
+//! A volume consists of two superblock copies, the quorum region, the doorbell, the client table and
+//! space for the store: see [`Geometry`]. Blocks are 4 KiB, little-endian and checksummed. Invalid bytes
+//! from the device or a peer cause an error that names the reason, never a panic.
 
 mod clients;
 mod doorbell;

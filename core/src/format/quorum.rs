@@ -1,4 +1,5 @@
-//! Quorum blocks: a vote, and the election log.
+//! The on-disk format of a quorum region block: one voter's vote (the *head*), followed by its copy of
+//! the election log, which lists the elected leaders that a successor may have to fence.
 
 use core::mem::offset_of;
 use core::net::SocketAddr;
@@ -14,8 +15,7 @@ use crate::bounds::{BLOCK_BYTES, DOUBLINGS_MAX, FENCE_PARAM_BYTES, LOG_ENTRIES_M
 use crate::platform::checksum::{Checksum, PaddedChecksum, ZeroRuns, padded};
 use crate::platform::time::Duration;
 
-/// A voter publishes this for the host that may have to fence it. The text is UTF-8 by convention,
-/// padded with zeros.
+/// Tells other hosts how to fence this voter. UTF-8 by convention, padded with zeros.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct FenceParam(pub [u8; FENCE_PARAM_BYTES]);
 
@@ -36,8 +36,8 @@ pub struct LogEntry {
     pub boot: BootId,
     /// Where it will listen.
     pub addr: SocketAddr,
-    /// The quiet time in milliseconds (lease + linger + W), after which the leader is silent
-    /// without a fence. At most [`QUIET_MS_MAX`]; 0 without a lease.
+    /// Milliseconds (lease + watchdog time + write timeout) after which the leader has stopped writing
+    /// even without a fence. At most [`QUIET_MS_MAX`]; 0 without a lease.
     pub quiet_ms: u32,
     /// The fence of this leader was confirmed, so no later candidate repeats it.
     pub fence_confirmed: bool,
@@ -53,7 +53,7 @@ pub enum VoteKind {
     Vote = 1,
     /// Asks whether a quorum would vote for it (pre-vote).
     Ask = 2,
-    /// Would vote for `vote_for`.
+    /// Grants the pre-vote of `vote_for`.
     Yes = 3,
     /// Leads: was elected and fences, starts or serves.
     Leader = 4,
@@ -87,22 +87,21 @@ pub struct QuorumHead {
     pub vote_for: Option<Rid>,
     /// The writer's ballot that is neither void nor stopped cleanly. The rid is the writer's.
     pub own: Option<Ballot>,
-    /// The writer's ballots up to this term are void.
+    /// The writer has given up its ballots up to this term, so they need no fence.
     pub void_term: Term,
     /// The writer's own ballot won the votes.
     pub won: bool,
     /// The writer's own ballot is sealed.
     pub sealed: bool,
-    /// The writer heard no other voter when it last led.
+    /// The writer is cut off from the network, or no other voter reached it when it last led.
     pub unreachable: bool,
-    /// How often the pause between changes of leader that did not help has doubled. At most
-    /// [`DOUBLINGS_MAX`].
+    /// The backoff exponent for leader changes that did not help. At most [`DOUBLINGS_MAX`].
     pub doublings: u8,
-    /// Number of its pre-vote; a `Yes` repeats the asker's.
+    /// The writer's pre-vote round. A `Yes` repeats the round that it grants.
     pub round: u32,
     /// A leader's answer to the doorbell.
     pub answer: Option<Answer>,
-    /// The writer's measured cycle time.
+    /// How long the writer takes to read the region and write one block.
     pub cycle: Duration,
 }
 
@@ -141,7 +140,7 @@ pub enum RegionBlock<'a> {
 }
 
 /// The log of a verified quorum block: every entry was checked when the block was decoded.
-/// Yields the entries sorted by rid, without those whose term is absurd.
+/// Yields the entries sorted by rid, skipping those whose term is impossibly high.
 #[derive(Clone, Copy, Debug)]
 pub struct RegionEntries<'a> {
     entries: &'a [PackedEntry],
@@ -388,8 +387,7 @@ impl From<&QuorumHead> for HeadBytes {
     }
 }
 
-/// Checks the entries of a log and their order. Unless `nothing_behind` is set, also checks that
-/// only zeros follow them.
+/// Validates a log's entries and their order, and unless `tail_is_zero`, that only zeros follow.
 fn read_log(
     log: &[PackedEntry; LOG_ENTRIES_MAX],
     count: u16,
@@ -458,7 +456,7 @@ impl PackedEntry {
         }
     }
 
-    /// Checks an entry of a block whose checksum is right; its term may be absurd.
+    /// Validates an entry of a block whose checksum is correct. Its term may still exceed `TERM_MAX`.
     pub(super) fn judge(&self) -> Result<(), BadField> {
         check(self.term.get() > 0, Field::LogTerm, 0)?;
         field::rid(Field::LogRid, self.rid)?;
@@ -494,7 +492,7 @@ impl<'a> RegionEntries<'a> {
         self.absurd
     }
 
-    /// The entries as they stand in the block.
+    /// The entries in their on-disk form.
     pub fn packed(&self) -> impl Iterator<Item = &'a PackedEntry> + use<'a> {
         self.rest.iter().filter(|entry| !field::is_absurd(entry.term))
     }

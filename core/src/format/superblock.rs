@@ -1,4 +1,5 @@
-//! The super block, which describes the volume and names its server.
+//! The on-disk format of one copy of the superblock, which describes the volume and names its leader (the
+//! *server*). `crate::superblock` has the protocol for reading and updating both copies.
 
 use core::mem::offset_of;
 use core::net::SocketAddr;
@@ -15,7 +16,7 @@ use crate::bounds::BLOCK_BYTES;
 use crate::bounds::COUNTER_MAX;
 use crate::platform::checksum::{Checksum, all_zero};
 
-/// The content of one copy of the super block.
+/// The content of one copy of the superblock.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct SuperBlock {
     /// The volume.
@@ -27,15 +28,15 @@ pub struct SuperBlock {
     /// A write to the other copy failed. Only this copy holds the state, and no second write
     /// follows.
     pub alone: bool,
-    /// Every ballot up to here is silent for good.
+    /// No leader with a ballot up to here will ever issue another write.
     pub silent_up_to: Mark,
     /// The newest ballot that was claimed. It has stopped cleanly if `silent_up_to` covers it.
     pub server: Option<Ballot>,
     /// The server's address; `None` before it listens and after it has stopped.
     pub server_addr: Option<SocketAddr>,
-    /// Grows by one each time the last quorum is released; deletes every record of a lower barrier.
+    /// Incremented when the last voters unmount together. It deletes every client record with a lower value.
     pub unmount_barrier: u64,
-    /// Where everything lies.
+    /// The volume's layout.
     pub geometry: Geometry,
     /// Secret of the volume.
     pub key: VolumeKey,
@@ -44,7 +45,7 @@ pub struct SuperBlock {
 }
 
 impl SuperBlock {
-    /// The super block of a new volume: nobody has led, and nobody is mounted. `volume` and `key`
+    /// The superblock of a new volume: nobody has led, and nobody is mounted. `volume` and `key`
     /// are fresh random bytes.
     pub const fn of_new_volume(
         volume: VolumeId,
@@ -115,7 +116,7 @@ impl SuperBytes {
         }
     }
 
-    /// Verifies everything behind the header.
+    /// Validates everything after the header.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     fn judge(&self) -> Result<(), BadField> {
         field::flags(Field::Flags, u64::from(self.flags), u64::from(FLAG_ALONE))?;

@@ -1,8 +1,8 @@
 //! The messages between clients and the server.
 //!
 //! A message is a frame header, then a body. A frame says its own length, so core consumes whole
-//! frames only. Between two mounts, everything after the length is encrypted (see
-//! [`crate::session::handshake`]). Within one mount, frames are not encrypted.
+//! frames only. Between two nodes, everything after the length is encrypted (see
+//! [`crate::session::handshake`]). Within one node, frames are not encrypted.
 
 use core::fmt;
 use core::mem::offset_of;
@@ -29,7 +29,7 @@ pub const LENGTH_BYTES: usize = 2;
 /// Bytes at the end of an encrypted frame that authenticate it.
 pub const TAG_BYTES: usize = 16;
 
-/// Bytes that the body of a message has room for, encrypted or not.
+/// Maximum length of a message body, encrypted or not.
 pub const BODY_BYTES_MAX: usize = MESSAGE_BYTES_MAX - FRAME_BYTES - TAG_BYTES;
 
 /// `oS` in a hex dump: how a hello begins.
@@ -49,11 +49,11 @@ pub struct RequestId(pub u64);
 pub struct Command(pub u16);
 
 impl Command {
-    /// First message of a connection, and its answer.
+    /// The join request, which is a connection's first message, and its response.
     pub const GREETING: Self = Self(1);
-    /// The client unmounts.
+    /// The leave request: the client unmounts.
     pub const FAREWELL: Self = Self(2);
-    /// Checks that the peer lives. Unlike a request, a ping is answered at once and never resent.
+    /// Checks that the peer is alive. Unlike a request, a ping is answered at once and never resent.
     pub const PING: Self = Self(3);
     /// The server is about to stop on purpose.
     pub const RESIGNING: Self = Self(4);
@@ -74,9 +74,9 @@ pub enum Status {
     WrongVolume = 1,
     /// A wire or format version that this server does not speak.
     WrongVersion = 2,
-    /// No room for another client.
+    /// The client table is full.
     Full = 3,
-    /// The client was evicted; it must mount anew.
+    /// The client was evicted, and must remount.
     Evicted = 4,
     /// The message is invalid.
     Malformed = 5,
@@ -84,7 +84,7 @@ pub enum Status {
     UnknownCommand = 6,
     /// Services have statuses of their own, carried in the body.
     ServiceError = 7,
-    /// A mount with another key has this rid. The client must mount anew.
+    /// A node with another key has this rid. The client must remount.
     Taken = 8,
     /// All clients have left, and the server stops. The next server admits newcomers.
     Stopping = 9,
@@ -95,13 +95,13 @@ pub enum Status {
 pub struct Message<'a> {
     /// The kind of the message.
     pub command: Command,
-    /// Whether it answers the request `id`.
+    /// Whether this is the response to request `id`.
     pub answer: bool,
-    /// How the request ended. Only an answer can have a status other than `Ok`.
+    /// The request's result. Only a response can have a status other than `Ok`.
     pub status: Status,
     /// The request.
     pub id: RequestId,
-    /// From a client: every request below this one was answered and is forgotten.
+    /// From a client: it has the responses to all requests below this one, so the server may drop them.
     pub released: RequestId,
     /// The bytes after the header.
     pub body: &'a [u8],
@@ -267,7 +267,8 @@ impl<'a> Message<'a> {
     }
 }
 
-/// Body of a client's greeting.
+/// The body of a client's join request.
+#[doc(alias = "join request")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Greeting {
     /// The volume.
@@ -278,7 +279,7 @@ pub struct Greeting {
     pub rid: Rid,
     /// Wants to take part in elections.
     pub voter: bool,
-    /// The client is unmounting. It will say farewell, and accepts that its record may be gone.
+    /// The client is unmounting. It will send [`Command::FAREWELL`], and its record may already be gone.
     pub farewell: bool,
     /// The server that last answered its greeting; `None` at first contact.
     pub server: Option<Ballot>,
@@ -290,14 +291,15 @@ pub struct Greeting {
     pub addr: Option<SocketAddr>,
 }
 
-/// Body of the answer to a greeting.
+/// The body of the server's response to a [`Greeting`].
+#[doc(alias = "join response")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Welcome {
     /// The server's ballot.
     pub server: Ballot,
     /// The unmount barrier that the client's record carries.
     pub barrier: u64,
-    /// Admitted as a voter. A voter beyond P is a plain client.
+    /// Admitted as a voter. When all voter slots are taken, a voter becomes a plain client.
     pub voter: bool,
     /// The client was known already.
     pub known: bool,
@@ -473,7 +475,7 @@ pub fn decode_pong(body: &[u8]) -> Result<u16, WireError> {
         .ok_or(WireError::Field(Field::PingMs))
 }
 
-/// The part that a voter could take if its server died. This is the body of its pings, as one byte.
+/// What a voter could do if its leader died. Sent as the one-byte body of its pings.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 #[repr(u8)]
 pub(crate) enum Readiness {
