@@ -1,5 +1,5 @@
-//! Stands for the election in a build without the feature `voter`. The compiler knows that it never
-//! exists, so a plain client has neither its code nor its memory.
+//! A stub for the election in builds without the `voter` feature. The type is uninhabited, so `Mount`
+//! compiles unchanged, and a plain client pays for neither the election's code nor its memory.
 
 use crate::election::{Eagerness, LeaderFacts, Lost};
 use crate::format::ids::{Ballot, Rid};
@@ -9,7 +9,7 @@ use crate::platform::fence::{FenceOutcome, FenceRequest};
 use crate::platform::time::{Duration, Instant};
 use crate::superblock::{SuperError, SuperStore};
 
-/// An empty type with the methods of [`crate::election::Election`] that a mount calls.
+/// An empty type with the methods of [`crate::election::Election`] that `Mount` calls.
 pub(super) enum Election {}
 
 macro_rules! never {

@@ -1,11 +1,12 @@
-//! The events of the mount itself. Client, election and server each have their own queue.
+//! The lifecycle events that `Mount` itself emits, kept as flags rather than in a queue. The client,
+//! election and server each have their own queue.
 
 use core::mem::{replace, take};
 
 use crate::platform::event::{Event, Fault, Unmounted};
 use crate::platform::leadership::Breach;
 
-/// Remembers which events are due, and gives each out once.
+/// Tracks which events are pending, and emits each once.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct OwnEvents {
     started_told: bool,
@@ -18,7 +19,7 @@ pub(super) struct OwnEvents {
 }
 
 impl OwnEvents {
-    /// The volume is for electors, so this mount never starts.
+    /// The volume is for electors, so this node never starts.
     pub(super) const fn refuse_volume(&mut self) {
         (self.refusal_due, self.started_told) = (true, true);
     }
@@ -31,13 +32,13 @@ impl OwnEvents {
         self.unmounting_due = true;
     }
 
-    /// Takes the votes in sight and the votes needed, while a leaving mount waits for a quorum.
+    /// Sets the votes seen and the votes needed, while an unmount waits for a quorum.
     pub(super) fn set_missing_quorum(&mut self, quorum: Option<(u16, u16)>) {
         self.quorum_due |= quorum.is_some() && quorum != self.quorum;
         self.quorum = quorum;
     }
 
-    /// The next event. A mount has `started` when it has read the super block.
+    /// The next event. A node has `started` when it has read the superblock.
     pub(super) fn next(&mut self, started: bool) -> Option<Event> {
         if started && !replace(&mut self.started_told, true) {
             return Some(Event::Started);
@@ -56,7 +57,7 @@ impl OwnEvents {
         due.then_some(Event::WaitingForQuorum { votes, needed })
     }
 
-    /// The last event of a mount, unless it was given out already.
+    /// The final event, unless it was already emitted.
     pub(super) fn last(&mut self, how: Unmounted) -> Option<Event> {
         (!replace(&mut self.unmounted_told, true)).then_some(Event::Unmounted(how))
     }

@@ -1,5 +1,6 @@
-//! Whether this voter could lead, and whether its leader has a spare. See "Half-dead hosts" in
-//! `docs/internals/design.md`.
+//! Handles partially failed hosts. A standby checks whether it is *fit* to lead (disk, network and
+//! storage backend), and reports that in its pings. The leader counts those standbys (`Spares`), and
+//! hands over to one if it is unreachable or cannot serve itself.
 
 use super::Mount;
 use super::sharing::Sharing;
@@ -13,11 +14,11 @@ use crate::platform::time::{Duration, Instant};
 use crate::server::service::Service;
 use crate::server::{Memory, State};
 
-/// The shortest time between two hand-overs. An heir that was evicted has to mount anew, and needs a
+/// The shortest time between two handovers. A successor that was evicted must remount, and then needs a
 /// second one soon.
 const HAND_OVER_INTERVAL: Duration = Duration::from_secs(2);
 
-/// How often that time doubles. The heir may be unable to serve, and each try interrupts the service.
+/// How often that time doubles. The successor may be unable to serve, and each attempt interrupts service.
 const HAND_OVER_DOUBLINGS_MAX: u8 = 5;
 
 /// How often a standby checks whether its backend is still unfit.
@@ -28,9 +29,9 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 pub(super) struct Fitness {
     /// Since when other hosts cannot reach this one; [`Instant::NEVER`] while they can.
     cut_off_at: Instant,
-    /// The earliest time of the next hand-over.
+    /// The earliest time of the next handover.
     hand_over_at: Instant,
-    /// The hand-overs since this voter was last connected, up to [`HAND_OVER_DOUBLINGS_MAX`].
+    /// The handovers since this voter was last connected, up to [`HAND_OVER_DOUBLINGS_MAX`].
     hand_overs: u8,
     /// The backend cannot serve this volume.
     is_backend_unfit: bool,
@@ -62,7 +63,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
     /// and its address. A new mount is reachable. A call that changes nothing does nothing.
     ///
     /// An unreachable leader [`resign`](Self::resign)s as soon as a reachable voter can take over,
-    /// and stays otherwise. An unreachable voter deposes no living leader. It leads only if no other
+    /// and stays otherwise. An unreachable voter deposes no live leader. It leads only if no other
     /// voter does.
     pub fn set_reachable(&mut self, now: Instant, reachable: bool) {
         let fitness = &mut self.fitness;
@@ -92,15 +93,15 @@ impl<M: Memory, S: Service> Mount<M, S> {
         self.election.as_ref()?.disk_trouble()
     }
 
-    /// Whether this voter sees the writes of its leader. `None` if it has not followed another
-    /// leader yet, or could not find out. After `Some(false)` its disk is a copy, and it does not
-    /// become a candidate.
+    /// Whether this voter sees its leader's writes. `None` if it has not followed another leader yet, or
+    /// could not find out. `Some(false)` means that its disk is a clone, and it does not become a
+    /// candidate.
     pub const fn shares_disk(&self) -> Option<bool> {
         self.fitness.sharing.verdict
     }
 
-    /// Takes the disk for a copy until it shows a write of another leader. Call this on a new mount
-    /// if [`shares_disk`](Self::shares_disk) of the mount before it was `Some(false)`.
+    /// Treats the disk as a clone until it shows another leader's write. Call this after a remount if the
+    /// previous [`shares_disk`](Self::shares_disk) was `Some(false)`.
     pub const fn distrust_disk(&mut self) {
         self.fitness.sharing.verdict = Some(false);
     }
@@ -111,12 +112,13 @@ impl<M: Memory, S: Service> Mount<M, S> {
         self.fitness.sharing.verdict = Some(true);
     }
 
-    /// Whether this voter could take over from its leader, as far as it has tried.
+    /// Whether this voter could take over from its leader, according to its checks so far.
     pub fn could_lead(&self, now: Instant) -> bool {
         self.readiness(now) == Readiness::Leads
     }
 
-    /// The last [`Event::Spares`] of this leadership.
+    /// The standby count from this leadership's last [`Event::Spares`].
+    #[doc(alias = "standbys")]
     pub const fn spares(&self) -> Option<Spares> {
         self.fitness.spares.told()
     }
@@ -138,7 +140,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
     }
 
-    /// Tries the disk, and tells the leader and the election the result.
+    /// Checks the disk and the backend, and passes the result to the election and into the next ping.
     pub(super) fn watch_fitness(&mut self, now: Instant) {
         let Some(election) = &mut self.election else {
             return;
@@ -149,7 +151,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         if election.watch_disk(now) {
             self.client.look(now);
         }
-        // A standby has a turn with each ping, so this needs no deadline.
+        // A standby is polled at every ping, so this needs no deadline.
         #[cfg(feature = "store")]
         if self.served.is_some() {
             self.fitness.recheck_at = now + RECHECK_INTERVAL;
@@ -166,8 +168,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
         if let Some(event) = self.supers.view().and_then(|view| sharing.see(own, &view.state)) {
             election.tell(event);
         }
-        // An old copy names an earlier leader, at whose address its successor may serve. A stranger
-        // can fake that, so the doubt ends with its cause.
+        // An old clone names an earlier leader, at whose address a successor may now serve. An attacker
+        // can fake that, so the suspicion lasts only as long as the symptom.
         let is_doubted = self.client.meets_unknown_server();
         election.set_has_a_copy(!sharing.verdict.unwrap_or(!is_doubted));
         self.client.readiness = self.readiness(now);
@@ -176,8 +178,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
     }
 
-    /// Counts the spares of a leader, and hands over if it is unreachable or cannot serve. A leader
-    /// has several turns a second, so this needs no deadline.
+    /// Counts a leader's standbys, and hands over if it is unreachable or cannot serve. A leader is
+    /// polled several times per second, so this needs no deadline.
     pub(super) fn watch_spares(&mut self, now: Instant) {
         let serves =
             self.served.is_some_and(|served| served.stays()) && self.server.state() == State::Serving;
@@ -206,8 +208,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
         if now < unfit_at.max(fitness.hand_over_at) {
             return;
         }
-        // An older ping says nothing, because the same cut may have hit its sender. This mount votes
-        // for its heir.
+        // Only pings since the fault count, because the same outage may have hit their senders. One vote
+        // fewer is needed, because this node votes for its successor.
         if election.has_heir() || self.server.spares(unfit_at, needed - 1).suffice() {
             election.tell(Event::HandingOver);
             fitness.hand_over_at = now + HAND_OVER_INTERVAL.times(1 << fitness.hand_overs);
@@ -217,14 +219,14 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
     }
 
-    /// The server of another mount that has a record of this one.
+    /// The server of another node that has a record of this one.
     fn other_server(&self) -> Option<Ballot> {
         let (server, addr) = self.client.connected_to()?;
         (addr.is_some() && !self.client.is_leaving()).then_some(server)
     }
 
-    /// Whether this voter is the spare of a leader that it cannot reach. An evicted mount cannot
-    /// lead, so it must not learn of its eviction only in the next fail-over.
+    /// Whether this voter is the standby of a leader that it cannot reach. An evicted node cannot lead,
+    /// so it must learn of its eviction before the next failover.
     fn fears_eviction(&self) -> bool {
         let has_record = self.client.welcome().is_some() && self.client.ended().is_none();
         has_record
@@ -234,7 +236,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
                 .is_some_and(|election| election.stands_by_alone())
     }
 
-    /// The next read of the search for this voter's record.
+    /// The next read in the search for this voter's client table record.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub(super) fn poll_search(&mut self, now: Instant) -> Option<DiskRequest> {
         let watches = self.fears_eviction();
@@ -247,7 +249,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             .poll_disk(now, self.reader_ids.draw(), config, state, watches)
     }
 
-    /// Sees the outcome of every disk request, and takes those of the search.
+    /// Feeds every disk completion to the disk monitor, and handles those of the record search.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub(super) fn watch_outcome(&mut self, now: Instant, id: IoId, outcome: DiskOutcome<'_>) {
         let server = self.other_server();

@@ -1,11 +1,12 @@
-//! Tells the platform when to lead and when to step down, and takes its answer.
+//! Commands the platform to lead or step down, and waits for its confirmation. The *right* to act as
+//! leader ends when the lease expires, if there is one.
 //!
-//! Several functions say whether this mount leads. Each answers another question:
+//! Several functions say whether this node leads. Each answers another question:
 //!
 //! | function | question |
 //! |---|---|
 //! | `Election::elected` | Under which ballot should the server run? |
-//! | `Election::right` | Under which ballot may this mount write and answer at this moment? |
+//! | `Election::right` | Under which ballot may this node write and answer at this moment? |
 //! | `Mount::may_act` | Does this right belong to the ballot of the server that runs? |
 //! | [`Mount::writes_until`] | Until when does the right last? For a watchdog |
 //! | `Server::state` | How far is the server: starting, serving, stopping? |
@@ -21,7 +22,7 @@ use crate::safety::{self, Rule};
 use crate::server::service::Service;
 use crate::server::{Memory, State};
 
-/// A ballot of this mount, from the start of its server until the server is off and the platform
+/// A ballot of this node, from the start of its server until the server is off and the platform
 /// has stepped down.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct ServedBallot {
@@ -34,9 +35,9 @@ pub(super) struct ServedBallot {
 enum ServerPart {
     /// The server does not serve yet.
     Starts,
-    /// The server has begun to serve, and was not told to stop.
+    /// The server is serving.
     Serves,
-    /// The server was told to stop.
+    /// The server was asked to stop.
     Stops,
 }
 
@@ -76,7 +77,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
     ///
     /// After `Lead`, this host counts as leading until the platform calls
     /// [`stepped_down`](Self::stepped_down). Until then its clean stop (R9) is not written, and
-    /// this mount does not become a candidate (R3).
+    /// this node does not become a candidate (R3).
     pub fn leadership(&self, now: Instant) -> Leadership {
         let (Some(served), Some(election), false) = (&self.served, &self.election, self.has_ended()) else {
             return Leadership::None;
@@ -88,14 +89,13 @@ impl<M: Memory, S: Service> Mount<M, S> {
             .leadership(now, ballot, election.right_until(), replaced)
     }
 
-    /// The platform's answer to [`Leadership::StepDown`]: what is left of the leadership under this
-    /// ballot.
+    /// Confirms a [`Leadership::StepDown`], and says what is still running under this ballot.
     ///
-    /// The mount ends as [`Unmounted::NotSteppedDown`] if the answer is [`Remains::Something`], or
+    /// The node ends as [`Unmounted::NotSteppedDown`] if the answer is [`Remains::Something`], or
     /// is [`STEP_DOWN_LATE_MAX`](crate::bounds::STEP_DOWN_LATE_MAX) late. The next leader then
     /// fences this host, or waits for the end of its lease.
     ///
-    /// If only the lease has run out, the mount needs no answer. The next look may renew the right.
+    /// If the lease has merely expired, no confirmation is needed, because it may be renewed.
     pub fn stepped_down(&mut self, now: Instant, ballot: Ballot, remains: Remains) {
         let asked = self.leadership(now);
         let Some(served) = self.served.as_mut() else {
@@ -118,8 +118,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
     }
 
-    /// Stops leading cleanly, and leaves the next election to others for a while. The mount goes
-    /// on. Does nothing if this mount does not lead.
+    /// Stops leading cleanly, and leaves the next election to others for a while. The node stays mounted.
+    /// Does nothing if it does not lead.
     ///
     /// The platform must step down within [`step_down_time`](crate::Config::step_down_time). The
     /// server serves until the platform has answered.
@@ -164,7 +164,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             .map_or(Duration::ZERO, |election| election.settles_at().since(now))
     }
 
-    /// Sets whether this leader does useful work even if no other mount reaches it. It then does
+    /// Sets whether this leader does useful work even if no other node reaches it. It then does
     /// not yield because its `server_addr` may be wrong.
     pub const fn set_useful_alone(&mut self, useful: bool) {
         self.useful_alone = useful;
@@ -172,7 +172,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
 
     /// Leaves cleanly. [`Event::Unmounted`](crate::Event::Unmounted) reports the end.
     ///
-    /// Call this at any time, also while the mount waits for a quorum. A leader steps down first,
+    /// Call this at any time, also while the node waits for a quorum. A leader steps down first,
     /// as for [`resign`](Self::resign), and serves meanwhile.
     pub fn unmount(&mut self, now: Instant) {
         if !self.is_leaving() && self.client.ended().is_none() {
@@ -185,7 +185,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
     }
 
-    /// Whether this mount was told to leave.
+    /// Whether an unmount is in progress.
     pub(super) fn is_leaving(&self) -> bool {
         let platform = self.served.map(|served| served.platform);
         let waits = matches!(
@@ -208,10 +208,11 @@ impl<M: Memory, S: Service> Mount<M, S> {
     /// Lets the platform lead once the server serves. Returns whether the server has just begun to
     /// serve. The platform does not lead in these cases:
     ///
-    /// - This mount serves only to leave.
-    /// - The own server has not answered this mount yet. Another server may have evicted it.
+    /// - This node serves only to leave.
+    /// - The local server has not responded to this node's greeting yet. An earlier server may have
+    ///   evicted it.
     /// - The last write of a fenced predecessor may still land over the platform's data.
-    /// - The right has run out.
+    /// - The lease has expired.
     /// - The volume has seats, so an earlier leader may still run.
     pub(super) fn lead_if_serving(&mut self, now: Instant) -> bool {
         let may_lead = self.life == Life::Mounted
@@ -250,7 +251,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         true
     }
 
-    /// Ends the mount because the platform has not stepped down. The ballot stays live.
+    /// Ends the node because the platform has not stepped down. The ballot stays live.
     pub(super) fn leave_behind(&mut self) {
         self.force();
         self.life = Life::Ended(Unmounted::NotSteppedDown);

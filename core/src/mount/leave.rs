@@ -1,15 +1,14 @@
-//! How a mount ends. The steps of a clean end, in order:
+//! Node shutdown. A clean unmount takes these steps:
 //!
-//! 1. [`Mount::unmount`] tells a leader's platform to step down. It is in `leadership`, and
-//!    [`Mount::stepped_down`] takes the answer.
-//! 2. `Client::unmount`: the client waits until its requests are answered, and then says farewell.
-//! 3. `Parts::judge_farewells`, in the server: releases the client, or lets it wait for other
-//!    voters. The last voters are released together, by the unmount barrier.
-//! 4. `wind_up`, here: the client has ended. The server waits until the others that were released
-//!    have their answers, and stops. The election writes the clean stop, or declares a ballot void.
-//! 5. [`Unmounted`] says how the mount has ended.
+//! 1. [`Mount::unmount`] asks a leader's platform to step down, and waits for [`Mount::stepped_down`].
+//! 2. The client waits for its outstanding responses, and sends its leave request, the *farewell*.
+//! 3. The server releases the client, or makes it wait for other voters. The last voters are released
+//!    together, by raising the superblock's *unmount barrier*.
+//! 4. `advance_shutdown`, here: the server responds to the other released clients, and stops. The
+//!    election then records a clean stop, or voids its ballot, so that this host is not fenced.
+//! 5. [`Unmounted`] reports the outcome.
 //!
-//! [`Mount::force`] ends a mount without these steps.
+//! [`Mount::force`] ends a node without these steps.
 
 use super::{Life, Mount, Timer};
 use crate::platform::event::Unmounted;
@@ -17,12 +16,12 @@ use crate::platform::time::Instant;
 use crate::server::Memory;
 use crate::server::service::Service;
 
-/// A leaving mount gives up its farewell when its own server has failed this often, and the other
+/// A leaving node gives up its farewell when its own server has failed this often, and the other
 /// voters have had a turn since. The next server evicts it.
 const STARTS_BEFORE_LEAVING: u32 = 2;
 
 impl<M: Memory, S: Service> Mount<M, S> {
-    /// Tells how many votes are missing when this mount cannot leave because there is no server.
+    /// Reports the missing votes when an unmount is blocked because no server can be elected.
     pub(super) fn watch_quorum(&mut self) {
         let votes = self
             .election
@@ -32,10 +31,10 @@ impl<M: Memory, S: Service> Mount<M, S> {
         self.events.set_missing_quorum(waits);
     }
 
-    /// Leaves at once. The mount stops voting and closes every connection, and the platform drops
+    /// Leaves at once. The node stops voting and closes every connection, and the platform drops
     /// the device. A leading ballot stays live, so the next leader fences it.
     pub fn force(&mut self) {
-        // A mount that was released and has stopped leading has already left.
+        // A node that was released and has stopped leading has already left.
         let how = match self.life {
             Life::Ended(how) => how,
             Life::WindingUp { how, .. } if self.served.is_none() && !self.ballot_counts() => how,
@@ -46,7 +45,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         self.life = Life::Ended(how);
     }
 
-    /// Stops the server and the election after the client has ended, and then ends the mount. After
+    /// Stops the server and the election after the client has ended, and then ends the node. After
     /// an unmount barrier, the server first answers the released clients.
     pub(super) fn wind_up(&mut self, now: Instant) {
         if self.life == Life::Mounted {
@@ -54,7 +53,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
                 .election
                 .as_ref()
                 .is_some_and(|election| election.is_abandoned());
-            // No server will answer the farewell: there is no other one, and the own one fails.
+            // No server will respond to the farewell: there is no other one, and the local one keeps failing.
             let helpless = self.client.is_leaving()
                 && self.start_failures >= STARTS_BEFORE_LEAVING
                 && !self
@@ -97,8 +96,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
     }
 
-    /// How a mount ends. If its ballot still counts, the next leader silences that ballot, perhaps
-    /// with a fence. The mount did not leave cleanly then, even if its farewell was answered.
+    /// The outcome to report. If this node's ballot is still live, the next leader may fence it. That is
+    /// not a clean unmount, even if the farewell was acknowledged.
     fn end_of(&self, how: Unmounted) -> Unmounted {
         if self.served.is_some_and(|served| served.steps_down_by().is_some()) {
             return Unmounted::NotSteppedDown;
@@ -111,8 +110,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
     }
 
-    /// Whether this mount has a ballot that is neither void nor stopped cleanly. A clean stop that
-    /// is under way may still fail.
+    /// Whether this node has a ballot that is neither void nor stopped cleanly. A clean stop that is
+    /// in progress may still fail.
     fn ballot_counts(&self) -> bool {
         let election = self.election.as_ref();
         election.is_some_and(|election| election.own().is_some())

@@ -1,16 +1,7 @@
-//! The mount that a platform drives: client, election and server together.
+//! One networked node. [`Mount`] combines three state machines: a client, which every node has, the
+//! election, which voters run while they lead or reach no leader, and a server, which runs on the leader.
 //!
-//! - `wiring`: what the three machines tell one another, in one place and one order.
-//! - `run`: the loop around a mount, and the trait [`Platform`] that a port implements.
-//! - `leadership`: who leads, and what the platform may do because of it.
-//! - `streams`: moves the frames of the streams.
-//! - `seat`: when a mount with a seat may become a candidate.
-//! - `fitness`: whether this voter could lead, and whether its leader has a spare.
-//! - `sharing`: the proof that this voter sees the writes of its leader.
-//! - `leave`: how a mount comes to its end.
-//! - `timers`: the deadlines.
-//! - `events`: the events of the mount itself.
-//! - `absent`: what stands for the election in a build without voters.
+//! This file routes I/O to and from them. `wiring` passes state between them, and `run` has the event loop.
 
 #[cfg(not(feature = "voter"))]
 mod absent;
@@ -61,7 +52,7 @@ use leadership::ServedBallot;
 pub use run::Platform;
 use timers::Timer;
 
-/// The state of a mount.
+/// The state of a node.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[repr(u8)]
 enum Life {
@@ -70,22 +61,34 @@ enum Life {
     /// The client has ended. The election and the server still have to stop.
     WindingUp {
         how: Unmounted,
-        /// When the mount stops waiting for a device that does not answer.
+        /// When the node stops waiting for a device that does not answer.
         until: Option<Instant>,
     },
-    /// The mount has ended. After [`Mount::force`], the platform drops the outstanding requests.
+    /// The node has ended. After [`Mount::force`], the platform drops the outstanding requests.
     Ended(Unmounted),
 }
 
-/// One mount of a volume.
+/// A node: one process's or board's membership in a volume. Unrelated to filesystem mounts.
 ///
-/// A platform passes its input to the `handle_*` methods. The mount has one output:
-/// [`turn`](Self::turn) gives all requests and events to the [`Platform`], in the right order.
-/// [`run`](Self::run) repeats the turn until the mount has ended.
+/// Pass input to the `handle_*` methods, then call [`turn`](Self::turn), which hands all requests and
+/// events to the [`Platform`]. [`run`](Self::run) repeats that until the node has ended:
 ///
-/// A turn is due after any input (`handle_*`, [`unmount`](Self::unmount),
-/// [`submit`](Self::submit)), and at [`next_deadline`](Self::next_deadline). A needless turn does
-/// no harm. Pass all pending input before a turn, or the mount may find a false time-out.
+/// ```
+/// use ostrakon_core::*;
+///
+/// /// `rid` and `seed` are random, and new at every start.
+/// fn run_voter(host: &mut impl Platform, rid: Rid, seed: [u8; SEED_BYTES]) -> Unmounted {
+///     let voter = VoterConfig::fencing(([10, 0, 0, 1], 4790).into(), FenceParam::default());
+///     let config = Config { voter: Some(voter), ..Config::client(rid) };
+///     let memory = FixedMemory::<8, 24>::default();
+///     Mount::new(host.now(), config, seed, memory, NoService).run(host)
+/// }
+/// ```
+///
+/// A turn is due after any input (`handle_*`, [`unmount`](Self::unmount), [`submit`](Self::submit)), and
+/// at [`next_deadline`](Self::next_deadline). Extra turns are harmless. Pass all pending input first, or
+/// the node may see a spurious timeout.
+#[doc(alias = "node")]
 // Large fields come last, because a short offset takes less code.
 #[repr(C)]
 pub struct Mount<M, S> {
@@ -96,12 +99,12 @@ pub struct Mount<M, S> {
     /// stepped down.
     served: Option<ServedBallot>,
     polled_at: Instant,
-    /// An input came while the mount gave out its requests, so the next poll is due at once. Such
-    /// inputs are the platform's immediate answers, and all that passes over the local connection.
+    /// Input arrived while requests were being dispatched, so the next poll is due at once. This covers
+    /// the platform's immediate results, and all traffic on the local connection.
     has_input: bool,
-    /// The start of the ringing for which the server last pinged its voters.
+    /// The value of `Election::bell_since` for which the server last pinged its voters.
     pinged: Option<Instant>,
-    /// How often in a row the server of this mount has failed.
+    /// How often in a row the server of this node has failed.
     start_failures: u32,
     /// See [`set_useful_alone`](Self::set_useful_alone).
     useful_alone: bool,
@@ -142,11 +145,11 @@ fn add_election(place: &mut Option<Election>, config: &Config, entropy: &mut Ent
 impl<M: Memory, S: Service> Mount<M, S> {
     /// Begins to mount. `seed` comes from the platform's entropy. All session keys are derived from
     /// it, so a peer that can guess the seed can read the sessions. In a build without the feature
-    /// `voter` every mount is a plain client.
+    /// `voter` every node is a plain client.
     ///
     /// # Panics
     /// If [`Config::check`] rejects the configuration.
-    // Inlined to build the value in place. A firmware's stack has no room for a second copy.
+    // Inlined to build the value in place: a firmware stack cannot hold a second copy.
     #[inline(always)]
     pub fn new(now: Instant, config: Config, seed: [u8; SEED_BYTES], memory: M, service: S) -> Self {
         Self::build(
@@ -196,8 +199,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
     }
 
-    /// Like [`new`](Self::new), but builds the mount in `place`. An optimized build then needs no
-    /// room for a mount on its stack. An earlier mount in `place` is overwritten, and not dropped.
+    /// Like [`new`](Self::new), but constructs the node in `place`, so that an optimized build needs no
+    /// stack space for it. An earlier value in `place` is overwritten, not dropped.
     ///
     /// # Panics
     /// If [`Config::check`] rejects the configuration.
@@ -225,7 +228,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         mount
     }
 
-    /// A disk request ended.
+    /// Handles the completion of a disk request.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub fn handle_disk(&mut self, now: Instant, id: IoId, outcome: DiskOutcome<'_>) {
         self.watch_outcome(now, id, outcome);
@@ -259,7 +262,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
     }
 
-    /// Takes the result of [`NetRequest::Listen`].
+    /// Handles the result of [`NetRequest::Listen`].
     pub(crate) fn handle_listening(&mut self, now: Instant, listens: Result<(), Closed>) {
         self.has_input = true;
         self.server.handle_listening(now, listens);
@@ -272,7 +275,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         self.server.may_accept(now)
     }
 
-    /// Accepts a connection. On `None` there is no room, and the platform closes the connection.
+    /// Accepts a connection. On `None` no slot is free, and the platform must close it.
     pub fn handle_accept(&mut self, now: Instant) -> Option<ConnId> {
         self.server.handle_accept(now)
     }
@@ -313,7 +316,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         self.client.handle_bytes(now, self.supers.view(), conn, bytes)
     }
 
-    /// Takes the outcome of the fence request for this victim.
+    /// Handles the outcome of the fence request for this victim.
     pub fn handle_fence(&mut self, now: Instant, victim: Ballot, outcome: FenceOutcome) {
         if let Some(election) = &mut self.election {
             election.handle_fence(now, victim, outcome);
@@ -321,11 +324,11 @@ impl<M: Memory, S: Service> Mount<M, S> {
     }
 
     /// Sends a request to the server's service. [`Event::Answered`] follows, across any number of
-    /// fail-overs. Returns `None` in these cases:
+    /// failovers. Returns `None` in these cases:
     ///
-    /// - [`crate::bounds::REQUESTS_IN_FLIGHT_MAX`] requests are under way.
+    /// - [`crate::bounds::REQUESTS_IN_FLIGHT_MAX`] requests are in flight.
     /// - The body is longer than [`crate::bounds::REQUEST_KEPT_BYTES`].
-    /// - The mount is leaving.
+    /// - The node is leaving.
     ///
     /// # Panics
     /// If `command` is below [`Command::SERVICE`]. Lower commands belong to the protocol.
@@ -336,7 +339,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         self.client.submit(command, body)
     }
 
-    /// The body of the answer that [`Event::Answered`] announced, as far as it was kept.
+    /// The stored part of the response that [`Event::Answered`] announced.
     pub fn answer(&self, id: RequestId) -> &[u8] {
         self.client.answer(id)
     }
@@ -485,7 +488,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
         if event.is_none() {
             event = self.client.poll_event();
-            // The farewell waits for this input: that the platform has taken the last answer.
+            // The leave request waits until the platform has received the last response.
             self.has_input |= event.is_some() && self.client.is_leaving();
         }
         if let (None, Life::Ended(how)) = (&event, self.life) {
@@ -494,19 +497,19 @@ impl<M: Memory, S: Service> Mount<M, S> {
         event
     }
 
-    /// Whether the mount has ended, and makes no more requests. Reads may still be outstanding.
+    /// Whether the node has ended, and makes no more requests. Reads may still be outstanding.
     /// After [`force`](Self::force), the platform drops all outstanding requests with the device.
     pub const fn has_ended(&self) -> bool {
         matches!(self.life, Life::Ended(_))
     }
 
-    /// Whether this mount is about to write its clean stop, after which nobody fences it. If a write
+    /// Whether this node is about to write its clean stop, after which nobody fences it. If a write
     /// has outlasted its time limit now, the platform must begin no other until that one has ended.
     pub fn is_stopping(&self) -> bool {
         self.election.as_ref().is_some_and(Election::is_stopping)
     }
 
-    /// The ballot under which this mount may write outside the quorum region, and the end of that
+    /// The ballot under which this node may write outside the quorum region, and the end of that
     /// right. A watchdog must reset a host that hangs beyond this time. Everything else on this
     /// host follows [`leadership`](Self::leadership).
     pub fn writes_until(&self, now: Instant) -> Option<(Ballot, Instant)> {
@@ -526,23 +529,22 @@ impl<M: Memory, S: Service> Mount<M, S> {
         self.served.is_some_and(|served| right == Some(served.ballot))
     }
 
-    /// The ballot and address of the connected server. This mount's own server has no address.
+    /// The ballot and address of the connected server. This node's own server has no address.
     pub fn connected_to(&self) -> Option<(Ballot, Option<SocketAddr>)> {
         self.client.connected_to()
     }
 
-    /// The next proof of death to entrust, with the voter's connection that it is for. See
-    /// [`Platform::entrust`].
+    /// The next crash notice for [`Platform::entrust`], and the voter's connection that it is for.
     pub(crate) fn poll_proof_of_death(&mut self) -> Option<(ConnId, ProofOfDeath)> {
         self.server.poll_proof_of_death()
     }
 
-    /// The newest reading of the super block.
+    /// The newest read of the superblock.
     pub fn super_view(&self) -> Option<&SuperView> {
         self.supers.view()
     }
 
-    /// The number of clients that are mounted at this mount's server, or 0 without a server.
+    /// The number of clients that are mounted at this node's server, or 0 without a server.
     pub fn clients_mounted(&mut self) -> u32 {
         if self.served.is_some() {
             self.server.mounted()
@@ -551,12 +553,12 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
     }
 
-    /// This mount's identity.
+    /// This node's identity.
     pub const fn rid(&self) -> Rid {
         self.client.config().rid
     }
 
-    /// The service of this mount's server.
+    /// The service of this node's server.
     pub fn service(&mut self) -> &mut S {
         self.server.service()
     }

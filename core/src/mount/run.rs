@@ -1,5 +1,5 @@
-//! The loop around a mount. A port implements [`Platform`], and [`Mount::turn`] calls it in the
-//! right order.
+//! A node's event loop, and the [`Platform`] trait through which it reaches the clock, disk, network and
+//! fence. [`Mount::turn`] is one iteration. It dispatches leadership and the watchdog before any I/O.
 
 use super::{Leadership, Life, Mount, Remains};
 use crate::bounds::MESSAGES_PER_TURN;
@@ -13,53 +13,60 @@ use crate::platform::time::Instant;
 use crate::server::Memory;
 use crate::server::service::Service;
 
-/// The trait that a port implements. Only [`wait`](Self::wait) may wait.
+/// The interface that a port implements. Only [`wait`](Self::wait) may block.
 pub trait Platform {
-    /// Microseconds of one monotonic clock that goes on while the machine is suspended.
+    /// The time on a monotonic clock that keeps running while the machine is suspended.
     fn now(&self) -> Instant;
 
     /// Waits for input, or until `deadline`. `None` means no deadline.
     ///
-    /// Then passes all pending input to the mount's `handle_*` methods, so that the mount finds no
-    /// false time-out. Limit the amount if a peer can flood you.
+    /// Then passes all pending input to the node's `handle_*` methods, so that the node finds no
+    /// false timeout. Limit the amount if a peer can flood you.
     fn wait<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>, deadline: Option<Instant>);
 
-    /// Starts or stops acting as leader. After stepping down, returns what is left running.
+    /// Starts or stops the service, as `leadership` commands. Called in every turn.
+    ///
+    /// For `StepDown`, returns `None` while the service is stopping, and then what is left running.
+    #[doc(alias = "set_leadership")]
     fn follow(&mut self, leadership: Leadership) -> Option<Remains>;
 
-    /// Sets a watchdog, which must reset a host that hangs beyond this time. The time is the end of
-    /// this mount's right to write, or `None` without that right. Only a lease needs a watchdog.
+    /// Arms a watchdog, which must reset a host that hangs beyond this time. The time is the end of this
+    /// node's right to write, or `None` without that right. Only a lease needs a watchdog.
     ///
-    /// The time of a `Lead` comes here before it comes to [`follow`](Self::follow). After `None`,
-    /// keep the last time for as long as anything of the leadership still runs.
+    /// This is called before [`follow`](Self::follow) receives a `Lead` with that time. After `None`,
+    /// keep the last deadline for as long as any part of the service still runs.
+    #[doc(alias = "watchdog")]
     fn guard(&mut self, _until: Option<Instant>) {}
 
     /// Reports an event. [`Event::Unmounted`] is the last.
+    #[doc(alias = "on_event")]
     fn tell(&mut self, event: Event);
 
     /// Listens, begins to connect, or closes. Returns an error if it cannot listen or connect.
     fn net(&mut self, request: NetRequest) -> Result<(), Closed>;
 
-    /// The buffer of the next message, with room for
-    /// [`MESSAGE_BYTES_MAX`](crate::bounds::MESSAGE_BYTES_MAX) bytes.
+    /// The buffer for the next message, at least [`MESSAGE_BYTES_MAX`](crate::bounds::MESSAGE_BYTES_MAX)
+    /// long.
     fn message_buffer(&mut self) -> &mut [u8];
 
     /// Sends the first `length` bytes of the message buffer. An error says that the connection is
     /// gone.
     fn send(&mut self, conn: ConnId, length: usize) -> Result<(), Closed>;
 
-    /// Whether [`send`](Self::send) can take a frame of a stream now, and a few short messages after
-    /// it. After `false`, a turn is due when there is room again.
+    /// Backpressure: whether [`send`](Self::send) can take a stream frame now, and a few short messages
+    /// after it. After `false`, run a turn when the send buffer has space again.
     ///
-    /// A stream can be endless. Without this answer, it fills the connection until `send` fails.
+    /// A stream can be endless. With the default, it fills the connection until `send` fails.
+    #[doc(alias = "backpressure")]
     #[cfg(feature = "store")]
     fn has_room(&mut self, _conn: ConnId) -> bool {
         true
     }
 
-    /// Gives the proof for a voter's connection to a keeper that outlives this process. The keeper
-    /// sends the proof on the connection when the process has died, and never before. Without a
-    /// keeper, voters elect some seconds later.
+    /// Hands the crash notice for a voter's connection to a *keeper*: a helper that outlives this
+    /// process. The keeper sends it on that connection when the process has died, and never before.
+    /// Without a keeper, failover takes some seconds longer.
+    #[doc(alias = "crash notice")]
     fn entrust(&mut self, _conn: ConnId, _proof: &ProofOfDeath) {}
 
     /// Whether [`entrust`](Self::entrust) may have a keeper. After `false` no proofs are made, and
@@ -72,17 +79,16 @@ pub trait Platform {
     /// `handle_fence` takes it later.
     fn fence(&mut self, request: &FenceRequest) -> Option<FenceOutcome>;
 
-    /// The buffer of the next disk request, with room for `transfer_blocks` blocks. `None` while
-    /// every buffer is in use.
+    /// The buffer for the next disk request, `transfer_blocks` blocks long. `None` while all are in use.
     fn disk_buffer(&mut self) -> Option<&mut [u8]>;
 
-    /// Begins a disk request with the buffer that [`disk_buffer`](Self::disk_buffer) gave out last.
-    /// The buffer holds the bytes of a write, and is free again when the request has ended.
+    /// Starts a disk request with the buffer that [`disk_buffer`](Self::disk_buffer) last returned. The
+    /// buffer holds a write's data, and is free again when the request completes.
     fn disk(&mut self, request: DiskRequest);
 }
 
 impl<M: Memory, S: Service> Mount<M, S> {
-    /// Drives this mount until it has ended, and returns how it ended. A platform with other duties
+    /// Drives this node until it has ended, and returns how it ended. A platform with other duties
     /// calls [`turn`](Self::turn) in its own loop.
     pub fn run(&mut self, platform: &mut impl Platform) -> Unmounted {
         let mut deadline = Some(platform.now());
@@ -95,11 +101,12 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
     }
 
-    /// Polls the mount, and gives all its requests to the platform. Returns how the mount ended,
-    /// once it has.
+    /// Runs one event loop iteration, and passes all requests and events to the platform. Returns how the
+    /// node ended, once it has.
     ///
     /// Pass all pending input first. The next turn is due at
     /// [`next_deadline`](Self::next_deadline), or when input arrives.
+    #[doc(alias = "tick")]
     pub fn turn(&mut self, platform: &mut impl Platform) -> Option<Unmounted> {
         let now = platform.now();
         self.end_at_breach(now, platform);
@@ -139,7 +146,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             let Some(request) = self.poll_disk(now, buffer) else {
                 break;
             };
-            // The store's reads may wait behind one another on a healthy disk.
+            // The store's reads are not timed, because they may queue up even on a healthy disk.
             let is_timed = matches!(Owner::of(request.id()), Some(Owner::Election | Owner::Client));
             if let (true, Some(election)) = (is_timed, &mut self.election) {
                 election.disk_begun(now, &request);
@@ -170,7 +177,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
 
     fn give_leadership(&mut self, platform: &mut impl Platform) {
         if let Leadership::Lead { until, .. } = self.leadership(platform.now()) {
-            // Before anything starts, because the host may freeze until the right is over.
+            // Arm the watchdog before the service starts: the host may freeze until the lease has expired.
             platform.guard(Some(until));
         }
         // The clock is read again, because no watchdog has covered a freeze up to here.
@@ -190,7 +197,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
                 self.handle_closed(platform.now(), conn);
             }
         }
-        // The remaining messages wait like an input.
+        // More messages may be pending, so the next turn is due at once.
         self.has_input = true;
     }
 }

@@ -1,5 +1,7 @@
-//! A mount with a seat becomes a candidate only when no earlier write of its host can land (F2).
-//! It votes meanwhile. The election polls while there is no server, so this needs no deadline.
+//! The startup delay of a node with a *seat*, one of the two leader slots on a volume without a fence.
+//!
+//! It becomes a candidate only when no write from its host's previous run can land (F2), and only votes
+//! until then. The election keeps polling while there is no server, so this needs no deadline.
 
 use super::Mount;
 use crate::platform::time::Instant;
@@ -7,7 +9,7 @@ use crate::server::Memory;
 use crate::server::service::Service;
 
 impl<M: Memory, S: Service> Mount<M, S> {
-    /// Ends the wait of a mount with a seat. Call this only if it is certain that no write of an
+    /// Ends the wait of a node with a seat. Call this only if it is certain that no write of an
     /// earlier mount with this seat can land, as after its clean end.
     pub fn skip_seat_wait(&mut self) {
         self.seat_quiet_at = self.seat_quiet_at.map(|_| Instant(0));

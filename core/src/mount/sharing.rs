@@ -1,10 +1,9 @@
-//! The proof that a voter sees the writes of its leader, and so does not use a copy of the disk.
+//! Verifies for `fitness` that a voter shares its leader's disk, rather than using a clone of it.
 //!
-//! A copy has the volume's id and key, and may name the present server. So the handshake succeeds.
-//! But the server welcomes a mount only when its record is durable, and the rid in that record is
-//! younger than any copy. A change of the super block by another mount is proof as well.
-//!
-//! A voter that cannot reach its leader reads the same record to learn of its eviction.
+//! A clone has the volume's ID and key, and may name the current server, so the handshake succeeds. But a
+//! node is admitted only when its client table record is durable, and its rid is newer than any clone. So
+//! the voter searches its disk for that record. A superblock update by another node is proof as well. A
+//! voter that cannot reach its leader polls the same record to learn of its eviction.
 
 use crate::format::ids::{Ballot, BlockNo, Rid};
 use crate::format::{CLIENTS_PER_BLOCK, SuperBlock, TableBlock};
@@ -29,7 +28,7 @@ pub(super) struct Sharing {
     next: u32,
     issued: Option<IoId>,
     search_at: Instant,
-    /// The number of the first super block that this mount read, or 0 before that.
+    /// The `seq` of the first superblock that this node read, or 0 before that.
     first_seq: u64,
 }
 
@@ -43,7 +42,7 @@ impl Sharing {
         first_seq: 0,
     };
 
-    /// Takes the newest super block.
+    /// Checks whether another node has updated the superblock, which proves that the disk is shared.
     pub(super) fn see(&mut self, own: Rid, state: &SuperBlock) -> Option<Event> {
         if self.first_seq == 0 {
             self.first_seq = state.seq;
@@ -60,7 +59,7 @@ impl Sharing {
         BlockNo(state.geometry.clients.0 + (skipped + self.next / 2) as u64)
     }
 
-    /// The next read of the search. Call this only while another mount's server has a record. A
+    /// The next read of the search. Call this only while another node's server has a record. A
     /// voter that `watches` for its eviction reads its record again and again.
     pub(super) fn poll_disk(
         &mut self,
@@ -86,7 +85,7 @@ impl Sharing {
         self.issued == Some(id)
     }
 
-    /// Takes the outcome of the read. `server` is the server that still has this mount's record.
+    /// Handles the outcome of the read. `server` is the server that still has this node's record.
     pub(super) fn handle_disk(
         &mut self,
         now: Instant,
@@ -130,7 +129,7 @@ impl Sharing {
             return None;
         }
         (self.next, self.search_at) = (0, again);
-        // A wrong verdict would leave the cluster without a spare, so any doubt prevents it.
+        // A false alarm would leave the cluster without a standby, so report only a certain result.
         let is_unsure = core::mem::take(&mut self.is_unsure);
         let server = server.filter(|_| !is_unsure && self.verdict.is_none())?;
         self.verdict = Some(false);

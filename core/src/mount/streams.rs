@@ -1,4 +1,6 @@
-//! Moves the frames of the streams, as far as the connections have room.
+//! Pumps *stream* frames, which carry store traffic between a client's `Caller` and the leader's backend.
+//! Each event loop iteration sends a bounded number, subject to the platform's backpressure. Frames on
+//! the local connection are delivered directly.
 
 use super::{Mount, Platform};
 use crate::bounds::MESSAGES_PER_TURN;
@@ -29,12 +31,12 @@ impl<M: Memory, S: Service> Mount<M, S> {
         if !self.has_ended() {
             let calls = (0..MESSAGES_PER_TURN).all(|_| self.give_call(platform).is_some());
             let answers = (0..MESSAGES_PER_TURN).all(|_| self.give_answer(platform).is_some());
-            // The remaining frames wait like an input.
+            // If a limit was reached, the next turn is due at once.
             self.has_input |= calls || answers;
         }
     }
 
-    /// Sends one frame of the caller. `None` if there is none, or no room.
+    /// Sends one frame from the caller. `None` if there is none, or the send buffer is full.
     fn give_call(&mut self, platform: &mut impl Platform) -> Option<()> {
         let caller = self.server.service().caller()?;
         let conn = self
@@ -45,7 +47,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         let length = self
             .client
             .transmit_stream(now, caller, platform.message_buffer());
-        // The client hangs up when its keys are used up.
+        // The client disconnects when its keys are exhausted.
         self.has_input |= self.client.stream_conn().is_none();
         let length = length?;
         if conn == ConnId::LOCAL {
@@ -58,7 +60,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         Some(())
     }
 
-    /// Lets the backend work on one frame. `None` if it has none for a connection with room.
+    /// Lets the backend produce one frame. `None` if it has none for a writable connection.
     fn give_answer(&mut self, platform: &mut impl Platform) -> Option<()> {
         let now = platform.now();
         if !self.may_act(now) {

@@ -1,5 +1,5 @@
-//! The deadlines of a mount itself, in one table. Each follows from the mount's state. Client,
-//! election and server have their own deadlines.
+//! `Mount`'s own deadlines, each computed from its current state. `next_deadline` combines them with
+//! those of the client, election and server, and tells the platform how long it may sleep.
 
 use super::{Life, Mount};
 use crate::bounds::STEP_DOWN_LATE_MAX;
@@ -24,9 +24,9 @@ pub(super) enum Timer {
     Seeking,
     /// The last write of a fenced predecessor can no longer land, so the platform may lead.
     Settled,
-    /// The mount stops waiting for its platform to step down.
+    /// The node stops waiting for its platform to step down.
     StepDown,
-    /// A mount that winds up stops waiting for its device.
+    /// A node that is shutting down stops waiting for its device.
     WindUp,
 }
 

@@ -1,4 +1,5 @@
-//! What client, election and server of one mount tell one another, in one place and one order.
+//! Passes state between a node's client, election and server, in a fixed order, at every poll. This is
+//! where a lost connection starts an election, and a won election starts the server.
 
 use super::leadership::ServedBallot;
 use super::timers::{RECONNECT_TIME, UNPUBLISHED_TIME};
@@ -10,15 +11,15 @@ use crate::platform::time::Instant;
 use crate::server::service::Service;
 use crate::server::{Memory, State};
 
-/// A voter that was never connected to the server joins the election after this many failed tries.
-/// One failed connect does not show that the server is dead.
+/// A voter that was never connected to the server joins the election after this many failed attempts. One
+/// failed connect does not show that the server is dead.
 const FAILURES_BEFORE_ASKING: u32 = 2;
 
 impl<M: Memory, S: Service> Mount<M, S> {
-    /// One round, which polls each machine once. The outcome of the election decides whether the
-    /// server runs. The state of the server decides what the election answers, and where the client
-    /// connects. The client's link decides whether this mount takes part in the election. The
-    /// farewell comes last, because it waits for the end of the election.
+    /// Polls each state machine once, in dependency order. The election's outcome decides whether the
+    /// server runs. The server's state decides what the election publishes, and where the client
+    /// connects. The client's link decides whether this node takes part in the election. The leave
+    /// request comes last, because it must wait until the election has stopped writing.
     pub(super) fn wire(&mut self, now: Instant) {
         self.polled_at = now;
         #[cfg(all(feature = "store", feature = "voter"))]
@@ -63,7 +64,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
                 died: parting == Parting::Died,
             }),
             Link::Connected => {
-                // A server answers, so earlier failures of the own server no longer matter.
+                // A server responds, so earlier failures of the local server no longer matter.
                 self.start_failures = 0;
                 silent.map(|server| Lost {
                     server,
@@ -75,8 +76,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         };
         let admitted = self.client.welcome().is_some_and(|welcome| welcome.voter);
         if let Some(election) = &mut self.election {
-            // A voter that was turned down has the entry wait again, like one that was never
-            // admitted.
+            // A voter that was denied a voter slot must wait before its first write, like a new one (A5).
             election.set_admitted(admitted);
             if let (Some((_, Some(_))), None) = (self.client.connected_to(), lost) {
                 election.reached_server();
@@ -119,14 +119,14 @@ impl<M: Memory, S: Service> Mount<M, S> {
                 let gone =
                     lost.is_some() && (parting != Parting::Broke || failures > 0 || age >= RECONNECT_TIME);
                 let unreachable = gone || failures >= FAILURES_BEFORE_ASKING;
-                // A late write may name an earlier ballot of this mount again. No connect fails then.
+                // A late write may name an earlier ballot of this node again. No connect fails then.
                 let is_own = |server: Ballot| self.has_seats() && server.rid == self.rid();
                 view.live_server().is_none_or(is_own) || unpublished || unreachable
             }
         }
     }
 
-    /// Frees the places of evicted voters that have stopped writing.
+    /// Frees the slots of evicted voters that have stopped writing.
     fn release_evicted(&mut self, now: Instant, may_act: bool) {
         if let (true, Some(election)) = (may_act, &self.election) {
             self.server
@@ -199,7 +199,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             return;
         };
         if begins {
-            // The recovery does not wait for a mount that was fenced.
+            // The recovery does not wait for a node that was fenced.
             for rid in election.fenced_predecessors() {
                 self.server.remove_fenced(rid);
             }
