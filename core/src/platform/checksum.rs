@@ -118,7 +118,7 @@ impl<const STEP: usize, const N: usize> ZeroRuns<STEP, N> {
     }
 }
 
-/// A polynomial times x. The lowest power stands in the highest bit.
+/// A polynomial times x. The lowest power is in the highest bit.
 const fn times_x(factor: u32) -> u32 {
     (factor >> 1) ^ (POLYNOMIAL & (factor & 1).wrapping_neg())
 }

@@ -1,4 +1,5 @@
-//! The configuration of a mount.
+//! The settings that a platform passes to a `Mount` or an `Elector`. Start from [`Config::client`] or
+//! [`Config::elector`], and override what you need.
 
 use core::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -8,11 +9,10 @@ use crate::format::ids::{Ballot, BootId, HostId, Rid};
 use crate::format::{FenceParam, LogEntry};
 use crate::platform::time::Duration;
 
-/// The choices of a platform for one mount. The volume itself has the quorum count and the
-/// geometry.
+/// One node's settings. The quorum size and the layout are stored on the volume instead.
 #[derive(Clone, Copy, Debug)]
 pub struct Config {
-    /// Identity of this mount instance: random, never used before.
+    /// This node's ID: random, and never used before.
     pub rid: Rid,
     /// This machine.
     pub host: HostId,
@@ -20,25 +20,25 @@ pub struct Config {
     pub boot: BootId,
     /// The settings of a voter; `None` for a plain client.
     pub voter: Option<VoterConfig>,
-    /// W: the longest time a write of a living process may take (assumption A3). Every disk request
-    /// is answered within it.
+    /// W: the longest time that a live process's write may take (A3). Every disk request must complete or
+    /// time out within it.
     pub write_time_max: Duration,
     /// Blocks that one disk request may span, 1 to [`crate::bounds::TRANSFER_BLOCKS_MAX`].
     pub transfer_blocks: u32,
-    /// The failure-detection time. An elector takes over after this time without a heartbeat. A voter
-    /// asks after a quarter of it whether the leader is dead. A connection is closed after this much
-    /// silence, but not before 500 ms.
+    /// The failure-detection time. An elector takes over after this long without a heartbeat. A voter
+    /// starts to check whether the leader is dead after a quarter of it. An unresponsive connection is
+    /// closed after this time, but not before 500 ms.
     ///
-    /// Below 600 ms an elector's heartbeat follows this time, and below 500 ms a voter's doorbell
-    /// does, down to 20 ms. A leader with a longer setting gets its own time. See
-    /// `docs/firmware/failover.md`.
+    /// Values below 600 ms also speed up an elector's heartbeat, and values below 500 ms a voter's
+    /// doorbell polls. The minimum is 20 ms. If the leader has a longer setting, that one applies to it.
+    #[doc(alias = "failure detection timeout")]
     pub silence_max: Duration,
     /// A known client that does not connect within this time is evicted. The server waits for at
     /// least `silence_max` and a second.
     pub recovery_time: Duration,
-    /// How long an unmount waits for its answer. After that the mount leaves its record behind. Its
-    /// server then has the same time plus W to stop. Otherwise the ballot stays live, and the next
-    /// leader may fence this host. `None` waits for ever.
+    /// How long an unmount waits to be acknowledged, before it leaves its client record behind. The
+    /// node's server then has the same time plus W to stop. Otherwise the ballot stays live, and the next
+    /// leader may fence this host. `None` waits forever.
     pub unmount_time_max: Option<Duration>,
     /// How long the platform of a leader that resigns or leaves has to step down. A deposed leader
     /// has [`DEPOSED_TIME`](crate::bounds::DEPOSED_TIME) plus W.
@@ -59,14 +59,15 @@ pub struct VoterConfig {
     /// Whether this platform can fence others. If not, it can only take over from leaders that
     /// promise a lease.
     pub can_fence: bool,
-    /// The read lease: how long one look gives the right to act; `None` promises nothing.
+    /// The read lease: how long this leader may act after each leadership check on the disk. A successor
+    /// can then wait instead of fencing. `None` means no lease.
     pub lease: Option<Duration>,
     /// The longest time until the watchdog resets this host, if the host freezes while it leads.
     /// Other hosts wait for the sum of lease, linger and W. Zero without a watchdog. Used only with
     /// a lease.
+    #[doc(alias = "watchdog timeout")]
     pub linger: Duration,
-    /// How wrong the speed of a host's clock may be, in parts per million. The wait for another
-    /// host's lease is longer by twice this.
+    /// The maximum clock drift, in parts per million. The wait for another host's lease grows by twice this.
     pub clock_error_ppm: u32,
     /// How long a predecessor's fence may take before this leader gives up and lets another try.
     pub fence_time_max: Duration,
@@ -88,7 +89,7 @@ pub(crate) struct Basics {
 
 impl From<&Config> for Basics {
     fn from(config: &Config) -> Self {
-        // A client needs that long to notice the silence of its server, and to return.
+        // A client needs that long to notice that its server is unresponsive, and to reconnect.
         let recovery_time = config.recovery_time.max(config.silence_max + RECONNECT_WAIT_MAX);
         Self {
             rid: config.rid,
@@ -107,7 +108,7 @@ impl From<&Config> for Basics {
 }
 
 impl VoterConfig {
-    /// The log entry of this mount's ballot.
+    /// The log entry of this node's ballot.
     pub(crate) fn entry(&self, of: &Basics, ballot: Ballot) -> LogEntry {
         let quiet_ms = self.lease.map_or(0, |lease| {
             (lease + self.linger + of.write_time_max).as_millis_ceil()
@@ -156,7 +157,7 @@ impl core::fmt::Display for ConfigError {
 impl core::error::Error for ConfigError {}
 
 impl Config {
-    /// Checks that a mount can work with this configuration.
+    /// Checks that a node can work with this configuration.
     ///
     /// # Errors
     /// The first invalid setting.

@@ -1,17 +1,16 @@
 //! Tests whether a platform's disk meets the assumptions of the election.
 //!
-//! Open the device twice, on one host or on two. Carry out the requests of
-//! [`Conformance::poll_disk`], as for a mount, and hand the completions back. The test overwrites
-//! the blocks that you give it. Use those of
-//! [`Geometry::reserved`](crate::format::Geometry::reserved), or a scratch device.
+//! Open the device twice, on one host or on two. Execute the requests from [`Conformance::poll_disk`],
+//! and pass back their completions. The test overwrites the blocks that you give it. Use a scratch
+//! device, or [`Geometry::reserved`](crate::format::Geometry::reserved) on a volume without a store.
 //!
 //! The test finds:
 //!
-//! - a cache that answers reads (assumption A1);
+//! - a cache that serves stale reads (assumption A1);
 //! - a write that completes before the other side can read it;
 //! - blocks of a longer transfer that are in the wrong place, or were not written;
 //! - a flush after which the other side still reads old content;
-//! - an answer after the limit, and a completion of the wrong kind.
+//! - a completion that is late, or of the wrong kind.
 //!
 //! The test cannot find:
 //!
@@ -49,11 +48,11 @@ pub enum Violation {
         /// Why it failed.
         error: DiskError,
     },
-    /// A request was answered after its limit.
+    /// A request completed after its time limit.
     Late {
         /// The side that made the request.
         side: Side,
-        /// The request that was answered late.
+        /// The late request.
         request: DiskRequest,
         /// How long it took.
         took: Duration,
@@ -62,7 +61,7 @@ pub enum Violation {
     WrongAnswer {
         /// The side that made the request.
         side: Side,
-        /// The request that was answered wrongly.
+        /// The request with the wrong completion.
         request: DiskRequest,
     },
     /// A read did not return the last completed write.
@@ -133,9 +132,9 @@ impl Conformance {
         }
     }
 
-    /// The next request, and which side is to carry it out. The bytes of a write are put into
-    /// `buffer`, which holds `transfer_blocks` blocks and stays untouched until the request
-    /// completes. Returns `None` while a request is under way.
+    /// The next request, and the side that must execute it. A write's data is put into `buffer`, which
+    /// holds `transfer_blocks` blocks and must stay untouched until the request completes. Returns `None`
+    /// while a request is in flight.
     pub fn poll_disk(&mut self, now: Instant, buffer: &mut [u8]) -> Option<(Side, DiskRequest)> {
         if self.state != State::Due {
             return None;
@@ -154,7 +153,7 @@ impl Conformance {
         Some((self.side(), self.request(id)))
     }
 
-    /// Takes the outcome of a request. Unknown ids are ignored.
+    /// Handles the outcome of a request. Unknown ids are ignored.
     pub fn handle_disk(&mut self, now: Instant, id: IoId, outcome: DiskOutcome<'_>) {
         let State::Issued(issued, since) = self.state else {
             return;

@@ -1,4 +1,5 @@
-//! Decides when a link counts as lost, and as restored.
+//! Decides when a network link counts as lost, and as restored. Platforms pass the result to
+//! `Mount::set_reachable`.
 //!
 //! A switch may drop the carrier for a moment, and a handover would take longer than that. Short
 //! drops accumulate, so a flapping link counts as lost too.

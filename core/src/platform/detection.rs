@@ -1,10 +1,13 @@
-//! Failure detection: the one setting that its timers follow, and hardware signals. Safety depends on
-//! neither. See `docs/internals/design.md#failure-detection`.
+//! The failure-detection time (`Config::silence_max`), from which heartbeat and doorbell timers are
+//! scaled, and hardware signals about the peer. Safety depends on neither.
+//!
+//! A leader *announces* its setting in the high bits of its write counter, so that a standby with a
+//! shorter setting does not presume it dead too early.
 
 use super::time::Duration;
 
-/// What a board's hardware says about the other board of a pair, for example by a power-good pin or a
-/// heartbeat wire. See `docs/firmware/failover.md#hardware-signals`.
+/// What a board's hardware says about the other board of a pair, for example through a power-good pin or
+/// a heartbeat wire. Pass it to `set_peer_signal`.
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 #[non_exhaustive]
@@ -25,13 +28,13 @@ pub(super) const MIN_MS: u32 = 20;
 /// The longest setting that can be announced: 70 minutes. Its microseconds fit in 32 bits.
 const MAX_MS: u32 = (1 << 22) - 1;
 
-/// A mount's timers scale with a setting below this one. From here on they keep their defaults.
+/// A `Mount`'s timers scale with a setting below this one. From here on they keep their defaults.
 const SHORT_BELOW_MS: u32 = 500;
 
 /// Scaled timers would reach their defaults at this setting.
 const FULL_SCALE_MS: u32 = 2_000;
 
-/// A write counter has this many bits. The announcement stands above them.
+/// Bits of a write counter. The announcement is stored above them.
 const COUNTER_BITS: u32 = 40;
 
 /// A failure-detection time in milliseconds, or 0 for a node that announces none.
@@ -70,7 +73,7 @@ impl Detection {
         self.0 < SHORT_BELOW_MS
     }
 
-    /// A mount announces only a time that changes its timers.
+    /// A `Mount` announces only a time that changes its timers.
     pub(crate) const fn if_short(self) -> Self {
         if self.is_short() { self } else { Self(0) }
     }
@@ -79,7 +82,7 @@ impl Detection {
         self.0 * 1_000
     }
 
-    /// The length of a mount's timer whose default is `usual`, a constant of a few seconds at most.
+    /// The length of a `Mount`'s timer whose default is `usual`, a constant of a few seconds at most.
     #[inline(never)]
     pub(crate) fn scale(self, usual: Duration) -> Duration {
         match self.is_short() {

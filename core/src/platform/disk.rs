@@ -1,14 +1,14 @@
 //! Disk requests of core, and their completions by the platform.
 //!
-//! What a platform must guarantee (assumptions A1 to A3 of the design document):
+//! A platform must guarantee the following (assumptions A1 to A3 in [`crate::safety`]):
 //!
 //! - A read returns the last completed write of a block, whichever host wrote it. Nothing is
 //!   cached.
 //! - A write completes only when it is durable and every other host reads it. Only a write with
 //!   `durable: false` may wait for the next [`DiskRequest::Flush`].
-//! - Every request is answered within its `limit`. If it hangs, the answer is
-//!   [`DiskError::TimedOut`]. The write may then still take effect until W has passed.
-//! - While a write of the store hangs beyond its limit, no further write begins. The mount then
+//! - Every request completes within its `limit`, with [`DiskError::TimedOut`] if it hangs. A write may
+//!   then still take effect until W (`Config::write_time_max`) has passed.
+//! - While a write of the store hangs beyond its limit, no further write begins. The node then
 //!   cannot stop cleanly, and its successor fences it.
 //!
 //! Requests may complete in any order.
@@ -16,7 +16,7 @@
 use crate::format::ids::BlockNo;
 use crate::platform::time::Duration;
 
-/// Names a request until its completion is handed back.
+/// Identifies a request until its completion is passed back.
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
 pub struct IoId(pub u32);
@@ -27,18 +27,18 @@ pub struct IoId(pub u32);
 pub enum DiskRequest {
     /// Read `count` blocks from `first`.
     Read {
-        /// Name of the request.
+        /// The request's ID.
         id: IoId,
         /// First block.
         first: BlockNo,
         /// Blocks, from 1 to the transfer limit of the configuration.
         count: u32,
-        /// Time within which the platform answers.
+        /// The timeout, which the platform enforces.
         limit: Duration,
     },
     /// Write `count` blocks from `first`; the bytes are in the buffer that the platform gave out.
     Write {
-        /// Name of the request.
+        /// The request's ID.
         id: IoId,
         /// First block.
         first: BlockNo,
@@ -46,20 +46,20 @@ pub enum DiskRequest {
         count: u32,
         /// Whether the write must be durable when it completes, without a flush.
         durable: bool,
-        /// Time within which the platform answers.
+        /// The timeout, which the platform enforces.
         limit: Duration,
     },
     /// Make every completed write durable.
     Flush {
-        /// Name of the request.
+        /// The request's ID.
         id: IoId,
-        /// Time within which the platform answers.
+        /// The timeout, which the platform enforces.
         limit: Duration,
     },
 }
 
 impl DiskRequest {
-    /// Name of the request.
+    /// The request's ID.
     pub const fn id(&self) -> IoId {
         match *self {
             Self::Read { id, .. } | Self::Write { id, .. } | Self::Flush { id, .. } => id,
@@ -73,7 +73,7 @@ impl DiskRequest {
 pub enum DiskError {
     /// The device itself says that the medium is bad there (`EBADMSG`, `EILSEQ`, SCSI sense key 3).
     Medium,
-    /// No answer within the limit. A write may still land.
+    /// The request did not complete within its limit. A write may still land.
     TimedOut,
     /// Anything else: the device is gone, the path is down, the process lost its reservation.
     Failed,

@@ -1,4 +1,5 @@
-//! The events of a mount.
+//! The events and faults that a `Mount` or an `Elector` reports to its platform. To start and stop a
+//! service, follow [`Leadership`](crate::Leadership) instead.
 
 use core::net::SocketAddr;
 
@@ -9,18 +10,18 @@ use crate::format::wire::{RequestId, Status};
 use crate::platform::disk::DiskError;
 use crate::superblock::SuperError;
 
-/// Everything that a mount tells its platform. The binary prints these; a simulator checks them.
+/// Something that a node reports to its platform.
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Event {
-    /// The super block was read; the mount knows its volume.
+    /// The superblock was read; the node knows its volume.
     Started,
-    /// A server answered the greeting: the mount is in the table, durably.
+    /// A server has admitted this node, whose client table record is now durable.
     Connected {
         /// The server's ballot.
         server: Ballot,
-        /// Where it was reached; `None` for this mount's own server.
+        /// Where it was reached; `None` for this node's own server.
         addr: Option<SocketAddr>,
     },
     /// The connection to the server is gone.
@@ -28,22 +29,23 @@ pub enum Event {
         /// The server's ballot.
         server: Ballot,
     },
-    /// The server has enough voters already: this mount stays a plain client.
+    /// The server has enough voters already: this node stays a plain client.
     PlainClient,
-    /// A voter's place has become free, and this mount has changed from plain client to voter.
+    /// A voter slot has become free, and this node was promoted from plain client to voter.
     VoterAfterAll,
-    /// This mount reaches no server, and asks whether a quorum would vote for it.
+    /// Pre-vote: this node reaches no server, and asks whether a quorum would vote for it.
+    #[doc(alias = "prevote")]
     Asking {
-        /// Voters that would vote for this mount, including itself.
+        /// Voters that would vote for this node, including itself.
         votes: u16,
         /// Votes that elect a leader.
         needed: u16,
     },
-    /// This mount won the votes.
+    /// This node won the votes.
     Elected(Ballot),
-    /// This mount's ballot is sealed: every collect from now on shows it.
+    /// This node's ballot is sealed: every later candidate will see it.
     Sealed(Ballot),
-    /// This mount gave its ballot up before it served.
+    /// This node gave its ballot up before it served.
     GaveUp {
         /// The ballot.
         ballot: Ballot,
@@ -54,10 +56,10 @@ pub enum Event {
     Fencing {
         /// The predecessor.
         victim: Ballot,
-        /// 1 for the first try.
+        /// 1 for the first attempt.
         attempt: u32,
     },
-    /// A predecessor is silent.
+    /// A predecessor is known to issue no more writes.
     Silenced {
         /// The predecessor.
         victim: Ballot,
@@ -68,7 +70,7 @@ pub enum Event {
     FenceFailed {
         /// The predecessor.
         victim: Ballot,
-        /// Tries so far.
+        /// Attempts so far.
         attempt: u32,
     },
     /// The server listens and its address is published.
@@ -78,7 +80,7 @@ pub enum Event {
         /// The server's address.
         addr: SocketAddr,
     },
-    /// Every client known from before has returned or was evicted.
+    /// Every client of the previous leader has reconnected or was evicted.
     Recovered {
         /// Clients mounted.
         clients: u32,
@@ -94,14 +96,14 @@ pub enum Event {
     StoppedServing {
         /// The server's ballot.
         ballot: Ballot,
-        /// The super block records the stop, so no fence is needed.
+        /// The superblock records the stop, so no fence is needed.
         clean: bool,
     },
-    /// A client did not return in time.
+    /// A client did not reconnect in time.
     ClientEvicted(Rid),
-    /// This mount was evicted by the server, and has ended; a new mount needs a new rid.
+    /// This node was evicted by the server, and has ended; a new mount needs a new rid.
     Evicted,
-    /// This mount begins to leave.
+    /// This node begins to leave.
     Unmounting,
     /// Leaving needs a server, and there are not enough voters to elect one.
     WaitingForQuorum {
@@ -110,15 +112,15 @@ pub enum Event {
         /// Votes that elect a leader.
         needed: u16,
     },
-    /// This mount has ended.
+    /// This node has ended.
     Unmounted(Unmounted),
-    /// A request was answered.
+    /// The response to a request has arrived.
     Answered {
         /// The request.
         id: RequestId,
         /// How it ended.
         status: Status,
-        /// Bytes of the answer's body that were kept, to be fetched with `Mount::answer`.
+        /// The stored length of the response body. Fetch it with `Mount::answer`.
         length: usize,
     },
     /// A fault that may need an operator.
@@ -127,27 +129,27 @@ pub enum Event {
     DiskReturned,
     /// This voter has now seen a write of the leader, after [`Fault::DiskNotShared`].
     DiskShared,
-    /// This leader is not reachable or cannot serve the store, and another voter is ready. This leader resigns.
+    /// This leader resigns, because it is unreachable or cannot serve the store, and a standby is ready.
     HandingOver,
-    /// The other voters of this leader. This comes soon after it begins to lead, and then with each
-    /// change.
+    /// This leader's standby count. Emitted soon after it begins to lead, and then at each change.
     Spares(Spares),
 }
 
-/// The trouble of a voter's disk. Later variants are worse.
+/// A problem with a voter's disk, in increasing order of severity.
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[non_exhaustive]
 pub enum DiskTrouble {
     /// Reads of one block take more than a second.
     Slow,
-    /// Reads get no answer in time.
+    /// Reads time out.
     Hangs,
-    /// Reads fail, or find no super block.
+    /// Reads fail, or find no superblock.
     Fails,
 }
 
-/// The other voters that a leader hears, by what they could do if it died.
+/// A leader's standbys: the other voters that report to it, by what they could do if it died.
+#[doc(alias = "standbys")]
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 #[non_exhaustive]
@@ -169,34 +171,34 @@ impl Spares {
     }
 }
 
-/// How a mount ended.
+/// How a node ended.
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Unmounted {
-    /// The server answered the farewell. Or an elector has left cleanly.
+    /// A clean unmount: the server acknowledged the leave request, or an elector has left.
     Farewell,
-    /// The unmount barrier in the super block released the mount.
+    /// A clean unmount together with the last voters, through the superblock's unmount barrier.
     Barrier,
-    /// No server ever admitted the mount, so it had no record to delete. Or the volume is of the
+    /// No server ever admitted the node, so it had no record to delete. Or the volume is of the
     /// wrong kind, as a [`Fault`] has said.
     NeverMounted,
-    /// The mount waited for longer than
+    /// The node waited for longer than
     /// [`Config::unmount_time_max`](crate::platform::config::Config::unmount_time_max), and left
     /// its record or its ballot behind. The next server evicts its record. The next leader silences
     /// its ballot, perhaps with a fence.
     LeftRecord,
-    /// The platform told the mount to end at once.
+    /// The platform told the node to end at once.
     Forced,
-    /// The server evicted the mount.
+    /// The server evicted the node.
     Evicted,
-    /// The mount led, and could neither stop cleanly nor declare its ballot void. The next leader
-    /// silences that ballot. Mount anew with a fresh rid.
+    /// The node led, and could neither stop cleanly nor declare its ballot void. The next leader fences
+    /// it, or waits out its lease. Remount with a fresh rid.
     ///
     /// This also follows [`Fault::ClockWentBack`] and [`Fault::RidInUse`]. Writes may then still be
     /// outstanding.
     Superseded,
-    /// The mount led, and something of its leadership is left on this host, or its platform did not
-    /// answer. The next leader has this host fenced, or waits until its lease has run out.
+    /// The node led, and something of its leadership is left on this host, or its platform did not
+    /// answer. The next leader has this host fenced, or waits until its lease has expired.
     NotSteppedDown,
 }
 
@@ -217,13 +219,13 @@ pub enum GaveUp {
     CannotFence(Ballot),
     /// A server was reached.
     ServerReached,
-    /// The mount was told to leave.
+    /// The node is unmounting.
     Unmounting,
     /// The server could not start.
     ServerFailed,
 }
 
-/// How a predecessor was silenced (rule R7).
+/// Why a predecessor is known to issue no more writes (R7).
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Silenced {
@@ -235,16 +237,16 @@ pub enum Silenced {
     Fenced,
     /// The log says that an earlier candidate has fenced the predecessor.
     FencedBefore,
-    /// The lease that the predecessor promised has run out.
+    /// The lease that the predecessor promised has expired.
     LeaseRanOut,
 }
 
-/// Something that is wrong.
+/// A problem that [`Event::Fault`] reports.
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Fault {
-    /// The super block cannot be read.
+    /// The superblock cannot be read.
     Super(SuperError),
     /// A disk request failed.
     Disk {
@@ -255,71 +257,71 @@ pub enum Fault {
         /// How it failed.
         error: DiskError,
     },
-    /// A block of the quorum region is damaged. Voters repair it with their later writes.
+    /// A block of the quorum region is corrupt. Voters repair it with their later writes.
     DamagedBlock(BlockNo),
     /// A log entry in this block has an impossibly high term, and is ignored.
     AbsurdTerm(BlockNo),
-    /// The merged log has more entries than this voter has room for. Nobody is elected until a
-    /// voter has fenced the leaders in it, which it does without an operator.
+    /// The election log has more entries than this voter can hold. Nobody is elected until a voter has
+    /// fenced the leaders in it, which needs no operator.
     LogFull,
-    /// The log has no room for another leader. Without fences, this happens when some 34 leaders
-    /// in a row die before they serve. For electors, some 20 are enough. `ostrakon clear-log`
-    /// empties the log.
+    /// The election log has no space for another leader. Without fences, this happens when about 34
+    /// leaders in a row die before they serve, or about 20 electors. `ostrakon clear-log` empties the
+    /// log.
     LogAlmostFull,
     /// More voters are active than the volume admits: this one abstains.
     TooManyVoters {
         /// Voters active, at most [`PEERS_MAX`].
         active: u16,
     },
-    /// Both copies of a block of the client table are invalid. The server writes the block anew.
-    /// Its clients are admitted again if they return in time.
+    /// Both copies of a client table block are invalid. The server rewrites the block, and readmits its
+    /// clients if they reconnect in time.
     TableDamaged(BlockNo),
-    /// The volume has room for more clients than this server was given memory for.
+    /// The volume is formatted for more clients than this server has memory for.
     TableTooLarge {
-        /// Clients the volume has room for.
+        /// The volume's capacity, in clients.
         volume: u32,
         /// Clients this server has memory for.
         memory: u32,
     },
     /// The server cannot listen at its address.
     CannotListen(SocketAddr),
-    /// The server refused the greeting.
+    /// The server refused the join request.
     Refused(Status),
-    /// The server knows the volume's key, but its versions or features do not match this mount's.
+    /// The server knows the volume's key, but its versions or features do not match this node's.
     ServerSpeaks(Offer),
     /// A peer knows the volume's key, but its versions or features do not match this server's.
     PeerSpeaks(Offer),
     /// A peer that knows the volume's key claimed to be this client, and could not prove it; it was
     /// refused.
     Impostor(Rid),
-    /// The peer at the server's address has not shown that it knows the volume's key.
+    /// Authentication failed: the peer at the server's address has not proved that it knows the volume's key.
     Unproven(SocketAddr),
-    /// The right to act ran out: the server holds its answers back.
+    /// The leader's lease has expired, so the server withholds its responses.
     LeaseRanOut,
-    /// The volume was formatted for no clients, so only electors can use it. This mount ends.
+    /// The volume was formatted for no clients, so only electors can use it. This node ends.
     VolumeForElectors,
-    /// The volume was formatted for clients, so only mounts can use it. This elector ends.
+    /// The volume was formatted for clients, so only a `Mount` can use it. This elector ends.
     VolumeForMounts,
-    /// The platform's clock has gone back, perhaps because a 32-bit counter has wrapped. The mount
+    /// The platform's clock has gone back, perhaps because a 32-bit counter has wrapped. The `Mount`
     /// or elector steps down and ends. Extend the counter to 64 bits.
     ClockWentBack,
-    /// The device has this rid in a block that another host or an earlier start has written. The
-    /// mount or elector steps down and ends. Draw a new random rid for each start.
+    /// The device has this rid in a block that another host or an earlier start has written. The `Mount`
+    /// or elector steps down and ends. Draw a new random rid for each start.
     RidInUse,
-    /// The device does not give this mount's seat to this host. So this mount cannot serve.
+    /// The device does not give this node's seat to this host. So this node cannot serve.
     #[cfg(feature = "store")]
     SeatTaken,
     /// This voter's disk has failed more than once. This comes again if the trouble gets worse, and
     /// [`Event::DiskReturned`] ends it.
     DiskTrouble(DiskTrouble),
-    /// This voter's disk lacks what the server has written, so it is a copy. The voter does not
-    /// lead until [`Event::DiskShared`].
+    /// This voter's disk lacks the server's writes, so it is a clone rather than the shared device. The
+    /// voter does not lead until [`Event::DiskShared`].
     DiskNotShared {
         /// The server's ballot.
         server: Ballot,
     },
     /// The store has this format, which this build cannot lead: format 4 needs the feature
-    /// `store-large`. The store stays off, and the mount hands over to any voter that is ready.
+    /// `store-large`. The store stays off, and the node hands over to any voter that is ready.
     #[cfg(feature = "store")]
     StoreFormat(u32),
 }

@@ -1,4 +1,4 @@
-//! Fence requests of core, and their outcomes from the platform.
+//! Fencing (STONITH): a new leader asks its platform to stop a former leader, the *victim*, from writing.
 //!
 //! [`FenceOutcome::Done`] guarantees that the victim's process issues no write any more (assumption
 //! A4). No later candidate fences this victim again. Core may repeat a request. Answer every
@@ -6,12 +6,12 @@
 
 use crate::format::LogEntry;
 
-/// Ask the platform to fence a mount.
+/// A request to fence a former leader.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FenceRequest {
     /// The victim's log entry: ballot, host, boot, address, fencing parameter.
     pub victim: LogEntry,
-    /// 1 for the first try.
+    /// 1 for the first attempt.
     pub attempt: u32,
 }
 
@@ -19,10 +19,10 @@ pub struct FenceRequest {
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum FenceOutcome {
-    /// The victim is silent for good. The storage may still carry out its last write, within W. So
-    /// the platform is not told to lead before that time, and there is no clean stop.
+    /// The victim will never issue another write. The storage may still execute its last one, so core
+    /// waits for W (`Config::write_time_max`) before it lets the platform lead, or records a clean stop.
     Done,
-    /// Like `Done`, and no write of the victim is under way any more. The same must hold for the
+    /// Like `Done`, and no write of the victim is in flight any more. The same must hold for the
     /// leaders that the victim had fenced.
     Drained,
     /// The fence was refused or not confirmed, so the victim may still write.

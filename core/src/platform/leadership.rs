@@ -1,11 +1,13 @@
-//! The orders to a platform that leads, and its answers. See "Leadership is handed out and given
-//! back" in `docs/internals/design.md`.
+//! The commands that start and stop a leader's service, and the platform's confirmation.
+//!
+//! Only the platform knows when a leader's processes, filesystems and addresses are gone. So core records
+//! a clean stop, which saves this host from being fenced, only after [`Remains::Nothing`].
 
 use crate::format::ids::Ballot;
 use crate::platform::event::{Fault, Unmounted};
 use crate::platform::time::Instant;
 
-/// The duty of this host as leader. This is a state, not an event: read it after each poll.
+/// What this host must do as leader. This is a state, not an event: read it after each poll.
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Leadership {
@@ -15,24 +17,23 @@ pub enum Leadership {
     Lead {
         /// The ballot.
         ballot: Ballot,
-        /// The end of the right to act, unless a later reading prolongs it. Everything that runs
-        /// because this host leads must end by itself at that time. [`Instant::NEVER`] without a
-        /// lease.
+        /// When the lease expires, unless it is renewed. Everything that runs because this host leads
+        /// must stop by itself at that time. [`Instant::NEVER`] without a lease.
         until: Instant,
     },
     /// Stop everything that runs because this host leads, then say what [`Remains`].
     StepDown {
         /// The ballot.
         ballot: Ballot,
-        /// When the answer is due. It may become earlier, if a successor appears meanwhile.
+        /// The deadline for the confirmation. It may move earlier if a successor appears.
         by: Instant,
-        /// The end of the right to act, as for `Lead`. A leader that resigns or leaves still renews
-        /// its right.
+        /// When the lease expires, as for `Lead`. A leader that resigns or unmounts still renews it.
         until: Instant,
     },
 }
 
-/// The things that still run on this host when its leadership ends.
+/// The result of stepping down: what is left running on this host.
+#[doc(alias = "leftovers")]
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Remains {
@@ -43,8 +44,8 @@ pub enum Remains {
     Something,
 }
 
-/// A broken promise of the platform. Every rule rests on the clock and the rid, so the mount ends
-/// at once. It writes no clean stop, and the next leader silences its ballot.
+/// The platform's clock went backwards, or its rid is not unique. Every safety rule depends on both, so
+/// the node ends at once. It records no clean stop, so the next leader fences it or waits out its lease.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Breach {
     Clock,
@@ -65,7 +66,7 @@ impl Breach {
         }
     }
 
-    /// Gives a platform that acts under a ballot one order to step down. Returns how the mount ends.
+    /// Gives a leading platform a single chance to step down. Returns how the node ends.
     pub(crate) fn step_down(
         now: Instant,
         acts_under: Option<Ballot>,
@@ -79,10 +80,10 @@ impl Breach {
     }
 }
 
-/// The platform's last order under one ballot. Mounts and electors share these rules.
+/// The last command that the platform got under one ballot. Shared by `Mount` and `Elector`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Duty {
-    /// The platform was not told to lead yet, or has stepped down.
+    /// The platform does not lead yet, or has stepped down.
     Waits,
     /// The platform may have read that it leads.
     Leads,
@@ -97,7 +98,7 @@ pub(crate) enum Then {
     Stop,
     /// The next election is left to others.
     Resign,
-    /// The mount leaves.
+    /// The node leaves.
     Unmount,
 }
 
@@ -128,7 +129,7 @@ impl Duty {
         *self = Self::StepsDown { by, then };
     }
 
-    /// Notes that nothing of the leadership runs any more. `None` if only the right had run out.
+    /// Records that the platform has stepped down. `None` if the lease had merely expired.
     pub(crate) const fn end(&mut self) -> Option<Then> {
         match core::mem::replace(self, Self::Waits) {
             Self::StepsDown { then, .. } => Some(then),
@@ -136,8 +137,8 @@ impl Duty {
         }
     }
 
-    /// The order to the platform, if the right to act ends at `until`. Once a successor has
-    /// `replaced` the ballot, the platform must stop writing at once.
+    /// The current command, given a lease that expires at `until`. Once a successor has `replaced` the
+    /// ballot, the platform must stop writing at once.
     pub(crate) fn leadership(
         self,
         now: Instant,
@@ -149,7 +150,7 @@ impl Duty {
         let by = match self {
             Self::Waits => return Leadership::None,
             Self::Leads if now < until => return Leadership::Lead { ballot, until },
-            // A later look at the device may give the right back. Then the platform leads again.
+            // The lease has expired. If it is renewed later, the platform leads again.
             Self::Leads => until,
             Self::StepsDown { by, .. } if replaced => by.min(now),
             Self::StepsDown { by, .. } => by,

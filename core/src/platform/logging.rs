@@ -1,14 +1,13 @@
 //! Hands events to the crates `log` and `defmt`, if the features of the same names are on. Without
 //! the features nothing is linked.
 //!
-//! To log in your own words, leave the features out, and log the events that
-//! [`Mount`](crate::mount::Mount) gives.
+//! For custom messages, disable the features and log the events that the platform receives.
 
 #[cfg(feature = "defmt")]
 use crate::format::ids::{Ballot, BlockNo, Rid, Term, VolumeId};
 use crate::platform::event::Event;
 
-/// How much an event matters to people.
+/// An event's log level.
 #[cfg(any(feature = "log", feature = "defmt"))]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Weight {

@@ -1,12 +1,12 @@
-//! All that a port reads: requests that the platform carries out, values that it passes in, and
-//! events that it is told. The trait that a port implements is [`Platform`](crate::Platform). It is
-//! defined beside the loop that calls it, in `mount/run.rs`.
+//! The porting interface: the requests that a platform executes, the values that it passes in, and the
+//! events that it receives. A port implements [`Platform`](crate::Platform), or
+//! [`ElectorPlatform`](crate::ElectorPlatform) if it has no network.
 //!
-//! - [`disk`], [`net`], [`fence`]: requests of core, and how the platform answers them.
+//! - [`disk`], [`net`], [`fence`]: core's requests, and what the platform must guarantee for each.
 //! - [`leadership`]: when the platform leads, and when it steps down.
 //! - [`time`], [`config`]: what the platform passes in.
 //! - `detection`: the failure-detection time, and hardware signals about the peer.
-//! - [`event`]: what core tells the platform; `logging` hands it to the crates `log` and `defmt`.
+//! - [`event`]: what core reports to the platform.
 //! - [`checksum`]: CRC-32C, which a platform can replace with a faster routine.
 //! - [`debounce`]: decides when a dead or flapping link counts as lost.
 //! - [`read_mark`]: detects a read that leaves its buffer unfilled.

@@ -9,17 +9,16 @@ use core::net::SocketAddr;
 use crate::format::wire::FRAME_BYTES;
 use crate::platform::time::Instant;
 
-/// Names a connection until core or the platform closes it.
+/// Identifies a connection until core or the platform closes it.
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
 pub struct ConnId(pub u32);
 
-/// The server of a mount counts its connections from 0. The client of the same mount uses one of
-/// two other names. So names never collide, and the mount knows which of the two a connection
-/// belongs to.
+/// The server numbers its connections from 0, and the client uses one of these two reserved IDs. So an ID
+/// shows which of the two owns the connection.
 impl ConnId {
-    /// The connection between the client and the server of one mount. Its bytes are moved by the
-    /// mount; no platform ever sees it.
+    /// The connection between the client and the server of one node. Its bytes are moved by `Mount`;
+    /// no platform ever sees it.
     pub const LOCAL: Self = Self(u32::MAX);
     /// The client's connection to a server elsewhere.
     pub const CLIENT: Self = Self(u32::MAX - 1);
@@ -35,8 +34,8 @@ pub enum NetRequest {
     Unlisten,
     /// Open a connection. Answered by `handle_connected` or `handle_closed`.
     Connect(ConnId, SocketAddr),
-    /// Close a connection, after the bytes that were sent on it. Not answered; the name is free
-    /// again at once.
+    /// Close a connection, after the bytes that were sent on it. There is no completion, and the ID is
+    /// free again at once.
     Close(ConnId),
 }
 
@@ -46,9 +45,10 @@ pub enum NetRequest {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Closed;
 
-/// The last frame of a connection, which tells a voter that its server's process has died. The
-/// platform hands it to a helper that outlives the process. The helper sends it only after the
-/// death. The voters then elect at once, and fence the server.
+/// A crash notice: the frame that tells a voter that its server's process has died.
+///
+/// The platform hands it to a helper that outlives the process, and sends it only after the death. The
+/// voters then elect at once, and fence the server.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct ProofOfDeath(pub [u8; FRAME_BYTES]);
 
@@ -58,10 +58,10 @@ impl core::fmt::Debug for ProofOfDeath {
     }
 }
 
-/// The receiver of network input, usually a mount. A network layer that takes this trait can be
-/// tested without a mount.
+/// The receiver of network input, usually a `Mount`. A network layer that takes this trait can be
+/// tested without a `Mount`.
 pub trait NetSink {
-    /// Whether a connection that waits may come in now.
+    /// Whether a pending connection may be accepted now.
     fn may_accept(&mut self, now: Instant) -> bool;
     /// More connections arrive than the network layer can accept, so clients may have to wait.
     fn others_wait(&mut self);

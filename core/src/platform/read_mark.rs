@@ -1,4 +1,5 @@
-//! Detects a read that reports success, but leaves a part of its buffer unfilled.
+//! Detects a read that reports success but leaves part of its buffer unfilled, by poisoning the buffer
+//! first. `volume::Opener` uses it so that a broken driver cannot make a disk appear blank.
 
 /// A pattern that fills the buffer before a read. Whatever is left of it afterwards was not read, as
 /// after a short transfer or a missing cache invalidation.

@@ -1,4 +1,5 @@
-//! Ids of disk requests. Each id names its owner, so that the mount can route the completion.
+//! Allocates disk request IDs. The top byte names the state machine that made the request, so that
+//! `Mount` and `Elector` can route its completion without a table.
 
 use crate::platform::disk::IoId;
 

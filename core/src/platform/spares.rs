@@ -1,4 +1,5 @@
-//! When a leader tells of its spares. Mounts and electors share these rules.
+//! Debounces a leader's count of its standbys (`Spares`), and decides when to report it as an event.
+//! Shared by `Mount` and `Elector`.
 
 use core::mem::replace;
 
@@ -13,12 +14,12 @@ const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 /// The time that voters get to find a new leader, before it counts them.
 const FIRST_COUNT_AFTER: Duration = Duration::from_secs(9);
 
-/// A loss is told at once. Any other change is told when two counts agree, because a voter that
-/// has just come does not know yet what it can do.
+/// The loss of a ready standby is reported at once. Any other change needs two equal counts, because a
+/// voter that has just joined does not know yet what it can do.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SpareCount {
     due: Instant,
-    /// Counts as single numbers, which take less code. 0 stands for none, because `needed` is not 0.
+    /// The last count, packed into one integer to save code. 0 means none, because `needed` is never 0.
     last: u64,
     told: u64,
 }
@@ -42,7 +43,7 @@ impl SpareCount {
         self.due <= now
     }
 
-    /// Takes a count. Returns whether to tell it.
+    /// Records a count. Returns whether to report it.
     pub(crate) fn note(&mut self, now: Instant, found: Spares) -> bool {
         self.due = now + COUNT_INTERVAL;
         let number: u64 = transmute!([found.ready, found.voting, found.unknown, found.needed]);

@@ -1,10 +1,10 @@
-//! Time as plain values: the platform passes `now` in, and is told the next deadline. There is no
-//! clock trait.
+//! Time as plain microsecond values, with saturating arithmetic. Core reads no clock: the platform passes
+//! `now` in, and asks for the next deadline.
 
 use core::ops::{Add, AddAssign, Sub};
 
 /// A moment on the host's monotonic clock, in microseconds since any fixed start.
-/// The clock must go on running while the machine is suspended (`CLOCK_BOOTTIME` on Linux).
+/// The clock must keep running while the machine is suspended (`CLOCK_BOOTTIME` on Linux).
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug, Default)]
 pub struct Instant(pub u64);
@@ -40,7 +40,8 @@ impl Duration {
         Self(self.0.saturating_mul(factor))
     }
 
-    /// This duration times `random` / 2^32: a uniformly drawn part of it.
+    /// A uniformly random fraction of this duration: `self * random / 2^32`.
+    #[doc(alias = "jitter")]
     #[must_use]
     pub const fn drawn(self, random: u32) -> Self {
         let (high, low) = (self.0 >> 32, self.0 & 0xffff_ffff);
@@ -87,9 +88,9 @@ impl Instant {
         (self != Self::NEVER).then_some(self)
     }
 
-    /// The time from which a voter keeps a disk request under way, because a 32-bit counter of
-    /// microseconds or milliseconds is about to wrap. Such a clock never reaches a later deadline,
-    /// so only an input brings the turn that finds the fault.
+    /// The time from which a voter keeps a disk request in flight, because a 32-bit microsecond or
+    /// millisecond counter would be about to wrap. Such a clock never reaches a later deadline, so only
+    /// an I/O completion can wake the event loop to detect the fault.
     pub(crate) const fn vigil(self) -> Self {
         /// Two ticks of a clock with 100 Hz.
         const BEFORE_WRAP: u64 = 20_000;
