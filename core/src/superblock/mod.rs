@@ -1,8 +1,9 @@
-//! Reading and writing the super block in its two copies, exactly as rules R8 and R10 say.
+//! Reads and updates the superblock, which names the leader. It has two copies, written one after the
+//! other, so that one is always intact (R8, R10).
 //!
-//! A mount has one [`SuperStore`], with one [`SuperReader`], one [`SuperWriter`] and one
+//! A node has one [`SuperStore`], with one [`SuperReader`], one [`SuperWriter`] and one
 //! [`SuperView`]. The reader's result is a [`Reading`], which cannot be copied, and which an update
-//! consumes. So a claim or a clean stop starts from a fresh reading.
+//! consumes. So a claim or a clean stop starts from a fresh read.
 
 mod reader;
 mod reading;

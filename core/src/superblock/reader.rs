@@ -1,4 +1,5 @@
-//! Reading the super block in passes over its copies (rule R10).
+//! Reads the superblock while a leader may be updating it (R10). A *pass* reads both copies. Passes
+//! repeat until both copies are valid, or the only valid one is the same twice in a row.
 
 use super::{Copies, Reading, SuperView};
 use crate::format::ids::{Mark, VolumeId};
@@ -8,11 +9,11 @@ use crate::platform::disk::{DiskError, DiskOutcome, DiskRequest, IoId};
 use crate::platform::time::Duration;
 use crate::safety::{self, Rule};
 
-/// Passes after which a reading fails. An update writes each copy only once. So this many bad
-/// passes mean damage, or a leader that writes without pause.
+/// Passes after which a read fails. An update writes each copy only once, so this many bad passes mean
+/// corruption, or a leader that writes without pause.
 pub(super) const PASSES_MAX: u32 = 32;
 
-/// Why the super block could not be read.
+/// Why the superblock could not be read.
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum SuperError {
@@ -56,9 +57,11 @@ pub(super) fn compare(a: &SuperBlock, b: &SuperBlock) -> core::cmp::Ordering {
     key(a).cmp(&key(b))
 }
 
-/// Judges a pass over both copies (rule R10); `None` stands for an invalid copy. The pass is
-/// believed if both copies are valid. It is also believed if one copy is valid and the pass
-/// `repeats` what the pass before found. Otherwise another pass is needed.
+/// Decides whether a pass over both copies can be trusted (R10). `None` in `pass` is an invalid copy.
+///
+/// It can if both copies are valid, or if one is and the pass `repeats` the previous one. Otherwise
+/// another pass is needed.
+#[doc(alias = "validate")]
 pub fn belief(pass: [Option<&SuperBlock>; 2], repeats: bool) -> Option<SuperView> {
     use core::cmp::Ordering::{Equal, Greater, Less};
     let (&state, copies) = match pass {
@@ -76,7 +79,7 @@ pub fn belief(pass: [Option<&SuperBlock>; 2], repeats: bool) -> Option<SuperView
     Some(SuperView { state, copies })
 }
 
-/// Reads both copies until a pass may be believed.
+/// Reads both copies until a pass can be trusted.
 ///
 /// Call [`start`](Self::start). Then call [`poll_disk`](Self::poll_disk) until it returns `None`,
 /// and [`handle_disk`](Self::handle_disk) for each completion. Repeat these two until there is a
@@ -95,7 +98,7 @@ pub struct SuperReader {
 
 impl SuperReader {
     /// A reader for the volume given, or for whatever volume it finds first.
-    // Inlined to build the value in place. A firmware's stack has no room for a second copy.
+    // Inlined to build the value in place: a firmware stack cannot hold a second copy.
     #[inline(always)]
     pub const fn new(volume: Option<VolumeId>) -> Self {
         Self {
@@ -108,18 +111,18 @@ impl SuperReader {
         }
     }
 
-    /// Begins a reading; forgets an earlier one, whose completions are ignored from now on.
+    /// Begins a read; forgets an earlier one, whose completions are ignored from now on.
     pub const fn start(&mut self) {
         (self.running, self.passes) = (true, 0);
         (self.reads, self.repeats) = ([Read::Due, Read::Due], false);
     }
 
-    /// Drops the reading that is under way.
+    /// Drops the read that is in progress.
     pub(super) const fn stop(&mut self) {
         (self.running, self.reads) = (false, [Read::Due, Read::Due]);
     }
 
-    /// Whether a reading is under way.
+    /// Whether a read is in progress.
     pub const fn is_running(&self) -> bool {
         self.running
     }
@@ -139,7 +142,7 @@ impl SuperReader {
         })
     }
 
-    /// Takes a completion; `Some` when the reading has ended. Unknown ids are ignored.
+    /// Handles a completion; `Some` when the read has ended. Unknown ids are ignored.
     pub fn handle_disk(
         &mut self,
         id: IoId,
@@ -187,7 +190,7 @@ impl SuperReader {
         Some(Err(error))
     }
 
-    /// Judges a completed pass, and begins the next one if that is needed.
+    /// Evaluates a completed pass, and starts another if needed.
     fn judge(&mut self) -> Option<Result<Reading, SuperError>> {
         let [a, b] = &self.found;
         if let Some(view) = belief([valid(a), valid(b)], self.repeats) {

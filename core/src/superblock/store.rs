@@ -1,4 +1,7 @@
-//! The super block of one mount: its only reader, its only writer, and the copy that it keeps.
+//! A node's single access path to the superblock: one reader, one writer and a cached view, which
+//! election, server and client share so that updates never overlap. Unrelated to the key-value store.
+//!
+//! The *claim* and the *clean stop* are the first and last updates of a leadership.
 
 use super::{Reading, Refused, SuperError, SuperReader, SuperView, SuperWriter};
 use crate::format::ids::Mark;
@@ -8,7 +11,7 @@ use crate::platform::disk::{DiskOutcome, DiskRequest, IoId};
 use crate::platform::time::Duration;
 use crate::safety::{self, Rule};
 
-/// Reads and writes the super block for one mount.
+/// Reads and writes the superblock for one node.
 ///
 /// | who | reads | writes |
 /// |---|---|---|
@@ -18,10 +21,10 @@ use crate::safety::{self, Rule};
 #[derive(Clone, Debug)]
 pub struct SuperStore {
     reader: SuperReader,
-    /// Starts anew from a fresh reading for each claim and each clean stop.
+    /// Recreated from a fresh read for each claim and each clean stop.
     writer: Option<SuperWriter>,
     view: Option<SuperView>,
-    /// `view` was set since the last call of [`take_news`](Self::take_news).
+    /// `view` was set since the last call of [`take_new_view`](Self::take_new_view).
     news: bool,
 }
 
@@ -38,13 +41,13 @@ impl SuperStore {
         }
     }
 
-    /// The newest reading, claim or clean stop. It never goes back to an older server, although a
+    /// The newest read, claim or clean stop. It never goes back to an older server, although a
     /// late write can make the device do so. With seats it does, because the next ballot may be lower.
     pub const fn view(&self) -> Option<&SuperView> {
         self.view.as_ref()
     }
 
-    /// Gives out the view once each time that it was set.
+    /// Returns the view once after each time that it was set.
     pub(crate) fn take_news(&mut self) -> Option<&SuperView> {
         let news = core::mem::take(&mut self.news);
         self.view().filter(|_| news)
@@ -57,7 +60,7 @@ impl SuperStore {
         }
     }
 
-    /// Begins a fresh reading, and drops the one that is under way.
+    /// Begins a fresh read, and drops the one that is in progress.
     pub(crate) const fn read_afresh(&mut self) {
         self.reader.start();
         if let Some(writer) = &mut self.writer {
@@ -65,7 +68,7 @@ impl SuperStore {
         }
     }
 
-    /// The next read to issue. Begins a reading if none is under way.
+    /// The next read to issue. Begins a read if none is in progress.
     pub(crate) fn poll_read(&mut self, id: IoId, limit: Duration) -> Option<DiskRequest> {
         if !self.reader.is_running() {
             self.reader.start();
@@ -73,7 +76,7 @@ impl SuperStore {
         self.reader.poll_disk(id, limit)
     }
 
-    /// Takes the completion of a read; see [`SuperReader::handle_disk_and`].
+    /// Handles the completion of a read; see [`SuperReader::handle_disk_and`].
     pub(crate) fn handle_read(
         &mut self,
         id: IoId,
@@ -91,10 +94,10 @@ impl SuperStore {
         result
     }
 
-    /// Lets the next update start from this reading.
+    /// Lets the next update start from this read.
     ///
     /// # Panics
-    /// If a write is under way, because the next update could overtake it.
+    /// If a write is in flight, because the next update could overtake it.
     pub(crate) fn write_from(&mut self, reading: Reading) -> &mut SuperWriter {
         let writes = self.writer.as_ref().is_some_and(SuperWriter::is_writing);
         assert!(
@@ -122,7 +125,7 @@ impl SuperStore {
         writer.start(change);
     }
 
-    /// Takes a completion for the claim or the clean stop. Returns the result when the update has
+    /// Handles a completion for the claim or the clean stop. Returns the result when the update has
     /// ended.
     pub(crate) fn handle_update(
         &mut self,
@@ -135,7 +138,7 @@ impl SuperStore {
         }
         let view = writer.view();
         *writer = SuperWriter::new(&view);
-        // A reading for the client may have seen the state before the update.
+        // A read for the client may have seen the state before the update.
         self.reader.stop();
         self.keep(&view);
         Some(Ok(view))

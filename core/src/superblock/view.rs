@@ -1,21 +1,23 @@
-//! The state of the super block, as read from its two copies.
+//! The superblock's state as read from its two copies, and what a half-finished update means for readers
+//! and for the next writer. A *clean stop* is the update by which a leader declares itself *silent*: it
+//! will write no more, and needs no fence.
 
 use crate::format::SuperBlock;
 use crate::format::ids::{Ballot, Mark};
 use crate::safety::{self, Rule};
 
-/// Which copies were valid in the pass that was believed.
+/// Which copies of the superblock were valid when it was read.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Copies {
     /// Both copies are valid and equal.
     Equal,
     /// Both copies are valid, and this one is newer: an update was between its two writes.
     Newer(usize),
-    /// Only this copy was valid, in two passes in a row. The other one is damaged or being written.
+    /// Only this copy was valid, twice in a row. The other one is corrupt or being written.
     Only(usize),
 }
 
-/// A believed reading of the super block.
+/// The validated result of reading both superblock copies.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct SuperView {
     /// The newest valid state.
@@ -30,8 +32,8 @@ impl SuperView {
         self.copies == Copies::Equal || self.state.alone
     }
 
-    /// Every ballot up to here is silent, and has no write to the other copy left to make. While a
-    /// clean stop stands in one copy only, this is less than `state.silent_up_to`.
+    /// No ballot up to here will write again, not even to the other copy. While a clean stop is in only
+    /// one copy, this is less than `state.silent_up_to`.
     ///
     /// A clean stop counts only when it is complete (R7). Otherwise the leader's second write could
     /// overwrite a successor's update. All ballots below the named leader were silenced before its

@@ -1,4 +1,6 @@
-//! Updating the super block in both copies (rule R8).
+//! Updates the superblock's two copies in an order that always leaves one intact (R8). Only the leader's
+//! election and server use it, through `SuperStore`. It also detects when late writes have undone an
+//! update.
 
 use super::reader::compare;
 use super::{Copies, SuperView};
@@ -8,7 +10,7 @@ use crate::platform::disk::{DiskError, DiskOutcome, DiskRequest, IoId};
 use crate::platform::time::Duration;
 use crate::safety::{self, Rule};
 
-/// Which write of an update is due or under way.
+/// Which write of an update is due or in flight.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Step {
     Due(usize),
@@ -18,13 +20,11 @@ enum Step {
 /// Writes one update at a time. An update goes first to the copy that does not hold the newest
 /// valid state. When that write has completed, it goes to the other copy.
 ///
-/// A write that failed may still land until W has passed. So after it the caller may only read the
-/// super block again, and begin an update that [rests on the other copy](Self::leave_out). Anything
-/// else has to wait.
+/// A failed write may still land until W (`write_time_max`) has passed. Until then, the caller may only
+/// reread the superblock, and begin an update that [uses only the other copy](Self::leave_out).
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct SuperWriter {
-    /// The state that stands in both copies or was read. After the start of an update it is the new
-    /// state.
+    /// The state that was read, or that of the latest update from the moment it starts.
     state: SuperBlock,
     /// The copy that is written first. It is skipped while the flag `alone` is set.
     first: usize,
@@ -32,9 +32,9 @@ pub struct SuperWriter {
     /// [`SuperBlock::alone`].
     refused: bool,
     second_due: bool,
-    /// No update has been under way since the last reading began.
+    /// No update has been in progress since the last read began.
     watched: bool,
-    /// A reading has found that late writes have replaced `state` by older states.
+    /// A read has found that late writes have replaced `state` by older states.
     undone: bool,
     update: Option<Step>,
 }
@@ -62,8 +62,8 @@ impl SuperWriter {
         }
     }
 
-    /// Goes on after the last update of an earlier writer, which may have failed or been undone.
-    /// Its sequence number is never used again, because that write may still land.
+    /// Continues after an earlier writer's last update, which may have failed or been undone. Its
+    /// sequence number is never reused, because that write may still land.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub(super) fn follow(&mut self, last: &SuperBlock) {
         self.state.seq = self.state.seq.max(last.seq);
@@ -83,7 +83,7 @@ impl SuperWriter {
         &self.state
     }
 
-    /// Notes that a reading begins. It shows the last update only if no update overlaps it.
+    /// Records that a read begins. It shows the last update only if no update overlaps it.
     pub(super) const fn reading_begins(&mut self) {
         self.watched = self.update.is_none();
     }
@@ -109,7 +109,7 @@ impl SuperWriter {
     /// Begins an update: applies `change` to the current state, and raises the sequence number.
     ///
     /// # Panics
-    /// If an update is under way: two at once would let the second overtake the first.
+    /// If an update is in progress: two at once would let the second overtake the first.
     pub fn start(&mut self, change: impl FnOnce(&mut SuperBlock)) {
         let seq = self.state.seq + 1;
         change(&mut self.state);
@@ -129,7 +129,7 @@ impl SuperWriter {
         }));
     }
 
-    /// The view that a reading would give after this update.
+    /// The view that a read would give after this update.
     pub const fn view(&self) -> SuperView {
         let copies = if self.state.alone {
             Copies::Newer(1 - self.first)
@@ -171,13 +171,12 @@ impl SuperWriter {
         })
     }
 
-    /// Whether the next write is due. The caller checks its right to act just before it issues the
-    /// write.
+    /// Whether the next write is due. The caller checks its lease just before it issues the write.
     pub const fn is_due(&self) -> bool {
         matches!(self.update, Some(Step::Due(_)))
     }
 
-    /// Takes a completion. Returns `Some` when the update has completed or failed.
+    /// Handles a completion. Returns `Some` when the update has completed or failed.
     pub fn handle_disk(&mut self, id: IoId, outcome: DiskOutcome<'_>) -> Option<Result<(), Refused>> {
         let Some(Step::Issued(copy, issued)) = self.update else {
             return None;
