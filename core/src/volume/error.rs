@@ -1,4 +1,5 @@
-//! Why a volume was not opened.
+//! The errors of `Opener`, with messages that tell an operator what to do. `survey` also uses them to
+//! classify a disk without a valid superblock.
 
 use core::fmt;
 
@@ -12,11 +13,11 @@ use crate::{BlockNo, DiskError};
 pub enum OpenError {
     /// The disk is blank. Only an opener that may not format reports this.
     Blank,
-    /// A format is under way, or was interrupted. Only an opener that may not format reports this.
+    /// A format is in progress, or was interrupted. Only an opener that may not format reports this.
     Unfinished,
     /// This block holds other data, such as a partition table.
     Foreign(BlockNo),
-    /// The disk holds a volume, but neither copy of its super block is valid.
+    /// The disk holds a volume, but neither copy of its superblock is valid.
     Corrupt,
     /// A read from this block on has failed or was incomplete, so the disk may hold anything.
     Unreadable(BlockNo, DiskError),

@@ -1,7 +1,8 @@
-//! The format lock (V2, V3): mutual exclusion of two boards, with one block for each.
+//! The on-disk lock that lets only one of two boards format (V2, V3). `opener` does its I/O.
 //!
-//! A lock block has the bytes of a super block without a key. While its board wants or holds the
-//! lock, it names that board as leader, and its `seq` rises.
+//! Each board sets a flag in its own block, and then reads the other's. If both are set, the second slot
+//! backs off. A lock block is encoded as a superblock without a key. While its board wants or holds the
+//! lock, it names that board as leader, and its `seq` rises. A board whose `seq` stalls is fenced.
 
 use super::proof::LOCK_READINGS;
 use super::survey::is_blank;
@@ -13,7 +14,7 @@ use crate::{BlockNo, Duration, FenceParam, Geometry, Rid, SuperBlock, VolumeId, 
 /// A board that wants the lock rewrites its block this often.
 pub(super) const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The pause between two readings of the other board's block.
+/// The pause between two reads of the other board's block.
 pub(super) const WATCH_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The position of a board in its pair, usually from a strapping pin. The two must differ.
@@ -30,7 +31,7 @@ pub enum Slot {
 impl Slot {
     pub(super) const ALL: [Self; 2] = [Self::First, Self::Second];
 
-    /// No geometry uses the blocks between the two super blocks.
+    /// No geometry uses the blocks between the two superblocks.
     pub(super) const fn block(self) -> BlockNo {
         BlockNo(24 + self as u64)
     }
@@ -78,7 +79,7 @@ pub(super) enum Move {
     Enter,
     /// Sets whether it wants the lock, and reads again.
     Want(bool),
-    /// Reads again at once, because one reading may be wrong (V5).
+    /// Reads again at once, because one read may be wrong (V5).
     Confirm,
     Wait,
     Fence(LogEntry),
@@ -90,18 +91,18 @@ pub(super) struct Lock {
     pub(super) slot: Slot,
     pub(super) own: LogEntry,
     pub(super) is_wanted: bool,
-    /// The own block is from an earlier start. The other board may be waiting for it to change.
+    /// This board's block is from an earlier boot. The other board may be waiting for it to change.
     pub(super) is_stale: bool,
-    /// The writes of the own block in this start.
+    /// How often this board has written its block since it started.
     pub(super) seq: u64,
     /// The checksum and the magic number of the last of them.
     head: [u8; 8],
-    /// The readings in a row that have allowed this board to enter.
+    /// The reads in a row that have allowed this board to enter.
     clear_readings: u8,
-    /// This start of the other board was fenced, so its block means nothing.
+    /// The other board was fenced under this rid, so a block with that rid is ignored.
     pub(super) fenced: Option<Rid>,
     seen: LockBlock,
-    /// The sum of the pauses between equal readings. A freeze of this board adds nothing.
+    /// The sum of the pauses between equal reads. A freeze of this board adds nothing.
     unchanged_for: Duration,
 }
 
@@ -140,12 +141,13 @@ impl Lock {
         self.head = block.first_chunk().copied().unwrap_or_default();
     }
 
-    /// Whether a read from this block on has returned the own lock block instead.
+    /// Whether a read at `first` has wrongly returned this board's lock block.
     pub(super) fn is_echoed(&self, first: BlockNo, bytes: &[u8]) -> bool {
         self.seq > 0 && first != self.slot.block() && bytes.starts_with(&self.head)
     }
 
-    /// Judges a reading that began after the last write of the own block had completed.
+    /// Decides on the other board's block. That read must have begun after this board's last lock write
+    /// completed, so that at least one of two contenders sees the other.
     pub(super) fn next_move(&mut self, other: LockBlock, write_time_max: Duration) -> Move {
         self.unchanged_for = match core::mem::replace(&mut self.seen, other) == other {
             true => self.unchanged_for + WATCH_INTERVAL,

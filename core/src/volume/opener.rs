@@ -1,10 +1,10 @@
-//! The steps from any disk to an open volume:
+//! The state machine that opens a volume at boot, and formats the disk if needed:
 //!
-//! 1. Read the super block. If it is valid, go to step 6.
-//! 2. Survey the disk, and read the super block again. Stop unless the disk is blank or unfinished.
-//! 3. Take the format lock. From here on, control reads prove that reads work.
+//! 1. Read the superblock. If it is valid, go to step 6.
+//! 2. Scan the disk (the *survey*), and reread the superblock. Stop unless it is blank or half formatted.
+//! 3. Take the format lock. From here on, *control reads* of the lock block prove that reads work.
 //! 4. Repeat steps 1 and 2, because any time may have passed, and their reads had no such proof.
-//! 5. Write the store, and then the volume, with the super block last.
+//! 5. Write the store, and then the volume, with the superblock last.
 //! 6. Erase the lock blocks.
 
 use super::lock::{Lock, LockBlock, Move, RENEWAL_INTERVAL, WATCH_INTERVAL};
@@ -23,13 +23,13 @@ use crate::{
     FenceRequest, Instant, IoId, NewVolume, SuperBlock, SuperError, VolumeId, VolumeKey,
 };
 
-/// A volume that is ready for a mount or an elector.
+/// A volume that is ready for a `Mount` or an `Elector`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Opened {
-    /// Its super block. The geometry of an existing volume may differ from the plan.
+    /// Its superblock. The geometry of an existing volume may differ from the plan.
     pub state: SuperBlock,
-    /// This opener has formatted the disk. After a power cut, no board may ever hear that.
+    /// This opener formatted the disk. After a power cut, it may be that neither board reports this.
     pub was_formatted: bool,
 }
 
@@ -37,13 +37,13 @@ pub struct Opened {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Step {
-    /// Begin this request, and pass its end to [`Opener::handle_disk`].
+    /// Start this request, and pass its completion to [`Opener::handle_disk`].
     Disk(DiskRequest),
     /// Fence the other board, and pass the outcome to [`Opener::handle_fence`].
     Fence(FenceRequest),
     /// Poll again after the next input, or at this time.
     Wait(Option<Instant>),
-    /// The opener has ended, and has no disk request under way.
+    /// The opener has ended, and has no disk request in flight.
     Done(Result<Opened, OpenError>),
 }
 
@@ -60,7 +60,7 @@ enum Stage {
         victim: LogEntry,
         until: Option<Instant>,
     },
-    /// Overwrites the blocks below this one. The signs of the old content go last.
+    /// Zeroes the blocks below this one, downwards, so that the old content's signatures go last.
     Erase {
         below: u64,
     },
@@ -79,7 +79,7 @@ enum Stage {
     Done(Result<(), OpenError>),
 }
 
-/// The work on the own lock block, which goes before that of the stage.
+/// Pending I/O on this board's lock block, which has priority over the stage's I/O.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Renewal {
     None,
@@ -92,14 +92,14 @@ enum Renewal {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Purpose {
     Stage,
-    /// The read ends with the own lock block, and must return what was last written there.
+    /// The read ends with this board's lock block, and must return what was last written there.
     Control,
 }
 
 /// Opens a volume, and formats the disk first if it is blank or its format is unfinished.
 ///
 /// This is safe while the other board does the same, and with a power cut at any write. The opener
-/// has one disk request under way at a time. A formatted disk costs four reads. It formats only after
+/// has one disk request in flight at a time. A formatted disk costs four reads. It formats only after
 /// its reads have returned a block that it wrote, so a broken driver cannot make a volume look blank.
 #[derive(Clone, Debug)]
 pub struct Opener {
@@ -117,7 +117,7 @@ pub struct Opener {
     holds_lock: bool,
     has_lost_lock: bool,
     must_erase: bool,
-    /// Whether a blank disk is formatted without an order to erase.
+    /// Whether a blank disk is formatted even without `erasing`.
     formats_blank: bool,
     /// The board to fence before an erasure. `None` forbids the erasure.
     peer: Option<FenceParam>,
@@ -177,7 +177,7 @@ impl Opener {
     }
 
     /// Also formats a disk that is foreign, is corrupt or has bad blocks, and **destroys its data**.
-    /// A valid volume is opened as usual. Use this only on an operator's order.
+    /// A valid volume is opened as usual. Use this only at an operator's request.
     ///
     /// The other board may still lead a corrupt volume, so it is fenced first, by its parameter
     /// `peer`. Then all blocks of the plan are overwritten, the first 64 KiB included.
@@ -188,7 +188,7 @@ impl Opener {
     }
 
     /// Reports a blank disk or an unfinished format instead of formatting it, unless the opener is
-    /// [`erasing`](Self::erasing). A format that has begun to write goes on.
+    /// [`erasing`](Self::erasing). A format that has begun to write continues.
     pub const fn forbid_formatting(&mut self) {
         self.formats_blank = false;
     }
@@ -364,7 +364,7 @@ impl Opener {
         })
     }
 
-    /// Takes the end of a disk request. An unknown id is ignored.
+    /// Handles the completion of a disk request. An unknown ID is ignored.
     pub fn handle_disk(&mut self, now: Instant, id: IoId, outcome: DiskOutcome<'_>) {
         let Some(request) = self.issued.take_if(|request| request.id() == id) else {
             return;
@@ -491,7 +491,7 @@ impl Opener {
         }
     }
 
-    /// Takes the outcome of the fence of this victim.
+    /// Handles the outcome of the fence of this victim.
     pub fn handle_fence(&mut self, now: Instant, victim: Ballot, outcome: FenceOutcome) {
         let (
             Stage::Fence {
@@ -508,7 +508,7 @@ impl Opener {
         } else if outcome == FenceOutcome::Failed {
             return self.fail(OpenError::FenceFailed);
         }
-        // Also after `Drained`, which says nothing of this board's own last start.
+        // Wait even after `Drained`, which does not cover writes from this board's previous boot.
         self.paused_until = now + self.write_time_max;
         match self.holds_lock {
             true => {
@@ -528,8 +528,8 @@ impl Opener {
             return self.fail(verdict);
         };
         if !self.holds_lock {
-            // A write of this board's last start may still land (V3). No read has proof yet that there
-            // was no such start, so the pause is unconditional. An old lock block counts until it ends.
+            // A write from this board's previous boot may still land (V3). Reads are not trusted yet, so
+            // always pause. An old lock block stays in force until the pause ends.
             (self.stage, self.paused_until) = (Stage::Watch, now + self.write_time_max);
             lock.is_stale = self.survey.locks[lock.slot as usize];
         } else if let Some(fence_param) = self.peer.filter(|_| self.must_erase) {
@@ -567,8 +567,8 @@ impl Opener {
         };
     }
 
-    /// Ends after it has withdrawn from the lock. Otherwise the retries of a board with a broken driver
-    /// would keep the other board from formatting.
+    /// Releases the lock, and then ends. Otherwise the retries of a board with a broken driver would keep
+    /// the other board from formatting.
     fn fail(&mut self, error: OpenError) {
         self.abandon(error);
         if let Some(lock) = self.lock.as_mut().filter(|lock| lock.seq > 0) {

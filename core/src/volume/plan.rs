@@ -1,4 +1,5 @@
-//! The parameters of a new volume.
+//! The parameters with which `Opener` formats a blank disk: size, client count, quorum and store. They
+//! are validated when the plan is built, and do not apply to an existing volume.
 
 use core::fmt;
 use core::num::NonZeroU16;
@@ -17,7 +18,7 @@ pub struct VolumePlan {
     layout: Option<Layout>,
 }
 
-/// Why no volume has these parameters.
+/// Why a plan's parameters are invalid.
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
@@ -26,18 +27,18 @@ pub enum PlanError {
     TooSmall {
         /// Its blocks.
         found: u64,
-        /// The fewest blocks that would do.
+        /// The minimum number of blocks.
         needed: u64,
     },
     /// This number of clients is above [`CLIENTS_LIMIT`], or is 0 for a volume with a store.
     Clients(u32),
-    /// No store takes requests of this many bytes.
+    /// This request size exceeds the store's limit.
     #[cfg(feature = "store")]
     RequestBytes(usize),
 }
 
 impl VolumePlan {
-    /// A volume in the first `blocks` of a disk, without a store. One vote elects. A volume for no
+    /// A volume in the first `blocks` of a disk, with a quorum of one and no store. A volume with zero
     /// clients is for electors.
     ///
     /// # Errors
@@ -90,7 +91,7 @@ impl VolumePlan {
         Self { quorum, ..self }
     }
 
-    /// Where the parts of the volume lie.
+    /// The volume's layout.
     pub const fn geometry(&self) -> Geometry {
         self.geometry
     }

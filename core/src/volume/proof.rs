@@ -1,4 +1,4 @@
-//! The proof that reads work (V5).
+//! Schedules the reads by which `opener` verifies the disk driver before it formats (V5).
 //!
 //! Zeros from a broken driver look like a blank disk. So a board that wants the format lock mixes
 //! *control reads* of its own lock block, whose content it knows, among all other reads. The order is
@@ -6,10 +6,10 @@
 
 use crate::Rid;
 
-/// The longest read of a survey. A control read is as long, and ends with the lock block.
+/// The longest read of the disk scan. A control read is as long, and ends with the lock block.
 pub(super) const SURVEY_READ_BLOCKS_MAX: u64 = 16;
 
-/// A board takes the lock only after this many readings in a row have allowed it.
+/// A board takes the lock only after this many reads in a row have allowed it.
 pub(super) const LOCK_READINGS: u8 = 32;
 
 /// On average, one read in this many is a control read.

@@ -1,4 +1,5 @@
-//! Classifies a disk that has no valid super block (V1).
+//! Scans a disk without a valid superblock, and classifies it as blank, half formatted, corrupt, foreign
+//! or unreadable (V1). `opener` formats only the first two without an operator's request.
 
 use super::{OpenError, Slot};
 use crate::bounds::{BLOCK_BYTES, SECTOR_BYTES};
@@ -11,8 +12,8 @@ use crate::{BlockNo, DiskError, Geometry};
 /// volume managers have their signatures there.
 const END_BLOCKS: u64 = 512;
 
-/// Each interrupted format may leave one torn block. A seal has more blocks than this, so the
-/// torn ones cannot hide that the volume has had a leader.
+/// Each interrupted format may leave one torn block. An elected leader's ballot is in more blocks than
+/// this, so torn blocks cannot hide that the volume was in use.
 const TORN_BLOCKS_MAX: u32 = 16;
 
 /// Whether each sector is as on a new disk, or on erased flash.
@@ -50,7 +51,7 @@ impl Survey {
         }
     }
 
-    /// Takes the next block. It has no bytes if the medium is bad there.
+    /// Classifies the next block. `bytes` is empty after a medium error.
     pub(super) fn take(&mut self, geometry: &Geometry, bytes: &[u8]) {
         let (at, end) = (BlockNo(self.next), geometry.total_blocks());
         if at.0 >= end {
@@ -76,15 +77,16 @@ impl Survey {
         self.has_strange_start |= at < geometry.region && !SUPER_COPIES.contains(&at) && !Slot::owns(at);
     }
 
-    /// All other kinds begin with a writer, a generation or a birth, which a format leaves zero.
-    /// The checksum does not matter: a damaged block shows use as well.
+    /// Checks an ostrakon block for signs of use. Except for the `NUMBERED` kinds, its first field is a
+    /// writer, an epoch or a checkpoint number, which a format leaves zero. The checksum is ignored,
+    /// because a corrupt block shows use as well.
     fn take_own(&mut self, kind: u16, bytes: &[u8]) {
         const NUMBERED: [u16; 3] = [Kind::Super as u16, Kind::Clients as u16, Kind::StoreLabel as u16];
         self.has_own_blocks = true;
         self.was_used |= !NUMBERED.contains(&kind) && !all_zero(&bytes[HEADER_BYTES..][..size_of::<u64>()]);
     }
 
-    /// The state of the disk, if it still has no valid super block after the survey.
+    /// The state of the disk, if it still has no valid superblock after the survey.
     pub(super) fn verdict(&self) -> OpenError {
         let is_only_torn = self.strange_blocks <= TORN_BLOCKS_MAX
             && !self.has_strange_start
