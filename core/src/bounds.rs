@@ -1,12 +1,16 @@
-//! The limits of the crate, and assertions of the relations between them. A limit that only one
-//! file uses is in that file.
+//! Limits and timeouts that several modules share, with compile-time checks of how they relate.
+//!
+//! The capital letters (P, T, D, K, N) are the parameters of the safety argument: see [`crate::safety`].
+//! W is the longest time that a write may take. A *collect* is a read of the whole quorum region, and a
+//! *cycle* is a collect followed by one write. A *pre-candidate* is a voter in its pre-vote. It *rings*
+//! the doorbell, by writing that block, to ask whether the leader is alive.
 
 use crate::platform::time::Duration;
 
 /// Bytes in a block: the unit of every read, write and checksum.
 pub const BLOCK_BYTES: usize = 4096;
 
-/// Bytes that a device writes whole or not at all. A block can tear between sectors (A1).
+/// Bytes that a device writes atomically. A block can tear between sectors (A1).
 pub const SECTOR_BYTES: usize = 512;
 
 /// Q: blocks in the quorum region.
@@ -15,8 +19,9 @@ pub const REGION_BLOCKS: usize = 64;
 /// P: processes that may take part in an election at once, including the candidate (assumption A5).
 pub const VOTERS_MAX: usize = 16;
 
-/// Places for voters in a server. P are for admitted voters, and P more for leaders that were
-/// elected before any server admitted them.
+/// Voter slots in a server: P for admitted voters, and P more for leaders that were elected before any
+/// server admitted them.
+#[doc(alias = "voter slots")]
 pub const PLACES_MAX: usize = 2 * VOTERS_MAX;
 
 /// T: torn region writes that a seal survives between two renewals.
@@ -25,7 +30,7 @@ pub const TORN_MAX: usize = 6;
 /// D: late region writes of dead processes that a seal survives between two renewals.
 pub const LATE_MAX: usize = 4;
 
-/// K: invalid blocks that one collect may leave out (rule R10).
+/// K: invalid blocks that one collect may skip (rule R10).
 pub const LEFT_OUT_MAX: usize = 2;
 
 /// N: blocks that must carry a ballot at once before it is sealed (rule R4).
@@ -34,7 +39,8 @@ pub const SEAL_BLOCKS: usize = VOTERS_MAX + TORN_MAX + LATE_MAX + LEFT_OUT_MAX;
 /// Entries that the election log of one block can hold: as many as fit, with 108 bytes each.
 pub const LOG_ENTRIES_MAX: usize = 36;
 
-/// The longest quiet time that a log entry can promise, in milliseconds: 24 days.
+/// The longest quiet time that a log entry can promise, in milliseconds: 24 days. The quiet time is how
+/// long a successor must wait for a leader with a lease to stop writing.
 pub const QUIET_MS_MAX: u32 = (1 << 31) - 1;
 
 /// Writers of the region that a voter remembers: P active ones, and P that are gone.
@@ -43,7 +49,7 @@ pub const PEERS_MAX: usize = 2 * VOTERS_MAX;
 /// Electors of one volume for which [`Limits::ELECTOR`] promises progress. Safety holds for P.
 pub const ELECTORS_MAX: usize = 8;
 
-/// How much a voter remembers of the region. See `docs/internals/design.md#the-limits-of-an-elector`.
+/// Capacities of a voter's in-memory summary of the quorum region. They affect progress, not safety.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Limits {
@@ -60,8 +66,8 @@ impl Limits {
         peers: 2 * ELECTORS_MAX,
     };
 
-    /// The lengths of a voter's arrays. They are also the limits of a mount that votes. A build
-    /// without such mounts needs only the room for an elector.
+    /// The capacities of a voter's arrays, and the limits of a voting `Mount`. Without the `voter`
+    /// feature, an elector's capacities suffice.
     pub(crate) const ROOM: Self = if cfg!(feature = "voter") {
         Self {
             log_entries: LOG_ENTRIES_MAX,
@@ -94,18 +100,18 @@ pub const DEVICE_BLOCKS_LIMIT: u64 = (1 << 63) / BLOCK_BYTES as u64;
 /// Longest message on the wire, frame header and authentication included.
 pub const MESSAGE_BYTES_MAX: usize = 1024;
 
-/// Messages that a mount sends in one turn. The limit leaves time for its other work.
+/// Messages that a node sends per event loop iteration, so that its other work does not starve.
 pub(crate) const MESSAGES_PER_TURN: usize = 256;
 
-/// Requests of one session that may be under way at once.
+/// Requests of one session that may be in flight at once.
 pub const REQUESTS_IN_FLIGHT_MAX: usize = 4;
 
-/// Bytes of an answer that the server keeps until the client has released it.
-/// A longer answer must belong to a request that may simply be executed again.
+/// Bytes of a response that the server caches until the client acknowledges it. A request with a longer
+/// response must be idempotent.
 pub const ANSWER_KEPT_BYTES: usize = 32;
 
-/// Bytes of a request's body. Both sides keep the body until the request is answered: the client
-/// may send it again, and the server executes it when its answer may go out.
+/// Bytes of a request body. Both sides keep the body until the response: the client may resend it, and
+/// the server defers execution until it may respond.
 pub const REQUEST_KEPT_BYTES: usize = 48;
 
 /// Frames that are encrypted with one key. After that, a new connection makes new keys. The cipher
@@ -119,86 +125,85 @@ pub const UNAUTHENTICATED_MAX: usize = 16;
 /// The largest useful number of slots for unauthenticated connections.
 pub const UNAUTHENTICATED_LIMIT: usize = 1024;
 
-/// The longest round trip that the time-outs allow for: across a continent, or a slow tunnel.
+/// The longest round trip that the timeouts allow for: across a continent, or a slow tunnel.
 pub const ROUND_TRIP_MAX: Duration = Duration::from_millis(200);
 
-/// How long a new connection has to show that it knows the key, before the next connection may
-/// replace it. The challenge and the hello need this time for their round trip. During a flood of
-/// unauthenticated connections, clients get in at this pace.
+/// How long a new connection has to authenticate before a newer one may replace it. This covers the round
+/// trip of challenge and hello. It also sets the rate at which clients get in during a flood of
+/// unauthenticated connections.
 pub(crate) const UNAUTHENTICATED_GRACE: Duration = Duration::from_millis(250);
 
-/// A connection that has not shown within this time that it knows the key is closed.
+/// A connection that has not authenticated within this time is closed.
 pub(crate) const GREETING_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The longest grace time, for servers with many slots for unauthenticated connections. Many
-/// clients on few processors need longer to answer.
+/// The longest grace period, for servers with many slots for unauthenticated connections. Many clients on
+/// few CPUs take longer to respond.
 pub(crate) const UNAUTHENTICATED_GRACE_MAX: Duration = Duration::from_secs(1);
 
-/// An authenticated connection is closed if it neither greets nor hangs up within this time.
+/// An authenticated connection is closed if it sends no greeting (join request) within this time.
 pub(crate) const AUTHENTICATED_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// No connection is given up after a shorter silence. A short failure-detection time only makes a voter
-/// ask sooner, because a new handshake costs a small processor more than the wait.
+/// Lower bound on the timeout that closes an unresponsive connection. A shorter failure-detection time
+/// only starts the pre-vote sooner, because a new handshake costs a small CPU more than the wait.
 pub(crate) const DISCONNECT_MIN: Duration = Duration::from_millis(500);
 
-/// A connect that takes longer has failed.
+/// Timeout for establishing a connection.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Pings that a plain client sends within the time that a peer may be silent. Pings are the only
-/// cost of an idle connection. A few are enough, because TCP loses none.
+/// Pings that a plain client sends per failure-detection time (`silence_max`). Pings are the only cost of
+/// an idle connection. A few are enough, because TCP loses none.
 pub(crate) const PINGS_PER_SILENCE: u16 = 3;
 
-/// Like [`PINGS_PER_SILENCE`], for voters. They must notice a silent server sooner.
+/// Like [`PINGS_PER_SILENCE`], for voters, which must detect an unresponsive server sooner.
 pub(crate) const VOTER_PINGS_PER_SILENCE: u16 = 8;
 
-/// Each client of a server lengthens the time between two pings of plain clients by this much,
-/// beyond the limit above. All plain clients together send at most 500 pings a second.
+/// With many clients, the ping interval of plain clients grows by this much per client. Together they
+/// then send at most 500 pings per second.
 pub(crate) const PING_SHARE: Duration = Duration::from_millis(2);
 
 /// The longest time between two pings.
 pub(crate) const PING_INTERVAL_MAX: Duration = Duration::from_secs(60);
 
-/// Each client of a server lengthens the time until absent clients are evicted by this much. In a
-/// crowd, clients notice later that their server is gone, and return later.
+/// Extra time per client before absent clients are evicted. With many clients, each takes longer to
+/// notice that its server is gone, and to reconnect.
 pub(crate) const RETURN_SHARE: Duration = Duration::from_millis(5);
 
-/// Shortest and longest wait between two tries of a client to reach a server.
+/// Shortest and longest delay between a client's connection attempts.
 pub(crate) const RECONNECT_WAIT_MIN: Duration = Duration::from_millis(100);
 /// See [`RECONNECT_WAIT_MIN`].
 pub(crate) const RECONNECT_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// The shortest wait between two tries after a server was lost. A successor can be elected within a
-/// tenth of a second.
+/// The shortest retry delay after losing a server. A successor can be elected within 100 ms.
 pub(crate) const LOST_WAIT_MIN: Duration = Duration::from_millis(10);
-/// The longest wait between two tries during [`LOST_TIME`]. Clients thus soon find a successor that
-/// had to wait for a lease.
+/// The longest retry delay during [`LOST_TIME`], so that clients quickly find a successor that had to
+/// wait for a lease to expire.
 pub(crate) const LOST_WAIT_MAX: Duration = Duration::from_millis(250);
 /// Between these limits, the wait is the elapsed time divided by this number. The time counts from
 /// the loss, or from the last change on the device.
 pub(crate) const LOST_WAIT_PART: u64 = 8;
-/// Within these limits, the wait is at least this many times as long as the last try took. So
-/// thousands of clients leave room for each other.
+/// Within these limits, the delay is at least this multiple of the last attempt's duration. Thousands of
+/// clients thus back off when they slow each other down.
 pub(crate) const TRY_PAUSES: u64 = 4;
-/// A server counts as lost recently for this long. A fail-over by lease is over by then. A client
-/// that waits longer waits for an operator.
+/// How long the short retry delays apply after losing a server. A failover by lease has finished by then,
+/// so a longer outage needs an operator.
 pub(crate) const LOST_TIME: Duration = Duration::from_secs(20);
 
-/// The longest time that an evicted voter spends on giving its place back.
+/// The longest time that an evicted voter spends on releasing its voter slot.
 pub const EVICTED_FAREWELL_TIME: Duration = Duration::from_secs(5);
 
-/// Time that a resigning server gives its clients to get the news and close their connections.
+/// Time that a resigning server gives its clients to receive its notice and disconnect.
 pub(crate) const RESIGNING_TIME: Duration = Duration::from_millis(250);
 
-/// Time that clients released by the unmount barrier get to fetch their answer; later ones read the
-/// super block.
+/// Time that clients released by the unmount barrier get to fetch their response. Later ones find the
+/// barrier in the superblock.
 pub(crate) const DRAIN_TIME: Duration = Duration::from_secs(1);
 
-/// Tries to listen before a server gives up, and the wait between them.
+/// Attempts to listen before a server gives up, and the delay between them.
 pub(crate) const LISTEN_TRIES_MAX: u32 = 5;
 /// See [`LISTEN_TRIES_MAX`].
 pub(crate) const LISTEN_RETRY_WAIT: Duration = Duration::from_millis(200);
 
-/// Tries to read one part of the client table before a server gives up, and the wait between them.
+/// Attempts to read one part of the client table before a server gives up, and the delay between them.
 pub(crate) const LOAD_TRIES_MAX: u32 = 5;
 /// See [`LOAD_TRIES_MAX`].
 pub(crate) const LOAD_RETRY_WAIT: Duration = Duration::from_millis(100);
@@ -207,36 +212,35 @@ pub(crate) const LOAD_RETRY_WAIT: Duration = Duration::from_millis(100);
 /// time.
 pub(crate) const RENEW_WAIT: Duration = Duration::from_secs(60);
 
-/// An evicted voter's place is free when that voter was neither heard nor seen to write for this
-/// time plus W. A voter that lives and reaches no server writes more often than that.
+/// An evicted voter's slot is freed after this time plus W without a message or a write from it. A live
+/// voter that reaches no server writes more often than that.
 pub(crate) const EVICTED_SILENT_TIME: Duration = Duration::from_secs(120);
 
-/// A region write rests on a collect that began less than this long ago. A voter that was frozen
-/// for longer reads again.
+/// Maximum age of the collect on which a region write is based. A voter that was frozen for longer reads
+/// the region again.
 pub(crate) const COLLECT_AGE_MAX: Duration = Duration::from_secs(60);
 
-/// Events that a machine holds until they are fetched.
+/// Events that a state machine buffers until they are polled.
 pub const EVENTS_MAX: usize = 8;
 
-/// After this time without an answer to its greeting, a client checks whether the super block names
+/// After this time without an answer to its greeting, a client checks whether the superblock names
 /// another server. It keeps its connection, because a new one would queue behind all other clients.
 pub(crate) const WELCOME_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How often a client makes that check before it connects anew.
+/// How many such checks a client makes before it reconnects.
 pub(crate) const WELCOME_LOOKS_MAX: u8 = 8;
 
 /// Blocks that one disk request may span: the client table of [`CLIENTS_DEFAULT`] fits in one.
 pub const TRANSFER_BLOCKS_MAX: u32 = 2 * REGION_BLOCKS as u32;
 
-/// Shortest election time-out; a slow disk makes it longer. Each is drawn between this and twice
-/// this.
+/// Shortest election timeout. A slow disk raises it. Each timeout is randomized between one and two times
+/// its base value.
 pub(crate) const ELECTION_TIMEOUT_MIN: Duration = Duration::from_millis(60);
 
-/// The fewest cycles in an election time-out. A vote needs two or three, and voters are not in
-/// step.
+/// The fewest cycles in an election timeout. A vote needs two or three, and voters are not synchronized.
 pub(crate) const ELECTION_TIMEOUT_CYCLES: u64 = 6;
 
-/// Pause between two cycles of a voter, drawn between this and twice this. None while sealing.
+/// Pause between a voter's cycles, randomized up to twice this. A sealing voter does not pause.
 pub(crate) const CYCLE_PAUSE: Duration = Duration::from_millis(5);
 
 /// A follower helps to seal, without pauses, while at most this many other voters are active.
@@ -246,124 +250,121 @@ pub(crate) const HELPERS_MAX: usize = 4;
 /// lets the faster voter become a candidate first. If it wins anyway, it gets time to seal.
 pub(crate) const MUCH_SLOWER: u64 = 4;
 
-/// Longest pause between two cycles of a voter that waits for others to come.
+/// Longest pause between the cycles of a lone voter that waits for others to appear.
 pub(crate) const LONELY_PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// Pause after a failed I/O.
 pub const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// A mount that no server has admitted waits at random up to this long before its first region
-/// write (A5).
+/// Longest random delay before the first region write of a voter that no server has admitted (A5).
 pub(crate) const ENTRY_WAIT_MAX: Duration = Duration::from_millis(250);
 
 /// Replaces [`ENTRY_WAIT_MAX`] when the region shows more than P / 2 other writers.
 pub(crate) const CROWDED_ENTRY_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// A leader looks at the doorbell this often. Without a lease, that is nearly all the I/O of an
-/// idle volume. The network does not change this interval. Otherwise an attacker who delays packets
-/// could have a living leader fenced. A `silence_max` below 500 ms shortens it.
+/// How often a leader polls the doorbell. Without a lease, that is nearly all the I/O of an idle volume.
+/// Network conditions do not affect it, or an attacker who delays packets could get a live leader fenced.
+/// A `silence_max` below 500 ms shortens it.
 pub const BELL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Pause between two heartbeats of an elector that leads, and between two readings of them. A
-/// `silence_max` below 600 ms shortens it.
+/// Interval at which a leading elector writes its heartbeat, and followers read it. A `silence_max` below
+/// 600 ms shortens it.
 pub const BEAT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The fewest readings without a new heartbeat after which an elector takes its leader for dead.
-/// Reader and writer are not in step, so one or two are normal. Then the reader rings both
-/// doorbells, and reads both again.
+/// The fewest reads without a new heartbeat before an elector presumes its leader dead. Reader and writer
+/// are not synchronized, so one or two are normal. The reader then rings both doorbells, and reads both
+/// again.
 pub(crate) const BEATS_MISSED_MIN: u32 = 6;
 
-/// How long after the last ring a leader goes on answering.
+/// How long a leader keeps answering the doorbell after the last ring.
 pub(crate) const RINGING_TIME: Duration = Duration::from_secs(3);
 
 /// A leader waits this long for its voters' pongs before it first answers the doorbell.
 pub(crate) const PONG_TIME: Duration = Duration(ROUND_TRIP_MAX.0 + ROUND_TRIP_MAX.0 / 4);
 
-/// A new leader counts its voters only after this time. The farthest voter needs it to connect,
-/// authenticate, greet and be welcomed. A leader that counted earlier would find no voters, and
-/// would be deposed.
+/// A new leader counts its voters only after this time, which the most distant voter needs to connect,
+/// authenticate and join. A leader that counted earlier would find none, and would be deposed.
 pub(crate) const COMING_TIME: Duration = ROUND_TRIP_MAX.times(4);
 
-/// Shortest interval that a leader publishes with its answers.
+/// Shortest interval that a leader publishes in its answers to the doorbell.
 pub(crate) const ANSWER_INTERVAL_MIN: Duration = Duration::from_millis(250);
 
-/// A leader is taken for dead when it leaves the doorbell unanswered for this long and some cycles
-/// more ([`DEAD_CYCLES`]). A living leader looks at the doorbell every [`BELL_INTERVAL`], and may
-/// be late.
+/// A leader is presumed dead when it leaves the doorbell unanswered for this long plus some cycles
+/// ([`DEAD_CYCLES`]). A live leader polls the doorbell every [`BELL_INTERVAL`], and may be late.
 pub const DEAD_AFTER_MIN: Duration = Duration::from_millis(1_200);
 
-/// Replaces [`DEAD_AFTER_MIN`] for a leader that has answered before. Its disk may only stall.
+/// Replaces [`DEAD_AFTER_MIN`] for a leader that has answered before: its disk may merely be stalled.
 pub(crate) const STALLED_MIN: Duration = Duration::from_millis(5_600);
 
-/// If one vote elects, a leader that has answered lately may stall for W and this long.
+/// With a quorum of one, a leader that answered recently may stall for W plus this margin.
 pub(crate) const STALL_MARGIN: Duration = Duration::from_millis(600);
 
 /// The shortest wait for such a leader, however short W is.
 pub(crate) const ANSWERING_STALLED_MIN: Duration = Duration::from_millis(4_200);
 
-/// Pause between two cycles of a standby that reaches its leader only through the doorbell. It is
-/// below [`ASKING_TIME`], so the standby still counts as asking.
+/// Pause between the cycles of a standby that reaches its leader only through the doorbell. It is below
+/// [`ACTIVITY_WINDOW`], so the standby still counts as a pre-candidate.
 pub(crate) const STANDBY_PAUSE: Duration = Duration::from_millis(750);
 
-/// After a peer signal has raised an alarm, it raises none for this long. So a loose wire costs at
-/// most one election a minute.
+/// Minimum time between two alarms of the peer signal, so that a loose wire costs at most one election
+/// per minute.
 pub(crate) const ALARM_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The longest turn that a leader without a quorum gives each other voter. A turn follows the cycle
-/// time, and a freeze looks like one very long cycle.
+/// The longest time that a leader without a quorum gives each other voter to get elected. It needs a cap
+/// because it scales with the cycle time, and a freeze appears as one very long cycle.
 pub(crate) const TURN_MAX: Duration = Duration::from_secs(20);
 
-/// The times of a leader on a volume with seats. A wrong suspicion costs only an election there, so
-/// they are short. They replace [`BELL_INTERVAL`], [`DEAD_AFTER_MIN`] and [`STALLED_MIN`].
+/// Replace [`BELL_INTERVAL`], [`DEAD_AFTER_MIN`] and [`STALLED_MIN`] on a volume with seats. Nobody is
+/// fenced there, so a false suspicion costs only an election, and the timeouts can be short.
 pub(crate) const SEAT_BELL_INTERVAL: Duration = Duration::from_millis(100);
 /// See [`SEAT_BELL_INTERVAL`].
 pub(crate) const SEAT_DEAD_AFTER_MIN: Duration = SEAT_BELL_INTERVAL.times(3);
 /// See [`SEAT_BELL_INTERVAL`].
 pub(crate) const SEAT_STALLED_MIN: Duration = DEAD_AFTER_MIN;
 
-/// Replaces [`LOOK_INTERVAL`] on a volume with seats. Nobody ends a leader that was replaced there,
-/// and late writes may erase its address at any time.
+/// Replaces [`LOOK_INTERVAL`] on a volume with seats. A replaced leader is not fenced there, and late
+/// writes may erase the leader's address at any time.
 pub(crate) const SEAT_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Cycles that are added to [`DEAD_AFTER_MIN`], once for the leader to answer and once for the
-/// asker to read the answer.
+/// Cycles added to [`DEAD_AFTER_MIN`], once for the leader to answer and once for the pre-candidate to
+/// read the answer.
 pub const DEAD_CYCLES: u64 = 2;
 
-/// First pause of an asker that an answering leader outvotes; doubles each time.
+/// Initial backoff of a pre-candidate with too few votes to depose a live leader. Doubles each time.
 pub(crate) const BACKOFF_MIN: Duration = Duration::from_secs(1);
 
-/// Longest pause of an outvoted asker.
+/// The limit up to which [`BACKOFF_MIN`] doubles.
 pub(crate) const BACKOFF_MAX: Duration = Duration::from_secs(20);
 
-/// How long a voter that won and could not serve leaves the next candidacies to others; doubles
-/// each time in a row.
+/// How long a voter that won but could not serve refrains from candidacy. Doubles with each consecutive
+/// failure.
 pub(crate) const ONLY_VOTES_MIN: Duration = Duration::from_secs(1);
 
-/// How long a reluctant voter leaves the election to others.
+/// How long a voter with `Eagerness::Reluctant` delays its pre-vote.
 pub(crate) const RELUCTANCE: Duration = Duration::from_secs(2);
 
-/// The limit up to which [`ONLY_VOTES_MIN`] doubles.
+/// The limit up to which [`HOLDOFF_MIN`] doubles.
 pub(crate) const ONLY_VOTES_MAX: Duration = Duration::from_secs(60);
 
-/// Pause between two rings of one asker.
+/// Pause between two rings by the same voter.
 pub(crate) const RING_PAUSE: Duration = Duration::from_millis(500);
 
 /// A leader that no voter had reached leaves elections to others for this long after it yields.
-/// Voters that wait between two rings read the super block only every [`BELL_INTERVAL`].
+/// Voters that wait between two rings read the superblock only every [`BELL_INTERVAL`].
 pub(crate) const UNREACHABLE_TIME: Duration = Duration::from_secs(4);
 
-/// A leader that yielded remembers its number of voters for this long. Meanwhile it deposes no
-/// living leader that has as many.
+/// A leader that yielded remembers its voter count for this long. Meanwhile it deposes no live leader
+/// that has at least as many voters.
 pub(crate) const UNREACHABLE_FORGOTTEN: Duration = Duration::from_secs(60);
 
 /// How often the pause between changes of leader doubles if they do not help: up to 64 minutes.
 pub const DOUBLINGS_MAX: u8 = 6;
 
-/// How long an asker that is outvoted goes on asking: others may join it.
+/// How long an outvoted pre-candidate continues its pre-vote, in case others join it.
 pub(crate) const OUTVOTED_TIME: Duration = Duration::from_secs(2);
 
-/// A voter that asked within this time still counts as asking. A reader allows eight of its own
-/// cycles if that is longer.
+/// A voter that wrote within this time still counts as active. A reader allows eight of its own cycles if
+/// that is longer.
 pub(crate) const ASKING_TIME: Duration = Duration::from_secs(1);
 
 /// How long a live predecessor is given to stop cleanly before it is fenced.
@@ -374,38 +375,39 @@ pub const ASK_TIME: Duration = Duration::from_millis(2_800);
 /// up to [`BELL_INTERVAL`] to notice, and some more for its clean stop.
 pub const DEPOSED_TIME: Duration = Duration(ASK_TIME.0 - BELL_INTERVAL.0 - 200_000);
 
-/// How late a platform may report that it has stepped down. After that the mount ends, and its
+/// How late a platform may report that it has stepped down. After that the node ends, and its
 /// ballot stays live.
 pub const STEP_DOWN_LATE_MAX: Duration = Duration::from_secs(2);
 
-/// Pause between two tries to fence one predecessor.
+/// Pause between attempts to fence one predecessor.
 pub(crate) const FENCE_RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// After this many refused fences of one predecessor, a candidate lets other voters try, if any.
 pub(crate) const FENCE_TRIES: u16 = 3;
 
-/// Writes that a voter spends at most on overwriting the blocks that carry a ballot it gave up.
+/// The most writes that a voter spends on erasing a ballot that it gave up from the region.
 pub(crate) const VOID_WRITES_MAX: u32 = 2 * REGION_BLOCKS as u32;
 
-/// A leader that no remote client has reached yields to an asker only after this time. Clients of
-/// the leader before it need a while to find the new one.
+/// A leader that no remote client has reached yields to a pre-candidate only after this time, which its
+/// predecessor's clients need to find it.
 pub(crate) const UNREACHABLE_AFTER: Duration = Duration::from_secs(5);
 
-/// A server without a lease reads the super block and the region at least this often. So it notices
-/// when late writes have erased its address.
+/// Longest time between the leadership checks of a server without a lease. A check reads the superblock
+/// and the region, and so detects late writes that have erased the server's address.
+#[doc(alias = "leadership check interval")]
 pub const LOOK_INTERVAL: Duration = Duration::from_secs(60);
 
-/// A serving leader renews its seal this often, so that T and D start afresh.
+/// A serving leader renews its seal this often, which resets the budgets T and D.
 pub(crate) const RESEAL_INTERVAL: Duration = Duration::from_secs(600);
 
-/// After a failed claim, a ballot may be declared void if this many consecutive readings of both
+/// After a failed claim, a ballot may be declared void if this many consecutive reads of both
 /// copies do not name it (R3).
 pub(crate) const READINGS_TO_VOID: u8 = 2;
 
 /// Failed reads in a row after which a leader stops serving.
 pub(crate) const LEADER_READS_FAILED_MAX: u32 = 3;
 
-/// Times an invalid block is read again at once before a collect may leave it out.
+/// Immediate rereads of an invalid block before a collect may skip it.
 pub(crate) const REREADS: u8 = 3;
 
 const _: () = assert!(SEAL_BLOCKS <= REGION_BLOCKS, "a seal must fit in the region");

@@ -1,19 +1,48 @@
-//! Elects a leader among hosts that share one block device, through that device alone.
+//! Leader election and failover for hosts that share a block device, with fencing against split brain.
 //!
-//! This crate is the whole protocol: block formats, election, client and server, as state machines
-//! that a platform polls. It is `no_std`, allocates nothing, has no `unsafe`, and reads neither a
-//! clock nor random bytes by itself.
+//! The simplest use is an [`Elector`], which needs the shared disk, a clock and a way to fence, but no
+//! network. Every host runs this:
 //!
-//! A port implements [`Platform`] and calls [`Mount::run`]. Nearly everything that it needs is at
-//! the root of this crate. [`platform`] has the rest: checksums, and the test of a disk.
-//! The crate `ostrakon-kit` makes a platform of ready adapters.
-//! `docs/firmware/porting.md` says what a platform must guarantee. Hosts without a network use
-//! an [`Elector`] instead.
+//! ```
+//! use ostrakon_core::{Config, Elector, ElectorPlatform, FenceParam, Rid};
 //!
-//! # Two hosts
+//! /// `rid` (the node ID) and `seed` are random, and new at every start.
+//! /// `fence_param` tells the other hosts how to fence this one.
+//! fn run(board: &mut impl ElectorPlatform, rid: Rid, seed: u64, fence_param: FenceParam) {
+//!     let mut elector = Elector::new(board.now(), Config::elector(rid, fence_param), seed);
+//!     // Calls `board.follow` to start your service when this host leads, and to stop it.
+//!     elector.run(board);
+//! }
+//! ```
 //!
-//! Two hosts share a disk in memory. The first one is elected and then loses its power. The second
-//! one fences it, and only then leads. To stay short, this port has no network, and one vote elects.
+//! | you want | use |
+//! |---|---|
+//! | ready-made firmware adapters, instead of implementing a platform | the `ostrakon-kit` crate |
+//! | to open the disk at boot, and format it if it is blank | [`volume`] |
+//! | an election through the disk alone | [`Elector`] and [`ElectorPlatform`] |
+//! | a node that also connects to the leader over a network | [`Mount`] and [`Platform`] |
+//! | a transactional key-value store on the same disk | the `store` module and feature |
+//!
+//! This crate does no I/O. It consists of state machines, to which a *platform* supplies the time, random
+//! bytes and I/O completions. It is `no_std`, does not allocate, and has no `unsafe`. [`platform`] states
+//! what a port must guarantee.
+//!
+//! # How an election works
+//!
+//! *Voters* write their votes to the 64 blocks of the disk's *quorum region*. A candidacy is identified
+//! by its *ballot*: a term and the node's random ID, the *rid*. The winner then takes three steps:
+//!
+//! 1. It *seals* its ballot: writes it to so many blocks that every later candidate will see it.
+//! 2. It *silences* every earlier leader that has not stopped cleanly: fences it, or waits out its lease.
+//! 3. It *claims* the superblock, which then names it as *server*.
+//!
+//! A leader's last write is its *clean stop*, which saves it from being fenced. *W* is the longest time
+//! that a write may take, [`Config::write_time_max`]. [`safety`] explains references such as R7 and A3.
+//!
+//! # A complete platform, and a failover
+//!
+//! Two hosts share a disk in memory. The first is elected and then loses power. The second fences it, and
+//! only then leads. To stay short, this port has no network, and the quorum is one.
 //!
 //! ```
 //! use ostrakon_core::bounds::{BLOCK_BYTES, MESSAGE_BYTES_MAX};
@@ -22,7 +51,7 @@
 //!
 //! let mut disk = vec![[0; BLOCK_BYTES]; 1024];
 //! let geometry = Geometry::plan(1024, 8).unwrap();
-//! // A real port takes the id, the key, each rid and each seed from a source of random bytes.
+//! // A real port formats with `volume::Opener`, and uses random bytes for the ID, key, rids and seeds.
 //! let state = SuperBlock::of_new_volume(VolumeId([1; 16]), VolumeKey([2; 32]), 1, geometry);
 //! NewVolume { state }.lay_out(checksum::portable, &mut [0; BLOCK_BYTES], |at, block| {
 //!     disk[at.0 as usize].copy_from_slice(block);
@@ -68,7 +97,7 @@
 //! }
 //!
 //! impl Platform for Host<'_> {
-//!     // A real port sleeps here until the deadline, or until the disk or the network answers.
+//!     // A real port sleeps here until the deadline, or until there is disk or network input.
 //!     fn wait<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>, _: Option<Instant>) {
 //!         self.now += Duration::from_millis(1);
 //!         let Some(request) = self.request.take() else { return };
@@ -82,7 +111,7 @@
 //!         };
 //!         mount.handle_disk(self.now, request.id(), outcome);
 //!     }
-//!     // A real port switches the victim off, and answers only when that is certain.
+//!     // A real port powers the victim off, and reports success only when that is certain.
 //!     fn fence(&mut self, request: &FenceRequest) -> Option<FenceOutcome> {
 //!         self.fenced = Some(request.victim.ballot);
 //!         Some(FenceOutcome::Drained)
@@ -107,35 +136,36 @@
 //!
 //! | feature | effect |
 //! |---|---|
-//! | none | Only [`Elector`] exists, and no cryptography is built |
-//! | `client` | [`Mount`] exists, and is a plain client |
-//! | `voter` (default) | Mounts can also vote and serve |
-//! | `store` | The key-value store and its client: see `docs/internals/store.md` |
-//! | `log`, `defmt` | Each event also goes to the crate of that name |
-//! | `small` | The hash of the handshake takes less code and more time |
-//! | `store-large` | Leads stores of format 4, with longer keys, lists and requests. Not for firmware |
-//! | `key-table` | A table of 30 KiB makes the key of a connection three times as fast |
-//! | `wide` | Faster encryption on a processor with 64 bits and vector registers |
-//! | `rules-off` | Tests can switch safety rules off. Never use it with a real device |
-//! | `testing` | The fuzzer gets the in-memory world of the unit tests. It needs `std` |
+//! | none | Only [`Elector`] and [`volume`]: no network and no cryptography |
+//! | `client` | Adds [`Mount`], as a client that does not vote |
+//! | `voter` (default) | A `Mount` can also vote and lead. Implies `client` |
+//! | `store` | The key-value store; without `voter`, only its client. Implies `client` |
+//! | `store-large` | Can lead stores of format 4: 4 KiB keys, 1,024 operations, 10 MiB requests. Costs code and stack, so not for firmware. Implies `store` |
+//! | `log`, `defmt` | Logs each event to the crate of that name. `defmt` also implements `defmt::Format` |
+//! | `small` | A smaller but slower handshake hash |
+//! | `key-table` | Generates connection keys three times as fast, with a 30 KiB table. Implies `client` |
+//! | `ring` | Faster encryption with the `ring` crate, which needs a C compiler and an operating system. Implies `client` |
+//! | `wide` | An alias of `client` |
+//! | `rules-off` | Lets tests disable safety rules. Never use it with a real device |
+//! | `testing` | Exposes the unit tests' in-memory cluster to the fuzzer. Needs `std`. Implies `client` |
 //!
-//! # Where things are
+//! # Source map
 //!
-//! | folder | what it does |
+//! | module | responsibility |
 //! |---|---|
-//! | [`platform`] | All that a port reads: disk, network, fence, time, configuration, events |
-//! | [`format`](mod@format) | The bytes of blocks and messages |
-//! | `superblock` | Reads and writes the super block in its two copies |
-//! | [`volume`] | Opens a volume before the first mount, and formats a blank disk |
-//! | `election` | Elects a leader; `election::rules` has the decisions, without I/O |
-//! | [`elector`] | The election alone, with a heartbeat on the disk instead of a network |
-//! | `session` | The handshake; requests and answers that outlive a connection |
-//! | `client` | Finds a server, joins, keeps in touch, leaves |
-//! | [`server`] | Admits clients, keeps their records, evicts, lets them leave |
-//! | `store` | A transactional key-value store on the same device, and its client |
-//! | [`mount`] | Puts these together; `mount::leadership` says when to lead and when to step down |
-//!
-//! [`bounds`] has the fixed limits. [`safety`] names the rules that safety rests on.
+//! | [`platform`] | The porting interface: disk, network, fence, time, configuration, events |
+//! | [`format`](mod@format) | On-disk and wire formats |
+//! | `superblock` | Reads and updates the superblock's two copies |
+//! | [`volume`] | Opens a volume at boot, and formats a blank disk |
+//! | `election` | Elects a leader. `election::rules` has the pure decisions |
+//! | [`elector`] | The election alone, with a disk heartbeat instead of a network |
+//! | `session` | The handshake, and requests that survive a reconnect |
+//! | `client` | Finds the leader, joins, sends keep-alives, and leaves |
+//! | [`server`] | Membership at the leader: admits, records, evicts and releases clients |
+//! | `store` | The key-value store and its client |
+//! | [`mount`] | One node: combines client, election and server |
+//! | [`bounds`] | Fixed limits and timeouts |
+//! | [`safety`] | The rules and assumptions on which safety depends |
 
 #![no_std]
 #![forbid(unsafe_code)]

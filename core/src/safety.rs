@@ -1,16 +1,27 @@
-//! The rules that safety rests on, by name, so that a test can leave one out and see that the
-//! checks notice.
+//! Names the election's safety rules, so that tests can disable one and verify that the checkers catch it.
 //!
-//! Only a build with the feature `rules-off` can leave a rule out. In every other build `holds` is
-//! a constant, and this module leaves no code. A platform asserts that with [`FOR_TESTS_ONLY`].
+//! Only the `rules-off` feature allows that. In any other build `holds` is a constant, and this module
+//! generates no code. A platform asserts that with [`FOR_TESTS_ONLY`].
+//!
+//! # Rules and assumptions
+//!
+//! This crate's documentation cites both by number. [`Rule`] describes the rules R1 to R10. R11 purges
+//! fenced leaders from a long election log, and R12 recovers from one that overflows. The assumptions
+//! are:
+//!
+//! - A1: a read returns the last completed write. During a write, it may return a mix of old and new sectors.
+//! - A2: data that any host has read is durable.
+//! - A3: a write takes effect within W (`Config::write_time_max`), or never.
+//! - A4: a fenced host issues no more writes. One that is in flight lands within W, or never.
+//! - A5: at most [`VOTERS_MAX`](crate::bounds::VOTERS_MAX) voters take part in an election at once.
 
-/// Whether this build can leave a rule out, or has the simulator's insecure keys. Every platform
-/// refuses to compile if this is true.
+/// Whether this build can disable rules, or has the simulator's insecure keys. Every platform refuses to
+/// compile if this is true.
 pub const FOR_TESTS_ONLY: bool = cfg!(any(feature = "rules-off", ostrakon_sim));
 
 macro_rules! rules {
     ($($(#[$doc:meta])* $rule:ident = $name:literal $(if $only:meta)?,)*) => {
-        /// A rule, or the part of a rule that can be left out by itself.
+        /// A rule, or a part of one that can be disabled separately.
         #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
         pub enum Rule {
             $($(#[$doc])* $(#[cfg($only)])? $rule,)*
@@ -20,8 +31,7 @@ macro_rules! rules {
             /// All rules.
             pub const ALL: &'static [Self] = &[$($(#[cfg($only)])? Self::$rule),*];
 
-            /// The name on a command line. It begins with the number of the rule in the design
-            /// document.
+            /// The rule's command-line name, which begins with its number if it has one.
             pub const fn name(self) -> &'static str {
                 match self {
                     $($(#[cfg($only)])? Self::$rule => $name,)*
@@ -40,7 +50,7 @@ rules! {
     OneBallot = "r3-one-ballot",
     /// R3: a ballot is not declared void after its claim was issued.
     NoVoidAfterClaim = "r3-no-void-after-claim",
-    /// R4: a candidate that has won seals its ballot before it goes on.
+    /// R4: a winner first seals its ballot: it writes it to so many blocks that every later reader sees it.
     Seal = "r4-seal",
     /// R5: a higher live ballot ends a candidacy.
     Abort = "r5-abort",
@@ -49,25 +59,26 @@ rules! {
     AbortForFenced = "r5-abort-for-fenced",
     /// R6 and R8: a ballot that `silent_up_to` covers is given up.
     CheckSilent = "r6-check-silent",
-    /// R7: predecessors are silenced.
+    /// R7: predecessors are silenced: the winner makes sure that they issue no more writes.
     Silence = "r7-silence",
     /// R7: all predecessors are silenced, not only the highest of them.
     SilenceAll = "r7-silence-all",
-    /// R7: the server that the super block names is a predecessor, whatever the region says.
+    /// R7: the server that the superblock names is a predecessor, whatever the region says.
     SilenceNamed = "r7-silence-named",
-    /// R7: a clean stop counts only if both copies of the super block have it.
+    /// R7: a clean stop counts only if both copies of the superblock have it.
     StopInBoth = "r7-stop-in-both",
     /// R7: a log entry says that its ballot is fenced only when that was confirmed.
     FenceConfirmed = "r7-fence-confirmed",
-    /// R8: the super block is read again after the predecessors were silenced.
+    /// R8: the superblock is read again after the predecessors were silenced.
     ReadAgain = "r8-read-again",
     /// R8: an update goes first to the copy that does not hold the newest state.
     CopyOrder = "r8-copy-order",
-    /// R8: of two states the one with the higher ballot is the newer, whatever their numbers.
+    /// R8: of two superblock states, the one with the higher ballot is newer, whatever their sequence
+    /// numbers.
     BallotBeforeNumber = "r8-ballot-before-number",
-    /// R8: an update may rest on one copy if the other takes no write.
+    /// R8: an update may rely on one copy if the other is unwritable.
     OneCopyIsEnough = "r8-one-copy-is-enough",
-    /// R9: a leader reads the super block first, and writes its clean stop only if it is still
+    /// R9: a leader reads the superblock first, and writes its clean stop only if it is still
     /// named.
     StopReads = "r9-stop-reads",
     /// R9: the clean stop waits for every other write.
@@ -76,15 +87,15 @@ rules! {
     StopAfterPlatform = "r9-stop-after-platform",
     /// R10: a block that does not verify is not empty.
     InvalidIsNotEmpty = "r10-invalid-is-not-empty",
-    /// R10: a single valid copy of the super block counts only if two passes in a row show it.
+    /// R10: a single valid copy of the superblock counts only if two passes in a row show it.
     TwoPasses = "r10-two-passes",
-    /// Read lease: a look ends with the super block.
+    /// Read lease: a renewal reads the superblock last.
     LookEndsWithSuper = "lease-look-ends-with-super",
-    /// Read lease: a leader acts only within the right.
+    /// Read lease: a leader acts only while its lease is valid.
     WithinRight = "lease-within-right",
-    /// Read lease: the clean stop, too, is written within the right.
+    /// Read lease: the clean stop also needs a valid lease.
     StopWithinRight = "lease-stop-within-right",
-    /// R12: elections go on after a partial collect.
+    /// R12: elections continue when the region lists more ballots than the merged log can hold.
     OverflowRecovery = "r12-overflow-recovery" if feature = "rules-off",
 }
 
@@ -104,7 +115,7 @@ pub(crate) const fn holds(_rule: Rule) -> bool {
     true
 }
 
-/// Whether a test has left this rule out. Code that depends on this is for tests only.
+/// Whether a test has disabled this rule. Code that depends on this is for tests only.
 #[cfg(not(feature = "rules-off"))]
 #[inline(always)]
 pub(crate) const fn left_out(_rule: Rule) -> bool {
@@ -133,17 +144,17 @@ mod off {
         OFF.load(Ordering::Relaxed) & bit(rule) == 0
     }
 
-    /// Whether a test has left this rule out. Code that depends on this is for tests only.
+    /// Whether a test has disabled this rule. Code that depends on this is for tests only.
     pub fn left_out(rule: Rule) -> bool {
         !holds(rule)
     }
 
-    /// From now on this rule does not hold in this process.
+    /// Disables this rule for the whole process.
     pub fn switch_off(rule: Rule) {
         OFF.fetch_or(bit(rule), Ordering::Relaxed);
     }
 
-    /// From now on all rules hold again.
+    /// Enables all rules again.
     pub fn switch_on_all() {
         OFF.store(0, Ordering::Relaxed);
     }
