@@ -1,4 +1,8 @@
-//! The peer's end of a session. It does what the leader orders, on the own replica.
+//! The follower role: the standby's end of a replication session.
+//!
+//! `Mirror` creates a follower when it accepts a session from the leader. The follower executes the
+//! leader's writes, flushes and comparison reads on the local replica. After the resync it records
+//! *paired* (in sync as of this epoch) in the replica header, `Head` (C8).
 
 use alloc::collections::BTreeMap;
 use alloc::vec;
@@ -16,14 +20,15 @@ use crate::witness::Witness;
 
 #[derive(Clone, Copy, Debug)]
 enum Stage {
-    /// Writes the head that the opening asks for.
+    /// The header that the session request requires is being written.
     Opening,
+    /// The replica is durably marked out of date. After an invitation, the resync runs in this stage.
     Behind,
-    /// The leader is paired, and has named this witness.
+    /// The leader has finished the resync and recorded the pairing, with this witness.
     Paired(Invitation, Option<WitnessId>),
 }
 
-/// The answer that the leader gets when a transfer has ended.
+/// What to send to the leader when a local I/O completes.
 #[derive(Clone, Copy, Debug)]
 enum Wanted {
     Nothing,
@@ -37,12 +42,12 @@ pub(crate) struct Follower {
     pub(crate) session: Ticket,
     opening: Opening,
     stage: Stage,
-    /// By the ticket of each own transfer: the leader's ticket, and what it wants.
+    /// Maps the ticket of each local I/O to the leader's ticket and the reply that it expects.
     transfers: BTreeMap<Ticket, (Ticket, Wanted)>,
 }
 
 impl Follower {
-    /// The replica has begun to write its new head.
+    /// The caller must have started to write the replica's new header.
     pub(crate) const fn new(session: Ticket, opening: Opening) -> Self {
         Self {
             session,
@@ -56,7 +61,7 @@ impl Follower {
         io.send(Body::Reply(self.session, reply));
     }
 
-    /// `None` if the leader breaks the protocol.
+    /// Handles the end of the resync. Returns `None` on a protocol violation.
     pub(crate) fn pair(&mut self, witness: Option<WitnessId>) -> Option<()> {
         let (Opening::Invite(invitation) | Opening::InviteIncremental(invitation), Stage::Behind) =
             (self.opening, self.stage)
@@ -67,7 +72,7 @@ impl Follower {
         Some(())
     }
 
-    /// `None` if the leader breaks the protocol.
+    /// Starts one operation for the leader. Returns `None` on a protocol violation.
     pub(crate) fn work(
         &mut self,
         now: Instant,
@@ -148,6 +153,7 @@ impl Follower {
         Some(())
     }
 
+    /// Replies to the leader. A failed read is reported as unreadable blocks.
     pub(crate) fn finished(&mut self, io: &mut Io, (ticket, result): Finished) {
         let Some((theirs, wanted)) = self.transfers.remove(&ticket) else {
             return;
@@ -168,6 +174,7 @@ impl Follower {
         self.reply(io, Reply::Done(theirs, found));
     }
 
+    /// Once the header is durable, accepts the session (C5, C6) or records the pairing (C8).
     pub(crate) fn poll(&mut self, io: &mut Io, replica: &mut Replica, witness: &Witness) {
         let Some(head) = replica.settled() else { return };
         match self.stage {
@@ -182,6 +189,8 @@ impl Follower {
             Stage::Behind => {}
             Stage::Paired(invitation, named) => {
                 let is_paired = head.standing == Standing::Paired && head.pair == Some(invitation.pair);
+                // Record the witness only if the leader's status record was seen there. Otherwise each
+                // host could win a claim on its own clone of the witness.
                 let is_proven = match witness.is_shared.filter(|_| witness.id() == named) {
                     Some(is_shared) => is_shared,
                     None => is_paired && head.witness == named,

@@ -1,4 +1,6 @@
-//! What a mirror is given at its start, and what it asks of its platform.
+//! The mirror's interface to its platform: the settings, and the queue of disk and network requests.
+//!
+//! Every component queues its requests through `Io`. The platform drains them with `Mirror::next_output`.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -15,22 +17,22 @@ use crate::message::{Body, Message, Ticket};
 use crate::regions::Grid;
 use crate::rules::Rules;
 
-/// The set-up of one host.
+/// One host's mirror configuration.
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
-    /// The mirror.
+    /// Identifies the mirror, and encodes its metadata blocks.
     pub codec: Codec,
-    /// Any state of the volume's super block.
+    /// The volume's superblock. It need not be the latest one.
     pub state: SuperBlock,
     /// The seat of this host. Seat 2 connects to seat 1.
     pub seat: SeatNumber,
     /// Where this host listens for its peer.
     pub addr: SocketAddr,
-    /// The platform answers each transfer within this time.
+    /// The platform completes or fails each disk request within this time.
     pub write_time_max: Duration,
-    /// How much later than its peer's silence the platform may find that this host is cut off.
+    /// How long after the peer falls silent the platform may take to detect a local network failure.
     pub cut_off_delay: Duration,
-    /// In-sync replicas are compared in full once in this time.
+    /// In-sync replicas are compared in full once per period.
     pub scrub_period: Duration,
     /// [`Rules::ALL`], except in tests.
     pub rules: Rules,
@@ -45,9 +47,10 @@ impl Settings {
 /// A disk or file that a host uses.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Device {
-    /// Its own.
+    /// The local replica.
+    #[doc(alias = "replica")]
     Copy,
-    /// The shared one.
+    /// The witness, which both hosts share.
     Witness,
     /// The replica's sparse undo file, which needs no opening. Unwritten blocks read as zeros. A write to
     /// [`UNDO_HEADER`](crate::blocks::UNDO_HEADER) discards all other blocks, and zeros there remove the file.
@@ -59,25 +62,26 @@ pub enum Device {
 pub enum Output {
     /// A request for a device, with the bytes of a write.
     Transfer(Device, DiskRequest, Vec<u8>),
-    /// Close the replica. Open it again when no earlier write can land.
+    /// Close the replica, and reopen it once no earlier write can still reach the disk.
     Reopen,
-    /// Connect to the peer, unless a try is under way.
+    /// Connect to the peer, unless an attempt is in progress.
     Connect(SocketAddr),
     /// Close the link.
     Disconnect,
     /// Send this on the link.
     Send(Message),
-    /// The outcome of a request of the mount, with the bytes of a read.
+    /// Complete a disk request of the `Mount`. A read carries its data.
+    #[doc(alias = "completion")]
     Answer(IoId, Result<Option<Vec<u8>>, DiskError>),
 }
 
-/// The ids of the replica's transfers say that they are the store's. So the platform gives them its fast way.
+/// Tags an I/O id as the store's, so that the platform uses its fast path for the replica.
 const OF_BACKEND: u32 = 4 << 24;
 const ID_MASK: u32 = (1 << 24) - 1;
 
 const _: () = assert!(IoId(OF_BACKEND | ID_MASK).is_of_backend());
 
-/// The settings, and the requests that the platform has not taken yet.
+/// The context that all components share, including the requests that the platform has yet to fetch.
 #[derive(Debug)]
 pub(crate) struct Io {
     pub(crate) settings: Settings,

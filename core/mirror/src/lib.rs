@@ -1,20 +1,23 @@
-//! Keeps the store in two *replicas*, one on each host, with a passive *witness*.
+//! Synchronous replication of the store: two *replicas*, one on each host, and a passive *witness* device
+//! that breaks ties.
 //!
-//! A [`Mirror`] stands between a mount and its disks. It does no I/O, so Linux and the simulator
-//! run the same code. `docs/internals/two-copies.md` has the rules C1 to C17.
+//! A [`Mirror`] sits between a node's `Mount` and its disks, so that the store sees a single disk. It
+//! does no I/O, so Linux and the simulator run the same code. Numbers such as C3 name the safety rules C1
+//! to C17 of `docs/internals/two-copies.md`.
 //!
 //! This crate is a part of `ostrakon-linux`. Its interface may change in any release.
 //!
-//! | module | owns |
+//! | module | responsibility |
 //! |---|---|
-//! | `mirror`, `node`, `stall` | the role of this host; whether it may lead, and its [`Report`] |
-//! | `leader`, `follower` | the two ends of a session |
-//! | `shadow` | the blocks of the election, with and without the witness |
-//! | `replica`, `witness`, `link` | the local disk with its bitmap and undo file; claims and cards; the other host |
-//! | [`blocks`], `message`, `tunnel` | the bytes on the devices and on the wire |
-//! | `regions`, `version` | the units of the bitmap; which of two blocks is newer |
-//! | `io` | what the platform is asked for |
-//! | [`rules`] | the decisions that safety rests on |
+//! | `mirror`, `node`, `stall` | this host's role, whether it may lead, and its [`Report`] |
+//! | `leader`, `follower` | the two ends of a replication session |
+//! | `shadow` | a local copy of the election blocks, for use without the witness |
+//! | `replica` | the local disk, with its write-intent bitmap and undo file |
+//! | `witness`, `link` | probing and claiming the witness; the connection to the peer |
+//! | [`blocks`], `message`, `tunnel` | disk formats, wire format and encryption |
+//! | `regions`, `version` | the bitmap's granularity; which of two blocks is newer |
+//! | `io` | settings, and requests to the platform |
+//! | [`rules`] | the safety-critical decisions |
 
 #![no_std]
 #![forbid(unsafe_code)]

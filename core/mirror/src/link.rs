@@ -1,4 +1,7 @@
-//! The one connection between the two hosts, and what is known of the other host.
+//! The *link*: the single connection between the two hosts.
+//!
+//! Sends this host's status as a heartbeat, keeps the peer's latest status, and detects timeouts.
+//! `Mirror` polls it, and the platform owns the socket.
 
 use core::net::SocketAddr;
 
@@ -12,17 +15,17 @@ use crate::rules::PairId;
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
 const CONNECT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A peer that is silent for this long has lost the link.
+/// The link is dead if nothing arrives for this long.
 const SILENCE_MAX: Duration = Duration::from_millis(800);
 
-/// After this silence, a leader claims and does not wait for a consent.
+/// After this much silence, a leader asks the witness instead of the peer for the right to run standalone.
 const UNRESPONSIVE_TIME: Duration = Duration::from_millis(300);
 
 #[derive(Debug)]
 struct Connection {
     heard: Instant,
     peer: Option<Status>,
-    /// The last own status, and when it was sent.
+    /// The last status sent, and when.
     told: Option<(Status, Instant)>,
 }
 
@@ -32,7 +35,7 @@ pub(crate) struct Link {
     pub(crate) lost_at: Instant,
     /// The peer's address in its last status.
     pub(crate) addr: Option<SocketAddr>,
-    /// The pair and the ballot of the last question for a consent on this connection.
+    /// The pair id and ballot with which this host last asked, on this connection, to run standalone (C5).
     pub(crate) asked: Option<(PairId, (u64, u64))>,
     connect_at: Instant,
 }
@@ -60,7 +63,7 @@ impl Link {
         Some(now.since(self.connection.as_ref()?.heard))
     }
 
-    /// Whether the peer is likely to answer at once.
+    /// Whether the peer is likely to respond promptly.
     pub(crate) fn is_responsive(&self, now: Instant) -> bool {
         self.silence(now)
             .is_some_and(|silence| silence < UNRESPONSIVE_TIME)
@@ -100,7 +103,7 @@ impl Link {
         }
     }
 
-    /// Sends the own status if it is new or due. Without a connection, seat 2 asks for one.
+    /// Sends the local status if it has changed or a heartbeat is due. While disconnected, seat 2 reconnects.
     pub(crate) fn poll(&mut self, now: Instant, io: &mut Io, own: Status, to: Option<SocketAddr>) {
         match (&mut self.connection, to) {
             (Some(Connection { told, .. }), _) => {

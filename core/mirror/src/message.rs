@@ -1,6 +1,7 @@
-//! What the two hosts tell each other. Their bytes are those of `postcard`, so variants and fields
-//! may only be added at the end. A peer whose status has no [`Extension`] runs release 0.5.0, and gets no
-//! variant that was added since.
+//! The replication protocol: the messages that the two hosts exchange through a `Tunnel`.
+//!
+//! They are encoded with `postcard`, so variants and fields may only be appended. A peer whose status has
+//! no [`Extension`] runs release 0.5.0, and must not be sent any newer variant.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -16,7 +17,7 @@ use crate::report::Fallback;
 use crate::rules::{Head, Invitation, PairId, Rank, SyncPointId, WitnessId};
 use crate::version::Version;
 
-/// Names a piece of work within one mirror. No ticket is given twice.
+/// Identifies a session or an operation. A `Mirror` never reuses a ticket.
 pub(crate) type Ticket = u64;
 
 /// A message between the two mirrors.
@@ -33,7 +34,7 @@ impl Message {
     }
 }
 
-/// No message is longer than one transfer and its fields.
+/// The largest disk transfer, plus one block for the other fields.
 pub(crate) const MESSAGE_BYTES_MAX: usize = (TRANSFER_BLOCKS_MAX as usize + 1) * BLOCK_BYTES;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -41,13 +42,13 @@ pub(crate) enum Body {
     Status(Status),
     Note(Note),
     Noted(Ticket),
-    /// These two begin with the session, which the leader has named.
+    /// The ticket of a command or reply is the session id, which the leader chose.
     Command(Ticket, Command),
     Reply(Ticket, Reply),
 }
 
 impl Body {
-    /// Whether a label or a card could keep the epoch that this host may take from the message.
+    /// Whether the epoch that this host may adopt from the message is within the disk format's range.
     pub(crate) fn has_valid_epoch(&self) -> bool {
         match self {
             Self::Status(Status {
@@ -66,19 +67,20 @@ impl Body {
     }
 }
 
-/// The state of the sender. It is also its sign of life.
+/// The sender's state. It doubles as the heartbeat.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Status {
     pub(crate) addr: SocketAddr,
-    /// `None` while its replica cannot be used.
+    /// The sender's replica header. `None` while its replica is unusable.
     pub(crate) head: Option<Head>,
     pub(crate) is_slow: bool,
+    /// The highest rank that the sender knows of (C10).
     pub(crate) newest: Rank,
-    /// The witness, and the stamp of the sender's card there.
+    /// The witness id, and the stamp of the sender's status record on that witness.
     pub(crate) card: Option<(WitnessId, u64)>,
-    /// Whether the sender could keep the election on the witness.
+    /// Whether the sender finds the witness healthy and fast enough for the election.
     pub(crate) can_use_witness: bool,
-    /// Whether it leads, and has sent its shadow on this link.
+    /// Whether the sender leads, and has sent all its election blocks on this connection.
     pub(crate) serves: bool,
     pub(crate) resync_percent: Option<u8>,
     pub(crate) extension: Option<Extension>,
@@ -88,7 +90,7 @@ pub(crate) struct Status {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Extension {
     pub(crate) fallback: Fallback,
-    /// The sender shuts down, and waits for its peer to go standalone.
+    /// The sender is shutting down, and waits for its peer to go standalone.
     pub(crate) is_leaving: bool,
     /// See [`CopyLabel::extent`](crate::blocks::CopyLabel::extent).
     pub(crate) extent: u64,
@@ -112,27 +114,30 @@ pub(crate) struct Changes {
     pub(crate) was_in_sync: bool,
 }
 
-/// A write of the election.
+/// A write to the election blocks, forwarded to the peer's copy of them.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Note {
-    /// If it waits for an answer.
+    /// Set if the sender waits for an acknowledgement.
     pub(crate) ticket: Option<Ticket>,
     pub(crate) first: u64,
     #[serde(with = "serde_bytes")]
     pub(crate) bytes: Vec<u8>,
+    /// If false, the receiver must also write these blocks to the witness.
     pub(crate) is_on_witness: bool,
 }
 
-/// How a session begins.
+/// The leader's request to open a session.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) enum Opening {
-    /// The ballot is a term and a rid. Of two leaders that ask each other, the lower one consents.
+    /// Asks the peer to mark itself out of date, so that the leader may run standalone (C5). The ballot
+    /// is a term and a rid. If two leaders ask each other, the lower ballot consents.
     AskConsent {
         pair: PairId,
         ballot: (u64, u64),
     },
+    /// Offers a full resync (C6).
     Invite(Invitation),
-    /// The peer accepts this with its [`Changes`].
+    /// Offers a bitmap-based resync. The peer accepts with its [`Changes`].
     InviteIncremental(Invitation),
 }
 
@@ -140,6 +145,7 @@ pub(crate) enum Opening {
 pub(crate) enum Command {
     Open(Opening),
     Work(Ticket, Work),
+    /// The resync is complete, and the leader has recorded the pairing with this witness (C8).
     Pair(Option<WitnessId>),
     End,
 }
@@ -153,6 +159,7 @@ pub(crate) enum Work {
         durable: bool,
     },
     Flush,
+    /// Accompanies a read on the leader. The reply proves that the peer still follows this session (C3).
     Confirm,
     Hash {
         first: u64,
@@ -174,6 +181,7 @@ pub(crate) enum Work {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Reply {
+    /// Accepts a session: the peer has durably marked its replica out of date.
     IsBehind,
     Done(Ticket, Found),
     /// The peer refuses the session, or leaves it.
@@ -181,7 +189,7 @@ pub(crate) enum Reply {
     Accepted(Changes),
 }
 
-/// The result of some work.
+/// The result of a [`Work`] item. An unreadable block has no hash.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Found {
     Nothing,
@@ -190,7 +198,7 @@ pub(crate) enum Found {
     Digests(Vec<Option<u64>>, Vec<Option<Version>>),
 }
 
-/// A set of the blocks of one transfer, by their indices.
+/// One bit for each block of a transfer.
 pub(crate) type Mask = u128;
 
 const _: () = assert!(TRANSFER_BLOCKS_MAX <= Mask::BITS);

@@ -1,4 +1,9 @@
-//! The components of a host, and what follows from their state: whether it may lead, and what is wrong.
+//! The state that outlives a role: this host's replica, witness and link to the peer.
+//!
+//! From it, `Mirror` derives whether the host may lead, and its health report. A *paired* replica was in
+//! sync when it last recorded its state. To lead, it must first become standalone (`Alone`), either by
+//! the peer's *consent* (C5) or by winning a *claim* on the witness (C4). A *card* is a host's status
+//! record on the witness.
 
 use core::net::SocketAddr;
 
@@ -13,8 +18,8 @@ use crate::rules::{Head, Rank, Standing};
 use crate::stall::Setbacks;
 use crate::witness::Witness;
 
-/// A host that has lost its network leaves the store to the other one for this long. If it claimed at
-/// once, the only current replica would be where no client reaches it.
+/// A host that has lost its network lets the peer take over for this long. If it claimed the witness at
+/// once, the only up-to-date replica would be unreachable for clients.
 const YIELD_TIME: Duration = Duration::from_secs(4);
 
 #[derive(Debug)]
@@ -24,10 +29,11 @@ pub(crate) struct Node {
     pub(crate) witness: Witness,
     pub(crate) link: Link,
     pub(crate) setbacks: Setbacks,
-    /// This host shuts down, and waits for no resync.
+    /// This host is shutting down, and no longer waits for a resync.
     pub(crate) is_leaving: bool,
-    /// The highest rank that this host has heard of (C10).
+    /// The highest replica rank that this host has seen. A replica below it is out of date (C10).
     pub(crate) newest: Rank,
+    /// The platform reports that this host has lost its network.
     pub(crate) is_cut_off: bool,
     pub(crate) healed: u64,
 }
@@ -47,7 +53,8 @@ impl Node {
             .map_or(0, |extension| extension.extent)
     }
 
-    /// C14. Split brain lasts until one replica is behind, because the operator has chosen the other.
+    /// Detects split brain (C14). It lasts until the operator chooses a replica, which makes the other
+    /// one out of date.
     pub(crate) fn is_split(&self) -> bool {
         let Some(head) = self.replica.head() else {
             return false;
@@ -61,6 +68,7 @@ impl Node {
         self.replica.has_diverged() || self.io.rules().is_split(&head, theirs)
     }
 
+    /// Whether the resync target, local or remote, could be promoted.
     fn fallback(&self) -> Option<Fallback> {
         let peer = self.link.peer().filter(|peer| peer.head.is_some());
         Some(match self.replica.standing()? {
@@ -75,7 +83,8 @@ impl Node {
         self.link.peer()?.head
     }
 
-    /// A connected peer knows best, and a new host is only on the witness.
+    /// Prefers the address that a connected peer reports. While disconnected, the witness comes first,
+    /// because only it knows of a replacement host.
     pub(crate) fn peer_addr(&self) -> Option<SocketAddr> {
         let card = self.witness.cards[other(self.io.settings.seat).index() as usize];
         let card = card.filter(|_| !self.link.is_up());
@@ -106,6 +115,7 @@ impl Node {
         consent.is_some_and(|(theirs, pair)| self.io.rules().consent(&theirs, pair).is_some())
     }
 
+    /// Whether this host is still within [`YIELD_TIME`].
     pub(crate) fn yields(&self, now: Instant) -> bool {
         self.is_cut_off && !self.link.is_up() && now.since(self.link.lost_at) < YIELD_TIME
     }
@@ -120,6 +130,7 @@ impl Node {
         self.replica.is_slow() && self.is_in_sync() && self.link.peer().is_some_and(|peer| !peer.is_slow)
     }
 
+    /// Why this host should not try to lead, or `None` if it may.
     pub(crate) fn obstacle(&self, now: Instant) -> Option<Obstacle> {
         let Some(head) = self.replica.head().filter(|_| !self.is_slower_than_peer()) else {
             return Some(Obstacle::Copy);
@@ -135,7 +146,7 @@ impl Node {
         }
     }
 
-    /// `resync_percent` is that of the own leader.
+    /// `resync_percent` is set if this host leads a resync.
     pub(crate) fn report(&self, now: Instant, resync_percent: Option<u8>) -> Report {
         let (head, peer) = (self.replica.head(), self.link.peer());
         let stall: Option<Degraded> = self.setbacks.stall(now).map(Degraded::Stalled);

@@ -1,4 +1,6 @@
-//! The store's blocks, divided into the regions of the write-intent bitmap.
+//! Divides the store's blocks into *regions*, each with one bit in the write-intent bitmap (C11).
+//!
+//! The replica marks a region before writing to it, and the leader plans resyncs and scrubs by region.
 
 use alloc::collections::BTreeSet;
 use core::ops::Range;
@@ -11,15 +13,16 @@ pub(crate) type Regions = BTreeSet<Region>;
 /// The bitmap fits into one block.
 pub(crate) const REGIONS_MAX: u64 = 30_720;
 
-/// A region has 1 MiB, unless that would give fewer than these, or too many.
+/// A region is normally 1 MiB. It shrinks to give a small store about this many, and grows to fit a large
+/// store into the bitmap.
 const REGIONS_WANTED: u64 = 128;
 const REGION_BLOCKS_MIN: u64 = 4;
 const REGION_BLOCKS_USUAL: u64 = 256;
 
-/// These regions are left for the blocks of online growths.
+/// Regions reserved for blocks that online growth adds.
 const ADDED_REGIONS_MIN: u64 = 2_048;
 
-/// No store has more blocks.
+/// The upper bound on a store's size: 33 GiB.
 const STORE_BLOCKS_MAX: u64 = 33 << 18;
 
 /// Maps blocks to regions. It is a part of the stored format. No block changes its region when the
@@ -29,7 +32,7 @@ pub(crate) struct Grid {
     first: u64,
     end: u64,
     region_blocks: u64,
-    /// The regions of the size in the superblock. Those behind them have `added_blocks` each.
+    /// The number of regions that cover the size in the superblock. Later ones have `added_blocks` each.
     base_regions: u64,
     added_blocks: u64,
 }
@@ -52,7 +55,7 @@ impl Grid {
         }
     }
 
-    /// The same regions, and further ones up to this block.
+    /// Extends the map to end at block `extent`. Existing blocks keep their regions.
     pub(crate) fn extended(self, extent: u64) -> Self {
         let end: u64 = self.end.max(extent.min(self.first + STORE_BLOCKS_MAX));
         Self { end, ..self }

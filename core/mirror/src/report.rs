@@ -1,4 +1,6 @@
-//! What a mirror tells the operator.
+//! The mirror's health, as `Mirror::report` returns it.
+//!
+//! The platform presents it to the operator.
 
 use core::net::SocketAddr;
 
@@ -9,25 +11,26 @@ use crate::rules::Standing;
 /// The state of one host's mirror.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Report {
-    /// `None` while the replica cannot be used.
+    /// The local replica's state. `None` while it is unusable.
     pub standing: Option<Standing>,
-    /// Whether the store has two replicas now.
+    /// Whether both replicas are in sync.
     pub replicas: Redundancy,
-    /// What is wrong with the own replica.
+    /// What is wrong with the local replica.
     pub replica: Option<ReplicaTrouble>,
-    /// Why this host could not go on without its peer, or could not elect through the witness.
+    /// Why the witness could not break a tie, or cannot be used for the election.
     pub witness: Option<WitnessTrouble>,
     /// Why this host does not try to lead.
     pub obstacle: Option<Obstacle>,
     /// Where the other host listens, or listened last.
     pub peer: Option<SocketAddr>,
-    /// Damaged blocks of either replica that this host has replaced, as the leader.
+    /// The number of blocks, on either replica, that this host has repaired as the leader.
     pub healed: u64,
-    /// A block that the store of this host has found corrupt, and that has not healed.
+    /// A block that the local store has found corrupt, and that has not been repaired.
     pub corrupt: Option<u64>,
-    /// An intact block that differs between in-sync replicas, with nothing to say which is right.
+    /// An intact block that differs between in-sync replicas, where neither version is provably newer.
     pub mismatched: Option<u64>,
-    /// The state of the replica that is out of date, or else of the peer's. `None` if unknown.
+    /// Whether the local replica could be promoted if it is out of date, or else the peer's. `None` if
+    /// unknown.
     pub fallback: Option<Fallback>,
 }
 
@@ -49,7 +52,7 @@ pub enum Fallback {
 pub enum Stall {
     /// The link connects, and then breaks.
     Link,
-    /// The peer is heard, but does not complete its work in time.
+    /// The peer is connected, but does not complete its work in time.
     Peer,
     /// The leader cannot read its replica.
     OwnDisk,
@@ -58,28 +61,29 @@ pub enum Stall {
 /// How many replicas are current.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Redundancy {
-    /// Both.
+    /// Both replicas are in sync.
+    #[doc(alias = "in sync")]
     Two,
-    /// A resync has compared this percentage of what it must.
+    /// A resync is in progress, and this many percent complete.
     Resyncing(u8),
-    /// One at most, as far as this host can tell.
+    /// Degraded: at most one replica is up to date, as far as this host knows.
     One(Degraded),
 }
 
 /// Why there is no second replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Degraded {
-    /// The other host is not heard.
+    /// The peer is unreachable or shutting down.
     Peer,
-    /// Its replica cannot be used, or is slow.
+    /// The peer's replica is unusable, slow or too small.
     PeerReplica,
-    /// The own replica cannot be used, or is slow.
+    /// The local replica is unusable, slow or too small.
     OwnReplica,
     /// Split brain: both replicas have been standalone (C14).
     Split,
-    /// Both replicas are behind.
+    /// No replica is current: both are out of date.
     Current,
-    /// Both hosts are there, and no leader has begun a resync yet.
+    /// The hosts are connected, but no leader has started a resync yet.
     Resync,
     /// Several resyncs in a row have ended without progress.
     Stalled(Stall),
@@ -90,11 +94,11 @@ pub enum Degraded {
 pub enum ReplicaTrouble {
     /// It is not open, or has failed.
     Fails,
-    /// Its labels are not those that this host has written, or can use.
+    /// Its labels are unusable for this host, or were changed by someone else.
     Foreign,
     /// Its requests take more than a second.
     Slow,
-    /// Its path names another file now, or none.
+    /// Its file was deleted or replaced.
     Vanished,
 }
 
@@ -103,28 +107,29 @@ pub enum ReplicaTrouble {
 pub enum WitnessTrouble {
     /// It is not open, or fails.
     Fails,
-    /// It is no witness of this mirror, or is corrupt.
+    /// It does not belong to this mirror, or is corrupt.
     Invalid,
     /// It does not show the writes of the other host.
     NotShared,
     /// It is too slow for the election.
     Slow,
-    /// The replicas were paired with another witness, or before this host had tried this one.
+    /// The replica header does not record this witness: the replicas were paired with another one, or
+    /// before this host had verified it.
     Unnamed,
 }
 
 /// Why a host does not try to lead.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Obstacle {
-    /// Its replica cannot be used, or is slow while the other one is not.
+    /// The local replica is unusable, or is slow while the peer's is in sync and fast.
     Copy,
-    /// Its replica does not count.
+    /// The local replica is out of date.
     Behind,
-    /// Neither the witness nor the peer can say that its replica is current.
+    /// Neither the witness nor the peer can confirm that the local replica is up to date.
     Unconfirmed,
-    /// The other seat has claimed this epoch, and is not heard.
+    /// The peer has claimed this epoch on the witness, and is not available to consent.
     Outclaimed,
-    /// It has just lost its network, so the other host goes first.
+    /// This host has just lost its network, so it lets the peer take over first.
     CutOff,
     /// Split brain was detected, and the operator must choose a replica.
     Split,

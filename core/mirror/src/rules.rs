@@ -1,55 +1,64 @@
-//! The decisions that the safety of two replicas rests on. The model and the mirror both call them.
+//! The safety rules of replication, as pure functions that both the mirror and its model checker call.
+//!
+//! At most one replica is *standalone*, and it has every acknowledged write. A paired replica becomes
+//! standalone by winning a *claim* on the witness (C4), or when the peer *consents* by marking itself out
+//! of date (C5). The leader then *invites* the peer to a resync (C6), after which both record a new
+//! *pairing* (C8). Tests disable one [`Rule`] at a time to show that each is needed.
 
 use core::num::NonZeroU64;
 
 use serde::{Deserialize, Serialize};
 
-/// Names one witness. A witness that is made anew gets another.
+/// Identifies a witness. A recreated witness gets a new id.
 pub type WitnessId = NonZeroU64;
 
-/// Names one invitation.
+/// Identifies an invitation, and the pairing that results from it.
 pub type PairId = NonZeroU64;
 
-/// Names one sync point (C11).
+/// Identifies a sync point: a position in the write stream that both replicas record (C11).
 pub type SyncPointId = NonZeroU64;
 
-/// Whether a replica counts.
+/// The replica state: out of date, paired or standalone.
+#[doc(alias = "replica state")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Standing {
-    /// It does not count.
+    /// Out of date, or blank.
+    #[doc(alias = "out of date")]
     #[default]
     Behind,
-    /// It was current in its epoch. The other replica may have gone alone since.
+    /// It was in sync in its epoch. The other replica may have gone standalone since.
     Paired,
-    /// It is the only current replica.
+    /// Standalone: the only up-to-date replica.
+    #[doc(alias = "standalone")]
     Alone,
 }
 
-/// The durable state of a replica. The default is that of a blank one.
+/// The replica header: its durable replication state. The default describes a blank replica.
+#[doc(alias = "replica header")]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct Head {
-    /// Whether the replica counts.
+    /// The replica state.
     pub standing: Standing,
-    /// Grows with each pairing.
+    /// Increases with each pairing.
     pub epoch: u64,
-    /// The last invitation.
+    /// The id of the last pairing or accepted invitation.
     pub pair: Option<PairId>,
     /// The witness at which this replica may claim.
     pub witness: Option<WitnessId>,
 }
 
-/// Orders the heads of all replicas that have ever counted.
+/// Orders replica headers by recency. A replica that sees a higher rank than its own is out of date (C10).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct Rank {
-    /// That of the head.
+    /// The header's epoch.
     pub epoch: u64,
-    /// Within an epoch, a replica goes from paired to alone.
+    /// Standalone ranks above paired, because it comes later within an epoch.
     pub is_alone: bool,
 }
 
 impl Head {
-    /// `None` for a replica that is behind.
+    /// `None` for an out-of-date replica.
     pub fn rank(&self) -> Option<Rank> {
         (self.standing != Standing::Behind).then_some(Rank {
             epoch: self.epoch,
@@ -57,14 +66,14 @@ impl Head {
         })
     }
 
-    /// The same head with another standing.
+    /// The same header with another replica state.
     #[must_use]
     pub const fn with(self, standing: Standing) -> Self {
         Self { standing, ..self }
     }
 }
 
-/// What a leader offers before a resync.
+/// A leader's offer to resync its peer and then pair with it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct Invitation {
     /// The epoch of the new pair.
@@ -74,7 +83,7 @@ pub struct Invitation {
 }
 
 impl Invitation {
-    /// The head of a replica in the new pair (C8).
+    /// The header that a replica records after the resync (C8).
     pub const fn paired(self, witness: Option<WitnessId>) -> Head {
         Head {
             standing: Standing::Paired,
@@ -85,7 +94,7 @@ impl Invitation {
     }
 }
 
-/// The content of a slot of the witness.
+/// A claim slot: a witness block in which one seat claims the right to run standalone (C4).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Slot {
     /// The witness that the slot belongs to.
@@ -94,16 +103,16 @@ pub struct Slot {
     pub epoch: u64,
 }
 
-/// One of the two readings of a claim.
+/// One of a claim's two reads of the peer's slot.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Reading {
-    /// Before the own slot is written.
+    /// Before this host writes its own slot.
     Before,
-    /// When that write is durable.
+    /// After that write is durable.
     After,
 }
 
-/// What a request of the store does.
+/// The kind of a disk request from the store.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Access {
     /// It reads.
@@ -112,33 +121,34 @@ pub enum Access {
     Write,
 }
 
-/// The peer's answer to a request.
+/// Whether the peer has acknowledged a request.
+#[doc(alias = "acknowledgement")]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub enum Confirmation {
     /// The peer was not asked, or the session has ended since.
     #[default]
     Unasked,
-    /// It is due.
+    /// The acknowledgement is outstanding.
     Awaited,
-    /// It has come.
+    /// The peer has acknowledged it.
     Given,
 }
 
-/// Why a head is written.
+/// Why a replica header is written, which decides whether a flush must precede it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Occasion {
     /// The host begins to lead or to follow.
     Role,
     /// The resync has ended.
     Pair,
-    /// No block depends on the new head.
+    /// The new header does not depend on earlier writes being durable.
     Other,
 }
 
-/// One block of one replica.
+/// The condition of a block on one replica.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Condition {
-    /// Its checksum and its place are right.
+    /// Its checksum and block number are correct.
     Intact,
     /// It is corrupt, or was never written.
     Invalid,
@@ -149,11 +159,11 @@ pub enum Condition {
 /// What happens to a block that differs between the replicas.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Repair {
-    /// The peer gets the leader's block.
+    /// Copy the leader's block to the peer.
     Give,
-    /// The leader gets the peer's.
+    /// Copy the peer's block to the leader.
     Take,
-    /// Both stay.
+    /// Change neither.
     Leave,
 }
 
@@ -182,13 +192,13 @@ pub enum Lineage {
 }
 
 impl Lineage {
-    /// By the two heads before the invitation. A promoted replica has no pair, and an outranked one has
-    /// dropped its own.
+    /// Derives the lineage from both headers as they were before the invitation. A promoted replica has
+    /// no pair id, and an outranked one has dropped its own.
     pub fn of_heads(own: &Head, theirs: &Head) -> Self {
         let was_paired_together: bool =
             own.pair.is_some() && own.epoch == theirs.epoch && theirs.pair.or(own.pair) == own.pair;
-        // The leader pairs first. Until its own flush, the peer can lose the resync's writes, and
-        // keeps the head of the invitation, which names no witness.
+        // The leader records the pairing first. Until the peer flushes, it can still lose the resync's
+        // writes. Until then it keeps the invitation's header, which names no witness.
         let has_paired: bool = theirs.standing == Standing::Paired || theirs.witness.is_some();
         match was_paired_together && has_paired {
             true => Self::SamePairing,
@@ -197,17 +207,18 @@ impl Lineage {
     }
 }
 
-/// A promotion skips a multiple of so many generations and checkpoints.
+/// A promotion advances the store's generation (a leader's epoch) and checkpoint numbers by a multiple of
+/// this, called a *leap* (C17).
 pub const GENERATIONS_PER_LEAP: u64 = 1 << 20;
 
 macro_rules! rules {
     ($($(#[$doc:meta])* $name:ident,)*) => {
-        /// A part of a rule, which a test can leave out.
+        /// One clause of a safety rule. Tests can disable it.
         #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
         pub enum Rule { $($(#[$doc])* $name,)* }
 
         impl Rule {
-            /// Each of them.
+            /// Every clause.
             pub const ALL: &[Self] = &[$(Self::$name,)*];
         }
     };
@@ -216,13 +227,13 @@ macro_rules! rules {
 rules! {
     /// C1: a host leads or follows, and never does both.
     OneRole,
-    /// C1: a role begins when the writes of the last one have ended.
+    /// C1: a role begins only after the previous role's writes have completed.
     OwnWritesEnd,
     /// C1: a role begins with a flush.
     FlushFirst,
     /// C1: a claim ends with its role.
     ForgetClaim,
-    /// C2: a replica that is behind never leads.
+    /// C2: an out-of-date replica never leads.
     BehindNeverLeads,
     /// C3: a write waits for the peer.
     WaitForPeer,
@@ -230,35 +241,35 @@ rules! {
     PeerDurable,
     /// C3: a read waits for the peer.
     ConfirmReads,
-    /// C4: a claim begins with a reading.
+    /// C4: a claim reads the peer's slot before it writes its own.
     ReadBefore,
-    /// C4: a claim ends with a reading.
+    /// C4: a claim reads the peer's slot again after that write.
     ReadAfter,
-    /// C4: a claim of a later epoch counts too.
+    /// C4: a claim also loses to the peer's claim of a later epoch.
     OrHigher,
     /// C4: successive epochs have different slots.
     OwnSlot,
-    /// C4: only the witness of the head counts.
+    /// C4: a claim is valid only on the witness that the replica header names.
     NamedWitness,
     /// C5: the peer can consent in place of the witness.
     Consent,
-    /// C5: the peer is behind before it answers.
+    /// C5: the peer durably marks itself out of date before it consents.
     ConsentDurable,
     /// C5: of two hosts that have asked each other, only one consents.
     OneConsent,
     /// C5: only the peer of the same invitation consents.
     SamePair,
-    /// C5: each invitation has another id.
+    /// C5: each invitation has a unique id.
     RandomPair,
-    /// C5, C6: a replica that is alone refuses each session.
+    /// C5, C6: a standalone replica refuses every session.
     AloneRefuses,
-    /// C6: the peer takes the id of the new pair before the resync.
+    /// C6: the peer records the new pair id, and that it is out of date, before the resync.
     BehindFirst,
     /// C6: no pairing skips the resync.
     AlwaysResync,
     /// C6: requests go to the peer during the resync.
     ForwardInResync,
-    /// C7: work on the same blocks waits.
+    /// C7: work on overlapping blocks is serialized.
     RangeLock,
     /// C8: the leader is paired before its peer.
     LeaderFirst,
@@ -266,13 +277,13 @@ rules! {
     FlushResync,
     /// C8: the peer names the witness only if it has seen a write of the leader there.
     ProveWitness,
-    /// C9: a read heals a corrupt block.
+    /// C9: a read repairs a corrupt block from the peer.
     HealReads,
-    /// C9: a corrupt block never replaces a whole one.
+    /// C9: a corrupt block never replaces an intact one.
     KeepIntact,
     /// C9: a block is read again before that of an older replica replaces it.
     ReadAgain,
-    /// C10: a replica is behind once it hears of a higher rank.
+    /// C10: a replica that sees a higher rank marks itself out of date.
     HeedRank,
     /// C11: a write waits until its region is durably marked.
     MarkFirst,
@@ -280,13 +291,13 @@ rules! {
     BothBitmaps,
     /// C11: without a shared sync point, a resync compares everything.
     SharedPoint,
-    /// C11: a bitmap counts only if the label names it.
+    /// C11: a bitmap is valid only if the label names it.
     NamedBitmap,
     /// C11: a sync point is recorded after a flush.
     FlushSyncPoint,
-    /// C11: writes under way stay marked across a sync point.
+    /// C11: in-flight writes stay marked across a sync point.
     KeepOpenWrites,
-    /// C11: so do the regions that the resync has not compared.
+    /// C11: regions that the resync has not compared stay marked across a sync point.
     KeepUncompared,
     /// C12: a write waits until the undo file has the old block.
     SaveFirst,
@@ -298,7 +309,7 @@ rules! {
     NewerWins,
     /// C13: in a resync, the peer's block wins only if both disks had acknowledged it.
     OnlyAcknowledged,
-    /// C13: and only if both replicas have the same history.
+    /// C13: in a resync, the peer's block wins only if both replicas have the same history.
     SameHistory,
     /// C14: after split brain, no host begins to lead.
     HaltOnSplit,
@@ -306,10 +317,10 @@ rules! {
     OwnHistory,
 }
 
-/// The rules that hold.
+/// The set of enabled rules. Only tests disable any.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Rules {
-    /// One bit for each rule that is left out.
+    /// One bit for each disabled rule.
     missing: u64,
 }
 
@@ -319,24 +330,24 @@ impl Rules {
     /// All rules.
     pub const ALL: Self = Self { missing: 0 };
 
-    /// For tests: the same without one rule.
+    /// Disables one rule, for tests.
     #[must_use]
     pub const fn without(self, rule: Rule) -> Self {
         let missing = self.missing | 1 << rule as u32;
         Self { missing }
     }
 
-    /// Whether a rule holds.
+    /// Whether a rule is enabled.
     pub const fn hold(self, rule: Rule) -> bool {
         self.missing >> rule as u32 & 1 == 0
     }
 
-    /// C1.
+    /// C1: whether a new role may begin. It must wait for in-flight writes.
     pub const fn may_take_role(self, has_open_writes: bool) -> bool {
         !has_open_writes || !self.hold(Rule::OwnWritesEnd)
     }
 
-    /// C1, C8: whether the replica is flushed before its head is written.
+    /// C1, C8: whether the replica is flushed before its header is written.
     pub const fn flushes_for(self, occasion: Occasion) -> bool {
         match occasion {
             Occasion::Role => self.hold(Rule::FlushFirst),
@@ -345,12 +356,12 @@ impl Rules {
         }
     }
 
-    /// C2.
+    /// C2: whether a replica with this header may lead.
     pub fn may_lead(self, head: &Head) -> bool {
         head.standing != Standing::Behind || !self.hold(Rule::BehindNeverLeads)
     }
 
-    /// C3: whether a request may end, once the own disk has carried it out.
+    /// C3: whether a request may be acknowledged, once the local disk has completed it.
     pub fn may_complete(self, access: Access, confirmation: Confirmation, is_alone: bool) -> bool {
         let needs_peer = self.hold(match access {
             Access::Read => Rule::ConfirmReads,
@@ -361,12 +372,12 @@ impl Rules {
             || confirmation == Confirmation::Unasked && is_alone
     }
 
-    /// C3: whether the peer's write is durable when it answers.
+    /// C3: whether the peer makes a write durable before acknowledging it.
     pub const fn is_durable_at_peer(self, durable: bool) -> bool {
         durable && self.hold(Rule::PeerDurable)
     }
 
-    /// C4: the slot of an epoch, among so many.
+    /// C4: which of the `slots` claim slots an epoch uses.
     pub const fn slot(self, epoch: u64, slots: u64) -> u64 {
         if self.hold(Rule::OwnSlot) {
             epoch % slots
@@ -375,7 +386,7 @@ impl Rules {
         }
     }
 
-    /// C4.
+    /// C4: whether a replica with this header may claim on this witness.
     pub fn may_claim_at(self, head: &Head, witness: WitnessId) -> bool {
         match self.hold(Rule::NamedWitness) {
             true => head.witness == Some(witness),
@@ -383,7 +394,7 @@ impl Rules {
         }
     }
 
-    /// C4: whether a claim goes on after a reading of the other seat's slot.
+    /// C4: whether a claim may continue after reading `found` from the peer's slot.
     pub fn passes(self, reading: Reading, head: &Head, found: Slot) -> bool {
         let counts = self.hold(match reading {
             Reading::Before => Rule::ReadBefore,
@@ -397,7 +408,7 @@ impl Rules {
         own.standing == Standing::Alone && self.hold(Rule::AloneRefuses)
     }
 
-    /// C5: the head that a peer writes before it consents. `None` if it refuses.
+    /// C5: the header that a peer writes before it consents. `None` if it refuses.
     pub fn consent(self, own: &Head, pair: PairId) -> Option<Head> {
         let is_same_pair = own.pair == Some(pair) || !self.hold(Rule::SamePair);
         let standing = match self.hold(Rule::ConsentDurable) {
@@ -408,13 +419,14 @@ impl Rules {
             .then_some(own.with(standing))
     }
 
-    /// C5: whether a host may consent to a leader with the ballot `theirs`. It `leads` with a ballot, or
-    /// has `asked` with one. That question may still be under way when the leadership has ended.
+    /// C5: whether a host may consent to a leader with the ballot `theirs`. That must exceed any ballot
+    /// with which the host `leads`, or has `asked` for consent. Such a request can still be in flight
+    /// after its leadership has ended.
     pub fn gives_way<B: Ord>(self, leads: Option<B>, asked: Option<B>, theirs: B) -> bool {
         leads.max(asked.filter(|_| self.hold(Rule::OneConsent))) < Some(theirs)
     }
 
-    /// C6.
+    /// C6: the invitation for the next epoch.
     pub fn invitation(self, own: &Head, random: PairId) -> Invitation {
         let epoch = own.epoch + 1;
         let pair = PairId::new(epoch).filter(|_| !self.hold(Rule::RandomPair));
@@ -424,7 +436,7 @@ impl Rules {
         }
     }
 
-    /// C6: the head that a peer writes before it accepts. `None` if it refuses.
+    /// C6: the header that a peer writes before it accepts an invitation. `None` if it refuses.
     pub fn accept(self, own: &Head, invitation: Invitation) -> Option<Head> {
         let head = match self.hold(Rule::BehindFirst) {
             true => invitation.paired(None).with(Standing::Behind),
@@ -433,7 +445,7 @@ impl Rules {
         (!self.refuses_sessions(own)).then_some(head)
     }
 
-    /// C6: whether a request goes to a peer that has accepted.
+    /// C6: whether requests are forwarded to a peer that has accepted an invitation.
     pub const fn forwards(self, is_in_sync: bool) -> bool {
         is_in_sync || self.hold(Rule::ForwardInResync)
     }
@@ -443,7 +455,8 @@ impl Rules {
         share_blocks && !both_only_read && self.hold(Rule::RangeLock)
     }
 
-    /// C8: the witness in the peer's head. `is_proven` if the peer has seen the leader's card there.
+    /// C8: the witness to record in the peer's header. `is_proven` means that the peer has seen the
+    /// leader's status record there.
     pub fn witness_of_peer(self, named: Option<WitnessId>, is_proven: bool) -> Option<WitnessId> {
         named.filter(|_| is_proven || !self.hold(Rule::ProveWitness))
     }
@@ -453,7 +466,7 @@ impl Rules {
         ours != Condition::Intact && self.hold(Rule::HealReads)
     }
 
-    /// C9. Until the resync has ended, the peer's block may be old.
+    /// C9: the direction in which to repair a block. Until the resync ends, the peer's block may be stale.
     pub const fn repair(self, ours: Condition, theirs: Condition, is_in_sync: bool) -> Repair {
         use Condition::{Intact, Invalid, Unreadable};
         match (ours, theirs) {
@@ -470,9 +483,9 @@ impl Rules {
         !is_in_sync && self.hold(Rule::ReadAgain)
     }
 
-    /// C10: the head of a replica that has heard of this rank. `None` if its head stays.
+    /// C10: the out-of-date header to write if `newest` outranks this replica, or else `None`.
     pub fn outranked(self, own: &Head, newest: Rank) -> Option<Head> {
-        // Without its pair, the replica cannot consent to another old one.
+        // Drop the pair id, so that this replica cannot consent to another stale one.
         let behind = Head {
             pair: None,
             ..own.with(Standing::Behind)
@@ -485,7 +498,8 @@ impl Rules {
         (is_marked || !self.hold(Rule::MarkFirst)) && (is_saved || !self.hold(Rule::SaveFirst))
     }
 
-    /// C11. Release 0.5.0 and the offline tools keep no bitmap, and their labels name none.
+    /// C11: whether a bitmap is valid. Release 0.5.0 and the offline tools keep none, and their labels
+    /// name none.
     pub const fn trusts_bitmap(self, is_named: bool) -> bool {
         is_named || !self.hold(Rule::NamedBitmap)
     }
@@ -513,7 +527,8 @@ impl Rules {
         is_consistent || !self.hold(Rule::KeepUndo)
     }
 
-    /// C12.
+    /// C12: whether to keep a block's undo entry. Only the first one holds the content from before the
+    /// resync.
     pub const fn keeps_undo_entry(self, exists: bool) -> bool {
         exists && self.hold(Rule::SaveOnce)
     }
@@ -537,15 +552,16 @@ impl Rules {
         }
     }
 
-    /// C16: whether the leader may take a block. `is_leap_ahead` if a promotion has written it since.
+    /// C16: whether the leader may copy a block from the peer. `is_leap_ahead` means that the block's
+    /// generation shows a later promotion.
     pub fn may_take(self, lineage: Lineage, is_leap_ahead: bool) -> bool {
         lineage == Lineage::Shared
             || lineage == Lineage::SamePairing && !is_leap_ahead
             || !self.hold(Rule::OwnHistory)
     }
 
-    /// C16: overrules C9 and C13. A foreign block is overwritten even by a blank or a corrupt one, because
-    /// it could be taken once the replicas are in sync.
+    /// C16: overrides C9 and C13 for a block from another history. Even a blank or corrupt block
+    /// overwrites it, because it could otherwise serve as a repair source once the replicas are in sync.
     pub fn confine(self, repair: Repair, lineage: Lineage, is_leap_ahead: bool) -> Repair {
         match self.may_take(lineage, is_leap_ahead) {
             true => repair,

@@ -1,8 +1,9 @@
-//! The blocks of the election. Their home is the witness, and each host keeps a *shadow* of them in
-//! memory and in its replica.
+//! Serves the `Mount`'s I/O to the election blocks, so that elections survive a witness failure.
 //!
-//! Each write also goes to the peer's shadow. While either host lacks a quick witness, both read their
-//! shadows. A switch looks like late writes, which an election with seats bears. No safety rests on this.
+//! These blocks live on the witness. Each host keeps a *shadow* copy in memory and in its replica, and
+//! forwards its writes to the peer. While the witness is slow or failed for either host, both read their
+//! shadows. A switch looks like delayed writes, which an election with seats tolerates. Safety does not
+//! depend on this module.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec;
@@ -21,40 +22,42 @@ use crate::replica::Replica;
 use crate::rules::WitnessId;
 use crate::witness::{SLOW_AFTER, Witness};
 
-/// A leader that hears its peer gets each of its writes. So it polls the witness only to find late
-/// writes: this often for a single block such as the superblock, and this often for the voting area.
+/// A leader with a responsive peer receives all its writes, so it rereads the witness only to find
+/// delayed ones. These are the intervals for a single block, such as the superblock, and for the voting
+/// area.
 const BLOCK_REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 const AREA_REFRESH_INTERVAL: Duration = Duration::from_secs(120);
 
-/// A request of the mount that waits for the witness.
+/// A `Mount` request that is in flight to the witness.
 #[derive(Debug)]
 struct Waiting {
     request: DiskRequest,
     since: Instant,
-    /// The number of changes when it began.
+    /// The shadow's write counter when the request was issued.
     changes: u64,
 }
 
 #[derive(Debug)]
 pub(crate) struct Shadow {
     bytes: Vec<u8>,
-    /// Counts the writes. Each block has the number of its last one.
+    /// Counts writes. `changed_at` holds its value at each block's last write.
     changes: u64,
     changed_at: Vec<u64>,
     /// When each read last went to the witness, by its first block. Any write empties this.
     read_at: BTreeMap<u64, Instant>,
+    /// Whether requests currently go to the witness.
     is_on_witness: bool,
     at_witness: BTreeMap<IoId, Waiting>,
-    /// Writes that wait for the peer's shadow.
+    /// Writes that the peer has yet to acknowledge.
     at_peer: BTreeMap<Ticket, IoId>,
     for_replica: BTreeSet<u64>,
     for_witness: BTreeSet<u64>,
     /// The write that brings the witness up to date.
     catching_up: Option<IoId>,
-    /// The witness may lack more than the blocks of `for_witness`.
+    /// The witness may lack more blocks than those in `dirty_for_witness`.
     is_witness_stale: bool,
     witness: Option<WitnessId>,
-    /// This host serves, and its peer has got all blocks.
+    /// This host serves the store, and has sent its entire shadow to the peer.
     pub(crate) is_shared: bool,
 }
 
@@ -67,7 +70,7 @@ fn blocks_of(request: &DiskRequest) -> Range<u64> {
     }
 }
 
-/// Takes the first blocks of a set that one transfer can write.
+/// Removes the first run of consecutive blocks that one transfer can write.
 fn take_run(set: &mut BTreeSet<u64>) -> Option<Range<u64>> {
     let first = set.pop_first()?;
     let mut end = first + 1;
@@ -81,7 +84,8 @@ fn take_run(set: &mut BTreeSet<u64>) -> Option<Range<u64>> {
 }
 
 impl Shadow {
-    /// `front` has the first blocks of the witness or of the replica, as far as they could be read.
+    /// `first_blocks` is the readable start of the witness or replica. Missing or corrupt blocks get the
+    /// content of a new volume.
     pub(crate) fn new(settings: &Settings, front: &[u8]) -> Self {
         let (state, blocks) = (settings.state, settings.state.geometry.reserved.0 as usize);
         let mut bytes = vec![0; blocks * BLOCK_BYTES];
@@ -117,7 +121,7 @@ impl Shadow {
             .collect()
     }
 
-    /// Whether one transfer may name these blocks. The labels lie between the super blocks.
+    /// Whether one transfer may cover these blocks. Superblocks go singly, because a label lies between them.
     fn has(io: &Io, blocks: &Range<u64>) -> bool {
         let geometry = &io.settings.state.geometry;
         let is_super = SUPER_COPIES.contains(&BlockNo(blocks.start)) && blocks.end == blocks.start + 1;
@@ -181,7 +185,8 @@ impl Shadow {
                         bytes: bytes.to_vec(),
                         is_on_witness,
                     }));
-                    // So of two hosts that write and then read, at least one sees the other.
+                    // Wait for the peer, so that if both hosts write and then read, at least one sees the
+                    // other's write.
                     if let Some(ticket) = ticket {
                         self.at_peer.insert(ticket, id);
                         return;
@@ -206,7 +211,7 @@ impl Shadow {
         io.answer(request.id(), Ok(is_read.then(|| self.get(&blocks_of(request)))));
     }
 
-    /// Answers from the shadow, because the witness has not.
+    /// Completes a request from the shadow, because the witness has failed or is too slow.
     fn give_up(&mut self, now: Instant, io: &mut Io, witness: &mut Witness, waiting: &Waiting) {
         witness.mark_slow(now);
         if matches!(waiting.request, DiskRequest::Write { .. }) {
@@ -238,7 +243,7 @@ impl Shadow {
         witness.note_time(now.since(waiting.since));
         if let DiskOutcome::Read(bytes) = outcome {
             for (at, block) in blocks_of(&waiting.request).zip(bytes.chunks(BLOCK_BYTES)) {
-                // The shadow stands in for a corrupt block, and for one that was written meanwhile.
+                // Keep the shadow's block if the witness's is corrupt, or predates a write to the shadow.
                 let is_new =
                     self.changed_at[at as usize] <= waiting.changes && nth(&self.bytes, at as usize) != block;
                 if is_new && !self.for_witness.contains(&at) && io.settings.is_intact(at, block) {
@@ -249,7 +254,7 @@ impl Shadow {
         self.answer(io, &waiting.request);
     }
 
-    /// `None` if the peer breaks the protocol.
+    /// Applies a write that the peer has forwarded. Returns `None` on a protocol violation.
     pub(crate) fn take_note(&mut self, io: &mut Io, note: &Note) -> Option<()> {
         let blocks = note.first..note.first.checked_add(blocks_in(&note.bytes).into())?;
         (Self::has(io, &blocks) && note.bytes.len().is_multiple_of(BLOCK_BYTES)).then_some(())?;
@@ -278,7 +283,7 @@ impl Shadow {
         self.for_replica = Self::all(io);
     }
 
-    /// No transfer to the old device is answered any more.
+    /// Completes pending requests from the shadow, because I/O to the old device will never complete.
     pub(crate) fn witness_changed(&mut self, io: &mut Io) {
         for waiting in core::mem::take(&mut self.at_witness).into_values() {
             self.answer(io, &waiting.request);
@@ -286,7 +291,8 @@ impl Shadow {
         (self.is_on_witness, self.catching_up) = (false, None);
     }
 
-    /// `serves` if the store of this host gets answers. Its shadow is then the one that counts.
+    /// Chooses between witness and shadow, and writes back dirty blocks. `serves` means that this host
+    /// executes the store's requests, which makes its shadow authoritative.
     pub(crate) fn poll(
         &mut self,
         now: Instant,
@@ -335,7 +341,7 @@ impl Shadow {
     /// Writes what the witness lacks, so that clients on other hosts find the leader there.
     fn catch_up(&mut self, io: &mut Io, witness: &Witness, link: &Link, serves: bool) {
         let stands_in = link.peer().is_some_and(|peer| peer.serves && peer.card.is_none());
-        // What a host has written all alone would undo the election of the other one.
+        // Writes from an isolated host must not reach the witness: they would undo the peer's election.
         let is_isolated = !serves && !link.is_up() && !self.for_witness.is_empty();
         let is_new =
             core::mem::replace(&mut self.witness, witness.id()).is_some_and(|old| Some(old) != witness.id());

@@ -1,16 +1,18 @@
-//! The progress of a resync across its sessions, and why it makes none.
+//! Tracks a resync's progress and failures across sessions.
+//!
+//! The health report uses them to show a percentage, or why the resync has stalled.
 
 use ostrakon_core::{Duration, Instant};
 
 use crate::report::Stall;
 
-/// A resync is stalled after so many setbacks without progress between them.
+/// A resync is stalled after this many failures without progress in between.
 const SETBACKS_MIN: u32 = 3;
 
-/// A setback counts this long. That exceeds the longest pause between two invitations.
+/// A failure is forgotten after this time, which exceeds the longest pause between resync attempts.
 const SETBACK_TIME: Duration = Duration::from_secs(30);
 
-/// The regions that were left to compare since the replicas were last in sync.
+/// The number of regions left to compare, with its extremes since the replicas were last in sync.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Progress {
     most: usize,
@@ -30,13 +32,13 @@ impl Progress {
         left < before
     }
 
-    /// At most 99, because the pairing follows.
+    /// At most 99, because the replicas must still record that they are in sync.
     pub(crate) fn percent(self) -> u8 {
         ((self.most - self.left) * 99 / self.most.max(1)) as u8
     }
 }
 
-/// The setbacks since the last progress.
+/// The failed sessions and lost connections since the last progress.
 #[derive(Debug, Default)]
 pub(crate) struct Setbacks {
     count: u32,
@@ -53,7 +55,7 @@ impl Setbacks {
         self.last = None;
     }
 
-    /// The cause of the last setback, unless there was progress since.
+    /// The cause of the last failure, unless it has expired or there was progress since.
     pub(crate) fn recent(&self, now: Instant) -> Option<Stall> {
         let (cause, at) = self.last?;
         (now.since(at) < SETBACK_TIME).then_some(cause)

@@ -1,7 +1,8 @@
-//! Messages as an encrypted stream, with core's handshake and frames.
+//! Carries replication messages over an encrypted stream, using core's handshake and frames. The platform
+//! creates one `Tunnel` for each connection.
 //!
-//! Both hosts derive the listener's key pair from the volume's key. So the handshake proves only that
-//! the peer knows this key and the mirror.
+//! Both hosts derive the listener's key pair from the volume key, so the handshake proves only that the
+//! peer knows that key and the mirror id.
 
 use alloc::vec::Vec;
 
@@ -15,11 +16,11 @@ use ostrakon_core::{SEED_BYTES, VolumeId, VolumeKey};
 use crate::io::Settings;
 use crate::message::{MESSAGE_BYTES_MAX, Message};
 
-/// A frame has its length, the number of its bytes that belong to the stream, and those bytes.
+/// A frame starts with its own length and the payload length. They differ because short frames are padded.
 const FRAME_HEAD_BYTES: usize = LENGTH_BYTES + 2;
 const PIECE_BYTES_MAX: usize = FRAME_BYTES_MAX - FRAME_HEAD_BYTES - TAG_BYTES;
 
-/// In the stream, each message follows its length.
+/// Each message in the stream has a length prefix.
 const PREFIX_BYTES: usize = 4;
 
 #[derive(Debug)]
@@ -36,7 +37,7 @@ pub struct Tunnel {
     key: VolumeKey,
     identity: KeyPair,
     entropy: Entropy,
-    /// Decrypted bytes, and how many of them were given out.
+    /// Decrypted bytes, of which the first `taken` have been decoded.
     incoming: Vec<u8>,
     taken: usize,
     /// Messages that are not encrypted yet.
@@ -44,12 +45,12 @@ pub struct Tunnel {
 }
 
 impl Tunnel {
-    /// The end that has connected. `seed` must be new and random.
+    /// Creates the connecting end. `seed` must be fresh and random.
     pub fn connected(settings: &Settings, seed: [u8; SEED_BYTES]) -> Self {
         Self::new(Side::Connects(Initiator::new(Offer::OURS)), settings, seed)
     }
 
-    /// The end that has accepted.
+    /// Creates the accepting end. `seed` must be fresh and random.
     pub fn accepted(settings: &Settings, seed: [u8; SEED_BYTES]) -> Self {
         Self::new(Side::Listens(Responder::default()), settings, seed)
     }
@@ -111,7 +112,7 @@ impl Tunnel {
         }
     }
 
-    /// The next message that has arrived whole.
+    /// The next completely received message.
     ///
     /// # Errors
     /// The peer breaks the protocol.
@@ -140,10 +141,10 @@ impl Tunnel {
         self.outgoing[begin..][..PREFIX_BYTES].copy_from_slice(&length.to_le_bytes());
     }
 
-    /// Appends all that is due to `wire`.
+    /// Appends the next handshake message, or all queued messages, to `wire`.
     ///
     /// # Errors
-    /// The keys are used up.
+    /// The session keys have reached their frame limit.
     pub fn transmit(&mut self, wire: &mut Vec<u8>) -> Result<(), Broken> {
         let mut frame = [0; FRAME_BYTES_MAX];
         if !self.is_open() {

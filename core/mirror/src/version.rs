@@ -1,4 +1,8 @@
-//! Orders two intact versions of one block (C13).
+//! Decides which of two intact versions of a block is newer, so that the leader can repair a lost write
+//! (C13).
+//!
+//! It uses the counters in the store's blocks. A *generation* is one leader's epoch, a *marker* is its
+//! epoch record, and a *root* is a checkpoint record. `seq` numbers the checkpoints.
 
 use core::cmp::Ordering;
 
@@ -7,10 +11,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::rules::Newer;
 
-/// A page is written at most this many checkpoints ahead of the newest root.
+/// A page is written at most this many checkpoints ahead of the newest checkpoint record.
 const CHECKPOINTS_AHEAD_MAX: u64 = 2;
 
-/// When a block was written.
+/// A store block's kind, and its position in the write history.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Version {
     Marker { generation: u64 },
@@ -20,16 +24,16 @@ pub(crate) enum Version {
     Page { wrapped_seq: u64 },
 }
 
-/// The sequence numbers of two roots of the leader's replica.
+/// The checkpoint numbers on the leader's replica against which versions are interpreted.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Roots {
     pub(crate) newest: u64,
-    /// Both disks have acknowledged all blocks of this root. `None` if the histories may differ.
+    /// Both disks have acknowledged all blocks of this checkpoint. `None` if their histories may differ.
     pub(crate) shared: Option<u64>,
 }
 
 impl Version {
-    /// Means nothing unless the block is intact.
+    /// The result is meaningful only for an intact block.
     pub(crate) fn of(block: &[u8]) -> Option<Self> {
         Some(match Origin::of(block.try_into().ok()?)? {
             Origin::Marker(generation) => Self::Marker { generation },
@@ -50,7 +54,7 @@ impl Version {
         })
     }
 
-    /// A page has too few bits of it.
+    /// `None` for a page, which stores too few bits of its generation.
     pub(crate) const fn generation(self) -> Option<u64> {
         match self {
             Self::Marker { generation }

@@ -1,4 +1,7 @@
-//! The block of the write-intent bitmap (C11).
+//! The disk format of the write-intent bitmap (C11), which `replica::intent` maintains.
+//!
+//! A *sync point* is a position in the write stream that both replicas record. The bitmap marks the
+//! regions written since then, so a resync can skip the others.
 
 use ostrakon_core::BlockNo;
 use ostrakon_core::bounds::BLOCK_BYTES;
@@ -17,7 +20,7 @@ const BITS_FROM: usize = BLOCK_BYTES - REGIONS_MAX as usize / 8;
 pub(crate) struct Bitmap {
     /// The older and the newer sync point.
     pub(crate) points: [Option<SyncPointId>; 2],
-    /// The sequence number of the last root that was written while the replicas were in sync.
+    /// The sequence number of the last checkpoint record written while the replicas were in sync.
     pub(crate) shared_root: Option<u64>,
     /// The regions that may have changed since either point.
     pub(crate) marks: Regions,

@@ -1,4 +1,8 @@
-//! The blocks of a replica and of a witness. `docs/internals/two-copies.md` describes their bytes.
+//! The disk format of the mirror's metadata, shared by the running mirror and the offline tools.
+//!
+//! A *label* identifies a replica or a witness. The witness also holds each host's status record
+//! (*card*), and the *slots* in which a host claims the right to run standalone.
+//! `docs/internals/two-copies.md` has the byte layout.
 
 mod bitmap;
 mod undo;
@@ -20,17 +24,17 @@ pub use self::undo::UNDO_HEADER;
 
 use crate::rules::{Head, PairId, Rank, Slot, Standing, WitnessId};
 
-/// The label of a replica or a witness stands twice, where a volume has its super block. So earlier
-/// releases refuse both.
+/// The two copies of the label. They sit where a plain volume has its superblocks, so releases without
+/// mirroring refuse the device.
 pub const LABELS: [BlockNo; 2] = SUPER_COPIES;
 
-/// Slots of each seat.
+/// The number of claim slots per seat.
 pub const SLOTS: u64 = 64;
 
-/// Each host has the client table in memory, and a witness of 4 MiB has room for it.
+/// The client limit. Each host keeps the client table in memory, and it must fit on a 4 MiB witness.
 pub const CLIENTS_MAX: u32 = 8_192;
 
-/// The first blocks of the store stay free on a witness, but for the store's label.
+/// The offset of the claim slots in a witness's store area. Only the store's label precedes them.
 const SLOTS_FROM: u64 = 64;
 
 const MAGIC: [u8; 4] = *b"OSTR";
@@ -49,10 +53,10 @@ const UNDO_ID_SHIFT: u32 = 16;
 /// The offset of the volume's id in a header.
 const VOLUME_FROM: usize = 16;
 
-/// Names a write-intent bitmap.
+/// Identifies a write-intent bitmap.
 pub type BitmapId = NonZeroU64;
 
-/// Names an undo file. It has 48 bits.
+/// Identifies an undo file. It has 48 bits.
 pub type UndoId = NonZeroU64;
 
 pub(crate) fn undo_id(random: NonZeroU64) -> UndoId {
@@ -100,23 +104,24 @@ pub(crate) fn nth(bytes: &[u8], index: usize) -> &[u8] {
     &bytes[index * BLOCK_BYTES..][..BLOCK_BYTES]
 }
 
-/// Where a block of the volume lies on a replica or a witness.
+/// Maps a volume block to its location on a replica or witness. Only the superblocks move, by one block.
+#[doc(alias = "physical block")]
 pub fn place(block: BlockNo) -> BlockNo {
     BlockNo(block.0 + u64::from(SUPER_COPIES.contains(&block)))
 }
 
-/// The blocks of the election, by their numbers in the volume.
+/// The election blocks, including the superblocks and the client table, as volume block numbers.
 pub fn election(geometry: &Geometry) -> impl Iterator<Item = BlockNo> + use<> {
     let rest = (geometry.doorbell.0..geometry.reserved.0).map(BlockNo);
     SUPER_COPIES.into_iter().chain(rest)
 }
 
-/// The blocks that both replicas have alike, up to the first online growth.
+/// The replicated blocks, excluding those that online growth has added.
 pub fn store(geometry: &Geometry) -> Range<u64> {
     geometry.reserved.0..geometry.total_blocks()
 }
 
-/// The card of a seat. One read takes the first label of the witness and both cards.
+/// The block of a seat's status record. One read covers the witness's first label and both records.
 pub const fn card_block(seat: SeatNumber) -> BlockNo {
     BlockNo(LABELS[0].0 + 2 + seat.index())
 }
@@ -126,7 +131,7 @@ pub const fn slot_block(geometry: &Geometry, seat: SeatNumber, slot: u64) -> Blo
     BlockNo(geometry.reserved.0 + SLOTS_FROM + seat.index() * SLOTS + slot)
 }
 
-/// The blocks that a witness takes.
+/// The size of a witness in blocks.
 pub const fn witness_blocks(geometry: &Geometry) -> u64 {
     slot_block(geometry, SeatNumber::Two, SLOTS).0
 }
@@ -136,30 +141,31 @@ pub const fn other(seat: SeatNumber) -> SeatNumber {
     SeatNumber::ALL[1 - seat.index() as usize]
 }
 
-/// The name of a seat in the store's markers. It stands for whichever host has that seat's replica.
+/// The fixed seat holder in the store's epoch records. It stands for whichever host has that seat's replica.
 pub fn holder(seat: SeatNumber) -> SeatHolder {
     SeatHolder::new(HostId(seat.index() + 1), ([0, 0, 0, 0], 1).into())
 }
 
-/// Names two replicas and their witness. A volume gets a new one whenever it is converted.
+/// Identifies a mirror: two replicas and their witness. Each conversion of a volume creates a new identity.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Identity {
     /// The volume.
     pub volume: VolumeId,
-    /// Random bytes.
+    /// The random mirror id.
     pub mirror: [u8; 16],
 }
 
-/// The label of a replica. The default is that of a blank one.
+/// The replica label. The default describes a blank replica.
+#[doc(alias = "replica label")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct CopyLabel {
-    /// Of two valid labels, the one with the higher number counts.
+    /// Of two valid labels, the one with the higher sequence number wins.
     pub seq: u64,
     /// `None` until a voter has used the replica.
     pub seat: Option<SeatNumber>,
-    /// The state by which the rules decide.
+    /// The replication state.
     pub head: Head,
-    /// Whether the blocks are those of one moment. A resync mixes old and new ones.
+    /// Whether the blocks form a point-in-time image. A resync mixes old and new ones.
     pub is_consistent: bool,
     /// Where the other host listened last.
     pub peer: Option<SocketAddr>,
@@ -169,12 +175,12 @@ pub struct CopyLabel {
     pub undo: Option<UndoId>,
     /// Split brain was detected, and the operator has not chosen a replica yet (C14).
     pub has_diverged: bool,
-    /// The blocks that the replica has for online growths, or 0 if it has only those of the superblock (C15).
+    /// The replica's size in blocks after online growth, or 0 if it has the size in the superblock (C15).
     pub extent: u64,
 }
 
 impl CopyLabel {
-    /// The label of the replica that a mirror begins with.
+    /// The label of a new mirror's first replica, which starts standalone.
     pub fn first(witness: WitnessId) -> Self {
         let head = Head {
             standing: Standing::Alone,
@@ -195,20 +201,21 @@ impl CopyLabel {
 pub enum Label {
     /// A replica.
     Copy(CopyLabel),
-    /// A witness. It has no id while it is being made.
+    /// A witness. It has no id until it is fully formatted.
     Witness(Option<WitnessId>),
 }
 
-/// A host's note on the witness for the other host.
+/// A host's status record on the witness, for its peer to read.
+#[doc(alias = "status record")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Card {
     /// Begins at a random number, and grows with each write.
     pub stamp: u64,
     /// Where the host listens for its peer.
     pub addr: SocketAddr,
-    /// The rank of its replica. `None` if that is behind, or cannot be used.
+    /// The rank of its replica. `None` if that is out of date or unusable.
     pub own: Option<Rank>,
-    /// The highest rank that the host has heard of.
+    /// The highest rank that the host has seen.
     pub newest: Rank,
 }
 
@@ -221,7 +228,7 @@ pub struct Codec {
     pub checksum: Checksum,
 }
 
-/// The mirror and the label of a device, from the bytes of its two [`LABELS`].
+/// Decodes a device's two [`LABELS`], and returns the mirror's identity and the newest valid label.
 pub fn identify(labels: [&[u8]; 2], checksum: Checksum) -> Option<(Identity, Label)> {
     let found = LABELS.into_iter().zip(labels).filter_map(|(at, bytes)| {
         let identity = Identity {
@@ -264,12 +271,13 @@ impl Codec {
         block
     }
 
+    /// Validates a block by encoding its fields again and comparing all bytes.
     fn read(&self, kind: Kind, at: BlockNo, bytes: &[u8]) -> Option<Fields> {
         let fields: Fields = fields_of(bytes)?;
         (self.write(kind, at, &fields) == bytes).then_some(fields)
     }
 
-    /// One of the two [`LABELS`].
+    /// Encodes one of the two [`LABELS`].
     pub fn label(&self, at: BlockNo, label: &Label) -> Block {
         match *label {
             Label::Witness(id) => self.write(Kind::WitnessLabel, at, &[number(id)]),
@@ -345,14 +353,14 @@ impl Codec {
         }))
     }
 
-    /// The card of a seat.
+    /// Encodes a seat's status record.
     pub fn card(&self, seat: SeatNumber, card: &Card) -> Block {
         let (own, newest) = (of_rank(card.own), of_rank(Some(card.newest)));
         let fields = [&[card.stamp][..], &own, &newest, &of_addr(Some(card.addr))].concat();
         self.write(Kind::Card, card_block(seat), &fields)
     }
 
-    /// `None` if the seat has no valid card.
+    /// Decodes a seat's status record. `None` if it is invalid.
     pub fn read_card(&self, seat: SeatNumber, bytes: &[u8]) -> Option<Card> {
         let [stamp, standing, epoch, newest_standing, newest_epoch, a, b, c, ..] =
             self.read(Kind::Card, card_block(seat), bytes)?;
@@ -364,12 +372,12 @@ impl Codec {
         })
     }
 
-    /// A slot.
+    /// Encodes a claim slot.
     pub fn slot(&self, at: BlockNo, slot: Slot) -> Block {
         self.write(Kind::Slot, at, &[slot.witness.get(), slot.epoch])
     }
 
-    /// The blocks of a new witness that are not those of the election. The labels come last.
+    /// The blocks to write for a new witness, except the election blocks. The labels come last.
     pub fn new_witness(
         &self,
         geometry: Geometry,
@@ -396,7 +404,7 @@ fn number(id: Option<PairId>) -> u64 {
     id.map_or(0, PairId::get)
 }
 
-/// A number that can still grow. No block has a larger epoch or sequence number.
+/// Rejects an epoch or sequence number so large that incrementing it might overflow.
 pub(crate) fn counter(number: u64) -> Option<u64> {
     (number < 1 << 62).then_some(number)
 }
@@ -416,7 +424,7 @@ fn to_rank(standing: u64, epoch: u64) -> Option<Rank> {
     })
 }
 
-/// An address as it comes back from a block.
+/// The address as it would read back from disk.
 pub(crate) fn stored(addr: Option<SocketAddr>) -> Option<SocketAddr> {
     to_addr(of_addr(addr))
 }

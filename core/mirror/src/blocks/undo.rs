@@ -1,4 +1,6 @@
-//! The blocks of the undo file (C12). It is sparse, and a saved block has the same place as in the replica.
+//! The disk format of the undo file, which lets an interrupted resync be rolled back (C12).
+//!
+//! The file is sparse, and a saved block has the same offset as in the replica.
 
 use ostrakon_core::BlockNo;
 use ostrakon_core::bounds::BLOCK_BYTES;
@@ -7,10 +9,11 @@ use ostrakon_core::store::Block;
 
 use super::{Codec, Kind, MAGIC, UndoId, VOLUME_FROM};
 
-/// The block that names the undo file.
+/// The block that holds the undo file's id.
 pub const UNDO_HEADER: BlockNo = BlockNo(0);
 
-/// Adds or removes the tag. A saved block's own checksum then holds only for this undo file.
+/// XORs the file's id into a block, or out again. A saved block's checksum thus validates only for this
+/// undo file.
 fn toggle_tag(id: UndoId, mut block: Block) -> Block {
     for (byte, tag) in block[VOLUME_FROM..].iter_mut().zip(id.get().to_le_bytes()) {
         *byte ^= tag;
@@ -37,7 +40,7 @@ impl Codec {
         }
     }
 
-    /// The block that the replica had before the resync. `None` if this is no entry of this undo file.
+    /// The block's content before the resync. `None` if `bytes` is not an entry of this undo file.
     pub fn read_undo_entry(&self, id: UndoId, at: BlockNo, bytes: &[u8]) -> Option<Block> {
         let old: Block = toggle_tag(id, bytes.try_into().ok()?);
         if is_whole(&old, at, &self.identity.volume, self.checksum) {

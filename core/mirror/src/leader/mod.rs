@@ -1,9 +1,12 @@
-//! The role of a host whose store runs: it goes alone (C2, C4, C5), resyncs its peer (C6), pairs (C8),
-//! and carries out the store's requests (C3).
+//! The leader role, which `Mirror` takes while the local store runs.
+//!
+//! A leader first makes its replica standalone (C2), by a *claim* on the witness (C4) or with the peer's
+//! *consent* (C5). From then on it executes the store's requests (C3). It *invites* the peer to a resync
+//! (C6), and finally records both replicas as *paired* (C8). If the session ends, it starts over.
 //!
 //! - `sync`: what is compared, and when (C11).
-//! - `task`: one request or comparison, with its healing (C9).
-//! - `tasks`: their order (C7).
+//! - `task`: one request or comparison, including block repair (C9).
+//! - `tasks`: serializes overlapping tasks (C7).
 
 mod sync;
 mod task;
@@ -28,23 +31,24 @@ use crate::witness::{Claim, Verdict};
 /// The store counts as busy for this long after a request.
 const STORE_IDLE_TIME: Duration = Duration::from_millis(20);
 
-/// A leader gives a consent or a claim this long, and then tries the other one.
+/// How long to wait for consent before trying a claim, and vice versa.
 const TRY_TIME: Duration = Duration::from_millis(500);
 
-/// The pause before a claim, in which a successor goes first. If both claim, both may lose.
+/// The delay before a claim, which lets a successor claim first. If both hosts claim, both may lose.
 const CLAIM_PAUSE: Duration = Duration::from_millis(100);
 
-/// A leader that cannot go alone gives up after this time.
+/// A leader that cannot go standalone resigns after this time.
 const STRANDED_TIME: Duration = Duration::from_secs(2);
 
-/// The peer has this long to accept an invitation, besides the time of its writes.
+/// The peer's time to accept a session, in multiples of `write_time_max`.
 const INVITATION_WRITES: u64 = 3;
 
-/// Each session that has held the store up doubles the pause before the next invitation.
+/// Each session that has stalled the store doubles the pause before the next invitation.
 const INVITATION_PAUSE_MIN: Duration = Duration::from_millis(500);
 const INVITATION_PAUSE_MAX: Duration = Duration::from_secs(16);
 
-/// A store that has not written after this time cannot open. The other replica may have what it lacks.
+/// A store that has not written by this time is presumed unable to open. The peer may have the blocks
+/// that it lacks.
 const OPENING_TIME: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -53,7 +57,7 @@ enum Stage {
     Consented,
     Inviting(Invitation),
     Resyncing(Invitation),
-    /// The own head is being written.
+    /// The resync is complete, and the pairing is being written to the local header.
     Pairing(Invitation),
     Paired(Invitation),
 }
@@ -67,7 +71,7 @@ struct Session {
     sync: Option<Synchronizer>,
 }
 
-/// The leader cannot get the store's requests answered, and must resign.
+/// The leader cannot complete the store's requests.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Stranded;
 
@@ -75,26 +79,29 @@ pub(crate) struct Stranded;
 pub(crate) struct Leader {
     pub(crate) ballot: Ballot,
     since: Instant,
-    /// Whether the replica has begun the flush of C1, and whether it has been alone since.
+    /// Whether the flush that begins a role has been requested (C1).
     has_taken_role: bool,
+    /// Whether the replica has been standalone in this role, so that requests may run (C2).
     pub(crate) serves: bool,
     session: Option<Session>,
     pub(crate) claim: Option<Claim>,
     tasks: Tasks,
     progress: Progress,
-    /// What the peer's head showed before the last invitation replaced it (C16).
+    /// The last invitation, and the lineage that the peer's header showed before the invitation replaced
+    /// it (C16).
     invited: Option<(PairId, Lineage)>,
-    /// Since when the replica is paired without a session.
+    /// Since when the leader has been trying to go standalone.
     stranded_at: Option<Instant>,
     ask_at: Instant,
     claim_at: Instant,
     invite_at: Instant,
     invitation_pause: Duration,
-    /// The last request of the store, and whether any was a write.
+    /// When the store made its last request.
     requested_at: Instant,
     has_written: bool,
-    /// Until its first root is durable, the store cannot bear a late root of its own host. The peer may
-    /// have one, and a resync would take it.
+    /// Until its first checkpoint record is durable, the store cannot tolerate a delayed one from its own
+    /// host. The peer may hold such a record, and a resync would copy it back, so invitations wait for
+    /// this.
     pub(crate) has_recovered: bool,
 }
 
@@ -121,7 +128,7 @@ impl Leader {
         }
     }
 
-    /// Ends the role (C1).
+    /// Ends the role, and fails its outstanding requests (C1).
     pub(crate) fn end(mut self, now: Instant, io: &mut Io) {
         self.close(now, io);
         self.tasks.fail_all(io);
@@ -150,7 +157,7 @@ impl Leader {
         self.tasks.add(now, io, blocks, kind);
     }
 
-    /// The store has found this block wrong.
+    /// Compares a block that the store has rejected with the peer's, to repair it.
     pub(crate) fn suspect(&mut self, now: Instant, io: &mut Io, block: BlockNo) {
         if self.peer().is_some() {
             self.tasks.add(now, io, block.0..block.0 + 1, Kind::Suspect);
@@ -214,7 +221,7 @@ impl Leader {
         self.lose_session(now, CLAIM_PAUSE);
     }
 
-    /// The session is over, and no claim begins before the `pause` is.
+    /// Forgets the session, and delays the next claim by at least `pause`.
     pub(crate) fn lose_session(&mut self, now: Instant, pause: Duration) {
         let Some(session) = self.session.take() else {
             return;
@@ -231,7 +238,7 @@ impl Leader {
         }
     }
 
-    /// The link has gone silent. A link that flaps does not lengthen the pause while resyncs make progress.
+    /// Handles a link timeout. A flapping link does not increase the backoff while resyncs make progress.
     pub(crate) fn lose_link(&mut self, now: Instant, node: &mut Node) {
         if node.setbacks.recent(now).is_none() {
             self.invitation_pause = Duration::ZERO;
@@ -245,7 +252,7 @@ impl Leader {
         self.drop_peer(now, &mut node.io, CLAIM_PAUSE);
     }
 
-    /// Ends a session that has held the store up, or has failed.
+    /// Ends a session that has failed or stalled the store, and backs off.
     fn drop_peer(&mut self, now: Instant, io: &mut Io, pause: Duration) {
         let Some(session) = &self.session else { return };
         io.send(Body::Command(session.id, Command::End));
@@ -260,7 +267,7 @@ impl Leader {
         }
     }
 
-    /// `None` if the peer breaks the protocol.
+    /// Returns `None` on a protocol violation.
     pub(crate) fn take_reply(
         &mut self,
         now: Instant,
@@ -294,6 +301,8 @@ impl Leader {
         Some(())
     }
 
+    /// Advances the role. State changes wait until the previous header write is durable, so that no
+    /// decision rests on a header that a crash could undo.
     pub(crate) fn poll(&mut self, now: Instant, node: &mut Node) -> Result<(), Stranded> {
         if self.tasks.is_peer_late(now, &node.io) {
             self.abort_session(now, node, Stall::Peer);
@@ -311,7 +320,7 @@ impl Leader {
             self.has_taken_role = true;
         }
         self.serves |= node.replica.settled().is_some() && node.replica.is_alone();
-        // A comparison that ends makes room for the next one at once.
+        // Retire finished comparisons first, so that `poll_sync` can replace them in the same call.
         self.poll_tasks(now, node);
         if let Some(head) = node.replica.settled() {
             match self.session {
@@ -368,6 +377,7 @@ impl Leader {
         }
     }
 
+    /// Advances the session. The leader's header records a pairing before the peer learns of it (C8).
     fn poll_session(&mut self, now: Instant, node: &mut Node, head: Head) {
         let Some(session) = &mut self.session else { return };
         let (age, witness) = (now.since(session.since), node.witness.id());
@@ -385,7 +395,7 @@ impl Leader {
             {
                 self.abort_session(now, node, Stall::Peer);
             }
-            // Asks for consent while the peer can still give it.
+            // Closing makes the leader ask for consent, while the departing peer can still give it.
             Stage::Paired(_) if node.is_peer_leaving() && !node.is_leaving => self.close(now, &mut node.io),
             Stage::Resyncing(_) if node.is_peer_leaving() => self.close(now, &mut node.io),
             Stage::Resyncing(invitation) => {
@@ -393,8 +403,10 @@ impl Leader {
                     .sync
                     .as_ref()
                     .is_some_and(|sync| sync.has_resynced(&self.tasks));
+                // A request that began before the session has bypassed the peer, so it must finish while
+                // the replica is still standalone (C3).
                 if has_resynced && self.tasks.are_all_forwarded() {
-                    // A witness that is away now may well return.
+                    // Keep the previous witness if none is reachable: it may return.
                     node.replica.change(
                         &mut node.io,
                         invitation.paired(witness.or(head.witness)),
@@ -411,7 +423,7 @@ impl Leader {
                     self.suspect(now, &mut node.io, BlockNo(block));
                 }
             }
-            // Only a new pair can name a new witness.
+            // Only a new pairing can record a replaced witness.
             Stage::Paired(_)
                 if witness != head.witness && node.witness.is_shared == Some(true) && witness.is_some() =>
             {
@@ -421,6 +433,7 @@ impl Leader {
         }
     }
 
+    /// Offers a resync, if the peer is ready for one and the backoff has passed (C6).
     fn invite(&mut self, now: Instant, node: &mut Node, head: Head) {
         self.stranded_at = None;
         let is_fit = node.link.peer().is_some_and(|peer| {
@@ -448,7 +461,7 @@ impl Leader {
         }
     }
 
-    /// Asks the peer if that could consent, and else claims at the witness.
+    /// Asks the peer for consent if it could give it (C5), and otherwise claims on the witness (C4).
     fn try_standalone(&mut self, now: Instant, node: &mut Node, head: Head) -> Result<(), Stranded> {
         let stranded_at = *self.stranded_at.get_or_insert(now);
         let pair = head

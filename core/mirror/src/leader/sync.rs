@@ -1,4 +1,7 @@
-//! What a session compares and when: first the resync, then the scrub, and sync points during both (C11).
+//! Schedules a leader's block comparisons: first the resync, then a continuous scrub.
+//!
+//! During both it sets *sync points*: positions in the write stream that both replicas record, so that
+//! they can clear older marks from their write-intent bitmaps (C11).
 
 use core::ops::Range;
 
@@ -15,7 +18,7 @@ use crate::rules::{Rule, SyncPointId};
 /// The blocks of one comparison.
 const CHUNK_BLOCKS: u64 = 64;
 
-/// Concurrent comparisons in a resync. One that outlasts its burst takes fewer while the store is busy.
+/// Concurrent comparisons in a resync. After `BURST_TIME`, the lower limit applies while the store is busy.
 const COMPARISONS_MAX: usize = 4;
 const COMPARISONS_BESIDE_STORE: usize = 1;
 const BURST_TIME: Duration = Duration::from_secs(2);
@@ -23,7 +26,7 @@ const BURST_TIME: Duration = Duration::from_secs(2);
 /// The scrub compares a chunk this often, or more often if a pass would not fit into half its period.
 const SCRUB_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Written regions are scrubbed in batches, so that the disks' caches have let most of them go.
+/// Written regions are scrubbed in delayed batches, so that most have left the disks' caches.
 const SCRUB_BATCH_TIME: Duration = Duration::from_secs(30);
 
 /// An interrupted resync repeats the work of at most two such intervals.
@@ -33,15 +36,15 @@ const POINT_INTERVAL: Duration = Duration::from_millis(500);
 /// waits for the bitmap.
 const IDLE_MARKS_MAX: usize = 16;
 
-/// A mark goes with the second sync point after it.
+/// A mark is cleared by the second sync point after it.
 const POINTS_TO_CLEAR: u8 = 2;
 
-/// Cuts a set of regions into chunks, going round the store.
+/// Splits a set of regions into chunks, wrapping around at the end of the store.
 #[derive(Debug, Default)]
 struct Scan {
     due: Regions,
     cursor: Region,
-    /// The rest of the regions that were taken last.
+    /// The remaining blocks of the regions last removed from `due`.
     current: Range<u64>,
 }
 
@@ -75,7 +78,7 @@ pub(super) struct Synchronizer {
     pub(super) shares_history: bool,
     resync: Scan,
     scrub: Scan,
-    /// The written regions take turns with the full pass.
+    /// Recently written regions. Their chunks alternate with those of the full pass.
     batch: Scan,
     is_turn_of_batch: bool,
     scrub_at: Instant,
@@ -89,7 +92,9 @@ pub(super) struct Synchronizer {
 }
 
 impl Synchronizer {
-    /// Plans the resync. From now on, the peer must get each request.
+    /// Plans the resync: the regions that either replica has marked since a shared sync point, or all if
+    /// there is none, plus known corrupt blocks. From now on, every request must be forwarded to the
+    /// peer.
     pub(super) fn begin(now: Instant, io: &mut Io, replica: &Replica, theirs: Option<&Changes>) -> Self {
         let (ours, rules, all) = (replica.intent.changes(), io.rules(), io.grid.all());
         let shared =
@@ -132,7 +137,7 @@ impl Synchronizer {
         }
     }
 
-    /// The regions whose comparison has begun, and has not ended.
+    /// The regions whose comparison is in progress.
     fn begun(&self, grid: Grid, tasks: &Tasks) -> Regions {
         tasks
             .comparisons()
@@ -169,6 +174,7 @@ impl Synchronizer {
             tasks.add(now, io, chunk, Kind::Compare);
         }
         if now >= self.point_at && self.can_set_point(tasks) {
+            // Regions not yet compared stay marked, so that an interrupted resync can resume from this point.
             let pending = self
                 .begun(io.grid, tasks)
                 .into_iter()

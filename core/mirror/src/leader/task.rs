@@ -1,4 +1,8 @@
-//! One piece of a leader's work on some blocks: a request of the store, or a comparison of the replicas.
+//! One unit of the leader's work: a disk request from the store, a comparison of the replicas, or a
+//! bitmap sync point. `Tasks` decides when each may start.
+//!
+//! Writes go to both replicas. Reads and comparisons read locally, fetch the peer's data if blocks are
+//! corrupt or differ, and repair them (C9, C13, C16). *Give* copies to the peer, and *take* from it.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -16,18 +20,18 @@ use crate::rules::{Access, Condition, Confirmation, Lineage, Newer, Repair, Rule
 
 use crate::version::{Roots, Version};
 
-/// So many undecided differences are remembered for the report.
+/// The limit on unresolved mismatches that are kept for the report.
 const MISMATCHED_MAX: usize = 256;
 
 #[derive(Debug)]
 pub(super) enum Kind {
-    /// The bytes leave when the task begins.
+    /// The data, which is moved out when the task begins, and whether the write must be durable.
     Write(IoId, Vec<u8>, bool),
     Flush(IoId),
     Read(IoId),
     /// Compares the replicas, and repairs what differs.
     Compare,
-    /// The same for a block that the store has found wrong, although it may be whole.
+    /// Like `Compare`, for a block that the store has rejected although its checksum may be valid.
     Suspect,
     /// Both replicas record this point. The leader keeps these regions marked.
     SyncPoint(SyncPoint, Regions),
@@ -37,18 +41,18 @@ pub(super) enum Kind {
 enum Stage {
     Waiting,
     Reading,
-    /// The peer's bytes are due, for these blocks.
+    /// Waiting for the peer's data, to repair these blocks.
     Fetching(Mask),
-    /// The own bytes are read a second time (C9).
+    /// Reading the local blocks a second time, to rule out a transient misread (C9).
     Rereading(Mask),
     Ending,
 }
 
-/// A session that has been accepted.
+/// The peer, once it has accepted a resync.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Peer {
     pub(super) session: Ticket,
-    /// Of the hashes.
+    /// The seed for block hashes.
     pub(super) seed: u64,
     pub(super) is_in_sync: bool,
     pub(super) has_bitmap: bool,
@@ -64,7 +68,7 @@ pub(super) struct Context<'a> {
     pub(super) healed: &'a mut u64,
 }
 
-/// The resync cannot go on.
+/// A local read has failed, so the resync cannot continue.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Failed;
 
@@ -74,7 +78,7 @@ pub(super) struct Task {
     pub(super) blocks: Range<u64>,
     kind: Kind,
     stage: Stage,
-    /// When it came, began its stage, or last heard from the own disk.
+    /// When the task was created, entered its stage, or last completed a local I/O.
     pub(super) since: Instant,
     own_open: u32,
     peer_open: u32,
@@ -91,7 +95,7 @@ fn mask_of(indices: impl Iterator<Item = usize>) -> Mask {
     indices.map(|index| 1 << index).sum()
 }
 
-/// The runs of neighbours in a mask.
+/// The runs of consecutive set bits in a mask.
 fn runs(mut mask: Mask) -> impl Iterator<Item = Range<usize>> {
     core::iter::from_fn(move || {
         let first = (mask != 0).then(|| mask.trailing_zeros())?;
@@ -251,7 +255,7 @@ impl Task {
         }
     }
 
-    /// `None` if the peer breaks the protocol.
+    /// Returns `None` on a protocol violation.
     pub(super) fn peer_finished(&mut self, found: Found) -> Option<()> {
         let count = self.count() as usize;
         let fits = match (&found, self.stage) {
@@ -271,7 +275,8 @@ impl Task {
         Some(())
     }
 
-    /// Returns whether the task stays. A comparison keeps its blocks only for its own writes.
+    /// Handles the end of the session, and returns whether to keep the task. A comparison is kept only to
+    /// lock its blocks until its local writes complete.
     pub(super) fn lose_peer(&mut self) -> bool {
         let stays = self.request_id().is_some() || self.stage == Stage::Ending && self.own_open > 0;
         self.peer_open = 0;
@@ -284,14 +289,14 @@ impl Task {
         stays
     }
 
-    /// Goes on as far as it can. Returns whether the task has ended.
+    /// Advances as far as possible. Returns whether the task has finished.
     pub(super) fn advance(&mut self, context: &mut Context<'_>) -> Result<bool, Failed> {
         while self.own_open == 0 && self.peer_open == 0 {
             match (self.stage, context.peer) {
                 (Stage::Waiting, _) => break,
                 (Stage::Ending, _) => return Ok(self.end(context)),
                 (_, None) => self.stage = Stage::Ending,
-                // A passing error must not make the blocks of an older replica count.
+                // A transient read error must not let an out-of-date replica's blocks win.
                 (_, Some(peer)) if self.ours.is_err() && !peer.is_in_sync => {
                     self.request_id().ok_or(Failed)?;
                     self.stage = Stage::Ending;
@@ -320,7 +325,7 @@ impl Task {
         self.condition(io, self.ours.as_ref().ok(), index)
     }
 
-    /// C13, for an own block that is intact.
+    /// Chooses between an intact local block and the peer's differing one, by their versions (C13).
     fn arbitrate(&self, context: &Context<'_>, peer: Peer, index: usize, theirs: Option<Version>) -> Repair {
         let roots = Roots {
             newest: context.replica.newest_root,
@@ -332,7 +337,8 @@ impl Task {
         };
         let ours: Option<Version> = self.ours.as_ref().ok().and_then(|ours| ours.version(index));
         match roots.newer(ours, theirs) {
-            // The store verifies a page or a map against its link, so a wrong one does no further harm.
+            // The store verifies a page or map against the pointer to it, so a wrong one does no further
+            // harm.
             Some(Newer::Theirs { .. })
                 if self.is_rejected(context, index)
                     && matches!(ours, Some(Version::Page { .. } | Version::Map { .. })) =>
@@ -343,7 +349,7 @@ impl Task {
         }
     }
 
-    /// Whether the store has found the own block wrong.
+    /// Whether the store has reported the local block as corrupt.
     fn is_rejected(&self, context: &Context<'_>, index: usize) -> bool {
         context
             .replica
@@ -351,13 +357,15 @@ impl Task {
             .contains(&(self.blocks.start + index as u64))
     }
 
-    /// Whether an unreadable own block may become readable again, and be newer than the peer's (C9).
+    /// Whether an unreadable local block may become readable again, and be newer than the peer's (C9).
     fn may_be_only_current(&self, context: &Context<'_>, peer: Peer, index: usize) -> bool {
         let (at, replica) = (self.blocks.start + index as u64, &context.replica);
         !self.is_rejected(context, index)
             && (replica.mismatched.contains(&at) || !peer.is_in_sync && replica.fails_slowly(at))
     }
 
+    /// Finds the blocks that need repair. Sends them if the local ones clearly win, and otherwise fetches
+    /// the peer's.
     fn compare(&mut self, context: &mut Context<'_>, peer: Peer) {
         let (all, io) = (0..self.count() as usize, &*context.io);
         let wanted =
@@ -399,6 +407,12 @@ impl Task {
         self.command(context, Work::Fetch { first, count });
     }
 
+    /// Repairs the `wanted` blocks, once the peer's data has arrived.
+    ///
+    /// 1. Choose each block's direction by integrity (C9) or version (C13).
+    /// 2. Override that if the peer's block may come from an abandoned history (C16).
+    /// 3. In a resync, read doubtful local blocks once more and start over, because the peer's may be stale.
+    /// 4. Write the repairs, and record the mismatches that remain.
     fn repair(&mut self, context: &mut Context<'_>, peer: Peer, wanted: Mask) {
         let Found::Blocks(theirs) = core::mem::replace(&mut self.theirs, Found::Nothing) else {
             return self.stage = Stage::Ending;
@@ -434,7 +448,8 @@ impl Task {
                 }
                 Repair::Take => {
                     takes |= 1 << index;
-                    // An unanswered write of the last leader may stand where this replica has never had any.
+                    // Filling a blank block in a resync is not counted: the peer may just hold an
+                    // unacknowledged write of the last leader.
                     heals += u64::from(peer.is_in_sync || own != Some(&[0; BLOCK_BYTES]));
                 }
                 Repair::Give if self.request_id().is_none() => {
@@ -489,6 +504,7 @@ impl Task {
         }
     }
 
+    /// Overwrites local blocks with the peer's, both on disk and in the result of this read.
     fn take(&mut self, context: &mut Context<'_>, mask: Mask, theirs: &Blocks) {
         if mask != 0 && self.ours.is_err() {
             self.ours = Ok(Blocks::unreadable(self.count()));
@@ -505,7 +521,8 @@ impl Task {
         }
     }
 
-    /// Answers the store if C3 allows that. Returns whether the task has ended.
+    /// Completes the store's request if the peer has acknowledged it, or the replica is standalone (C3).
+    /// Returns whether the task has finished.
     fn end(&mut self, context: &mut Context<'_>) -> bool {
         let Some(id) = self.request_id() else { return true };
         let access = if self.only_reads() {

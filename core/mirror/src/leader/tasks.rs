@@ -1,4 +1,7 @@
-//! The tasks of a leader, in the order in which they came (C7).
+//! The leader's queue of disk requests and replica comparisons, in arrival order.
+//!
+//! It acts as a range lock: a task waits for earlier ones on the same blocks, unless both only read (C7).
+//! It also detects a peer that stalls the store.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -11,7 +14,7 @@ use crate::io::Io;
 use crate::message::{Found, Ticket};
 use crate::replica::Finished;
 
-/// A request of the store waits this long for the peer, after the own disk has done its part.
+/// How long a store request waits for the peer after the local disk has completed it.
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
@@ -35,7 +38,7 @@ impl Tasks {
         self.0.values().any(Task::is_sync_point)
     }
 
-    /// Whether the peer has a part in each request that has begun.
+    /// Whether every request in progress was forwarded to the peer.
     pub(super) fn are_all_forwarded(&self) -> bool {
         !self.0.values().any(Task::is_unconfirmed)
     }
@@ -46,7 +49,7 @@ impl Tasks {
         }
     }
 
-    /// `None` if the peer breaks the protocol.
+    /// Returns `None` on a protocol violation.
     pub(super) fn peer_finished(&mut self, ticket: Ticket, found: Found) -> Option<()> {
         self.0.get_mut(&ticket)?.peer_finished(found)
     }
@@ -61,8 +64,8 @@ impl Tasks {
         }
     }
 
-    /// Whether the session holds the store up. A comparison may meet a slow block, which its next write
-    /// could repair. So it gets as long as the peer's disk does, unless a request waits behind it.
+    /// Whether the peer has timed out. A comparison may hit a slow block that its next write could
+    /// repair, so it also gets the disk timeout, unless a store request is blocked.
     pub(super) fn is_peer_late(&self, now: Instant, io: &Io) -> bool {
         let is_blocked = |task: &Task| {
             task.request_id().is_some() && task.is_waiting() && now.since(task.since) > PEER_TIMEOUT
@@ -80,7 +83,8 @@ impl Tasks {
             })
     }
 
-    /// Ends and begins tasks. Without a peer, they begin only on a replica that is alone (C2).
+    /// Advances running tasks, then starts unblocked ones. Without a peer, tasks start only on a
+    /// standalone replica (C2).
     pub(super) fn poll(&mut self, context: &mut Context<'_>) -> Result<(), Failed> {
         let mut outcome = Ok(());
         self.0.retain(|_, task| {

@@ -1,17 +1,19 @@
-//! Extends both replicas before the store grows (C15). Sizes count the blocks of the whole replica.
+//! Online growth: the platform extends both replicas before the store may use the new blocks (C15).
+//!
+//! An *extent* is the size of an entire replica, in blocks.
 
 use super::Mirror;
 
 impl Mirror {
-    /// The size that the platform should give the replica, because the other one has it or the
-    /// operator has `ordered` it. `None` if it is large enough.
+    /// The size to which the platform should extend the replica: the peer's, or the one that the operator
+    /// has `requested`. `None` if it is large enough.
     pub fn missing_extent(&self, ordered: u64) -> Option<u64> {
         let (replica, wanted) = (&self.node.replica, ordered.max(self.node.peer_extent()));
         let wanted: u64 = wanted.min(self.node.io.grid.extended(wanted).store().end);
         (replica.head().is_some() && wanted > replica.extent().max(replica.allocated)).then_some(wanted)
     }
 
-    /// The open replica durably has this size.
+    /// The platform has durably extended the open replica to this size.
     pub fn handle_extended(&mut self, blocks: u64) {
         self.node.replica.allocated = self.node.replica.allocated.max(blocks);
     }

@@ -1,4 +1,7 @@
-//! The mirror of one host: takes all input, and keeps this host in one role (C1).
+//! The crate's entry point: the replication state machine that the platform drives.
+//!
+//! It routes election I/O to the `Shadow`, a local copy of the election blocks, and store I/O to the
+//! leader role. A host is leader, follower or idle, and never has two roles at once (C1).
 
 mod extent;
 mod shutdown;
@@ -29,10 +32,10 @@ use crate::shadow::Shadow;
 use crate::stall::Setbacks;
 use crate::witness::{Facts, Witness};
 
-/// The longest time between two polls. No time limit of the mirror needs to be more exact.
+/// The longest time between two polls. No timeout in the mirror needs a finer resolution.
 const TICK: Duration = Duration::from_millis(50);
 
-/// So many corrupt blocks are remembered for the report.
+/// The limit on corrupt blocks that are kept for the report.
 const CORRUPT_MAX: usize = 256;
 
 #[derive(Debug)]
@@ -42,21 +45,21 @@ enum Role {
     Follows(Follower),
 }
 
-/// Stands between one mount and its disks.
+/// The replication layer between a node's `Mount` and its disks.
 ///
 /// The platform passes each disk request of the mount to [`submit`](Self::submit), and its own input to
 /// the `handle_*` methods. After any of these, and at [`next_deadline`](Self::next_deadline), it calls
-/// [`turn`](Self::turn), and carries out each [`next_output`](Self::next_output).
+/// [`turn`](Self::turn), and executes each [`next_output`](Self::next_output).
 #[derive(Debug)]
 pub struct Mirror {
     node: Node,
     shadow: Shadow,
     role: Role,
-    /// The requests of the store since the last turn.
+    /// The store requests submitted since the last call of `turn`.
     arrivals: Vec<(DiskRequest, Vec<u8>)>,
-    /// A session that waits for the own head.
+    /// A session request that waits for a local header write to finish.
     opening: Option<(Ticket, Opening)>,
-    /// The last leadership that has had a role. It gets no second one.
+    /// The last ballot that tried to take the leader role. A ballot gets only one attempt.
     spent: Option<Ballot>,
     resigned: Option<Ballot>,
     was_willing: bool,
@@ -65,8 +68,8 @@ pub struct Mirror {
 }
 
 impl Mirror {
-    /// `front` has the first blocks of the witness or of the replica. `seed` must be new and random. Both
-    /// devices count as closed.
+    /// Creates a mirror with both devices closed. `first_blocks` is the start of the witness or of the
+    /// replica. `seed` must be fresh and random.
     pub fn new(now: Instant, settings: Settings, front: &[u8], seed: [u8; SEED_BYTES]) -> Self {
         let mut io = Io::new(settings, Entropy::new(seed));
         Self {
@@ -93,7 +96,7 @@ impl Mirror {
         }
     }
 
-    /// Takes a disk request of the mount, with the bytes of a write. Its answer may come after its limit.
+    /// Submits a disk request of the `Mount`, with the data of a write. It may complete after its time limit.
     pub fn submit(&mut self, now: Instant, request: DiskRequest, bytes: &[u8]) {
         match request.id().is_of_backend() {
             true => self.arrivals.push((request, bytes.to_vec())),
@@ -103,7 +106,7 @@ impl Mirror {
         }
     }
 
-    /// A transfer has ended.
+    /// Handles the completion of an [`Output::Transfer`].
     pub fn handle_transfer(&mut self, now: Instant, device: Device, id: IoId, outcome: DiskOutcome<'_>) {
         let Node {
             io, replica, witness, ..
@@ -124,8 +127,9 @@ impl Mirror {
         self.take_completions(now);
     }
 
-    /// A device is open. The platform answers no earlier transfer for it. A replica is opened at the start,
-    /// and after [`Output::Reopen`], when no other process has it and no earlier write can land.
+    /// A device has been opened. The platform must not complete earlier transfers for it. It opens the
+    /// replica at startup and after [`Output::Reopen`], once no other process holds it and no earlier
+    /// write is in flight.
     pub fn handle_opened(&mut self, now: Instant, device: Device) {
         match device {
             Device::Copy => {
@@ -137,8 +141,8 @@ impl Mirror {
         }
     }
 
-    /// The path of a device no longer names the open file. The platform closes a witness, and answers no
-    /// transfer for it. A replica stays open.
+    /// A device's file was deleted or replaced. The platform closes a witness, and completes no more
+    /// transfers for it. A replica stays open.
     pub fn handle_vanished(&mut self, now: Instant, device: Device) {
         match device {
             Device::Copy => self.node.replica.has_vanished = true,
@@ -155,12 +159,12 @@ impl Mirror {
         }
     }
 
-    /// There is a connection to the peer. There is never more than one.
+    /// The connection to the peer is established. There is never more than one.
     pub fn handle_linked(&mut self, now: Instant) {
         self.node.link.begin(now);
     }
 
-    /// That connection has ended.
+    /// The connection to the peer has closed.
     pub fn handle_unlinked(&mut self, now: Instant) {
         if self.node.link.is_up() && !self.node.is_peer_leaving() {
             self.node.setbacks.add(now, Stall::Link);
@@ -172,7 +176,7 @@ impl Mirror {
         self.opening = None;
         self.node.link.end(now);
         self.shadow.link_ended(&mut self.node.io);
-        // They must not go out on the next connection.
+        // Queued messages must not be sent on the next connection.
         self.node
             .io
             .outputs
@@ -196,7 +200,7 @@ impl Mirror {
         }
     }
 
-    /// `None` if the peer breaks the protocol.
+    /// Returns `None` on a protocol violation.
     fn take(&mut self, now: Instant, body: Body) -> Option<()> {
         let Node {
             io,
@@ -235,7 +239,7 @@ impl Mirror {
         Some(())
     }
 
-    /// Takes a notice of the mount's store.
+    /// Handles a notice from the local store: the end of its recovery, or a corrupt block to repair.
     pub fn handle_notice(&mut self, now: Instant, notice: &Notice) {
         let Role::Leads(leader) = &mut self.role else {
             return;
@@ -251,7 +255,7 @@ impl Mirror {
         }
     }
 
-    /// Passes on what the replica has done, and ends the role if it has failed.
+    /// Passes the replica's completions to the current role. Ends the role if the replica has failed.
     fn take_completions(&mut self, now: Instant) {
         if self.node.replica.head().is_none() {
             self.end_role(now);
@@ -275,13 +279,17 @@ impl Mirror {
         }
     }
 
-    /// Acts on all input, and steers the mount. Call it before the mount's first turn, and after each.
-    /// `is_cut_off` if the platform knows that this host has lost its network.
+    /// Processes all input. Keeps `mount` from campaigning, or makes it resign, if this host must not lead.
+    ///
+    /// Call it before the first `Mount::turn`, and after each. Set `is_cut_off` if the platform knows
+    /// that this host has lost its network.
+    #[doc(alias = "poll")]
     pub fn turn<M: Memory, S: Service>(&mut self, now: Instant, mount: &mut Mount<M, S>, is_cut_off: bool) {
         let ballot = mount.acting_ballot(now);
         self.node.is_cut_off = is_cut_off;
         self.poll(now, ballot);
-        // The replica stands for the seat, and the cards prove that the witness is shared.
+        // Holding the replica implies holding the seat, and the status records prove that the witness is
+        // shared.
         mount.skip_seat_wait();
         mount.trust_disk();
         let is_willing = self.node.obstacle(now).is_none();
@@ -300,6 +308,8 @@ impl Mirror {
         }
     }
 
+    /// Checks the link and the replica first, so that no role starts or continues on a stale replica. The
+    /// status goes to the peer last, and so includes this call's changes.
     fn poll(&mut self, now: Instant, ballot: Option<Ballot>) {
         self.due_at = now + TICK;
         if self.node.link.is_dead(now) {
@@ -323,7 +333,7 @@ impl Mirror {
         self.poll_components(now);
     }
 
-    /// Gives up a replica that is outranked (C10), or whose file was deleted.
+    /// Marks the replica out of date if a newer one is known (C10), and closes it if its file was deleted.
     fn retire_stale_replica(&mut self, now: Instant) {
         self.node.hear_ranks();
         let Some(head) = self.node.replica.settled() else {
@@ -335,7 +345,7 @@ impl Mirror {
                 .replica
                 .change(&mut self.node.io, behind, Occasion::Other);
         }
-        // A deleted file stays in use while it has the only current store.
+        // A deleted file stays in use while it may be the only up-to-date replica.
         let is_spare = head.standing == Standing::Behind || self.node.is_in_sync();
         if self.node.replica.has_vanished && is_spare {
             self.node
@@ -344,7 +354,7 @@ impl Mirror {
         }
     }
 
-    /// C14. The label remembers split brain, because its evidence may be gone after a restart.
+    /// Records split brain in the label, because the evidence may be gone after a restart (C14).
     fn record_split(&mut self) {
         let (is_split, replica) = (self.node.is_split(), &mut self.node.replica);
         if let Some(head) = replica.settled().filter(|_| is_split != replica.has_diverged()) {
@@ -352,6 +362,7 @@ impl Mirror {
         }
     }
 
+    /// Refuses the peer's session request, or ends the current role and becomes its follower (C5, C6).
     fn open_session(&mut self, now: Instant) {
         let (head, rules) = (self.node.replica.settled(), self.node.io.rules());
         let is_due = head.is_some() || self.node.replica.head().is_none();
@@ -380,7 +391,8 @@ impl Mirror {
         self.role = Role::Follows(Follower::new(session, opening));
     }
 
-    /// The first request of a leadership begins its role, and the end of the leadership ends it.
+    /// Passes new store requests to the leader role, or fails them. A ballot's first request starts that
+    /// role, and losing the ballot ends it.
     fn take_arrivals(&mut self, now: Instant, ballot: Option<Ballot>) {
         if matches!(&self.role, Role::Leads(leader) if Some(leader.ballot) != ballot) {
             self.end_role(now);
@@ -470,7 +482,7 @@ impl Mirror {
         self.node.io.outputs.pop_front()
     }
 
-    /// What the operator should know.
+    /// The mirror's health.
     pub fn report(&self, now: Instant) -> Report {
         self.node.report(now, self.resync_percent())
     }

@@ -1,4 +1,7 @@
-//! A clean shutdown leaves the other host able to serve, with or without the witness.
+//! Delays a clean shutdown until the peer can serve on its own, even without the witness.
+//!
+//! The resync source first finishes the resync. The host then announces its departure, and stays until
+//! the peer has obtained its consent to run standalone (C5). Both waits are bounded.
 
 use ostrakon_core::{Duration, Instant};
 
@@ -6,10 +9,10 @@ use super::Mirror;
 use crate::report::{Degraded, Redundancy};
 use crate::rules::Standing;
 
-/// The longest wait for a resync. The units' stop timeout is 60 s.
+/// The longest wait for a resync. The systemd units' stop timeout is 60 s.
 const RESYNC_TIME_MAX: Duration = Duration::from_secs(45);
 
-/// The wait for a peer to connect, which may have just started, and then to open its replica.
+/// How long to wait for a peer, which may have just started, to connect, and to open its replica.
 const LINK_TIME: Duration = Duration::from_secs(2);
 const OPEN_TIME: Duration = Duration::from_secs(8);
 
@@ -24,8 +27,8 @@ pub(super) enum Shutdown {
 }
 
 impl Mirror {
-    /// The host was told to stop. Returns whether its mount may leave: a leader first finishes a resync.
-    /// The platform asks again in each turn.
+    /// Requests a shutdown, and returns whether the node may unmount: a leader first finishes a resync.
+    /// The platform repeats the call in each event loop iteration.
     pub fn request_shutdown(&mut self, now: Instant) -> bool {
         let (since, until): (Instant, Instant) = match self.shutdown {
             Shutdown::NotRequested => (now, now + LINK_TIME),

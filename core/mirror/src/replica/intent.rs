@@ -1,7 +1,8 @@
-//! The write-intent bitmap in memory (C11).
+//! The in-memory state of the write-intent bitmap (C11). `Replica` does its I/O.
 //!
-//! If two replicas know the same sync point, each block in which they differ lies in a region that one
-//! of them has marked since that point.
+//! A *sync point* is a position in the write stream that each replica records after a flush. If both know
+//! the same point, they differ only in regions that one of them has marked since then. A *root* is one of
+//! the store's checkpoint records.
 
 use core::ops::Range;
 
@@ -22,11 +23,12 @@ struct OpenPoint {
 pub(crate) struct Intent {
     /// `None` until the label was read.
     pub(super) id: Option<BitmapId>,
+    /// The content of the next bitmap write.
     wanted: Bitmap,
     is_dirty: bool,
-    /// The marks on the disk, whether or not the write under way lands.
+    /// The marks that are on disk whether or not the in-flight write lands.
     durable: Regions,
-    /// The marks of the write under way, and the sync point that waits for it.
+    /// The marks in the in-flight write, and the sync point that waits for it.
     writing: Option<(Regions, Option<Ticket>)>,
     /// The marks since the newer point.
     recent: Regions,
@@ -90,8 +92,8 @@ impl Intent {
         self.open_point = Some(OpenPoint { ticket, point, marks });
     }
 
-    /// Drops the marks from before the last point that both replicas know. The peer may never record
-    /// the new one.
+    /// Records a sync point after its flush. Drops only the marks from before the last point that both
+    /// replicas know, because the peer may never record the new one.
     pub(super) fn commit_point(&mut self, ticket: Ticket) {
         let Some(OpenPoint { point, marks, .. }) = self.open_point.take_if(|open| open.ticket == ticket)
         else {

@@ -1,4 +1,7 @@
-//! Reads, checks and rewrites the label of the replica.
+//! Verifies and updates the replica's *label*, which holds its replication state, the header (`Head`).
+//!
+//! An update first flushes the data and creates the undo file, if the new label depends on them. It then
+//! rereads the old label, to detect a wiped or replaced device, and finally writes both copies.
 
 use alloc::vec::Vec;
 
@@ -13,7 +16,7 @@ use crate::regions::Grid;
 use crate::report::ReplicaTrouble;
 use crate::rules::{Head, Occasion, Rule, Standing};
 
-/// The labels are read this often, which finds a replica that was wiped. Less often, they are written too.
+/// Periodic reads of the label detect a wiped replica. Less often, the label is also rewritten.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const REWRITE_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -22,9 +25,9 @@ const BLOCKS_READ: [BlockNo; 3] = [LABELS[0], LABELS[1], BITMAP];
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Step {
-    /// Reads the labels, and does no more.
+    /// A periodic check, outside any update.
     Probe,
-    /// The steps of a change.
+    /// The first step of an update. The others follow in this order.
     Flush,
     PrepareUndo,
     Check,
@@ -41,7 +44,7 @@ pub(super) struct LabelUpdate {
 }
 
 impl Replica {
-    /// Begins to write a head. The replica must be [settled](Self::settled).
+    /// Schedules a header write. No other one may be pending: see `settled_head`.
     pub(crate) fn change(&mut self, io: &mut Io, head: Head, occasion: Occasion) {
         let Some(label) = self.label else { return };
         let is_behind: bool = head.standing == Standing::Behind;
@@ -58,7 +61,7 @@ impl Replica {
             seq: label.seq + 1,
             head,
             is_consistent: !is_behind || label.is_consistent && !is_invited,
-            // The next check must find this very label.
+            // Normalized, because the next check compares this label with what it reads back.
             peer: blocks::stored(self.peer),
             seat: Some(io.settings.seat),
             bitmap: self.intent.id,
@@ -76,7 +79,7 @@ impl Replica {
         );
     }
 
-    /// Records split brain, or its end (C14). The replica must be settled with this head.
+    /// Records split brain, or its end (C14). `head` must be the result of `settled_head`.
     pub(crate) fn set_diverged(&mut self, io: &mut Io, head: Head, has_diverged: bool) {
         self.change(io, head, Occasion::Other);
         if let Some((next, _)) = &mut self.change {

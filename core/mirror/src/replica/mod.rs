@@ -1,9 +1,9 @@
-//! This host's replica: its transfers, and whether it works.
+//! The local replica: all I/O that the leader or follower role does on it, and its health.
 //!
-//! A failed write closes the replica, because nobody knows what it has left. A failed read concerns only
-//! its blocks.
+//! The replica's *label* holds its replication state, the header (`Head`). A failed write closes the
+//! replica, because the disk's content is then unknown. A failed read affects only its own blocks.
 //!
-//! - `label`: checks and changes of the label.
+//! - `label`: verifies and updates the label.
 //! - `reads`: reads, which isolate unreadable blocks.
 //! - `writes`: writes, which wait for `intent` (C11) and `undo` (C12).
 
@@ -41,7 +41,7 @@ const SLOW_AFTER: Duration = Duration::from_secs(1);
 /// The replica is no longer slow after this time without a slow transfer.
 const CALM_TIME: Duration = Duration::from_secs(10);
 
-/// The result of a transfer. Only a read has blocks, and only a read fails.
+/// The result of an I/O. Only a read carries blocks or an error.
 pub(crate) type Finished = (Ticket, Result<Blocks, DiskError>);
 
 #[derive(Debug)]
@@ -49,13 +49,13 @@ enum Purpose {
     /// A flush has no blocks.
     Write(Ticket, Range<u64>),
     Read(Read),
-    /// These two belong to the label update that is under way.
+    /// This and `LabelStep` belong to the label update in progress.
     LabelRead(usize),
     LabelStep,
     Bitmap,
     SyncPointFlush(Ticket),
     Undo(UndoStep),
-    /// Nobody waits for it.
+    /// A write-back of election blocks, which nothing waits for.
     Background,
 }
 
@@ -64,8 +64,10 @@ pub(crate) struct Replica {
     is_open: bool,
     /// The label on the device. `None` until it was read.
     label: Option<CopyLabel>,
-    /// Whether this process has written the label. An earlier one may have left only one of its blocks.
+    /// Whether this process has written the label. An earlier process may have updated only one of its
+    /// two copies.
     is_ready: bool,
+    /// The label that is being written, or waits to be.
     change: Option<(CopyLabel, Occasion)>,
     update: Option<LabelUpdate>,
     /// When the label was last probed, and last written.
@@ -78,26 +80,26 @@ pub(crate) struct Replica {
     undo: Undo,
     /// Blocks whose reads fail slowly, and when that was found.
     slow_bad_blocks: BTreeMap<u64, Instant>,
-    /// The highest sequence number of a root that the current leadership has read or written.
+    /// The highest sequence number of a checkpoint record that the current leadership has read or written.
     pub(crate) newest_root: u64,
-    /// The same for the generation of any block.
+    /// Likewise, the highest generation (one leader's epoch) in any block.
     newest_generation: Option<u64>,
     /// The peer's address, for the next label.
     pub(crate) peer: Option<SocketAddr>,
-    /// The first and the last slow transfer since the replica was calm.
+    /// The times of the first and last slow transfer in the current slow period.
     slow: Option<(Instant, Instant)>,
     trouble: Option<ReplicaTrouble>,
-    /// The platform has allocated so many blocks since it opened the replica.
+    /// The size in blocks to which the platform has extended the replica since opening it.
     pub(crate) allocated: u64,
     /// The path no longer names the open file.
     pub(crate) has_vanished: bool,
     /// Blocks that the store of this host has found corrupt, and that nothing has replaced since.
     pub(crate) corrupt: BTreeSet<u64>,
-    /// Blocks that differ from the peer's or cannot be compared, with nothing to say which is right (C13).
+    /// Blocks that differ from the peer's or cannot be compared, where neither is provably newer (C13).
     pub(crate) mismatched: BTreeSet<u64>,
 }
 
-/// The highest sequence number of an intact root among these blocks.
+/// The highest sequence number of an intact checkpoint record among these blocks.
 fn newest_root_in(io: &Io, first: u64, bytes: &[u8]) -> Option<u64> {
     let seq = |(at, block): (u64, &[u8])| match Version::of(block)? {
         Version::Root { seq, .. } if io.settings.is_intact(at, block) => Some(seq),
@@ -123,23 +125,23 @@ impl Replica {
         }
     }
 
-    /// Earlier roles may have seen the numbers of an abandoned history.
+    /// Resets the highest versions seen: in earlier roles they may have come from an abandoned history.
     pub(crate) const fn forget_versions(&mut self) {
         (self.newest_root, self.newest_generation) = (0, None);
     }
 
-    /// Whether only a promotion of the peer explains this version (C16).
+    /// Whether this version is so far ahead that the peer must have been promoted (C16).
     pub(crate) fn is_leap_ahead(&self, theirs: Option<Version>) -> bool {
         (theirs.and_then(Version::generation).zip(self.newest_generation))
             .is_some_and(|(theirs, ours)| theirs.saturating_sub(ours) > GENERATIONS_PER_LEAP / 2)
     }
 
-    /// The last head that was written. `None` while the replica cannot be used.
+    /// The last header written. `None` while the replica is unusable.
     pub(crate) fn head(&self) -> Option<Head> {
         self.label.filter(|_| self.is_ready).map(|label| label.head)
     }
 
-    /// The head, unless another one is being written. Each decision waits for this.
+    /// The header, or `None` while an update is pending. Every state change waits for this.
     pub(crate) fn settled(&self) -> Option<Head> {
         self.head().filter(|_| self.change.is_none())
     }
@@ -152,7 +154,7 @@ impl Replica {
         self.head().map(|head| head.standing)
     }
 
-    /// C3 applies from the beginning of the write that pairs the replica.
+    /// False as soon as a pairing starts to be written, because from then on requests need the peer (C3).
     pub(crate) fn is_alone(&self) -> bool {
         self.standing() == Some(Standing::Alone)
             && self
@@ -168,6 +170,7 @@ impl Replica {
             .is_some_and(|label| label.has_diverged)
     }
 
+    /// Whether this replica could be promoted if the peer were lost.
     pub(crate) fn fallback(&self) -> Fallback {
         match self.label {
             Some(label) if label.is_consistent || label.undo.is_some() && !self.undo.is_unreadable => {
@@ -237,7 +240,7 @@ impl Replica {
         self.finished.pop_front()
     }
 
-    /// Takes the outcome of a transfer to the replica or to its undo file.
+    /// Handles an I/O completion from the replica or its undo file.
     pub(crate) fn handle(&mut self, now: Instant, io: &mut Io, id: IoId, outcome: DiskOutcome<'_>) {
         let Some((purpose, begun)) = self.transfers.remove(&id) else {
             return;
@@ -258,7 +261,7 @@ impl Replica {
         }
         match (purpose, bytes) {
             (Purpose::Read(read), _) => self.continue_read(now, io, read, bytes, is_slow),
-            // A slow undo file is no reason to give up the only consistent state.
+            // On a timeout, reopen the replica and keep the undo file: it holds the only consistent state.
             (
                 Purpose::Undo(UndoStep::Create | UndoStep::Lookup(..) | UndoStep::Save(_)),
                 Err(DiskError::TimedOut),

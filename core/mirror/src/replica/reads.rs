@@ -1,4 +1,7 @@
-//! Reads of the replica. After a failure the blocks are read one by one, to isolate the unreadable ones.
+//! Reads from the local replica, for the leader or follower role and for the undo file.
+//!
+//! After an error, the blocks are read one by one to isolate the unreadable ones. A *control read* of the
+//! replica's label distinguishes a bad block that times out from a disk that has stopped responding.
 
 use core::ops::Range;
 
@@ -10,22 +13,22 @@ use crate::blocks::LABELS;
 use crate::io::{Device, Io};
 use crate::message::{Blocks, Ticket};
 
-/// A disk may need longer for its verdict than the platform waits. So a block is also unreadable after
-/// this many failed reads of it alone, if the disk answers a control read after each.
+/// A disk may take longer to report a medium error than the platform waits. So a block is also unreadable
+/// after this many failed single-block reads, if the disk responds to a control read after each.
 const FAILURES_MAX: u8 = 2;
 
 /// How many slow bad blocks are remembered, and for how long. A resumed resync does not wait for them again.
 const BAD_BLOCKS_MAX: usize = 4_096;
 const BAD_BLOCK_TIME: Duration = Duration::from_secs(600);
 
-/// What a read does about a timeout, or an error without a verdict on the medium.
+/// How a read handles a timeout, or any other error that is not a medium error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Effort {
-    /// It fails. The store retries by itself.
+    /// Fail the read. The store retries by itself.
     FailFast,
-    /// It finds the blocks that cause it.
+    /// Find the blocks that cause the error.
     Isolate,
-    /// The same, without reading the blocks that were found before.
+    /// Like `Isolate`, but skip blocks that are already known to fail slowly.
     SkipKnownBad,
 }
 
@@ -189,7 +192,7 @@ impl Replica {
         }
     }
 
-    /// Continues with the block `from`, whose reads have failed so often.
+    /// Continues block by block at `from`, which has already failed `failures` times.
     fn read_singly(&mut self, now: Instant, io: &mut Io, mut read: Read, from: u64, failures: u8) {
         if read.found.bytes.is_empty() {
             read.found = Blocks::unreadable(read.count());
@@ -221,7 +224,7 @@ impl Replica {
         }
     }
 
-    /// Whether a block counts as unreadable only because its reads take too long. That may pass.
+    /// Whether reads of this block have recently timed out or failed slowly. That may be transient.
     pub(crate) fn fails_slowly(&self, block: u64) -> bool {
         self.slow_bad_blocks.contains_key(&block)
     }

@@ -1,6 +1,9 @@
-//! Saves each block to the undo file before a resync first overwrites it (C12).
+//! Saves each block to the undo file before a resync first overwrites it, so that the replica can be
+//! rolled back and promoted if the source is lost (C12).
 //!
-//! If the undo file fails, the label drops it, and only then does the resync continue without it.
+//! A queued write reads the old blocks, reads any existing entries, and durably writes the merged
+//! entries. If the undo file fails, the resync continues only after the label has stopped referring to
+//! it.
 
 use alloc::collections::BTreeMap;
 use alloc::vec;
@@ -19,7 +22,7 @@ use crate::report::ReplicaTrouble;
 
 const WORD_BITS: u64 = u64::BITS as u64;
 
-/// A transfer to the undo file. A ticket names a queued write.
+/// An I/O on the undo file. The ticket identifies a queued write.
 #[derive(Debug)]
 pub(super) enum UndoStep {
     Create,
@@ -84,7 +87,7 @@ impl Replica {
             .any(|purpose| matches!(purpose, Purpose::Undo(UndoStep::Remove)))
     }
 
-    /// Returns whether there is nothing to save.
+    /// Starts to save the old content of `blocks`. Returns true if there is nothing to save.
     pub(super) fn begin_saving(
         &mut self,
         now: Instant,

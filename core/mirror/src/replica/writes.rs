@@ -1,5 +1,7 @@
-//! Writes to the store's blocks. Each waits until its region is marked (C11), and during a resync until
-//! the old blocks are saved (C12).
+//! Writes to the store's blocks on the local replica, for the leader or follower role.
+//!
+//! A write is queued until its region is durably marked in the write-intent bitmap (C11). On a resync
+//! target, it also waits until the undo file has the old blocks (C12).
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -25,7 +27,7 @@ pub(super) struct QueuedWrite {
 }
 
 impl Replica {
-    /// The write begins with a later [`poll`](Self::poll).
+    /// Queues a write. A later [`poll`](Self::poll) issues it.
     pub(crate) fn write(
         &mut self,
         now: Instant,
@@ -61,7 +63,9 @@ impl Replica {
         self.track(now, io.flush(Device::Copy), Purpose::Write(ticket, 0..0));
     }
 
-    /// Records a sync point behind all writes so far. A resync has yet to compare the regions in `marks`.
+    /// Flushes, and then records a sync point: a position in the write stream from which a resync can
+    /// start. The regions in `marks`, which a resync has yet to compare, stay marked. So do unfinished
+    /// writes, which the flush may miss.
     pub(crate) fn set_sync_point(
         &mut self,
         now: Instant,
@@ -86,7 +90,7 @@ impl Replica {
         }
     }
 
-    /// Their role has ended, so nobody waits for them.
+    /// Drops the unissued writes of a role that has ended.
     pub(crate) fn cancel_queued_writes(&mut self) {
         self.queue.clear();
     }

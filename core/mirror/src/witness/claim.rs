@@ -1,4 +1,7 @@
-//! The three transfers of a claim (C4).
+//! A *claim*: how a leader without its peer wins the right to run standalone, using only the witness (C4).
+//!
+//! It reads the peer's slot, durably writes the epoch to its own, and reads the peer's again. Of two
+//! concurrent claims, at least one sees the other. So both may lose, but both cannot win.
 
 use ostrakon_core::{DiskOutcome, Instant, IoId};
 
@@ -12,7 +15,7 @@ pub(crate) enum Verdict {
     Won,
     /// The other seat has claimed too. It may have lost as well.
     Lost,
-    /// The witness has not answered as it should.
+    /// The witness has failed, was replaced, or returned an invalid slot.
     Failed,
 }
 
@@ -21,12 +24,12 @@ pub(crate) struct Claim {
     head: Head,
     witness: WitnessId,
     pub(crate) since: Instant,
-    /// The transfer under way: a reading, or else the write.
+    /// The I/O in flight: one of the two reads, or `None` for the write.
     transfer: (IoId, Option<Reading>),
     pub(crate) verdict: Option<Verdict>,
 }
 
-/// The slot of the other seat for this head.
+/// The peer's claim slot for this header's epoch.
 pub(super) fn rival_slot(io: &Io, head: &Head) -> ostrakon_core::BlockNo {
     let slot = io.rules().slot(head.epoch, SLOTS);
     slot_block(&io.settings.state.geometry, other(io.settings.seat), slot)
@@ -46,7 +49,7 @@ impl Claim {
         }
     }
 
-    /// The next transfer could go to another device than the last one.
+    /// Fails an undecided claim. All three transfers must succeed on the same device.
     pub(crate) fn interrupt(&mut self) {
         self.verdict.get_or_insert(Verdict::Failed);
     }

@@ -1,5 +1,8 @@
-//! Watches the witness. A periodic *probe* reads its label, both cards and the rival's slot, and
-//! writes the own card if that is due.
+//! Monitors the witness, the shared device that breaks ties between the two hosts.
+//!
+//! `Mirror` runs a periodic *probe*. It reads the witness's label, both hosts' status records (*cards*)
+//! and the peer's claim slot, and rewrites the local card if needed. This shows whether the witness is
+//! healthy and really shared, and whether the peer has claimed the right to run standalone.
 
 mod claim;
 
@@ -15,20 +18,20 @@ use crate::rules::{Head, Rank, Reading, Standing, WitnessId};
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// In-sync hosts hear each other, and need the witness only after a failure.
+/// In-sync hosts are connected, and need the witness only after a failure.
 const IN_SYNC_PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// An unchanged card is written this often, which finds a witness that takes no writes.
+/// An unchanged card is rewritten this often, to detect a witness that rejects writes.
 const CARD_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The election does not wait longer for the witness. It returns there after the second time.
+/// The election stops using a witness that takes longer than this, for at least `CALM_TIME`.
 pub(crate) const SLOW_AFTER: Duration = Duration::from_millis(250);
 const CALM_TIME: Duration = Duration::from_secs(3);
 
-/// An election takes about 50 transfers. If their mean time is longer, it is better off in the shadow.
+/// An election takes about 50 transfers. Above this mean latency, it uses the hosts' shadow copies instead.
 const QUICK_TIME: Duration = Duration::from_millis(20);
 
-/// A replica that is alone waits this long for the first probe, which could show that it is old.
+/// A standalone replica waits up to this long for the first probe, which could show that it is out of date.
 const FIRST_PROBE_TIME: Duration = Duration::from_secs(1);
 
 /// A card with a stamp that is up to this much higher was written later by the same process.
@@ -49,17 +52,17 @@ struct Probe {
     step: Step,
     transfer: IoId,
     since: Instant,
-    /// The peer had written this before the probe began.
+    /// The card that the peer reported having written before the probe began.
     expected: Option<Stamped>,
 }
 
-/// How a probe goes on.
+/// What a probe does next.
 enum Next {
     Step(Step, IoId),
     Ends(Result<WitnessId, WitnessTrouble>),
 }
 
-/// What a probe needs to know of its host.
+/// The host state that a probe depends on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Facts {
     pub(crate) head: Option<Head>,
@@ -75,19 +78,21 @@ pub(crate) struct Witness {
     state: Result<WitnessId, WitnessTrouble>,
     probe: Option<Probe>,
     probe_at: Instant,
-    /// The facts of the last probe. New ones make the next probe due.
+    /// The input of the last probe. A change triggers the next one.
     facts: Facts,
     pub(crate) cards: [Option<Card>; 2],
-    /// The own card, and when it was written.
+    /// The local card, and when it was written.
     written: Option<(Card, Instant)>,
     stamp: u64,
     /// Whether the last probe has found the card that the peer had written. `None` if it knew of none.
     pub(crate) is_shared: Option<bool>,
-    /// An epoch in which the other seat has claimed.
+    /// An epoch that the peer has claimed.
     pub(crate) outclaimed: Option<u64>,
+    /// The witness counts as slow until then.
     calm_at: Instant,
-    /// The moving mean of the times of transfers.
+    /// An exponential moving average.
     mean_latency: Duration,
+    /// The end of the wait for the first probe. Zero once a probe has finished.
     probed_by: Instant,
 }
 
