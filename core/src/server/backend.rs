@@ -1,5 +1,7 @@
-//! Drives the [`Backend`] of a service. The server keeps the rules of the election for it: it acts
-//! only within the right, and the server is off only when its writes are over.
+//! Drives a service's [`Backend`], such as the store, and routes its frames and disk I/O.
+//!
+//! The server enforces the election's rules for it: the backend runs only while the leader may act, and
+//! the server does not count as stopped until the backend's writes have completed.
 
 use super::connections::{slots, transmit};
 use super::members::index;
@@ -18,12 +20,13 @@ use crate::platform::request_ids::Owner;
 use crate::platform::time::{Duration, Instant, earliest};
 use crate::session::Violation;
 
-/// The id of a transfer has its owner, this bit, a serial number of 15 bits, and the tag.
+/// Marks a write or flush. From the top, an I/O id holds its owner, this bit, a 15-bit serial number and
+/// the backend's tag.
 const WRITES: u32 = 1 << 23;
 const SERIAL_MASK: u16 = 0x7fff;
 
-/// The time for a backend's last writes. A successor that has asked for the stop must not fence
-/// this leader meanwhile.
+/// The time limit for a backend's final writes. It must end before a successor that has requested the
+/// stop fences this leader.
 const FINISH_TIME: Duration = Duration::from_millis(500);
 
 const _: () = assert!(FINISH_TIME.0 < crate::bounds::DEPOSED_TIME.0);
@@ -150,7 +153,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         }
     }
 
-    /// Without the right to act, the backend waits for the election.
+    /// `None` while the leader may not act, because the backend is not polled then.
     pub(super) fn backend_deadline(&mut self) -> Option<Instant> {
         let run = &self.run.as_ref()?.backend;
         let own = run.of(&mut self.service).filter(|_| run.may_act)?.next_deadline();
@@ -271,7 +274,7 @@ impl<S: Service> Parts<'_, S> {
         }
     }
 
-    /// Tells the backend that this client has lost its connection, or has a new one.
+    /// Notifies the backend that this client's connection was closed or replaced.
     pub(super) fn end_stream(&mut self, client: u32) {
         if let Some(backend) = self.run.backend.of(self.service).filter(|_| client != NONE) {
             backend.end_stream(Seat(client));

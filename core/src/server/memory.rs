@@ -1,5 +1,9 @@
-//! The memory of a server, which the platform supplies. Firmware may have room for eight clients,
-//! and Linux for tens of thousands.
+//! The server's per-client and per-connection state, in slots that the platform supplies: perhaps eight
+//! in firmware, and tens of thousands on Linux.
+//!
+//! Client slots mirror the on-disk client table, whose blocks have two copies and are committed in
+//! *groups*. A *greeting* is a client's request to join, a *welcome* its acceptance, and a *farewell* its
+//! request to leave. A *rid* is a node's random id. Only a limited number of clients get a *voter slot*.
 
 use crate::bounds::{UNAUTHENTICATED_LIMIT, UNAUTHENTICATED_MAX};
 use crate::format::ClientRecord;
@@ -17,17 +21,17 @@ pub(super) enum Standing {
     /// The slot is free.
     #[default]
     Free,
-    /// The client has greeted. Its record is not durable yet.
+    /// The client has asked to join. Its record is not durable yet.
     Arriving,
-    /// The client's record is durable. The client may be connected or away.
+    /// The client's record is durable. The client need not be connected.
     Mounted,
-    /// The client was evicted, but keeps its voter's place.
+    /// The client was evicted, but keeps its voter slot, because it may still write votes.
     EvictedVoter,
     /// The record is deleted, but the deletion is not durable yet.
     Leaving,
 }
 
-/// The server's memory for one client. Slot `i` is place `i` of the client table.
+/// The server's memory for one client. Slot `i` holds record `i` of the client table.
 #[derive(Clone, Debug, Default)]
 pub struct ClientSlot {
     pub(super) record: Option<ClientRecord>,
@@ -41,13 +45,13 @@ pub struct ClientSlot {
     pub(super) standing: Standing,
     /// The client was mounted at the previous server, and has not returned yet.
     pub(super) expected: bool,
-    /// The service was not told that the client is gone.
+    /// The service has not been notified that the client is gone.
     pub(super) in_service: bool,
     /// The client's change is in the group that is being written.
     pub(super) in_this_group: bool,
     /// The client's change waits for the next group.
     pub(super) in_next_group: bool,
-    /// Marks of the table block that begins with this slot; unused in the other slots.
+    /// The state of the table block that begins with this slot. Unused in the other slots.
     pub(super) block: BlockMarks,
     /// The links of the hash table in `index`.
     pub(super) links: Links,
@@ -80,7 +84,7 @@ pub(super) enum OtherCopy {
     Spared,
 }
 
-/// The server's marks for one block of the client table.
+/// The commit state of one block of the client table.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct BlockMarks {
     /// The block is in the group that is being written.
@@ -89,17 +93,17 @@ pub(super) struct BlockMarks {
     pub(super) in_next_group: bool,
     /// The second copy is written first, because the first copy is the newer one.
     pub(super) second_first: bool,
-    /// Whether a write of this group to one copy has failed, and what follows from that.
+    /// Set if this group's write to one copy has failed.
     pub(super) refused: Option<OtherCopy>,
-    /// One copy refused a write while a predecessor's write could land on the other. So the block
-    /// counts as changed, until it is written after that time.
+    /// A write to one copy failed while a former leader's write could still land on the other. The block
+    /// stays dirty until it is rewritten after that window.
     pub(super) in_doubt: bool,
     /// Copies on which a write that failed may still land.
     pub(super) late: [bool; 2],
 }
 
 impl ClientSlot {
-    /// Whether the client counts as mounted when farewells are judged.
+    /// Whether the client is a member, or is being admitted.
     pub(super) const fn is_mounted(&self) -> bool {
         matches!(self.standing, Standing::Arriving | Standing::Mounted)
     }
@@ -130,15 +134,15 @@ impl ClientSlot {
         self.fill(None, Standing::Free);
     }
 
-    /// Whether the client takes part in an election when it loses this server. A voter that was
-    /// turned down does so after the entry wait.
+    /// Whether the client takes part in an election when it loses this server. A voter that was denied a
+    /// voter slot does so too, after the entry wait.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub(super) fn is_elector(&self) -> bool {
         self.record
             .is_some_and(|record| record.voter || record.addr.is_some())
     }
 
-    /// Whether the client is connected and waits for a voter's place. Only voters have an address.
+    /// Whether the client is connected and waits for a voter slot. Only voters have an address.
     pub(super) fn was_turned_down(&self) -> bool {
         let plain = self
             .record
@@ -146,8 +150,8 @@ impl ClientSlot {
         plain && self.standing == Standing::Mounted && self.conn != NONE && self.farewell == RequestId(0)
     }
 
-    /// Whether the client may be told that it is a voter. Its place must be durable first.
-    /// Otherwise the next server could give the place to another voter after a power cut.
+    /// Whether the welcome may grant voter status. The voter slot must be durable first, or else the next
+    /// leader could give it to another voter after a power failure.
     pub(super) fn may_vote(&self) -> bool {
         let changing = self.in_this_group || self.in_next_group;
         self.has_voters_place() && !(changing && self.standing == Standing::Mounted)
@@ -158,7 +162,7 @@ impl ClientSlot {
     }
 }
 
-/// The part that a connection plays for the server.
+/// The lifecycle state of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) enum Role {
     /// The slot is free.
@@ -170,7 +174,7 @@ pub(super) enum Role {
     Authenticated,
     /// The connection belongs to a client.
     Client,
-    /// The client has no record any more, and may fetch the answer to its farewell.
+    /// The client has no record any more, and may fetch the response to its farewell.
     Departing,
     /// The connection waits to be closed.
     Closing,
@@ -182,16 +186,16 @@ pub(super) enum Queue {
     #[default]
     None,
     Free,
-    /// The connection was welcomed, and has a message to send.
+    /// An admitted client's connection that has a message to send.
     Inside,
     /// The connection is new, and has a message to send.
     Ready,
-    /// The connection waits for the costly half of the handshake.
+    /// The connection waits for the CPU-intensive key exchange.
     Keyless,
     Closing,
 }
 
-/// Messages that are due on a connection. Each kind is a flag, so a peer cannot use up memory.
+/// The messages to send on a connection. Each kind is a flag, so a peer cannot exhaust memory.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct Due {
     pub(super) challenge: bool,
@@ -210,9 +214,9 @@ pub(super) struct Due {
 /// The server's memory for one connection.
 #[derive(Clone, Debug, Default)]
 pub struct ConnSlot {
-    /// When the peer was last heard. For an unauthenticated connection, when it was opened.
+    /// When the peer's last message arrived. For an unauthenticated connection, when it was opened.
     pub(super) heard: Instant,
-    /// The request id of the farewell to answer.
+    /// The request id of the farewell to acknowledge.
     pub(super) farewell: RequestId,
     /// The slot of the connection's client, or [`NONE`].
     pub(super) client: u32,
@@ -250,20 +254,20 @@ const _: () = assert!(
 /// clients than there are slots.
 pub trait Memory {
     /// The slots for clients and for connections. Their lengths must stay the same, and only the
-    /// server may change their contents. The last connection slot is for the server's own mount.
+    /// server may change their contents. The last connection slot is for the leader's own client.
     ///
-    /// The first call comes when this mount first leads, so the platform may allocate then.
+    /// The first call comes when this node first leads, so the platform may allocate then.
     fn slots(&mut self) -> (&mut [ClientSlot], &mut [ConnSlot]);
 
     /// Whether the slots are empty only because an allocation has failed, which a later call of
-    /// [`slots`](Self::slots) repeats. The voter then becomes a candidate again after a pause.
+    /// [`slots`](Self::slots) retries. The voter then campaigns again after a pause.
     fn is_allocation_pending(&self) -> bool {
         false
     }
 }
 
-/// Recommended number of unauthenticated connections, where memory does not matter. After a
-/// fail-over all clients connect together, and each takes a connection for one round trip.
+/// The recommended number of slots for unauthenticated connections, if memory is plentiful. After a
+/// failover all clients connect at once, and each occupies such a slot for one round trip.
 pub const fn unauthenticated_for(clients: usize) -> usize {
     match clients / 8 {
         few if few < UNAUTHENTICATED_MAX => UNAUTHENTICATED_MAX,
@@ -272,10 +276,11 @@ pub const fn unauthenticated_for(clients: usize) -> usize {
     }
 }
 
-/// Memory of a size known at compile time. `CONNS` should be `CLIENTS` and
-/// [`crate::bounds::UNAUTHENTICATED_MAX`] more. Choose more where many clients arrive together, and
-/// less where memory is short. With fewer connections, clients that arrive together are admitted
-/// one after the other. The last slot belongs to the server's own mount.
+/// Server memory whose size is fixed at compile time.
+///
+/// `CONNS` should be `CLIENTS` plus [`crate::bounds::UNAUTHENTICATED_MAX`]. Choose more if many clients
+/// connect at once. Fewer saves memory, but such clients are then admitted one after another. The last
+/// slot is for the leader's own client.
 #[derive(Clone, Debug, Default)]
 pub struct FixedMemory<const CLIENTS: usize, const CONNS: usize> {
     // The lists are filled at their first use. Arrays would be built on the stack, and then moved.

@@ -1,15 +1,9 @@
-//! The server admits clients, keeps their records, recovers them after a fail-over, and lets
-//! clients leave. It needs the ballot and the right to act from the election. It writes only the
-//! super block and the client table.
+//! The leader's side of cluster membership. A `Mount` starts its server after winning an election.
 //!
-//! - `memory`: the slots that a platform supplies.
-//! - `members`: who is mounted: the table, arrivals, departures, eviction.
-//! - `connections`: queues, the handshake, messages.
-//! - `run`: starting, serving, stopping.
-//! - `publisher`: what the server writes to the super block.
-//! - `timers`: the deadlines.
-//! - [`service`]: what a server does for its clients beyond that.
-//! - `stream`, `backend`: a service with long messages and its own blocks, and how it is driven.
+//! The server admits nodes as *clients*, records them in the on-disk *client table*, waits for them after
+//! a failover, and hosts a [`service`]. A client joins with a *greeting*, and leaves with a *farewell*.
+//! The last ones leave together when the server raises the *unmount barrier*, a superblock counter that
+//! invalidates all records. The server itself writes only the superblock and the table.
 
 #[cfg(feature = "store")]
 mod backend;
@@ -50,7 +44,7 @@ use crate::session::Violation;
 use crate::session::handshake::{Entropy, KeyPair};
 use crate::superblock::SuperWriter;
 
-/// The server of one mount. It is off until the super block names the mount's ballot.
+/// One node's server state machine. It is off until the superblock names this node's ballot.
 ///
 /// # Order of calls
 ///
@@ -60,15 +54,15 @@ use crate::superblock::SuperWriter;
 ///    until each returns `None`.
 /// 4. [`Self::next_deadline`].
 ///
-/// Spurious calls do nothing. `may_act` says whether the leader has the right to act. Without it,
-/// the server holds back all writes, answers and decisions.
+/// Spurious calls do nothing. `may_act` says whether the election currently lets this leader act. If not,
+/// the server holds back all writes, responses and decisions.
 #[doc(hidden)]
 // Large fields come last, because a short offset takes less code.
 #[repr(C)]
 pub struct Server<M, S> {
     state: State,
     listener: Listener,
-    /// The volume has room for more clients than this server has memory for.
+    /// The client table has more slots than this server's memory.
     too_small: bool,
     conns: Conns,
     config: Basics,
@@ -95,8 +89,8 @@ struct Parts<'a, S> {
 }
 
 impl<M: Memory, S: Service> Server<M, S> {
-    /// A server that is off. Keys and challenges for its connections are drawn from `entropy`.
-    // Inlined to build the value in place. A firmware's stack has no room for a second copy.
+    /// Creates a stopped server. `entropy` supplies the keys and challenges for its connections.
+    // Inlined to build the value in place. A firmware stack is too small for a second copy.
     #[inline(always)]
     pub fn new(config: &Config, memory: M, service: S, entropy: Entropy) -> Self {
         Self {
@@ -144,12 +138,12 @@ impl<M: Memory, S: Service> Server<M, S> {
     }
 
     fn tell(&mut self, event: Event) {
-        // The queue has room. Each kind of event comes at most once between two polls, and events
-        // that peers cause leave `EVENTS_SPARE` places free.
+        // This cannot overflow: each kind of event occurs at most once between two polls, and events
+        // caused by peers leave `EVENTS_RESERVED` entries free.
         let _ = self.events.push_back(event);
     }
 
-    /// Starts the server after the claim (R8). `state` is the super block that names `ballot`.
+    /// Starts the server once the superblock, `state`, names `ballot` as the leader (R8).
     ///
     /// # Panics
     /// If the server is not off.
@@ -170,8 +164,8 @@ impl<M: Memory, S: Service> Server<M, S> {
         }
     }
 
-    /// Begins an orderly stop, and takes no more connections or requests. With `announce`, every
-    /// client is told first. Set `announce` only while the leader has the right to act.
+    /// Begins a clean stop, and accepts no more connections or requests. With `announce`, it first
+    /// notifies every client. Set `announce` only while the leader may act.
     pub fn stop(&mut self, now: Instant, announce: bool) {
         if !matches!(self.state, State::Starting | State::Serving) {
             return;
@@ -228,7 +222,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         }
     }
 
-    /// Takes a completion. Ignores it if the request was not the server's.
+    /// Handles a disk completion. Ignores it if the request was not the server's.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub fn handle_disk(
         &mut self,
@@ -250,7 +244,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         }
     }
 
-    /// Takes the result of [`NetRequest::Listen`].
+    /// Handles the result of [`NetRequest::Listen`].
     pub fn handle_listening(&mut self, now: Instant, listens: Result<(), Closed>) {
         if self.state != State::Starting || self.listener != Listener::Opening {
             return;
@@ -271,20 +265,19 @@ impl<M: Memory, S: Service> Server<M, S> {
         }
     }
 
-    /// Whether a waiting connection may be accepted now. An accepted connection may push out
-    /// another one that had no time to greet. A platform with a queue of its own lets connections
-    /// wait there.
+    /// Whether a connection can be accepted without displacing one that has had no time to authenticate.
+    /// If not, a platform with a listen backlog leaves it there.
     pub fn may_accept(&mut self, now: Instant) -> bool {
         let (_, slots) = self.memory.slots();
         self.listener != Listener::Open || self.conns.has_room(now, slots)
     }
 
-    /// Notes that connections wait to be accepted. Absent clients then get more time to return.
+    /// Reports a listen backlog. Disconnected clients then get more time to reconnect.
     pub const fn others_wait(&mut self) {
         self.conns.crowded = true;
     }
 
-    /// Accepts a connection. On `None` there is no room, and the platform closes the connection.
+    /// Accepts a connection. On `None`, the platform must close it.
     pub fn handle_accept(&mut self, now: Instant) -> Option<ConnId> {
         if self.listener != Listener::Open {
             return None;
@@ -294,7 +287,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         Some(slots::name(slot, slots.len()))
     }
 
-    /// Accepts the mount's own client, whose fingerprint is `own`. `None` unless the server serves.
+    /// Accepts this node's own client, whose fingerprint is `own`. `None` unless the server is serving.
     pub fn handle_accept_local(&mut self, now: Instant, own: Fingerprint) -> Option<ConnId> {
         if self.state != State::Serving {
             return None;
@@ -314,8 +307,8 @@ impl<M: Memory, S: Service> Server<M, S> {
         }
     }
 
-    /// Takes received bytes, starting at the first unconsumed one, and returns how many it
-    /// consumed. It consumes only whole messages, and decrypts them in place.
+    /// Handles received bytes, starting at the first unconsumed one, and returns how many it consumed. It
+    /// consumes only complete messages, and decrypts them in place.
     pub fn handle_bytes(&mut self, now: Instant, conn: ConnId, bytes: &mut [u8]) -> usize {
         if !matches!(self.state, State::Starting | State::Serving) {
             return bytes.len();
@@ -370,6 +363,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         }
     }
 
+    /// Loads and repairs the table, listens, publishes the address, and only then serves.
     fn poll_start(&mut self, now: Instant, may_act: bool) {
         let Some(parts) = &mut self.parts() else { return };
         parts.close_unauthenticated(now);
@@ -385,8 +379,7 @@ impl<M: Memory, S: Service> Server<M, S> {
                     self.listener = Listener::OpenDue;
                 }
             }
-            // A server that was frozen since it wrote its address may have lost its right. It looks
-            // again first.
+            // The process may have been frozen since it published, so wait until it may act again.
             Listener::Open if published && !may_act => {}
             Listener::Open if published => self.begin_service(now),
             Listener::Open => {
@@ -423,7 +416,7 @@ impl<M: Memory, S: Service> Server<M, S> {
     }
 
     /// The next disk request, which gets this `id`. The bytes of a write are put into `buffer`.
-    /// `writer` holds the claim. `voter` supplies the leader's log entry for the super block.
+    /// `writer` holds this leader's superblock, and `voter` supplies the election log entry for it.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub fn poll_disk(
         &mut self,
@@ -525,7 +518,7 @@ impl<M: Memory, S: Service> Server<M, S> {
     }
 
     /// Whether the server has stopped or failed, and has no disk request, connection or listener
-    /// left. A failed write counts as outstanding until W has passed.
+    /// left. A failed write counts as outstanding for `write_time_max`, because it may still land.
     pub fn is_off(&self) -> bool {
         matches!(self.state, State::Off | State::Failed)
             && self.conns.open_count() == 0
@@ -533,7 +526,7 @@ impl<M: Memory, S: Service> Server<M, S> {
             && !self.run.as_ref().is_some_and(Run::is_outstanding)
     }
 
-    /// The number of clients that are connected, away or being admitted.
+    /// The number of clients, including those that are disconnected or still being admitted.
     pub fn mounted(&mut self) -> u32 {
         self.parts().map_or(0, |parts| parts.census().mounted)
     }
@@ -568,18 +561,18 @@ impl<M: Memory, S: Service> Server<M, S> {
         None
     }
 
-    /// Whether another mount has greeted since the server started.
+    /// Whether another node has tried to join since the server started.
     pub fn remote_client_seen(&self) -> bool {
         self.run.as_ref().is_some_and(|run| run.remote_seen)
     }
 
-    /// Whether the unmount barrier has released everybody.
+    /// Whether the unmount barrier has released all clients.
     pub fn has_released_all(&self) -> bool {
         self.run.as_ref().is_some_and(|run| run.released_all)
     }
 
     /// Whether the unmount barrier has released all clients, and they no longer need this server.
-    /// They have fetched their answers, or [`DRAIN_TIME`](crate::bounds::DRAIN_TIME) has passed.
+    /// They have fetched their responses, or [`DRAIN_TIME`](crate::bounds::DRAIN_TIME) has passed.
     pub fn is_drained(&mut self) -> bool {
         self.parts().is_some_and(|parts| parts.is_drained())
     }

@@ -1,4 +1,8 @@
-//! What a server writes to the super block: its address, its fingerprint and the unmount barrier.
+//! The server's superblock updates.
+//!
+//! At startup it publishes its address and key fingerprint, by which clients find and authenticate the
+//! leader. When the last clients leave, it raises the *unmount barrier*, a counter that invalidates all
+//! older client records in one update.
 
 use core::net::SocketAddr;
 
@@ -8,20 +12,20 @@ use crate::platform::disk::IoId;
 use crate::session::handshake::{KeyPair, Secret};
 use crate::superblock::SuperWriter;
 
-/// The purpose of an update of the super block.
+/// The purpose of a superblock update.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) enum Update {
-    /// Tells clients where the server listens.
+    /// Publishes the server's address and fingerprint.
     Publish,
     /// Raises the unmount barrier, which deletes every record.
     Barrier,
 }
 
-/// Asks for one update of the super block at a time. The mount lends its writer for it.
+/// Runs one superblock update at a time, through the `Mount`'s [`SuperWriter`].
 #[derive(Clone, Debug)]
 pub(super) struct Publisher {
     pub(super) addr: SocketAddr,
-    /// Proves to clients that this is the server that the super block names.
+    /// Proves to clients that this is the server that the superblock names.
     pub(super) identity: KeyPair,
     fingerprint: Fingerprint,
     volume: VolumeId,
@@ -32,7 +36,7 @@ pub(super) struct Publisher {
     update: Option<Update>,
     /// The writer was given the update.
     begun: bool,
-    /// The write that is under way.
+    /// The write in flight.
     pub(super) issued: Option<IoId>,
     pub(super) is_published: bool,
 }
@@ -63,7 +67,7 @@ impl Publisher {
         }
     }
 
-    /// Asks for an update, unless one is under way.
+    /// Requests an update. Does nothing while another one is in progress.
     pub(super) fn begin(&mut self, update: Update) {
         if self.update.is_none() {
             (self.update, self.begun) = (Some(update), false);

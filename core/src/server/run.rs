@@ -1,4 +1,8 @@
-//! One run of the server, from its start until it is off again.
+//! The server's state during one leadership, and the dispatch of its disk I/O.
+//!
+//! It loads the client table, commits changes to it, and updates the superblock. A client's request to
+//! join or to leave (its *farewell*) is acknowledged only when the change is durable. Raising the
+//! *unmount barrier* in the superblock removes all clients at once.
 
 use core::net::SocketAddr;
 
@@ -36,8 +40,8 @@ pub enum State {
     Serving,
     /// The server closes its connections.
     Stopping,
-    /// The server could not start, or the device failed under it. An event said why. The server
-    /// says nothing more.
+    /// The server could not start, or its disk has failed. An event has reported why. The server sends
+    /// nothing more.
     Failed,
 }
 
@@ -68,7 +72,7 @@ pub(super) enum Table {
     Ready(Committer),
 }
 
-/// The fields of [`Fault::Disk`]. A whole [`Fault`] is three times as large to pass around.
+/// The fields of [`Fault::Disk`], which take a third of the size of a [`Fault`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct DiskFault {
     pub(crate) first: BlockNo,
@@ -82,7 +86,7 @@ impl From<DiskFault> for Fault {
     }
 }
 
-/// The meaning of a completion.
+/// What a disk completion means for the server.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Completed {
     NotMine,
@@ -114,7 +118,7 @@ pub(super) struct Run {
     pub(super) farewells: Farewells,
     pub(super) table: Table,
     pub(super) publisher: Publisher,
-    /// Slots with a voter's place.
+    /// The indices of the clients that are admitted as voters.
     pub(super) places: heapless::Vec<u32, PLACES_MAX>,
     pub(super) refused: RefusedVoters,
 }
@@ -159,7 +163,7 @@ impl Run {
         matches!(self.table, Table::Ready(_))
     }
 
-    /// Whether the unmount barrier has released everybody, or is being raised.
+    /// Whether the unmount barrier has released all clients, or is being raised.
     pub(super) fn releases_all(&self) -> bool {
         self.released_all || self.publisher.is_raising_barrier()
     }
@@ -178,7 +182,7 @@ impl Run {
         (self.listen_tries == LISTEN_TRIES_MAX).then_some(self.publisher.addr)
     }
 
-    /// Whether a disk request is under way, or a failed write may still land.
+    /// Whether a disk request is in flight, or a failed write may still land.
     pub(super) fn is_outstanding(&self) -> bool {
         #[cfg(feature = "store")]
         if self.backend.is_outstanding() {
@@ -191,7 +195,7 @@ impl Run {
         table || self.publisher.issued.is_some() || self.timers.is_set(Timer::Quiet)
     }
 
-    /// The client in `slot` changed and must be written.
+    /// Queues the record in `slot` for the next group commit.
     pub(super) fn mark(&mut self, slot: u32, clients: &mut [ClientSlot]) {
         if let Table::Ready(committer) = &mut self.table {
             committer.mark(slot, clients);
@@ -261,7 +265,7 @@ impl<S: Service> Parts<'_, S> {
                 }
                 Some(Committing::Failed(fault)) => Completed::WriteFailed(fault),
                 Some(Committing::Done) => {
-                    // A server that stops has no client left to answer.
+                    // A stopping server has no clients left to respond to.
                     if matches!(self.state, State::Starting | State::Serving) {
                         self.committed(now);
                     }
@@ -271,8 +275,7 @@ impl<S: Service> Parts<'_, S> {
         }
     }
 
-    /// A group of changes of the table is durable: welcomes the clients that arrived, and answers
-    /// those that leave.
+    /// Acknowledges the joins and departures in a group commit that has become durable.
     fn committed(&mut self, now: Instant) {
         let greetings_due = self.slots.iter().any(|conn| conn.role == Role::Authenticated);
         for slot in 0..self.clients.len() {
@@ -297,7 +300,7 @@ impl<S: Service> Parts<'_, S> {
                     }
                     self.depart(now, slot as u32);
                 }
-                // The record of a mounted client changes only when it gets a voter's place.
+                // A member's record changes only when it gets a voter slot.
                 Standing::Mounted if client.conn != NONE => {
                     let conn = client.conn;
                     self.welcome(conn, true);
@@ -336,8 +339,8 @@ impl<S: Service> Parts<'_, S> {
         Completed::Fine
     }
 
-    /// A late write of a fenced server may have added a second record of a client. The client would
-    /// return to one record only, and be evicted for the other. Returns whether there was one.
+    /// Removes duplicates that a fenced leader's delayed write may have added, and returns whether there
+    /// were any. A client would reconnect to only one of its records, and be evicted for the other.
     fn delete_second_records(&mut self) -> bool {
         let mut any = false;
         for slot in 0..self.clients.len() as u32 {
@@ -347,7 +350,7 @@ impl<S: Service> Parts<'_, S> {
             let Some(other) = index::find(self.clients, record.rid).filter(|&found| found != slot) else {
                 continue;
             };
-            // An eviction must last.
+            // Keep the evicted record, because an eviction is permanent.
             let spare = if record.evicted { other } else { slot };
             index::remove(self.clients, spare);
             self.clients[spare as usize].clear();
@@ -361,7 +364,7 @@ impl<S: Service> Parts<'_, S> {
         any
     }
 
-    /// Starts the timers of a server whose address is published. Absence counts from now on.
+    /// Starts the timers once the address is published, because only now can clients reconnect.
     pub(super) fn begin_to_serve(&mut self, now: Instant) {
         self.run.recovery.absence_counts_from = now;
         let expected = self.run.timers.due_at(Timer::PredecessorQuiet).if_ever();
@@ -377,6 +380,7 @@ impl<S: Service> Parts<'_, S> {
         }
     }
 
+    /// The next disk request. Writes need `may_act`, and the superblock has priority over the table.
     pub(super) fn poll_disk(
         &mut self,
         now: Instant,

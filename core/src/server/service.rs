@@ -1,10 +1,9 @@
-//! Services: the work of a server for its clients beyond greeting and farewell.
+//! Application-defined requests, which the leader executes for its clients.
 //!
-//! The service runs in the mount that leads. It gets every request with a command from
-//! [`crate::format::wire::Command::SERVICE`] on. The client sends a request again, also to the next
-//! server, until it is answered. One server executes a request once, and repeats the answer that it
-//! kept. The next server may execute it again. If that does harm, the service must store the last
-//! (rid, request id) together with its data, in one atomic step.
+//! A [`Service`] gets every request whose command is [`crate::format::wire::Command::SERVICE`] or higher.
+//! A client retries a request until it has a response, also across a failover. One leader executes it
+//! once and replays its cached response, but the next leader may execute it again. If that is harmful,
+//! the service must store the last client id and request id atomically with its data.
 
 #[cfg(feature = "store")]
 use super::stream::{Backend, Caller};
@@ -16,7 +15,7 @@ use crate::format::wire::{Command, RequestId, Status};
 pub struct Request<'a> {
     /// The client that sent the request.
     pub client: Rid,
-    /// Number of the request in its session.
+    /// The request's sequence number in the client's session.
     pub id: RequestId,
     /// The command.
     pub command: Command,
@@ -26,42 +25,42 @@ pub struct Request<'a> {
     pub server: Ballot,
 }
 
-/// The answer of a service.
+/// A service's response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Reply {
-    /// The status, and the length of the answer in the buffer. The server keeps an answer of up to
-    /// [`crate::bounds::ANSWER_KEPT_BYTES`], and repeats it in this session. A request with a
-    /// longer answer must be safe to execute again.
+    /// The status, and the length of the response in the buffer. The server caches up to
+    /// [`crate::bounds::ANSWER_KEPT_BYTES`] for retries in this session. A request with a longer response
+    /// must be safe to execute again.
     Now(Status, usize),
     /// Not a command of this service.
     Unknown,
 }
 
-/// The work of a server for its clients.
+/// The request handler that runs on the leader.
 pub trait Service {
-    /// This mount leads and has recovered its table; the service may begin.
+    /// This node leads, and has loaded the client table. The service may begin.
     fn started(&mut self, server: Ballot);
-    /// This mount no longer leads. The service must stop all its work.
+    /// This node no longer leads. The service must stop all its work.
     fn stopped(&mut self);
-    /// Executes a request and writes the answer into `answer`.
+    /// Executes a request, and writes the response into `answer`.
     fn handle(&mut self, request: &Request<'_>, answer: &mut [u8]) -> Reply;
     /// A client left or was evicted. The service may free what the client held.
     fn client_gone(&mut self, client: Rid);
 
-    /// The server's end of the streams, if this mount has one.
+    /// The server's end of the streams, if this node has one.
     #[cfg(feature = "store")]
     fn backend(&mut self) -> Option<&mut dyn Backend> {
         None
     }
 
-    /// The client's end of this mount's stream, if it has one.
+    /// The client's end of this node's stream, if it has one.
     #[cfg(feature = "store")]
     fn caller(&mut self) -> Option<&mut dyn Caller> {
         None
     }
 }
 
-/// A server that only elects, greets and says farewell.
+/// The empty service, for a node that needs only election and membership.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct NoService;
 

@@ -1,8 +1,9 @@
-//! Streams: the seam for a service with long messages, endless answers and blocks of its own.
+//! The interface for a service, such as the store, that needs long messages, streaming responses and its
+//! own disk blocks.
 //!
-//! A stream is a sequence of frames in both directions, between a client's [`Caller`] and the
-//! server's [`Backend`]. It begins and ends with its connection. The mount keeps no frame, and asks
-//! for one only when the connection has room. So the two ends decide what to repeat.
+//! A *stream* is a bidirectional sequence of frames between a client's [`Caller`] and the leader's
+//! [`Backend`]. It lasts as long as its connection. The `Mount` buffers no frames, and asks for one only
+//! when the connection can send it, so retransmission is up to the two ends.
 
 use super::service::{Reply, Request, Service};
 use crate::format::ids::{Ballot, BlockNo, Rid, Term, VolumeId};
@@ -15,11 +16,14 @@ use crate::platform::time::Instant;
 /// The buffer of one frame.
 pub type FrameBuffer = [u8; BODY_BYTES_MAX];
 
-/// A client's place in the client table. It is below [`Site::clients`].
+/// A client's index in the client table, below [`Site::clients`]. Unrelated to the seats of a volume
+/// without fencing.
+#[doc(alias = "client index")]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Seat(pub u32);
 
-/// The place and the leadership in which a backend runs.
+/// A backend's startup parameters: its disk area, and the leader's term.
+#[doc(alias = "backend context")]
 #[derive(Clone, Copy, Debug)]
 pub struct Site {
     /// The volume.
@@ -30,7 +34,7 @@ pub struct Site {
     pub blocks: u64,
     /// The term of this leader. No other leader has it, unless the volume has seats.
     pub term: Term,
-    /// Clients that the volume has room for.
+    /// The capacity of the client table.
     pub clients: u32,
     /// The platform's CRC-32C.
     pub checksum: Checksum,
@@ -39,22 +43,22 @@ pub struct Site {
 /// The state of a backend.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Phase {
-    /// The backend cannot take frames yet. The server waits before it listens.
+    /// The backend cannot accept frames yet, so the server does not listen yet.
     Starting,
-    /// The backend takes frames.
+    /// The backend accepts frames.
     Running,
-    /// The backend cannot begin, and tries again later. The server listens, and refuses streams.
+    /// The backend cannot start, and will retry. The server listens, but refuses streams.
     Unavailable,
     /// The backend has nothing to do on this volume. The server refuses streams.
     Off,
-    /// This leader must stop. The platform is told of the fault, if there is one.
+    /// This leader must stop. The fault, if any, is reported to the platform.
     Failed(Option<Fault>),
 }
 
-/// A disk request of a backend. Blocks count from [`Site::first`].
+/// A backend's disk request. Block numbers are relative to [`Site::first`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Transfer {
-    /// Comes back with the outcome.
+    /// Passed back with the completion.
     pub tag: u8,
     /// The operation.
     pub action: Action,
@@ -86,37 +90,38 @@ pub type IsMounted<'a> = &'a dyn Fn(Rid) -> bool;
 
 /// The server's end of all streams.
 ///
-/// The server polls the backend, and takes its frames and transfers, only while the leader has the
-/// right to act. The clean stop waits for the backend's writes (R9).
+/// The server polls the backend, and fetches its frames and transfers, only while the election lets the
+/// leader act. A clean stop waits for the backend's writes (R9).
 pub trait Backend {
-    /// This mount was elected, and all earlier leaders are silent. With a seat, they need not be.
+    /// This node was elected, and all former leaders have stopped issuing writes. On a volume with seats,
+    /// they may still run.
     fn start(&mut self, site: &Site);
     /// Follows each [`start`](Self::start). A write of an earlier leader may land until this time.
     fn expect_late_writes(&mut self, _until: Instant) {}
 
-    /// Whether the backend can serve this frame. If not, the client hears that there is no backend.
+    /// Whether the backend can serve this frame. If not, the server responds as if there were no backend.
     fn accepts(&self, _frame: &[u8]) -> bool {
         true
     }
 
-    /// Says once that the backend has forgotten its streams. The server then closes the connections
-    /// of all clients, which send their requests again.
+    /// Returns true once after the backend has discarded its streams. The server then closes all client
+    /// connections, and the clients resend their requests.
     fn take_restart(&mut self) -> bool {
         false
     }
 
-    /// The blocks of a backend that has grown beyond [`Site::blocks`].
+    /// The backend's size in blocks, if it has grown beyond [`Site::blocks`].
     fn grown_blocks(&self) -> u64 {
         0
     }
 
-    /// Whether this backend is safe beside earlier leaders that still run. Only such a mount leads a
+    /// Whether this backend is safe while former leaders still run. Only such a node may lead a
     /// volume [with seats](crate::Geometry::has_seats).
     fn has_seat(&self) -> bool {
         false
     }
-    /// Whether the last start has shown that this host cannot serve the volume. Its mount then hands
-    /// over as soon as another voter can take over, and counts as no standby.
+    /// Whether the last start has shown that this host cannot serve the volume. The node then hands over
+    /// as soon as another voter can lead, and does not count as a standby.
     fn is_unfit(&self) -> bool {
         false
     }
@@ -124,36 +129,38 @@ pub trait Backend {
     fn unsupported_format(&self) -> Option<u32> {
         None
     }
-    /// Called now and then while this mount does not lead and the backend [is unfit](Self::is_unfit).
+    /// Called periodically while this node does not lead and the backend [is unfit](Self::is_unfit).
     /// The backend may check, without I/O, whether the cause is gone.
     fn recheck_fitness(&mut self) {}
-    /// The leader stops cleanly, and no more frames come or go. Returns whether the backend has last
-    /// writes to make. It is then polled until it is [`Phase::Off`], but only for a moment.
+    /// Begins a clean stop: no more frames are exchanged. Returns whether the backend has final writes to
+    /// make. If so, it is polled until it is [`Phase::Off`], for at most 500 ms.
     fn finish(&mut self) -> bool {
         false
     }
-    /// This mount no longer leads. No outcome of a transfer follows.
+    /// This node no longer leads. No further completions are delivered.
     fn stop(&mut self);
     /// Does a bounded amount of work. `is_mounted` is `None` until the server knows its clients.
     fn poll(&mut self, now: Instant, is_mounted: Option<IsMounted<'_>>) -> Phase;
     /// When the next poll is due, if no input comes earlier.
     fn next_deadline(&self) -> Option<Instant>;
-    /// Takes a frame of a client.
+    /// Handles a frame from a client.
     ///
     /// # Errors
     /// If the frame is invalid.
+    #[doc(alias = "receive")]
     fn take(&mut self, seat: Seat, client: Rid, frame: &[u8]) -> Result<(), BadFrame>;
-    /// The stream of this seat has ended, if it had one.
+    /// This client's stream has ended, if it had one.
     fn end_stream(&mut self, seat: Seat);
     /// A client left or was evicted.
     fn client_gone(&mut self);
-    /// Chooses the seat of the next frame, among the seats that have room.
+    /// Chooses the client for the next frame, among those whose connection can send (`has_room`).
     fn choose_seat(&mut self, has_room: &mut dyn FnMut(Seat) -> bool) -> Option<Seat>;
-    /// Writes a frame for the seat that was just chosen, and returns its length.
+    /// Writes a frame for the client that was just chosen, and returns its length.
+    #[doc(alias = "send")]
     fn give(&mut self, frame: &mut FrameBuffer) -> Option<usize>;
-    /// The next transfer. It is no longer than `buffer`, which takes the bytes of a write.
+    /// The next disk request. It must fit into `buffer`, which receives the data of a write.
     fn poll_disk(&mut self, now: Instant, buffer: &mut [u8]) -> Option<Transfer>;
-    /// A transfer has ended.
+    /// Handles a disk completion.
     fn handle_disk(&mut self, now: Instant, tag: u8, outcome: DiskOutcome<'_>);
 }
 
@@ -162,24 +169,26 @@ pub trait Caller {
     /// A new stream begins. Its backend knows nothing of the frames that were sent before.
     fn begin_stream(&mut self);
     /// Writes the next frame, and returns its length.
+    #[doc(alias = "send")]
     fn give(&mut self, frame: &mut FrameBuffer) -> Option<usize>;
-    /// Takes a frame of the backend.
+    /// Handles a frame from the backend.
     ///
     /// # Errors
     /// If the frame is invalid.
+    #[doc(alias = "receive")]
     fn take(&mut self, frame: &[u8]) -> Result<(), BadFrame>;
-    /// The server has no backend that runs.
+    /// The leader has no running backend that can serve this stream.
     fn refused(&mut self);
 }
 
 /// A service with one or both ends of a stream. `()` stands for an end that is missing.
 #[derive(Clone, Debug, Default)]
 pub struct WithStreams<S, B, C> {
-    /// Takes the short requests.
+    /// Handles the ordinary, short requests.
     pub service: S,
-    /// Runs while this mount leads.
+    /// Runs while this node leads.
     pub backend: B,
-    /// Talks to the backend of whichever mount leads.
+    /// Talks to the current leader's backend.
     pub caller: C,
 }
 

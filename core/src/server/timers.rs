@@ -1,7 +1,7 @@
 //! The deadlines of a server, in one table.
 //!
-//! Clients and connections have no timers. Each notes when it was last heard, and a sweep looks at
-//! all of them.
+//! Clients and connections have no timers of their own. Each keeps a timestamp, which the periodic scan
+//! in `members::timeouts` checks.
 
 use super::service::Service;
 use super::{Memory, Server, State};
@@ -12,26 +12,25 @@ use crate::platform::time::Instant;
 pub(super) enum Timer {
     /// The next attempt to listen.
     Listen,
-    /// The next sweep over all clients and connections.
+    /// The next timeout scan over all clients and connections.
     Sweep,
-    /// Clients that the unmount barrier released have had the time to fetch their answers.
+    /// The end of the time in which the last clients to leave can fetch their responses.
     Drain,
     /// A stopping server closes the connections that are still open.
     Stop,
-    /// No failed write can land any more (A3). The server is not off before that.
+    /// From then on, no failed write can still reach the disk (A3). Only then is the server off.
     Quiet,
-    /// No failed write of the client table can land any more. Checked before the next write.
+    /// The same for failed writes to the client table. Checked before the next write.
     TableQuiet,
-    /// No write of a fenced predecessor can land any more. Checked before each group of the table.
+    /// The same for a fenced former leader's writes. Checked before each group commit of the table.
     PredecessorQuiet,
-    /// The client table is written again, because a late or failed write may have changed it.
-    /// Checked by the next sweep.
+    /// The client table is rewritten, because a delayed or failed write may have changed it. Checked by
+    /// the next timeout scan.
     TableRenewal,
 }
 
 impl<M: Memory, S: Service> Server<M, S> {
-    /// Tells a server that has just started that a write of a fenced predecessor may land until
-    /// this time.
+    /// Informs a server that has just started that a fenced predecessor's write may land until this time.
     pub fn expect_late_write(&mut self, now: Instant, until: Instant) {
         #[cfg(feature = "store")]
         if let Some(backend) = self.service.backend() {

@@ -1,9 +1,8 @@
-//! Sessions: requests and answers that outlive connections and servers.
+//! Sessions: requests between a client and the leader that survive reconnects and failovers.
 //!
-//! A client numbers its requests 1, 2, 3… for the life of the mount. Every frame of a client says
-//! which requests it has released: all below that number were answered. At most
-//! [`REQUESTS_IN_FLIGHT_MAX`] requests from that number on may be under way. So on both sides a
-//! request's number decides where it is kept.
+//! A client numbers its requests from 1 for as long as it is mounted. Each of its frames carries a
+//! *released* number: it has the responses to all lower ones. At most [`REQUESTS_IN_FLIGHT_MAX`] requests
+//! from that number on may be in flight, so both sides keep them in a ring indexed by number.
 //!
 //! `Requests` keeps what the client may have to send again. `Window` keeps what the server must not
 //! execute again.
@@ -19,11 +18,11 @@ pub(crate) use window::{Arrival, Due, Window};
 use crate::bounds::REQUESTS_IN_FLIGHT_MAX;
 use crate::format::wire::RequestId;
 
-/// The peer broke the protocol. Its connection is closed, and nothing else happens.
+/// The peer violated the protocol. The only consequence is that its connection is closed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Violation;
 
-/// Where a request is kept.
+/// A request's position in the ring.
 const fn place(id: RequestId) -> usize {
     (id.0 % REQUESTS_IN_FLIGHT_MAX as u64) as usize
 }

@@ -1,4 +1,6 @@
-//! How often a client pings, and how long each side accepts silence.
+//! Ping intervals and the timeouts derived from them, shared by client and server.
+//!
+//! `silence_max` is the configured failure detection time. A *plain* client is one that does not vote.
 
 use crate::bounds::{
     DISCONNECT_MIN, PING_INTERVAL_MAX, PING_SHARE, PINGS_PER_SILENCE, PONG_TIME, RETURN_SHARE,
@@ -13,9 +15,9 @@ const fn shortest(silence_max: Duration) -> Duration {
     silence_max.divided(PINGS_PER_SILENCE)
 }
 
-/// The time between two pings of a client, in milliseconds, never 0. The server tells it to the
-/// client. Voters ping often, so that they soon notice the loss of their server's host. The more
-/// plain clients there are, the less often each pings, which limits the server's load.
+/// The ping interval that the server assigns to a client, in milliseconds, and never 0. Voters ping
+/// often, to detect a dead leader quickly. Plain clients ping less often the more of them there are,
+/// which limits the server's load.
 #[inline(never)]
 pub fn ping_ms(silence_max: Duration, crowd: u32, elector: bool) -> u16 {
     let span = if elector {
@@ -27,7 +29,8 @@ pub fn ping_ms(silence_max: Duration, crowd: u32, elector: bool) -> u16 {
     u16::try_from(span.as_millis_ceil()).unwrap_or(u16::MAX).max(1)
 }
 
-/// After this much silence, each side doubts that the other lives. The connection stays open.
+/// The suspicion timeout: after this much silence the peer may be dead, but the connection stays open.
+#[doc(alias = "suspicion timeout")]
 #[inline(never)]
 pub fn doubt(silence_max: Duration, ping_ms: u16) -> Duration {
     let late = silence_max.divided(VOTER_PINGS_PER_SILENCE);
@@ -39,8 +42,9 @@ pub fn doubt(silence_max: Duration, ping_ms: u16) -> Duration {
     ping + late.max(round_trip)
 }
 
-/// How long either side accepts silence. Where pings are rare, this is one ping interval and some
-/// time more, because a crowd delays answers.
+/// The idle timeout, after which either side disconnects. It grows somewhat faster than the ping
+/// interval, because many clients also delay responses.
+#[doc(alias = "idle timeout")]
 #[inline(never)]
 pub fn patience(silence_max: Duration, ping_ms: u16) -> Duration {
     let silence_max = silence_max.max(DISCONNECT_MIN);
@@ -49,8 +53,9 @@ pub fn patience(silence_max: Duration, ping_ms: u16) -> Duration {
     silence_max + longer + Duration(longer.0 / 4)
 }
 
-/// How long a server waits for absent clients. All of its clients may be absent. The time covers
-/// the slowest client that notices the loss of its server, and the admission of all of them.
+/// The reconnect timeout, after which the server evicts a client. It covers the time for the slowest
+/// client to detect the loss of its server, and for all clients to be readmitted.
+#[doc(alias = "reconnect timeout")]
 #[inline(never)]
 pub fn return_time(recovery_time: Duration, crowd: u32) -> Duration {
     recovery_time + RETURN_SHARE.times(u64::from(crowd))

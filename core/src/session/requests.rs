@@ -1,4 +1,6 @@
-//! The client's side of a session: requests that may have to be sent again.
+//! The client's side of a session: a ring of requests, kept for retransmission after a reconnect.
+//!
+//! A response overwrites its request, and stays there for the platform to read.
 
 use super::place;
 use crate::bounds::{REQUEST_KEPT_BYTES, REQUESTS_IN_FLIGHT_MAX};
@@ -11,13 +13,13 @@ enum State {
     Empty,
     Unsent,
     Sent,
-    /// Answered, and the platform was not told yet: the answer must stay.
+    /// The response has arrived but is not yet reported to the platform, so it must stay.
     Answered,
-    /// The platform was told; the answer stays until the place is needed.
+    /// The response was reported, and stays until the entry is reused.
     Told,
 }
 
-/// One request, and after it was answered, what is kept of the answer.
+/// A request, and later its response, truncated to fit.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct Kept {
     id: RequestId,
@@ -52,7 +54,7 @@ impl Kept {
     }
 }
 
-/// The unanswered requests, and the newest answers.
+/// The outstanding requests, and the most recent responses.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Requests {
     next: RequestId,
@@ -69,7 +71,7 @@ impl Default for Requests {
 }
 
 impl Requests {
-    /// Takes a request; `None` while the window is full, or if the body is too long to be kept.
+    /// Queues a request. `None` if the window is full, or the body is too long.
     pub(crate) fn submit(&mut self, command: Command, body: &[u8]) -> Option<RequestId> {
         let room = self.next.0 < self.released().0 + REQUESTS_IN_FLIGHT_MAX as u64;
         let id = self.next;
@@ -89,25 +91,25 @@ impl Requests {
         Some(id)
     }
 
-    /// The lowest request that is not answered: all below it are released.
+    /// The lowest id without a response. The server may forget all lower ones.
     pub(crate) fn released(&self) -> RequestId {
         let open = self.kept.iter().filter(|kept| kept.is_open());
         open.map(|kept| kept.id).fold(self.next, RequestId::min)
     }
 
-    /// Whether every request was answered.
+    /// Whether every request has its response.
     pub(crate) fn all_answered(&self) -> bool {
         self.released() == self.next
     }
 
-    /// Marks all unanswered requests to be sent again on a new connection.
+    /// Marks all outstanding requests for retransmission on a new connection.
     pub(crate) fn send_again(&mut self) {
         for kept in self.kept.iter_mut().filter(|kept| kept.is_open()) {
             kept.state = State::Unsent;
         }
     }
 
-    /// The unsent request with the lowest number. With `farewell_held`, a farewell is skipped.
+    /// The unsent request with the lowest id. `farewell_held` skips a request to leave the cluster.
     pub(crate) fn next_to_send(&mut self, farewell_held: bool) -> Option<(RequestId, Command, &[u8])> {
         let unsent = self.kept.iter_mut().filter(|kept| {
             kept.state == State::Unsent && !(farewell_held && kept.command == Command::FAREWELL)
@@ -117,8 +119,7 @@ impl Requests {
         Some((unsent.id, unsent.command, unsent.body()))
     }
 
-    /// Takes an answer and returns how much of its body is kept; `None` if the request was answered
-    /// before or was never made.
+    /// Stores a response, and returns the stored length. `None` for a duplicate or an unknown id.
     pub(crate) fn answer(&mut self, id: RequestId, body: &[u8]) -> Option<usize> {
         let kept = &mut self.kept[place(id)];
         if kept.id != id || !kept.is_open() {
@@ -129,7 +130,7 @@ impl Requests {
         Some(usize::from(kept.length))
     }
 
-    /// The platform was told of an answer: its place may be taken from now on.
+    /// Allows the entry to be reused, because its response was reported to the platform.
     pub(crate) fn told(&mut self, id: RequestId) {
         let kept = &mut self.kept[place(id)];
         // The request may have been abandoned meanwhile.
@@ -138,7 +139,7 @@ impl Requests {
         }
     }
 
-    /// The kept part of an answer. It is empty after another request took its place.
+    /// The stored part of a response. Empty once the entry has been reused.
     pub(crate) fn answered(&self, id: RequestId) -> &[u8] {
         let kept = &self.kept[place(id)];
         match kept.state {
@@ -147,7 +148,7 @@ impl Requests {
         }
     }
 
-    /// Forgets every request: the session is over, and nobody will answer.
+    /// Drops every request, because the session has ended.
     pub(crate) fn abandon(&mut self) {
         self.kept = [Kept::EMPTY; REQUESTS_IN_FLIGHT_MAX];
     }

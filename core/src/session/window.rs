@@ -1,5 +1,7 @@
-//! The server's side of a session: what arrived, what was answered, and what must not be executed
-//! again.
+//! The server's side of a session: a sliding window over one client's requests.
+//!
+//! It caches responses, so that a retransmitted request is not executed twice. The window advances when
+//! the client *releases* requests, by confirming that it has their responses.
 
 use super::place;
 use crate::bounds::{ANSWER_KEPT_BYTES, REQUEST_KEPT_BYTES, REQUESTS_IN_FLIGHT_MAX};
@@ -10,17 +12,17 @@ enum State {
     /// No request with this number has arrived.
     #[default]
     Empty,
-    /// The request has arrived. It is executed when its answer may go out.
+    /// The request has arrived. It is executed when its response can be sent.
     Waiting,
-    /// The kept answer must be sent.
+    /// The cached response must be sent.
     Due,
-    /// The answer was sent, and is kept.
+    /// The response was sent, and is cached.
     Answered,
-    /// The answer was too long to keep. If the request comes again, it is executed again.
+    /// The response was too long to cache, so a retransmitted request is executed again.
     TooLongToKeep,
 }
 
-/// One request and, later, its answer. Its number follows from its place and from what is released.
+/// A request, and later its response. Its id follows from its ring index and the window's start.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct Exchange {
     command: Command,
@@ -46,25 +48,25 @@ impl Exchange {
     }
 }
 
-/// The meaning of a request that arrived.
+/// What to do about an incoming request.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Arrival {
-    /// The request, new or repeated, must be answered on the connection that it came on.
+    /// The request, new or repeated, needs a response on the connection that delivered it.
     Due,
     /// The client has already released the request.
     Ignored,
 }
 
-/// A request beyond the window: the client has more under way than it may.
+/// The client has more requests in flight than the protocol allows.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Beyond;
 
 /// The next thing to send.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Due<'a> {
-    /// Execute this request, then pass the result to [`Window::answered`].
+    /// Execute this request, then pass the result to `Window::cache_response`.
     Execute(RequestId, Command, &'a [u8]),
-    /// Send this answer.
+    /// Send this cached response.
     Answer(RequestId, Command, Status, &'a [u8]),
 }
 
@@ -85,8 +87,7 @@ impl Default for Window {
 }
 
 impl Window {
-    /// Forgets the requests below `released`, whose answers the client has. The window never moves
-    /// back.
+    /// Forgets the requests below `released`. The window never moves back.
     pub(crate) fn release(&mut self, released: RequestId) {
         let news = released.0.saturating_sub(self.released.0);
         for skip in 0..news.min(REQUESTS_IN_FLIGHT_MAX as u64) as u32 {
@@ -95,7 +96,7 @@ impl Window {
         self.released = self.released.max(released);
     }
 
-    /// The kept requests of the window, the lowest first.
+    /// The window's entries, in id order.
     fn kept(&self) -> impl Iterator<Item = (RequestId, &Exchange)> {
         let numbers = (0..REQUESTS_IN_FLIGHT_MAX).map(|skip| self.released.0.saturating_add(skip as u64));
         numbers.map(|number| (RequestId(number), &self.exchanges[place(RequestId(number))]))
@@ -110,15 +111,14 @@ impl Window {
         Ok(id >= self.released)
     }
 
-    /// Takes a request. A request that was answered before is not executed again, unless its answer
-    /// was too long to keep.
+    /// Records an incoming request. A duplicate is executed again only if its response was too long to cache.
     pub(crate) fn arrive(&mut self, id: RequestId, command: Command, body: &[u8]) -> Result<Arrival, Beyond> {
         if !self.admits(id)? {
             return Ok(Arrival::Ignored);
         }
         let exchange = &mut self.exchanges[place(id)];
         match exchange.state {
-            // The request may have come on an earlier connection. Its answer belongs on this one.
+            // The original may have come on an earlier connection, but the response belongs on this one.
             State::Waiting | State::Due => return Ok(Arrival::Due),
             State::Answered => {
                 exchange.state = State::Due;
@@ -160,7 +160,7 @@ impl Window {
             .any(|exchange| exchange.state == State::Waiting)
     }
 
-    /// A request was executed and its answer is being sent.
+    /// Caches the response that is being sent for a request, if it fits.
     pub(crate) fn answered(&mut self, id: RequestId, status: Status, body: &[u8]) {
         let exchange = &mut self.exchanges[place(id)];
         assert!(exchange.state == State::Waiting, "only what arrived is answered");
@@ -174,7 +174,7 @@ impl Window {
         }
     }
 
-    /// A kept answer was sent.
+    /// Records that a cached response was sent.
     pub(crate) fn sent(&mut self, id: RequestId) {
         let exchange = &mut self.exchanges[place(id)];
         assert!(exchange.state == State::Due, "only what is due is sent");

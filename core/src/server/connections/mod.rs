@@ -1,5 +1,6 @@
-//! The server's connections. `slots` assigns and queues them. `transmit` writes their messages, and
-//! calls the service.
+//! The server's client connections. The platform owns the sockets.
+//!
+//! `slots` allocates and queues the connections. `transmit` encodes their messages, and calls the service.
 
 pub(crate) mod slots;
 pub(super) mod transmit;

@@ -1,5 +1,8 @@
-//! Writes messages to clients, and calls the service. A request is executed only when its answer
-//! can be sent.
+//! Encodes the server's outgoing messages, for `Server::poll_transmit`.
+//!
+//! Nothing is buffered: a connection only has flags for the messages that are due, and the service
+//! executes a request when its response can be sent. A *welcome* accepts a client's request to join (its
+//! *greeting*), and a *farewell* is its request to leave.
 
 use super::slots;
 use crate::format::hello::Offer;
@@ -39,7 +42,7 @@ pub(in crate::server) const fn answer(
 }
 
 impl<S: Service> Parts<'_, S> {
-    /// Writes the next message into `buffer`. The connections take turns.
+    /// Writes the next message into `buffer`. Connections are served round-robin.
     pub(crate) fn transmit(&mut self, now: Instant, buffer: &mut [u8]) -> Option<(ConnId, usize)> {
         // Each round either sends a message or takes a connection out of the queue.
         while let Some(slot) = self.conns.first_ready() {
@@ -56,8 +59,8 @@ impl<S: Service> Parts<'_, S> {
         None
     }
 
-    /// Writes the first due message of a connection. The costly half of the handshake runs here, so
-    /// that it waits for its turn.
+    /// Writes a connection's first pending message. The expensive key exchange runs here, so that it is
+    /// scheduled fairly with other traffic.
     fn send_from(&mut self, now: Instant, slot: u32, buffer: &mut [u8]) -> Option<usize> {
         let conn = &mut self.slots[slot as usize];
         if core::mem::take(&mut conn.due.challenge) {
@@ -68,13 +71,13 @@ impl<S: Service> Parts<'_, S> {
             return self.send_reply(slot, buffer);
         }
         if conn.due.welcome {
-            // The client waited for its record, so its silence does not count.
+            // The client was waiting for its record to be committed, so restart its idle timeout.
             conn.heard = now;
         }
         let length = self.next_message(slot, buffer)?;
         let encrypted = self.slots[slot as usize].line.encrypt(buffer, length);
         if encrypted.is_none() {
-            // The keys of this connection are used up. The client connects again and gets new keys.
+            // The keys have reached their frame limit. The client reconnects, and gets new ones.
             self.close(now, slot);
         }
         encrypted

@@ -1,4 +1,8 @@
-//! What clients send: greetings, and everything that follows them.
+//! Handles the messages that arrive at the server, for `Server::handle_bytes`.
+//!
+//! After the handshake, a client sends a *greeting* with its random id (*rid*) to join or reconnect. The
+//! server sends a *welcome* once the client's record is durable. Pings and requests follow, and finally a
+//! *farewell*, the request to leave.
 
 use super::greeting::{self, Verdict};
 use super::index;
@@ -39,7 +43,7 @@ impl<S: Service> Parts<'_, S> {
         Ok(length)
     }
 
-    /// Marks a connection as authenticated. A flood of new connections no longer pushes it out.
+    /// Marks a connection as authenticated, so that a connection flood no longer displaces it.
     fn take_in(&mut self, now: Instant, slot: u32) {
         let conn = &mut self.slots[slot as usize];
         conn.heard = now;
@@ -49,7 +53,7 @@ impl<S: Service> Parts<'_, S> {
 
     fn take(&mut self, now: Instant, slot: u32, message: &Message<'_>) -> Result<(), Violation> {
         match self.slots[slot as usize].role {
-            // A refused client has to hang up: it may not try one rid after the other.
+            // A refused client must disconnect: it may not try one rid after another.
             Role::Authenticated
                 if message.command == Command::GREETING
                     && !message.answer
@@ -89,8 +93,8 @@ impl<S: Service> Parts<'_, S> {
             self.refuse(slot, Status::Taken);
             return Ok(());
         }
-        // A refused client counts too. It shows that this server's address is right, and another
-        // server would have no more room.
+        // A refused client counts too: it proves that this server is reachable, and another server would
+        // have no more capacity.
         self.run.remote_seen |= slots::name(slot, self.slots.len()) != ConnId::LOCAL;
         let standing = client.map_or(Standing::Free, |client| self.clients[client as usize].standing);
         let forgiven = self.forgives(now);
@@ -118,13 +122,14 @@ impl<S: Service> Parts<'_, S> {
         Ok(())
     }
 
-    /// During the recovery, a client whose record may have been lost counts as new.
+    /// During recovery, a client whose record may have been lost is admitted as new, and not treated as
+    /// evicted.
     pub(crate) fn forgives(&self, now: Instant) -> bool {
         self.run.recovery.records_lost && now < self.recovery_end()
     }
 
-    /// Whether the barrier releases all clients, and no later client stays. A new remote client
-    /// would then be left without a server. The server's own mount is always admitted.
+    /// Whether all clients are leaving through the unmount barrier, so that a new remote client would be
+    /// left without a server. The leader's own client is always admitted.
     fn leaves_nobody_behind(&self, slot: u32) -> bool {
         let local = slots::name(slot, self.slots.len()) == ConnId::LOCAL;
         let nobody_stays = || {
@@ -134,9 +139,9 @@ impl<S: Service> Parts<'_, S> {
         self.run.releases_all() && !local && nobody_stays()
     }
 
-    /// Whether a rid belongs to the peer that has proved this fingerprint. With a record, it
-    /// belongs to the mount that made the record. Without one, it belongs to the first peer that
-    /// greets. The server's own mount uses only the local connection.
+    /// Whether the peer with this fingerprint may use `rid`. A recorded rid belongs to the node that
+    /// created the record, and an unknown one to the first peer that presents it. The leader's own client
+    /// uses only the local connection.
     fn is_its_own(&self, slot: u32, rid: Rid, client: Option<u32>, fingerprint: Fingerprint) -> bool {
         let record = client.and_then(|client| self.clients[client as usize].record.as_ref());
         let local = slots::name(slot, self.slots.len()) == ConnId::LOCAL;
@@ -154,7 +159,7 @@ impl<S: Service> Parts<'_, S> {
     /// Admits a new client. The welcome waits until its record is durable.
     fn admit(&mut self, now: Instant, slot: u32, greeting: &Greeting, fingerprint: Fingerprint) {
         if greeting.voter {
-            // Firmware often has no boot id, and a table of a few records.
+            // Firmware often has no boot id and a tiny table, so match by address if the table is full.
             let addr = if self.free_slot().is_none() {
                 &greeting.addr
             } else {
@@ -189,7 +194,7 @@ impl<S: Service> Parts<'_, S> {
         self.meet(now, slot, client as u32);
     }
 
-    /// The first slot without a client. The search goes on where the last one ended.
+    /// The first free slot. The search resumes where the last one ended.
     fn free_slot(&mut self) -> Option<usize> {
         let from = self.run.free_from;
         let free = |slot: &usize| self.clients[*slot].standing == Standing::Free;
@@ -198,8 +203,8 @@ impl<S: Service> Parts<'_, S> {
         found
     }
 
-    /// Takes one of the P places for a voter. The leader's own mount always gets a place, because
-    /// it already takes part in the election.
+    /// Allocates one of the [`VOTERS_MAX`] voter slots. The leader's own client is exempt from that
+    /// limit, because it already takes part in the election.
     pub(crate) fn take_place(&mut self, client: u32, own: bool) -> bool {
         let free = own || self.run.places.len() < VOTERS_MAX;
         free && self.run.places.push(client).is_ok()
@@ -217,7 +222,7 @@ impl<S: Service> Parts<'_, S> {
         }
     }
 
-    /// Joins a connection and a client. The client's older connection, if it has one, is closed.
+    /// Attaches a connection to a client, and closes the client's previous connection.
     fn meet(&mut self, now: Instant, slot: u32, client: u32) {
         #[cfg(feature = "store")]
         self.end_stream(client);
@@ -259,7 +264,7 @@ impl<S: Service> Parts<'_, S> {
             }
             _ => {}
         }
-        // A client sends no request before its welcome, and answers only pings.
+        // A client sends no request before its welcome, and responds only to pings.
         let welcomed = client.standing != Standing::Arriving;
         if message.answer || message.id == RequestId(0) || !welcomed {
             return Err(Violation);
@@ -269,8 +274,7 @@ impl<S: Service> Parts<'_, S> {
             if client.window.admits(message.id).map_err(|_| Violation)? {
                 let is_first = core::mem::replace(&mut client.farewell, message.id) == RequestId(0);
                 (self.run.farewells.changed, self.run.farewells.waiting) = (true, true);
-                // `ask_who_stays` visits every client. So it must not run for each repeated
-                // farewell, or for each of many farewells at one moment.
+                // `probe_voters` visits every client, so skip it for repeated and simultaneous farewells.
                 if is_first && client.is_elector() && self.run.farewells.asked != now {
                     self.ask_who_stays(now);
                 }
@@ -287,7 +291,7 @@ impl<S: Service> Parts<'_, S> {
         Ok(())
     }
 
-    /// Answers a repeated greeting. It must come from the same client.
+    /// Handles a repeated greeting, which must come from the same client.
     fn greet_again(&mut self, slot: u32, client: u32, body: &[u8]) -> Result<(), Violation> {
         let Ok(greeting) = &Greeting::decode(body) else {
             return Err(Violation);

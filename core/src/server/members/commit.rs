@@ -1,15 +1,9 @@
-//! Writing the client table, in groups.
+//! Group commit for the server's client table, each of whose blocks has two copies on disk.
 //!
-//! A group takes all waiting changes. First the older copies of its blocks are written and flushed,
-//! then the other copies. Only then are the changes acknowledged. So after any crash, one copy of
-//! each block is valid and holds every acknowledged record.
-//!
-//! Changes that arrive meanwhile wait for the next group. A write of this group may already contain
-//! them. That is harmless, because they are not acknowledged.
-//!
-//! If a write to one copy fails, the block relies on the other copy. The server tries again later.
-//! But while a write of a fenced predecessor may still land, one copy is not enough. The block and
-//! its changes then wait.
+//! A *group* holds all pending changes. It writes and flushes the older copy of each block, then the
+//! other copy, and only then are the changes acknowledged. So after any crash, one copy of each block is
+//! valid and holds every acknowledged record. Later changes wait for the next group. They may reach the
+//! disk early, which is harmless because they are unacknowledged.
 
 use core::ops::Range;
 
@@ -22,15 +16,15 @@ use crate::platform::time::Duration;
 use crate::server::memory::{ClientSlot, OtherCopy};
 use crate::server::run::DiskFault;
 
-/// After a fence, the sequence number leaps to the term times this. The numbers on the device say
-/// too little about those of the predecessor, because its writes may have failed.
+/// After a fence, the sequence number jumps to the term times this. The numbers on disk do not bound the
+/// predecessor's, because its writes may have failed.
 const SEQS_PER_TERM: u64 = 1 << 32;
 
-/// Higher terms do not leap any further, so that numbers are left.
+/// Caps the jump, so that sequence numbers cannot run out.
 const LEAPING_TERM_MAX: u64 = 1 << 31;
 
-/// The write that is due or under way. A pass writes one copy of every block of the group: pass 0
-/// the older copies, pass 1 the others.
+/// The progress of a group. A pass writes one copy of each of its blocks: pass 0 the older copies, and
+/// pass 1 the others.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 enum Step {
@@ -45,7 +39,7 @@ enum Step {
     },
 }
 
-/// A request under way.
+/// The request in flight.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Issued {
     id: IoId,
@@ -53,7 +47,7 @@ struct Issued {
     blocks: Range<u32>,
 }
 
-/// The progress of a group.
+/// What a disk completion means for the group.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Committing {
     /// There is more to write.
@@ -97,8 +91,8 @@ impl Committer {
         }
     }
 
-    /// A late write of a fenced predecessor may evict a client that was loaded. So the first group
-    /// gives each block with a record a higher number than that write.
+    /// Makes the first group rewrite every non-empty block, with a higher sequence number than a fenced
+    /// predecessor can have used. Its delayed write could otherwise evict a client that was just loaded.
     pub(crate) fn overtake_predecessor(&mut self, term: Term, clients: &mut [ClientSlot]) {
         self.seq = self.seq.max(term.0.min(LEAPING_TERM_MAX) * SEQS_PER_TERM);
         self.predecessor_writes = true;
@@ -173,7 +167,7 @@ impl Committer {
         Some(DiskRequest::Flush { id, limit })
     }
 
-    /// Takes all waiting changes into a group. `false` if there is none.
+    /// Starts a group with the pending changes that are safe to write. `false` if there are none.
     fn begin(&mut self, clients: &mut [ClientSlot]) -> bool {
         let mut any = false;
         if core::mem::take(&mut self.waiting) {
@@ -254,7 +248,7 @@ impl Committer {
         }
     }
 
-    /// Takes a completion. Returns `None` if it belongs to another request.
+    /// Handles a completion. Returns `None` if it belongs to another request.
     pub(crate) fn handle_disk(
         &mut self,
         id: IoId,
@@ -282,8 +276,11 @@ impl Committer {
         Some(Committing::More)
     }
 
-    /// Handles a failed write. The write may still land, so its copy is written first next time. A
-    /// failed flush fails the group, because any block may be affected.
+    /// Handles a failed write. The block relies on its other copy until the server retries. The write may
+    /// still land, so its copy is written first next time.
+    ///
+    /// While a fenced predecessor's write may also land, one copy is not enough, so the block's changes
+    /// wait for a later group. A failed flush fails the group, because it may affect any block.
     fn refused(&mut self, issued: &Issued, error: DiskError, clients: &mut [ClientSlot]) -> Committing {
         let fault = DiskFault {
             first: issued.at,
@@ -328,7 +325,7 @@ impl Committer {
         Committing::Refused(fault)
     }
 
-    /// Every write that failed has landed by now, or never will.
+    /// Call this once every failed write has either landed or never will.
     pub(crate) fn settle(&self, clients: &mut [ClientSlot]) {
         for block in 0..self.layout.blocks() {
             self.layout.head(clients, block).block.late = [false; 2];

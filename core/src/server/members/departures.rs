@@ -1,4 +1,8 @@
-//! How clients go: by farewell, by the barrier, by eviction, or only by losing their connection.
+//! Handles clients that disconnect, leave or are evicted.
+//!
+//! A *farewell* is a client's request to leave. The server acknowledges it once the client's record is
+//! durably deleted, and delays a voter's while the others need its vote. The last voters leave together,
+//! when the server raises the *unmount barrier* in the superblock, which invalidates all records.
 
 use super::farewell::{Census, Decision, Who, decide};
 use super::index;
@@ -14,14 +18,14 @@ use crate::server::publisher::Update;
 use crate::server::service::Service;
 use crate::server::timers::Timer;
 
-/// Farewells that wait for their answers.
+/// Tracks whether pending farewells need to be evaluated.
 #[derive(Clone, Debug)]
 pub(crate) struct Farewells {
-    /// A farewell is still unanswered.
+    /// At least one farewell is pending.
     pub(crate) waiting: bool,
-    /// Something changed that the answers depend on.
+    /// Something that the decisions depend on has changed.
     pub(crate) changed: bool,
-    /// When voters were last asked whether they are there, because one of them leaves.
+    /// When the voters were last pinged because one of them wants to leave.
     pub(crate) asked: Instant,
 }
 
@@ -34,7 +38,7 @@ impl Farewells {
         }
     }
 
-    /// Whether to judge the farewells now. The caller sets `waiting` again if any has to wait.
+    /// Whether to evaluate the farewells now. The caller sets `waiting` again if any has to wait.
     const fn begin(&mut self) -> bool {
         let due = self.changed && self.waiting;
         self.changed = false;
@@ -44,13 +48,13 @@ impl Farewells {
 }
 
 impl<S: Service> Parts<'_, S> {
-    /// Closes a connection, and marks its client as away.
+    /// Closes a connection, and marks its client as disconnected.
     pub(crate) fn close(&mut self, now: Instant, slot: u32) {
         self.part_from_client(now, slot);
         self.conns.close(self.slots, slot);
     }
 
-    /// Marks the client of a closing connection as away.
+    /// Marks the client of a closing connection as disconnected.
     pub(crate) fn part_from_client(&mut self, now: Instant, slot: u32) {
         let conn = &mut self.slots[slot as usize];
         if conn.role != Role::Client {
@@ -77,8 +81,7 @@ impl<S: Service> Parts<'_, S> {
         }
     }
 
-    /// Whether the client of this connection was heard at `since` or later. The server's own mount
-    /// is always there.
+    /// Whether this connection has been active at `since` or later. The local connection always counts.
     pub(crate) fn is_heard(&self, conn: u32, since: Instant) -> bool {
         let local = || slots::name(conn, self.slots.len()) == ConnId::LOCAL;
         conn != NONE && (self.slots[conn as usize].heard >= since || local())
@@ -102,7 +105,7 @@ impl<S: Service> Parts<'_, S> {
             let leaving = client.farewell != RequestId(0);
             census.mounted += 1;
             census.leaving += u32::from(leaving);
-            // Only voters that were heard since the ping count towards a quorum.
+            // Only voters that have been active since the last probe count towards a quorum.
             let there = self.is_heard(client.conn, self.run.farewells.asked);
             // A voter that was not welcomed yet does not know of its record, and may just leave.
             let votes = there && client.is_elector() && client.standing == Standing::Mounted;
@@ -112,14 +115,14 @@ impl<S: Service> Parts<'_, S> {
         census
     }
 
-    /// Answers the farewells that may be answered, if anything changed that they depend on.
+    /// Starts to release the clients that may leave, if anything relevant has changed.
     pub(crate) fn judge_farewells(&mut self) {
         if !self.run.farewells.begin() {
             return;
         }
         let census = self.census();
         let mut barrier = false;
-        // The server's own mount goes first, because nothing runs on its host any more.
+        // Release the leader's own client first, because nothing runs on its host any more.
         let own = self.find(self.config.rid);
         let mut one = None;
         for slot in 0..self.clients.len() {
@@ -159,8 +162,8 @@ impl<S: Service> Parts<'_, S> {
         self.run.mark(slot, self.clients);
     }
 
-    /// Tells the service once that a client is gone. The change must be durable, so that no later
-    /// server counts the client as mounted.
+    /// Notifies the service, once, that a client is gone. The change must be durable, so that no later
+    /// leader counts the client as mounted.
     pub(crate) fn tell_service(&mut self, slot: u32) {
         let client = &mut self.clients[slot as usize];
         if let (true, Some(record)) = (core::mem::take(&mut client.in_service), client.record) {
@@ -170,8 +173,8 @@ impl<S: Service> Parts<'_, S> {
         }
     }
 
-    /// Evicts a client that did not return. An evicted voter may still write to the region. So it
-    /// keeps its place among the voters until it says farewell or is known to be silent (assumption
+    /// Evicts a client that has not reconnected. An evicted voter may still write to the quorum region,
+    /// so it keeps its voter slot until it says farewell or is known to have stopped writing (assumption
     /// A5).
     pub(crate) fn evict(&mut self, slot: u32) {
         let Some(record) = &mut self.clients[slot as usize].record else {
@@ -188,7 +191,7 @@ impl<S: Service> Parts<'_, S> {
             self.let_go(slot);
         }
         self.run.farewells.changed = true;
-        // The caller has checked that the queue has room.
+        // The caller has checked that the queue is not full.
         let _ = self.events.push_back(Event::ClientEvicted(rid));
     }
 
@@ -203,7 +206,7 @@ impl<S: Service> Parts<'_, S> {
         }
     }
 
-    /// Answers the farewell of a client whose record is deleted, and frees its slot.
+    /// Acknowledges the farewell of a client whose record is deleted, and frees its slot.
     pub(crate) fn depart(&mut self, now: Instant, slot: u32) {
         self.tell_service(slot);
         let client = &self.clients[slot as usize];
@@ -225,7 +228,7 @@ impl<S: Service> Parts<'_, S> {
         }
     }
 
-    /// Releases all clients with an older barrier, now that the new one is in the super block.
+    /// Releases all clients with an older barrier, now that the new one is in the superblock.
     pub(crate) fn released(&mut self, now: Instant) {
         self.run.released_all = true;
         self.run.timers.set(Timer::Drain, now + DRAIN_TIME);

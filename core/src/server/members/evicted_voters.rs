@@ -1,7 +1,8 @@
-//! Evicted voters. Each keeps its place until it is known to write no more.
+//! Reclaims the slots of evicted voters.
 //!
-//! The server never fences a host to free a place. A record holds only what its client claimed, and
-//! such a claim must not switch off a host.
+//! The election assumes a bounded number of voters (A5), so an evicted one keeps its *voter slot* until
+//! it is known to have stopped writing. The server never fences a host to free a slot: a record holds
+//! only what its client reported, and unverified data must not power off a host.
 
 use core::net::SocketAddr;
 
@@ -15,12 +16,12 @@ use crate::server::service::Service;
 use crate::server::{Memory, Parts, Server};
 
 impl<S: Service> Parts<'_, S> {
-    /// Gives the place of an evicted voter to a voter from another boot of the same host. No
-    /// process outlives its boot. The server cannot verify the boot id, so only that voter gets the
-    /// place. `addr` is given if the table is full, and then the same host and address are enough.
+    /// Frees an evicted voter's slot for a voter from another boot of the same host, since no process
+    /// survives a reboot. The server cannot verify the boot id, so only that voter gets the slot. `addr`
+    /// is set if the table is full, and then the same host and address are enough.
     ///
-    /// A full table with fewer records than there are places gives up any evicted voter. Its size,
-    /// and not A5, would refuse the newcomer, which writes to the region whether it is admitted or not.
+    /// A full table that is smaller than [`VOTERS_MAX`] drops any evicted voter. Only its size, and not
+    /// A5, would refuse the newcomer, which writes to the quorum region whether or not it is admitted.
     pub(crate) fn replace_earlier_start(
         &mut self,
         now: Instant,
@@ -43,8 +44,7 @@ impl<S: Service> Parts<'_, S> {
         }
     }
 
-    /// Makes room in a full table. A voter that came back before its earlier boot was evicted has
-    /// two records.
+    /// Frees records in a full table. A voter that rebooted and rejoined before its eviction has two.
     pub(crate) fn replace_earlier_boots(&mut self, now: Instant) {
         for at in 0..self.run.places.len() {
             let client = self.run.places.get(at).map(|&slot| &self.clients[slot as usize]);
@@ -55,7 +55,7 @@ impl<S: Service> Parts<'_, S> {
         }
     }
 
-    /// Gives free places to voters that were turned down. Each is told when its record is durable.
+    /// Gives free voter slots to waiting voters. Each is notified when its record is durable.
     pub(crate) fn offer_places(&mut self) {
         for slot in 0..self.clients.len() {
             if !self.clients[slot].was_turned_down() {
@@ -73,8 +73,8 @@ impl<S: Service> Parts<'_, S> {
 }
 
 impl<M: Memory, S: Service> Server<M, S> {
-    /// Frees the place of an evicted voter that was neither heard nor seen to write for
-    /// [`EVICTED_SILENT_TIME`] plus W. A process that was frozen so long drops its pending write:
+    /// Frees the slot of an evicted voter that has neither been connected nor seen to write for
+    /// [`EVICTED_SILENT_TIME`] plus `write_time_max`. A process frozen that long drops its pending write:
     /// see [`COLLECT_AGE_MAX`](crate::bounds::COLLECT_AGE_MAX).
     pub fn release_silent_evicted(&mut self, now: Instant, wrote_since: impl Fn(Rid, Instant) -> bool) {
         let silent = EVICTED_SILENT_TIME + self.config.write_time_max;
@@ -99,13 +99,13 @@ impl<M: Memory, S: Service> Server<M, S> {
         }
     }
 
-    /// Deletes the record of a predecessor whose fence was confirmed, and frees its voter's place.
+    /// Deletes the record of a predecessor whose fence was confirmed, and frees its voter slot.
     /// Call this while the server is [`State::Serving`](crate::server::State::Serving).
     pub fn remove_fenced(&mut self, rid: Rid) {
         let Some(parts) = &mut self.serving_parts() else {
             return;
         };
-        // If the event queue is full, a later sweep evicts the predecessor like any absent client.
+        // If the event queue is full, a later timeout scan evicts it like any absent client.
         if !parts.events.is_full()
             && let Some(slot) = parts.find(rid)
             && parts.clients[slot as usize].conn == NONE

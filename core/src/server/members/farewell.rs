@@ -1,9 +1,11 @@
-//! Decides when a farewell may be answered. `departures.rs` counts the clients, and acts.
+//! Decides when the server may grant a *farewell*, a client's request to leave.
+//!
+//! The remaining clients must keep a quorum of voters. `departures.rs` supplies the counts, and acts.
 
 /// Counts of mounted and of leaving clients.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Census {
-    /// Clients that are connected, away or being admitted. Evicted clients do not count.
+    /// All clients, including those that are disconnected or being admitted, but not evicted ones.
     pub(crate) mounted: u32,
     /// Mounted clients that said farewell.
     pub(crate) leaving: u32,
@@ -15,25 +17,23 @@ pub(crate) struct Census {
     pub(crate) quorum_count: u16,
 }
 
-/// The client that says farewell.
+/// The kind of client that wants to leave.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Who {
-    /// A plain client.
+    /// A client that does not vote.
     Plain,
-    /// A voter.
     Voter,
-    /// An evicted voter.
     Evicted,
 }
 
-/// The answer to a farewell.
+/// What to do with a farewell.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Decision {
-    /// Delete the record, then answer.
+    /// Delete the record, then acknowledge.
     Now,
-    /// Let one voter go, and judge the others anew.
+    /// Release one voter, and then evaluate the others again.
     One,
-    /// Release everybody at once by the unmount barrier, then answer.
+    /// Invalidate all records at once by raising the superblock's unmount barrier, then acknowledge.
     Barrier,
     /// Wait for something to change.
     Hold,

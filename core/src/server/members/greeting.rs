@@ -1,27 +1,29 @@
-//! Decides what a greeting means. `arrivals.rs` acts on the decision.
+//! Decides how the server treats a *greeting*, a client's request to join or reconnect.
+//!
+//! This is a pure function. `arrivals.rs` acts on its result.
 
 use crate::format::ids::Ballot;
 use crate::server::memory::Standing;
 
-/// The meaning of a greeting.
+/// What to do with a greeting.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Verdict {
-    /// First contact: make a record, then welcome it.
+    /// A new client: write its record, then accept it.
     Admit,
-    /// The client was here before. It is welcomed, and its session goes on.
+    /// A reconnect to this server: the session continues.
     Resume,
-    /// The client comes from another server. It is welcomed, and gets a new session here.
+    /// A reconnect after a failover: the client gets a new session.
     Renew,
-    /// The client wants to leave, and has nothing to take back. It is welcomed without a record.
+    /// The client wants to leave, and has no record to delete. Accept it without creating one.
     Forgotten,
     /// The client was evicted.
     Evicted,
-    /// The client's old record is just being deleted. The client comes again.
+    /// The client's old record is still being deleted, so it must retry.
     Later,
 }
 
-/// Judges a greeting. `met` is the server that last welcomed the client, and `farewell` says
-/// whether the client wants to leave. A repeated greeting succeeds.
+/// `last_server` last accepted the client, and `farewell` says whether the client wants to leave. A
+/// repeated greeting succeeds.
 pub(crate) fn decide(standing: Standing, met: Option<Ballot>, this: Ballot, farewell: bool) -> Verdict {
     let known = match met {
         Some(server) if server != this => Verdict::Renew,

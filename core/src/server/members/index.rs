@@ -1,17 +1,19 @@
-//! Finds clients by rid. This is a hash table whose chains run through the client slots, so it
-//! needs no other memory. Without it, each greeting would search all slots.
+//! Finds a client's slot by its random id (*rid*), so that the server need not scan all slots for each
+//! connecting client.
+//!
+//! The hash table's buckets and chains are embedded in the client slots, so it needs no other memory.
 
 use crate::format::ids::Rid;
 use crate::server::memory::{ClientSlot, Links, NONE, Standing};
 
 /// The bucket of a rid. Rids are random, and only peers with the volume's key can choose them.
 fn bucket(rid: Rid, slots: usize) -> Option<usize> {
-    // In 32 bits, because a division of 64 bits takes a kilobyte of code on many processors.
+    // Folded to 32 bits, because 64-bit division costs a kilobyte of code on many processors.
     let folded = (rid.value() ^ (rid.value() >> 32)) as u32;
     (folded as usize).checked_rem(slots)
 }
 
-/// Builds the index of all clients that are there.
+/// Rebuilds the index from all occupied slots.
 pub(crate) fn build(clients: &mut [ClientSlot]) {
     clients
         .iter_mut()
@@ -34,7 +36,7 @@ pub(crate) fn insert(clients: &mut [ClientSlot], slot: u32) {
     clients[slot as usize].links.next = first;
 }
 
-/// Takes the client in `slot` out, before its record is forgotten.
+/// Removes the client in `slot`. Call this before its record is cleared.
 pub(crate) fn remove(clients: &mut [ClientSlot], slot: u32) {
     let Some(record) = clients[slot as usize].record else {
         return;

@@ -1,4 +1,7 @@
-//! Reading the client table when a server starts.
+//! Loads the client table, the on-disk membership list, when a server starts.
+//!
+//! Each block has two copies, and the valid one with the higher sequence number wins. Blocks whose copies
+//! disagree are marked for repair by the first commit.
 
 use super::table::Layout;
 use crate::bounds::{BLOCK_BYTES, LOAD_RETRY_WAIT, LOAD_TRIES_MAX};
@@ -30,7 +33,7 @@ pub(crate) enum Loading {
     Failed(DiskFault),
 }
 
-/// The progress of reading one copy of a part.
+/// The progress of reading one copy of the current chunk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Part {
     Due,
@@ -38,21 +41,20 @@ enum Part {
     Taken,
 }
 
-/// Reads both copies of every block, and keeps the newer valid one. A part is as many blocks as one
-/// request may span.
+/// Reads the table in chunks of one disk request per copy.
 #[derive(Clone, Debug)]
 pub(crate) struct Loader {
     layout: Layout,
-    /// Records of a lower barrier are deleted.
+    /// The superblock's unmount barrier. Records with a lower value count as deleted.
     barrier: u64,
     first: u32,
     count: u32,
-    /// Both copies of this part are read at once.
+    /// Both copies of the current chunk are read in parallel.
     copies: [Part; 2],
     tries: u32,
     /// The earliest time of the next request, after a read has failed.
     wait_until: Option<Instant>,
-    /// Blocks before this one are read one at a time, because their part had a medium error.
+    /// Blocks before this one are read one at a time, because their chunk had a medium error.
     single_before: u32,
     seq_max: u64,
     repair: bool,
@@ -78,7 +80,7 @@ impl Loader {
         loader
     }
 
-    /// Begins the part at `first`, and chooses its length. Outstanding reads are ignored.
+    /// Starts the chunk at `first`, and chooses its length. Outstanding reads are ignored.
     fn measure(&mut self, transfer_blocks: u32) {
         self.copies = [Part::Due, Part::Due];
         let left = self.layout.blocks() - self.first;
@@ -114,7 +116,7 @@ impl Loader {
         })
     }
 
-    /// Takes a completion. Returns `None` if it belongs to another request.
+    /// Handles a completion. Returns `None` if it belongs to another request.
     pub(crate) fn handle_disk(
         &mut self,
         now: Instant,
@@ -154,7 +156,7 @@ impl Loader {
         Loading::More
     }
 
-    /// Takes the bytes of one copy of this part, or `None` after a medium error.
+    /// Handles one copy of the current chunk. `bytes` is `None` after a medium error.
     fn take(
         &mut self,
         copy: usize,
@@ -191,7 +193,7 @@ impl Loader {
         Loading::More
     }
 
-    /// Takes the copy of a block that was read first.
+    /// Loads whichever copy of a block arrived first.
     fn take_earlier(&mut self, copy: usize, index: u32, bytes: &[u8], clients: &mut [ClientSlot]) {
         let block = self.first + index;
         let found = self.layout.decode(bytes, block, copy);
@@ -199,7 +201,7 @@ impl Loader {
         *self.earlier_seq(block, clients) = self.note_seq(found.as_ref());
     }
 
-    /// Takes the other copy if it is newer. The block is lost if neither copy is valid, or if they
+    /// Loads the other copy if it is newer. The block is lost if neither copy is valid, or if they
     /// have the same sequence number and different records.
     fn take_later(&mut self, copy: usize, index: u32, bytes: &[u8], clients: &mut [ClientSlot]) {
         let block = self.first + index;
@@ -224,16 +226,16 @@ impl Loader {
         };
         self.layout.head(clients, block).block = BlockMarks {
             second_first: first_is_newer,
-            // Only one copy has this state, so it may be unacknowledged or acknowledged. The server
-            // writes the other copy before it acknowledges anything that rests on it.
+            // If only one copy has this state, it may or may not have been acknowledged. The server
+            // writes the other copy before it acknowledges anything that depends on it.
             in_next_group: !agree,
             ..BlockMarks::default()
         };
         self.repair |= !agree;
     }
 
-    /// The rank of the copy that was read first. To save memory it is kept in `away_since`, which
-    /// is unused until the table is loaded.
+    /// The rank of the copy that arrived first. To save memory it is kept in `disconnected_at`, which is
+    /// unused until the table is loaded.
     fn earlier_seq<'a>(&self, block: u32, clients: &'a mut [ClientSlot]) -> &'a mut u64 {
         &mut self.layout.head(clients, block).away_since.0
     }

@@ -1,11 +1,12 @@
-//! The mounted clients: their records, how they arrive, and how they leave.
+//! Cluster membership on the leader: the on-disk client table, and how clients join and leave.
 //!
 //! - `table`, `load`, `commit`: the durable records, and how they are read and written.
-//! - `index`: finds a client by its rid.
-//! - `greeting`, `farewell`: pure decisions. `arrivals`, `departures` and `sweep` act on them.
-//! - `recovery`: the wait for the clients of the previous server.
-//! - `evicted_voters`: the places that they keep.
-//! - `reach`: how many voters reach this server.
+//! - `index`: finds a client by its random id (*rid*).
+//! - `greeting`, `farewell`: decide on requests to join and to leave, without side effects.
+//! - `arrivals`, `departures`, `timeouts`: admit, release and evict clients.
+//! - `recovery`: the wait for the previous leader's clients.
+//! - `evicted_voters`: reclaims their voter slots.
+//! - `reach`: counts the voters that can reach this leader.
 
 mod arrivals;
 pub(crate) mod commit;

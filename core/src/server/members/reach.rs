@@ -1,4 +1,6 @@
-//! Counts the voters that reach this server. The election compares leaders by these numbers.
+//! Counts the voters that can reach this leader over the network.
+//!
+//! The election compares leaders by these counts. They also show whether a standby could take over.
 
 use crate::bounds::{COMING_TIME, RECONNECT_WAIT_MAX, VOTERS_MAX};
 use crate::format::ClientRecord;
@@ -40,8 +42,8 @@ impl RefusedVoters {
 }
 
 impl<M: Memory, S: Service> Server<M, S> {
-    /// Counts the connected voters that were heard at `since` or later and `wrote` to the region. A
-    /// voter that cannot write cannot elect. This mount counts whenever it is connected.
+    /// Counts the connected voters that were active at `since` or later, and `wrote` to the quorum
+    /// region. A voter that cannot write cannot elect. This node counts whenever it is connected.
     pub fn voters_heard(&mut self, since: Instant, wrote: impl Fn(Rid) -> bool) -> u16 {
         let own = self.config.rid;
         let Some(parts) = self.parts() else { return 0 };
@@ -54,11 +56,11 @@ impl<M: Memory, S: Service> Server<M, S> {
         heard.count() as u16
     }
 
-    /// Counts the other voters that were heard at `since` or later, by what they last said.
-    /// Voters without a place count too, because they take part in the next election.
+    /// Counts the other voters that were active at `since` or later, by the readiness that they last
+    /// reported. Those without a voter slot count too, because they take part in the next election.
     pub(crate) fn spares(&mut self, since: Instant, needed: u16) -> Spares {
         let mut counts = [0_u16; 4];
-        // The last connection is that of this mount. Only voters say anything but `Unfit`.
+        // The last connection is the local one. Non-voters are always `Unfit`.
         if let Some((_, others)) = self.parts().and_then(|parts| parts.slots.split_last()) {
             for conn in others {
                 if conn.role == Role::Client && conn.heard >= since {
@@ -76,7 +78,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         }
     }
 
-    /// Counts the connected voters, whether they wrote or not. Voters that were turned down count,
+    /// Counts the connected voters, whether they wrote or not. Those without a voter slot count too,
     /// because they take part in the next election.
     ///
     /// Returns `u16::MAX` while voters find the table full. Their number is unknown, and another
@@ -95,8 +97,8 @@ impl<M: Memory, S: Service> Server<M, S> {
         u16::try_from(connected.count() + turned_down.count()).unwrap_or(u16::MAX)
     }
 
-    /// Counts the voters that find the table full and `wrote` to the region. They reach this
-    /// server, and another server would refuse them too.
+    /// Counts the voters that found the client table full, and `wrote` to the quorum region. They can
+    /// reach this server, and another server would refuse them too.
     #[inline(never)]
     pub fn voters_refused(&self, now: Instant, wrote: impl Fn(Rid) -> bool) -> u16 {
         let Some(run) = &self.run else { return 0 };

@@ -1,5 +1,6 @@
-//! Recovery: a new server waits for the clients that the client table names. The time that they
-//! get grows with their number.
+//! Client recovery: after a failover, the server waits for the clients in its table to reconnect.
+//!
+//! The time that they get grows with their number. `timeouts.rs` evicts those that miss it.
 
 use crate::platform::time::{Duration, Instant};
 use crate::server::memory::ClientSlot;
@@ -9,13 +10,13 @@ use crate::server::memory::ClientSlot;
 pub(crate) struct Recovery {
     /// The number of slots that are marked as `expected`.
     expected: u32,
-    /// The platform was told that the recovery has ended.
+    /// The end of the recovery has been reported to the platform.
     pub(crate) reported: bool,
     /// A block of the table was unreadable, so a client without a record may have had one.
     pub(crate) records_lost: bool,
     /// Clients could not return before this time, so earlier absence does not count.
     pub(crate) absence_counts_from: Instant,
-    /// The last sweep was late, and closed no connection.
+    /// The last timeout scan ran late, and therefore closed no connection.
     pub(crate) was_late: bool,
 }
 
@@ -48,12 +49,10 @@ impl Recovery {
 /// How many clients are mounted.
 #[derive(Clone, Debug)]
 pub(crate) struct Crowd {
-    /// The newest count.
     pub(crate) now: u32,
-    /// The recent peak of the count. It falls slowly, because clients may still use the long ping
-    /// interval of a larger crowd.
+    /// Decays slowly, because clients may still use the longer ping interval of a larger cluster.
     pub(crate) lately: u32,
-    /// When `lately` fell last.
+    /// When `recent_peak` last decayed.
     fell: Instant,
 }
 
@@ -66,8 +65,8 @@ impl Crowd {
         }
     }
 
-    /// Takes a new count. `lately` falls once in each `interval`, and not with each count, because
-    /// a mass eviction takes many sweeps at one moment.
+    /// Records a new count. `recent_peak` decays once per `interval`, and not once per call, because a
+    /// mass eviction runs many timeout scans at the same instant.
     pub(crate) fn count(&mut self, now: Instant, mounted: u32, interval: Duration) {
         let falls = now.since(self.fell) >= interval;
         if falls {

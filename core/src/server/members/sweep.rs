@@ -1,4 +1,6 @@
-//! Time-outs of clients and connections. One periodic sweep checks all of them.
+//! The server's periodic timeout scan, which `Server::poll` runs instead of per-client timers.
+//!
+//! It closes idle connections, and evicts clients that have stayed disconnected for too long.
 
 use crate::bounds::{AUTHENTICATED_TIMEOUT, EVENTS_MAX, GREETING_TIMEOUT, RECONNECT_WAIT_MAX};
 use crate::format::wire::RequestId;
@@ -11,12 +13,11 @@ use crate::server::service::Service;
 use crate::server::timers::Timer;
 use crate::session::ping_times;
 
-/// Room in the event queue that is reserved for the server's own events.
+/// Event queue entries that are reserved for the server's own events.
 pub(crate) const EVENTS_SPARE: usize = 3;
 
 impl<S: Service> Parts<'_, S> {
-    /// Tells an event that peers can cause. It is dropped if it would take the room of the server's
-    /// own events.
+    /// Emits an event that peers can cause. Drops it rather than use the reserved entries.
     pub(crate) fn tell_if_there_is_room(&mut self, event: Event) {
         if self.events.len() + EVENTS_SPARE < EVENTS_MAX {
             let _ = self.events.push_back(event);
@@ -36,7 +37,7 @@ impl<S: Service> Parts<'_, S> {
         ping_times::return_time(self.config.recovery_time, self.run.crowd.lately)
     }
 
-    /// Counts the mounted clients. Several time-outs grow with their number.
+    /// Counts the mounted clients. Several timeouts grow with their number.
     pub(crate) fn count_crowd(&mut self, now: Instant) {
         let (mounted, interval) = (self.census().mounted, self.sweep_interval());
         self.run.crowd.count(now, mounted, interval);
@@ -62,7 +63,7 @@ impl<S: Service> Parts<'_, S> {
         self.run.timers.set(Timer::Sweep, next);
     }
 
-    /// Closes connections that have not shown in time that they know the key.
+    /// Closes connections that have not authenticated in time.
     pub(crate) fn close_unauthenticated(&mut self, now: Instant) {
         while let Some((since, slot)) = self.conns.oldest_unauthenticated(self.slots) {
             if now.since(since) < GREETING_TIMEOUT {
@@ -77,8 +78,8 @@ impl<S: Service> Parts<'_, S> {
         if now < due_at {
             return;
         }
-        // Clients could not return while this host slept, had no right to answer, or was flooded
-        // with connections. Absent clients then get the whole recovery time again.
+        // Clients could not reconnect while this host was suspended, not allowed to act, or flooded with
+        // connections. So restart their recovery time.
         let overslept = now.since(due_at) > self.config.silence_max;
         if self.conns.was_crowded() || overslept || !may_act {
             self.run.recovery.absence_counts_from = now;
@@ -88,7 +89,7 @@ impl<S: Service> Parts<'_, S> {
         if overslept {
             return;
         }
-        // After a shorter pause of this host, the peers get one more interval to be heard.
+        // After a shorter local stall, give the peers' messages one more interval to arrive.
         let is_late = now.since(due_at) > self.sweep_interval() && !self.run.recovery.was_late;
         self.run.recovery.was_late = is_late;
         if !is_late {
@@ -99,7 +100,7 @@ impl<S: Service> Parts<'_, S> {
             self.renew_table_if_due(now);
         }
         if may_act && !self.evict_absent(now) {
-            // The event queue is full. Sweep again at once to evict the others.
+            // The event queue is full. Scan again immediately to evict the rest.
             self.run.timers.set(Timer::Sweep, now);
         }
     }
@@ -121,10 +122,10 @@ impl<S: Service> Parts<'_, S> {
         for slot in 0..self.slots.len() {
             let conn = &self.slots[slot];
             let patience = match conn.role {
-                // The client waits for its record, and the server does not wait for the client.
+                // The client is waiting for the server to commit its record.
                 Role::Client if self.is_arriving(conn.client) => continue,
                 Role::Client => ping_times::patience(self.config.silence_max, conn.ping_ms),
-                // The peer waits for its keys, and the server does not wait for the peer.
+                // The peer is waiting for the server's key exchange.
                 Role::Authenticated if conn.due.reply => continue,
                 Role::Authenticated if conn.refusal.is_none() => AUTHENTICATED_TIMEOUT,
                 Role::Authenticated | Role::Departing => GREETING_TIMEOUT,
@@ -143,8 +144,8 @@ impl<S: Service> Parts<'_, S> {
         self.run.farewells.waiting && here.all(|client| client.farewell != RequestId(0))
     }
 
-    /// How long a client may stay away after it lost its connection to this server. While all
-    /// others wait to leave, it gets only the time to notice the loss and reconnect.
+    /// How long a client that lost its connection to this server may take to reconnect. While all others
+    /// wait to leave, it gets only the time to notice the loss and retry.
     fn absence_max(&self) -> Duration {
         let usual = self.return_time();
         if !self.all_here_leave() {
@@ -154,7 +155,7 @@ impl<S: Service> Parts<'_, S> {
         usual.min(Duration::from_millis(ping_ms.into()) + RECONNECT_WAIT_MAX)
     }
 
-    /// Evicts clients that were away too long. Returns `false` if the event queue filled up first.
+    /// Evicts clients that were disconnected too long. Returns `false` if the event queue filled up first.
     fn evict_absent(&mut self, now: Instant) -> bool {
         let (return_time, absence_max) = (self.return_time(), self.absence_max());
         for slot in 0..self.clients.len() {

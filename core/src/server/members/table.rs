@@ -1,11 +1,13 @@
-//! The layout of the client table. Slot `i` of the server's memory is record `i` of the table.
+//! The layout of the client table, the on-disk membership list, for `load` and `commit`.
+//!
+//! Each logical block has two copies. Slot `i` of the server's memory is record `i` of the table.
 
 use crate::format::ids::{BlockNo, VolumeId};
 use crate::format::{CLIENTS_PER_BLOCK, Geometry, SuperBlock, TableBlock};
 use crate::platform::checksum::Checksum;
 use crate::server::memory::ClientSlot;
 
-/// Where the client table of a volume lies.
+/// The location and size of a volume's client table.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Layout {
     pub(crate) volume: VolumeId,
@@ -55,7 +57,7 @@ impl Layout {
         slot / CLIENTS_PER_BLOCK as u32
     }
 
-    /// The slot that keeps the marks of a logical block.
+    /// The first slot of a logical block, which also holds the block's commit state.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub(crate) fn head<'a>(&self, clients: &'a mut [ClientSlot], block: u32) -> &'a mut ClientSlot {
         &mut clients[block as usize * CLIENTS_PER_BLOCK]

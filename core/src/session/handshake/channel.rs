@@ -1,5 +1,8 @@
-//! The encrypted frames of a connection. Everything after a frame's length is encrypted. The tag at
-//! the end authenticates the frame and its sequence number.
+//! Encrypts and decrypts a connection's frames after the handshake.
+//!
+//! Everything after a frame's length is encrypted, and the trailing tag authenticates the frame and its
+//! sequence number. The *proof of death* is a frame that the server encrypts in advance, for the platform
+//! to send if the server's process dies.
 
 use super::Broken;
 use super::frame_cipher::{open, seal};
@@ -47,7 +50,7 @@ impl Channel {
     }
 
     /// Encrypts the frame of this length at the beginning of `buffer`, and returns its new length.
-    /// `None` if there is no room for the tag, or if the key has encrypted [`FRAMES_PER_KEY_MAX`]
+    /// `None` if the tag does not fit, or if the key has encrypted [`FRAMES_PER_KEY_MAX`]
     /// frames. A new connection is needed then.
     pub(super) fn encrypt(&mut self, buffer: &mut [u8], length: usize) -> Option<usize> {
         let encrypted = length + TAG_BYTES;
@@ -74,7 +77,7 @@ impl Channel {
         open(&self.incoming, LAST, &mut frame[LENGTH_BYTES..FRAME_BYTES])
     }
 
-    /// Decrypts a whole frame in place, and returns it without its tag.
+    /// Decrypts a complete frame in place, and returns it without its tag.
     fn open<'a>(&mut self, frame: &'a mut [u8]) -> Result<&'a [u8], Broken> {
         let length = frame.len().saturating_sub(TAG_BYTES);
         if length < FRAME_BYTES || self.received == FRAMES_PER_KEY_MAX {

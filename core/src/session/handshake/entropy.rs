@@ -1,20 +1,22 @@
-//! Where keys and challenges come from.
+//! The cryptographic random number generator for keys and challenges.
+//!
+//! Core does no I/O, so the platform supplies the seed.
 
 use chacha20::ChaCha20;
 use chacha20::cipher::{KeyIvInit, StreamCipher};
 use zeroize::Zeroize;
 
-/// Bytes of the seed that a platform draws from its entropy, once for each mount.
+/// The length of the random seed that a platform supplies for each `Mount`.
 pub const SEED_BYTES: usize = 32;
 
-/// A random generator: the key stream of ChaCha20. Nobody can predict it without the seed. Each
-/// draw replaces the key by the first half of the stream and gives out the other half ("fast key
-/// erasure"). So earlier draws cannot be computed from the present memory.
+/// A cryptographically secure generator, based on the ChaCha20 key stream. Each draw replaces the key
+/// with the first half of the stream, and returns the other half ("fast key erasure"). So the current
+/// state does not reveal earlier output.
 #[derive(Clone)]
 pub struct Entropy([u8; SEED_BYTES]);
 
 impl Entropy {
-    /// Begins with a seed that was never used before.
+    /// Creates a generator. The seed must never have been used before.
     pub const fn new(seed: [u8; SEED_BYTES]) -> Self {
         Self(seed)
     }

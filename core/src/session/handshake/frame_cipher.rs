@@ -1,4 +1,6 @@
-//! Chooses the crate that computes ChaCha20-Poly1305 for frames. Both give the same bytes.
+//! Selects the ChaCha20-Poly1305 implementation for `Channel`, by the `ring` feature.
+//!
+//! Both produce the same bytes. *Seal* has its AEAD meaning here, unrelated to the election's seal.
 
 pub(super) use chosen::{open, seal};
 

@@ -1,4 +1,6 @@
-//! The client's side of a connection.
+//! The client's side of the Noise handshake, and of the encrypted connection that follows.
+//!
+//! It receives a challenge, sends a hello, and checks the server's reply against the expected fingerprint.
 
 use super::channel::{Channel, first_frame};
 use super::suite::{KeyPair, Keys, fingerprint, split};
@@ -17,13 +19,11 @@ pub struct Initiator {
 
 #[derive(Clone, Debug)]
 enum State {
-    /// The connection is within one mount, and is not encrypted.
+    /// A connection within one node, which is not encrypted.
     Plain,
-    /// The challenge has not come.
     Waits,
     /// The hello is due.
     Challenged(Challenge),
-    /// The reply has not come.
     Asked {
         challenge: Challenge,
         ephemeral: KeyPair,
@@ -31,14 +31,15 @@ enum State {
     Open(Channel),
 }
 
-/// The result of incoming bytes.
+/// What the client has received.
+#[doc(alias = "received")]
 #[derive(Debug)]
 pub enum Heard<'a> {
     /// The message is not complete yet.
     Nothing,
     /// A challenge: the hello is due.
     Challenge,
-    /// The server proved that it is the one that the super block names, and made this offer.
+    /// The server proved that it is the one that the superblock names, and made this offer.
     Reply(Offer),
     /// A decrypted frame, without its tag.
     Frame(&'a [u8]),
@@ -47,7 +48,7 @@ pub enum Heard<'a> {
 }
 
 impl Initiator {
-    /// A connection to another mount. The hello will contain `offer`.
+    /// A connection to another node. The hello will contain `offer`.
     pub const fn new(offer: Offer) -> Self {
         Self {
             state: State::Waits,
@@ -55,7 +56,7 @@ impl Initiator {
         }
     }
 
-    /// The connection to the server of the same mount.
+    /// The connection to this node's own server.
     pub(crate) const fn plain() -> Self {
         Self {
             state: State::Plain,

@@ -1,20 +1,20 @@
-//! The handshake. Two mounts show each other that they know the volume's key, and prove who they
-//! are. All later messages are encrypted.
+//! The connection handshake. Client and server prove their identities, and that they know the volume key.
+//! All later messages are encrypted.
 //!
 //! The pattern is `Noise_IXpsk0_25519_ChaChaPoly_BLAKE2s` of the [Noise protocol
-//! framework](https://noiseprotocol.org), revision 34. The pre-shared key is made of the key and
-//! the server's fingerprint in the super block. So a copy of the device from the time of an earlier
-//! server is useless. The client is the initiator:
+//! framework](https://noiseprotocol.org), revision 34. The pre-shared key combines the volume key with
+//! the server's fingerprint from the superblock, so a disk image taken under an earlier leader is
+//! useless. The client is the initiator:
 //!
 //! 1. The server sends a challenge, 16 random bytes. It goes into the prologue, so that a hello is
-//!    good on one connection only.
+//!    valid on one connection only.
 //! 2. The client sends a hello: `psk, e, s`, with its [`Offer`]. This proves that the client knows
 //!    the key. Up to here the server has only computed hashes.
 //! 3. The server sends a reply: `e, ee, se, s, es`, with its offer. This proves that it knows the
-//!    key, and that it is the server whose fingerprint is in the super block.
+//!    key, and that it is the server whose fingerprint is in the superblock.
 //! 4. Both send encrypted frames. The first frame that the server can decrypt proves that the
-//!    client has the secret half of `s`, the key pair of its mount ([`KeyPair`]). The keys of the
-//!    connection are forgotten with it.
+//!    client has the private key for `s`, its node's [`KeyPair`]. The session keys are erased when
+//!    the connection closes.
 //!
 //! - `suite`: the cryptographic functions, from other crates; `entropy`: the random generator.
 //! - `initiator`, `responder`: the two sides; `channel`: encrypted frames; `frame_cipher`: their cipher.
@@ -41,7 +41,7 @@ use crate::format::hello::{CHALLENGE_BYTES, HANDSHAKE, HELLO_HEAD_BYTES, Offer, 
 use crate::format::ids::{Fingerprint, VolumeId, VolumeKey};
 use suite::{Handshake, Keys};
 
-/// The secrets that both sides know from the super block.
+/// The secrets that both sides read from the superblock.
 #[derive(Clone, Copy, Debug)]
 pub struct Secret<'a> {
     /// The volume.
@@ -65,6 +65,7 @@ impl<'a> From<&'a SuperBlock> for Secret<'a> {
 /// The peer did not prove that it knows the volume's key, or broke the protocol. The connection
 /// must be closed.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[doc(alias = "protocol error")]
 pub struct Broken;
 
 type Challenge = [u8; CHALLENGE_BYTES];

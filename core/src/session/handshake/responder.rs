@@ -1,4 +1,7 @@
-//! The server's side of a connection.
+//! The server's side of the Noise handshake, and of the encrypted connection that follows.
+//!
+//! It sends a challenge, verifies the client's hello, and replies. Public-key operations wait until the
+//! hello has proved that the client knows the volume key.
 
 use super::channel::{Channel, first_frame};
 use super::suite::{KeyPair, Keys, Public, fingerprint, split};
@@ -7,21 +10,21 @@ use crate::format::hello::{CHALLENGE_BYTES, HELLO_BYTES, Offer, REPLY_BYTES, hel
 use crate::format::ids::Fingerprint;
 use crate::platform::net::ProofOfDeath;
 
-/// The server's side of a connection, from its first byte on. It needs no more room for an
-/// unauthenticated connection than for a client.
+/// The server's side of a connection. A handshake needs no more memory than an open connection.
 #[derive(Clone, Debug, Default)]
 #[allow(private_interfaces, reason = "only this module makes or uses a channel")]
 pub enum Responder {
-    /// The connection is within the mount that has this fingerprint, and is not encrypted.
+    /// An unencrypted connection within the node that has this fingerprint.
     Plain(Fingerprint),
-    /// The challenge is due.
+    /// The initial state: the challenge has not been sent yet.
     #[default]
     Silent,
-    /// The hello has not come.
+    /// Waiting for the hello.
     Challenged(Challenge),
     /// The peer knows the key; the reply is due.
     Proven(Hello),
-    /// The peer knows the key, but its offer does not match this server's.
+    /// Incompatible: the peer knows the key, but its offer does not match this server's.
+    #[doc(alias = "incompatible")]
     Strange,
     /// Frames may be sent. The peer claims this fingerprint.
     Open(Channel, Fingerprint),
@@ -55,7 +58,7 @@ impl Hello {
     }
 }
 
-/// The result of incoming bytes.
+/// What the server has received.
 #[derive(Debug)]
 pub enum Arrived<'a> {
     /// The message is not complete yet.

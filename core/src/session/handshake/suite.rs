@@ -1,4 +1,6 @@
-//! Adapts the functions of `25519_ChaChaPoly_BLAKE2s` to the traits of `noise-protocol`.
+//! The handshake's cipher suite, `25519_ChaChaPoly_BLAKE2s`, and the nodes' key pairs.
+//!
+//! The primitives come from other crates. This file adapts them to the traits of `noise-protocol`.
 
 use blake2::{Blake2s256, Digest};
 use chacha20poly1305::aead::AeadInOut;
@@ -13,19 +15,19 @@ use super::Entropy;
 use crate::format::ids::Fingerprint;
 use crate::format::wire::TAG_BYTES;
 
-/// A handshake under way.
+/// A handshake in progress.
 pub(super) type Handshake = HandshakeState<X25519, ChaChaPoly, Blake2s>;
 
 /// Key of one direction of a session.
 pub(super) type Key = Sensitive<32>;
 
-/// Secret bytes, which are overwritten when dropped. `noise-protocol` keeps the keys of a handshake
-/// in this type, but for the pre-shared one, which stands on the device anyway.
+/// Secret bytes, zeroed on drop. `noise-protocol` keeps all handshake keys in this type, except the
+/// pre-shared key, which is on the disk anyway.
 #[cfg_attr(test, derive(PartialEq, Debug))]
 pub(super) struct Sensitive<const N: usize>(pub(super) [u8; N]);
 
 impl<const N: usize> Drop for Sensitive<N> {
-    // Inlined, the loop would stand at each place where a secret is dropped.
+    // Inlining would duplicate the loop wherever a secret is dropped.
     #[inline(never)]
     fn drop(&mut self) {
         self.0.zeroize();
@@ -69,12 +71,12 @@ pub(super) type Public = [u8; 32];
 pub struct KeyPair([u8; 64]);
 
 impl KeyPair {
-    /// Draws a new pair.
+    /// Generates a key pair.
     pub fn draw(entropy: &mut Entropy) -> Self {
         Self::of(entropy.draw())
     }
 
-    /// The pair in `place`. Draws one if `place` is empty.
+    /// The pair in `place`, which is generated on first use.
     pub(crate) fn kept<'a>(place: &'a mut Option<Self>, entropy: &mut Entropy) -> &'a Self {
         place.get_or_insert_with(|| Self::draw(entropy))
     }
@@ -84,7 +86,7 @@ impl KeyPair {
         Self::new(secret, public_key(secret))
     }
 
-    /// The public half of another mount's pair. It is enough to encode that mount's hello.
+    /// A pair with only a peer's public key, which is enough to re-encode that peer's hello.
     pub(super) fn of_peer(public: Public) -> Self {
         Self::new([0; 32], public)
     }
@@ -115,7 +117,7 @@ impl core::fmt::Debug for KeyPair {
     }
 }
 
-/// The beginning of the public key's hash.
+/// The truncated hash of a public key.
 pub(super) fn fingerprint(public: &Public) -> Fingerprint {
     let mut fingerprint = Fingerprint::default();
     let length = fingerprint.0.len();
@@ -140,7 +142,7 @@ fn public_key(secret: [u8; 32]) -> [u8; 32] {
     public
 }
 
-/// The key pairs of one side: one for this connection, and one that identifies the mount.
+/// One side's key pairs: one for this connection, and one that identifies the node.
 pub(super) struct Keys<'a> {
     pub(super) ephemeral: Option<&'a KeyPair>,
     pub(super) identity: Option<&'a KeyPair>,

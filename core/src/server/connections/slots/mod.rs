@@ -1,4 +1,7 @@
-//! Assigns connections to slots, and queues them for sending and closing.
+//! Allocates the server's connection slots, and queues connections for sending and closing.
+//!
+//! The queues are intrusive lists through the slots, so they need no allocation. Unauthenticated
+//! connections are capped, and the oldest is displaced first, so that they cannot lock out clients.
 
 use crate::bounds::{UNAUTHENTICATED_GRACE, UNAUTHENTICATED_GRACE_MAX, UNAUTHENTICATED_MAX};
 use crate::format::ids::Fingerprint;
@@ -26,15 +29,15 @@ impl Ends {
 #[derive(Clone, Debug)]
 pub(crate) struct Conns {
     free: Ends,
-    /// Welcomed connections with a message to send.
+    /// Connections of admitted clients with a message to send.
     inside: Ends,
     /// New connections with a message to send.
     ready: Ends,
     /// New connections that wait for their session keys, which are costly to compute.
     keyless: Ends,
-    /// Among the new connections, `keyless` has the next turn.
+    /// Among the new connections, `key_exchange` is served next.
     keyless_next: bool,
-    /// A new connection has the next turn, if one waits.
+    /// A new connection is served next, if one is waiting.
     door_next: bool,
     closing: Ends,
     /// Unauthenticated connections by age. This list has its own links, because its members can be
@@ -42,13 +45,13 @@ pub(crate) struct Conns {
     unauthenticated: Ends,
     unauthenticated_count: u32,
     unauthenticated_max: u32,
-    /// Connections had to wait or were pushed out since the last call of `was_crowded`.
+    /// Connections had to wait or were displaced since the last call of `take_congested`.
     pub(in crate::server) crowded: bool,
     /// Slots that are not free.
     open: u32,
 }
 
-/// The id of a slot's connection. The last slot is kept for the server's own mount.
+/// The id of a slot's connection. The last slot is reserved for the leader's own client.
 pub(crate) const fn name(slot: u32, slots: usize) -> ConnId {
     if slot as usize + 1 == slots {
         ConnId::LOCAL
@@ -142,8 +145,8 @@ impl Conns {
         }
     }
 
-    /// Takes a free slot for an unauthenticated connection. If there are too many of these, the
-    /// oldest is closed. Its slot is free only when the platform has taken that request.
+    /// Allocates a slot for an unauthenticated connection. If there are too many of these, the oldest is
+    /// closed. Its slot becomes free only when the platform has fetched the close request.
     pub(crate) fn open(&mut self, now: Instant, slots: &mut [ConnSlot]) -> Option<u32> {
         if self.has_most_unauthenticated() {
             self.crowded = true;
@@ -172,19 +175,18 @@ impl Conns {
         self.unauthenticated_count >= self.unauthenticated_max.saturating_sub(spare).max(1)
     }
 
-    /// Whether a connection other than that of the own mount is being closed. The own mount has
-    /// the last slot.
+    /// Whether a remote connection is being closed. The local one has the last slot, which is reserved.
     fn will_free_a_slot(&self, slots: &[ConnSlot]) -> bool {
         let lower = self.closing.head.min(self.closing.tail);
         (lower as usize) < slots.len().saturating_sub(1)
     }
 
-    /// Closes the authenticated connection without a client that has been silent longest. So a peer
-    /// that has the key but no record cannot keep clients out.
+    /// Closes the longest idle authenticated connection that has no client record, so that such peers
+    /// cannot lock out clients.
     fn close_idle(&mut self, slots: &mut [ConnSlot]) {
         let remote = slots.iter().take(slots.len() - 1).zip(0..);
         let idle = remote.filter(|(conn, _)| {
-            // A peer that waits for its keys cannot say anything.
+            // A peer that waits for the key exchange cannot send anything.
             matches!(conn.role, Role::Authenticated | Role::Departing) && !conn.due.reply
         });
         if let Some((_, slot)) = least(idle, |(conn, _)| conn.heard) {
@@ -192,14 +194,13 @@ impl Conns {
         }
     }
 
-    /// Whether connections were pushed out since the last call. A client that is away may have been
-    /// among them, again and again.
+    /// Returns and clears the congestion flag. If it was set, a client may have been unable to reconnect.
     pub(crate) const fn was_crowded(&mut self) -> bool {
         core::mem::replace(&mut self.crowded, false)
     }
 
-    /// Whether another connection may come in without pushing out one that had no time to greet
-    /// yet. It also waits if it needs the slot of a connection that is being closed.
+    /// Whether a connection can be accepted without displacing one that is still in its grace period. It
+    /// must also wait if it needs the slot of a connection that is being closed.
     pub(crate) fn has_room(&self, now: Instant, slots: &[ConnSlot]) -> bool {
         if self.free.head == NONE && self.will_free_a_slot(slots) {
             return false;
@@ -208,8 +209,8 @@ impl Conns {
         !self.has_most_unauthenticated() || oldest.is_none_or(|(since, _)| now.since(since) >= self.grace())
     }
 
-    /// How long a new connection is left alone while others wait. The time is longer where there is
-    /// room for many, because more of them are admitted anyway.
+    /// How long a new connection is protected from displacement. More slots allow a longer time, because
+    /// more connections are admitted in parallel.
     fn grace(&self) -> Duration {
         const SHARE: Duration = UNAUTHENTICATED_GRACE.divided(UNAUTHENTICATED_MAX as u16);
         const SHARES_MAX: u32 = (UNAUTHENTICATED_GRACE_MAX.0 / SHARE.0) as u32;
@@ -231,8 +232,8 @@ impl Conns {
         self.unauthenticated_count += 1;
     }
 
-    /// Takes the slot of the server's own mount. The connection counts as authenticated, so that a
-    /// flood cannot push it out.
+    /// Opens the slot for the leader's own client. It counts as authenticated, so a connection flood
+    /// cannot displace it.
     pub(crate) fn open_local(
         &mut self,
         now: Instant,
@@ -339,9 +340,9 @@ impl Conns {
         self.push(slots, slot, queue);
     }
 
-    /// The connection whose turn it is to send. Welcomed connections and new ones take turns. Among
-    /// the new ones, those with keys and those without take turns too. Otherwise thousands of
-    /// handshakes could delay the answer to a ping until its client gives up.
+    /// The next connection to send. Established and new connections alternate, and among the new ones,
+    /// key exchanges alternate with other messages. Otherwise thousands of handshakes could delay a ping
+    /// response until its client times out.
     pub(crate) const fn first_ready(&self) -> Option<u32> {
         let door = in_turn(self.ready.head, self.keyless.head, self.keyless_next);
         match in_turn(self.inside.head, door, self.door_next) {
@@ -350,7 +351,7 @@ impl Conns {
         }
     }
 
-    /// The connection sent one message. The others have their turn before it sends another one.
+    /// Dequeues a connection after one message, and appends it again if it has `more`.
     pub(crate) fn had_its_turn(&mut self, slots: &mut [ConnSlot], slot: u32, more: bool) {
         let queue = slots[slot as usize].queue;
         self.door_next = queue == Queue::Inside;
@@ -376,7 +377,7 @@ impl Conns {
     }
 }
 
-/// Chooses the head of the queue that has the turn. If that queue is empty, chooses the other head.
+/// Chooses the head of the preferred queue, or of the other one if that is empty.
 const fn in_turn(one: u32, other: u32, others_turn: bool) -> u32 {
     if one == NONE || (others_turn && other != NONE) {
         other
