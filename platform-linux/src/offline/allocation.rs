@@ -1,4 +1,6 @@
-//! The room of an image file in its filesystem. A write into a hole fails when that is full.
+//! Preallocates image files when a volume is formatted or grown.
+//!
+//! Otherwise a write into a hole would fail once the filesystem is full.
 
 use std::fs::{self, OpenOptions};
 use std::io;
@@ -13,7 +15,7 @@ use rustix::io::Errno;
 use super::{StoreHead, Volume};
 use crate::disk::{Access, DeviceFile};
 
-/// A filesystem with less room cannot take the largest write.
+/// With less free space than this, the largest write can fail.
 pub(super) const FREE_BYTES_MIN: u64 = 1 << 20;
 
 /// The unit of `st_blocks`.
@@ -53,7 +55,7 @@ pub(crate) fn is_copy_on_write(path: &Path) -> bool {
         .is_some_and(|flags| !flags.contains(IFlags::NOCOW))
 }
 
-/// Reserves room for the first blocks of an image, if its filesystem can do that.
+/// Preallocates an image's first `blocks`, if its filesystem supports that.
 pub(super) fn allocate(path: &Path, blocks: u64) -> io::Result<()> {
     if !fs::metadata(path)?.is_file() {
         return Ok(());
@@ -71,7 +73,7 @@ pub(super) fn allocate(path: &Path, blocks: u64) -> io::Result<()> {
     }
 }
 
-/// Extends an image to at least so many blocks. It never truncates, because another host may have
+/// Extends an image to at least `blocks`. It never truncates, because another host may have
 /// extended the file further in the meantime.
 pub(super) fn extend_image(device: &DeviceFile, blocks: u64) -> io::Result<()> {
     let bytes: u64 = blocks * BLOCK_BYTES as u64;
@@ -89,7 +91,7 @@ pub(super) fn extend_image(device: &DeviceFile, blocks: u64) -> io::Result<()> {
     }
 }
 
-/// Whether the store of an image has holes, and its filesystem has no room to fill them.
+/// Whether an image's store has holes, and its filesystem is too full to fill them.
 pub(crate) fn lacks_room(path: &Path) -> bool {
     let is_full = rustix::fs::statvfs(path)
         .is_ok_and(|found| found.f_bavail.saturating_mul(found.f_frsize) < FREE_BYTES_MIN);

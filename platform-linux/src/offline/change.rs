@@ -1,4 +1,6 @@
-//! Changes the `quorum_count` of a volume that has no leader.
+//! Changes the `quorum_count` in the superblock of an idle volume.
+//!
+//! Other offline commands share this file's device lock, idle check and superblock update.
 
 use std::fmt;
 use std::path::Path;
@@ -18,15 +20,15 @@ use crate::entropy;
 pub enum ChangeError {
     /// The volume cannot be read or written.
     Volume(OfflineError),
-    /// A mount of this host holds the device.
+    /// A node on this host has locked the device.
     Held,
-    /// The super block names a server that was neither fenced nor stopped cleanly.
+    /// The superblock names a leader that was neither fenced nor stopped cleanly.
     ServerLive(Ballot),
     /// The election log has a leader that may still be alive.
     EntryLive(Ballot),
     /// Clients are mounted.
     Mounted(usize),
-    /// Damaged blocks could hide a mount.
+    /// Corrupt blocks could hide a running node.
     Damaged(String),
     /// The device was written to meanwhile.
     Changed,
@@ -68,7 +70,7 @@ impl From<OfflineError> for ChangeError {
     }
 }
 
-/// Writes a new `quorum_count` to both copies of the super block and returns the old one.
+/// Writes a new `quorum_count` to both copies of the superblock, and returns the old one.
 ///
 /// # Panics
 /// If `count` is 0.
@@ -77,19 +79,18 @@ pub fn quorum_count(path: &Path, count: u16) -> Result<u16, ChangeError> {
     Ok(change(path, |state| state.quorum_count = count)?.quorum_count)
 }
 
-/// Changes both copies of the super block, and returns the state before.
+/// Changes both copies of the superblock, and returns the previous state.
 ///
-/// While there is a leader, only the leader may write the super block. The device cannot lock out a
-/// mount that starts at this moment on another host. So the election's blocks are read before and
-/// after the change.
+/// While there is a leader, only it may write the superblock. No lock excludes a node that starts on
+/// another host meanwhile, so the quorum region is compared before and after the change.
 fn change(path: &Path, change: impl Fn(&mut SuperBlock)) -> Result<SuperBlock, ChangeError> {
     let mut volume = Volume::on(hold(path)?)?;
     let region = Region::read(&volume);
     check_idle(volume.view(), &region, &Table::read(&volume))?;
     let before = *volume.state();
     let mut view = *volume.view();
-    // Another host may make another change at this moment. With the same number, neither copy would
-    // be believed.
+    // Randomize the sequence number. If another host's concurrent change used the same one, readers would
+    // trust neither copy.
     view.state.seq += u64::from(u32::from_ne_bytes(entropy::bytes()) >> 8);
     let mut ours = view.state;
     ours.seq += 1;
@@ -102,7 +103,7 @@ fn change(path: &Path, change: impl Fn(&mut SuperBlock)) -> Result<SuperBlock, C
     Ok(before)
 }
 
-/// Opens the device for writing, and keeps the mounts of this host away from it.
+/// Opens the device for writing, and locks out this host's nodes. Refuses a replica or a witness.
 pub(super) fn hold(path: &Path) -> Result<DeviceFile, ChangeError> {
     super::witness::probe_if_known(path)?;
     let device = DeviceFile::open(path, Access::ReadWrite).map_err(OfflineError::Open)?;

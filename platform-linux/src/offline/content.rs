@@ -1,4 +1,6 @@
-//! Finds out whether a device is empty, and erases what other tools would recognise.
+//! Checks whether a device is blank before it is formatted, and erases other software's signatures.
+//!
+//! Both cover only the first and the last 2 MiB.
 
 use std::ops::Range;
 use std::path::Path;
@@ -15,7 +17,7 @@ use crate::sys::child;
 const WIPEFS_TIME: Duration = Duration::from_secs(5);
 
 /// Blocks at each end of a device (2 MiB). File systems, volume managers, partition tables and
-/// cluster software all have their marks there.
+/// cluster software all have their signatures there.
 const END_BLOCKS: u64 = 512;
 
 /// Position of the first byte at either end of the device that is not zero. `None` if the device is
@@ -32,7 +34,8 @@ pub fn first_byte(device: &DeviceFile) -> Result<Option<u64>, IoError> {
     Ok(None)
 }
 
-/// What `wipefs` recognises on a device. Nothing if that program is missing, or hangs.
+/// The signatures that `wipefs` finds on a device. Empty if that program is missing, or hangs.
+#[doc(alias = "signatures")]
 pub fn names(path: &Path) -> Vec<String> {
     let mut wipefs = Command::new("wipefs");
     wipefs
@@ -46,8 +49,8 @@ pub fn names(path: &Path) -> Vec<String> {
         .collect()
 }
 
-/// Erases both ends of a device, an old super block first. If this is interrupted, the device holds
-/// no volume.
+/// Erases both ends of a device. The superblocks go first, so that an interruption leaves no half-erased
+/// volume.
 pub fn erase(device: &DeviceFile) -> Result<(), IoError> {
     let buffer = AlignedBuffer::blocks(END_BLOCKS as usize);
     for at in SUPER_COPIES {

@@ -1,4 +1,6 @@
-//! Reasons why a block has no valid content.
+//! The error for one corrupt or unreadable block.
+//!
+//! The offline readers record it per block instead of failing, so that tools can report all damage.
 
 use std::fmt;
 

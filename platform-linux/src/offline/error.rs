@@ -1,4 +1,6 @@
-//! Errors when a volume is opened or read.
+//! Errors from opening or reading a `Volume`.
+//!
+//! Their `Display` text is what the operator sees.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -28,7 +30,7 @@ pub enum OfflineError {
     },
     /// The device holds no volume.
     NotAVolume(PathBuf),
-    /// The device holds a volume, but its super block is not valid.
+    /// The device holds a volume, but its superblock is invalid.
     Super {
         /// The device.
         path: PathBuf,
@@ -120,7 +122,7 @@ fn super_error(error: SuperError, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     }
 }
 
-/// The reason why the super block could not be read, in words.
+/// A message that explains why the superblock could not be read.
 pub fn super_error_text(error: SuperError) -> String {
     struct Words(SuperError);
     impl fmt::Display for Words {
@@ -131,7 +133,7 @@ pub fn super_error_text(error: SuperError) -> String {
     Words(error).to_string()
 }
 
-/// Whether an invalid block was never one of ours.
+/// Whether an invalid block does not look like ostrakon's at all.
 pub(super) const fn is_foreign(error: &BlockError) -> bool {
     matches!(error, BlockError::Magic { .. } | BlockError::Length { .. })
 }

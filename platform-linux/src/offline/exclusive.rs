@@ -1,4 +1,7 @@
-//! What the commands share that rewrite a volume, and that must run again after a power cut.
+//! Helpers for the offline commands that rewrite a volume.
+//!
+//! These commands must be safe to rerun after a power failure, so each block is durable before the next
+//! is written.
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::ids::BlockNo;
@@ -9,7 +12,7 @@ use super::change::{self, ChangeError};
 use super::{Region, Table, Volume, checksum};
 use crate::disk::{AlignedBuffer, DeviceFile, IoError};
 
-/// Writes one block durably. Tests cut the power in it.
+/// Writes one block durably. Tests substitute it to simulate power failures.
 pub(crate) type Write<'a> = dyn FnMut(&DeviceFile, BlockNo, &[u8]) -> Result<(), IoError> + 'a;
 
 pub(crate) fn write_durably(device: &DeviceFile, at: BlockNo, block: &[u8]) -> Result<(), IoError> {
@@ -29,8 +32,8 @@ pub(super) fn write_all(
     })
 }
 
-/// Like [`change::check_idle`]. But an earlier run may have left the copies of a complete clean stop
-/// unequal, or may have destroyed one.
+/// Like [`change::check_idle`], but tolerates what an interrupted run leaves behind: superblock copies
+/// that differ but record the same clean stop, or one destroyed copy.
 pub(super) fn check_idle(volume: &Volume, region: &Region, table: &Table) -> Result<(), ChangeError> {
     let mut view = *volume.view();
     let has_same_stop = |copy: usize| {
@@ -44,7 +47,7 @@ pub(super) fn check_idle(volume: &Volume, region: &Region, table: &Table) -> Res
     change::check_idle(&view, region, table)
 }
 
-/// Both copies of a state, in the order in which they must be written.
+/// Encodes both superblock copies, in the order in which they must be written.
 pub(super) fn super_copies(volume: &Volume, state: &SuperBlock) -> [(BlockNo, Vec<u8>); 2] {
     let first = volume.view().first_to_write();
     [first, 1 - first].map(|copy| {

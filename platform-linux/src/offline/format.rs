@@ -1,4 +1,6 @@
-//! Creates a volume, and refuses to overwrite what may still be needed.
+//! Implements `ostrakon format`: creates a volume, optionally with a key-value store.
+//!
+//! Unless forced, it refuses a device that is in use or not blank.
 
 use std::fmt;
 use std::fs::{self, OpenOptions};
@@ -21,10 +23,11 @@ use crate::disk::{Access, AlignedBuffer, DeviceFile, Hold, IoError};
 use crate::entropy;
 use crate::sys::durable;
 
-/// A client table of at most this size is taken for that of firmware. The bare image has memory for so many.
+/// A client table up to this size suggests a firmware leader. It is the bare-metal image's capacity.
 const FIRMWARE_CLIENTS_MAX: u32 = 64;
 
-/// Whether firmware may lead this store. A growth enlarges the zones, but never the client table.
+/// Whether firmware may lead this store. Growth enlarges the allocation zones but never the client table,
+/// so the table's size remains a hint.
 pub(crate) const fn may_have_firmware_leader(layout: &Layout, geometry: &Geometry) -> bool {
     layout.may_have_firmware_leader()
         || !layout.is_large() && !layout.has_seats() && geometry.clients_max <= FIRMWARE_CLIENTS_MAX
@@ -46,7 +49,7 @@ pub struct FormatOptions {
 /// Options of the store of a new volume. `None` stands for the default.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct StoreOptions {
-    /// The most bytes of the device that the store takes. By default, all that the election leaves.
+    /// The store's maximum size in bytes. By default, all space after the election blocks.
     pub bytes: Option<u64>,
     /// The longest request. It is kept within the fixed limits of the store.
     pub request_bytes: Option<usize>,
@@ -54,10 +57,10 @@ pub struct StoreOptions {
     pub history_bytes: Option<u64>,
 }
 
-/// The hosts that may serve a store. Those with the least memory count.
+/// The kind of host that may lead a store. In a mixed cluster, the kind with the least memory decides.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) enum Leaders {
-    /// The operator has not said. The volume must then suit whatever earlier releases let lead it.
+    /// The volume must suit every kind of host that earlier releases allowed to lead it.
     #[default]
     Unspecified,
     Linux,
@@ -88,7 +91,7 @@ impl StoreOptions {
         let suggests_firmware: bool = !geometry.has_seats()
             && geometry.clients_max <= FIRMWARE_CLIENTS_MAX
             && self.request_bytes <= Some(REQUEST_BYTES_LIMIT);
-        // Without the mark for firmware, so that an explicit upgrade can correct the guess.
+        // Not flagged as a firmware store, so that an explicit upgrade can correct the guess.
         let for_either: Option<Layout> = for_firmware
             .ok()
             .map(Layout::for_large_caches)
@@ -133,7 +136,7 @@ pub(crate) fn describe(layout: &Layout) -> String {
 /// A volume that was created.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Formatted {
-    /// Content of its super block.
+    /// Its superblock.
     pub state: SuperBlock,
     /// The size and the limits of its store, if it has one.
     pub store: Option<Layout>,
@@ -180,7 +183,7 @@ pub enum FormatError {
         /// Blocks that the volume needs.
         expected: u64,
     },
-    /// The room for the store is too small.
+    /// Too little space is left for the store.
     StoreTooSmall {
         /// Blocks that the store may take.
         found: u64,
@@ -402,7 +405,7 @@ fn inspect(device: &DeviceFile) -> Result<Vec<String>, IoError> {
     Ok(found)
 }
 
-/// Whether either copy of an ostrakon super block exists, however damaged.
+/// Whether either copy of an ostrakon superblock exists, even a corrupt one.
 fn bears_super(device: &DeviceFile) -> Result<bool, IoError> {
     let mut buffer = AlignedBuffer::blocks(1);
     for at in SUPER_COPIES {
@@ -416,7 +419,7 @@ fn bears_super(device: &DeviceFile) -> Result<bool, IoError> {
 }
 
 fn describe_volume(device: &DeviceFile) -> String {
-    // Opened again, because a volume owns its device. The first open file keeps the hold.
+    // Reopen it, because a `Volume` owns its device. The first descriptor keeps the lock.
     let volume = match Volume::open(device.path(), Access::Read) {
         Ok(volume) => volume,
         Err(error) => return format!("an ostrakon volume that cannot be read ({error})"),
@@ -441,7 +444,7 @@ fn describe_volume(device: &DeviceFile) -> String {
     )
 }
 
-/// Writes all blocks, the super block last. If this is interrupted, the device holds no volume.
+/// Writes the superblock last, so that an interrupted format leaves no valid volume.
 fn lay_out(device: &DeviceFile, state: &SuperBlock, store: Option<Layout>) -> Result<(), IoError> {
     if let Some(layout) = store {
         lay_out_store(device, &NewStore::new(state, layout, checksum))?;
@@ -463,7 +466,7 @@ fn lay_out(device: &DeviceFile, state: &SuperBlock, store: Option<Layout>) -> Re
     device.flush()
 }
 
-/// The writes need no order and no flush, because the super block is written after a flush.
+/// These writes need no ordering, because a flush precedes the superblock.
 fn lay_out_store(device: &DeviceFile, store: &NewStore) -> Result<(), IoError> {
     let mut buffer = AlignedBuffer::blocks(1);
     store.lay_out(&mut [0; BLOCK_BYTES], |at, bytes| {
@@ -487,7 +490,7 @@ fn lay_out_bell(
     device.write_at(at, buffer.bytes(), false)
 }
 
-/// Writes both copies with different numbers, so that one of them is always the newer.
+/// Gives the two copies different sequence numbers, so that one is always the newer.
 fn lay_out_table(device: &DeviceFile, geometry: &Geometry, volume: VolumeId) -> Result<(), IoError> {
     const BATCH: u64 = 64;
     let mut buffer = AlignedBuffer::blocks(BATCH as usize);

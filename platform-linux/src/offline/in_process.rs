@@ -1,4 +1,4 @@
-//! The offline commands, for the project's own seeded searches. This interface may change in any release.
+//! The offline commands as functions, for the project's simulator. This interface may change in any release.
 //!
 //! The caller guarantees that no voter runs. These functions open no socket, and write only to the paths
 //! that they get.
@@ -22,7 +22,7 @@ pub enum Failure {
     Reported(String),
 }
 
-/// Interrupts a command right after so many writes to the store, at least one. `None` lets it complete.
+/// Interrupts a command after this many writes to the store, at least one. `None` lets it complete.
 pub type WriteLimit = Option<u64>;
 
 fn reported(error: impl Display) -> Failure {

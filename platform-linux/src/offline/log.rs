@@ -1,8 +1,9 @@
-//! Empties an election log that leaders with leases have filled.
+//! Clears an election log that has filled up with entries of lease-holding leaders.
 //!
-//! This does what a winner does under R7 and R8, but in the name of the highest ballot in the log.
-//! It waits until the lower ballots are silent, and then lets `silent_up_to` cover them. The highest
-//! ballot stays, because nothing ends its right to act. The next leader silences it as usual.
+//! It does what an election winner does under R7 and R8, on behalf of the highest ballot in the log: it
+//! waits until the lower ballots' leases have expired, and records that in the superblock's
+//! `silent_up_to`. The highest ballot stays, because nothing stops it from renewing its lease. The next
+//! leader deals with it as usual.
 
 use std::fmt;
 use std::path::Path;
@@ -16,14 +17,14 @@ use super::change::{self, ChangeError};
 use super::{OfflineError, Region, Volume};
 use crate::entropy;
 
-/// How wrong each clock may be. This is several times what a voter allows by default.
+/// The assumed maximum clock drift, several times a voter's default.
 const CLOCK_ERROR_PPM: u32 = 50_000;
 
 /// Why the log was left as it is.
 #[derive(Debug)]
 pub(crate) enum ClearError {
     Change(ChangeError),
-    /// This leader may be alive, and no wait makes it silent.
+    /// This leader may be alive, and has no lease that would expire.
     NoLease(Ballot),
     /// The volume has no fence, and its voters empty the log themselves.
     HasSeats,
@@ -84,7 +85,7 @@ pub(crate) fn clear(path: &Path, wait: impl FnOnce(Duration)) -> Result<usize, C
     {
         return Err(ClearError::NoLease(entry.ballot));
     }
-    // While the region stays the same, each look of a lower ballot shows the highest, and gives no right.
+    // While the quorum region is unchanged, a lower ballot sees the highest one and cannot renew its lease.
     let quiet_ms = entries.values().map(|entry| entry.quiet_ms).max().unwrap_or(0);
     wait(Duration::from_micros(quiet_time(quiet_ms, CLOCK_ERROR_PPM).0));
     let is_same = Region::read(&volume).blocks == region.blocks;
@@ -92,8 +93,8 @@ pub(crate) fn clear(path: &Path, wait: impl FnOnce(Duration)) -> Result<usize, C
     if !is_same || *volume.view() != view {
         return Err(ChangeError::Changed.into());
     }
-    // Another host may make another change at this moment. With the same number, neither copy would
-    // be believed.
+    // Randomize the sequence number. If another host's concurrent change used the same one, readers would
+    // trust neither copy.
     view.state.seq += u64::from(u32::from_ne_bytes(entropy::bytes()) >> 8);
     let silent_up_to = view.state.silent_up_to.max(Mark::below(highest));
     change::write(volume.device(), &view, |state| {

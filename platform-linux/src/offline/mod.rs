@@ -1,14 +1,15 @@
-//! Reads, creates and changes a volume without a mount.
+//! Offline tools: they inspect, format and change a volume with blocking I/O, without joining its
+//! cluster. The `ostrakon` commands and a node's startup checks use them.
 //!
-//! - [`Volume`]: a device with a volume. Reads block until the device answers.
-//! - [`content`]: whether a device is empty.
+//! - [`Volume`]: an open device and its superblock.
+//! - [`content`]: checks whether a device is blank.
 //! - [`format`](mod@format): creates a volume.
-//! - [`change`]: changes the number of votes.
-//! - `in_process`: these commands, for the seeded searches.
-//! - `log`: empties an election log that leases have filled.
+//! - [`change`]: changes the quorum count.
+//! - `in_process`: entry points for the simulator.
+//! - `log`: clears a full election log.
 //! - `upgrade`, `first_layout`: convert a volume of an earlier format.
-//! - `mirror`: the copies and the witness of a volume that has them.
-//! - `seats`: the hosts that lead a volume without a fence.
+//! - `mirror`: manages the replicas and the witness of a replicated volume.
+//! - `seats`: assigns the two hosts that may lead a volume without fencing.
 //! - `store`: verifies, repairs, upgrades and grows the store.
 
 pub(crate) mod allocation;
@@ -38,7 +39,7 @@ pub use store::StoreHead;
 pub use table::{CopyState, Table, TableState};
 pub use volume::Volume;
 
-/// The checksum routine of this platform. It uses the processor's instruction if there is one.
+/// CRC-32C, hardware-accelerated where the CPU supports it.
 pub fn checksum(bytes: &[u8]) -> u32 {
     crc32c::crc32c(bytes)
 }

@@ -1,4 +1,7 @@
-//! The quorum region on the device.
+//! Reads the *quorum region* for the offline tools.
+//!
+//! These are the blocks in which voters write their votes, and their copies of the election log: the list
+//! of possible leaders that a successor must fence.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +32,7 @@ pub struct Region {
 }
 
 impl Region {
-    /// Reads the region. A damaged block is a state and not an error.
+    /// Reads the region. A corrupt block is recorded, and is not an error.
     pub fn read(volume: &Volume) -> Self {
         let first = volume.state().geometry.region;
         let id = volume.state().volume;
@@ -59,7 +62,7 @@ impl Region {
         })
     }
 
-    /// Every voter that has written to the region, with its newest head. The writes may be old.
+    /// Every voter that has a block in the region, with its newest block header. The writes may be old.
     pub fn voters(&self) -> BTreeMap<Rid, QuorumHead> {
         let mut voters: BTreeMap<Rid, QuorumHead> = BTreeMap::new();
         for (head, _) in self.written() {
@@ -77,8 +80,8 @@ impl Region {
         self.written().map(|(_, log)| log).filter(carries).count()
     }
 
-    /// The merged log (rule R1): the union of all entries that `fenced` does not cover and that are
-    /// not void.
+    /// The merged log (rule R1): the union of all entries, except those that `fenced` covers or that
+    /// their own candidate has voided.
     pub fn live_entries(&self, fenced: Mark) -> BTreeMap<Ballot, LogEntry> {
         let mut voids: BTreeMap<Rid, Term> = BTreeMap::new();
         for (head, _) in self.written() {
@@ -89,7 +92,7 @@ impl Region {
         let entries = self.written().flat_map(|(_, log)| log);
         let mut live = BTreeMap::new();
         for entry in entries.filter(|entry| !fenced.covers(entry.ballot) && !is_void(entry.ballot)) {
-            // Blocks that were written before the fence lack the mark.
+            // Blocks that were written before the fence lack the flag.
             live.entry(entry.ballot).or_insert(*entry).fence_confirmed |= entry.fence_confirmed;
         }
         live

@@ -1,4 +1,6 @@
-//! The client table on the device.
+//! Reads the *client table* for the offline tools.
+//!
+//! It has a record for each node that the leader has admitted, and keeps two copies of each block.
 
 use ostrakon_core::format::ids::{BlockNo, VolumeId};
 use ostrakon_core::format::{BlockError, CLIENTS_PER_BLOCK, ClientRecord, TableBlock};
@@ -13,7 +15,7 @@ pub enum CopyState {
     Valid {
         /// Sequence number.
         seq: u64,
-        /// Places for records.
+        /// The record slots. `None` is a free one.
         records: Vec<Option<ClientRecord>>,
     },
     /// The copy is invalid or unreadable.
@@ -50,7 +52,7 @@ impl TableState {
 }
 
 impl Table {
-    /// Reads the table. A damaged copy is a state and not an error.
+    /// Reads the table. A corrupt copy is recorded, and is not an error.
     pub fn read(volume: &Volume) -> Self {
         Self::translated(volume, <[u8]>::to_vec)
     }
@@ -75,7 +77,7 @@ impl Table {
         Self { blocks }
     }
 
-    /// Valid records. Those from before this unmount barrier are deleted.
+    /// The live records. Those below the superblock's `unmount_barrier` count as deleted.
     pub fn records(&self, unmount_barrier: u64) -> impl Iterator<Item = ClientRecord> {
         self.blocks
             .iter()

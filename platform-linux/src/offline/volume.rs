@@ -1,4 +1,7 @@
-//! A device with a volume.
+//! Opens a device and reads its superblock, as the first step of the offline tools.
+//!
+//! The device may be a plain volume, or a replica or the witness of a replicated one. Nodes may be
+//! writing to it, so invalid blocks are read several times.
 
 use std::path::Path;
 use std::thread;
@@ -17,7 +20,7 @@ use super::{Damage, OfflineError, checksum, mirror, witness};
 use crate::disk::{Access, AlignedBuffer, DeviceFile, OpenError};
 use crate::runtime::RuntimeDir;
 
-/// Pause between two reads of a block that may be written at the moment.
+/// The pause before rereading a block, so that a concurrent write can finish.
 const SETTLE_TIME: Duration = Duration::from_millis(5);
 
 /// How often a block is read before it counts as invalid or unreadable (rule R10). Reads can
@@ -25,13 +28,13 @@ const SETTLE_TIME: Duration = Duration::from_millis(5);
 /// [`SETTLE_TIME`].
 const READINGS_MAX: usize = 20;
 
-/// A copy stands in for a witness that has not answered after this time.
+/// After this time without a response from the witness, a local replica is read instead.
 const WITNESS_TIME: Duration = Duration::from_millis(500);
 
 /// Turns a block of an earlier format into one of the newest.
 pub(super) type Translation = fn(&[u8]) -> Vec<u8>;
 
-/// A device with a volume, and the super block read when it was opened.
+/// An open device with a volume, and its superblock as last read.
 #[derive(Debug)]
 pub struct Volume {
     device: DeviceFile,
@@ -42,8 +45,8 @@ pub struct Volume {
 }
 
 impl Volume {
-    /// Opens a device and reads its super block. Waits as long as the device takes. If the witness of a
-    /// voter of this host cannot be read, its copy stands in for it.
+    /// Opens a device and reads its superblock, blocking as long as the device takes. If the path is a
+    /// local voter's witness and cannot be read, read-only access falls back to that voter's replica.
     pub fn open(path: &Path, access: Access) -> Result<Self, OfflineError> {
         let Some(replicas) = RuntimeDir::default_dir().replicas_of(path) else {
             return Self::open_path(path, access);
@@ -69,12 +72,12 @@ impl Volume {
         Self::on(DeviceFile::open(path, access).map_err(OfflineError::Open)?)
     }
 
-    /// Reads the super block of an open device.
+    /// Reads the superblock of an open device.
     pub fn on(device: DeviceFile) -> Result<Self, OfflineError> {
         Self::translated(device, <[u8]>::to_vec)
     }
 
-    /// Like [`on`](Self::on), for a super block of an earlier format.
+    /// Like [`on`](Self::on), for a superblock of an earlier format.
     pub(super) fn translated(
         mut device: DeviceFile,
         translate_super: Translation,
@@ -96,7 +99,7 @@ impl Volume {
             view => (view?, None),
         };
         if let Some((identity, Label::Copy(label))) = &mirror {
-            // Without its undo file, the replica is still worth a salvage.
+            // Ignore an unusable undo file, so that the replica can still be salvaged.
             device.set_saved_blocks(mirror::saved_blocks(&device, *identity, label).and_then(Result::ok));
         }
         let expected = match mirror {
@@ -122,12 +125,13 @@ impl Volume {
         })
     }
 
-    /// The mirror of a copy or a witness, and its label when it was opened.
+    /// For a replica or a witness: the mirror's identity, and the device's label when it was opened.
     pub(crate) const fn mirror(&self) -> Option<(Identity, Label)> {
         self.mirror
     }
 
-    /// Whether this is a copy in place of its witness. It finds the leader, but its store may be old.
+    /// Whether this is a replica opened in place of its witness. It shows the leader, but its store may
+    /// be stale.
     pub(crate) const fn stands_in(&self) -> bool {
         self.stands_in
     }
@@ -149,12 +153,12 @@ impl Volume {
         }
     }
 
-    /// The result of reading the super block.
+    /// The result of reading the superblock.
     pub const fn view(&self) -> &SuperView {
         &self.view
     }
 
-    /// The newest state of the super block.
+    /// The newest state of the superblock.
     pub const fn state(&self) -> &SuperBlock {
         &self.view.state
     }
@@ -164,19 +168,18 @@ impl Volume {
         &self.device
     }
 
-    /// The device, for a mount.
+    /// Releases the device, for example to mount it.
     pub fn into_device(self) -> DeviceFile {
         self.device
     }
 
-    /// Reads the super block again.
+    /// Reads the superblock again.
     pub fn reread(&mut self) -> Result<(), OfflineError> {
         self.view = read_super(&self.device, self.translate_super)?;
         Ok(())
     }
 
-    /// Reads blocks until `judge` accepts them. Blocks that it does not accept after
-    /// [`READINGS_MAX`] reads are damaged.
+    /// Reads and decodes blocks. A block counts as damaged only after `READ_ATTEMPTS` failures.
     pub(super) fn read_settled<T>(
         &self,
         first: BlockNo,
@@ -259,7 +262,7 @@ fn read_super(device: &DeviceFile, translate: Translation) -> Result<SuperView, 
                 });
             }
             (Some(Err(error)), _) => return Err(super_error(device, error)),
-            // After a pass, gives a writer time to finish.
+            // After reading both copies, give a concurrent writer time to finish.
             (None, _) if reads.is_multiple_of(2) => thread::sleep(SETTLE_TIME),
             (None, _) => {}
         }

@@ -1,5 +1,7 @@
-//! Opens a witness with a time limit. Its server may be down while the store keeps serving, and then
-//! every call on its path can block, including `stat` and `close`.
+//! Accesses a witness, the tie-breaker device of a replicated volume, with a timeout.
+//!
+//! Its file server may be down while the store keeps serving. Every system call on its path can then
+//! block, including `stat` and `close`.
 
 use std::fs::File;
 use std::io;
@@ -16,7 +18,7 @@ use crate::runtime::RuntimeDir;
 use crate::sys::root::Root;
 use crate::sys::{bounded, cached_path};
 
-/// How long to wait for the witness if nothing can stand in for it.
+/// How long to wait for the witness if no replica can be read instead.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Brings `path` into the kernel's name cache, one process at a time. Blocks while the path hangs.

@@ -1,4 +1,6 @@
-//! The fence records of the first layout. An upgrade leaves them in place, and nothing adds to them.
+//! Decodes the fencing history that the oldest volume layout kept in a ring of blocks.
+//!
+//! An upgrade leaves these records in place, and nothing adds to them.
 
 use std::net::{SocketAddr, SocketAddrV6};
 
@@ -13,7 +15,7 @@ const RING_BLOCKS: usize = 32;
 /// The magic number, version 1 and kind 5, which follow the checksum.
 const HEADING: &[u8; 8] = b"OSTR\x01\0\x05\0";
 
-/// One mount that a leader has silenced, or has tried to.
+/// A leader's attempt to fence a node, or otherwise ensure that it has stopped writing.
 #[derive(Clone, Debug)]
 pub(crate) struct FenceRecord {
     /// The newest record has the highest number.
@@ -24,7 +26,7 @@ pub(crate) struct FenceRecord {
     pub(crate) host: u64,
     pub(crate) addr: Option<SocketAddr>,
     pub(crate) by: Ballot,
-    /// 0 if the leader had no calendar.
+    /// 0 if the leader had no wall clock.
     pub(crate) unix_s: u64,
     pub(crate) attempts: u32,
     /// Further victims, which have no record of their own.

@@ -1,8 +1,8 @@
-//! Reads the first volume layout, which commit 5e30c49 wrote.
+//! Translates the oldest volume layout, which predates format 1, for `ostrakon upgrade`.
 //!
 //! Its blocks carry version 1, like those of format 1. It differs in three places:
 //!
-//! - The super block names a ring of fence records, in bytes that format 1 keeps zero.
+//! - The superblock points to a ring of fence records, in bytes that format 1 keeps zero.
 //! - A client's record ends with a fence parameter, where format 1 has a fingerprint.
 //! - The ring lies between the client table and the reserved blocks.
 
@@ -16,11 +16,11 @@ use ostrakon_core::format::{BlockError, Field};
 use super::checksum;
 pub(crate) use fences::{FenceRecord, FenceRing};
 
-/// The field of the super block that names the ring's first block.
+/// The superblock field that holds the ring's first block.
 const RING_FIELD: Range<usize> = 176..184;
 
-/// No ring can begin at this block. So the first release refuses a super block that names it, and
-/// later releases take it for the first layout.
+/// No ring can begin at this block. So the first release rejects a superblock with this value, while
+/// later releases still recognize the first layout.
 const IMPOSSIBLE_RING: u64 = 1;
 
 const CHECKSUM_BYTES: usize = 4;
@@ -28,8 +28,8 @@ const RECORDS_FROM: usize = 100;
 const RECORD_BYTES: usize = 108;
 const FENCE_PARAM_FROM: usize = 68;
 
-/// Whether a copy of the super block was refused because it has the first layout. Fields are
-/// judged after the checksum, so damage does not look like this.
+/// Whether a superblock copy was rejected because it has the first layout. Fields are validated after the
+/// checksum, so corruption cannot cause this error.
 pub(super) const fn is_its_super(error: &BlockError) -> bool {
     matches!(
         error,
@@ -40,19 +40,19 @@ pub(super) const fn is_its_super(error: &BlockError) -> bool {
     )
 }
 
-/// A copy of the super block, as format 1 would have it.
+/// Translates a superblock copy to format 1.
 pub(super) fn translate_super(bytes: &[u8]) -> Vec<u8> {
     edited(bytes, |block| block[RING_FIELD].fill(0))
 }
 
-/// A copy of the super block that keeps its content, but with which no release can mount.
+/// Makes a superblock copy unmountable for every release, but keeps its content.
 pub(super) fn closed_super(bytes: &[u8]) -> Vec<u8> {
     edited(bytes, |block| {
         block[RING_FIELD].copy_from_slice(&IMPOSSIBLE_RING.to_le_bytes())
     })
 }
 
-/// A block of the client table, as format 1 would have it without fingerprints.
+/// Translates a client table block to format 1, with empty fingerprints.
 pub(super) fn translate_table(bytes: &[u8]) -> Vec<u8> {
     edited(bytes, |block| {
         for record in block[RECORDS_FROM..].chunks_exact_mut(RECORD_BYTES) {
@@ -61,7 +61,7 @@ pub(super) fn translate_table(bytes: &[u8]) -> Vec<u8> {
     })
 }
 
-/// A damaged block stays as it is, so that it does not get a right checksum.
+/// Edits a block and updates its checksum. A corrupt block stays unchanged, so that it remains invalid.
 fn edited(bytes: &[u8], edit: impl FnOnce(&mut [u8])) -> Vec<u8> {
     let mut block = bytes.to_vec();
     if is_whole(bytes) {

@@ -1,4 +1,7 @@
-//! What a path holds, and whether a voter may use it as its replica.
+//! Identifies what a path holds, and opens, locks and allocates it as a replica or a witness.
+//!
+//! Both the `ostrakon mirror` commands and a starting voter use these checks, so that they do not
+//! overwrite foreign data.
 
 use std::fs::{self, OpenOptions};
 use std::io::ErrorKind;
@@ -32,8 +35,8 @@ pub(crate) enum Content {
 }
 
 impl Content {
-    /// Blocks of the `own` volume do not count on a device without labels: a host may have written them
-    /// while the device was being wiped.
+    /// Classifies a path. A device without labels counts as blank even if it has blocks of the `own`
+    /// volume: a host may have written them while the device was being wiped.
     pub(crate) fn of(path: &Path, own: Option<VolumeId>) -> Result<Self> {
         let device = match DeviceFile::open(path, Access::Read) {
             Err(OpenError::Os { error, .. }) if error.kind() == ErrorKind::NotFound => {
@@ -50,7 +53,7 @@ impl Content {
         if let Some(volume) = SUPER_COPIES.into_iter().find_map(volume) {
             return Ok(Self::Volume(volume));
         }
-        // No read shows the bytes of a partial block.
+        // Less than one block cannot be read, so it cannot be shown to be blank.
         if device
             .size()
             .is_ok_and(|bytes| (1..BLOCK_BYTES as u64).contains(&bytes))
@@ -83,7 +86,7 @@ impl Content {
         matches!(self, Self::Volume(_) | Self::Copy(..) | Self::Witness(..))
     }
 
-    /// For a sentence that begins with the path and "is".
+    /// Completes the sentence "PATH is ...".
     pub(crate) fn words(&self) -> String {
         match self {
             Self::Missing => "missing".to_owned(),
@@ -136,7 +139,7 @@ pub(super) fn open_exclusive(path: &Path) -> Result<DeviceFile> {
     }
 }
 
-/// Opens a device for this process alone.
+/// Opens a device with an exclusive lock.
 pub(super) fn take(path: &Path) -> Result<DeviceFile> {
     let device = open_exclusive(path)?;
     // Rule C1 needs a real lock on a replica. A witness may be on a share without locks.
@@ -186,7 +189,7 @@ pub(super) fn create_if_missing(path: &Path) -> Result<()> {
         .map_err(cannot_make(path))
 }
 
-/// Refuses a block device or a filesystem that is too small for so many blocks.
+/// Fails if the block device or filesystem is too small for `blocks`.
 pub(crate) fn require_capacity(device: &DeviceFile, blocks: u64) -> Result<()> {
     let [found, needed] = [size_blocks(device)?, blocks].map(|blocks| blocks * BLOCK_BYTES as u64);
     match device.kind() {
@@ -201,7 +204,7 @@ pub(crate) fn require_capacity(device: &DeviceFile, blocks: u64) -> Result<()> {
     }
 }
 
-/// Allocates so many blocks for a file, and refuses a device that is smaller.
+/// Extends and preallocates a file to `blocks`. A block device must already be that large.
 pub(super) fn make_room(device: &DeviceFile, blocks: u64) -> Result<()> {
     require_capacity(device, blocks)?;
     if device.kind() == DeviceKind::Block {
@@ -224,7 +227,7 @@ pub(super) fn make_room(device: &DeviceFile, blocks: u64) -> Result<()> {
         .map_err(cannot_make(path))
 }
 
-/// Refuses storage that cannot hold a replica of so many blocks. Changes nothing.
+/// Checks, without changing anything, that the storage is mounted and can hold a replica of `blocks`.
 pub(crate) fn require_storage(path: &Path, content: Content, volume: VolumeId, blocks: u64) -> Result<()> {
     let blocks: u64 = match content {
         Content::Copy(_, label) => blocks.max(label.extent),
@@ -251,7 +254,8 @@ pub(crate) fn require_storage(path: &Path, content: Content, volume: VolumeId, b
     }
 }
 
-/// A host without a writable state folder still runs, and relies on `/etc/fstab` alone.
+/// Records the replica's mount point. If the state directory is not writable, the host still runs, and
+/// relies on `/etc/fstab` alone.
 pub(super) fn record_mount(path: &Path, volume: VolumeId) {
     if let Err(error) = Location::of(path).record_mount(volume) {
         complain(format_args!(
@@ -262,8 +266,8 @@ pub(super) fn record_mount(path: &Path, volume: VolumeId) {
     }
 }
 
-/// Opens the replica of a voter, and creates it if it is missing or blank. The hold lasts until the last
-/// request has ended, even if the process dies. So no write of an earlier user lands later (C1).
+/// Opens a voter's replica, and creates it if it is missing or blank. The lock lasts until the last I/O
+/// has completed, even if the process dies. So no earlier process's write can land afterwards (C1).
 pub(crate) fn open_copy(
     path: &Path,
     identity: Identity,

@@ -1,4 +1,7 @@
-//! What a running voter changes on its replica and its witness when the store grows.
+//! The device changes that a running voter makes when a replicated store grows online.
+//!
+//! It extends its replica, and updates the witness's copy of the store's *label*, the block that holds
+//! the layout and limits.
 
 use std::path::Path;
 

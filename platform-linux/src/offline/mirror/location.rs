@@ -1,4 +1,7 @@
-//! The filesystem that holds a replica or a witness: whether it is mounted, persistent and large enough.
+//! Checks that the filesystem under a replica or a witness is mounted, persistent and large enough.
+//!
+//! A voter creates its replica if the file is missing. Without these checks, an unmounted data disk would
+//! get it created on the filesystem underneath.
 
 use std::fs;
 use std::io::{self, Write};
@@ -24,7 +27,7 @@ struct MountRecord {
     directory_inode: u64,
 }
 
-/// The place of a file or device, which need not exist yet.
+/// The location of a file or device, which need not exist yet.
 pub(crate) struct Location {
     /// Absolute, and without symbolic links.
     path: PathBuf,

@@ -1,6 +1,8 @@
-//! Makes the first copy out of an ordinary volume, and a witness for a copy.
+//! Implements `ostrakon mirror create`, `convert` and `witness`.
 //!
-//! The labels come last on each device. Until then it is what it was, or is refused by every voter.
+//! They turn a plain volume into the first replica, and format a witness for it. The *labels*, which
+//! identify a device as a replica or witness, come last. Until then the device keeps its old role, or
+//! every voter refuses it.
 
 use std::ops::Range;
 use std::path::Path;
@@ -31,7 +33,7 @@ const CHUNK_BLOCKS: u64 = 1024;
 /// The options of a new mirror.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Creation {
-    /// The size of a new file for the copy.
+    /// The size of a new replica file.
     pub(crate) size: Option<u64>,
     pub(crate) store: StoreOptions,
     pub(crate) force: bool,
@@ -42,7 +44,7 @@ pub(super) fn chunks(blocks: Range<u64>) -> impl Iterator<Item = (BlockNo, u64)>
     firsts.map(move |first| (BlockNo(first), CHUNK_BLOCKS.min(blocks.end - first)))
 }
 
-/// Copies a store. A block that is equal already is not written, so free room costs no write.
+/// Copies a store. Chunks that are already equal are skipped, so unused space costs no writes.
 pub(super) fn copy_store(from: &DeviceFile, to: &DeviceFile, geometry: &Geometry) -> Result<()> {
     chunks(blocks::store(geometry)).try_for_each(|(first, count)| {
         let bytes = read(from, first, count).map_err(|error| failed(from, first, error))?;
@@ -53,7 +55,7 @@ pub(super) fn copy_store(from: &DeviceFile, to: &DeviceFile, geometry: &Geometry
     })
 }
 
-/// The super block after a stop of all mounts. The terms go on, because clients of etcd compare them.
+/// The superblock as if all nodes had stopped cleanly. It keeps the term, because etcd clients compare terms.
 pub(super) fn idle(state: &SuperBlock, layout: &Layout) -> SuperBlock {
     SuperBlock {
         seq: state.seq + 1,
@@ -69,7 +71,7 @@ pub(super) fn idle(state: &SuperBlock, layout: &Layout) -> SuperBlock {
     }
 }
 
-/// Writes an election that nobody has joined. Its super blocks stand where a mirror has them.
+/// Writes empty election blocks, with the superblocks at a mirror's locations.
 pub(super) fn write_election(device: &DeviceFile, state: SuperBlock) -> Result<()> {
     NewVolume { state }.lay_out(checksum, &mut [0; BLOCK_BYTES], |at, block| {
         write(device, place(at), block)
@@ -87,7 +89,7 @@ pub(super) fn write_supers(device: &DeviceFile, state: &SuperBlock) -> Result<()
     flush(device)
 }
 
-/// The layout of a store that can have two copies.
+/// The store's layout. Fails if the volume cannot be replicated.
 fn layout_of(volume: &Volume) -> Result<Layout> {
     let (path, geometry) = (volume.device().path().display(), volume.state().geometry);
     if !geometry.has_seats() {
@@ -105,13 +107,14 @@ fn layout_of(volume: &Volume) -> Result<Layout> {
     Source::open(volume)?.open_layout().map_err(MirrorError::Store)
 }
 
-/// Turns an ordinary volume into the first copy, in place. Returns its witness.
+/// Turns a plain volume into the first replica, in place. Also returns the id for its witness.
 fn adopt(volume: Volume) -> Result<(Volume, WitnessId)> {
     let state = idle(volume.state(), &layout_of(&volume)?);
     give_seats(&volume)?;
     label_first_copy(volume.into_device(), state)
 }
 
+/// Assigns both seats to fixed holders, because in a mirror the replica stands for the seat.
 fn give_seats(volume: &Volume) -> Result<()> {
     Ok(Seats::read(&Source::open(volume)?)?
         .give_all(|seat| Some(blocks::holder(seat)), &mut write_durably)?)
@@ -155,7 +158,7 @@ fn open_witness(path: &Path, copy: &Path, volume: Option<VolumeId>, force: bool)
         )));
     }
     create_if_missing(path)?;
-    // Voters take no hold on a witness. On NFS, their opening it could cost this process its own hold.
+    // Voters do not lock a witness. On NFS, their opening it could cost this process its own lock.
     let device = match content {
         Content::Volume(_) | Content::Copy(..) => take(path)?,
         _ => open_exclusive(path)?,
@@ -166,7 +169,7 @@ fn open_witness(path: &Path, copy: &Path, volume: Option<VolumeId>, force: bool)
     Ok(device)
 }
 
-/// Makes a device the witness of a copy. Nothing is left of a store that it has held.
+/// Formats a device as a replica's witness, and erases any store that it held.
 fn write_witness(device: &DeviceFile, copy: &Volume, id: WitnessId) -> Result<()> {
     let (Some((identity, _)), geometry) = (copy.mirror(), copy.state().geometry) else {
         return Err(StoreError::NoStore.into());
@@ -201,7 +204,7 @@ fn write_witness(device: &DeviceFile, copy: &Volume, id: WitnessId) -> Result<()
     write_labels(device, identity, Label::Witness(Some(id)))
 }
 
-/// Creates a new store as the first copy, and its witness.
+/// Creates a new store as the first replica, and its witness.
 pub(crate) fn create(witness: &Path, copy: &Path, creation: Creation) -> Result<(SuperBlock, Layout)> {
     witness::probe(witness)?;
     let location = Location::of(copy);
@@ -237,7 +240,8 @@ pub(crate) fn create(witness: &Path, copy: &Path, creation: Creation) -> Result<
     Ok((*copy.state(), layout_of(&copy)?))
 }
 
-/// Gives an ordinary volume two copies. It is either on `witness`, and moves to `copy`, or is there already.
+/// Converts a plain volume to a replicated one. The volume is either at `copy` already, or moves there
+/// from `witness`. A rerun completes an interrupted conversion.
 pub(crate) fn convert(witness: &Path, copy: &Path, force: bool) -> Result<SuperBlock> {
     convert_devices(witness, copy, force).inspect(|state| record_mount(copy, state.volume))
 }
@@ -255,7 +259,8 @@ pub(crate) fn convert_devices(witness: &Path, copy: &Path, force: bool) -> Resul
             let state = *Volume::open(copy, Access::Read)?.state();
             return shrink(&open_exclusive(witness)?, &state).map(|()| state);
         }
-        // An earlier run may have ended before the volume became the witness. No voter has used its copy.
+        // An earlier run may have stopped before the volume became the witness. Its replica can be
+        // overwritten if no voter has used it.
         (Content::Volume(_), Content::Missing | Content::Blank) => move_store(witness, copy)?,
         (Content::Volume(id), Content::Copy(of, label)) if of.volume == id && label.seat.is_none() => {
             move_store(witness, copy)?
@@ -292,7 +297,7 @@ pub(crate) fn convert_devices(witness: &Path, copy: &Path, force: bool) -> Resul
     shrink(&device, copy.state()).map(|()| *copy.state())
 }
 
-/// Cuts the file of a witness, which has been a volume.
+/// Truncates a witness file that used to hold the entire volume.
 fn shrink(witness: &DeviceFile, state: &SuperBlock) -> Result<()> {
     let bytes = witness_blocks(&state.geometry) * BLOCK_BYTES as u64;
     match witness.kind() {
@@ -303,14 +308,14 @@ fn shrink(witness: &DeviceFile, state: &SuperBlock) -> Result<()> {
     }
 }
 
-/// Copies the store of a volume, which stays as it is.
+/// Copies a volume's store to a new replica. The source stays unchanged.
 fn move_store(from: &Path, to: &Path) -> Result<(Volume, WitnessId, DeviceFile)> {
     let volume = Volume::on(take(from)?)?;
     let state = idle(volume.state(), &layout_of(&volume)?);
     create_if_missing(to)?;
     let device = take(to)?;
     make_room(&device, state.geometry.total_blocks())?;
-    // Without its labels, an earlier attempt is no copy.
+    // Erase an earlier attempt's labels first, so that a partial copy is never a valid replica.
     SUPER_COPIES
         .into_iter()
         .try_for_each(|at| write(&device, at, &[0; BLOCK_BYTES]))?;
@@ -322,7 +327,7 @@ fn move_store(from: &Path, to: &Path) -> Result<(Volume, WitnessId, DeviceFile)>
     Ok((copy, id, volume.into_device()))
 }
 
-/// Makes a new witness for a copy, whose voter may run.
+/// Creates a new witness for a replica, whose voter may be running.
 pub(crate) fn renew_witness(witness: &Path, copy: &Path, force: bool) -> Result<()> {
     let Content::Copy(identity, _) = Content::of(copy, None)? else {
         return Err(not_a_copy(copy)?);

@@ -1,13 +1,16 @@
-//! The devices of a replicated volume, without a mount.
+//! Offline tools for a replicated volume: two replicas, and a witness that breaks ties.
 //!
-//! - `content`: what a path holds.
-//! - `growth`: the devices' part in an online growth.
-//! - `location`: the filesystem below it.
-//! - `make`: creates a mirror, converts a volume, and makes a new witness.
-//! - `promote`: continues with an older replica.
+//! Each device has a *label* with its role and replication state where a plain volume has its superblock.
+//! A *card* is a host's status record on the witness.
+//!
+//! - `content`: identifies, locks and allocates a device.
+//! - `growth`: updates the devices during online growth.
+//! - `location`: checks the underlying filesystem.
+//! - `make`: creates a mirror or a witness, or converts a plain volume.
+//! - `promote`: forces an out-of-date replica into service.
 //! - `rekey`: replaces the secrets.
-//! - `rollback`: the state from before an interrupted resync.
-//! - `undo`: converts back.
+//! - `rollback`: restores the state from before an interrupted resync.
+//! - `undo`: locks a replica for a command, and converts it back to a plain volume.
 //! - `upgrade`: converts the store to the newest format.
 
 mod content;
@@ -46,7 +49,7 @@ use super::store::StoreError;
 use super::{OfflineError, Volume, checksum};
 use crate::disk::{AlignedBuffer, DeviceFile, IoError, OpenError};
 
-/// Why a command has not done its work.
+/// Why a command has failed.
 #[derive(Debug)]
 pub(crate) enum MirrorError {
     Store(StoreError),
@@ -73,7 +76,7 @@ impl<E: Into<StoreError>> From<E> for MirrorError {
     }
 }
 
-/// The error of a tool that would change only one of the devices.
+/// The error for a plain-volume tool that is given a replica or a witness: it would change only that device.
 #[derive(Debug)]
 struct IsOfMirror;
 
@@ -110,14 +113,14 @@ pub(crate) fn identify(device: &DeviceFile) -> Option<(Identity, Label)> {
     ostrakon_mirror::blocks::identify([&first, &second], checksum)
 }
 
-/// Reads blocks where they lie on the device.
+/// Reads physical blocks, bypassing the mirror's superblock remapping.
 pub(crate) fn read(device: &DeviceFile, first: BlockNo, count: u64) -> std::result::Result<Vec<u8>, IoError> {
     let mut buffer = AlignedBuffer::blocks(count as usize);
     device.read_unmoved(first, buffer.bytes_mut())?;
     Ok(buffer.bytes().to_vec())
 }
 
-/// Writes blocks where they lie on the device. They are durable after the next flush.
+/// Writes physical blocks. They are durable after the next flush.
 fn write(device: &DeviceFile, first: BlockNo, bytes: &[u8]) -> Result<()> {
     let mut buffer = AlignedBuffer::blocks(bytes.len() / BLOCK_BYTES);
     buffer.bytes_mut().copy_from_slice(bytes);
@@ -151,7 +154,7 @@ fn cannot_make(path: &Path) -> impl Fn(io::Error) -> MirrorError {
 }
 
 impl Volume {
-    /// The label of a copy. `None` for a witness, and for an ordinary volume.
+    /// The replica label. `None` for a witness or a plain volume.
     pub(crate) const fn copy_label(&self) -> Option<CopyLabel> {
         match self.mirror() {
             Some((_, Label::Copy(label))) => Some(label),
@@ -159,7 +162,7 @@ impl Volume {
         }
     }
 
-    /// Whether this is a copy that does not count.
+    /// Whether this is a replica that is marked out of date.
     pub(crate) fn is_behind(&self) -> bool {
         self.copy_label()
             .is_some_and(|label| label.head.standing == Standing::Behind)
@@ -175,7 +178,7 @@ impl Volume {
         matches!(self.mirror(), Some((_, Label::Witness(_))))
     }
 
-    /// The cards on a witness.
+    /// Both hosts' status records, if this is a witness.
     pub(crate) fn cards(&self) -> [Option<Card>; 2] {
         SeatNumber::ALL.map(|seat| {
             let (identity, _) = self.mirror().filter(|_| self.is_witness())?;
@@ -184,7 +187,7 @@ impl Volume {
     }
 }
 
-/// Refuses a device that [`identify`] knows.
+/// Fails if the device is a replica or a witness.
 pub(super) fn refuse(device: &DeviceFile) -> std::result::Result<(), ChangeError> {
     match identify(device) {
         Some(_) => Err(OfflineError::of_mirror(device.path()).into()),

@@ -1,4 +1,9 @@
-//! Makes an older replica the only up-to-date one, and abandons the history of the other (C17).
+//! Implements `ostrakon mirror promote`: makes a possibly stale replica the only up-to-date one, and
+//! abandons the other's history (C17).
+//!
+//! So that no number is issued twice, the store's counters jump ahead in units called *leaps*: a billion
+//! revisions, and 2^20 checkpoints and *generations* (one leader's epoch in the store). *Epoch* here is
+//! the mirror's counter, by which replicas are ranked.
 
 use std::path::Path;
 
@@ -11,18 +16,18 @@ use super::{MirrorError, Result};
 use crate::offline::exclusive::Write;
 use crate::offline::store::rewrite::{self, Position, Skip};
 
-/// The abandoned replica may have issued revisions that this one has never seen. At 10,000 changes a
-/// second, it would need more than a day for so many.
+/// The abandoned replica may have issued revisions that this one has never seen. At 10,000 changes per
+/// second, it would need more than a day for this many.
 const REVISIONS_PER_LEAP: u64 = 1_000_000_000;
 
 /// The epoch of a promoted replica is at least this many times the leaps in its history. So a later
 /// promotion of the other replica finds a bound for them on the witness, or in its own label.
 const EPOCHS_PER_LEAP: u64 = 1_024;
 
-/// Each promotion reserves one leap for each seat, so two that miss each other issue different revisions.
+/// Each promotion reserves one leap per seat, so that two independent promotions issue different revisions.
 const LEAPS_RESERVED: u64 = 2;
 
-/// Marks a promotion that has begun. No leader has this pair, so none takes the replica's blocks (C16).
+/// Marks a promotion in progress. No leader has this pair id, so none copies this replica's blocks (C16).
 const UNDER_PROMOTION: PairId = PairId::MAX;
 
 /// What a promotion knows about both histories.
@@ -30,13 +35,13 @@ const UNDER_PROMOTION: PairId = PairId::MAX;
 struct Knowledge {
     seat: SeatNumber,
     own_epoch: u64,
-    /// The highest epoch in the own label or on the witness.
+    /// The highest epoch in the replica's label or on the witness.
     newest_epoch: u64,
 }
 
 impl Knowledge {
-    /// The skip and the new epoch. The epoch is rounded, so that two promotions that miss each other get
-    /// the same rank, and are detected as split brain (C14).
+    /// How far to advance the store, and the new epoch. The epoch is rounded, so that two independent
+    /// promotions get the same rank, and are detected as split brain (C14).
     fn plan(self, store: Position) -> (Skip, u64) {
         let abandoned_max: u64 = self.newest_epoch / EPOCHS_PER_LEAP;
         let target: u64 = abandoned_max + 1 + (abandoned_max + self.seat.index()) % LEAPS_RESERVED;
@@ -67,8 +72,8 @@ impl Knowledge {
 
 fn refusal(held: &Held, accepts_loss: bool) -> Option<String> {
     let path = held.volume.device().path().display();
-    // Without an informed witness, the other replica may have been promoted meanwhile. A second leap
-    // before any service would only break the tie with such a promotion.
+    // A standalone replica may be promoted if the witness could have missed a promotion of the other one.
+    // But a second leap before it has served would only break the tie with such a promotion.
     if held.is_alone() && (held.is_informed || !has_served(held)) {
         Some(format!(
             "{path} is the only up-to-date replica already. Start its voter"
@@ -96,10 +101,12 @@ pub(crate) struct Promotion {
     /// The last revision of the kept history, and the one that follows it.
     pub(crate) revisions: [u64; 2],
     pub(crate) had_witness: bool,
-    /// See [`Held::is_informed`].
+    /// Whether the witness would have shown a promotion of the other replica.
     pub(crate) was_informed: bool,
 }
 
+/// Marks the replica out of date, rolls back an unfinished resync, advances the store, and only then
+/// marks it standalone. The new rank goes to the witness last, for the other replica to find.
 pub(crate) fn promote(
     witness: &Path,
     copy: &Path,
@@ -114,7 +121,7 @@ pub(crate) fn promote(
         own_epoch: old.epoch,
         newest_epoch: old.epoch.max(held.newest.unwrap_or_default().epoch),
     };
-    // Until the end, the replica can neither lead nor consent.
+    // If this is interrupted, the replica can neither lead nor let its peer go standalone.
     held.write_head(Head {
         pair: Some(UNDER_PROMOTION),
         ..old.with(Standing::Behind)

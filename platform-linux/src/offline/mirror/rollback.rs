@@ -1,4 +1,7 @@
-//! A replica in the middle of a resync. With its undo file, it has the state from before the resync.
+//! Rolls back a replica whose resync was interrupted, so that it can be promoted.
+//!
+//! Such a replica mixes old and new blocks. Its undo file has the previous content of each overwritten
+//! block (C12).
 
 use std::io;
 
@@ -10,7 +13,7 @@ use super::{Result, codec, failed, write};
 use crate::disk::{DeviceFile, SavedBlocks, UndoFile};
 use crate::offline::Volume;
 
-/// `None` unless the label names an undo file. An error has the file's path.
+/// Opens the undo file. `None` unless the label names one. An error includes the file's path.
 pub(crate) fn saved_blocks(
     device: &DeviceFile,
     identity: Identity,

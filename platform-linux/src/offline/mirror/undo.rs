@@ -1,4 +1,8 @@
-//! Holds a replica for an offline command, and converts it back to an ordinary volume.
+//! Locks a replica for an offline command, and implements `ostrakon mirror undo`, which converts it back
+//! to a plain volume.
+//!
+//! The replica header (`Head`) says whether it is standalone, paired or out of date. A *rank* orders
+//! headers by recency, and each host publishes ranks on its *card*, a status record on the witness.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
 use std::path::Path;
@@ -24,14 +28,14 @@ const NOWHERE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 1
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A copy that no voter uses.
+/// A replica that is locked against its voter, and what the witness says about it.
 pub(super) struct Held {
     pub(super) volume: Volume,
     pub(super) identity: Identity,
     pub(super) label: CopyLabel,
-    /// Those on the witness, if that can be read.
+    /// `None` if the witness is unreadable, or belongs to another mirror.
     pub(super) cards: Option<[Option<Card>; 2]>,
-    /// The highest rank on them.
+    /// The highest rank on the cards.
     pub(super) newest: Option<Rank>,
     /// Whether the witness would show a promotion of the other replica. A new one may have missed it.
     pub(super) is_informed: bool,
@@ -63,7 +67,8 @@ impl Held {
         })
     }
 
-    /// For a command that changes both this replica and the witness.
+    /// Checks that the witness is readable and both voters are stopped, for a command that changes both
+    /// this replica and the witness.
     pub(super) fn require_stopped(&self, witness: &Path, voters: Voters) -> Result<()> {
         let is_witness = |_: &_| matches!(Content::of(witness, None), Ok(Content::Witness(..)));
         let Some(cards) = self.cards.filter(is_witness) else {
@@ -84,8 +89,8 @@ impl Held {
         Ok(voters.check(&self.volume)?)
     }
 
-    /// Makes an in-sync replica the only up-to-date one, as a new leader would (C4). Does nothing to
-    /// any other replica, or if the claim is lost.
+    /// Makes a paired replica standalone by claiming on the witness, as a new leader would (C4). It
+    /// leaves the replica unchanged in any other state, or if the claim is lost.
     pub(super) fn claim(&mut self, witness: &Path) -> Result<()> {
         let head: Head = self.label.head;
         let is_in_sync: bool = head.standing == Standing::Paired && !self.is_stale() && !self.has_diverged();
@@ -149,7 +154,7 @@ impl Held {
         Ok(())
     }
 
-    /// The voter may have stopped before its label recorded the split brain.
+    /// Detects split brain. Checks the cards too, because the voter may have stopped before recording it.
     fn has_diverged(&self) -> bool {
         let theirs: Option<Card> = self
             .cards
@@ -171,14 +176,15 @@ impl Held {
         Ok(self)
     }
 
-    /// The tools mark no writes, so the next resync must compare everything (C11).
+    /// Writes the header, and invalidates the write-intent bitmap: offline tools do not maintain it, so
+    /// the next resync must compare everything (C11).
     pub(super) fn write_head(&mut self, head: Head) -> Result<()> {
         (self.label.seq, self.label.head) = (self.label.seq + 1, head);
         (self.label.bitmap, self.label.has_diverged) = (None, false);
         write_labels(self.volume.device(), self.identity, Label::Copy(self.label))
     }
 
-    /// Leaves the rank of this copy on the witness, so that an older copy finds it there (C10).
+    /// Publishes this replica's rank on the witness, so that an older replica finds itself out of date (C10).
     pub(super) fn write_card(&self, witness: &Path) -> Result<()> {
         let (Some(cards), Some(seat), Some(rank)) = (self.cards, self.label.seat, self.label.head.rank())
         else {
@@ -201,8 +207,8 @@ fn erase(mut device: DeviceFile) -> Result<()> {
     content::erase(&device).map_err(|error| failed(&device, BlockNo(0), error))
 }
 
-/// Makes the copy an ordinary volume with free seats, and erases the witness. With `onto_witness`, the
-/// volume goes to the device of the witness, and the copy is erased. Returns whether the witness was there.
+/// Makes the replica a plain volume with free seats, and erases the witness. With `onto_witness`, the
+/// volume moves to the witness device, and the replica is erased. Returns whether the witness was found.
 pub(crate) fn undo(witness: &Path, copy: &Path, onto_witness: bool) -> Result<bool> {
     let mut held = Held::take(witness, copy)?;
     held.require_alone()?;
@@ -231,7 +237,7 @@ pub(crate) fn undo(witness: &Path, copy: &Path, onto_witness: bool) -> Result<bo
         .map(|device| make_room(device, state.geometry.total_blocks()))
         .transpose()?;
     if let Some(device) = &witness {
-        // No voter uses a witness without an id, and this command finds it again.
+        // No voter uses a witness without an id, but a rerun of this command still recognizes it.
         write_labels(device, held.identity, Label::Witness(None))?;
     }
     Seats::read(&source)?.give_all(|_| None, &mut write_durably)?;

@@ -1,9 +1,10 @@
-//! The first claim of a seat. If several hosts claim it together, at most one wins.
+//! Decides who gets a free seat, the right to lead a volume without fencing. At most one claimant wins.
 //!
-//! This is a splitter (Lamport, *A fast mutual exclusion algorithm*, 1987). It needs no time and no
-//! list of hosts, but works only once. Each process takes part under a random number of its own.
+//! This is a splitter (Lamport, *A fast mutual exclusion algorithm*, 1987) on two disk blocks. A process
+//! writes a random *name*, loses if the *door* is closed, closes it, and wins if its name is still there.
+//! It needs no clock and no list of hosts, but works only once.
 
-/// The next access of a claim, or its end.
+/// The next disk access of a claim, or its result.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) enum Claim {
     WriteName,

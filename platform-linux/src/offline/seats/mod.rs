@@ -1,4 +1,8 @@
-//! Says which hosts have the seats of a volume without a fence, and gives a seat to a host (F1).
+//! Reads and assigns the two *seats* of a volume without fencing. Only a seat's holder may lead (F1).
+//!
+//! Each seat owns two of the store's four block sets (*turns*). A set's epoch record (*marker*) has two
+//! copies, and holds the seat's host and a generation number (one leader's epoch). Two more blocks per
+//! seat, the *name* and the *door*, decide its first claim: see `claim`.
 
 mod claim;
 #[cfg(test)]
@@ -25,7 +29,7 @@ pub(crate) enum Tenant {
     /// The next host that mounts with this seat gets it.
     Nobody,
     Host(SeatHolder),
-    /// A claim or a hand-over was cut off, or is under way.
+    /// A claim or a handover was interrupted, or is in progress.
     Unsettled,
 }
 
@@ -49,7 +53,7 @@ impl fmt::Display for Tenant {
     }
 }
 
-/// A random number that each user of a seat leaves on the device, before its first write to the store.
+/// A random number that each process writes to its seat's name block, before its first write to the store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Signature(pub(crate) u64);
 
@@ -90,7 +94,7 @@ impl<'a> Seats<'a> {
         Ok(seats)
     }
 
-    /// Who has each seat. `None` if the volume has a fence, or copies that stand for the seats.
+    /// Who has each seat. `None` if the volume uses fencing, or is replicated.
     pub(crate) fn tenants(volume: &Volume) -> Result<Option<[Tenant; 2]>> {
         if !volume.state().geometry.has_seats() || volume.mirror().is_some() {
             return Ok(None);
@@ -137,7 +141,7 @@ impl<'a> Seats<'a> {
         })
     }
 
-    /// Each block of the seats, with its number. `None` if it is not valid.
+    /// Each block of a seat, with its block number. The content is `None` if it is invalid.
     pub(crate) fn blocks(&self, seat: SeatNumber) -> Result<Vec<(BlockNo, Option<Marker<SeatHolder>>)>> {
         let blocks = blocks_of(seat).map(|at| Ok((self.source.number(at), self.block(at)?)));
         blocks.collect()
@@ -161,13 +165,14 @@ impl<'a> Seats<'a> {
         Ok(hosts)
     }
 
-    /// That of the last user of a seat.
+    /// The signature of the process that last used a seat.
     pub(crate) fn signature(&self, seat: SeatNumber) -> Result<Option<Signature>> {
         let [name, _] = Codec::claim_blocks(seat);
         Ok(self.block(name)?.map(|name| Signature(name.number)))
     }
 
-    /// The door must be closed. A further name can then only make a late claim lose.
+    /// Writes a new signature. The door must be closed, so that overwriting the name can only make a late
+    /// claim lose.
     pub(crate) fn sign(
         &self,
         seat: SeatNumber,
@@ -178,7 +183,7 @@ impl<'a> Seats<'a> {
         self.write(at, name, write).map(|()| Signature(name.number))
     }
 
-    /// Takes a seat that no host has had. Returns `false` if another host has come between.
+    /// Claims a free seat. Returns `false` if another host has interfered.
     pub(crate) fn claim(&self, seat: SeatNumber, holder: SeatHolder, write: &mut Write<'_>) -> Result<bool> {
         let mut claimant = Claimant {
             seats: self,
@@ -193,7 +198,7 @@ impl<'a> Seats<'a> {
         Ok(has_won)
     }
 
-    /// Gives a seat to another host. No write of its old host may have landed since it was read (F2).
+    /// Gives a seat to another host. No write of the old host may have landed since the seats were read (F2).
     pub(crate) fn hand_over(
         &self,
         seat: SeatNumber,
@@ -205,7 +210,7 @@ impl<'a> Seats<'a> {
         self.name(seat, host, write)
     }
 
-    /// Names both seats anew, while no voter runs. A seat without a holder is free for its first claim.
+    /// Reassigns both seats, while no voter runs. A seat without a holder is free for its first claim.
     pub(super) fn give_all(
         &self,
         holder: impl Fn(SeatNumber) -> Option<SeatHolder>,
@@ -220,6 +225,7 @@ impl<'a> Seats<'a> {
         Ok(())
     }
 
+    /// Records `host` in both copies of each of the seat's epoch records.
     fn name(&self, seat: SeatNumber, host: Option<SeatHolder>, write: &mut Write<'_>) -> Result<()> {
         for turn in turns(seat) {
             let (old, mut blocks) = (&self.markers[turn as usize], Codec::seat_marker_blocks(turn));
@@ -240,13 +246,13 @@ impl<'a> Seats<'a> {
         Ok(())
     }
 
-    /// The highest number in any valid marker.
+    /// The highest generation in any valid epoch record.
     pub(super) fn highest(&self) -> u64 {
         let number = |copies: &MarkerCopies<SeatHolder>| Rules::ALL.marker_number(copies);
         self.markers.iter().filter_map(number).max().unwrap_or(0)
     }
 
-    /// All blocks of the seats, whole, and with at least this generation. Each seat keeps its host.
+    /// Valid replacements for all seat blocks, with at least this generation. Each seat keeps its host.
     pub(super) fn repaired(&self, generation: u64) -> Result<Vec<Placed>> {
         let (number, mut blocks) = (generation.max(self.highest()), Vec::new());
         for seat in SeatNumber::ALL {

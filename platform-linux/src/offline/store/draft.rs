@@ -1,5 +1,8 @@
-//! A *draft* is the content of a store with its log applied, and without its flaws. It keeps the
-//! leaves of the device where it can.
+//! A *draft* is an in-memory version of the store's B+tree, with the write-ahead log applied and corrupt
+//! data removed. It refers to unchanged leaves on disk. Exports read it, and `rewrite` commits it.
+//!
+//! A `Root` is a checkpoint record, a `Sheet` is a page's content, and a *place* is a page number. A
+//! *generation* is one leader's epoch. A [`Survey`] is the scan that found the corrupt blocks (*flaws*).
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,7 +20,7 @@ use super::{Flaw, Part, Result, Scope, Source, StoreError, Survey};
 use crate::offline::change::ChangeError;
 use crate::untrusted::printable;
 
-/// What damage costs, besides the keys in damaged pages.
+/// Data lost to corruption, besides the keys in the corrupt pages themselves.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Loss {
     ChangesAfter(u64),
@@ -27,9 +30,9 @@ pub(crate) enum Loss {
     LongKeys(Vec<u8>),
     LeaseTime(LeaseId),
     Leases,
-    /// The private value in this slot lacks a part.
+    /// The private value (the etcd gateway's users or members) in this slot lacks a part.
     Private(u8),
-    /// A lost page may have had whole private values.
+    /// A lost page may have held entire private values.
     PrivateValues,
     History,
 }
@@ -63,14 +66,15 @@ pub(super) enum Leaf {
     New(Box<Sheet>),
 }
 
-/// Pages in their order, each with the lowest key that it may have.
+/// Pages in key order, each with its lower key bound.
 pub(super) type Leaves = Vec<(Vec<u8>, Leaf)>;
 
-/// A new root, and the new pages, the map and the copies of that root, in the order of their writes (S4).
+/// A checkpoint, ready to write. `blocks` is in write order: new pages, the allocation map, and then the
+/// checkpoint record's copies (S4).
 pub(super) struct Checkpoint {
     pub(super) root: Root,
     pub(super) blocks: Vec<Placed>,
-    /// The free places that it has not needed.
+    /// The pages that remain free.
     spare_pages: usize,
 }
 
@@ -81,17 +85,18 @@ pub(crate) struct Draft {
     pub(crate) losses: Vec<Loss>,
     /// A leader would run out of pages while it applies the log.
     pub(crate) lacked_pages: bool,
-    /// The rows of chunks that no key and no change owns. They only waste space, and are still in the leaves.
+    /// The row keys of value chunks that no key or history entry owns. They are still in the leaves, and
+    /// only waste space.
     pub(super) garbage: Vec<Vec<u8>>,
 }
 
 impl Draft {
-    /// The draft has the root of a new generation, whose log is empty.
+    /// Builds the draft, as the checkpoint of a new generation with an empty log. Writes nothing to disk.
     pub(crate) fn of(source: &mut Source<'_>, survey: &Survey) -> Result<Self> {
         let draft = Self::replayed(source, survey);
         source.changes.clear();
         let draft = draft.and_then(|draft| draft.mended(source, survey));
-        // A leader that has gone on may have reused any block that was read.
+        // If a running leader has checkpointed since the survey, it may have reused any block that was read.
         if survey.is_outdated(source)? {
             return Err(ChangeError::Changed.into());
         }
@@ -122,6 +127,7 @@ impl Draft {
         })
     }
 
+    /// The surveyed tree, without applying the log.
     pub(super) fn as_found(survey: &Survey) -> Self {
         let leaves = survey
             .leaves
@@ -136,6 +142,7 @@ impl Draft {
         }
     }
 
+    /// Skips the numbers that lost log records may have used, and makes the rows consistent after a loss.
     fn mended(mut self, source: &Source<'_>, survey: &Survey) -> Result<Self> {
         let (root, counters) = (survey.root, &mut self.root.counters);
         if survey
@@ -143,7 +150,7 @@ impl Draft {
             .iter()
             .any(|flaw| matches!(flaw.part, Part::Log | Part::Root))
         {
-            // The tree of a root that was made again may be ahead of its log.
+            // The tree of a reconstructed checkpoint may be ahead of its log.
             counters.revision = counters.revision.max(root.counters.revision);
             self.losses.extend(
                 survey
@@ -211,7 +218,7 @@ impl Draft {
         Ok(values.into_iter().collect())
     }
 
-    /// Gives a new place to each leaf whose place another layout lacks.
+    /// Loads each leaf whose page number the new layout lacks, so that the next checkpoint moves it.
     pub(super) fn leave_places(&mut self, source: &Source<'_>, new: &Codec) -> Result<()> {
         for (_, leaf) in &mut self.leaves {
             if matches!(leaf, Leaf::Stored(link) if !new.places().contains(&link.place)) {
@@ -228,7 +235,7 @@ impl Draft {
             .saturating_sub(1)
     }
 
-    /// Calls `take` for each key, with its whole value.
+    /// Calls `visit` for each key, with its complete value.
     pub(crate) fn each_key<E: From<StoreError>>(
         &self,
         source: &Source<'_>,
@@ -269,8 +276,8 @@ impl Draft {
         Ok(value)
     }
 
-    /// Whether one checkpoint can write the draft with so many pages to spare, and leaves the next leaders
-    /// their zones.
+    /// Whether one checkpoint can write the draft with `spare_pages` left over, and leave enough for the
+    /// next leaders' allocation zones.
     pub(super) fn fits(&self, source: &Source<'_>, survey: &Survey, spare_pages: usize) -> Result<bool> {
         match self.checkpoint(source, survey) {
             Ok(it) => Ok(it.spare_pages >= spare_pages && !is_overfull(source.codec.layout(), it.root.used)),
@@ -279,7 +286,8 @@ impl Draft {
         }
     }
 
-    /// No page gets a place that the survey has found in use.
+    /// Builds the tree bottom-up. New pages avoid all that the survey found in use, so the old checkpoint
+    /// stays valid until the new one is complete.
     pub(super) fn checkpoint(&self, source: &Source<'_>, survey: &Survey) -> Result<Checkpoint> {
         let codec: &Codec = &source.codec;
         let (mut root, mut level, mut blocks, mut places) =
@@ -324,7 +332,7 @@ impl Draft {
 }
 
 impl Leaf {
-    /// A survey has read the leaf. So if it is gone, a leader has reused its place.
+    /// The survey has seen this leaf. So if it is gone, a running leader has reused its page.
     pub(super) fn read(&self, source: &Source<'_>) -> Result<Sheet> {
         match self {
             Self::Stored(link) => source.page(*link)?.ok_or(ChangeError::Changed.into()),
@@ -333,8 +341,8 @@ impl Leaf {
     }
 }
 
-/// The pages of this level above `children`. An unchanged page is kept, because a full store may lack
-/// the space for a second copy of all inner pages. The top page is always new: a rescue finds it by its birth.
+/// The inner pages above `children`. Unchanged ones are kept, because a full store may lack the space to
+/// copy them all. The root page is always new, so that `rescue` can find it by its checkpoint number.
 fn parents(source: &Source<'_>, survey: &Survey, level: u8, children: &[(Vec<u8>, Link)]) -> Result<Leaves> {
     let (mut pages, mut loose, mut rest) = (Leaves::new(), Vec::new(), children);
     while let [(from, first), others @ ..] = rest {
@@ -388,7 +396,7 @@ pub(super) fn pack(level: u8, rows: impl IntoIterator<Item = (Vec<u8>, impl AsRe
                 sheet.push(&key, value.as_ref()),
                 "a row of a valid page fits into an empty one"
             );
-            // The shortest separator of two leaves leaves more room in their parent.
+            // The shortest separator between two leaves saves space in their parent.
             let before = pages
                 .last()
                 .filter(|_| level == 0)
@@ -409,7 +417,7 @@ pub(super) fn pack(level: u8, rows: impl IntoIterator<Item = (Vec<u8>, impl AsRe
         .collect()
 }
 
-/// Changes the store in memory, so that a recovery meets no damage. Returns the lost long keys.
+/// Patches the in-memory overlay, so that log replay meets no corrupt block. Returns the lost long keys.
 pub(super) fn cover_flaws(
     source: &mut Source<'_>,
     survey: &Survey,
@@ -424,11 +432,11 @@ pub(super) fn cover_flaws(
         mend_branches(source, &survey.flaws, &mut draft)?;
     }
     let highest = source.highest_generation()?;
-    // No other root, no other map and no closed label may raise a doubt.
+    // Blank all checkpoint records, maps and labels, so that recovery sees only those written below.
     let doubts = codec.root_blocks().chain(codec.map_slots()).chain(Codec::LABELS);
     source.change(doubts.map(|at| (at, [0; _])));
     let checkpoint: Checkpoint = match (draft.checkpoint(source, survey), target) {
-        // In memory, the places of all but the leaves that stay can be reused.
+        // In memory, every page except the surviving leaves can be reused.
         (Err(StoreError::NoFreePages), Target::Memory) => {
             let mut kept: Survey = Survey::default();
             kept.places

@@ -1,4 +1,7 @@
-//! A damaged block, and what it costs.
+//! A *flaw* is a corrupt block that the offline scan, `Survey`, has found in the store.
+//!
+//! Its kind decides whether data is lost, and what the operator reads. The *label* holds the store's
+//! layout, a *root* is a checkpoint record, and a *generation* is one leader's epoch.
 
 use std::fmt;
 
@@ -7,36 +10,38 @@ use ostrakon_core::store::tools::keys_between;
 
 use crate::untrusted::printable;
 
-/// What a damaged block held.
+/// What a corrupt block held.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Part {
-    /// A copy of the label or of a root, or a marker.
+    /// One copy of the label or of a checkpoint record, or an epoch record.
     Head,
-    /// The label, during an upgrade or a growth.
+    /// The label is still closed to leaders, because an upgrade or growth was interrupted.
     ClosedLabel,
     /// All copies of the label. The layout was inferred from the other blocks.
     Label,
-    /// All copies of the first root of a generation, which repeats the root before it.
+    /// All copies of a generation's first checkpoint record, which only repeats the previous one.
     FirstRoot,
-    /// All copies of another root. Its map or its pages stand in for it.
+    /// All copies of any other checkpoint record. It is reconstructed from its map or its pages.
     Root,
+    /// A block of the page allocation map.
     Map,
     LogCopy,
     /// All copies of a log block.
     Log,
+    /// An inner B+tree page. The allocation map still leads to its leaves.
     Inner,
-    /// The rows from one key on, and below another.
+    /// The rows in a half-open key range. `None` means no upper bound.
     Rows(Vec<u8>, Option<Vec<u8>>),
-    /// A page that the root names as damaged, and that this survey has not read.
+    /// A page that the checkpoint record reports as corrupt, and that this survey has not read.
     Reported,
 }
 
-/// A damaged block.
+/// A corrupt or unreadable block.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Flaw {
     pub(crate) block: BlockNo,
     pub(crate) part: Part,
-    /// Tells the content that was expected from later content of the same block.
+    /// Distinguishes the expected content from a later use of the same block.
     pub(super) version: u64,
 }
 

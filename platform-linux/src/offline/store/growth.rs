@@ -1,4 +1,6 @@
-//! Plans a larger store, and prepares a host's device for it.
+//! Plans the store's new layout for `ostrakon grow`, and extends a host's device for it.
+//!
+//! `rewrite` applies an offline plan, and the running leader applies an online one.
 
 use std::path::Path;
 
@@ -14,10 +16,10 @@ use crate::offline::format::{Leaders, StoreOptions};
 use crate::offline::mirror::require_capacity;
 use crate::offline::volume::size_blocks;
 
-/// The steps in which a growth looks for the smallest device that helps: 1 MiB.
+/// The granularity of the search for the smallest sufficient device: 1 MiB.
 pub(crate) const GROWTH_STEP_BLOCKS: u64 = 256;
 
-/// The maps and rings of any store are smaller than so many steps.
+/// Bounds that search. No store's allocation maps and logs are larger.
 const GROWTH_STEPS_MAX: usize = 1024;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -26,7 +28,8 @@ pub(super) enum Mode {
     Online,
 }
 
-/// The store in the blocks of `geometry`. A refusal names the smallest device that would do.
+/// The grown layout within `geometry`. If the space is too small, the error has the smallest sufficient
+/// device size.
 pub(super) fn plan_growth(
     present: &Layout,
     geometry: &Geometry,
@@ -40,7 +43,7 @@ pub(super) fn plan_growth(
     };
     check_format(present, options, leaders)?;
     let is_request_chosen: bool = options.request_bytes.is_some();
-    // Only a limit of about the default follows the size. Firmware has no memory for longer requests.
+    // Only a request limit near the default scales with the size. Firmware has no memory for longer requests.
     let follows: bool =
         !is_request_chosen && leaders != Leaders::Firmware && present.has_default_request_bytes();
     let new_store = |reserved_blocks: u64| {
@@ -72,7 +75,7 @@ pub(super) fn plan_growth(
         Mode::Offline => present.grown(blocks, like),
         Mode::Online => present.grown_online(blocks, like),
     };
-    // A default limit that stayed behind would count as chosen from then on.
+    // A default limit that failed to scale would look like the operator's choice from then on.
     let may_keep_log: bool = !(is_request_chosen || follows && present.is_large());
     let grown = |blocks: u64| {
         grown_like(blocks, &new_store(blocks)?)
@@ -109,7 +112,7 @@ pub(super) fn plan_growth(
         .take(GROWTH_STEPS_MAX);
     match devices.find(|device| grown(device - first).is_some()) {
         Some(device) => Err(StoreError::GrownTooLittle(device * BLOCK_BYTES as u64)),
-        // The store has the largest size.
+        // The store is already at its maximum size.
         None => Ok(*present),
     }
 }
@@ -156,8 +159,8 @@ pub(crate) fn online_obstacle(layout: &Layout) -> Option<String> {
     }
 }
 
-/// The layout that a running store should end with, on a device of so many blocks. An interrupted
-/// growth comes first.
+/// The target layout for a running store on a device of `device_blocks`. It builds on the plan of an
+/// interrupted growth, if there is one.
 pub(crate) fn plan_online(
     store: &Dimensions,
     mut geometry: Geometry,
@@ -207,7 +210,7 @@ impl Storage {
         size_blocks(&self.0).map_err(|error| error.to_string())
     }
 
-    /// Fails unless the device has so many blocks, or the filesystem has room for them.
+    /// Fails unless the device, or the filesystem under an image, can hold `blocks`.
     pub(crate) fn check(&self, blocks: u64) -> Result<(), String> {
         require_capacity(&self.0, blocks).map_err(|error| error.to_string())
     }

@@ -1,4 +1,7 @@
-//! The label, the markers and the roots of the store.
+//! Reads the store's header blocks, for inspection and for the offline tools.
+//!
+//! They are the *label* (layout and limits), the epoch records (*markers*) and the checkpoint records
+//! (*roots*).
 
 use ostrakon_core::format::BlockError;
 use ostrakon_core::format::ids::BlockNo;
@@ -7,10 +10,11 @@ use ostrakon_core::store::{HeadBlock, Layout, RootSummary};
 
 use crate::offline::{Damage, Volume, checksum, mirror};
 
-/// The first blocks of a store, as they were read.
+/// The store's header blocks: its label, epoch records and checkpoint records.
+#[doc(alias = "store header")]
 #[derive(Clone, Debug)]
 pub struct StoreHead {
-    /// Each block with its number. A slot for a root is `None` if it was never written.
+    /// Each block with its number. A checkpoint record's slot is `None` if it was never written.
     pub blocks: Vec<(BlockNo, Result<Option<HeadBlock>, Damage>)>,
 }
 
@@ -41,7 +45,7 @@ impl StoreHead {
         if state.geometry.reserved_blocks < HeadBlock::COUNT {
             return None;
         }
-        // A foreign block is no write under way, so it is not read again.
+        // A concurrent write cannot explain a foreign block, so the outer `Ok` prevents retries.
         let judge = |at, bytes: &[u8]| match HeadBlock::decode(bytes, at, state, checksum) {
             // An earlier volume may have had another kind of block in this place.
             Err(BlockError::Magic { .. } | BlockError::Kind { .. } | BlockError::Volume { .. })
@@ -69,7 +73,7 @@ impl StoreHead {
         let mut head = Self {
             blocks: numbered(first, judged).collect(),
         };
-        // The second copies of format 3 follow one another.
+        // Format 3 keeps the second copies of the checkpoint records in one separate run of blocks.
         let codec = head
             .layout()
             .and_then(|layout| Codec::of_layout(state, checksum, layout));
@@ -100,7 +104,8 @@ impl StoreHead {
         layouts.min_by_key(|layout| std::cmp::Reverse((layout.version(), layout.online_growths())))
     }
 
-    /// The newest valid root.
+    /// The newest valid checkpoint record.
+    #[doc(alias = "checkpoint")]
     pub fn newest_root(&self) -> Option<RootSummary> {
         let roots = self.valid().filter_map(|block| match block {
             HeadBlock::Root(root) => Some(root),

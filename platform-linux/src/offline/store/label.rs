@@ -1,7 +1,7 @@
-//! Finds the layout of a store whose first blocks have no valid label.
+//! Recovers a store's layout for `Source::open`, if the first copies of the *label* that holds it are lost.
 //!
-//! Formats 3 and 4 have a last copy of the label at the beginning of its pages. For an older store, each
-//! layout that `format` and one `grow` could have made is tried against the maps and the pages.
+//! Formats 3 and 4 have a backup label at the start of the page area. Failing that, each layout that
+//! `format` and one `grow` could have produced is tested against the allocation maps and pages.
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::ids::BlockNo;
@@ -13,7 +13,7 @@ use super::{Result, Source, StoreHead, rescue};
 use crate::disk::AlignedBuffer;
 use crate::offline::checksum;
 
-/// A volume without a block of a store among so many has no store.
+/// If none of this many first blocks belongs to a store, the volume has no store.
 const TRACE_BLOCKS: u64 = 1024;
 
 /// The pages of any store begin below this block.
@@ -21,10 +21,10 @@ const PAGES_FROM_MAX: u64 = 25_000;
 
 const MIB_BLOCKS: u64 = (1 << 20) / BLOCK_BYTES as u64;
 
-/// The largest store, with its maps and rings.
+/// The largest store, including its allocation maps and log rings.
 const STORE_BLOCKS_MAX: u64 = 33 * 1024 * MIB_BLOCKS;
 
-/// Whether the volume has maps, log blocks or pages of a store behind its first blocks.
+/// Whether the volume has a store's maps, log blocks or pages after the header blocks.
 pub(super) fn has_traces(device: &Device<'_>) -> bool {
     const STEP: u64 = 16;
     let (state, mut buffer) = (device.volume.state(), AlignedBuffer::blocks(STEP as usize));
@@ -39,7 +39,8 @@ pub(super) fn has_traces(device: &Device<'_>) -> bool {
     })
 }
 
-/// The store, the block of its label if it has one, and whether that is closed.
+/// Returns the store's codec, the label's block if one was found, and whether an interrupted layout
+/// change has left that label closed.
 pub(super) fn search(device: &Device<'_>) -> Result<Option<(Codec, Option<u64>, bool)>> {
     let state = device.volume.state();
     let is_of_later_release = StoreHead::read(device.volume).is_some_and(|head| {
@@ -84,7 +85,7 @@ fn candidates<'a>(device: &Device<'a>) -> impl Iterator<Item = Codec> + 'a {
             .filter_map(|layout| Codec::of_layout(state, checksum, layout.in_second_format()))
     };
     let whole_mib = move || (1..=all.min(STORE_BLOCKS_MAX) / MIB_BLOCKS).map(|mib| mib * MIB_BLOCKS);
-    // Among the limits that give the same ring, the longest one can read each record.
+    // Largest first: of the request limits that give the same log size, only that can read every record.
     let limits = (1..=REQUEST_BYTES_LIMIT / 1024).rev().map(|kib| Some(kib * 1024));
     let of_device = [None]
         .into_iter()
@@ -97,8 +98,8 @@ fn candidates<'a>(device: &Device<'a>) -> impl Iterator<Item = Codec> + 'a {
     of_device.chain(of_chosen_size).chain(grown)
 }
 
-/// The same store in the format that its blocks show. Formats 3 and 4 have the same layout, and only
-/// format 4 is safe for the rows of both.
+/// Detects the format version from the blocks on disk. Formats 3 and 4 have the same layout, so it picks
+/// 4, which is safe for the rows of both.
 fn with_format(source: &Source<'_>) -> Result<Codec> {
     let (codec, newest) = (source.codec, source.codec.upgraded());
     for at in newest.root_blocks().filter(|at| !Codec::ROOTS.contains(at)) {

@@ -1,4 +1,6 @@
-//! The limits of a store, and how an operator raises them.
+//! The store's limits on keys, transactions and requests.
+//!
+//! Error messages and warnings use this to tell the operator how to raise one.
 
 use ostrakon_core::store::{
     KEY_BYTES_MAX, LARGE_KEY_BYTES_MAX, LARGE_LIST_LENGTH_MAX, LARGE_REQUEST_BYTES_LIMIT, LIST_LENGTH_MAX,
@@ -16,7 +18,7 @@ pub(crate) const fn upgrade_to_format_4(layout: &Layout) -> &'static str {
     }
 }
 
-/// A limit that the label of a store sets.
+/// A limit that a store's on-disk layout sets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Limit {

@@ -1,4 +1,7 @@
-//! The records in all rings, whichever root they belong to.
+//! Indexes every valid write-ahead log block on disk, whether or not a checkpoint refers to it.
+//!
+//! Each *generation* (one leader's epoch) numbers its log blocks, and writes them to a ring. Repair uses
+//! the index to detect and reconstruct a lost checkpoint record (`Root`), and to avoid reusing revisions.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -7,7 +10,7 @@ use ostrakon_core::store::tools::{Counters, LOG_RECORDS_MAX, RecordSummary, Root
 
 use super::{Result, Source};
 
-/// The first and the last record whose heads lie in a block.
+/// The first and the last record that begin in a block.
 type Ends = Option<(RecordSummary, RecordSummary)>;
 
 #[derive(Default)]
@@ -15,10 +18,10 @@ pub(super) struct Logs {
     blocks: HashMap<Generation, BTreeMap<u64, Ends>>,
 }
 
-/// The last blocks of a generation, as far back as none is missing.
+/// The last gap-free run of a generation's log blocks.
 #[derive(Clone, Copy)]
 pub(super) struct Tail {
-    /// The block in which the `first` record begins, and the number behind the last block.
+    /// The block in which the `first` record begins. `until` is one past the last block.
     pub(super) from: u64,
     pub(super) until: u64,
     pub(super) first: RecordSummary,
@@ -46,8 +49,8 @@ impl Logs {
         ends.map(|&(_, last)| last)
     }
 
-    /// Moves the counters above all that a lost part of the log can have given out. The records
-    /// behind that part count too, because one record can advance the store by any distance.
+    /// Advances the counters beyond anything that a lost part of the log can have issued. The records
+    /// after that part count too, because one record can advance the store by any distance.
     pub(super) fn skip_lost(&self, counters: &mut Counters) {
         let highest =
             |number: fn(RecordSummary) -> u64, own: u64| self.records().map(number).fold(own, u64::max);
@@ -58,7 +61,7 @@ impl Logs {
         );
     }
 
-    /// The number behind the last block of a generation.
+    /// One past a generation's last block number.
     pub(super) fn end(&self, generation: Generation) -> u64 {
         let last = self.blocks.get(&generation).and_then(BTreeMap::last_key_value);
         last.map_or(0, |(number, _)| number + 1)
@@ -90,14 +93,14 @@ impl Logs {
             .max_by_key(|generation| generation.number)
     }
 
-    /// The highest revision in the records of some generations.
+    /// The highest logged revision in the generations that `counts` selects.
     pub(super) fn highest_revision(&self, counts: impl Fn(Generation) -> bool) -> u64 {
         let blocks = self.blocks.iter().filter(|(generation, _)| counts(**generation));
         let ends = blocks.flat_map(|(_, blocks)| blocks.values()).flatten();
         ends.map(|(_, last)| last.revision).max().unwrap_or(0)
     }
 
-    /// A later generation than that of a root, which has made revisions beyond the root's log.
+    /// A later generation that has logged revisions which this checkpoint and its log do not reach.
     pub(super) fn generation_beyond(&self, root: &Root) -> Option<Generation> {
         let own = root.name.generation;
         let reached = self

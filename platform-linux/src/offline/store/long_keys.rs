@@ -1,4 +1,8 @@
-//! Walks the tries of long keys in a draft, and mends them after rows were lost.
+//! Traverses and repairs long keys, for offline export and repair.
+//!
+//! A key that is too long for one B+tree row is stored as a path through a trie. A *branch* row holds one
+//! segment and leads to a *node*, a group of rows with a common prefix. The key's last row holds its
+//! value. A branch that several keys share has a backup copy.
 
 use std::collections::HashSet;
 
@@ -10,7 +14,7 @@ use ostrakon_core::store::{KEY_BYTES_MAX, LeaseId};
 use super::mend::EditedRows;
 use super::{Result, StoreError};
 
-/// Goes through the rows that begin with some bytes. They may be edited meanwhile.
+/// A cursor over the rows with a given prefix. It tolerates edits between steps.
 struct Scan {
     prefix_bytes: usize,
     from: Vec<u8>,
@@ -35,8 +39,8 @@ impl Scan {
     }
 }
 
-/// If `branch` is one in the table of keys, visits the keys below it in order: the last row, the whole
-/// key, and the value of that row. `stem` leads to the branch.
+/// If `branch` is a branch in the key table, visits the keys below it in order. `visit` gets the last
+/// row, the full key, and that row's value. `stem` is the part of the key before the branch.
 pub(super) fn each_below<E: From<StoreError>>(
     rows: &mut EditedRows<'_>,
     branch: &[u8],
@@ -70,11 +74,11 @@ pub(super) fn keys_of(rows: &mut EditedRows<'_>, tails: &HashSet<Vec<u8>>) -> Re
     Ok(keys)
 }
 
-/// What a walk through all tries has found.
+/// The results of traversing all tries.
 #[derive(Default)]
 struct Walk {
     reached: HashSet<Vec<u8>>,
-    /// The prefixes under which keys may be lost. None begins with another.
+    /// The prefixes under which keys may be lost. None is a prefix of another.
     damaged: Vec<Vec<u8>>,
 }
 
@@ -101,7 +105,7 @@ pub(super) fn mend(rows: &mut EditedRows<'_>) -> Result<Vec<Vec<u8>>> {
     Ok(walk.damaged)
 }
 
-/// Returns the number of keys below a branch.
+/// Repairs the subtree below a branch, and returns its number of keys.
 fn mend_below(rows: &mut EditedRows<'_>, branch: &[u8], stem: &[u8], walk: &mut Walk) -> Result<u64> {
     let (mut node, mut keys) = (Scan::of(&node_below(branch)), 0);
     walk.reached.insert(node.from.clone());

@@ -1,4 +1,7 @@
-//! Runs core's mender on a draft, so that its rows agree with one another after some were lost.
+//! Edits the rows of a [`Draft`], the in-memory version of the B+tree that offline tools work on.
+//!
+//! Its main job is to run core's [`Mender`], which makes keys, leases and value chunks consistent with
+//! each other after some rows were lost. A `Sheet` is a page's content.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -12,13 +15,13 @@ use super::draft::{Leaf, pack};
 use super::long_keys;
 use super::{Draft, Flaw, Loss, Result, Source, StoreError};
 
-/// The leaves that stay in memory: 64 MiB.
+/// The size of the leaf cache: 64 MiB.
 const CACHED_LEAVES_MAX: usize = 1 << 14;
 
-/// A leaf has the chunks of at most so many values.
+/// A leaf holds chunks of at most this many values.
 const LONG_VALUES_PER_LEAF: usize = 13;
 
-/// The long values whose owners one pass finds: 96 MiB.
+/// How many long values one pass can match with their owners: 96 MiB of memory.
 const CANDIDATES_MAX: usize = 1 << 22;
 
 /// The new value of each row that may change. `None` removes the row.
@@ -44,7 +47,7 @@ impl<'a> EditedRows<'a> {
         }
     }
 
-    /// The first row of the draft itself that is not below this key.
+    /// The first row at or after this key, ignoring the edits.
     fn stored_from(&mut self, from: &[u8]) -> Result<Option<(Vec<u8>, Vec<u8>)>> {
         for index in self.draft.leaf_of(from)..self.draft.leaves.len() {
             if self.sheets.len() == CACHED_LEAVES_MAX {
@@ -74,7 +77,7 @@ impl Rows for EditedRows<'_> {
                 .range(from..)
                 .next()
                 .map(|(key, value)| (key.clone(), value.clone()));
-            // Of two equal keys, the first one counts.
+            // On equal keys `min_by` returns the first, so an edit overrides the stored row.
             match edited
                 .into_iter()
                 .chain(stored)
@@ -98,6 +101,7 @@ impl Rows for EditedRows<'_> {
     }
 }
 
+/// Repairs the rows, and records the losses in the draft. Orphaned chunks are only listed as its garbage.
 pub(super) fn mend(source: &Source<'_>, flaws: &[Flaw], draft: &mut Draft) -> Result<()> {
     let (counters, mut losses) = (draft.root.counters, Vec::new());
     let mut rows = EditedRows::new(source, draft, flaws);
@@ -150,7 +154,7 @@ pub(super) fn remove(source: &Source<'_>, draft: &mut Draft, rows: &[Vec<u8>]) -
     )
 }
 
-/// Mends the branches of long keys. This precedes the replay, whose deletions must find every key.
+/// Repairs the tries of long keys. This precedes log replay, whose deletions must find every key.
 pub(super) fn mend_branches(source: &Source<'_>, flaws: &[Flaw], draft: &mut Draft) -> Result<()> {
     // The other flaws already say that any key may be lost.
     let flaws = Vec::from_iter(
@@ -185,7 +189,8 @@ pub(super) fn adopt(source: &Source<'_>, orphans: &[Link], draft: &mut Draft) ->
     apply(source, draft, edits)
 }
 
-/// Removes a private value. Returns whether the slot had one.
+/// Removes a private value: the etcd gateway's metadata outside the key space. Returns whether the slot
+/// had one.
 pub(super) fn clear_private(source: &Source<'_>, draft: &mut Draft, slot: u8) -> Result<bool> {
     let [first, end] = [slot, slot + 1].map(|slot| PrivatePart::key(slot, 0));
     let mut edits = Edits::new();
@@ -205,7 +210,7 @@ pub(super) fn clear_private(source: &Source<'_>, draft: &mut Draft, slot: u8) ->
     apply(source, draft, edits).map(|()| true)
 }
 
-/// Replaces the leaves that the edits really change, from the last one on.
+/// Replaces the leaves that the edits really change. Works backwards, so that earlier indices stay valid.
 fn apply(source: &Source<'_>, draft: &mut Draft, mut edits: Edits) -> Result<()> {
     while let Some(index) = edits.keys().next_back().map(|last| draft.leaf_of(last)) {
         let (from, leaf) = &draft.leaves[index];

@@ -1,20 +1,23 @@
-//! The store without a leader.
+//! Offline tools for the key-value store, a copy-on-write B+tree with a write-ahead log.
 //!
-//! - `head`: the label, the markers and the roots.
-//! - `source`: reads blocks, also those that exist only in memory.
-//! - `label`: finds the layout of a store whose first blocks are lost.
+//! A command first *surveys* the store for corrupt blocks (*flaws*). It then builds a *draft* in memory:
+//! the tree with the log applied and the corruption removed. An export reads the draft, while repair,
+//! upgrade and growth write it as a new checkpoint.
+//!
+//! - `head`: the label (layout and limits), epoch records and checkpoint records.
+//! - `source`: block reads, through an in-memory overlay.
+//! - `label`: infers the layout if the first blocks are lost.
 //! - `limit`: the limits in the label, and how to raise them.
-//! - `logs`: the records in all rings.
-//! - `rescue`: makes a lost root again, from a map.
-//! - `survey`: walks through the store, and finds each `flaw`.
-//! - `draft`: what the store holds with its log applied and without its flaws. Nothing is written for it.
-//! - `replay`, `mend`: the two steps to a draft.
-//! - `packing`: frees pages for a replay that lacks them.
-//! - `steps`: applies the log on the device, if a draft is too large for the free pages.
-//! - `long_keys`: walks and mends the rows of keys that do not fit into one.
+//! - `logs`: indexes all log blocks.
+//! - `rescue`: reconstructs a lost checkpoint record.
+//! - `survey`, `flaw`, `draft`: as above.
+//! - `replay`, `row_repair`: the two steps that build a draft.
+//! - `packing`: frees pages if a replay runs out of them.
+//! - `disk_replay`: applies the log on disk, if a draft is too large for the free pages.
+//! - `long_keys`: traverses and repairs keys that span several rows.
 //! - `growth`: plans a larger store, and prepares a host's device for it.
-//! - `quota`: whether the keys fit after an upgrade.
-//! - `rewrite`: writes a draft, to repair, upgrade or grow the store.
+//! - `quota`: checks that the keys fit after an upgrade.
+//! - `rewrite`: the commands that write a draft.
 
 mod draft;
 mod flaw;
@@ -68,7 +71,7 @@ pub(crate) enum StoreError {
     RequestNotForFirmware,
     NotForFirmware,
     ForElectors,
-    /// The store gains room only on a device of this many bytes.
+    /// The store gains capacity only on a device of at least this many bytes.
     GrownTooLittle(u64),
     /// In bytes, after an upgrade.
     ExceedsQuota {
@@ -76,7 +79,7 @@ pub(crate) enum StoreError {
         quota: u64,
     },
     NoFreePages,
-    /// The cause has stopped a change of the layout, and the old one could not be restored.
+    /// This error interrupted a layout change, and the rollback failed too.
     LeftClosed(Box<Self>),
     MayBePaused,
     OnWitness,

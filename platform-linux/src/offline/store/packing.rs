@@ -1,6 +1,8 @@
-//! Frees pages by merging sparse ones. No row changes, so the log stays valid for the packed tree.
+//! Frees pages by merging sparse ones, when an offline log replay runs short of space. No row changes, so
+//! the log stays valid for the packed B+tree.
 //!
-//! Unlike a leader, a tool merges leaves of different parents, and may use the zones of all turns.
+//! Unlike a leader, it merges leaves of different parents. It may also use all *allocation zones*, the
+//! free pages that are reserved for individual leaders.
 
 use std::ops::Range;
 
@@ -12,17 +14,19 @@ use super::draft::{Checkpoint, Leaves, pack};
 use super::replay::Target;
 use super::{Draft, Result, Scope, Source, StoreError, Survey};
 
-/// The new leaves that a run of old ones may become. Short runs come first: they free most for their cost.
+/// How many new leaves a run of old ones may become. Short runs come first: they free the most per page
+/// written.
 const RUN_LEAVES: [usize; 6] = [1, 2, 4, 8, 16, 32];
 
-/// The new pages of one checkpoint: 64 MiB.
+/// The limit on new pages in one checkpoint: 64 MiB.
 const STEP_PAGES_MAX: usize = 1 << 14;
 
 fn quota_pages(layout: &Layout) -> u32 {
     (layout.capacity_bytes() / BLOCK_BYTES as u64) as u32
 }
 
-/// Whether a tree of so many pages leaves too few for the zones. The quota is 80 % of that limit.
+/// Whether a tree of this size leaves too few pages for the allocation zones. The quota is 80 % of that
+/// limit.
 pub(super) fn is_overfull(layout: &Layout, used_pages: u32) -> bool {
     used_pages / 5 > quota_pages(layout) / 4
 }
@@ -39,9 +43,9 @@ enum Merge {
 /// Returns whether the tree has fewer pages now.
 pub(super) fn free_pages(source: &mut Source<'_>, target: &mut Target<'_>) -> Result<bool> {
     let codec: Codec = source.codec;
-    // 95 % of what is not overfull, which is also a leader's limit for puts.
+    // 95 % of the overfull threshold, which is also a leader's limit for puts.
     let used_max: u32 = quota_pages(codec.layout()) / 16 * 19;
-    // A search that has found nothing reads the whole tree, so it comes again only after all others.
+    // A strategy that finds nothing has read the entire tree, so it is retried only after all others.
     let mut search: usize = 0;
     let (mut has_gained, mut failures): (bool, usize) = (false, 0);
     let mut survey: Survey = Survey::settled(source, Scope::Skeleton, &mut |_, _| {})?;
@@ -62,8 +66,8 @@ pub(super) fn free_pages(source: &mut Source<'_>, target: &mut Target<'_>) -> Re
     Ok(has_gained)
 }
 
-/// A checkpoint of the same generation with fewer pages. It shrinks runs of leaves to `run_leaves`, or
-/// else merges their parents.
+/// The next checkpoint, if one with fewer pages is found. It shrinks runs of leaves to `run_leaves`, or
+/// with `None` merges their parents.
 fn next_step(
     source: &Source<'_>,
     survey: &Survey,
@@ -88,7 +92,7 @@ fn next_step(
     Ok(None)
 }
 
-/// A tree that stays in memory may reuse the places of the leaves that it replaces.
+/// Applies the merges. Only a tree that stays in memory `may_overwrite` the leaves that it replaces.
 fn merged(source: &Source<'_>, survey: &Survey, merges: &[Merge], may_overwrite: bool) -> Result<Checkpoint> {
     let (mut draft, mut stored): (Draft, Survey) = (Draft::as_found(survey), survey.clone());
     for merge in merges.iter().rev() {
@@ -106,7 +110,7 @@ fn merged(source: &Source<'_>, survey: &Survey, merges: &[Merge], may_overwrite:
     draft.checkpoint(source, &stored)
 }
 
-/// The neighbours among the parents of leaves that fit into one page.
+/// Adjacent pairs of leaf parents that fit into one page.
 fn sparse_parents(survey: &Survey) -> Vec<Merge> {
     let has_parent = |&index: &usize| survey.parents.contains_key(&survey.leaves[index].1);
     let mut starts: Vec<usize> = (0..survey.leaves.len()).filter(has_parent).collect();
@@ -133,7 +137,7 @@ fn sparse_runs(
     while start < survey.leaves.len() && runs.len() < runs_max {
         let (mut sheets, mut last, mut needed): (Vec<Sheet>, Sheet, usize) = (Vec::new(), Sheet::new(0), 1);
         for (_, link) in &survey.leaves[start..] {
-            // A damaged leaf keeps its place.
+            // A corrupt leaf ends the run, and is not moved.
             let Some(sheet) = source.page(*link)? else { break };
             for (key, value) in sheet.rows() {
                 while !last.push(key, value) {

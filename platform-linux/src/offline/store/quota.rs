@@ -1,4 +1,6 @@
-//! Checks that a store still accepts puts in format 4, where long keys count for more.
+//! Checks before `ostrakon upgrade` that the store will still accept puts.
+//!
+//! Format 4 charges long keys more against the quota.
 
 use std::path::Path;
 
@@ -9,7 +11,7 @@ use super::{Draft, Result, Scope, Source, StoreError, Survey};
 use crate::disk::Access;
 use crate::offline::Volume;
 
-/// Only reads. Whatever keeps it from reading also stops the upgrade, which explains it better.
+/// A read-only check. It ignores other errors, because the upgrade meets them too and explains them better.
 pub(crate) fn check_upgrade(path: &Path) -> Result<()> {
     match check(path) {
         full @ Err(StoreError::ExceedsQuota { .. }) => full,
@@ -27,7 +29,7 @@ fn check(path: &Path) -> Result<()> {
     let survey: Survey = Survey::settled(&source, Scope::Skeleton, &mut |_, _| {})?;
     let draft: Draft = Draft::of(&mut source, &survey)?;
     let quota: u64 = new.capacity_bytes();
-    // No row counts twice its size.
+    // No row is charged twice its size, so a store under half its quota always fits.
     if u64::from(draft.root.used) * (BLOCK_BYTES as u64) < quota / 2 {
         return Ok(());
     }

@@ -1,4 +1,7 @@
-//! Applies the log with the code of a leader, whose writes go to memory.
+//! Replays the write-ahead log offline, by running the leader's own recovery code.
+//!
+//! Its writes go to the in-memory overlay of [`Source`]. A `Root` is a checkpoint record, and an
+//! *allocation zone* is a set of free pages reserved for one leader.
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::ids::Term;
@@ -20,7 +23,7 @@ pub(super) const TOOLS_TERM: Term = Term(0);
 const CACHE_PAGES: usize = 2048;
 const LOG_BLOCKS: usize = 64;
 
-/// The time stands still, so no lease ends and no history is removed.
+/// The clock is frozen, so no lease expires and no history is compacted.
 const NOW: Instant = Instant(0);
 
 /// Where the checkpoints of a replay end up.
@@ -39,7 +42,7 @@ impl Target<'_> {
     }
 }
 
-/// Applies the whole log, so that the newest root needs none, and leaves the next leaders their zones.
+/// Applies the entire log, and packs the tree if the next leaders would lack pages for their zones.
 /// Returns whether a leader would have run out of pages.
 pub(super) fn replay(source: &mut Source<'_>, target: &mut Target<'_>) -> Result<bool> {
     let mut lacked_pages: bool = false;
@@ -49,17 +52,17 @@ pub(super) fn replay(source: &mut Source<'_>, target: &mut Target<'_>) -> Result
                 return free_pages(source, target).map(|_| lacked_pages);
             }
             Some(_) => return Ok(lacked_pages),
-            // The first time, the zones of the other turns may be enough.
+            // Retry once even if packing gained nothing: the released allocation zones may be enough.
             None if free_pages(source, target)? || !lacked_pages => lacked_pages = true,
             None => return Err(StoreError::NoFreePages),
         }
     }
 }
 
-/// Recovers the store, and stops it cleanly. Returns its last root, or `None` if it has run out of pages.
+/// Recovers the store, and stops it cleanly. Returns its last checkpoint, or `None` if it ran out of pages.
 fn recover(source: &mut Source<'_>, target: &mut Target<'_>) -> Result<Option<Root>> {
     if source.codec.layout().has_seats() {
-        // This generation has no seat, and needs none in memory.
+        // The tool has no seat, so make the overlay look like a store without seats.
         let (highest, fenced) = (source.highest_generation()?, source.codec.without_seats());
         source.change(fenced.label_blocks().map(|at| fenced.label(at, false)));
         source.change(Codec::MARKERS.map(|at| fenced.marker(at, highest)));
@@ -92,7 +95,7 @@ fn recover(source: &mut Source<'_>, target: &mut Target<'_>) -> Result<Option<Ro
         let phase = store.poll(NOW, None);
         match store.poll_notice() {
             Some(Notice::Recovered { .. }) => _ = store.finish(),
-            // Only damage that stops the store ends the steps.
+            // An on-disk replay continues unless the corruption stops the store.
             Some(Notice::Damaged(_)) if matches!(target, Target::Device(_)) => {}
             Some(Notice::Damaged(block)) => return Err(StoreError::NeedsRepair(block)),
             Some(Notice::Stuck {

@@ -1,5 +1,8 @@
-//! Makes a lost root again. Its map names the pages of its tree, or else their births show it. The
-//! ring of its generation has the records since. Those that the tree has are safe to apply again.
+//! Reconstructs a lost checkpoint record (`Root`). `Survey` scans each candidate, and picks the best.
+//!
+//! The tree's pages are found from the checkpoint's allocation map, or else by each page's *birth*, the
+//! checkpoint that wrote it. The log of its *generation* (one leader's epoch) supplies later changes.
+//! Replaying a record that the tree already contains is safe. A *place* is a page number.
 
 use std::collections::{HashMap, HashSet};
 
@@ -10,13 +13,13 @@ use super::logs::{Logs, Tail};
 use super::replay::TOOLS_TERM;
 use super::{Result, Source};
 
-/// A wrong layout is given up when so many places of its map have no page, and fewer have one.
+/// A map is rejected once its missing pages outnumber its valid ones by more than this.
 const MISSES_MAX: usize = 20;
 
-/// The youngest trees may be those of checkpoints that were never completed.
+/// How many trees to try. The newest ones may belong to checkpoints that never completed.
 const TREES_MAX: usize = 4;
 
-/// A root as it may have been.
+/// A possible reconstruction of the checkpoint record.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Candidate {
     pub(super) root: Root,
@@ -24,7 +27,7 @@ pub(super) struct Candidate {
     pub(super) has_all_changes: bool,
 }
 
-/// What the pages of a tree show.
+/// A summary of one tree's pages.
 #[derive(Default)]
 struct Pages {
     /// The level of each valid page.
@@ -84,8 +87,8 @@ impl Pages {
         }
     }
 
-    /// The highest page that no other one links to. If the top page is damaged, this is another one,
-    /// and the survey misses the rest.
+    /// The root page: the highest one that no other links to. If the real root page is corrupt, this is
+    /// the root of a subtree only.
     fn top(&self) -> Option<Link> {
         let unlinked = self
             .levels
@@ -105,7 +108,7 @@ impl Pages {
 
 /// Whether the maps and the pages lie where the layout of this source says.
 pub(super) fn fits_layout(source: &Source<'_>) -> Result<bool> {
-    // The map of `format` stands first in each layout, so it shows nothing.
+    // The initial map is at the same location in every layout, so it proves nothing.
     let names = source
         .maps()?
         .into_iter()
@@ -122,7 +125,7 @@ pub(super) fn fits_layout(source: &Source<'_>) -> Result<bool> {
     Ok(false)
 }
 
-/// Makes the roots that may have followed the newest valid one.
+/// Generates candidates for the checkpoints that followed the newest valid one.
 pub(super) struct Rescue<'a> {
     source: &'a Source<'a>,
     newest: Option<Root>,
@@ -140,11 +143,11 @@ impl<'a> Rescue<'a> {
         })
     }
 
-    /// The roots of the newer maps, the newest first.
+    /// One candidate for each newer allocation map, the newest first.
     pub(super) fn by_maps(&self) -> Result<Vec<Candidate>> {
         let mut found = Vec::new();
         for &name in &self.maps {
-            // An interrupted repair is made again from the start.
+            // Ignore the map of an interrupted repair, which is redone from the start.
             let is_wanted = self.newest.is_none_or(|newest| {
                 let is_of_repair = name.generation.term == TOOLS_TERM.0 && name.seq == newest.name.seq + 1;
                 Rules::ALL.is_newer(name, newest.name) && !is_of_repair
@@ -156,8 +159,8 @@ impl<'a> Rescue<'a> {
         Ok(found)
     }
 
-    /// The roots of the youngest trees, with the newest log. Each checkpoint that changes a page also
-    /// writes a top page. This reads all places.
+    /// Candidates from the most recently written trees and the newest log. Every checkpoint that changes
+    /// a page also writes a root page. This reads all pages.
     pub(super) fn by_births(&self) -> Result<Vec<Candidate>> {
         let (source, mut tops) = (self.source, HashMap::<u32, (u8, Link)>::new());
         for place in source.codec.places() {
@@ -188,7 +191,7 @@ impl<'a> Rescue<'a> {
         Ok(found)
     }
 
-    /// `is_own_tree` says that the generation of this name has had this tree.
+    /// `is_own_tree` means that the tree is known to belong to the generation in `name`.
     fn candidate(&self, name: RootName, tree: Link, pages: &Pages, is_own_tree: bool) -> Candidate {
         let (mut root, logs) = (self.newest.unwrap_or_default(), &self.logs);
         let (generation, end) = (name.generation, logs.end(name.generation));
@@ -205,7 +208,7 @@ impl<'a> Rescue<'a> {
             counters.applied = tail.first.index.saturating_sub(1);
         }
         let reached = joined.map_or(0, |tail| tail.last.revision).max(counters.revision);
-        // A generation that has served has overruled the last records of those before it.
+        // A generation that has served supersedes the final records of earlier ones.
         let has_served = self
             .maps
             .iter()
@@ -214,7 +217,7 @@ impl<'a> Rescue<'a> {
             > 1;
         let counts =
             |other: Generation| other.number > generation.number || !has_served || other == generation;
-        // The log of a later generation may be gone, but its second map shows that it had a root.
+        // A later generation's log may be gone, but its second map proves that it completed a checkpoint.
         let is_overtaken = self.maps.windows(2).any(|pair| {
             pair[0].generation == pair[1].generation && pair[0].generation.number > generation.number
         });

@@ -1,10 +1,9 @@
-//! Repairs, upgrades, rekeys and grows a store, while nobody is mounted.
+//! Repairs, upgrades, rekeys and grows a store while no node is mounted.
 //!
-//! Each command first writes a draft as a new generation: markers, pages in free places, a map, and
-//! a root. Until that root, the store is as it was. If the free pages are too few for that, the command
-//! first applies the log in steps. For a new layout, the command then *closes* all
-//! copies of the label, writes the map and the root again, and opens them. No leader uses a closed store, and
-//! each of these commands opens it.
+//! Each command builds a [`Draft`] of the tree in memory, and commits it copy-on-write as a new
+//! *generation* (one leader's epoch). The store is unchanged until the checkpoint record (*root*) is
+//! written. A layout change also *closes* the label, the block that holds the layout. No leader uses a
+//! closed store, and each of these commands reopens one.
 
 use std::path::Path;
 
@@ -31,11 +30,11 @@ use crate::offline::seats::Seats;
 use crate::offline::volume::size_blocks;
 use crate::offline::{Region, Table, Volume, checksum};
 
-/// The pages that a command's own change of a draft may take: eight leaves, and their paths.
+/// Pages reserved for a command's own edits to a draft: eight leaves, and their paths.
 const EDIT_PAGES: usize = 64;
 
-/// What the operator has said. Nobody ends a paused leader of a volume without a fence, and the device
-/// does not show it.
+/// Whether the operator has confirmed that all voters are stopped. Without fencing, nothing kills a
+/// paused leader, and the disk does not reveal it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) enum Voters {
     #[default]
@@ -53,8 +52,8 @@ impl Voters {
     }
 }
 
-/// A volume that nobody has mounted. Its clean stop shows that no write of an earlier leader can
-/// land (R9), so their zones are free. On a volume with seats, the operator has confirmed that.
+/// A locked volume that no node has mounted. Its clean stop proves that no former leader's write can land
+/// (R9), so their allocation zones are free. On a volume with seats, the operator has confirmed that.
 struct Held {
     volume: Volume,
     region: Region,
@@ -69,8 +68,8 @@ impl Held {
         Ok(Self { volume, region })
     }
 
-    /// A voter writes to the region long before it touches the store. So a look at the region before
-    /// each batch notices a host that has started meanwhile.
+    /// Writes blocks durably and in order. A voter writes to the quorum region long before it touches the
+    /// store, so checking that region before each batch detects a host that has started meanwhile.
     fn write(
         &self,
         source: &Source<'_>,
@@ -91,7 +90,8 @@ impl Held {
         Ok(())
     }
 
-    /// Prepares the device for a draft, and returns both as they are then.
+    /// If the draft does not fit into the free pages, applies the log on disk in several checkpoints. It
+    /// first tries to keep corrupt pages, and then drops them. Returns the updated survey and draft.
     fn make_room(
         &self,
         source: &mut Source<'_>,
@@ -118,7 +118,7 @@ impl Held {
             }
             let expected: Counters = draft.root.counters;
             (draft, survey) = (Draft::of(source, &next)?, next);
-            // The steps lose no record, unless the device returns other blocks than before.
+            // The on-disk replay loses no record, unless the device has returned different data this time.
             if (draft.root.counters.applied, draft.revision()) != (expected.applied, expected.revision) {
                 return Err(ChangeError::Changed.into());
             }
@@ -162,6 +162,9 @@ impl Held {
         }
     }
 
+    /// Writes the draft as a new generation: the epoch records first, then the pages, the allocation map
+    /// and the checkpoint record, which is the commit point. Corrupt checkpoint slots are erased only
+    /// after that, and the labels are rewritten last.
     fn commit(
         &self,
         source: &Source<'_>,
@@ -190,7 +193,8 @@ impl Held {
         });
         let erased = Vec::from_iter(stale.into_iter().map(|at| (at, [0; _])));
         if codec.layout().online_growths() > 0 {
-            // The new root names no layout, so the labels must have the present one before (G3).
+            // The new checkpoint record carries no layout, so the labels must hold the current one first
+            // (G3).
             self.write(source, source.labels(), write)?;
         }
         let markers = Codec::MARKERS.map(|at| codec.marker(at, draft.root.name.generation.number));
@@ -209,7 +213,13 @@ impl Held {
         )
     }
 
-    /// Gives the store another layout with the same pages.
+    /// Changes the store's layout.
+    ///
+    /// 1. Commit a checkpoint in the old layout, with an empty log and only pages that both layouts have.
+    /// 2. Close all labels, so that no leader sees a mix of both layouts.
+    /// 3. Write the map and the checkpoint record's other copy at their new locations, and open the labels.
+    ///
+    /// If a write fails in step 2 or 3, it tries to restore the old layout.
     fn convert(&self, source: &mut Source<'_>, new: Codec, write: &mut Write<'_>) -> Result<()> {
         let survey = intact_skeleton(source)?;
         allocate(
@@ -240,7 +250,7 @@ impl Held {
         let added = new
             .label_blocks()
             .filter(|&at| old.label_blocks().all(|label| label != at));
-        // A device that still tears writes shows that in a free page, and not in another label.
+        // Write a free page first, so that a device that still tears writes does not destroy another label.
         let probe = survey
             .free_places(&old)
             .filter(|place| new.places().contains(place))
@@ -278,7 +288,7 @@ impl Held {
         Ok(())
     }
 
-    /// Gives all blocks of the device to the volume.
+    /// Extends an image file if needed, and records the new size in the superblock.
     fn extend(&mut self, geometry: Geometry, write: &mut Write<'_>) -> Result<()> {
         let old = *self.volume.state();
         extend_image(self.volume.device(), geometry.total_blocks()).map_err(StoreError::Allocation)?;
@@ -296,7 +306,7 @@ impl Held {
     }
 }
 
-/// The writes that open a closed store with this layout. The first copy of its root is in place.
+/// The writes that reopen a closed store with this layout. The checkpoint record's first copy already exists.
 fn opening(codec: &Codec, survey: &Survey) -> Vec<Placed> {
     let mut bits: Vec<u8> = vec![0; codec.layout().map_bytes()];
     let map = codec.map(survey.root.name, survey.places.iter().copied(), &mut bits);
@@ -306,7 +316,7 @@ fn opening(codec: &Codec, survey: &Survey) -> Vec<Placed> {
         .collect()
 }
 
-/// Fails if a rewrite would lose data, which only a repair may do.
+/// Surveys all but the leaves. Fails if a rewrite would lose data, which only a repair may do.
 fn intact_skeleton(source: &Source<'_>) -> Result<Survey> {
     let survey = Survey::settled(source, Scope::Skeleton, &mut |_, _| {})?;
     let needs_repair =
@@ -320,7 +330,7 @@ fn intact_skeleton(source: &Source<'_>) -> Result<Survey> {
 /// The superblock that follows `old`, with a new cluster key.
 pub(in crate::offline) fn with_new_key(old: &SuperBlock) -> SuperBlock {
     SuperBlock {
-        // If two hosts rekeyed at once with the same number, neither copy would be believed.
+        // Randomized: if two hosts rekeyed at once with the same number, readers would trust neither copy.
         seq: old.seq + 1 + u64::from(u16::from_ne_bytes(entropy::bytes())),
         alone: false,
         key: entropy::volume_key(),
@@ -365,8 +375,8 @@ fn is_unfinished(source: &Source<'_>) -> Result<bool> {
         })
 }
 
-/// Makes a store whole. `tell` gets the flaws and the losses before the first write, so that a power
-/// cut hides none. Returns whether there were any.
+/// Repairs a store. `report` gets the corrupt blocks and the losses before the first write, so that a
+/// power failure cannot hide them. Returns whether the store was corrupt, or too full to recover.
 pub(crate) fn repair(
     path: &Path,
     voters: Voters,
@@ -382,7 +392,7 @@ pub(crate) fn repair(
     let is_broken: bool = !survey.flaws.is_empty() || draft.lacked_pages;
     let mut garbage: Vec<Vec<u8>> = Vec::new();
     if !survey.loses_data() {
-        // An interrupted repair may have left some.
+        // An interrupted repair may have left orphaned chunks.
         let mut mended: Draft = draft.clone();
         mend(&source, &[], &mut mended)?;
         garbage = mended.garbage;
@@ -396,13 +406,14 @@ pub(crate) fn repair(
     Ok(is_broken)
 }
 
-/// Where a store stands before a [`leap`].
+/// The store's counters before a [`leap`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Position {
     pub(crate) revision: u64,
-    /// The newest root.
+    /// The newest checkpoint.
     pub(crate) root: RootName,
-    /// The generation of the new root. An interrupted leap may have raised it, through the markers.
+    /// The generation of the new checkpoint. An interrupted leap may have raised it, through the epoch
+    /// records.
     pub(crate) next_generation: u64,
 }
 
@@ -414,8 +425,8 @@ pub(crate) struct Skip {
     pub(crate) checkpoints: u64,
 }
 
-/// Repairs a store, and advances it beyond all that an abandoned replica may have done. The caller holds
-/// the volume. Returns the last revision, and the new one.
+/// For a replica promotion: repairs the store, and advances its counters beyond any that the abandoned
+/// replica may have used. The caller has locked the volume. Returns the last revision, and the new one.
 pub(crate) fn leap(
     volume: Volume,
     plan: impl FnOnce(Position) -> Skip,
@@ -476,19 +487,19 @@ pub(crate) fn upgrade(path: &Path, voters: Voters, leaders: Leaders, write: &mut
     Held::take(path, voters)?.upgrade(leaders, write).map(|()| true)
 }
 
-/// What `grow` is asked for.
+/// The options of [`grow`].
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Growth {
     /// Whether a volume without a store gets one.
     pub(crate) adds_store: bool,
-    /// An image file is extended to so many blocks.
+    /// The size to which an image file is extended.
     pub(crate) device_blocks: Option<u64>,
     pub(crate) options: StoreOptions,
     pub(crate) leaders: Leaders,
     pub(crate) voters: Voters,
 }
 
-/// Uses a device that has grown. Returns the layout of the store before and after.
+/// Grows the volume to fill its enlarged device. Returns the store's layout before and after.
 pub(crate) fn grow(path: &Path, growth: Growth, write: &mut Write<'_>) -> Result<[Option<Layout>; 2]> {
     let mut held = Held::take(path, growth.voters)?;
     let mut geometry = held.volume.state().geometry;

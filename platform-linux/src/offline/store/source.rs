@@ -1,4 +1,7 @@
-//! Reads the blocks of a store. They count from its first block.
+//! Block reads for the offline store tools, with retries, and an in-memory overlay for uncommitted writes.
+//!
+//! Block numbers (`at`) are relative to the store, and a *place* is a page number. The *label* holds the
+//! store's layout, and is *closed* to leaders while that changes.
 
 use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
@@ -22,16 +25,16 @@ const PAUSES: [Duration; 3] = [
     Duration::ZERO,
 ];
 
-/// A store on a device, below a layer of changes that exist only in memory.
+/// A store on disk, as seen through the overlay.
 pub(crate) struct Source<'a> {
     pub(in crate::offline) volume: &'a Volume,
     pub(in crate::offline) codec: Codec,
     device: Device<'a>,
-    /// The copy of the label that counts. `None` if the layout was inferred.
+    /// The block of the label copy in use. `None` if the layout was inferred.
     pub(super) label: Option<u64>,
     /// An upgrade or a growth was interrupted.
     pub(super) is_closed: bool,
-    /// So was one, but a copy of the label is open.
+    /// An upgrade or growth was interrupted with one label copy closed and the other open.
     pub(super) is_half_closed: bool,
     pub(super) changes: HashMap<u64, Box<Block>>,
 }
@@ -51,7 +54,8 @@ impl<'a> Source<'a> {
             copies.extend(found.map(|(codec, label)| (codec, Some(at), label.is_closed)));
         }
         let is_half_closed = copies.windows(2).any(|both| both[0].2 != both[1].2);
-        // A leader of the first release takes an open copy of format 1 beside a closed one.
+        // Prefer an open copy: a leader of the first release uses one in format 1 even if the other is
+        // closed.
         let (codec, label, is_closed) = match copies.into_iter().min_by_key(|copy| copy.2) {
             Some(copy) => copy,
             None => label::search(&device)?.ok_or(match is_absent {
@@ -69,7 +73,7 @@ impl<'a> Source<'a> {
         })
     }
 
-    /// A store whose layout no label gives.
+    /// A source with an assumed layout, instead of one from a label.
     pub(super) fn with(device: Device<'a>, codec: Codec) -> Self {
         Self {
             volume: device.volume,
@@ -90,19 +94,19 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// The open label. The copy that counts comes last, because the others may be damaged.
+    /// The writes for an open label. The copy in use comes last, because it may be the only intact one.
     pub(in crate::offline) fn labels(&self) -> Vec<Placed> {
         let mut blocks = Vec::from_iter(self.codec.label_blocks());
         blocks.sort_by_key(|&at| Some(at) == self.label);
         Vec::from_iter(blocks.into_iter().map(|at| self.codec.label(at, false)))
     }
 
-    /// The number of a block in the volume.
+    /// Converts a store-relative block number to one in the volume.
     pub(in crate::offline) fn number(&self, at: u64) -> BlockNo {
         BlockNo(self.volume.state().geometry.reserved.0 + at)
     }
 
-    /// A block. It has no bytes if the medium is bad.
+    /// Reads a block. The result is empty if the block is unreadable.
     pub(in crate::offline) fn read(&self, at: u64) -> Result<Vec<u8>> {
         self.changes
             .get(&at)
@@ -114,7 +118,7 @@ impl<'a> Source<'a> {
             .extend(blocks.into_iter().map(|(at, block)| (at, Box::new(block))));
     }
 
-    /// The valid page at a place, and the link that would name it.
+    /// The page with this number, if it is valid, and the link that would point to it.
     pub(super) fn page_at(&self, place: u32) -> Result<Option<(Sheet, Link)>> {
         if !self.codec.places().contains(&place) {
             return Ok(None);
@@ -124,7 +128,7 @@ impl<'a> Source<'a> {
             .read_page(&self.read(self.codec.page_block(place))?, place))
     }
 
-    /// The highest generation that a marker or a map names.
+    /// The highest generation (one leader's epoch) in any epoch record or allocation map.
     pub(super) fn highest_generation(&self) -> Result<u64> {
         let mut highest = self.maps()?.first().map_or(0, |name| name.generation.number);
         for at in Codec::MARKERS {
@@ -140,7 +144,7 @@ impl<'a> Source<'a> {
         Ok(highest)
     }
 
-    /// The roots whose maps were begun, the newest first.
+    /// The checkpoints whose allocation maps have a valid first block, the newest first.
     pub(super) fn maps(&self) -> Result<Vec<RootName>> {
         let mut names = Vec::new();
         for at in self.codec.map_slots() {
@@ -163,7 +167,7 @@ impl<'a> Source<'a> {
 #[derive(Clone)]
 pub(super) struct Device<'a> {
     pub(super) volume: &'a Volume,
-    /// Each try of such a block may take seconds.
+    /// Known bad blocks. They are not retried, because each attempt may take seconds.
     unreadable: Rc<RefCell<HashSet<u64>>>,
 }
 
@@ -175,8 +179,8 @@ impl<'a> Device<'a> {
         }
     }
 
-    /// A block has no bytes if each try fails, while the device reads the super block in between. So
-    /// neither a lost path nor a passing error costs a key.
+    /// Returns no bytes only if every attempt fails while the superblock stays readable. So neither a
+    /// lost path nor a transient error is mistaken for data loss.
     pub(super) fn read(&self, at: u64) -> Result<Vec<u8>> {
         let (device, number) = (self.volume.device(), self.volume.state().geometry.reserved.0 + at);
         let mut buffer = AlignedBuffer::blocks(1);
@@ -187,7 +191,7 @@ impl<'a> Device<'a> {
             let Err(error) = device.read_at(BlockNo(number), buffer.bytes_mut()) else {
                 return Ok(buffer.bytes().to_vec());
             };
-            // The neighbour of a bad block is given no time to recover.
+            // Skip the pauses if the previous block was bad too.
             if !self.unreadable.borrow().contains(&at.wrapping_sub(1)) {
                 std::thread::sleep(pause);
             }

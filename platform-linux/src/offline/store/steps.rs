@@ -1,8 +1,8 @@
-//! Applies the log on the device, if the free pages cannot hold all its changes at once.
+//! Applies the write-ahead log on disk in steps, if `rewrite` has too few free pages to commit it at once.
 //!
-//! The replay runs in memory as usual. Each of its checkpoints also goes to the device, as the next
-//! checkpoint of the generation that owns the log (S4). That log is never written, and each record is
-//! safe to repeat, so a leader can recover from any step.
+//! The replay runs in memory as usual, but each of its checkpoints is also written to disk, as the next
+//! checkpoint of the leader epoch that owns the log (S4). The log is never changed, and its records are
+//! safe to repeat, so a leader can recover from any step. A `Root` is a checkpoint record.
 
 use std::ops::Range;
 
@@ -17,12 +17,12 @@ use super::{Flaw, Part, Result, Source, StoreError, Survey};
 /// Writes blocks durably, in their order.
 pub(super) type WriteBlocks<'a> = &'a mut dyn FnMut(&Source<'_>, Vec<Placed>) -> Result<()>;
 
-/// What the steps do with damaged pages.
+/// What the replay does with corrupt pages.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Damage {
-    /// They stay, so the store serves as before. The steps end at a record that needs one.
+    /// Keep them, so the store serves as before. The replay stops at a record that needs one.
     Keep,
-    /// They are dropped. If that loses rows, no leader serves until a repair has ended.
+    /// Drop them. If that loses rows, no leader serves until a repair has finished.
     Drop,
 }
 
@@ -46,12 +46,12 @@ impl Damage {
     }
 }
 
-/// The newest checkpoint on the device.
+/// Writes the replay's checkpoints, and tracks the newest one on disk.
 pub(super) struct Steps<'a> {
     name: RootName,
     log: Range<u64>,
     is_under_repair: bool,
-    /// Whether its tree has the page at each place.
+    /// By page number: whether that checkpoint's tree uses the page.
     is_used: Vec<bool>,
     write: WriteBlocks<'a>,
 }
@@ -65,7 +65,7 @@ fn marked(codec: &Codec, places: impl Iterator<Item = u32>) -> Vec<bool> {
 }
 
 impl Steps<'_> {
-    /// Moves the new pages of a root from memory to the device, and adds a map and a root for them.
+    /// Moves a checkpoint's new pages from memory to disk, followed by its allocation map and its record.
     pub(super) fn write(&mut self, source: &mut Source<'_>, found: &Root) -> Result<()> {
         let (codec, mut map): (Codec, Vec<u8>) = (source.codec, Vec::new());
         for at in codec.map_blocks(found.name) {
@@ -114,17 +114,17 @@ impl Steps<'_> {
     }
 }
 
-/// How far the steps have come.
+/// How much of the log was applied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Applied {
     /// Nothing was written.
     Nothing,
-    /// The rest of the log needs a damaged page, so no leader can recover either.
+    /// The rest of the log needs a corrupt page, or more free pages.
     Part,
     All,
 }
 
-/// Applies as much of the log on the device as this treatment of damage allows.
+/// Applies as much of the log on disk as the policy allows.
 pub(super) fn apply_log(
     source: &mut Source<'_>,
     survey: &Survey,
@@ -147,7 +147,7 @@ pub(super) fn apply_log(
     };
     let replayed: Result<bool> = covered.and_then(|()| replay(source, &mut target));
     let applied: Result<Applied> = match replayed {
-        // Dropping the damaged pages takes free ones.
+        // Dropping the corrupt pages afterwards needs free pages.
         Err(StoreError::Beyond(_) | StoreError::NoFreePages) if damage == Damage::Keep => {
             free_pages(source, &mut target).map(|_| Applied::Part)
         }

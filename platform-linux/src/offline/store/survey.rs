@@ -1,4 +1,8 @@
-//! Walks through a store from its newest root, and finds its flaws.
+//! A *survey* is a read-only consistency scan of the store, and the first step of verification and repair.
+//!
+//! Starting at the newest checkpoint record (*root*), it checks the header blocks, the allocation map,
+//! the log and the B+tree, and lists the corrupt blocks (*flaws*). A *place* is a page number, and a
+//! *generation* is one leader's epoch. A store is *closed* during a layout change.
 
 use std::collections::{HashMap, HashSet};
 
@@ -11,50 +15,51 @@ use super::rescue::{Candidate, Rescue};
 use super::{Flaw, Part, Result, Source, StoreError, StoreHead};
 use crate::offline::change::ChangeError;
 
-/// The pages that a glance reads.
+/// The number of pages that a quick survey reads.
 const GLANCE_PAGES: usize = 64;
 
-/// Passes over a store in which a leader overwrites what the last pass has found.
+/// The limit on passes, in case a running leader keeps overwriting the blocks being scanned.
 const PASSES_MAX: usize = 8;
 
 /// How much of a store is read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Scope {
-    /// The map, the log and the first pages. It takes a moment in any store.
+    /// The map, the log and the first pages. This is fast in a store of any size.
     Glance,
     /// All but the leaves.
     Skeleton,
     Everything,
 }
 
-/// Takes the pages that were passed, and those of the whole tree.
+/// Called with the number of pages visited, and the total in the tree.
 pub(crate) type Progress<'a> = &'a mut dyn FnMut(u64, u64);
 
 /// What one pass has found.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Survey {
-    /// The newest valid root on the device.
+    /// The newest valid checkpoint record on disk.
     stored: Option<Root>,
-    /// That root, or the newer one that was lost.
+    /// That record, or the reconstruction of a newer one that was lost.
     pub(super) root: Root,
-    /// Answered changes may be missing behind its log.
+    /// Acknowledged writes may be missing after the end of its log.
     pub(super) lacks_changes: bool,
-    /// The sound leaves in their order, each with the lowest key that it may have.
+    /// The intact leaves in key order, each with its lower key bound.
     pub(super) leaves: Vec<(Vec<u8>, Link)>,
     /// The intact inner pages, by their first child.
     pub(super) parents: HashMap<Link, Link>,
     /// The leaves whose rows an interrupted repair was moving into the tree. They may overlap the others.
     pub(super) orphans: Vec<Link>,
-    /// The places of all pages, also of damaged ones.
+    /// The numbers of all pages visited, including corrupt ones.
     pub(super) places: HashSet<u32>,
-    /// The number behind the last log block that can be read.
+    /// One past the last readable log block.
     pub(super) log_end: u64,
     pub(crate) flaws: Vec<Flaw>,
 }
 
 impl Survey {
-    /// A leader may reuse blocks meanwhile. So a flaw counts only if a later pass, which begins with
-    /// the newest root again, finds it too. Such a pass reads no sound leaf twice.
+    /// Surveys the store. A running leader may reuse blocks meanwhile, so a flaw counts only if the next
+    /// pass, from the then newest checkpoint, finds it too. Later passes skip the leaves already found
+    /// intact.
     pub(crate) fn settled(source: &Source<'_>, scope: Scope, progress: Progress<'_>) -> Result<Self> {
         let mut last = Self::default();
         for _ in 0..PASSES_MAX {
@@ -70,8 +75,8 @@ impl Survey {
         Err(ChangeError::Changed.into())
     }
 
-    /// A lost root lets an older one count, whose log and pages may have been reused. So the survey
-    /// tries each newer map, and takes the one that loses least.
+    /// If the newest checkpoint record is lost, the scan has used an older one, whose log and pages may
+    /// have been reused. So this tries reconstructions of newer ones, and keeps the one that loses least.
     fn rescued(self, source: &Source<'_>, progress: Progress<'_>) -> Result<Self> {
         let (stored, head) = (self.stored, source.number(Codec::ROOTS.start));
         let lacks_root = self.flaws.iter().any(|flaw| flaw.part == Part::Root);
@@ -101,8 +106,8 @@ impl Survey {
         best.ok_or(StoreError::Beyond(head))
     }
 
-    /// Damaged leaves weigh most, because a checkpoint that was never completed has many. But lost
-    /// changes weigh more if they are those of a whole generation, unless the tree is mostly gone.
+    /// Ranks candidates, lower being better. Corrupt leaves weigh most, because an incomplete checkpoint
+    /// has many. But losing an entire generation's writes weighs more, unless most of the tree is gone.
     fn cost(&self, lacks_root: bool) -> (bool, bool, usize, bool) {
         let ranges = self
             .flaws
@@ -122,7 +127,7 @@ impl Survey {
         self.flaws.iter().any(|flaw| flaw.part.loses_data())
     }
 
-    /// The places that a new checkpoint may write. No leader runs, so they include all zones.
+    /// The pages that a new checkpoint may write. No leader runs, so they include all allocation zones.
     pub(super) fn free_places(&self, codec: &Codec) -> impl Iterator<Item = u32> {
         codec.places().filter(|place| !self.places.contains(place))
     }
@@ -135,13 +140,13 @@ impl Survey {
         self.places.len()
     }
 
-    /// Whether a root was written since this survey.
+    /// Whether a checkpoint was written since this survey.
     pub(super) fn is_outdated(&self, source: &Source<'_>) -> Result<bool> {
         Ok(judge_roots(source)?.map(|(root, _)| root) != self.stored)
     }
 }
 
-/// The newest valid root and a lost one, as the next leader would find them.
+/// The newest valid checkpoint record, and any lost one, as the next leader would find them.
 fn judge_roots(source: &Source<'_>) -> Result<Option<(Root, Option<LostRoot>)>> {
     let next = source.highest_generation()? + 1;
     if source.codec.following_roots(|at| source.read(at))?.layout() != source.codec.layout() {
@@ -150,9 +155,9 @@ fn judge_roots(source: &Source<'_>) -> Result<Option<(Root, Option<LostRoot>)>> 
     }
     match source.codec.judge_roots(next, |at| source.read(at))? {
         Some((root, _)) if root.has_mirror => Err(StoreError::Beyond(source.number(Codec::ROOTS.start))),
-        // The old pages must not come back.
+        // A factory reset has begun, so the old data must not be recovered.
         Some((root, _)) if root.name.generation.term == Root::RESET_TERM => Err(StoreError::UnfinishedReset),
-        // The maps and rings of a closed store mean nothing.
+        // The maps and logs of a closed store are no evidence of a lost checkpoint.
         found => Ok(found.map(|(root, lost)| (root, lost.filter(|_| !source.is_closed)))),
     }
 }
@@ -160,7 +165,7 @@ fn judge_roots(source: &Source<'_>) -> Result<Option<(Root, Option<LostRoot>)>> 
 struct Pass<'a> {
     source: &'a Source<'a>,
     scope: Scope,
-    /// The leaves that need not be read.
+    /// The leaves that the previous pass found intact.
     sound: HashSet<Link>,
     progress: Progress<'a>,
     found: Survey,
@@ -203,8 +208,8 @@ impl<'a> Pass<'a> {
         self.check()
     }
 
-    /// With adjacent copies, one run of damage can take all roots and all maps of a generation. Only
-    /// its ring shows it then, which is too long for a recovery to read.
+    /// Where copies are adjacent, one corrupt range can destroy all of a generation's checkpoint records
+    /// and maps. Only its log then reveals it, and a normal recovery cannot afford to scan all logs.
     fn look_for_later_records(&mut self) -> Result<()> {
         let (root, flaws) = (self.found.root, &self.found.flaws);
         let may_have_successor = flaws.iter().any(|flaw| flaw.part == Part::Head)
@@ -249,7 +254,7 @@ impl<'a> Pass<'a> {
             self.check_log()?;
             self.look_for_later_records()?;
         } else if self.found.root.name.generation.term != TOOLS_TERM.0 {
-            // A leader has served by the other copy of the label, which is lost since.
+            // A leader has served using the label's other copy, which has since been lost.
             return Err(StoreError::NoLabel);
         }
         let mut gaps = Vec::new();
@@ -325,7 +330,7 @@ impl<'a> Pass<'a> {
         Ok(map)
     }
 
-    /// Judges the log as a recovery does, and then reads every copy of it.
+    /// Validates the log as recovery does, and then checks every copy of each block.
     fn check_log(&mut self) -> Result<()> {
         let (source, codec, root) = (self.source, &self.source.codec, self.found.root);
         let (end, is_whole) = codec.judge_log(&root, |at| source.read(at))?;
@@ -345,7 +350,7 @@ impl<'a> Pass<'a> {
         Ok(())
     }
 
-    /// The level of the top page is not known.
+    /// Checks the subtree that holds the keys `from..below`. `level` is `None` for the root page.
     fn visit(
         &mut self,
         link: Link,
@@ -388,10 +393,10 @@ impl<'a> Pass<'a> {
         Ok(())
     }
 
-    /// Finds the leaves below damaged inner pages: the map has their places, and no link leads there.
+    /// Finds the leaves below corrupt inner pages: they are allocated in the map, but no link reaches them.
     fn bridge(&mut self, gaps: Vec<Gap>, map: Option<&[u8]>) -> Result<()> {
-        // The top page of a root that was made again may be only a part of the tree. So may that
-        // of a root whose leader was repairing.
+        // The root page may cover only part of the tree if the checkpoint was reconstructed, or was
+        // written during a leader's repair.
         let is_partial = (self.found.stored != Some(self.found.root) || self.found.is_under_repair())
             && self.found.pages() < self.found.root.used as usize;
         let has_orphans = (is_partial || !gaps.is_empty()) && self.scope != Scope::Glance;
@@ -426,8 +431,8 @@ impl<'a> Pass<'a> {
         self.drop_overlaps()
     }
 
-    /// No link vouches for a leaf that only the map has given. If its write was lost, the place still
-    /// has an old leaf, whose keys may lie among those of others.
+    /// Drops the older of two overlapping leaves. A leaf found only through the map has no link to verify
+    /// it. If its write was lost, the page still holds a stale leaf, whose keys may overlap others.
     fn drop_overlaps(&mut self) -> Result<()> {
         let mut kept: Vec<(Vec<u8>, Link, Vec<u8>)> = Vec::new();
         for (from, link) in std::mem::take(&mut self.found.leaves) {
@@ -452,7 +457,7 @@ impl<'a> Pass<'a> {
     fn add_reported(&mut self) {
         let place = self.found.root.damaged;
         if self.found.is_under_repair() {
-            // Nothing says which rows the interrupted repair of a leader has given up.
+            // There is no record of which rows a leader's interrupted repair has dropped.
             return self.page_flaw(self.found.root.tree, Part::Rows(Vec::new(), None));
         }
         let was_read = self.scope == Scope::Everything

@@ -1,14 +1,14 @@
-//! Converts a volume of an earlier format, while nobody is mounted.
+//! Converts a volume of the oldest layout to format 1, for `ostrakon upgrade`. No node may be mounted.
 //!
-//! A volume of the first layout takes three steps. Each write is durable before the next begins.
+//! Each write is durable before the next begins:
 //!
-//! 1. *Close* both copies of the super block, so that no release can mount. Without this step, an
-//!    old host could believe one copy while a new host believes the other.
+//! 1. *Close* both superblock copies, so that no release can mount. Otherwise an old host could use one
+//!    copy while a new host uses the other.
 //! 2. Empty the client table, whose records have another form.
 //! 3. Write both copies in format 1.
 //!
-//! The quorum region and the state in the super block stay as they are. So no term goes back, and
-//! no leader that needs a fence is forgotten. After a power cut, the same steps run again.
+//! The quorum region and the superblock's state are kept, so the term never decreases, and no leader that
+//! needs fencing is forgotten. After a power failure, a rerun repeats the same steps.
 
 #[cfg(test)]
 mod tests;
@@ -30,7 +30,7 @@ use crate::disk::Access;
 pub(crate) enum Idle {
     /// The device must show it.
     ShownByDevice,
-    /// The operator says that the mounts which the device names have ended.
+    /// The operator confirms that the nodes recorded on the device have stopped.
     Confirmed,
 }
 
@@ -69,7 +69,7 @@ fn convert(path: &Path, idle: Idle, write: &mut Write<'_>) -> Result<Upgrade, Ch
         .iter()
         .map(|(at, block)| (*at, first_layout::closed_super(block)));
     write_all(&volume, closed, write)?;
-    // An old voter may have read the super block just before it was closed.
+    // An old voter may have read the superblock just before it was closed.
     volume.reread()?;
     if *volume.state() != state || Region::read(&volume).blocks != region.blocks {
         return Err(ChangeError::Changed);
@@ -85,7 +85,8 @@ fn lacks_a_copy(volume: &Volume) -> bool {
         && check_idle(volume, &Region::read(volume), &Table::read(volume)).is_ok()
 }
 
-/// A clean stop counts only in both copies. With one, the next leader would fence a healthy host.
+/// Writes the missing superblock copy. A clean stop is valid only in both copies: with one, the next
+/// leader would fence a healthy host.
 fn finish(path: &Path, write: &mut Write<'_>) -> Result<Upgrade, ChangeError> {
     let volume = Volume::on(change::hold(path)?)?;
     if !lacks_a_copy(&volume) {

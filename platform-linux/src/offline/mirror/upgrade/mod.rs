@@ -1,7 +1,7 @@
-//! Converts the store of a replicated volume, on one host.
+//! Upgrades the store format of a replicated volume, on one of its hosts.
 //!
 //! That host's replica first becomes the only up-to-date one, so the other gets the new format by its
-//! next resync. The witness's copy of the label, from which clients take the limits, changes last.
+//! next resync. The witness's copy of the store's label, from which clients read the limits, changes last.
 
 #[cfg(test)]
 mod tests;
@@ -54,7 +54,8 @@ fn shared_labels(source: &Source<'_>) -> impl Iterator<Item = Placed> + use<> {
     Codec::LABELS.map(|at| source.codec.label(at, false)).into_iter()
 }
 
-/// A stale replica needs no conversion if the witness shows that the other one has had it.
+/// Whether the upgrade is complete. For a stale replica, the witness shows whether the other one was
+/// upgraded.
 fn is_converted(held: &Held, witness: &Volume) -> Result<bool> {
     if held.is_stale() {
         return Ok(StoreHead::read(witness)

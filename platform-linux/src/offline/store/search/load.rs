@@ -1,4 +1,6 @@
-//! A leader, the loads that fill its store, and the plain map that follows them.
+//! Workloads for the random test of the offline tools.
+//!
+//! They run on a simulated leader, and track the expected keys in a reference map.
 
 use std::ops::Range;
 
@@ -11,10 +13,10 @@ use super::tools::Image;
 use super::world::{World, rid};
 use super::{Map, pick};
 
-/// More than an operation takes in a request, besides its key and its value.
+/// An upper bound on an operation's overhead in a request, besides its key and value.
 const OP_BYTES: usize = 32;
 
-/// The world's own limit on the time would take minutes to stop a busy leader.
+/// Detects a livelock. The simulator's own time limit would take minutes.
 const STEPS_MAX: u32 = 2_000_000;
 
 /// What the keys of one run look like.

@@ -1,5 +1,5 @@
-//! A seeded search: a real leader fills a store and ends, the real tools rewrite it, and the next
-//! leader must serve the same keys and acknowledge a put.
+//! A seeded random test of the offline tools. A real leader fills a store and stops or crashes, the tools
+//! rewrite it, and the next leader must serve the same keys and acknowledge a put.
 //!
 //! `OSTRAKON_OFFLINE_SEEDS=1000..9000` chooses other seeds.
 
@@ -35,7 +35,7 @@ use tools::Image;
 
 const SEEDS_VARIABLE: &str = "OSTRAKON_OFFLINE_SEEDS";
 
-/// Each key with its value.
+/// The reference model: each key with its value.
 type Map = BTreeMap<Vec<u8>, Vec<u8>>;
 
 fn pick<T: Copy>(rng: &mut Rng, choices: &[T]) -> T {
@@ -66,7 +66,8 @@ fn draw_layout(rng: &mut Rng) -> Layout {
 fn run(seed: u64) {
     let rng: &mut Rng = &mut Rng::with_seed(seed);
     let layout: Layout = draw_layout(rng);
-    // A lost page may keep a revoke from finding its keys, so a plain map cannot predict both at once.
+    // A lost page may keep a revoke from finding its keys, so the model cannot predict leases and
+    // corruption together.
     let has_damage: bool = rng.bool();
     let shape: Shape = Shape::draw(rng, &layout, !has_damage);
     let mut leader: Leader = Leader::first(rng, layout, shape);

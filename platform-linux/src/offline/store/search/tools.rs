@@ -1,4 +1,5 @@
-//! Runs the real tools on an image of the simulated disk, with failing and interrupted writes.
+//! The tool side of the random test: runs repair, upgrade, growth and promotion on an image of the
+//! simulated disk, and injects failed writes, torn writes and power failures.
 
 use std::fs;
 use std::os::unix::fs::FileExt;
@@ -235,8 +236,8 @@ impl Image {
         )
     }
 
-    /// After a fault, the tool runs again only if a power cut has left the label closed. So does a
-    /// promotion, whose replica cannot lead until it has ended.
+    /// Runs a random tool. After a fault, it reruns the tool only if a power failure has left the label
+    /// closed, or for a promotion, whose replica cannot lead until it has finished.
     pub(super) fn run_tool(&self, rng: &mut Rng) {
         let (tool, report) = (self.draw_tool(rng), &mut Report::default());
         let fault: Option<Fault> = self.interrupt(rng, tool, report);
