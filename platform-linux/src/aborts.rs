@@ -1,4 +1,4 @@
-//! Tests code that ends its process.
+//! Unit test helper for code that aborts the process, which `#[should_panic]` cannot catch.
 
 use std::os::unix::process::ExitStatusExt;
 use std::process::Command;

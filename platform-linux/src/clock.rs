@@ -1,18 +1,19 @@
-//! Clocks: one that goes on while the machine is suspended, and the wall clock for people.
+//! The platform's time source. Core reads no clock, so the event loop passes it the monotonic time from
+//! [`now`]. The wall clock is only for display.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use ostrakon_core::platform::time::{Duration, Instant};
 use rustix::time::ClockId;
 
-/// The time of `CLOCK_BOOTTIME`. It goes on while the machine is suspended, so a lease can end
-/// meanwhile.
+/// The monotonic time, from `CLOCK_BOOTTIME`. Unlike `CLOCK_MONOTONIC` it counts time spent in suspend,
+/// so a resumed host sees that its lease has expired.
 pub fn now() -> Instant {
     let time = rustix::time::clock_gettime(ClockId::Boottime);
     Instant(time.tv_sec as u64 * 1_000_000 + time.tv_nsec as u64 / 1_000)
 }
 
-/// Milliseconds since 1970. Only for people: no decision depends on it.
+/// Wall-clock milliseconds since the Unix epoch. Informational: the election never depends on it.
 pub fn unix_ms() -> u64 {
     SystemTime::now()
         .duration_since(UNIX_EPOCH)

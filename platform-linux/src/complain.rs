@@ -1,5 +1,7 @@
-//! Prints on stderr without waiting. A reader that reads nothing must not stop a leader, nor keep
-//! its watchdog from being disarmed.
+//! Non-blocking logging to stderr, and aborting with a final message.
+//!
+//! `eprintln!` blocks if the log reader stalls. That must neither stall a leader nor prevent it from
+//! disarming its watchdog, so these functions drop the line instead.
 
 use std::fmt::Display;
 use std::io;
@@ -13,18 +15,19 @@ use rustix::process::{DumpableBehavior, Pid, Signal, getpid, kill_process_group,
 
 use crate::sys::kernel;
 
-/// A pipe that polls as writable takes this many bytes without blocking (`PIPE_BUF`).
+/// A pipe that polls as writable accepts this many bytes without blocking (`PIPE_BUF`).
 const LINE_BYTES_MAX: usize = 4096;
 
-/// How long its last line may keep a process alive. stderr can be a file on a disk that hangs.
+/// How long the final message may delay an abort. stderr can be a file on a hung disk.
 const LAST_LINE_TIME: Duration = Duration::from_millis(100);
 
-/// Prints a line on stderr, and ends the process.
+/// Logs an error and aborts the process, even if the write to stderr hangs.
 pub(crate) fn abort(why: impl Display) -> ! {
-    // A program would go on while its supervisor dumps core.
+    // No core dump: a supervised program would keep running while its supervisor writes one.
     let _ = set_dumpable_behavior(DumpableBehavior::NotDumpable);
     if getpid() == Pid::INIT {
-        // The first process of a namespace ignores the timer. "Group 1" means all others in there.
+        // PID 1 of a namespace ignores the timer's signal. Group 1 becomes `kill(-1)`, which kills all
+        // other processes in the namespace.
         let _ = kill_process_group(Pid::INIT, Signal::KILL);
     }
     kernel::abort_after(LAST_LINE_TIME);
@@ -32,7 +35,7 @@ pub(crate) fn abort(why: impl Display) -> ! {
     std::process::abort()
 }
 
-/// How urgent a line is. The numbers are those of syslog(3).
+/// Log level, numbered as in syslog(3).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Priority {
     Error = 3,
@@ -42,26 +45,26 @@ pub(crate) enum Priority {
 }
 
 impl Priority {
-    /// The start of a line, from which the journal takes its priority.
+    /// The line prefix from which journald reads the priority.
     pub(crate) fn prefix(self) -> String {
         format!("<{}>", self as u8)
     }
 }
 
-/// Whether systemd has connected this output to its journal. A program that has redirected the
-/// output still passes the variable on, so the numbers must agree (systemd.exec(5)).
+/// Whether this output is connected to the systemd journal. `JOURNAL_STREAM` is inherited even after a
+/// redirection, so its device and inode numbers must match (systemd.exec(5)).
 pub(crate) fn is_journal(output: impl AsFd) -> bool {
     let is_this =
         |named| rustix::fs::fstat(output).is_ok_and(|is| named == format!("{}:{}", is.st_dev, is.st_ino));
     std::env::var("JOURNAL_STREAM").is_ok_and(is_this)
 }
 
-/// Prints an error on stderr. If stderr is full, the line is lost.
+/// Logs an error to stderr. The line is dropped if stderr is full.
 pub(crate) fn complain(why: impl Display) {
     log(Priority::Error, why);
 }
 
-/// Like [`complain`], for a line of any priority.
+/// Like `log_error`, with any priority.
 pub(crate) fn log(priority: Priority, why: impl Display) {
     let prefix = is_journal(io::stderr()).then(|| priority.prefix());
     let line = format!("{}ostrakon: {why}\n", prefix.unwrap_or_default());

@@ -1,4 +1,5 @@
-//! Randomness from the kernel, for identities and seeds.
+//! The platform's random source, getrandom(2). Core has no entropy of its own, so its ids, keys and seeds
+//! come from here.
 
 use ostrakon_core::format::ids::{Rid, VolumeId, VolumeKey};
 use rustix::rand::GetRandomFlags;
@@ -6,8 +7,7 @@ use rustix::rand::GetRandomFlags;
 /// Random bytes.
 ///
 /// # Panics
-/// If the kernel has no randomness. Nothing can start without it, because identities must be
-/// random.
+/// If getrandom(2) fails. There is no fallback, because ids are unique only if they are random.
 pub fn bytes<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
     let mut filled = 0;
@@ -20,7 +20,8 @@ pub fn bytes<const N: usize>() -> [u8; N] {
     bytes
 }
 
-/// A new identity of a mount.
+/// A new random mount id, which identifies one node from joining the cluster until it leaves.
+#[doc(alias = "mount id")]
 pub fn rid() -> Rid {
     loop {
         if let Some(rid) = Rid::new(u64::from_ne_bytes(bytes())) {
@@ -29,12 +30,12 @@ pub fn rid() -> Rid {
     }
 }
 
-/// A new identity of a volume.
+/// A new random volume id.
 pub fn volume_id() -> VolumeId {
     VolumeId(bytes())
 }
 
-/// A new key of a volume.
+/// A new random volume key.
 pub fn volume_key() -> VolumeKey {
     VolumeKey(bytes())
 }

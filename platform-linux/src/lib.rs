@@ -1,18 +1,17 @@
-//! ostrakon on Linux: the services that core needs from a platform, and a loop that drives one
-//! mount.
+//! ostrakon on Linux: the platform services that core needs, the event loop that drives a *mount* (one
+//! node's membership in a volume's cluster), and the `ostrakon` command.
 //!
-//! - [`disk`]: a block device or image file, read and written without a cache. Threads do the I/O,
-//!   because it may hang.
-//! - [`net`]: TCP without blocking.
-//! - [`clock`], [`entropy`], [`machine`]: time, randomness and the identity of this host.
-//! - [`runtime`]: locks that show the processes of a host which mounts have died.
-//! - [`fence`]: fence agents, and fences that a host can confirm without one.
-//! - [`program`]: runs a program only while this host leads.
+//! - [`disk`]: direct I/O on a block device or image file. It runs in threads, because it may hang.
+//! - [`net`]: non-blocking TCP.
+//! - [`clock`], [`entropy`], [`machine`]: time, randomness and host identity.
+//! - [`runtime`]: host-local locks, from which other processes can detect that a mount has died.
+//! - [`fence`]: fence agents, and fences that a host can confirm without an agent.
+//! - [`program`]: runs a program only while this host is the leader.
 //! - [`placement`]: decides on which host that program runs.
-//! - [`host`]: the loop that polls a mount and carries out its requests.
-//! - [`kv`]: a client of the key-value store.
-//! - [`offline`]: reads and changes a volume without a mount.
-//! - [`untrusted`]: makes text from others safe to print.
+//! - [`host`]: the event loop, which polls a mount and executes its requests.
+//! - [`kv`]: the key-value store client.
+//! - [`offline`]: reads and changes a volume without mounting it.
+//! - [`untrusted`]: escapes untrusted text for printing.
 //! - [`cli`]: the `ostrakon` command.
 //!
 //! `examples/follow_leader.rs` mounts a volume from a program of your own.

@@ -1,4 +1,7 @@
-//! Identifies this machine and its current boot.
+//! Host identity: the machine id, boot id and host name, and the location of persistent state.
+//!
+//! Together, the two ids show whether a record was written by this host, and whether the host has
+//! rebooted since.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,26 +10,26 @@ use ostrakon_core::format::ids::{BootId, HostId};
 
 use crate::sys::inspect;
 
-/// Identity of this machine, the same after each boot. 0 if `/etc/machine-id` has none.
+/// This machine's id, stable across reboots. 0 if `/etc/machine-id` is missing or invalid.
 ///
 /// This is a hash, because the machine id itself must not be published.
 pub fn host_id() -> HostId {
     host_id_from(Path::new("/etc/machine-id"))
 }
 
-/// The parent of the folders whose content survives a reboot.
+/// The base directory for state that must survive a reboot.
 pub(crate) fn state_folder() -> PathBuf {
     let home = std::env::home_dir().filter(|_| !rustix::process::geteuid().is_root());
     let usual = home.map_or("/var/lib".into(), |home| home.join(".local/state"));
     std::env::var_os("OSTRAKON_STATE_DIR").map_or(usual, PathBuf::from)
 }
 
-/// Identity of this boot. All zero if the kernel has none, or if a container hides it.
+/// The id of the current boot. All zeros if the kernel has none, or if a container hides it.
 pub fn boot_id() -> BootId {
     kernels_boot_id(Path::new("/proc/sys/kernel/random/boot_id"))
 }
 
-/// Whether a file that names this boot id was written during this boot of this machine.
+/// Whether `file`, which records the boot id `named`, was written during this machine's current boot.
 pub(crate) fn is_this_boot(named: &str, file: &fs::File) -> bool {
     is_of_boot(boot_id(), named, file)
 }
@@ -34,14 +37,16 @@ pub(crate) fn is_this_boot(named: &str, file: &fs::File) -> bool {
 /// The C library's constant has another type on some targets.
 const TMPFS_MAGIC: rustix::fs::FsWord = libc::TMPFS_MAGIC as _;
 
-/// Without a boot id, only a file in memory can be neither older nor a copy from another machine.
+/// If the boot id is unavailable, only a file on tmpfs is trusted. Any other could be left from an
+/// earlier boot, or copied from another machine.
 fn is_of_boot(boot: BootId, named: &str, file: &fs::File) -> bool {
     let is_in_memory = || rustix::fs::fstatfs(file).is_ok_and(|found| found.f_type == TMPFS_MAGIC);
     named == boot.to_string() && (boot != BootId([0; 16]) || is_in_memory())
 }
 
-/// systemd-nspawn and LXC mount a file with a new id there at each start. That is no new boot: the
-/// kernel still has the writes, filesystems and watchdog of the last start.
+/// Accepts the boot id only from procfs. systemd-nspawn and LXC mount a new id over it at each container
+/// start, but that is no reboot: the kernel still has the previous run's writes, filesystems and
+/// watchdog.
 fn kernels_boot_id(path: &Path) -> BootId {
     match rustix::fs::statfs(path) {
         Ok(found) if found.f_type == rustix::fs::PROC_SUPER_MAGIC => boot_id_from(path),
@@ -53,7 +58,7 @@ pub(crate) fn host_id_from(path: &Path) -> HostId {
     let text = inspect::read_to_string(path).unwrap_or_default();
     let id = text.trim();
     let drawn = id.len() == 32 && id.bytes().all(|digit| digit.is_ascii_hexdigit());
-    // The file of an image that was never booted says "uninitialized", or is empty.
+    // In an OS image that has never booted, the file is empty or contains "uninitialized".
     HostId(if drawn {
         fnv1a(format!("{id}ostrakon host").as_bytes())
     } else {
@@ -70,18 +75,17 @@ fn boot_id_from(path: &Path) -> BootId {
     BootId(value.unwrap_or(0).to_be_bytes())
 }
 
-/// The hash FNV-1a. It must be the same in every build of this program, and the standard library
-/// does not promise that for its hasher.
+/// 64-bit FNV-1a. Unlike the standard library's hasher, it is stable across builds.
 pub(crate) fn fnv1a(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, &byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3)
     })
 }
 
-/// Longest name of a host, as in DNS.
+/// Maximum host name length, as for a DNS label.
 pub(crate) const NAME_BYTES_MAX: usize = 63;
 
-/// Whether a host may have this name.
+/// Whether `text` is a valid host name.
 pub(crate) fn is_name(text: &str) -> bool {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
     text.bytes().all(is_plain) && (1..=NAME_BYTES_MAX).contains(&text.len())

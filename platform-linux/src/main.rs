@@ -1,4 +1,4 @@
-//! The `ostrakon` command.
+//! Entry point of the `ostrakon` command. The implementation is in the library's `cli` module.
 
 #![forbid(unsafe_code)]
 

@@ -1,5 +1,5 @@
-//! Decodes a text file as editors save it: UTF-8 or UTF-16, with or without a byte order mark, and
-//! with any kind of line end.
+//! Decodes user-supplied text files however an editor saved them: UTF-8 or UTF-16, with or without a byte
+//! order mark, and with any line ending.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -10,11 +10,11 @@ const BYTE_ORDER_MARK: char = '\u{feff}';
 /// DOS tools end a file with this character.
 const END_OF_FILE: char = '\u{1a}';
 
-/// The file has another encoding. It is not guessed, because a wrong guess would change a password
-/// or a path.
+/// The file is neither UTF-8 nor UTF-16. Other encodings are not guessed, because a wrong guess would
+/// alter a password or a path.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct NotText {
-    /// The first line that cannot be decoded, from 1.
+    /// The first line that cannot be decoded, counting from 1.
     pub(crate) line: usize,
 }
 
@@ -28,16 +28,16 @@ impl fmt::Display for NotText {
     }
 }
 
-/// The text of a file, with `\n` as its line end. A comment line, which begins with `#`, may have
+/// Decodes a file, and normalizes its line endings to `\n`. Comment lines, which begin with `#`, may have
 /// any encoding.
 pub(crate) fn decode(bytes: &[u8]) -> Result<String, NotText> {
-    // NUL stands for whatever cannot be decoded.
+    // Both decoders replace invalid input with NUL.
     let text = utf16_order(bytes).map_or_else(|| utf8(bytes), |unit| utf16(bytes, unit));
     let text = text.trim_end_matches(END_OF_FILE);
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let mut decoded = String::new();
     for (line, number) in text.split_inclusive('\n').zip(1..) {
-        // Files that were joined have a mark in the middle.
+        // Concatenated files have byte order marks in the middle.
         let line = line.trim_start_matches(BYTE_ORDER_MARK);
         if line.contains('\0') && !line.trim_start().starts_with('#') {
             return Err(NotText { line: number });
@@ -47,7 +47,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<String, NotText> {
     Ok(decoded)
 }
 
-/// The byte order of a file that begins like this. `None` for UTF-8.
+/// Detects UTF-16 from a file's first bytes, and returns the decoder for its byte order. `None` for UTF-8.
 fn utf16_order(start: &[u8]) -> Option<fn([u8; 2]) -> u16> {
     match start {
         [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => Some(u16::from_le_bytes),
@@ -56,7 +56,7 @@ fn utf16_order(start: &[u8]) -> Option<fn([u8; 2]) -> u16> {
     }
 }
 
-/// Reads a text of any length as UTF-8 without a byte order mark. Its line ends stay.
+/// Streaming decoder: yields UTF-8 without a byte order mark, and preserves line endings.
 pub(crate) struct Utf8Stream<R> {
     input: io::Chain<VecDeque<u8>, R>,
     utf16: Option<fn([u8; 2]) -> u16>,
@@ -86,7 +86,7 @@ impl<R: Read> Read for Utf8Stream<R> {
         if self.decoded.is_empty() {
             let mut part = Vec::new();
             self.input.by_ref().take(PART_BYTES).read_to_end(&mut part)?;
-            // The second half of a surrogate pair.
+            // Do not split a surrogate pair between two chunks.
             if part
                 .last_chunk()
                 .is_some_and(|&last| (0xd800..0xdc00).contains(&unit(last)))

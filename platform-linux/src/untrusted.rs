@@ -1,14 +1,13 @@
-//! Makes text from others safe to print.
+//! Escapes untrusted text for terminals and logs.
 //!
-//! Names and parameters on the device, network messages and the output of fence agents may contain
-//! anything. A terminal obeys escape sequences, and line breaks can forge lines of a log. So code
-//! that prints such a text must print [`printable`] of it.
+//! Names and parameters on the device, network messages and fence agent output may contain anything.
+//! Terminals interpret escape sequences, and line breaks can forge log lines, so pass all such text
+//! through [`printable`] before printing it.
 
 use std::fmt::Write;
 use std::path::Path;
 
-/// Escapes every character that a terminal, or the reader of a log, could take for something other
-/// than text. Bytes that are not UTF-8 become `\xNN`.
+/// Escapes control characters and invisible formatting characters. Invalid UTF-8 becomes `\xNN`.
 pub fn printable(bytes: impl AsRef<[u8]>) -> String {
     let mut text = String::new();
     for chunk in bytes.as_ref().utf8_chunks() {
@@ -26,7 +25,7 @@ pub fn printable(bytes: impl AsRef<[u8]>) -> String {
     text
 }
 
-/// These words as one command line for the shell.
+/// Quotes and joins arguments into a shell command line.
 pub(crate) fn shell_line(words: &[impl AsRef<str>]) -> String {
     let quoter = shlex::Quoter::new().allow_nul(true);
     quoter
@@ -34,12 +33,12 @@ pub(crate) fn shell_line(words: &[impl AsRef<str>]) -> String {
         .expect("every character is allowed")
 }
 
-/// A path as one word of a command that a message suggests.
+/// Shell-quotes a path, for commands that a message suggests.
 pub(crate) fn shell_word(path: impl AsRef<Path>) -> String {
     shell_line(&[path.as_ref().to_string_lossy()])
 }
 
-/// Escapes the same characters in a JSON text, as JSON escapes. The meaning stays the same.
+/// Like [`printable`] for serialized JSON: uses `\uXXXX` escapes, so the parsed value is unchanged.
 pub fn printable_json(json: &str) -> String {
     let mut text = String::new();
     for letter in json.chars() {
@@ -54,8 +53,7 @@ pub fn printable_json(json: &str) -> String {
     text
 }
 
-/// Whether a character is visible. Control characters are not, nor are those that change the
-/// direction of the text.
+/// False for control, zero-width and bidirectional formatting characters.
 fn is_plain(letter: char) -> bool {
     let invisible = matches!(
         letter,

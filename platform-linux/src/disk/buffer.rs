@@ -1,25 +1,26 @@
-//! Buffers that O_DIRECT accepts.
+//! Block-aligned I/O buffers, as O_DIRECT requires. Each disk request owns one until the kernel has
+//! finished with it.
 
 use memmap2::{Advice, MmapMut};
 use ostrakon_core::bounds::BLOCK_BYTES;
 
 use crate::complain::abort;
 
-/// Bytes at an address that is a multiple of the block size, which O_DIRECT needs.
+/// A block-aligned buffer for O_DIRECT.
 ///
-/// The buffer has its own pages. They take memory only once they are used, and go back to the
-/// system when the buffer is dropped. An allocator would keep them for longer.
+/// It is an anonymous mapping, so its pages use memory only once touched, and are freed on drop. A heap
+/// allocator would retain them.
 pub struct AlignedBuffer {
     memory: MmapMut,
-    /// Whether a request has had this buffer. Until then, its pages take no memory.
+    /// Whether the buffer has been submitted with a request. Until then, its pages use no memory.
     pub(crate) is_used: bool,
 }
 
 impl AlignedBuffer {
-    /// A buffer of this many blocks, all zero.
+    /// Allocates `count` zeroed blocks.
     ///
-    /// Without memory the process ends, as with any allocation. A panic would end only this thread,
-    /// and others would wait for it.
+    /// Aborts the process if out of memory, like any allocation. A panic would end only this thread, and
+    /// leave others waiting for it.
     pub fn blocks(count: usize) -> Self {
         let memory = MmapMut::map_anon(count * BLOCK_BYTES)
             .unwrap_or_else(|error| abort(format_args!("no memory for a buffer: {error}. The process ends")));
@@ -28,7 +29,7 @@ impl AlignedBuffer {
             "a page is a block or several"
         );
         // open(2) forbids direct I/O on private memory during a fork, unless the child does not inherit
-        // it. A sandbox may refuse the advice, which is no reason to stop.
+        // it. A sandbox may reject madvise(2), which is not fatal.
         let _ = memory.advise(Advice::DontFork);
         Self {
             memory,

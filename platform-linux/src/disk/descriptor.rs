@@ -1,4 +1,5 @@
-//! A file descriptor that can be closed in the background. On NFS and FUSE, `close` may wait for the server.
+//! The file descriptor of a `DeviceFile`, optionally closed in a background thread. On NFS and FUSE,
+//! `close` can block until the file server responds.
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,13 +1,15 @@
-//! Which drivers of Linux give up a write when its time-out has passed.
+//! Classifies Linux block drivers by whether they abort a write that has timed out.
+//!
+//! The timeouts that `stack.rs` reads from sysfs bound a write only if the driver enforces them.
 
 use std::path::Path;
 
 use crate::sys::inspect::{self, entries, name, text};
 
-/// These drivers start the timer of a command again and again, or have none.
+/// These drivers restart a command's timer indefinitely, or have no timer.
 const ENDLESS: [&str; 4] = ["virtio_scsi", "storvsc_host", "storvsc", "rbd"];
 
-/// These drivers abort a command at its time-out. A loop device is as good as its image file.
+/// These drivers abort a command when it times out. A loop device is treated like an image file.
 const BOUNDED: [&str; 7] = [
     "nvme",
     "mpt2sas",
@@ -18,10 +20,10 @@ const BOUNDED: [&str; 7] = [
     "loop",
 ];
 
-/// All adapters of these classes leave time-outs to the kernel's code for iSCSI or Fibre Channel.
+/// Adapters of these sysfs classes leave timeouts to the kernel's iSCSI or Fibre Channel transport.
 const BOUNDED_CLASSES: [&str; 2] = ["iscsi_host", "fc_host"];
 
-/// What the driver of a disk does with a write that gets no answer. The text is the driver's name.
+/// How a disk's driver handles a write that never completes. The string is the driver's name.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Driver {
     GivesUp,
@@ -30,7 +32,7 @@ pub(super) enum Driver {
 }
 
 impl Driver {
-    /// The driver of the disk with this canonical folder in sysfs.
+    /// Classifies the disk with this canonical sysfs directory.
     pub(super) fn of(folder: &Path) -> Self {
         let has = |above: &Path, class| inspect::exists(&above.join(class));
         let driver = match folder.ancestors().find(|above| has(above, "scsi_host")) {
@@ -44,7 +46,7 @@ impl Driver {
                 }
                 driver
             }
-            // Without an adapter, nothing overrides the time-out of SCSI.
+            // Without a host adapter, nothing overrides the SCSI layer's timeout.
             None if has(folder, "device/scsi_disk") => return Self::GivesUp,
             None => match name(folder) {
                 disk if disk.starts_with("vd") => "virtio_blk".to_owned(),

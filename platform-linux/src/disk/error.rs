@@ -1,4 +1,5 @@
-//! Errors of the device, in words for people and in core's classes.
+//! Device I/O errors: their messages, and their mapping to the three classes that core handles
+//! differently (medium error, timeout, other failure).
 
 use std::fmt;
 use std::io;
@@ -11,26 +12,25 @@ use rustix::io::Errno;
 pub enum IoError {
     /// The system call failed.
     Os(Errno),
-    /// The device cannot read this place, and can read others.
+    /// A medium error: this range is unreadable, although other blocks can be read.
     Medium,
-    /// Fewer bytes were moved than asked for, because the range ends beyond the device.
+    /// A short transfer, because the range extends past the end of the device.
     Short {
-        /// Bytes moved.
+        /// Bytes transferred.
         found: usize,
-        /// Bytes asked for.
+        /// Bytes requested.
         expected: usize,
     },
 }
 
 impl IoError {
-    /// Core's class of the error. [`DiskError::Medium`] is only for errors that the device reports
-    /// for its medium. The block layer reports sense key 3 as `ENODATA`, and a failed protection
-    /// check as `EILSEQ`. File systems with checksums report `EBADMSG`.
+    /// Classifies the error for core. Only errors that indicate bad media become [`DiskError::Medium`]:
+    /// `ENODATA` (SCSI sense key 3), `EILSEQ` (a failed protection information check), and `EBADMSG` (a
+    /// filesystem checksum mismatch).
     pub fn class(self) -> DiskError {
         match self {
             Self::Medium | Self::Os(Errno::BADMSG | Errno::ILSEQ | Errno::NODATA) => DiskError::Medium,
-            // The block layer gave up waiting. The write may still be carried out, as after our own
-            // time-out.
+            // The block layer timed out. As after our own timeout, the write may still reach the disk.
             Self::Os(Errno::TIMEDOUT) => DiskError::TimedOut,
             Self::Os(_) | Self::Short { .. } => DiskError::Failed,
         }

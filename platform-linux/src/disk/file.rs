@@ -1,4 +1,7 @@
-//! A block device or image file, opened without a cache.
+//! Blocking, uncached I/O on a block device or image file, for the pool's threads and offline tools.
+//!
+//! Other hosts write to the same device, so reads must bypass the page cache. For the tools, this module
+//! also remaps the superblocks of a replica or witness, whose first blocks hold mirror labels.
 
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::{Path, PathBuf};
@@ -32,13 +35,15 @@ pub enum Access {
     Exclusive,
 }
 
-/// How a device is held.
+/// The mode of a host-local advisory lock (flock(2)) on a device.
+#[doc(alias = "lock mode")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Hold {
-    /// By a mount, among any number of others.
+    /// Shared, for running nodes.
     Shared,
-    /// By a tool that rewrites it. No mount on this host may hold it meanwhile. udev holds the
-    /// device briefly after a writer has closed it, so a tool waits for up to 2 s.
+    /// Exclusive, for a tool that rewrites the device. Acquiring it waits for up to 2 s, because udev
+    /// briefly locks a device after a writer closes it.
+    #[doc(alias = "exclusive")]
     Alone,
 }
 
@@ -47,13 +52,12 @@ pub enum Hold {
 pub enum Caching {
     /// O_DIRECT: nothing is cached on this host.
     Direct,
-    /// The file system refuses O_DIRECT. Writes are synchronous, and the page cache is dropped
-    /// before each read. This is correct for the processes of one host. Several hosts also need a
-    /// file system that keeps their caches consistent.
+    /// The filesystem rejects O_DIRECT. Writes are synchronous, and cached pages are dropped before each
+    /// read. This is correct on a single host. Several hosts also need a cache-coherent filesystem.
     PageCache,
 }
 
-/// Kind of the device.
+/// Whether the device is a block device or an image file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum DeviceKind {
     /// A block device.
@@ -65,7 +69,7 @@ pub enum DeviceKind {
 /// Why a device could not be opened.
 #[derive(Debug)]
 pub enum OpenError {
-    /// The system refused.
+    /// A system call failed, or the sector size is unsupported.
     Os {
         /// The device.
         path: PathBuf,
@@ -114,9 +118,9 @@ pub struct DeviceFile {
     delay: Duration,
     stall: Option<PathBuf>,
     has_stalled_one: AtomicBool,
-    /// The volume of a copy or a witness, whose super blocks lie behind its labels.
+    /// The volume id, if this is a replica or witness. Their superblocks are stored after the labels.
     mirrored: Option<VolumeId>,
-    /// For a replica in a resync: reads give the blocks from before it.
+    /// Set for a replica with an unfinished resync. Reads then return the contents from before the resync.
     saved: Option<SavedBlocks>,
 }
 
@@ -131,18 +135,17 @@ pub fn is_block_device(path: &Path) -> bool {
     rustix::fs::stat(path).is_ok_and(|found| FileType::from_raw_mode(found.st_mode) == FileType::BlockDevice)
 }
 
-/// How long a tool waits for a hold.
+/// How long to wait for an exclusive lock.
 const HOLD_TIME: Duration = Duration::from_secs(2);
 
-/// How often a tool tries to get a hold.
 const HOLD_INTERVAL: Duration = Duration::from_millis(20);
 
-/// How often a stalled operation checks whether it may go on.
+/// How often an operation that a test has stalled checks whether it may continue.
 const STALL_INTERVAL: Duration = Duration::from_millis(10);
 
 impl DeviceFile {
-    /// Opens `path` with O_DIRECT. If a file system refuses that, opens the file without. A block
-    /// device always needs it. Fails if the device cannot write a single block.
+    /// Opens `path` with O_DIRECT. An image file falls back to [`Caching::PageCache`] if its filesystem
+    /// rejects that. Fails if the device's sectors are larger than a block.
     pub fn open(path: &Path, access: Access) -> Result<Self, OpenError> {
         let device = Self::open_with_any_sectors(path, access)?;
         check_sectors(device.sector_bytes()).map_err(|error| OpenError::Os {
@@ -152,7 +155,7 @@ impl DeviceFile {
         Ok(device)
     }
 
-    /// Like [`open`](Self::open), for a disk that holds no volume.
+    /// Like [`open`](Self::open) without the sector size check, for a disk that holds no volume.
     pub(crate) fn open_with_any_sectors(path: &Path, access: Access) -> Result<Self, OpenError> {
         let os = |error: Errno| OpenError::Os {
             path: path.to_owned(),
@@ -208,7 +211,7 @@ impl DeviceFile {
         })
     }
 
-    /// The unit of direct I/O, or 0 if the kernel does not tell it.
+    /// The direct I/O alignment, or 0 if the kernel does not report it.
     fn sector_bytes(&self) -> u32 {
         let of_image = || rustix::fs::statx(&self.file, "", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN);
         match self.kind {
@@ -229,7 +232,7 @@ impl DeviceFile {
         self.stall = path;
     }
 
-    /// Limits the wait for each read and for the size. Dropping the device no longer waits at all.
+    /// Sets a timeout for reads and size queries, and makes dropping the device non-blocking.
     pub(crate) fn set_read_timeout(&mut self, limit: Duration) {
         self.read_timeout = Some(limit);
         self.close_in_background();
@@ -240,7 +243,7 @@ impl DeviceFile {
         self.file.close_in_background();
     }
 
-    /// Lets the numbers of the super blocks mean those of a copy or a witness of this volume.
+    /// Marks the device as a replica or witness of this volume, which remaps the superblock numbers.
     pub(crate) const fn set_mirrored(&mut self, volume: Option<VolumeId>) {
         self.mirrored = volume;
     }
@@ -258,13 +261,13 @@ impl DeviceFile {
             .map_or(block, |_| ostrakon_mirror::blocks::place(block))
     }
 
-    /// The file, unless a read or write needs more than one system call.
+    /// The descriptor for io_uring. `None` if I/O needs extra steps: dropping the cache, or a test delay.
     pub(crate) fn plain_file(&self) -> Option<BorrowedFd<'_>> {
         let is_plain = self.caching == Caching::Direct && self.delay.is_zero() && self.stall.is_none();
         is_plain.then(|| self.file.as_fd())
     }
 
-    /// Waits for the delay and the stall that tests have set.
+    /// Applies the delay and stall that a test has configured.
     fn hold_back(&self, writes: bool) {
         std::thread::sleep(self.delay);
         let Some(path) = &self.stall else { return };
@@ -283,20 +286,20 @@ impl DeviceFile {
         }
     }
 
-    /// Properties of the device and of the disks below it, from the kernel. `None` for an image
-    /// file.
+    /// The properties of the device and its underlying disks, from sysfs. `None` for an image file.
     pub fn stack(&self) -> Option<Stack> {
         let device = rustix::fs::fstat(&self.file).ok()?.st_rdev;
         (self.kind == DeviceKind::Block).then(|| Stack::read(BlockDevice::of(numbers(device)).folder()))
     }
 
-    /// Whether users other than the owner can open this image file.
+    /// Whether this is an image file with any group or world permissions.
     pub fn is_for_others(&self) -> bool {
         let mode = rustix::fs::fstat(&self.file).map_or(0, |stat| stat.st_mode);
         self.kind == DeviceKind::Image && Mode::from_raw_mode(mode).intersects(Mode::RWXG | Mode::RWXO)
     }
 
-    /// Lets only the owner open the file. `false` if this user may not change that.
+    /// Sets the file's mode to 0600. Returns `false` if that fails.
+    #[doc(alias = "chmod")]
     pub fn close_to_others(&self) -> bool {
         rustix::fs::fchmod(&self.file, Mode::RUSR | Mode::WUSR).is_ok()
     }
@@ -321,9 +324,10 @@ impl DeviceFile {
         self.within_timeout(|file| Ok(rustix::fs::seek(file, SeekFrom::End(0))?))
     }
 
-    /// Takes a hold that lasts while this file is open. `false` if another process on this host has
-    /// a conflicting one. A file system without locks grants every hold. Holds prevent mistakes,
-    /// and safety does not depend on them.
+    /// Takes an advisory lock until this file is closed. Returns `false` if another process on this host
+    /// has a conflicting one. Always succeeds on a filesystem without locks: the lock only guards against
+    /// operator mistakes, and safety does not depend on it.
+    #[doc(alias = "flock")]
     pub fn hold(&self, hold: Hold) -> Result<bool, IoError> {
         match self.lock(hold) {
             Err(IoError::Os(Errno::NOLCK | Errno::NOTSUP | Errno::NOSYS | Errno::INVAL)) => Ok(true),
@@ -334,7 +338,7 @@ impl DeviceFile {
     /// Like [`hold`](Self::hold), but fails unless the kernel grants a real lock.
     pub(crate) fn lock(&self, hold: Hold) -> Result<bool, IoError> {
         let operation = match hold {
-            // A voter holds its copy alone, and a witness may be made anew at any time.
+            // A voter has its replica locked exclusively, and a witness may be recreated at any time.
             Hold::Shared if self.mirrored.is_some() => return Ok(true),
             Hold::Shared => FlockOperation::NonBlockingLockShared,
             Hold::Alone => FlockOperation::NonBlockingLockExclusive,
@@ -352,7 +356,7 @@ impl DeviceFile {
         }
     }
 
-    /// Reads whole blocks from `first`. Waits as long as the device takes.
+    /// Reads whole blocks, starting at `first`. Blocks until the device responds.
     pub fn read_at(&self, first: BlockNo, bytes: &mut [u8]) -> Result<(), IoError> {
         self.read_unmoved(self.place(first), bytes)?;
         self.saved
@@ -360,7 +364,7 @@ impl DeviceFile {
             .map_or(Ok(()), |saved| saved.overlay(self.place(first), bytes))
     }
 
-    /// Like [`read_at`](Self::read_at), and finds the labels of a copy or a witness.
+    /// Like [`read_at`](Self::read_at) without remapping or undo data, so it can read the mirror labels.
     pub(crate) fn read_unmoved(&self, first: BlockNo, bytes: &mut [u8]) -> Result<(), IoError> {
         read_and_judge(first, bytes, |first, bytes| self.read_once(first, bytes))
     }
@@ -372,7 +376,7 @@ impl DeviceFile {
         if self.read_timeout.is_none() {
             return read_uncached(self.as_fd(), caching, offset, bytes);
         }
-        // An abandoned read must not land in the caller's memory.
+        // Use a separate buffer, because a read that has timed out may still fill it later.
         let buffer = self.within_timeout(move |file| {
             let mut buffer = AlignedBuffer::blocks(length.div_ceil(BLOCK_BYTES));
             read_uncached(file, caching, offset, &mut buffer.bytes_mut()[..length]).map(|()| buffer)
@@ -392,18 +396,18 @@ impl DeviceFile {
         bounded::call(&self.path, limit, move |_| work(file.as_fd())).map_err(|_| Errno::TIMEDOUT)?
     }
 
-    /// Writes whole blocks from `first`. With `durable`, the write is durable when this returns.
-    /// Waits as long as the device takes.
+    /// Writes whole blocks, starting at `first`. With `durable`, they are on stable storage on return.
+    /// Blocks until the device responds.
     pub fn write_at(&self, first: BlockNo, bytes: &[u8], durable: bool) -> Result<(), IoError> {
         self.write_before(None, self.place(first), bytes, durable)
     }
 
-    /// The counterpart of [`read_unmoved`](Self::read_unmoved). It is durable after the next flush.
+    /// The counterpart of `read_physical`. The write is durable after the next flush.
     pub(crate) fn write_unmoved(&self, first: BlockNo, bytes: &[u8]) -> Result<(), IoError> {
         self.write_before(None, first, bytes, false)
     }
 
-    /// Like [`write_at`](Self::write_at). The rest of a short write is not begun after `deadline`.
+    /// Writes at a physical block number. A short write is not continued after `deadline`.
     pub(crate) fn write_before(
         &self,
         deadline: Option<Deadline>,
@@ -422,8 +426,7 @@ impl DeviceFile {
             rustix::io::pwritev2(&self.file, &rest, offset + done as u64, ReadWriteFlags::DSYNC)
         });
         match written {
-            // The kernel or the file system does not know the flag. A write and a flush have the
-            // same effect.
+            // The kernel or filesystem lacks `RWF_DSYNC`. A write followed by a flush is equivalent.
             Err(IoError::Os(Errno::OPNOTSUPP | Errno::NOSYS)) => {
                 transfer(bytes.len(), deadline, plain)?;
                 self.flush_now()
@@ -478,7 +481,7 @@ fn check_sectors(bytes: u32) -> io::Result<()> {
     Err(io::Error::new(io::ErrorKind::Unsupported, why))
 }
 
-/// Repeats a system call until it has moved all bytes. `step` takes the bytes that are done.
+/// Repeats a system call until all bytes are transferred. `step` receives the count so far.
 fn transfer(
     expected: usize,
     deadline: Option<Deadline>,
@@ -488,21 +491,21 @@ fn transfer(
     loop {
         match rustix::io::retry_on_intr(|| step(found)) {
             Ok(0) => return whole(found, expected),
-            // Direct I/O cannot go on within a sector, as at the end of an image.
+            // Direct I/O cannot continue mid-sector, as at the unaligned end of an image.
             Err(Errno::INVAL) if found % BLOCK_BYTES != 0 => return whole(found, expected),
             moved => found += moved?,
         }
         if found == expected {
             return Ok(());
         } else if deadline.is_some_and(|deadline| clock::now() >= deadline) {
-            // The mount was told of a time-out, and relies on the end of this write.
+            // Core sees a timeout for this write, and assumes that no more of it is issued.
             return Err(Errno::TIMEDOUT.into());
         }
     }
 }
 
-/// Reads, and finds out what `EIO` means. Virtual disks and RAIDs report a bad block like a disk
-/// that is gone. So a block is bad if it fails again after another one could be read.
+/// Reads, and disambiguates `EIO`, which virtual disks and RAIDs return both for a bad block and for a
+/// lost disk. It is a medium error if block 0 is then readable, and a retry still fails.
 fn read_and_judge(
     first: BlockNo,
     bytes: &mut [u8],

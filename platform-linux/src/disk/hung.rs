@@ -1,14 +1,9 @@
-//! Forbids further requests while one hangs in the kernel.
+//! Tracks requests that timed out but still hang in the kernel, so that the pool issues no conflicting ones.
 //!
-//! Core takes a write that has timed out for over after W (A3). The kernel may try it for minutes.
-//! So no newer write of the same block begins, because the old one could replace it. The leader can
-//! still reach the other copy of a bad block.
-//!
-//! A hung write of the store forbids all writes, because a later generation uses the same blocks.
-//! From the clean stop on, every hung write does so. A mount that cannot write can neither stop
-//! cleanly nor give up its ballot. So its successor fences it, which ends the hung write.
-//!
-//! Hung reads are limited too, so that one block that never answers cannot take all threads.
+//! Core assumes that a timed-out write has ended after W, the maximum write time (assumption A3 in
+//! docs/internals/design.md). The kernel may retry it for minutes, and could then overwrite newer data.
+//! So a hung write forbids later writes to its blocks. Other blocks stay writable, so the leader can
+//! still use the second copy of a bad block.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -21,19 +16,23 @@ use super::worker::Finished;
 
 const ALL_BLOCKS: Range<u64> = 0..u64::MAX;
 
-/// The writes that may still land, by their serial numbers.
+/// Timed-out writes that may still reach the disk, by serial number.
+///
+/// A hung store write forbids all writes, because a later leader reuses the store's blocks. So does any
+/// hung write once the leader begins a clean stop. A node that cannot write can neither record that stop
+/// nor withdraw its ballot, so its successor fences it, which ends the hung write.
 #[derive(Default)]
 pub(super) struct HungWrites(BTreeMap<u64, Hung>);
 
 struct Hung {
     forbidden: Range<u64>,
     limit: Duration,
-    /// A write that has returned with an error may land until this time.
+    /// When the write can no longer reach the disk. `NEVER` until its system call returns.
     quiet_at: Instant,
 }
 
 impl HungWrites {
-    /// A request was begun, and has timed out.
+    /// Records a request that timed out after it was issued to the kernel.
     pub(super) fn timed_out(&mut self, serial: u64, request: &DiskRequest) {
         if let (&DiskRequest::Write { id, limit, .. }, Some(blocks)) = (request, written(request)) {
             let hung = Hung {
@@ -45,7 +44,8 @@ impl HungWrites {
         }
     }
 
-    /// A request has returned after its time limit.
+    /// Records a late completion. A failed write may still reach the disk, so it keeps forbidding writes
+    /// for another timeout period.
     pub(super) fn returned(&mut self, now: Instant, finished: &Finished) {
         if let Some(hung) = self.0.get_mut(&finished.serial) {
             let has_failed = matches!(finished.result, Some(Err(_)));
@@ -54,7 +54,7 @@ impl HungWrites {
         self.0.retain(|_, hung| now < hung.quiet_at);
     }
 
-    /// Lets each write that hangs now forbid all writes, until it has ended.
+    /// Makes each currently hung write forbid writes to all blocks, until it ends.
     pub(super) fn forbid_all(&mut self) {
         self.0.values_mut().for_each(|hung| hung.forbidden = ALL_BLOCKS);
     }
@@ -68,10 +68,10 @@ impl HungWrites {
     }
 }
 
-/// The most reads of one block of the store that hang at once.
+/// Limits hung store reads per block, so that one unresponsive block cannot occupy all threads.
 const READS_OF_BLOCK_MAX: usize = 4;
 
-/// The first blocks of the store's reads that have timed out and not returned, by serial numbers.
+/// The first block of each store read that has timed out and not returned, by serial number.
 #[derive(Default)]
 pub(super) struct HungReads(BTreeMap<u64, BlockNo>);
 

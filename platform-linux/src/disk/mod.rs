@@ -1,10 +1,9 @@
-//! The device, opened without a cache. A few threads do the I/O, so that a hung operation delays no
-//! other.
+//! The platform's disk: executes core's block requests with direct I/O, without blocking the event loop.
+//! A hung request does not delay unrelated ones.
 //!
-//! - [`DeviceFile`]: blocking system calls.
-//! - [`Pool`]: threads that carry out core's requests, and answer each of them within its time
-//!   limit.
-//! - `ring`: io_uring, for the requests of the store.
+//! - [`DeviceFile`]: blocking reads and writes of a block device or image file.
+//! - [`Pool`]: runs requests on threads or io_uring, and enforces their timeouts.
+//! - [`Stack`]: the kernel's worst-case write time and cache mode for a device.
 
 mod buffer;
 mod descriptor;
@@ -41,14 +40,13 @@ use std::os::fd::BorrowedFd;
 use ostrakon_core::format::ids::BlockNo;
 use ostrakon_core::platform::time::Instant;
 
-/// A device for the threads of a [`Pool`]. In tests it can hang.
+/// Blocking block I/O, as called by the threads of a [`Pool`]. Any call may hang.
 pub trait BlockIo: Send + Sync {
-    /// Reads whole blocks from `first`.
+    /// Reads whole blocks, starting at `first`.
     fn read(&self, first: BlockNo, bytes: &mut [u8]) -> Result<(), IoError>;
-    /// Writes whole blocks from `first`, durably if `durable`.
+    /// Writes whole blocks, starting at `first`. With `durable`, they are on stable storage on return.
     fn write(&self, first: BlockNo, bytes: &[u8], durable: bool) -> Result<(), IoError>;
-    /// Like [`write`](Self::write). If that takes several system calls, none but the first begins
-    /// after `deadline`.
+    /// Like [`write`](Self::write), but does not continue a short write after `deadline`.
     fn write_before(
         &self,
         deadline: Instant,
@@ -61,28 +59,33 @@ pub trait BlockIo: Send + Sync {
     }
     /// Makes every completed write durable.
     fn flush(&self) -> Result<(), IoError>;
-    /// `None` unless a plain read or write of a file has the same effect as these methods.
+    /// The file descriptors for io_uring, which bypasses these methods. `None` unless raw I/O on the file
+    /// is equivalent to them.
     fn plain(&self) -> Option<Plain<'_>> {
         None
     }
-    /// A value that the pool keeps from the submission of a write until its end.
+    /// A guard that the pool holds from a write's submission until the write returns or is discarded,
+    /// even past its timeout. It lets the device track writes in flight.
     fn writing(&self) -> Option<Writing> {
         None
     }
 }
 
-/// The files of a device that io_uring may use.
+/// The raw file descriptors through which io_uring accesses a device.
+#[doc(alias = "raw descriptors")]
 #[derive(Clone, Copy, Debug)]
 pub struct Plain<'a> {
     /// The device.
     pub file: BorrowedFd<'a>,
-    /// A file that must stay open until the last write has ended, even if the process dies.
+    /// The node's lock file. It must stay open until the last write completes, even if the process dies.
     pub lock: BorrowedFd<'a>,
-    /// The device's claim, which must stay as long. A container that cannot see the lock sees this.
+    /// The node's claim on the device, which must stay open equally long. It is visible even to
+    /// containers that cannot see the lock file.
     pub claim: Option<BorrowedFd<'a>>,
 }
 
-/// See [`BlockIo::writing`].
+/// The guard of a write in flight. See [`BlockIo::writing`].
+#[doc(alias = "write guard")]
 pub type Writing = Box<dyn Send>;
 
 impl BlockIo for DeviceFile {

@@ -1,5 +1,5 @@
-//! Stands for `ring.rs` on the processors that the crate io-uring does not know, such as 32-bit Arm.
-//! No ring can be made, so threads carry out the store's requests.
+//! Stub for `ring.rs` on architectures that the io-uring crate does not support, such as 32-bit Arm.
+//! `Ring::new` always fails, so the pool's threads execute the store's requests too.
 
 use std::convert::Infallible;
 use std::io;

@@ -1,4 +1,7 @@
-//! Threads that carry out core's disk requests and answer them within their time limits.
+//! Asynchronous disk I/O with timeouts, on top of blocking threads and io_uring.
+//!
+//! The event loop submits core's requests, and polls for completions. A system call cannot be cancelled,
+//! so the pool reports a timeout itself, and tracks the request as *stuck* until it returns.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,29 +17,29 @@ use super::ring::Ring;
 use super::worker::{Finished, Job, Queue, Worker};
 use super::{AlignedBuffer, BlockIo, IoError};
 
-/// Threads that are ready to serve. A mount has few requests under way at once, and more threads
-/// would only change their order.
+/// Initial number of threads. The election has few requests in flight, and more threads would only
+/// reorder them.
 const WORKERS: usize = 4;
 
-/// The most hung threads that are replaced. After that, requests wait in the queue, time out there
-/// and are never begun.
+/// Maximum number of replacements for stuck threads. Once all threads are stuck, requests time out in the
+/// queue without being issued.
 const STUCK_MAX: usize = 16;
 
-/// Buffers kept for the next request. Others go back to the system. The loop asks for one in each
-/// turn, and a mount seldom has more than one request under way.
+/// Full-size buffers kept for reuse. The event loop borrows one in each iteration, and the election
+/// rarely has more than one request in flight.
 const SPARE_BUFFERS_MAX: usize = 2;
 
-/// One more buffer is kept for this many further requests. Most of those need only a small one.
+/// One more full-size buffer is kept per this many extra concurrent requests. Most need only a small one.
 const SPARE_SHARE: usize = 16;
 
-/// Blocks of a small buffer. While other requests are under way, a short request gets a small one.
+/// Size of a small buffer, which a short request gets while other requests are in flight.
 const SMALL_BLOCKS: usize = 4;
 
-/// A pool is busy if it has begun this many requests in this time.
+/// The pool counts as busy after this many submissions within `BUSY_TIME`.
 const BUSY_REQUESTS: u32 = 32;
 const BUSY_TIME: Duration = Duration::from_millis(250);
 
-/// An answered request.
+/// A request that has succeeded, failed or timed out.
 #[derive(Debug)]
 pub struct Completed {
     /// The request.
@@ -49,14 +52,13 @@ pub struct Completed {
 /// Result of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Outcome {
-    /// It completed.
+    /// The request succeeded.
     Done,
-    /// The device answered with an error.
+    /// The device returned an error.
     Failed(IoError),
-    /// The time limit passed without an answer. If the request was `begun`, the device may still
-    /// carry it out.
+    /// The request timed out. If it was `begun`, the device may still execute it.
     TimedOut {
-        /// Whether the kernel had got it.
+        /// Whether it may have been issued to the kernel.
         begun: bool,
     },
 }
@@ -83,20 +85,19 @@ impl Completed {
 struct Pending {
     request: DiskRequest,
     deadline: Instant,
-    /// The request is never begun, because another one hangs. It only waits for its time limit.
+    /// The request conflicts with a hung one. It is never issued, and only waits for its timeout.
     is_forbidden: bool,
 }
 
-/// Carries out core's disk requests.
+/// Executes core's disk requests asynchronously, and enforces their timeouts.
 ///
-/// A request that hangs is answered with [`Outcome::TimedOut`] at the end of its time limit. Its
-/// thread is replaced, and the device's late answer is ignored. At most 16 threads are replaced.
-/// Later requests wait in the queue, time out there and are never begun. While a write
-/// hangs, no other write of its blocks begins. A hung write of the store forbids all writes.
+/// A hung request completes with [`Outcome::TimedOut`]. Its thread is replaced, up to 16 times, and its
+/// late result is discarded. When no thread is left, requests time out in the queue without being issued.
+/// While a write hangs, no other write to its blocks is issued. A hung store write blocks all writes.
 ///
-/// The requests of the store go through io_uring, where the system allows it.
+/// Store requests use io_uring where it is available.
 ///
-/// Each request that is under way or stuck needs one buffer. A few spare buffers are kept.
+/// Each request owns a buffer while it is in flight or stuck. A few free buffers are kept for reuse.
 pub struct Pool {
     queue: Arc<Queue>,
     device: Arc<dyn BlockIo>,
@@ -105,25 +106,25 @@ pub struct Pool {
     finished_by_workers: mpsc::Sender<Finished>,
     pending: BTreeMap<u64, Pending>,
     serial: u64,
-    /// Threads that hang in requests after these have timed out, and how many of them were
-    /// replaced.
+    /// Requests that have timed out, but have not returned from the kernel.
     stuck: usize,
+    /// Threads started to make up for stuck requests.
     replaced: usize,
     hung: HungWrites,
     hung_reads: HungReads,
-    /// A write has failed or timed out after its begin, at any time.
+    /// Whether any issued write has ever failed or timed out.
     has_failed_write: bool,
     transfer_blocks: usize,
     spare: Vec<AlignedBuffer>,
     spare_small: Vec<AlignedBuffer>,
-    /// Threads that were started beyond the usual ones, and their limit.
+    /// Threads started on demand, in addition to `WORKERS`.
     added: usize,
     added_max: usize,
-    /// The number of requests that were submitted since this time.
+    /// The number of submissions in the current `BUSY_TIME` window, and the window's start.
     lately: (u32, Instant),
     busy_until: Instant,
     ring: Option<Ring>,
-    /// Whether the store has written. A volume without a store gets no ring.
+    /// Set by the store's first write, so a volume without a store never sets up io_uring.
     wants_ring: bool,
     has_tried_ring: bool,
     ring_refusal: Option<io::Error>,
@@ -134,11 +135,11 @@ const fn is_write(request: &DiskRequest) -> bool {
 }
 
 impl Pool {
-    /// Starts the threads. Any of them calls `wake` when [`next_completed`](Self::next_completed)
-    /// has a result. `transfer_blocks` is the length of the longest request.
+    /// Starts the threads, which call `wake` when [`next_completed`](Self::next_completed) has a result.
+    /// `transfer_blocks` is the maximum request length.
     ///
     /// # Errors
-    /// An error of the system, if it grants no threads.
+    /// If a thread cannot be spawned.
     pub fn start(
         device: Arc<dyn BlockIo>,
         transfer_blocks: u32,
@@ -176,13 +177,13 @@ impl Pool {
         Ok(pool)
     }
 
-    /// Allows this many more requests at once. Their threads start when they are needed. So the
-    /// election's requests never wait behind those of the store.
+    /// Allows this many extra concurrent requests, so that election I/O never queues behind store I/O.
+    /// The extra threads start on demand.
     pub const fn allow_more(&mut self, requests: usize) {
         self.added_max = requests;
     }
 
-    /// Begins no further write until all writes that hang now have ended.
+    /// Issues no further write until all currently hung writes have ended.
     pub fn forbid_writes_while_hung(&mut self) {
         self.hung.forbid_all();
     }
@@ -217,30 +218,29 @@ impl Pool {
         }
     }
 
-    /// Whether requests follow one another so fast that the spare buffers are worth keeping.
+    /// Whether the request rate is high enough that free buffers are worth keeping.
     pub fn is_busy(&self, now: Instant) -> bool {
         now < self.busy_until
     }
 
-    /// Gives the memory of spare buffers back to the system, when nothing is to be done for a
-    /// while.
+    /// Frees the cached buffers. Call it when the node is idle.
     ///
-    /// The device uses none of them. The buffer of a request belongs to its thread or to the ring,
-    /// until the kernel has answered. Only then is the buffer spare, also if the request has timed
-    /// out long before.
+    /// The kernel uses none of them: a thread or the ring owns a request's buffer until the kernel
+    /// completes the request, even long after its timeout.
+    #[doc(alias = "trim")]
     pub fn rest(&mut self) {
         self.spare.clear();
         self.spare_small.clear();
     }
 
-    /// Takes back the buffer of an answered request.
+    /// Takes back the buffer of a completed request.
     pub fn release(&mut self, completed: Completed) {
         if let Some(buffer) = completed.buffer {
             self.recycle(buffer);
         }
     }
 
-    /// Queues a request, with the buffer that holds the bytes of a write.
+    /// Queues a request, and starts its timeout. For a write, `buffer` holds the data.
     pub fn submit(&mut self, now: Instant, request: DiskRequest, mut buffer: AlignedBuffer) {
         let deadline = now + limit(&request);
         buffer.is_used = true;
@@ -278,7 +278,7 @@ impl Pool {
         }
     }
 
-    /// Gives the job back if the ring does not take it.
+    /// Queues a store request for io_uring. Returns the job if a thread must execute it instead.
     fn offer_to_ring(&mut self, job: Job) -> Option<Job> {
         if !job.request.id().is_of_backend() {
             return Some(job);
@@ -299,8 +299,8 @@ impl Pool {
         self.queue.push(job);
     }
 
-    /// Begins the requests that go through io_uring. Call it before each wait. Their ends are events
-    /// with this token.
+    /// Submits the requests queued for io_uring, and sets up the ring on first need. Call it before each
+    /// poll. Completions arrive as events with `token`.
     pub fn begin(&mut self, now: Instant, registry: &Registry, token: Token) {
         if self.wants_ring && !std::mem::replace(&mut self.has_tried_ring, true) {
             match Ring::new(Arc::clone(&self.device), registry, token) {
@@ -314,7 +314,7 @@ impl Pool {
             .for_each(|job| self.give_to_thread(job));
     }
 
-    /// Says once why the system has refused io_uring.
+    /// Takes the error that made the pool fall back from io_uring to threads.
     pub(crate) fn take_ring_refusal(&mut self) -> Option<io::Error> {
         (self.ring_refusal.take()).or_else(|| self.ring.as_mut()?.refusal.take())
     }
@@ -336,8 +336,8 @@ impl Pool {
         small
     }
 
-    /// The next answered request. Checks for answers first, and only then for time limits that have
-    /// passed.
+    /// The next completed request. Completions are checked before timeouts, so a delayed event loop does
+    /// not report a finished request as timed out.
     pub fn next_completed(&mut self, now: Instant) -> Option<Completed> {
         while let Some(finished) = self.finished.try_recv().ok().or_else(|| self.reap()) {
             if let Some(completed) = self.take(now, finished) {
@@ -356,17 +356,17 @@ impl Pool {
         }
     }
 
-    /// When the next time limit passes.
+    /// When the next pending request times out.
     pub fn next_deadline(&self) -> Option<Instant> {
         self.pending.values().map(|pending| pending.deadline).min()
     }
 
-    /// Requests not answered yet.
+    /// The number of requests whose outcome has not been returned yet.
     pub fn pending(&self) -> usize {
         self.pending.len()
     }
 
-    /// Requests that have timed out, and still hang in the kernel.
+    /// The number of requests that have timed out, and still hang in the kernel.
     pub const fn stuck(&self) -> usize {
         self.stuck
     }
@@ -375,11 +375,12 @@ impl Pool {
         self.has_failed_write
     }
 
-    /// Whether a write is under way, or has ever failed. Such a write may land later (A3).
+    /// Whether a write is in flight, or any has ever failed. Either may still reach the disk (assumption A3).
     pub(crate) fn may_write_late(&self) -> bool {
         self.has_failed_write || self.pending.values().any(|pending| is_write(&pending.request))
     }
 
+    /// Matches a result to its request. `None` if that was already reported as timed out.
     fn take(&mut self, now: Instant, finished: Finished) -> Option<Completed> {
         let Some(pending) = self.pending.remove(&finished.serial) else {
             self.came_back();
@@ -401,6 +402,8 @@ impl Pool {
         })
     }
 
+    /// Times out one overdue request. If it is still queued for a thread, it is withdrawn and never
+    /// reaches the device. If it was issued, it becomes stuck, and its buffer stays with the job.
     fn give_up_one(&mut self, now: Instant) -> Option<Completed> {
         let (&serial, _) = self.pending.iter().find(|(_, pending)| pending.deadline <= now)?;
         let Pending {
@@ -430,6 +433,7 @@ impl Pool {
         }
     }
 
+    /// A stuck request has returned, so its replacement thread can exit.
     fn came_back(&mut self) {
         self.stuck -= 1;
         if self.replaced > self.stuck {
@@ -441,7 +445,7 @@ impl Pool {
 
 impl Drop for Pool {
     fn drop(&mut self) {
-        // Dropping the pool does not wait for its threads, because one may hang in the device.
+        // Do not join the threads, because one may be stuck in I/O.
         self.queue.close();
     }
 }

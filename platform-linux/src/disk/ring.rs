@@ -1,8 +1,9 @@
-//! The store's reads and writes through io_uring. The loop begins and reaps them itself, which saves
-//! two thread switches for each.
+//! The pool's io_uring backend, for store reads and writes. The event loop submits and reaps them itself,
+//! which saves two context switches per request.
 //!
-//! A write in a ring can outlive its process. So the ring holds the lock and the claim of the mount,
-//! as registered files. The kernel closes them only when the last request of the ring has ended.
+//! An io_uring write can outlive its process, but other processes take the release of a node's lock file
+//! and device claim as proof that it no longer writes. So both are registered with the ring: the kernel
+//! then closes them only after the ring's last request has completed.
 
 #![allow(unsafe_code)]
 
@@ -25,11 +26,11 @@ use super::file::whole;
 use super::worker::{Finished, Job};
 use super::{BlockIo, IoError, Plain};
 
-/// The most requests in the ring. Hung ones count too.
+/// Maximum number of requests in the ring, including hung ones.
 const REQUESTS_MAX: usize = 128;
 
-/// The highest level of the ordinary class. The loop's own class is real-time, and would hold up the
-/// kernel's requests that complete a durable write. The election's requests still go first.
+/// Best-effort class, highest level. Inheriting the event loop's real-time class would starve the
+/// kernel's own requests that complete a durable write. Election I/O still has precedence.
 const IO_PRIORITY: u16 = 2 << 13;
 
 pub(super) struct Ring {
@@ -37,21 +38,22 @@ pub(super) struct Ring {
     queued: Vec<Job>,
     /// `None` only while the ring is dropped.
     kernel: Option<Kernel>,
-    /// The kernel has left a request in the queue. It must never get it later, after its time limit.
+    /// The kernel left an entry in the submission queue. Nothing may be submitted again, because that
+    /// would issue the stale entry, possibly after its deadline.
     is_broken: bool,
-    /// Why the ring is broken, until the pool has taken that.
+    /// The error that broke the ring, until the pool takes it.
     pub(super) refusal: Option<io::Error>,
 }
 
-/// The ring, and the jobs whose buffers the kernel may use, by their serial numbers.
+/// The io_uring instance, and the jobs whose buffers the kernel may access, by serial number.
 struct Kernel {
     uring: IoUring,
     begun: BTreeMap<u64, Job>,
 }
 
 impl Ring {
-    /// Makes a ring whose completions are events with this token. Fails before Linux 5.19, and
-    /// where io_uring is forbidden.
+    /// Creates a ring whose completions are poll events with `token`. Fails before Linux 5.19, and where
+    /// io_uring is disabled.
     pub(super) fn new(device: Arc<dyn BlockIo>, registry: &Registry, token: Token) -> io::Result<Self> {
         let Plain { lock, claim, .. } = device.plain().ok_or(io::ErrorKind::Unsupported)?;
         let mut builder = IoUring::builder();
@@ -72,12 +74,12 @@ impl Ring {
         })
     }
 
-    /// Requests that are queued or under way.
+    /// The number of requests that are queued or in flight.
     pub(super) fn len(&self) -> usize {
         self.queued.len() + self.kernel.as_ref().map_or(0, |kernel| kernel.begun.len())
     }
 
-    /// Queues a job for the next [`begin`](Self::begin), or gives it back.
+    /// Queues a job for the next [`begin`](Self::begin). Returns it if the ring cannot take it.
     pub(super) fn offer(&mut self, job: Job) -> Option<Job> {
         if self.is_broken || self.len() == REQUESTS_MAX || matches!(job.request, DiskRequest::Flush { .. }) {
             return Some(job);
@@ -86,8 +88,8 @@ impl Ring {
         None
     }
 
-    /// Begins the queued jobs, and returns those that it has not begun. This does not wait for a
-    /// block device. The filesystem of an image may wait while the queue of its disk is full.
+    /// Submits the queued jobs, and returns those that were overdue or not accepted. Never blocks on a
+    /// block device. An image's filesystem may block while its disk's queue is full.
     pub(super) fn begin(&mut self, now: Instant) -> Vec<Job> {
         let mut left = Vec::from_iter(self.queued.extract_if(.., |job| now >= job.deadline));
         let (Some(kernel), Some(Plain { file, .. }), false) =
@@ -99,9 +101,9 @@ impl Ring {
         let mut serials = Vec::new();
         for mut job in self.queued.drain(..) {
             let entry = entry(file, &mut job);
-            // SAFETY: the buffer is a mapping, which stays in place when the job moves. `begun` keeps
-            // it untouched until its completion is reaped, or until it is certain that the kernel
-            // never takes the entry. `device` keeps the file open.
+            // SAFETY: the buffer is a mapping, so its address is stable when the job moves. `in_flight`
+            // keeps it untouched until its completion is reaped, or until it is certain that the kernel
+            // will never consume the entry. `device` keeps the file open.
             if unsafe { kernel.uring.submission().push(&entry) }.is_err() {
                 left.push(job);
                 continue;
@@ -120,13 +122,14 @@ impl Ring {
         left
     }
 
-    /// The next job that has ended. `Err` if a thread must carry it out.
+    /// The next completed job. `Err` if a thread must retry it.
     pub(super) fn reap(&mut self) -> Option<Result<Finished, Job>> {
         let (job, result) = self.kernel.as_mut()?.reap()?;
         Some(match (job.request, result) {
-            // A thread finds out what the error of a read means.
+            // The blocking path distinguishes medium errors from other failures.
             (DiskRequest::Read { .. }, Err(_)) => Err(job),
-            // These writes are over. No other one is repeated, because it may still land.
+            // These writes have definitely ended. After any other error a write may still reach the disk,
+            // so it is not retried.
             (_, Err(IoError::Os(Errno::AGAIN | Errno::OPNOTSUPP) | IoError::Short { .. })) => Err(job),
             (_, result) => Ok(job.finish(Some(result))),
         })
@@ -144,8 +147,8 @@ impl Kernel {
         Some((job, result))
     }
 
-    /// Waits for all requests, and releases the lock. Closing the ring would do that some
-    /// milliseconds later.
+    /// Waits for all requests, then releases the registered files. Closing the ring would release them
+    /// only some milliseconds later.
     fn end(mut self) {
         while !self.begun.is_empty() {
             if self.reap().is_none() {
@@ -162,14 +165,15 @@ impl Drop for Ring {
         if kernel.begun.is_empty() {
             return kernel.end();
         }
-        // A request may hang. Without a thread to wait for it, its buffer must stay for ever.
+        // A request may hang, so wait in a thread. If none can start, leak the buffers, which the kernel
+        // may still access.
         let kernel = ManuallyDrop::new(kernel);
         let waiter = std::thread::Builder::new().name("ostrakon-disk".to_owned());
         let _ = waiter.spawn(move || ManuallyDrop::into_inner(kernel).end());
     }
 }
 
-/// Without `NOWAIT`, the kernel would queue a write that it cannot begin, and ignore its time limit.
+/// Without `NOWAIT`, the kernel would defer a write that would block, and might issue it after its deadline.
 fn write_flags(durable: bool) -> ReadWriteFlags {
     match durable {
         true => ReadWriteFlags::NOWAIT | ReadWriteFlags::DSYNC,

@@ -1,8 +1,8 @@
-//! Properties of a block device and of the disks below it, from the kernel: how long a write can
-//! take, and whether a power cut can lose it.
+//! Walks a block device's stack in sysfs (partitions, device mapper, multipath, disks) to find its
+//! worst-case write time, and whether a power failure can lose a write. Used by the preflight checks.
 //!
-//! Assumption A3 needs every write to end within `--io-timeout-ms`. By default, SCSI, iSCSI and
-//! multipath try for minutes, or for ever.
+//! The election assumes that every write ends within `--io-timeout-ms` (A3 in docs/internals/design.md).
+//! By default, SCSI, iSCSI and multipath retry for minutes or forever, so this also suggests settings.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -14,62 +14,62 @@ use crate::sys::block_device::{BlockDevice, Sysfs};
 use crate::sys::child::{self, Output};
 use crate::sys::inspect::{self, entries, name, text};
 
-/// Largest number of layers above a disk. A deeper tree contains a loop.
+/// Maximum stack depth, as a guard against cycles.
 const DEPTH_MAX: usize = 16;
 
 const SECOND: Duration = Duration::from_secs(1);
 
 const DMSETUP_TIME_MAX: std::time::Duration = std::time::Duration::from_secs(30);
 
-/// How often the kernel repeats a SCSI or NVMe command, if it does not tell.
+/// The assumed SCSI or NVMe retry count, if sysfs does not show it.
 const RETRIES: u64 = 5;
 
-/// A block device, and the disks that it consists of.
+/// A block device and its underlying disks.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Stack {
     /// Whether the kernel refuses writes.
     pub read_only: bool,
     /// The disks that writes go to.
     pub disks: Vec<Disk>,
-    /// The name of a layer that may hide the writes of other hosts, against assumption A1.
+    /// The name of a layer that may hide other hosts' writes from this host, which violates assumption A1.
     pub private_layer: Option<String>,
 }
 
-/// A disk, and everything that a write to it may wait for.
+/// A disk at the bottom of the stack, with all kernel timeouts that apply to its writes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Disk {
-    /// The kernel's name.
+    /// The kernel's device name, such as `sda`.
     pub name: String,
-    /// Whether the disk may lose a confirmed write that was not flushed.
+    /// Whether the disk may lose an acknowledged write that was not flushed.
     pub volatile_cache: bool,
-    /// Empty if the kernel tells nothing.
+    /// Empty if sysfs shows no timeouts.
     waits: Vec<Wait>,
     driver: Driver,
     /// Number of paths that a write may try in turn. This disk is one of them.
     paths: u64,
-    /// Whether this is an iSCSI path of a multipath device. With short time-outs, multipath would
-    /// repeat a write while the target may still take its first copy. That breaks assumption A2.
+    /// Whether this is an iSCSI path of a multipath device. With short timeouts, multipath would retry a
+    /// write while the target may still apply the first attempt, which violates assumption A2.
     pub needs_long_waits: bool,
 }
 
-/// One thing that the kernel waits for before it gives up a write.
+/// One timeout that may have to expire before the kernel fails a write.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Wait {
-    /// `None` means for ever.
+    /// `None` means unbounded.
     time: Option<Duration>,
-    /// Settings that make the wait shorter.
+    /// The settings that shorten it.
     settings: Vec<Setting>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Setting {
-    /// A file with this time, in multiples of a unit.
+    /// A sysfs file that holds a timeout, and the waiting time per unit of its value.
     Time(PathBuf, Duration),
-    /// A file with the number of retries.
+    /// A sysfs file that holds a retry count.
     Tries(PathBuf),
-    /// A command that ends with this time in seconds.
+    /// A command, to which the timeout in seconds is appended.
     Command(String),
-    /// Another setting, described in words.
+    /// Free-form instructions for the operator.
     Words(String),
 }
 
@@ -77,12 +77,13 @@ enum Setting {
 type TableOf<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 impl Stack {
-    /// Reads the folder that a block device has in sysfs.
+    /// Reads the stack of the block device with this sysfs directory.
     pub fn read(folder: &Path) -> Self {
         Self::read_with(folder, &dm_table)
     }
 
-    /// The name of a disk with a volatile cache, at or below the device with these numbers.
+    /// The name of a disk with a volatile write cache, at or below the device with this major and minor
+    /// number.
     pub fn volatile_below(device: (u32, u32)) -> Option<String> {
         Self::read_with(BlockDevice::of(device).folder(), &|_| None).volatile()
     }
@@ -102,14 +103,14 @@ impl Stack {
         stack
     }
 
-    /// The disk with the longest possible write, if that is longer than `limit`.
+    /// The disk with the longest worst-case write time, if that exceeds `limit`.
     pub fn slower_than(&self, limit: Duration) -> Option<&Disk> {
         let time = |disk: &Disk| disk.write_time().unwrap_or(Duration(u64::MAX));
         let slowest = self.disks.iter().max_by_key(|disk| time(disk));
         slowest.filter(|disk| time(disk) > limit)
     }
 
-    /// A disk whose driver is not known to give up a write.
+    /// A disk whose driver is not known to enforce timeouts.
     pub(crate) fn unknown_driver(&self) -> Option<&Disk> {
         self.disks
             .iter()
@@ -132,8 +133,8 @@ impl Stack {
 }
 
 impl Disk {
-    /// The longest time that the kernel may spend on a write. `None` means for ever. Zero if the
-    /// kernel does not tell.
+    /// The worst-case time that the kernel spends on a write. `None` if unbounded, and zero if sysfs
+    /// shows no timeouts.
     pub fn write_time(&self) -> Option<Duration> {
         if self.never_gives_up() {
             return None;
@@ -142,7 +143,8 @@ impl Disk {
         Some(Duration(times.sum::<Option<u64>>()? * self.paths))
     }
 
-    /// The same, in words.
+    /// Describes the worst-case write time for the operator.
+    #[doc(alias = "describe timeout")]
     pub fn patience(&self) -> String {
         let time = match self.write_time() {
             Some(time) => format!("{} s", time.0.div_ceil(SECOND.0)),
@@ -164,8 +166,9 @@ impl Disk {
         matches!(self.driver, Driver::NeverGivesUp(_))
     }
 
-    /// Settings with which a write ends in time, and the time limit that they need. The limit is
-    /// longer than `limit` if whole seconds do not fit into it. No settings if shorter waits are unsafe.
+    /// Suggests settings that bound a write by `limit`, by dividing it equally among the timeouts. Also
+    /// returns the resulting bound, which exceeds `limit` if a share would be under a second. Suggests
+    /// nothing if shorter timeouts are unsafe, or the driver ignores them.
     pub fn advice(&self, limit: Duration) -> (Vec<String>, Duration) {
         if self.needs_long_waits || self.never_gives_up() {
             return (Vec::new(), limit);
@@ -187,14 +190,14 @@ impl Disk {
 }
 
 impl Wait {
-    /// Number of settings that are times.
+    /// The number of settings that take a duration.
     fn times(&self) -> u64 {
         let is_time = |setting: &&Setting| matches!(setting, Setting::Time(..) | Setting::Command(_));
         self.settings.iter().filter(is_time).count() as u64
     }
 }
 
-/// Adds the disks below a device to `stack`, each with the waits of the layers above it.
+/// Adds a device's underlying disks to `stack`. Each inherits the timeouts of the layers above it.
 fn descend(device: &BlockDevice, above: &[Wait], table: TableOf<'_>, depth: usize, stack: &mut Stack) {
     // A partition uses the queue of its disk.
     let device = device.whole();
@@ -208,7 +211,7 @@ fn descend(device: &BlockDevice, above: &[Wait], table: TableOf<'_>, depth: usiz
     let below = if are_paths { paths } else { device.below() };
     if depth == 0 || below.is_empty() {
         let known = Sysfs::default().usual_folder(&device);
-        // A new login replaces the disk, so the settings of the disk come later.
+        // Transport settings come first: logging in again recreates the disk, and resets its settings.
         waits.extend([transport(&device), scsi(&known), nvme(&known)].concat());
         stack.disks.push(Disk {
             name: device.name(),
@@ -231,7 +234,7 @@ fn descend(device: &BlockDevice, above: &[Wait], table: TableOf<'_>, depth: usiz
     }
 }
 
-/// A multipath device that has lost its last path may keep writes until a path returns.
+/// With `queue_if_no_path`, a multipath device without paths queues writes until one returns.
 fn multipath(device: &BlockDevice, table: TableOf<'_>) -> Option<Wait> {
     let name = device.text("dm/name").filter(|_| device.is_multipath())?;
     let words = match table(&name) {
@@ -251,7 +254,7 @@ fn multipath(device: &BlockDevice, table: TableOf<'_>) -> Option<Wait> {
     })
 }
 
-/// The kernel aborts a command without an answer after a time-out, and sends it again.
+/// The SCSI command timeout, once per attempt, and the error handler's timeout.
 fn scsi(folder: &Path) -> Vec<Wait> {
     let device = folder.join("device");
     let timeout = device.join("timeout");
@@ -261,7 +264,7 @@ fn scsi(folder: &Path) -> Vec<Wait> {
     let tries = entries(&device.join("scsi_disk"))
         .map(|disk| disk.join("max_retries"))
         .find(|file| inspect::exists(file));
-    // -1 means without a limit.
+    // -1 means unlimited retries.
     let retries = match tries.as_deref().map(number) {
         Some(Some(retries)) => u64::try_from(retries).ok(),
         _ => Some(RETRIES),
@@ -278,8 +281,8 @@ fn scsi(folder: &Path) -> Vec<Wait> {
         .collect()
 }
 
-/// Commands wait until a lost session (iSCSI) or port (Fibre Channel) returns, and until their
-/// abort is answered.
+/// Transport timeouts: commands wait for a lost iSCSI session or Fibre Channel port to return, and for
+/// the response to an abort.
 fn transport(disk: &BlockDevice) -> Vec<Wait> {
     let mut waits = Vec::new();
     if let Some(session) = disk.iscsi_session() {
@@ -288,7 +291,7 @@ fn transport(disk: &BlockDevice) -> Vec<Wait> {
     }
     if let Some(port) = disk.remote_port() {
         let fast = port.join("fast_io_fail_tmo");
-        // With "off", the wait lasts until the port is given up for good.
+        // If it is "off", I/O waits until `dev_loss_tmo` removes the port.
         let wait = timer(fast.clone())
             .filter(|wait| wait.time.is_some())
             .or_else(|| {
@@ -301,8 +304,8 @@ fn transport(disk: &BlockDevice) -> Vec<Wait> {
     waits
 }
 
-/// An iSCSI disk that does not answer is reset in three steps. sysfs shows their times, but only a
-/// login can change them.
+/// iSCSI error recovery escalates through abort, LUN reset and target reset. sysfs shows their timeouts,
+/// but changing them takes a new login.
 fn iscsi_resets(session: &Path) -> Option<Wait> {
     let node = format!(
         "iscsiadm --mode node --targetname {}",
@@ -326,16 +329,15 @@ fn iscsi_resets(session: &Path) -> Option<Wait> {
     })
 }
 
-/// The kernel aborts a command without an answer after a time-out. It resets the controller after
-/// the same time again, and then repeats the command. Over a network it also waits for a lost
-/// controller.
+/// The kernel aborts an NVMe command after one timeout, resets the controller after a second, and then
+/// retries. Over a fabric, it also waits for a lost controller to return.
 fn nvme(folder: &Path) -> Vec<Wait> {
     if !name(folder).starts_with("nvme") {
         return Vec::new();
     }
     let retries = PathBuf::from("/sys/module/nvme_core/parameters/max_retries");
     let times = number(&retries).map_or(RETRIES, i64::unsigned_abs) + 1;
-    // Each millisecond of the time-out passes twice.
+    // The timeout expires twice per attempt.
     let (timeout, unit) = (folder.join("queue/io_timeout"), Duration::from_millis(2));
     let command = number(&timeout).map(|ms| Wait {
         time: Some(Duration(ms.unsigned_abs() * times * unit.0)),
@@ -347,7 +349,7 @@ fn nvme(folder: &Path) -> Vec<Wait> {
         let fast = timer(controller.join("fast_io_fail_tmo")).filter(|wait| wait.time.is_some());
         fast.or_else(|| timer(controller.join("ctrl_loss_tmo")))
     });
-    // A new connection resets the other settings, so it comes first.
+    // Reconnecting resets the other settings, so it comes first.
     keep_alive(folder)
         .into_iter()
         .chain(command)
@@ -355,9 +357,9 @@ fn nvme(folder: &Path) -> Vec<Wait> {
         .collect()
 }
 
-/// A target of NVMe over Fabrics takes the data of a write until it notices that the host has given
-/// the connection up. That lasts up to two keep-alive periods. A third is for late timers, and for
-/// the write itself.
+/// An NVMe over Fabrics target accepts write data until it notices that the host has dropped the
+/// connection, which takes up to two keep-alive periods. A third allows for late timers and the write
+/// itself.
 fn keep_alive(folder: &Path) -> Vec<Wait> {
     if !BlockDevice::at(folder).is_on_fabric() {
         return Vec::new();
@@ -372,7 +374,7 @@ fn keep_alive(folder: &Path) -> Vec<Wait> {
     vec![period; 3]
 }
 
-/// A file with a number of seconds. "off" and negative numbers mean for ever.
+/// Reads a timeout in seconds from a sysfs file. "off" and negative values mean unbounded.
 fn timer(file: PathBuf) -> Option<Wait> {
     let seconds = text(&file)?;
     Some(Wait {

@@ -1,4 +1,8 @@
-//! The undo file of a replica: the blocks that a running resync has overwritten.
+//! A replica's undo file, which keeps the old contents of the blocks that a resync overwrites.
+//!
+//! A half-resynced replica is inconsistent, and this file preserves its earlier state. It is sparse, with
+//! each entry at its block's own offset. The mirror writes it through `BlockIo`, and offline tools read
+//! it through `SavedBlocks`.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, ErrorKind};
@@ -16,13 +20,15 @@ use rustix::io::Errno;
 use super::{BlockIo, IoError, is_block_device};
 use crate::sys::durable;
 
-/// Each call resolves the path again, so that a deleted file is an error, and the loop never waits for it.
+/// Every operation reopens the file. So its deletion is noticed, and the event loop never has to open or
+/// close it.
 #[derive(Debug)]
 pub(crate) struct UndoFile {
     replica: PathBuf,
     codec: Codec,
     seat: SeatNumber,
-    /// No write that has timed out may reach the file of a later resync.
+    /// Held exclusively while the file is replaced, so that a timed-out write cannot reach a later
+    /// resync's file.
     replacing: RwLock<()>,
 }
 
@@ -37,7 +43,7 @@ const fn usable_bytes(found: &StatVfs) -> u64 {
         .saturating_sub(UndoFile::RESERVE_BYTES)
 }
 
-/// The file ends behind its last entry, and the rest reads as zeros.
+/// Reads blocks, and fills anything past the end of the file with zeros.
 fn read_sparse(file: &File, first: BlockNo, bytes: &mut [u8]) -> io::Result<()> {
     let offset: u64 = first.0 * BLOCK_BYTES as u64;
     let length: u64 = file
@@ -51,7 +57,7 @@ fn read_sparse(file: &File, first: BlockNo, bytes: &mut [u8]) -> io::Result<()> 
 }
 
 impl UndoFile {
-    /// The undo file leaves this much of its filesystem to others.
+    /// Free space that the undo file must leave on its filesystem.
     pub(crate) const RESERVE_BYTES: u64 = 16 << 20;
 
     pub(crate) fn of(replica: &Path, codec: Codec, seat: SeatNumber) -> Self {
@@ -97,7 +103,7 @@ impl UndoFile {
             .open(self.path())
     }
 
-    /// Fails for a file that only has this name.
+    /// Fails with `EEXIST` if an unrelated file has this name, so that it is never deleted.
     fn exists(&self) -> io::Result<bool> {
         let mut header: Block = [0; BLOCK_BYTES];
         let file: File = match self.open(File::options().read(true)) {
@@ -119,6 +125,7 @@ impl UndoFile {
         Ok(())
     }
 
+    /// Deletes the old file, and durably creates one with this header. An all-zero header only deletes.
     fn replace(&self, header: &[u8]) -> io::Result<()> {
         let _alone = self.replacing.write().unwrap_or_else(PoisonError::into_inner);
         self.remove()?;
@@ -179,7 +186,7 @@ impl BlockIo for UndoFile {
     }
 }
 
-/// An undo file that belongs to its replica.
+/// An open undo file whose header matches its replica's label.
 #[derive(Debug)]
 pub(crate) struct SavedBlocks {
     file: File,

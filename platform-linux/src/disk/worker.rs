@@ -1,4 +1,5 @@
-//! The threads that do the I/O, and their queue.
+//! The pool's worker threads and their shared job queue. A worker makes one blocking call at a time,
+//! sends the result to the pool, and wakes the event loop.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,21 +15,22 @@ use crate::sys::kernel;
 
 static STAYS_ORDINARY: AtomicBool = AtomicBool::new(false);
 
-/// Later threads of this process get no real-time priority. For a process that never leads.
+/// Keeps workers that start from now on at normal priority. For a process that never becomes leader.
 pub(crate) fn keep_threads_ordinary() {
     STAYS_ORDINARY.store(true, Ordering::Relaxed);
 }
 
-/// A request on its way to the device.
+/// A submitted request with its buffer.
 pub(super) struct Job {
-    /// Unlike its id, which core may use again, this number is unique.
+    /// Unique within the pool, unlike the request id, which core may reuse.
     pub(super) serial: u64,
     pub(super) request: DiskRequest,
     pub(super) buffer: AlignedBuffer,
-    /// The job must not begin after this. The mount was told that it timed out, and expects it to
-    /// be over after W.
+    /// The job must not be issued after this. Core then sees a timeout, and assumes that a write has
+    /// ended once W, the maximum write time, has passed.
     pub(super) deadline: Instant,
-    /// Kept from the submission on, because a thread may stall after its check of the deadline.
+    /// The write guard. It is held from submission, because a thread may stall between checking the
+    /// deadline and issuing the write.
     pub(super) writing: Option<Writing>,
 }
 
@@ -53,18 +55,18 @@ impl Job {
     }
 }
 
-/// A job that the device has answered.
+/// A job's result, which returns its buffer to the pool.
 pub(super) struct Finished {
     pub(super) serial: u64,
     pub(super) buffer: AlignedBuffer,
-    /// Result of the device. `None` if the time limit passed before the job began.
+    /// `None` if the deadline passed before the job was issued.
     pub(super) result: Option<Result<(), IoError>>,
 }
 
 #[derive(Default)]
 struct State {
     jobs: VecDeque<Job>,
-    /// Threads that must end, because hung threads that were replaced have returned.
+    /// How many threads must exit, because the stuck threads that they replaced have returned.
     surplus: usize,
     closed: bool,
 }
@@ -82,20 +84,20 @@ impl Queue {
         self.changed.notify_one();
     }
 
-    /// Takes back a job that no thread has begun.
+    /// Removes a job, unless a thread has already taken it.
     pub(super) fn withdraw(&self, serial: u64) -> Option<Job> {
         let mut state = self.lock();
         let place = state.jobs.iter().position(|job| job.serial == serial)?;
         state.jobs.remove(place)
     }
 
-    /// Makes the next idle thread end.
+    /// Makes the next idle thread exit.
     pub(super) fn dismiss_one(&self) {
         self.lock().surplus += 1;
         self.changed.notify_one();
     }
 
-    /// Ends the threads, and drops jobs that were not begun.
+    /// Makes all threads exit, and drops the queued jobs.
     pub(super) fn close(&self) {
         let mut state = self.lock();
         state.closed = true;
@@ -130,7 +132,6 @@ impl Queue {
     }
 }
 
-/// State of a thread.
 pub(super) struct Worker {
     pub(super) queue: Arc<Queue>,
     pub(super) device: Arc<dyn BlockIo>,
@@ -139,15 +140,16 @@ pub(super) struct Worker {
 }
 
 impl Worker {
-    /// Carries out jobs until the thread must end.
+    /// Executes jobs until the queue is closed, or retires this thread.
     pub(super) fn run(self) {
         if !STAYS_ORDINARY.load(Ordering::Relaxed) {
-            // Without this privilege, other users can delay the leader until it is fenced.
+            // Needs privileges. At normal priority, other users' load can stall the leader until it is
+            // fenced.
             let _ = kernel::run_before_others(kernel::Priority::Disk);
         }
         while let Some(mut job) = self.queue.next() {
             if clock::now() >= job.deadline {
-                // The job was never begun, so its write cannot land late.
+                // Never issue an overdue job: its write would reach the disk later than core allows for.
                 self.give_back(job, None);
                 continue;
             }

@@ -1,5 +1,8 @@
-//! One connection, with its input that core has not consumed and its output that the peer has not
-//! read.
+//! Buffering and backpressure for one of `Net`'s non-blocking connections.
+//!
+//! It keeps the input that core has not consumed, and the output that the socket has not accepted.
+//! Besides short control messages such as pings, a connection may carry a *stream*: core's bulk transfer
+//! of frames, as for the store. A stream is throttled so that it does not crowd them out.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::Shutdown;
@@ -10,57 +13,55 @@ use ostrakon_core::platform::net::{Closed, ConnId};
 
 use crate::sys::kernel;
 
-/// Size of one read, and the most unconsumed input of a connection. Core consumes whole messages,
-/// so one message is enough. More saves system calls.
+/// The read size, and the limit on unconsumed input. Core consumes whole messages, so one would suffice,
+/// but more saves system calls.
 pub(super) const INPUT_BYTES_MAX: usize = 4 * MESSAGE_BYTES_MAX;
 
 /// The same for a connection with a stream, whose peer sends many frames in a row.
 pub(super) const STREAM_INPUT_BYTES_MAX: usize = 64 * MESSAGE_BYTES_MAX;
 
-/// The most output for a peer that does not read. Input pauses while more than
-/// [`MESSAGE_BYTES_MAX`] of output waits, so answers cannot pile up. If other messages reach this
-/// limit, the peer counts as dead.
+/// The limit on buffered output. Input pauses above [`MESSAGE_BYTES_MAX`] of output, so responses cannot
+/// pile up. If other messages reach this limit, the peer is considered dead.
 const OUTPUT_BYTES_MAX: usize = 64 * MESSAGE_BYTES_MAX;
 
-/// A stream gets room while less output than this is queued. The rest is for short messages.
+/// Stream frames are accepted while less output than this is queued. The rest is for control messages.
 const STREAM_BYTES_MAX: usize = OUTPUT_BYTES_MAX / 2;
 
-/// The most unsent output of a stream in the kernel. A ping or its answer waits behind it.
+/// The limit on a stream's unsent bytes in the kernel, because pings and their replies queue behind them.
 const UNSENT_BYTES_MAX: u32 = 64 * 1024;
 
-/// The most input that is discarded when a connection is closed. Closing a socket with unread input
-/// resets the connection, and the peer could lose the last answer.
+/// How much input is drained before closing. Closing a socket with unread input resets the connection,
+/// and the peer could lose the last response.
 const DISCARD_BYTES_MAX: usize = 64 * 1024;
 
 pub(super) struct Conn {
     pub(super) stream: TcpStream,
-    /// Whether the TCP handshake still runs.
+    /// Whether the TCP handshake is in progress.
     pub(super) connecting: bool,
     input: Vec<u8>,
     output: Vec<u8>,
-    /// Whether the socket may have more to read. The system reports readiness only once.
+    /// Whether the socket may have more to read. Readiness is edge-triggered, so it must be remembered.
     readable: bool,
-    /// Whether the peer has ended the connection. No further readiness follows, so the input is
-    /// read to its end.
+    /// Whether the poll has reported a close or an error. No further event follows, so read until EOF.
     ending: bool,
     /// Whether output was sent since input was last offered. Core may now consume input that it
     /// refused before.
     relieved: bool,
-    /// Set if writing failed. The input is still read first, because it may contain the answer.
+    /// Set if a write failed. Input is still read before closing, because it may contain the response.
     broken: bool,
-    /// Whether the reporter has this connection too.
+    /// Whether the reporter process holds a duplicate of this socket.
     pub(super) reported: bool,
-    /// Whether input pauses while output waits. A client always reads. Otherwise both ends of a
-    /// stream could wait for each other.
+    /// Whether input pauses while output is backed up. The client end always reads, because otherwise the
+    /// two ends of a stream could deadlock.
     pauses: bool,
-    /// Whether the last flush has left output behind.
+    /// Whether the last flush left unsent output.
     is_full: bool,
-    /// Whether a stream was refused room, and has had no turn since.
+    /// Whether a stream frame was refused, so that core must be polled again once there is space.
     wants_room: bool,
     has_stream: bool,
 }
 
-/// Result of looking at a connection's input.
+/// The result of `Conn::poll_input`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum InputState {
     /// Nothing to do until the socket is ready again.
@@ -73,8 +74,7 @@ pub(super) enum InputState {
 
 impl Conn {
     pub(super) fn new(id: ConnId, stream: TcpStream, connecting: bool) -> Self {
-        // Without this, a small message could wait for an acknowledgement. If it fails, the
-        // connection works, but slower.
+        // Nagle's algorithm would delay small messages. A failure here costs only latency.
         let _ = stream.set_nodelay(true);
         Self {
             stream,
@@ -106,25 +106,25 @@ impl Conn {
         }
     }
 
-    /// Whether there is something to do before the socket is ready again.
+    /// Whether progress is possible without another readiness event.
     pub(super) fn has_work(&self) -> bool {
         let unread = self.readable && self.input.len() < self.input_bytes_max();
         let unconsumed = self.relieved && !self.input.is_empty();
         !self.connecting && (self.broken || !self.is_backed_up() && (unread || unconsumed))
     }
 
-    /// Whether core has left input unconsumed: an incomplete message, or one that it has no room
-    /// for.
+    /// Whether core has left input unconsumed: an incomplete message, or one that it cannot accept yet.
     pub(super) fn is_stalled(&self) -> bool {
         !self.input.is_empty()
     }
 
-    /// Whether more output than one message waits. `Mount::handle_bytes` must not get input then.
+    /// Whether input is paused, because more than one message of output is queued. `Mount::handle_bytes`
+    /// must not be called then.
     fn is_backed_up(&self) -> bool {
         self.pauses && self.output.len() > MESSAGE_BYTES_MAX
     }
 
-    /// Whether a frame of a stream may be queued now.
+    /// Whether a stream frame may be queued now. The first call switches to the limits for streams.
     pub(super) fn has_room(&mut self) -> bool {
         if !std::mem::replace(&mut self.has_stream, true) {
             // If this fails, pings wait longer on a slow network.
@@ -134,13 +134,13 @@ impl Conn {
         !self.wants_room
     }
 
-    /// Whether a stream that was refused has room after a flush. Says so only once.
+    /// Returns `true` once when a flush has unblocked the stream.
     pub(super) fn take_room(&mut self) -> bool {
         !self.is_full && std::mem::take(&mut self.wants_room)
     }
 
-    /// Offers the kept input, then reads once and offers that. `scratch` has
-    /// [`STREAM_INPUT_BYTES_MAX`] bytes.
+    /// Offers the buffered input to core, then reads once and offers that. `offer` returns the bytes
+    /// consumed. `scratch` must have [`STREAM_INPUT_BYTES_MAX`] bytes.
     pub(super) fn look(
         &mut self,
         scratch: &mut [u8],
@@ -172,8 +172,8 @@ impl Conn {
         match self.stream.read(&mut scratch[kept..most]) {
             Ok(0) => Err(Closed),
             Ok(count) => {
-                // A read that did not fill its buffer has taken everything. The system will report
-                // later input, so a second read is not needed.
+                // A short read has drained the socket. New input raises a new event, so there is no need
+                // to read until `WouldBlock`.
                 self.readable = self.ending || kept + count == most;
                 self.offer_all(&mut scratch[..kept + count], offer);
                 Ok(())
@@ -203,8 +203,7 @@ impl Conn {
         self.input = rest.to_vec();
     }
 
-    /// Queues a message for the next [`flush`](Self::flush). `false` if too much output waits
-    /// already.
+    /// Queues a message for the next [`flush`](Self::flush). Returns `false` if the buffer is full.
     pub(super) fn queue(&mut self, message: &[u8]) -> bool {
         let fits = self.output.len() + message.len() <= OUTPUT_BYTES_MAX;
         if fits {

@@ -1,18 +1,15 @@
-//! Accepted connections that wait until core has room for them.
+//! A fair queue of connections that `Net` has accepted, but for which core has no free slot yet.
 //!
-//! Different sources take turns. If the lobby is full, the source with the most connections loses
-//! one of them. So a flood fills only its own queue.
-//!
-//! The connection is chosen at random. During a flood, the lobby has room for only a moment in each
-//! second. If it closed the newest connection, a client could miss that moment for a minute.
+//! Source addresses are served round-robin. On overflow, the source with the most connections loses one,
+//! so a flood hurts only its own source. The victim is random: a flooded queue has space only for a
+//! moment in each second, and if the newest were dropped, a client could miss that moment for a minute.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;
 use std::ops::Bound;
 
-/// An IPv4 address, or the first 48 bits of an IPv6 address, because one customer of a provider may
-/// own all addresses behind them.
+/// An IPv4 address, or an IPv6 /48 prefix, because one customer may own a whole /48.
 type Source = u64;
 
 fn source(addr: IpAddr) -> Source {
@@ -22,8 +19,8 @@ fn source(addr: IpAddr) -> Source {
     }
 }
 
-/// The address of the host that connected to `own`. Any user of this host can connect from 16
-/// million loopback addresses, and would get as many turns.
+/// The source address to account a connection to. Loopback sources count as `own`, unless that is
+/// loopback too. Otherwise a local user could claim one share for each of 16 million addresses.
 pub(super) fn origin(from: IpAddr, own: IpAddr) -> IpAddr {
     let from = from.to_canonical();
     if from.is_loopback() && !own.to_canonical().is_loopback() {
@@ -38,15 +35,14 @@ pub(super) struct Lobby<T> {
     waiting: usize,
     /// Connections by source. No queue is empty.
     queues: BTreeMap<Source, VecDeque<T>>,
-    /// The source whose turn was last.
+    /// The source that was served last.
     last: Source,
     random: RandomState,
-    /// Connections that were closed because the lobby was full.
+    /// The number of connections dropped on overflow. Its hash picks the next victim.
     closed: u64,
 }
 
 impl<T> Lobby<T> {
-    /// An empty lobby for this many connections.
     pub(super) fn new(room: usize) -> Self {
         Self {
             room,
@@ -62,7 +58,7 @@ impl<T> Lobby<T> {
         self.waiting == 0
     }
 
-    /// Adds a connection. Returns the one that must be closed because the lobby is full.
+    /// Adds a connection. On overflow, returns one that must be closed.
     pub(super) fn enter(&mut self, from: IpAddr, conn: T) -> Option<T> {
         self.queues.entry(source(from)).or_default().push_back(conn);
         self.waiting += 1;
@@ -77,7 +73,7 @@ impl<T> Lobby<T> {
         self.take(source, chosen % most)
     }
 
-    /// The next connection, in turn by source.
+    /// Removes the next connection, round-robin by source.
     pub(super) fn next(&mut self) -> Option<T> {
         let behind = (Bound::Excluded(self.last), Bound::Unbounded);
         let next = self.queues.range(behind).next().or(self.queues.iter().next());
@@ -128,7 +124,7 @@ mod tests {
         assert!(matches!((lobby.next(), lobby.next()), (Some(0..100), Some(200))));
     }
 
-    /// Core empties the lobby once a second, and the flood fills it again at once.
+    /// Core empties the queue once a second, and the flood fills it again at once.
     #[test]
     fn a_client_at_the_address_of_a_flood_need_not_come_at_the_right_moment() {
         for client in [0, 50, 99] {

@@ -1,11 +1,11 @@
-//! The way to a server on the same host, which needs neither its address nor its link.
+//! A Unix socket shortcut to a leader on the same host, which `Net` tries before TCP.
 //!
-//! A network manager may remove the address of a host whose cable is pulled. The leader's own front
-//! must then go on. So a server also listens at an abstract Unix socket, which is named after its
-//! address and belongs to its network namespace.
+//! A network manager may remove a host's address when its link goes down, but the leader's own etcd
+//! gateway must keep working. So the leader also listens on an abstract Unix socket, which is named after
+//! its TCP address and scoped to its network namespace.
 //!
-//! After the connection is made, both kinds of stream have the same system calls. So both are used
-//! as a `TcpStream`, and the options of TCP fail without harm.
+//! A connected Unix socket is wrapped in a `TcpStream`. The I/O calls are the same, and TCP options fail
+//! harmlessly.
 
 use std::io;
 use std::net::SocketAddr;
@@ -14,7 +14,7 @@ use std::os::fd::OwnedFd;
 use mio::net::{TcpStream, UnixListener};
 use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType, sockopt};
 
-/// A new socket, and the name for this address. `None` for loopback, which never goes away.
+/// A new socket, and the abstract name for `addr`. `None` for loopback, which is never removed.
 fn socket(addr: SocketAddr) -> Option<(OwnedFd, SocketAddrUnix)> {
     if addr.ip().is_loopback() {
         return None;
@@ -25,7 +25,7 @@ fn socket(addr: SocketAddr) -> Option<(OwnedFd, SocketAddrUnix)> {
     Some((socket, name))
 }
 
-/// `None` if somebody else has the name. Clients then use TCP.
+/// `None` for loopback, or if the name is taken. Clients then use TCP.
 pub(super) fn listen(addr: SocketAddr, backlog: i32) -> Option<UnixListener> {
     let (socket, name) = socket(addr)?;
     rustix::net::bind(&socket, &name).ok()?;
@@ -38,7 +38,7 @@ pub(super) fn accept(listener: &UnixListener) -> io::Result<TcpStream> {
     Ok(TcpStream::from_std(OwnedFd::from(stream).into()))
 }
 
-/// A finished connection, if the server is on this host. Any user can take an abstract name, so the
+/// An established connection, if the leader is on this host. Any user can bind an abstract name, so the
 /// listener must belong to root or to this user.
 pub(super) fn connect(addr: SocketAddr) -> Option<TcpStream> {
     let (socket, name) = socket(addr)?;

@@ -1,10 +1,8 @@
-//! TCP without blocking, for core's listener and connections. One loop drives it.
+//! The platform's network: non-blocking TCP for core's listener and connections, driven by the event loop.
 //!
-//! - [`Net`]: the sockets, and the news for core.
-//! - `conn`: one connection.
-//! - `lobby`: accepted connections that wait for room in core.
-//! - [`port`]: holds the port of a voter that does not serve.
-//! - [`reporter`]: tells voters at once when this process dies.
+//! - [`Net`]: owns the sockets, executes core's requests, and delivers input and connection events.
+//! - [`port`]: reserves a voter's port while it is not the leader.
+//! - [`reporter`]: notifies the voters immediately when this process dies.
 
 mod conn;
 mod lobby;

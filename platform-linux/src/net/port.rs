@@ -1,8 +1,7 @@
-//! Holds the port of a voter while the voter does not serve.
+//! Reserves a voter's TCP port while the voter is not the leader.
 //!
-//! A voter listens only while it serves. Without the hold, another user of the host could take the
-//! port and keep this voter from ever serving. `SO_REUSEPORT` lets sockets share a port only if
-//! they belong to the same user.
+//! Only the leader listens, so another local user could take an idle port and keep this voter from ever
+//! leading. A bound socket with `SO_REUSEPORT` prevents that: only the same user can share its port.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -10,26 +9,26 @@ use std::net::{SocketAddr, TcpListener};
 use rustix::fd::OwnedFd;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
 
-/// Takes a free port. Until the socket is dropped, no other user can listen there, and connections
-/// are refused.
+/// Reserves a free port. Until the socket is dropped, no other user can listen on it, and connections are
+/// refused.
 ///
 /// # Errors
-/// An error of the system: the port is taken, or this host has no such address.
+/// If the port is in use, or the address does not belong to this host.
+#[doc(alias = "reserve")]
 pub fn hold(addr: SocketAddr) -> io::Result<OwnedFd> {
-    // This socket has no SO_REUSEPORT, so it also fails if another mount of the same user has the
-    // port.
+    // A trial bind without SO_REUSEPORT also detects another node of the same user on this port.
     drop(TcpListener::bind(addr)?);
     let socket = socket(addr)?;
     rustix::net::bind(&socket, &addr)?;
     Ok(socket)
 }
 
-/// Listens on a port that is free, or that this user holds.
+/// Listens on a port that is free, or that this user has reserved.
 pub(crate) fn listen(addr: SocketAddr, backlog: i32) -> io::Result<mio::net::TcpListener> {
     let socket = socket(addr)?;
-    // Old connections of an earlier mount must not block the port.
+    // Lingering connections of an earlier listener must not block the port.
     sockopt::set_socket_reuseaddr(&socket, true)?;
-    // A leader that has lost its address still serves its own host, and others once it is back.
+    // A leader that has lost its IP address still serves local clients, and remote ones once it returns.
     sockopt::set_ip_freebind(&socket, true)?;
     rustix::net::bind(&socket, &addr)?;
     rustix::net::listen(&socket, backlog)?;

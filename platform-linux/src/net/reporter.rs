@@ -1,11 +1,11 @@
-//! Tells voters at once when this process dies.
+//! Speeds up failover by notifying the voters immediately when the leader's process dies.
 //!
-//! A connection that breaks proves no death, because others can forge packets. So a second process,
-//! the *reporter*, also holds the connections to the voters, each with its [`ProofOfDeath`]. It
-//! sleeps until the system closes the last file of the mount's process. Then it sends the proofs,
-//! and ends. A process that is only stopped keeps its files, so no proof is sent.
+//! A broken connection does not prove that, because packets can be forged. So a child process, the
+//! *reporter*, holds a duplicate of each voter connection with its [`ProofOfDeath`] message. When the
+//! kernel closes the parent's end of their socket pair, the reporter sends the proofs and exits. A parent
+//! that is merely stopped keeps its descriptors, so nothing is sent.
 //!
-//! If the reporter is killed, the voters have to wait until the leader's silence shows its death.
+//! If the reporter is killed too, the voters detect the failure by timeout.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice, IoSliceMut};
@@ -25,13 +25,14 @@ use rustix::net::{
 };
 use rustix::process::DumpableBehavior;
 
-/// First argument of a process that is a reporter. People do not use this.
+/// The internal first argument with which the executable is run again as the reporter. It must then call
+/// [`report`].
 pub const REPORTER_ARGUMENT: &str = "__report";
 
 const NO_WAIT: SendFlags = SendFlags::NOSIGNAL.union(SendFlags::DONTWAIT);
 
-/// The reporter of this process, once it has one. Nothing drops a static, so the other end of the
-/// reporter's stdin is closed only by the death of this process.
+/// This process's reporter, started on first use. Statics are never dropped, so the reporter sees EOF on
+/// its stdin only when this process dies.
 static REPORTER: Mutex<Option<Reporter>> = Mutex::new(None);
 
 struct Reporter {
@@ -39,10 +40,10 @@ struct Reporter {
     orders: OwnedFd,
 }
 
-/// Gives the reporter this connection, and the proof to send when this process dies.
+/// Passes the reporter a duplicate of this connection, and the proof to send when this process dies.
 ///
 /// # Errors
-/// An error of the system. The peer then gets no proof.
+/// If the reporter cannot be started or reached. The peer then gets no proof.
 pub(super) fn take_over(conn: BorrowedFd<'_>, proof: &ProofOfDeath) -> io::Result<()> {
     let mut reporter = REPORTER.lock().unwrap_or_else(PoisonError::into_inner);
     let orders = match &*reporter {
@@ -56,7 +57,7 @@ pub(super) fn take_over(conn: BorrowedFd<'_>, proof: &ProofOfDeath) -> io::Resul
     let sent = rustix::net::sendmsg(orders, &[IoSlice::new(&proof.0)], &mut control, NO_WAIT);
     let killed = matches!(sent, Err(Errno::PIPE | Errno::CONNRESET));
     if let Some(mut killed) = reporter.take_if(|_| killed) {
-        // The next connection gets a new one.
+        // Reap it. The next call starts a new reporter.
         let _ = killed.process.wait();
     }
     sent.map(drop).map_err(io::Error::from)
@@ -75,16 +76,16 @@ impl Reporter {
             .stdin(Stdio::from(theirs))
             .stdout(Stdio::null())
             .stderr(Stdio::null())
-            // Ctrl-C is for the mount, which leaves cleanly.
+            // Keep Ctrl-C away from the reporter. The parent handles it with a clean shutdown.
             .process_group(0)
             .spawn()?;
         Ok(Self { process, orders })
     }
 }
 
-/// Runs as reporter. The mount is at the other end of stdin. Returns the exit code.
+/// The reporter's main function. stdin is the socket to the parent. Returns the exit code.
 pub fn report() -> u8 {
-    // A program of the same user may not read the proofs.
+    // Keep other processes of the same user from reading the proofs out of memory.
     let hidden = rustix::process::set_dumpable_behavior(DumpableBehavior::NotDumpable);
     let mut held = VecDeque::new();
     let died = hidden.and_then(|()| {
@@ -99,19 +100,19 @@ pub fn report() -> u8 {
         return 1;
     }
     for (conn, ProofOfDeath(frame)) in &held {
-        // Fails if the peer is gone, or reads nothing.
+        // Fails if the peer is gone, or has stopped reading.
         let _ = rustix::net::send(conn, frame, NO_WAIT);
     }
     0
 }
 
-/// Whether the mount still uses this connection. A closed socket stays if the peer never
-/// acknowledges the close.
+/// Whether the parent has not shut this connection down. An empty send detects that even if the peer
+/// never acknowledges the close.
 fn is_open(conn: impl AsFd) -> bool {
     rustix::net::send(conn, &[], NO_WAIT).is_ok()
 }
 
-/// Waits for the next connection. `None` means that the mount's process has died.
+/// Waits for the next connection from the parent. `None` means that the parent has died.
 fn next(orders: BorrowedFd<'_>) -> Result<Option<(OwnedFd, ProofOfDeath)>, Errno> {
     let mut frame = [0; FRAME_BYTES];
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
@@ -127,7 +128,7 @@ fn next(orders: BorrowedFd<'_>) -> Result<Option<(OwnedFd, ProofOfDeath)>, Errno
         RecvAncillaryMessage::ScmRights(mut conns) => conns.next(),
         _ => None,
     });
-    // Without a file descriptor, this process has no room for more.
+    // The kernel omits the descriptor if this process has reached its open file limit.
     conn.map(|conn| Some((conn, ProofOfDeath(frame))))
         .ok_or(Errno::MFILE)
 }

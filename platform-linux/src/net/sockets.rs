@@ -1,4 +1,7 @@
-//! The listener and all connections of one mount.
+//! One node's listeners and connections: the bridge between mio's readiness events and core.
+//!
+//! A *turn* is one event loop iteration. Reads and accepts are bounded per turn, so that network load
+//! cannot delay disk completions and timers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -15,14 +18,14 @@ use super::conn::{Conn, InputState, STREAM_INPUT_BYTES_MAX};
 use super::lobby::{self, Lobby};
 use super::{local, port, reporter};
 
-/// Smallest number of a token that belongs to [`Net`].
+/// The first poll token that [`Net`] uses. Lower tokens are free for the caller.
 pub const NET_TOKENS: usize = 16;
 
 const LISTENER: Token = Token(NET_TOKENS);
 const FIRST_CONN: usize = NET_TOKENS + 1;
 
-/// The client's connection has one of the highest ids. Its token comes first, so that it fits into
-/// 32 bits.
+/// `ConnId::CLIENT` is close to `u32::MAX`. Ids are rotated so that it comes first, and its token fits a
+/// 32-bit `usize`.
 const fn token_of(id: ConnId) -> Token {
     Token(FIRST_CONN + id.0.wrapping_sub(ConnId::CLIENT.0) as usize)
 }
@@ -33,70 +36,70 @@ const fn conn_of(token: Token) -> ConnId {
 
 const _: () = assert!(conn_of(token_of(ConnId::CLIENT)).0 == ConnId::CLIENT.0);
 
-/// Connections that the system queues before they are accepted, if `net.core.somaxconn` allows that
-/// many. A client that finds the queue full tries again after a second.
+/// The listen(2) backlog, which `net.core.somaxconn` may cap. A client that finds it full retries after a
+/// second.
 const LISTEN_BACKLOG: i32 = 2_048;
 
-/// Accepted connections that can wait until core has room. Fewer if this process may not open eight
-/// times as many files.
+/// How many accepted connections may wait for a slot in core. Also capped at an eighth of the open file
+/// limit.
 const LOBBY_ROOM: usize = 2_048;
 
 /// Connections accepted in one turn. A flood must not delay the connections that core serves.
 const ACCEPTS_PER_TURN: usize = 64;
 
-/// Input after which a turn ends. The disk and the deadlines wait meanwhile, and a member may send
-/// as much as it likes, on many connections.
+/// The input budget of one turn. Disk completions and timers wait meanwhile, and a cluster member may
+/// send without limit on many connections.
 const TURN_BYTES: usize = 1 << 20;
 
-/// File descriptors that are reserved for hooks, fence agents and the program.
+/// File descriptors reserved for hooks, fence agents and the supervised program.
 const FILES_KEPT: usize = 128;
 
-/// Pause of the listener when the host has no file descriptors left.
+/// How long to stop accepting when file descriptors or memory run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Longest time until the lobby is checked for room in core. Any input can make room sooner.
+/// The retry interval while core or the accept queue is full. Any earlier turn also retries core.
 const CROWD_PAUSE: Duration = Duration::from_millis(10);
 
-/// The sockets of one mount.
+/// The sockets of one node.
 ///
-/// In each turn, call [`ready`](Self::ready) for each event of the poll, then [`turn`](Self::turn)
-/// once. Then pass on core's requests and messages, and call [`flush`](Self::flush) once.
+/// In each event loop iteration, call [`ready`](Self::ready) for each poll event, then
+/// [`turn`](Self::turn) once. Then pass on core's requests and messages, and call [`flush`](Self::flush)
+/// once.
 pub struct Net {
     registry: Registry,
     listener: Option<TcpListener>,
-    /// For the clients of this host.
+    /// The Unix socket for clients on this host.
     local: Option<UnixListener>,
-    /// Whether the next connection is taken from `local` if both listeners have one.
+    /// Which listener is tried first. It alternates, so that neither starves.
     is_turn_of_local: bool,
     /// Whether a listener may have more connections.
     backlog: bool,
     accept_after: Option<Instant>,
-    /// How many files connections may open.
+    /// A new connection is closed if its descriptor number is at least this.
     files_max: usize,
     lobby: Lobby<TcpStream>,
-    /// Set while core has no room for the connections in the lobby. They are offered again at this
-    /// time, or when input arrives.
+    /// Set while core has no slot for the queued connections: the latest time to offer them again.
     crowded_until: Option<Instant>,
     conns: BTreeMap<ConnId, Conn>,
-    /// News for the next turn.
+    /// With `connected`: the events to deliver to core in the next turn.
     closed: Vec<ConnId>,
     connected: Vec<ConnId>,
     /// Connections to read from in the next turn.
     looks: Vec<ConnId>,
-    /// Where the next turn begins, so that each connection has its turn.
+    /// The round-robin position at which the next turn starts reading.
     look_from: ConnId,
-    /// Connections with input that core has not consumed. It is offered again in each turn, because
-    /// other news may have made room.
+    /// Connections with input that core has not consumed. It is offered again in each turn, because any
+    /// other event may have unblocked core.
     stalled: BTreeSet<ConnId>,
     /// Connections with output that was not offered to the socket yet.
     unsent: Vec<ConnId>,
     scratch: Vec<u8>,
-    /// Reason of the listener's newest failure.
+    /// Why the last attempt to listen failed.
     listen_error: Option<String>,
 }
 
 impl Net {
-    /// No sockets yet. They will use this registry.
+    /// Creates an instance without sockets. Later ones are registered with `registry`.
     pub fn new(registry: Registry) -> Self {
         Self {
             registry,
@@ -120,20 +123,20 @@ impl Net {
         }
     }
 
-    /// Number of connections, also those that are being made.
+    /// The number of connections, including those still connecting.
     pub fn connections(&self) -> usize {
         self.conns.len()
     }
 
-    /// Why the last listener could not be made.
+    /// Takes the reason why the last attempt to listen failed.
     pub fn take_listen_error(&mut self) -> Option<String> {
         self.listen_error.take()
     }
 
-    /// Carries out a request of core's. The result of a connection comes in a later turn.
+    /// Executes one of core's requests. The result of a connect is delivered in a later turn.
     ///
     /// # Errors
-    /// Nobody can listen there, or no connection can be begun.
+    /// If listening fails, or a connect fails immediately.
     pub fn request(&mut self, request: NetRequest) -> Result<(), Closed> {
         match request {
             NetRequest::Listen(addr) => return self.listen(addr),
@@ -204,7 +207,8 @@ impl Net {
         }
     }
 
-    /// Closes a connection for the reporter too.
+    /// Drops a connection. If the reporter holds a duplicate, closing our descriptor would neither end
+    /// the connection nor remove it from epoll, so both are done explicitly.
     fn end(&self, mut conn: Conn) {
         if conn.reported {
             let _ = self.registry.deregister(&mut conn.stream);
@@ -212,15 +216,15 @@ impl Net {
         }
     }
 
-    /// Sees to it that the peer gets this proof when this process dies.
+    /// Arranges for the reporter process to send `proof` to the peer when this process dies.
     pub fn entrust(&mut self, id: ConnId, proof: &ProofOfDeath) {
         if let Some(conn) = self.conns.get_mut(&id) {
-            // Without a reporter the peer finds out later.
+            // If this fails, the peer falls back to its timeout.
             conn.reported = reporter::take_over(conn.stream.as_fd(), proof).is_ok();
         }
     }
 
-    /// Forgets undelivered news of a closed connection, because core may use its id again at once.
+    /// Discards a closed connection's undelivered events, because core may reuse its id immediately.
     fn forget_news(&mut self, id: ConnId) {
         self.closed.retain(|&closed| closed != id);
         self.forget_work(id);
@@ -233,8 +237,8 @@ impl Net {
         self.unsent.retain(|&unsent| unsent != id);
     }
 
-    /// Queues a message for a connection. Drops it if the connection is closed, which core will
-    /// hear.
+    /// Queues a message. It is dropped if the connection has closed, and a full output buffer closes the
+    /// connection. A later turn notifies core in both cases.
     pub fn transmit(&mut self, id: ConnId, message: &[u8]) {
         let Some(conn) = self.conns.get_mut(&id) else {
             return;
@@ -246,8 +250,9 @@ impl Net {
         }
     }
 
-    /// Whether a connection can take a frame of a stream. After `false`, a turn follows when there
-    /// is room again, or when the connection has closed.
+    /// Whether a connection has buffer space for a stream frame. After `false`, a turn follows when it
+    /// has space again, or has closed.
+    #[doc(alias = "writable")]
     pub fn has_room(&mut self, id: ConnId) -> bool {
         self.conns.get_mut(&id).is_some_and(Conn::has_room)
     }
@@ -269,17 +274,18 @@ impl Net {
         }
     }
 
+    /// Drops a connection that has failed or that the peer has closed, and queues the event for core.
     fn lose(&mut self, id: ConnId) {
         if let Some(conn) = self.conns.remove(&id) {
             self.end(conn);
-            // An open connection cannot be in the queue of closed ones, so that queue is not
-            // searched. The queue can be long when thousands of connections end at once.
+            // An open connection cannot be in `closed`, so skip searching it. It is long when thousands
+            // of connections end at once.
             self.forget_work(id);
             self.closed.push(id);
         }
     }
 
-    /// Handles an event of the poll with one of our tokens.
+    /// Handles a poll event whose token is at least [`NET_TOKENS`].
     pub fn ready(&mut self, event: &Event) {
         if event.token() == LISTENER {
             self.backlog = self.listener.is_some();
@@ -325,7 +331,8 @@ impl Net {
         }
     }
 
-    /// Tells core everything that has arrived.
+    /// Delivers pending events to core: established connections, input, closes, and then new connections,
+    /// which can use the slots just freed.
     pub fn turn(&mut self, now: Instant, sink: &mut impl NetSink) {
         for id in std::mem::take(&mut self.connected) {
             sink.connected(now, id);
@@ -340,6 +347,7 @@ impl Net {
         self.let_some_in(now, sink);
     }
 
+    /// Reads round-robin until `TURN_BYTES` are consumed. The remaining connections wait for the next turn.
     fn look_all(&mut self, now: Instant, sink: &mut impl NetSink) {
         let mut looks = std::mem::take(&mut self.stalled);
         looks.extend(std::mem::take(&mut self.looks));
@@ -370,7 +378,7 @@ impl Net {
         self.looks.extend(looks);
     }
 
-    /// Returns whether more connections wait, or were turned away.
+    /// Accepts connections into the queue. Returns whether more may be waiting, or any were dropped.
     fn accept_some(&mut self, now: Instant) -> bool {
         if self.accept_after.is_some_and(|after| now < after) {
             return false;
@@ -391,8 +399,8 @@ impl Net {
                     let own = listener.local_addr().unwrap_or(from);
                     let from = lobby::origin(from.ip(), own.ip());
                     if self.lobby.enter(from, stream).is_some() {
-                        // A client that was turned away comes back at once. The pause keeps it from
-                        // using up the processor.
+                        // A dropped client reconnects immediately. The pause limits the CPU time that
+                        // this costs.
                         self.accept_after = Some(now + CROWD_PAUSE);
                         turned_away = true;
                     }
@@ -411,6 +419,7 @@ impl Net {
         true
     }
 
+    /// Hands queued connections to core while it has free slots.
     fn let_some_in(&mut self, now: Instant, sink: &mut impl NetSink) {
         self.crowded_until = None;
         for _ in 0..ACCEPTS_PER_TURN {
@@ -438,7 +447,7 @@ impl Net {
         }
     }
 
-    /// Whether the next turn has something to do at once.
+    /// Whether another turn is due immediately, so that the poll must not block.
     pub fn has_work(&self) -> bool {
         !self.closed.is_empty()
             || !self.connected.is_empty()
@@ -456,7 +465,7 @@ impl Net {
     }
 }
 
-/// A connection of either listener, and its source. `WouldBlock` if neither has one.
+/// Accepts from either listener, and returns the source address too. `WouldBlock` if both are empty.
 fn accept(
     remote: &TcpListener,
     local: Option<&UnixListener>,
