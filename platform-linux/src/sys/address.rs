@@ -1,4 +1,5 @@
-//! The IP addresses of this host. The numbers are those of linux/if_addr.h.
+//! Lists, adds and removes this host's IP addresses over netlink, for floating service addresses and
+//! network checks. The constants are from linux/if_addr.h.
 
 use std::io;
 use std::net::IpAddr;
@@ -13,8 +14,8 @@ use super::netlink::{self, Link, attribute, number};
 /// interface.
 const ADDRESS_BYTES: usize = 8;
 
-/// Attributes of an address. `ADDRESS` may be that of the other end, `LOCAL` is always the host's
-/// own. Linux 5.18 and later has `PROTOCOL`, which says who added the address.
+/// `IFA_*` attributes. On a point-to-point link `ADDRESS` is the peer's, while `LOCAL` is always ours.
+/// `PROTOCOL` (Linux 5.18 and later) records who added the address.
 const ADDRESS: u16 = 1;
 const LOCAL: u16 = 2;
 const LIFETIMES: u16 = 6;
@@ -24,14 +25,14 @@ const PROTOCOL: u16 = 11;
 /// Flag of an IPv4 address that is not the first of its network on its interface.
 const SECONDARY: u32 = 1;
 
-/// Flag of an IPv6 address: use it at once, without a search for duplicates.
+/// IPv6 flag: skip duplicate address detection, so that the address is usable immediately.
 const NO_DAD: u8 = 2;
 
 /// Flag of an address that does not expire.
 const PERMANENT: u32 = 0x80;
 
-/// Flag of an address for which the kernel makes temporary ones. Network managers set it for
-/// addresses from router advertisements.
+/// Flag of an address from which the kernel derives temporary (privacy) addresses. Network managers set
+/// it for addresses from router advertisements.
 const MANAGES_TEMPORARY: u32 = 0x100;
 
 /// Flag: the kernel adds no route for the network of this address.
@@ -92,7 +93,7 @@ impl HostAddress {
         managed || self.flags & MANAGES_TEMPORARY != 0 || self.protocol == Some(ROUTER_ADVERTISEMENT)
     }
 
-    /// Whether this is the first IPv4 address of a network, and `other` is a later one.
+    /// Whether this is a primary IPv4 address, and `other` a secondary in the same subnet.
     pub(crate) fn is_primary_of(&self, other: &Self) -> bool {
         let (IpAddr::V4(own), IpAddr::V4(theirs)) = (self.ip, other.ip) else {
             return false;

@@ -1,11 +1,12 @@
-//! The filesystems that a host mounts by itself: those of fstab(5), and of enabled mount units.
+//! Lists the filesystems that the host mounts automatically, from fstab(5) and enabled systemd mount
+//! units. The preflight checks use it.
 
 use std::path::PathBuf;
 
 use super::mount_table::unescape;
 use super::root::{Answer, Root};
 
-/// A filesystem that is mounted at the boot, or at its first use.
+/// A filesystem that is mounted at boot, or automounted on first use.
 pub(crate) struct BootMount {
     /// A path, or a tag such as `UUID=`.
     pub(crate) source: String,

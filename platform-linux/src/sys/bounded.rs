@@ -1,4 +1,5 @@
-//! Time limits for system calls that can block forever, as on a hard NFS mount whose server is down.
+//! Timeouts for system calls that can block forever, as on a hard NFS mount whose server is down. Such a
+//! call cannot be cancelled, so it runs in a thread that is abandoned on timeout.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -31,7 +32,7 @@ pub(crate) fn call<T: Send + 'static>(
     }
     let entry = (path.to_owned(), Instant::now());
     pending().insert(entry.clone());
-    // Without a buffer, the thread drops a late result itself. Closing a file can block too.
+    // An unbuffered channel makes the thread drop a late result itself, as closing a file can block too.
     let ((send, receive), own) = (mpsc::sync_channel(0), entry.clone());
     let started = std::thread::Builder::new().spawn(move || {
         let result = work(&own.0);

@@ -1,4 +1,5 @@
-//! Looks at a path without a request to its filesystem, which may be a share that hangs.
+//! Resolves paths from the kernel's dentry cache only (`RESOLVE_CACHED`), for callers that must not block
+//! on a hung network filesystem.
 
 use std::os::fd::OwnedFd;
 use std::path::Path;
@@ -7,7 +8,7 @@ use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags, ResolveFlags, StatxFlags,
 
 use super::inspect;
 
-/// A mount or a rename at the same time makes a look-up fail.
+/// A concurrent mount or rename makes a cached lookup fail spuriously.
 const TRIES: usize = 8;
 
 fn open(path: &Path) -> rustix::io::Result<OwnedFd> {
@@ -20,13 +21,13 @@ fn open(path: &Path) -> rustix::io::Result<OwnedFd> {
     )
 }
 
-/// Whether the kernel knows, without asking the filesystem, if this path exists. Never before Linux 5.12.
+/// Whether the cache shows that this path exists, or that it does not. Always false before Linux 5.12.
 pub(crate) fn is_cached(path: &Path) -> bool {
     matches!(open(path), Ok(_) | Err(rustix::io::Errno::NOENT))
 }
 
-/// The numbers of the block device at `path`, if the kernel has the path in its cache. It has while
-/// the file is open. Always `None` before Linux 5.12.
+/// The major and minor number of the block device at `path`, if the path is cached, as it is while the
+/// file is open. Always `None` before Linux 5.12.
 pub(crate) fn block_device(path: &Path) -> Option<(u32, u32)> {
     let file = (0..TRIES).find_map(|_| inspect::outwait_shortage(path, open).ok())?;
     let found = statx(

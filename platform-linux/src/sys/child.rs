@@ -1,5 +1,5 @@
-//! Runs a child process with a time limit. At the end of the limit, kills it and everything that it
-//! started.
+//! Runs an external command, such as a fence agent or a system tool, with a timeout. On timeout, its
+//! whole process group is killed.
 
 use std::io::{self, Read, Write};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
@@ -20,20 +20,19 @@ const OUTPUT_BYTES_MAX: usize = 1 << 20;
 /// Bytes of stderr that a message shows.
 const MESSAGE_BYTES_MAX: usize = 1024;
 
-/// How long to wait for the rest of the output after the child has ended. A grandchild may hold it
-/// open for ever.
+/// How long to wait for EOF after the child has exited. A grandchild may keep the pipe open forever.
 const OUTPUT_PATIENCE: Duration = Duration::from_millis(100);
 
-/// How long to wait for a killed child. After that a separate thread collects it.
+/// How long to wait for a killed child, before leaving it to a background thread to reap.
 const KILL_PATIENCE: Duration = Duration::from_secs(1);
 
-/// How often the caller is asked for an interruption. Without a pidfd, the child is polled as often.
+/// How often to check for an interruption and, without a pidfd, for the child's exit.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// How a child ended, and the beginning of what it wrote.
+/// A child's exit status, and the first `OUTPUT_BYTES_MAX` bytes of each output.
 #[derive(Debug)]
 pub(crate) struct Output {
-    /// `None` if the child took too long, and was killed with its process group.
+    /// `None` if the child timed out, and was killed with its process group.
     pub(crate) status: Option<ExitStatus>,
     pub(crate) stdout: Vec<u8>,
     pub(crate) stderr: Vec<u8>,
@@ -44,8 +43,8 @@ impl Output {
         self.status.is_some_and(|status| status.success())
     }
 
-    /// The last lines of stderr as one line, safe to print. A line is never cut, because nobody
-    /// could find half a password in it.
+    /// The last lines of stderr, joined and escaped. Lines are never truncated, because redaction would
+    /// miss half a password.
     pub(crate) fn message(&self) -> String {
         let lines = self.stderr.split(|&byte| byte == b'\n').rev();
         let whole = lines.skip(usize::from(self.stderr.len() == OUTPUT_BYTES_MAX));
@@ -60,12 +59,12 @@ impl Output {
     }
 }
 
-/// Runs `command` with `input` on stdin, for `limit` at most, and keeps its output.
+/// Runs `command` with `input` on stdin, for at most `limit`, and captures its output.
 ///
 /// # Errors
-/// An error of the system, if the program cannot be started.
+/// If the program cannot be started.
 pub(crate) fn run(mut command: Command, input: &str, limit: Duration) -> io::Result<Output> {
-    // The threads come first, so that no child runs without its input.
+    // Spawn the threads first, so that a failure leaves no child running without its input.
     let (stdin, mut to_stdin) = io::pipe()?;
     let ((stdout, to_stdout), (stderr, to_stderr)) = (Capture::start()?, Capture::start()?);
     if input.is_empty() {
@@ -83,11 +82,11 @@ pub(crate) fn run(mut command: Command, input: &str, limit: Duration) -> io::Res
     })
 }
 
-/// Runs `command` with the input and output that it has. `None` if it took longer than `limit`. If
-/// `is_interrupted`, only the command itself is killed.
+/// Runs `command` without changing its stdio. `None` on timeout. If `is_interrupted` returns true, only
+/// the child is killed, not its process group.
 ///
 /// # Errors
-/// An error of the system, if the program cannot be started.
+/// If the program cannot be started.
 pub(crate) fn status(
     mut command: Command,
     limit: Duration,
@@ -96,14 +95,14 @@ pub(crate) fn status(
     let child = command.process_group(0).spawn()?;
     // The command keeps the child's ends of pipes open.
     drop(command);
-    // The child was not collected yet, so its pid still belongs to it.
+    // The child has not been reaped, so its pid cannot have been reused.
     let pidfd = rustix::process::pidfd_open(Pid::from_child(&child), PidfdFlags::empty()).ok();
     Running { child, pidfd }.finish(limit, is_interrupted)
 }
 
 struct Running {
     child: Child,
-    /// `None` if this process is short of descriptors, or a filter forbids the system call.
+    /// `None` if file descriptors have run out, or seccomp forbids pidfd_open(2).
     pidfd: Option<OwnedFd>,
 }
 
@@ -116,10 +115,10 @@ impl Running {
         if let Some(status) = self.wait(limit, is_interrupted)? {
             return Ok(Some(status));
         }
-        // The group has the pid of the child. The child itself may have left it.
+        // The group id is the child's pid. The child may have left the group, so `wait` kills it too.
         let _ = rustix::process::kill_process_group(Pid::from_child(&self.child), Signal::KILL);
         if self.wait(KILL_PATIENCE, || true)?.is_none() {
-            // A child that hangs on a disk ends only when the disk answers.
+            // A child in uninterruptible disk I/O exits only when that completes.
             let _ = thread::Builder::new().spawn(move || self.child.wait());
         }
         Ok(None)
@@ -143,10 +142,10 @@ impl Running {
     }
 }
 
-/// Reads all of a pipe, so that the child never blocks, and keeps the beginning.
+/// Drains a pipe in a thread, so that the child never blocks, and keeps the first bytes.
 struct Capture {
     pipe: Arc<Pipe>,
-    /// Disconnects at the end of the pipe.
+    /// Disconnects at EOF.
     end: mpsc::Receiver<()>,
 }
 
@@ -184,7 +183,7 @@ impl Capture {
 }
 
 impl Pipe {
-    /// Reads what is there. Returns whether the pipe has ended.
+    /// Reads the available bytes. Returns `true` at EOF or on an error.
     fn drain(&self) -> bool {
         let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
         let read = (&self.reader)
@@ -198,7 +197,7 @@ impl Pipe {
     }
 }
 
-/// Waits until the process has ended. `false` if the time limit passes first.
+/// Waits for the process to exit. Returns `false` on timeout.
 pub(crate) fn wait_for_end(pidfd: &OwnedFd, limit: Duration) -> io::Result<bool> {
     let deadline = Instant::now() + limit;
     loop {
@@ -217,7 +216,7 @@ pub(crate) fn wait_for_end(pidfd: &OwnedFd, limit: Duration) -> io::Result<bool>
     }
 }
 
-/// An exit status in words.
+/// Formats an exit status for a message.
 pub(crate) fn describe(status: ExitStatus) -> String {
     match (status.code(), status.signal()) {
         (Some(code), _) => format!("exit code {code}"),

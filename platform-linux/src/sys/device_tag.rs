@@ -1,4 +1,5 @@
-//! Names of block devices as `/etc/fstab` has them: `UUID=`, `LABEL=` and the like.
+//! Resolves fstab-style device names, such as `UUID=` and `LABEL=`, to device paths. It uses udev's
+//! symlinks, or blkid(8) on a host without udev.
 
 use std::fmt::Write;
 use std::path::Path;
@@ -13,10 +14,10 @@ const TAGS: [&str; 5] = ["ID", "LABEL", "PARTLABEL", "PARTUUID", "UUID"];
 /// Exists if udev runs.
 pub(crate) const UDEV: &str = "/run/udev/control";
 
-/// How long a search of all disks may take.
+/// Timeout for blkid's scan of all disks.
 const SEARCH_TIME: Duration = Duration::from_secs(10);
 
-/// The path that a name stands for. The device need not exist yet. A name without a tag stays.
+/// The path for a tagged name. The device need not exist yet. An untagged name is returned unchanged.
 ///
 /// # Errors
 /// A message for the operator, if a host without udev has several such devices.
@@ -61,7 +62,7 @@ pub(crate) fn split(name: &str) -> Option<(&str, String)> {
     Some((tag, value.to_str()?.to_owned()))
 }
 
-/// The link that udev makes.
+/// The path of udev's symlink for this tag, with udev's escaping.
 pub(crate) fn link(tag: &str, value: &str) -> String {
     let mut link = format!("/dev/disk/by-{}/", tag.to_lowercase());
     for letter in value.chars() {

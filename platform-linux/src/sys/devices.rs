@@ -1,4 +1,5 @@
-//! Block devices by their numbers, and their nodes in `/dev`.
+//! Converts between block device numbers (major and minor), which sysfs and the mount table use, and
+//! device nodes in `/dev`.
 
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
@@ -10,7 +11,7 @@ use super::inspect::{self, entries};
 /// A block device, by its major and minor number.
 pub(crate) type Device = (u32, u32);
 
-/// Parses a device number, as the kernel writes it.
+/// Parses `major:minor`.
 pub(crate) fn number(text: &str) -> Option<Device> {
     let (major, minor) = text.split_once(':')?;
     Some((major.parse().ok()?, minor.parse().ok()?))
@@ -25,8 +26,8 @@ pub(crate) fn block_device(path: impl AsRef<Path>) -> Option<Device> {
         .then(|| (major(device), minor(device)))
 }
 
-/// Path of a device. `None` if the device is gone. In a container, the device may have another name
-/// than the kernel's, also in a subfolder.
+/// The path of a device's node. `None` if the device is gone. In a container the node may not have the
+/// kernel's name, so `/dev` is then searched.
 pub(crate) fn name(device: Device) -> Option<PathBuf> {
     let (major, minor) = device;
     let told = inspect::read_to_string(format!("/sys/dev/block/{major}:{minor}/uevent")).ok()?;
@@ -44,7 +45,7 @@ fn is_node(path: &Path, device: Device) -> bool {
     block_device(path) == Some(device)
 }
 
-/// Looks for the device in a folder and below. Skips world-writable folders and links to folders.
+/// Searches recursively for the device's node. Skips world-writable and symlinked directories.
 fn find_node(folder: &Path, device: Device) -> Option<PathBuf> {
     entries(folder).find_map(|path| {
         let found = inspect::symlink_metadata(&path).ok()?;

@@ -1,4 +1,4 @@
-//! Pings one address (RFC 792, RFC 4443).
+//! Non-blocking ICMP echo (ping) to one address, for the network health checks. See RFC 792 and RFC 4443.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -12,7 +12,7 @@ use crate::entropy;
 /// Type, code, checksum, identifier and sequence number.
 const HEAD_BYTES: usize = 8;
 
-/// A raw socket gets all ICMP of this host, so one look reads only this many packets.
+/// Limits the packets read per poll, because a raw socket receives all of the host's ICMP traffic.
 const PACKETS_MAX: usize = 1_024;
 
 /// A socket that never blocks.
@@ -22,7 +22,7 @@ pub(crate) struct Echo {
     socket: OwnedFd,
     /// Whether a packet begins with its IP header.
     has_ip_header: bool,
-    /// The content of each ping. It tells the answers from other packets.
+    /// A random payload, which distinguishes our replies from other packets.
     token: [u8; 16],
     sent: u16,
 }
@@ -51,17 +51,17 @@ impl Echo {
         })
     }
 
-    /// The types of a ping and of its answer.
+    /// The ICMP types of echo request and echo reply.
     const fn types(&self) -> (u8, u8) {
         if self.to.is_ipv4() { (8, 0) } else { (128, 129) }
     }
 
-    /// A ping that cannot be sent gets no answer.
+    /// Sends a ping. Errors are ignored, and appear as a missing reply.
     pub(crate) fn send(&mut self) {
         self.sent = self.sent.wrapping_add(1);
         let head = [self.types().0, 0, 0, 0, self.token[0], self.token[1]];
         let mut packet = [&head[..], &self.sent.to_be_bytes(), &self.token].concat();
-        // For IPv6, the kernel replaces it.
+        // For IPv6, the kernel overwrites this checksum.
         let sum = checksum(&packet);
         packet[2..4].copy_from_slice(&sum.to_be_bytes());
         let _ = rustix::net::sendto(
@@ -72,7 +72,7 @@ impl Echo {
         );
     }
 
-    /// Whether any ping was answered since the last call.
+    /// Whether any reply has arrived since the last call.
     pub(crate) fn has_answer(&self) -> bool {
         let (mut packet, mut found) = ([0; 128], false);
         for _ in 0..PACKETS_MAX {

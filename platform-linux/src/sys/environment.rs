@@ -1,8 +1,8 @@
-//! The variables that this process passes on.
+//! Filters the environment that supervised programs and hooks inherit from ostrakon.
 
 use std::ffi::OsString;
 
-/// Variables of the service manager for ostrakon. Programs and hooks do not inherit them.
+/// Variables that systemd sets for ostrakon itself. Programs and hooks do not inherit them.
 /// `OSTRAKON_*` is removed too, because a service keeps its arguments there.
 const OWN_VARIABLES: [&str; 3] = ["NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC"];
 

@@ -1,9 +1,8 @@
-//! Reads the state of this host: `/proc`, `/sys`, devices, and the notes of mounts.
+//! File access for checks of host state: `/proc`, `/sys`, device nodes, and other nodes' runtime files.
 //!
-//! A check takes a file that it cannot read for a process, disk or note that is gone. That is wrong
-//! if this process is short of file descriptors or memory. So these functions wait until such a
-//! shortage is over. If it lasts, they end the process. That is no clean stop, so the next leader
-//! fences this host.
+//! Callers take an unreadable file to mean that the process, disk or record is gone. That would be wrong
+//! if the cause is a shortage of file descriptors or memory, so these functions retry on such errors. If
+//! the shortage persists they abort, which is no clean stop, so the next leader fences this host.
 
 use std::fs::{self, File, Metadata};
 use std::io;
@@ -14,10 +13,9 @@ use rustix::io::Errno;
 
 use crate::complain::abort;
 
-/// Pause between two tries.
 const TRY_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Longest wait. It needs a limit, because the waiting thread may be the only one that closes files.
+/// The wait must be bounded, because the waiting thread may be the only one that could close files.
 const SHORTAGE_TIME_MAX: Duration = Duration::from_secs(10);
 
 pub(crate) fn open(path: impl AsRef<Path>) -> io::Result<File> {
@@ -32,12 +30,12 @@ pub(crate) fn read_to_string(path: impl AsRef<Path>) -> io::Result<String> {
     outwait_shortage(path.as_ref(), fs::read_to_string)
 }
 
-/// The text of a file without blanks at its ends.
+/// A file's contents, with surrounding whitespace trimmed.
 pub(crate) fn text(file: &Path) -> Option<String> {
     Some(read_to_string(file).ok()?.trim().to_owned())
 }
 
-/// The last part of a path.
+/// The last component of a path.
 pub(crate) fn name(path: &Path) -> String {
     path.file_name()
         .unwrap_or_default()
@@ -65,8 +63,8 @@ pub(crate) fn exists(path: &Path) -> bool {
     metadata(path).is_ok()
 }
 
-/// The paths in a folder, or none if it cannot be read. The folder is closed at the return, so the
-/// caller holds no file descriptor while it waits for the next one.
+/// The paths in a directory, or none if it is unreadable. They are read eagerly, so that the caller does
+/// not hold a descriptor while it waits for another.
 pub(crate) fn entries(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     let list = |folder| -> io::Result<Vec<_>> {
         let paths = fs::read_dir(folder)?.map(|entry| entry.map(|entry| entry.path()));
@@ -98,7 +96,7 @@ pub(crate) fn outwait_shortage<'a, T, E: Failure>(
     }
 }
 
-/// An error of a system call.
+/// An error type that can indicate exhausted file descriptors or memory.
 pub(crate) trait Failure: std::fmt::Display {
     fn is_shortage(&self) -> bool;
 }

@@ -1,7 +1,7 @@
-//! System calls that rustix has only as `unsafe` functions, or not at all.
+//! Safe wrappers for the system calls that rustix lacks, or offers only as `unsafe` functions.
 //!
-//! The only other `unsafe` of this crate is in `fence/reservation/generic.rs` and `disk/ring.rs`.
-//! Each block says what must hold, and why it does.
+//! They are collected here so that their callers need no `unsafe`. Only the io_uring and reservation
+//! passthrough code have their own.
 
 #![allow(unsafe_code)]
 
@@ -29,7 +29,7 @@ const GET_SUPPORT: Opcode = opcode::read::<[u32; 10]>(b'W', 0);
 /// `BLKFLSBUF` of linux/fs.h. It has no argument.
 const FLUSH_BUFFERS: Opcode = opcode::none(0x12, 97);
 
-/// `BLKBSZGET` and `BLKBSZSET` of linux/fs.h. Their numbers name a `size_t`, but they take an int.
+/// `BLKBSZGET` and `BLKBSZSET` of linux/fs.h. Their opcodes encode a `size_t`, but they take an int.
 const GET_BLOCK_SIZE: Opcode = opcode::read::<usize>(0x12, 112);
 const SET_BLOCK_SIZE: Opcode = opcode::write::<usize>(0x12, 113);
 
@@ -39,23 +39,23 @@ const SHUTDOWN: Opcode = opcode::read::<u32>(b'X', 125);
 /// Flag: drop what was not written yet, including the journal.
 const SHUTDOWN_WITHOUT_LOG: u32 = 2;
 
-/// Sets a watchdog's time-out in seconds. Returns the time-out that the device chose.
+/// Sets a watchdog's timeout in seconds. Returns the timeout that the device chose.
 pub(crate) fn set_watchdog_timeout(device: &File, seconds: i32) -> io::Result<i32> {
     let mut value = seconds;
-    // SAFETY: WDIOC_SETTIMEOUT reads and writes one int, which is an i32. A device that knows no
-    // such request answers with an error and touches nothing.
+    // SAFETY: WDIOC_SETTIMEOUT reads and writes one int, which is an i32. A device without this ioctl
+    // returns an error and touches nothing.
     unsafe { ioctl(device, Updater::<SET_TIMEOUT, i32>::new(&mut value)) }?;
     Ok(value)
 }
 
-/// A watchdog's time-out in seconds.
+/// A watchdog's timeout in seconds.
 pub(crate) fn watchdog_timeout(device: &File) -> io::Result<i32> {
     // SAFETY: WDIOC_GETTIMEOUT writes one int, as above, and any int is an i32.
     let value = unsafe { ioctl(device, Getter::<GET_TIMEOUT, i32>::new()) }?;
     Ok(value)
 }
 
-/// What a watchdog can do: the flags `WDIOF_*` of linux/watchdog.h.
+/// A watchdog's capabilities: the `WDIOF_*` flags of linux/watchdog.h.
 pub(crate) fn watchdog_options(device: &File) -> io::Result<u32> {
     // SAFETY: WDIOC_GETSUPPORT writes one struct watchdog_info of 40 bytes, and every bit pattern
     // is valid for it.
@@ -63,61 +63,59 @@ pub(crate) fn watchdog_options(device: &File) -> io::Result<u32> {
     Ok(info[0])
 }
 
-/// Makes the kernel write its cache of a block device, and then drop it.
+/// Writes back and invalidates a block device's page cache.
 pub(crate) fn flush_buffers(device: &OwnedFd) -> Result<(), Errno> {
-    // SAFETY: BLKFLSBUF takes no argument and writes nothing. Any other kind of file answers with
-    // an error.
+    // SAFETY: BLKFLSBUF takes no argument and writes nothing. Other file types return an error.
     unsafe { ioctl(device, NoArg::<FLUSH_BUFFERS>::new()) }
 }
 
-/// The size of the blocks in the kernel's cache of a block device.
+/// The block size that the kernel uses to cache a block device.
 pub(crate) fn block_size(device: &OwnedFd) -> Result<i32, Errno> {
-    // SAFETY: BLKBSZGET writes one int. Any other kind of file answers with an error.
+    // SAFETY: BLKBSZGET writes one int. Other file types return an error.
     unsafe { ioctl(device, Getter::<GET_BLOCK_SIZE, i32>::new()) }
 }
 
-/// Changes that size. The kernel then drops the whole cache of the device.
+/// Sets the cache's block size. A change makes the kernel drop the device's whole page cache.
 pub(crate) fn set_block_size(device: &OwnedFd, mut bytes: i32) -> Result<(), Errno> {
-    // SAFETY: BLKBSZSET reads one int and writes nothing. Any other kind of file answers with an
-    // error.
+    // SAFETY: BLKBSZSET reads one int and writes nothing. Other file types return an error.
     unsafe { ioctl(device, Updater::<SET_BLOCK_SIZE, i32>::new(&mut bytes)) }
 }
 
-/// Makes the filesystem that holds `file` drop what it has not written, and write nothing more.
+/// Forcibly shuts down the filesystem that holds `file`: it discards dirty data, and writes nothing more.
 pub(crate) fn shut_down_filesystem(file: &File) -> io::Result<()> {
     let mut flags = SHUTDOWN_WITHOUT_LOG;
-    // SAFETY: FS_IOC_SHUTDOWN reads one u32 and writes nothing; a filesystem that knows no such
-    // request answers with an error.
+    // SAFETY: FS_IOC_SHUTDOWN reads one u32 and writes nothing. A filesystem without this ioctl returns
+    // an error.
     Ok(unsafe { ioctl(file, Updater::<SHUTDOWN, u32>::new(&mut flags)) }?)
 }
 
-/// The order in which the threads of a mount run if they share a processor. A flood that keeps the
-/// loop busy must hold up neither the watchdog's feeding nor the disk.
+/// The real-time priorities of a node's threads, lowest first. A network flood that saturates the event
+/// loop must delay neither disk I/O nor the watchdog.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Priority {
-    /// The loop.
+    /// The event loop.
     Loop = 1,
-    /// Reads and writes of the device.
+    /// The disk worker threads.
     Disk,
-    /// Whatever ends a process or feeds the watchdog in time.
+    /// Threads that must kill a process or feed the watchdog on time.
     Guard,
 }
 
-/// Makes this thread run before all ordinary ones, however many there are. Threads and processes
-/// that it starts are ordinary. Needs a privilege.
+/// Switches this thread to `SCHED_FIFO`, so that it preempts all normal threads. New threads and child
+/// processes do not inherit that. Needs `CAP_SYS_NICE` or a sufficient `RLIMIT_RTPRIO`.
 pub(crate) fn run_before_others(priority: Priority) -> io::Result<()> {
     // The kernel's `struct sched_param` is one int. That of musl has more fields.
     let priority = priority as libc::c_int;
     let policy = libc::SCHED_FIFO | libc::SCHED_RESET_ON_FORK;
     // SAFETY: the call reads one sched_param, which lives until it returns. 0 is this thread.
-    // musl's own function does nothing, so that the system call is made directly.
+    // musl's wrapper is a stub, hence the raw system call.
     match unsafe { libc::syscall(libc::SYS_sched_setscheduler, 0, policy, &raw const priority) } {
         0 => Ok(()),
         _ => Err(io::Error::last_os_error()),
     }
 }
 
-/// Whether the kernel lets this process lock so many bytes. Locks nothing.
+/// Tests whether this process may lock this much memory. Leaves nothing locked.
 pub(super) fn may_lock(bytes: usize) -> bool {
     let (anywhere, flags) = (std::ptr::null_mut(), MapFlags::PRIVATE | MapFlags::LOCKED);
     // SAFETY: the kernel chooses a free address, and nothing uses the mapping. It gets no pages.
@@ -128,13 +126,13 @@ pub(super) fn may_lock(bytes: usize) -> bool {
     trial.is_ok()
 }
 
-/// A parent may leave SIGCHLD ignored. The kernel would then discard the exit code of each child.
+/// Resets SIGCHLD. If the parent left it ignored, the kernel would discard the children's exit codes.
 pub(crate) fn keep_exit_codes() {
     // SAFETY: the default action runs no code of this process.
     unsafe { libc::signal(libc::SIGCHLD, libc::SIG_DFL) };
 }
 
-/// Lets the kernel send SIGABRT to this process after this time, which must be below a second.
+/// Arms a timer that sends SIGABRT to this process after `delay`, which must be under a second.
 pub(crate) fn abort_after(delay: std::time::Duration) {
     // SAFETY: zeros are valid for these C types, and each pointer is valid during its call.
     unsafe {
@@ -149,7 +147,7 @@ pub(crate) fn abort_after(delay: std::time::Duration) {
     }
 }
 
-/// Writes the kernel's cache of a disk, and waits for that. Does not flush the disk's own cache,
+/// Writes back a disk's dirty pages, and waits for that. Does not flush the disk's own write cache,
 /// because that would wait for the writes of all its users.
 pub(crate) fn write_out(disk: &OwnedFd) -> Result<(), Errno> {
     let all =
@@ -161,8 +159,9 @@ pub(crate) fn write_out(disk: &OwnedFd) -> Result<(), Errno> {
     }
 }
 
-/// Refuses io_uring to this thread, and to all that it starts from now on. Writes of io_uring can
-/// outlive their process. Nothing shows whether such a write still waits for a path to the disk.
+/// Disables io_uring for this thread and its future descendants, with a seccomp filter. An io_uring write
+/// can outlive its process, and there is no way to see whether one is still waiting for a path to the
+/// disk.
 pub(crate) fn refuse_io_uring() -> io::Result<()> {
     let step = |code, jt, jf, k| libc::sock_filter {
         code: code as u16,
@@ -170,10 +169,10 @@ pub(crate) fn refuse_io_uring() -> io::Result<()> {
         jf,
         k,
     };
-    // Programs for x32 set this bit in the number of a call.
+    // The x32 ABI sets this bit in system call numbers.
     const X32: u32 = 0x4000_0000;
     let mut steps = [
-        // The number of the call is the first field.
+        // Load the system call number, the first field of `seccomp_data`.
         step(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0, 0),
         step(libc::BPF_ALU | libc::BPF_AND | libc::BPF_K, 0, 0, !X32),
         step(
@@ -194,8 +193,8 @@ pub(crate) fn refuse_io_uring() -> io::Result<()> {
         len: steps.len() as u16,
         filter: steps.as_mut_ptr(),
     };
-    // Sandboxes of services often allow this call, and not seccomp(2).
-    // SAFETY: the kernel copies the filter, whose steps live until then.
+    // Service sandboxes often allow prctl(2), but not seccomp(2).
+    // SAFETY: the kernel copies the filter, whose instructions outlive the call.
     let set =
         || match unsafe { libc::prctl(libc::PR_SET_SECCOMP, libc::SECCOMP_MODE_FILTER, &raw const filter) } {
             0 => Ok(()),
@@ -207,11 +206,11 @@ pub(crate) fn refuse_io_uring() -> io::Result<()> {
         set()
     });
     if refused.is_ok() {
-        // The call below is not needed then. The filter of a sandbox may kill a process that makes
-        // it.
+        // Skip the probe below, for which a sandbox may kill the process.
         return refused;
     }
-    // SAFETY: without parameters the kernel reads and writes nothing.
+    // The missing filter is harmless if io_uring is unavailable anyway.
+    // SAFETY: with a null parameter pointer, the kernel reads and writes nothing.
     let asked = unsafe { libc::syscall(libc::SYS_io_uring_setup, 0, std::ptr::null::<u8>()) };
     let is_there = asked >= 0 || io::Error::last_os_error().raw_os_error() != Some(libc::ENOSYS);
     if is_there { refused } else { Ok(()) }
@@ -234,7 +233,7 @@ pub(crate) fn kill_with_parent(command: &mut Command) -> &mut Command {
     let parent = rustix::process::getpid();
     let bind = move || {
         rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
-        // The parent may have ended before the kernel knew of the request.
+        // The parent may have exited before the death signal was set.
         match rustix::process::getppid() {
             Some(found) if found == parent => Ok(()),
             _ => Err(Errno::SRCH.into()),
@@ -245,15 +244,14 @@ pub(crate) fn kill_with_parent(command: &mut Command) -> &mut Command {
     unsafe { command.pre_exec(bind) }
 }
 
-/// Starts `command` in a session of its own. So it has no terminal into which it could type
-/// commands.
+/// Starts `command` in a new session, so that it has no controlling terminal to inject input into.
 pub(crate) fn in_own_session(command: &mut Command) -> &mut Command {
     let leave = || Ok(rustix::process::setsid().map(drop)?);
     // SAFETY: between fork and exec only a system call is made, and nothing is allocated.
     unsafe { command.pre_exec(leave) }
 }
 
-/// Starts `command` as this user, with this main group and these further ones.
+/// Starts `command` with this user, primary group and supplementary groups.
 pub(crate) fn as_user(command: &mut Command, uid: Uid, gid: Gid, groups: Vec<Gid>) -> &mut Command {
     let change = move || {
         rustix::thread::set_thread_groups(&groups)?;
@@ -273,7 +271,7 @@ pub(crate) fn signal_for_others(number: i32) -> Signal {
     unsafe { Signal::from_raw_unchecked(number) }
 }
 
-/// Makes the start of `command` fail with `ETIMEDOUT` if its program cannot begin before this time.
+/// Makes spawning `command` fail with `ETIMEDOUT` if `until` has passed just before the exec.
 pub(crate) fn start_before(command: &mut Command, until: ostrakon_core::Instant) -> &mut Command {
     let check = move || match crate::clock::now() < until {
         true => Ok(()),
@@ -295,7 +293,7 @@ pub(crate) fn announce_pid(command: &mut Command, pipe: OwnedFd) -> &mut Command
     unsafe { command.pre_exec(announce) }
 }
 
-/// Sends an ARP packet to all hosts at the Ethernet interface with this index.
+/// Broadcasts an ARP packet on the Ethernet interface with this index.
 pub(crate) fn broadcast_arp(interface: u32, packet: &[u8]) -> io::Result<()> {
     let (socket, to) = arp_socket(interface)?;
     rustix::net::sendto(&socket, packet, SendFlags::DONTWAIT, &to)?;
@@ -330,7 +328,7 @@ fn arp_socket(interface: u32) -> io::Result<(OwnedFd, SocketAddrAny)> {
     Ok((socket, to))
 }
 
-/// The process that has sent a message.
+/// The credentials of a datagram's sender.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sender {
     /// `None` for a process outside this pid namespace, which the type of rustix cannot express.
@@ -338,8 +336,8 @@ pub(crate) struct Sender {
     pub(crate) uid: u32,
 }
 
-/// Takes a datagram from a socket with `SO_PASSCRED`, without waiting. The kernel closes the files
-/// that came with it, because there is room only for the sender.
+/// Receives a datagram from a socket with `SO_PASSCRED`, without blocking. The control buffer fits only
+/// the credentials, so the kernel closes any file descriptors that were passed.
 pub(crate) fn receive_with_sender(socket: &impl AsRawFd, bytes: &mut [u8]) -> io::Result<(usize, Sender)> {
     #[repr(C)]
     struct Control(libc::cmsghdr, libc::ucred);
@@ -422,7 +420,7 @@ fn set_mount(place: &CStr, flags: i32, set: u64, clear: u64) -> io::Result<()> {
     }
 }
 
-/// `struct prctl_mm_map` of linux/prctl.h: where the parts of a process lie in its memory.
+/// `struct prctl_mm_map` of linux/prctl.h: the memory layout of a process.
 #[repr(C)]
 struct Parts {
     code: [u64; 2],
@@ -439,21 +437,20 @@ struct Parts {
 const PR_SET_MM: i32 = 35;
 const PR_SET_MM_MAP: libc::c_ulong = 14;
 
-/// Tells the kernel that this process has no arguments. Any user may read the arguments of a
-/// process. The reader holds a lock that this process needs for each allocation. `ps` then shows
-/// the name alone.
+/// Empties `/proc/self/cmdline`, so `ps` shows only the name. Any user can read that file, and doing so
+/// takes this process's mmap lock, which can stall its allocations.
 ///
 /// Must run before there are other threads.
 pub(crate) fn hide_arguments() -> io::Result<()> {
     let stat = std::fs::read_to_string("/proc/self/stat")?;
-    // The name may hold blanks. Field 3 comes after it.
+    // The command name may contain spaces. Field 3 follows it.
     let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields);
     let fields: Vec<u64> = fields
         .split_whitespace()
         .map(|field| field.parse().unwrap_or(0))
         .collect();
     let field = |number: usize| fields.get(number - 3).copied().unwrap_or(0);
-    // SAFETY: a break of 0 changes nothing, and the call returns the present one.
+    // SAFETY: brk(0) changes nothing, and returns the current break.
     let heap_end = unsafe { libc::syscall(libc::SYS_brk, 0_usize) } as usize as u64;
     let parts = Parts {
         code: [field(26), field(27)],
@@ -468,7 +465,7 @@ pub(crate) fn hide_arguments() -> io::Result<()> {
     };
     let size = size_of::<Parts>();
     // SAFETY: the call reads the struct, which lives until it returns. It only changes what the
-    // kernel tells others: the end of the heap is the present one.
+    // kernel reports to others, because the heap end is the current one.
     match unsafe { libc::prctl(PR_SET_MM, PR_SET_MM_MAP, &raw const parts, size, 0_usize) } {
         0 => Ok(()),
         _ => Err(io::Error::last_os_error()),

@@ -1,4 +1,5 @@
-//! Keeps a process in memory, within its limit of locked memory.
+//! Locks a time-critical process into memory with mlockall(2), so that paging cannot stall it. The event
+//! loop and the supervisor use it.
 
 use std::io;
 
@@ -8,15 +9,14 @@ use rustix::process::{Resource, getrlimit};
 
 use super::kernel;
 
-/// The stack of the main thread stays locked while it grows.
+/// Headroom for the main thread's stack, whose growth counts against the lock limit.
 const STACK_ROOM_BYTES: u64 = 8 << 20;
 
-/// Keeps every page of this process in memory once it is there. Otherwise a user who fills the
-/// memory could make the kernel drop the program's code, and the process would wait for the root
-/// disk. `later` says whether this also holds for what the process allocates from now on.
+/// Locks each page once it is faulted in. Otherwise another user's memory pressure could evict our code,
+/// and the process would wait for the root disk. `lock_future` also covers future mappings.
 ///
-/// Under a limit of locked memory, later memory is never locked. The kernel would refuse the
-/// allocation that passes the limit, and a voter allocates most when it takes over.
+/// That is ignored if `RLIMIT_MEMLOCK` applies: the kernel would fail allocations beyond the limit, and a
+/// voter allocates most just when it takes over.
 pub(crate) fn stay_in_memory(later: bool) -> io::Result<()> {
     let flags = flags(later, binding_limit(), mapped_bytes).ok_or(Errno::NOMEM)?;
     Ok(rustix::mm::mlockall(flags)?)
@@ -31,8 +31,8 @@ fn flags(later: bool, limit: Option<u64>, mapped: impl Fn() -> Option<u64>) -> O
     }
 }
 
-/// `RLIMIT_MEMLOCK`, unless this process may pass it. Only a trial tells, because `CAP_IPC_LOCK` does
-/// not count in a user namespace.
+/// `RLIMIT_MEMLOCK`, unless this process may exceed it. That has to be tested, because `CAP_IPC_LOCK` has
+/// no effect in a user namespace.
 fn binding_limit() -> Option<u64> {
     let limit = getrlimit(Resource::Memlock).current?;
     let beyond = usize::try_from(limit.saturating_add(1 << 20));

@@ -1,4 +1,4 @@
-//! How much memory this process can use.
+//! Finds how much memory this process can use, to size the store's cache. Supports cgroup v1 and v2.
 
 use std::path::Path;
 

@@ -1,14 +1,7 @@
-//! Facts of the kernel, and no decisions.
+//! Wrappers for kernel interfaces: system calls, sysfs, procfs and netlink.
 //!
-//! - Disks: `block_device` walks their stacks. `devices`, `device_tag` and `cached_path` find them by a
-//!   name, and `signature` tells what they hold.
-//! - Mounts: `mount_table` parses, `mounted` sums up, and `boot_mounts` lists those of a boot.
-//! - Network: `address` and `tcp`, on top of `netlink`. `echo` pings.
-//! - Processes: `processes` lists them, and `child` runs one with a time limit.
-//! - `durable` syncs a new file, and `memory_lock` keeps this process in memory. `memory_size`
-//!   tells how much it may use.
-//! - `bounded` limits the wait for a path that hangs, and `temp_dir` finds a place for temporary files.
-//! - `inspect` reads files despite a shortage of descriptors. `kernel` has the unsafe system calls.
+//! This is the lowest layer. It reports and changes the state of disks, mounts, addresses and processes,
+//! and leaves all policy to its callers.
 
 pub(crate) mod address;
 pub(crate) mod block_device;

@@ -1,5 +1,5 @@
-//! The mount table of a process, in the format of proc_pid_mountinfo(5). It is parsed as bytes,
-//! because a path need not be UTF-8.
+//! Parses a process's table of mounted filesystems (proc_pid_mountinfo(5)), and watches it for changes.
+//! It is parsed as bytes, because paths need not be UTF-8.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -23,7 +23,7 @@ pub(crate) struct Mount {
     pub(crate) path: PathBuf,
     /// Whether this mount allows writes. Its filesystem may still refuse them.
     pub(crate) is_writable: bool,
-    /// Whether the mount receives the changes of another mount namespace.
+    /// Whether this is a slave mount, to which mount events propagate from another namespace.
     pub(crate) has_master: bool,
     /// The type of the filesystem.
     pub(crate) kind: String,
@@ -65,7 +65,7 @@ impl MountTable {
         Self::of(Path::new(THIS_PROCESS))
     }
 
-    /// `process` is a folder in `/proc`.
+    /// `process` is a `/proc/<pid>` directory.
     pub(crate) fn of(process: &Path) -> io::Result<Self> {
         Ok(Self::parse(&inspect::read(process.join(TABLE))?))
     }
@@ -88,7 +88,7 @@ impl MountTable {
         self.0.iter()
     }
 
-    /// The topmost mount at this directory, whose path must have no links.
+    /// The topmost mount at this directory, whose path must be canonical.
     pub(crate) fn at(&self, directory: &Path) -> Option<&Mount> {
         self.iter().rfind(|mount| mount.path == directory)
     }
@@ -117,8 +117,7 @@ impl MountWatch {
     }
 }
 
-/// Decodes a path. The kernel and `/etc/fstab` write blanks and some other characters as octal
-/// numbers, such as `\040`.
+/// Decodes octal escapes in a path, such as `\040` for a space, as used by the kernel and `/etc/fstab`.
 pub(crate) fn unescape(mut text: &[u8]) -> PathBuf {
     let mut plain = Vec::new();
     loop {

@@ -1,4 +1,5 @@
-//! The block devices and network filesystems that are mounted on this host.
+//! Finds the block devices and network filesystems that are mounted on this host, across mount
+//! namespaces. A stopping leader uses this to check that its service has left nothing mounted.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -12,8 +13,7 @@ use super::mount_table::{Mount, MountTable, unescape};
 /// source.
 const NUMBERED: [&str; 2] = ["btrfs", "bcachefs"];
 
-/// Filesystems that several hosts mount at once. FUSE is left out, because any user can mount one
-/// that never answers.
+/// Filesystems that several hosts mount at once. FUSE is excluded, because any user can mount one that hangs.
 const SHARED: [&str; 10] = [
     "9p", "ceph", "cifs", "gfs2", "lustre", "nfs", "nfs4", "ocfs2", "smb3", "virtiofs",
 ];
@@ -26,7 +26,8 @@ const READ_ONLY: [&str; 3] = ["erofs", "iso9660", "squashfs"];
 pub(crate) struct Mounted {
     pub(crate) device: Device,
     pub(crate) path: PathBuf,
-    /// Whether the host has mounted this after the program started.
+    /// Whether this is a slave mount. In a supervised program's namespace, that means that the host
+    /// mounted it after the program started.
     pub(crate) by_host: bool,
 }
 
@@ -77,8 +78,8 @@ fn mounted_in(process: &Path, left_out: &[&str]) -> BTreeSet<Device> {
 
 /// Devices that are mounted in any mount namespace of a process that this process can see.
 ///
-/// Leaves out processes in other user namespaces. Any user can make these, and fill their mount
-/// tables. They can inherit the mount of a block device, but cannot make one.
+/// Skips processes in other user namespaces, which any user can create and fill with mounts. They can
+/// inherit a block device mount, but cannot create one.
 pub(crate) fn mounted_anywhere() -> BTreeSet<Device> {
     let (mut namespaces, mut devices) = (BTreeSet::new(), BTreeSet::new());
     let mut first_mounts = BTreeSet::new();

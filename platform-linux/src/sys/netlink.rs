@@ -1,6 +1,7 @@
-//! Asks the kernel about interfaces and addresses, and changes addresses.
+//! A minimal blocking netlink client, on which `address` and `tcp` are built. It also lists network
+//! interfaces, and subscribes to their changes.
 //!
-//! The numbers are those of linux/netlink.h, linux/rtnetlink.h and linux/if_link.h.
+//! The constants are from linux/netlink.h, linux/rtnetlink.h and linux/if_link.h.
 
 use std::io;
 use std::time::Duration;
@@ -28,7 +29,7 @@ const DUMP: u16 = 0x301;
 const ACKNOWLEDGED: u16 = 0x5;
 pub(crate) const CREATE_OR_REPLACE: u16 = 0x500;
 
-/// Flag of an answer: the objects have changed during the dump, so some may be missing.
+/// `NLM_F_DUMP_INTR`: the objects changed during the dump, so some may be missing.
 const INTERRUPTED: u16 = 0x10;
 
 /// How often an interrupted dump is tried, and the pause between two tries.
@@ -49,19 +50,19 @@ const NAME: u16 = 3;
 /// `IFLA_INET_CONF`.
 const IPV4_SETTINGS: [u16; 3] = [26, 2, 1];
 
-/// The number of a setting, from 1 (linux/ip.h).
+/// `IPV4_DEVCONF_PROMOTE_SECONDARIES` of linux/ip.h, whose settings count from 1.
 const PROMOTE_SECONDARIES: u16 = 20;
 
-/// The bits of an attribute's type that are no flags.
+/// Masks the flag bits out of an attribute's type.
 const TYPE_MASK: u16 = 0x3fff;
 
-/// Flags of a link: it is switched on, and it has a carrier.
+/// `IFF_UP | IFF_LOWER_UP`.
 const UP_WITH_CARRIER: u32 = 0x1_0001;
 
-/// The group of messages about changed links.
+/// The multicast group for link changes.
 const LINK_CHANGES: u32 = 1;
 
-/// The groups of messages about changed addresses of IPv4 and IPv6.
+/// The multicast groups for IPv4 and IPv6 address changes.
 const ADDRESS_CHANGES: u32 = 0x10 | 0x100;
 
 /// A network interface.
@@ -104,8 +105,8 @@ impl Link {
         })
     }
 
-    /// Makes the kernel keep the other IPv4 addresses of a network when the first one goes. Unlike the
-    /// sysctl, this also works where `/proc/sys` is read-only.
+    /// Makes the kernel keep a subnet's secondary IPv4 addresses when its primary is removed. Unlike the
+    /// sysctl, this works where `/proc/sys` is read-only.
     pub(crate) fn promote_secondaries(&self) -> Result<(), Errno> {
         if self.promotes_secondaries {
             return Ok(());
@@ -129,7 +130,7 @@ pub(crate) fn changes_of_links_and_addresses() -> io::Result<OwnedFd> {
     Ok(socket)
 }
 
-/// The answers to one request, without their headers.
+/// The reply messages to one request, without their headers.
 type Answers = Vec<Vec<u8>>;
 
 fn open(protocol: Option<Protocol>) -> Result<OwnedFd, Errno> {
@@ -193,7 +194,7 @@ fn message(kind: u16, flags: u16, body: &[u8]) -> Vec<u8> {
     .concat()
 }
 
-/// Takes the messages of one datagram. Returns whether it was the last.
+/// Appends one datagram's messages to `replies`. Returns whether the response is complete.
 fn take_answers(mut rest: &[u8], answers: &mut Answers) -> Result<bool, Errno> {
     while let Some(length) = number(rest, 0).map(|length| length as usize) {
         let body = rest.get(HEAD_BYTES..length).ok_or(Errno::BADMSG)?;

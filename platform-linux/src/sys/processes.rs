@@ -1,15 +1,16 @@
-//! The processes of this host, as `/proc` shows them.
+//! Inspects processes through `/proc/<pid>/stat`, mainly to verify that a process group has exited. Field
+//! numbers are those of proc_pid_stat(5).
 
 use rustix::process::{Pid, Signal};
 
 use super::inspect::{self, entries};
 
-/// The group and the session of each process that has not ended. Zombies count as ended.
+/// The process group and session of each live process. Zombies are excluded.
 pub(crate) fn groups_and_sessions() -> impl Iterator<Item = (i32, i32)> {
     entries("/proc".as_ref()).filter_map(|process| {
         let stat = stat_of(process.file_name()?.to_str()?.parse().ok()?)?;
         let field = |number: usize| stat.split_whitespace().nth(number - 3);
-        // The state is that of the first thread, which may end before the others.
+        // The state is the main thread's, which may exit first, so check the thread count too.
         let has_ended = ["Z", "X"].contains(&field(3)?) && ["0", "1"].contains(&field(20)?);
         Some((field(5)?.parse().ok()?, field(6)?.parse().ok()?)).filter(|_| !has_ended)
     })
@@ -19,8 +20,8 @@ pub(crate) fn group_lives(group: i32) -> bool {
     groups_and_sessions().any(|(found, _)| found == group)
 }
 
-/// Kills all processes of a group, and waits until they have ended. That can take for ever if one
-/// hangs in the kernel.
+/// Kills a process group, and waits until all members have exited. Blocks indefinitely if one hangs in
+/// the kernel.
 pub(crate) fn end_group(group: u32) {
     while group_lives(group as i32) {
         let _ =

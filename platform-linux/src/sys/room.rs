@@ -1,7 +1,8 @@
-//! Makes room in a full stdout or stderr during a stop. Hooks, agents and the program share these
-//! outputs. If one of them hung in its last words, the stop would fail, and this host be fenced.
+//! Enlarges full stdout and stderr buffers while a leader stops.
 //!
-//! A pipe through this process would do too, but its writers would die with this process.
+//! Hooks, fence agents and the supervised program share these outputs. If one blocked on a final log
+//! line, the clean stop would fail, and the host would be fenced. Relaying their output through a pipe
+//! would avoid that too, but they would then get SIGPIPE when this process dies.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -18,13 +19,13 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 /// The largest buffer. Without privileges, the kernel's own limits are lower.
 const BUFFER_BYTES_MAX: usize = 64 << 20;
 
-/// Watches the outputs until it is dropped.
+/// Keeps enlarging full outputs, in a background thread, until it is dropped.
 pub(crate) struct Room {
     _watches: Sender<()>,
 }
 
 impl Room {
-    /// `None` if the system grants no thread.
+    /// `None` if the thread cannot be spawned.
     pub(crate) fn keep() -> Option<Self> {
         let (_watches, ended) = mpsc::channel();
         let thread = std::thread::Builder::new().name("ostrakon-room".to_owned());
@@ -38,7 +39,7 @@ impl Room {
     }
 }
 
-/// The stderr of a hook: the own one, unless it is full or its reader is gone.
+/// A hook's stderr: ours, or `/dev/null` if ours is full or has lost its reader.
 pub(crate) fn stderr_for_hook() -> Stdio {
     match takes_more(io::stderr().as_fd()) {
         true => Stdio::inherit(),

@@ -1,4 +1,5 @@
-//! The files and programs of a host. A test gives a folder in place of `/`.
+//! Read-only access to the host's configuration files, devices and system tools, for the preflight
+//! checks. Paths resolve under a `Root`, so that tests can substitute a directory for `/`.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -10,13 +11,13 @@ use super::block_device::{BlockDevice, Sysfs};
 use super::mount_table::MountTable;
 use super::{child, devices, inspect};
 
-/// How long a program may take to tell a fact. systemd gives up a request after 25 s.
+/// Timeout for a system tool. It exceeds systemd's own request timeout of 25 s.
 const ANSWER_TIME: Duration = Duration::from_secs(30);
 
-/// The PATH of a service has these folders, but that of a user may not.
+/// These directories are in a service's PATH, but not always in a user's.
 const SYSTEM_PROGRAMS: [&str; 2] = ["/usr/sbin", "/sbin"];
 
-/// The top folder of a host.
+/// The host's root directory: `/`, except in tests.
 #[derive(Clone, Debug)]
 pub(crate) struct Root(PathBuf);
 
@@ -32,7 +33,7 @@ impl Root {
         Self(folder.to_owned())
     }
 
-    /// Where this process finds a path of the host.
+    /// Resolves an absolute path under this root.
     pub(crate) fn path(&self, path: impl AsRef<Path>) -> PathBuf {
         let path = path.as_ref();
         match path.strip_prefix("/") {
@@ -45,21 +46,21 @@ impl Root {
         inspect::exists(&self.path(path))
     }
 
-    /// The text of a file, without blanks at its end. Empty if it cannot be read.
+    /// A file's contents without trailing whitespace. Empty if it is unreadable.
     pub(crate) fn text(&self, file: impl AsRef<Path>) -> String {
         let bytes = inspect::read(self.path(file)).unwrap_or_default();
         String::from_utf8_lossy(&bytes).trim_end().to_owned()
     }
 
-    /// The paths in a folder, by name.
+    /// The paths in a directory, sorted.
     pub(crate) fn entries(&self, folder: impl AsRef<Path>) -> Vec<PathBuf> {
         let mut all = Vec::from_iter(inspect::entries(&self.path(folder)));
         all.sort();
         all
     }
 
-    /// The words after `key` in each line that begins with it. A folder among the `places` stands
-    /// for its files `*.conf`.
+    /// The values of all `key value` lines in these configuration files. A directory stands for its
+    /// `*.conf` files.
     pub(crate) fn settings(&self, places: &[&str], key: &str) -> Vec<String> {
         let is_read = |file: &PathBuf| file.extension().is_some_and(|end| end == "conf");
         let files = |place: &&str| {
@@ -83,11 +84,11 @@ impl Root {
         if let Some(number) = devices::block_device(&node) {
             return Some(Sysfs::at(self.path("/sys")).device(number));
         }
-        // Only root can make a node, so a test has a plain file with the kernel's name.
+        // Only root can create device nodes, so tests use a regular file with the kernel's device name.
         self.disk_named(node.file_name().filter(|_| self.0.parent().is_some())?)
     }
 
-    /// The block device that the kernel calls so.
+    /// The block device with this kernel name, such as `sda`.
     pub(crate) fn disk_named(&self, name: impl AsRef<Path>) -> Option<BlockDevice> {
         inspect::canonicalize(self.path("/sys/class/block").join(name))
             .ok()
@@ -105,10 +106,10 @@ impl Root {
         paths.find(|path| path.is_file() && rustix::fs::access(path, Access::EXEC_OK).is_ok())
     }
 
-    /// Runs a program that changes nothing.
+    /// Runs a read-only command, and returns its stdout.
     ///
     /// # Errors
-    /// Why it has not succeeded.
+    /// A message, if the command is missing, fails or times out.
     pub(crate) fn ask(&self, name: &str, arguments: &[&str]) -> Result<Answer, String> {
         let mut command = Command::new(self.program(name).ok_or(format!("{name} is not installed"))?);
         command.args(arguments).env("LC_ALL", "C");
@@ -124,7 +125,7 @@ impl Root {
     }
 }
 
-/// What a program has printed.
+/// A command's stdout, or other text with `key=value` lines.
 #[derive(Default)]
 pub(crate) struct Answer(pub(crate) String);
 
@@ -137,7 +138,7 @@ impl Answer {
             .map(|pair| pair.1.trim())
     }
 
-    /// The first of them. Empty if there is none.
+    /// The first value for `key`. Empty if there is none.
     pub(crate) fn value(&self, key: &'static str) -> &str {
         self.values(key).next().unwrap_or_default()
     }

@@ -1,6 +1,7 @@
-//! Tells from the first blocks of a disk what it holds.
+//! Identifies the filesystem or volume manager on a disk from the magic numbers in its first blocks, like
+//! a small blkid(8). The preflight checks use it to warn about unsuitable contents.
 
-/// Offsets of super blocks.
+/// Superblock offsets, in bytes.
 const EXT4: usize = 1024;
 const BTRFS: usize = 64 << 10;
 const RAID_1_2: usize = 4096;

@@ -1,4 +1,5 @@
-//! The TCP connections of this host. The numbers are those of linux/inet_diag.h.
+//! Lists this host's TCP connections, and sends *tickle ACKs*, which make a former leader's clients
+//! reconnect promptly after a failover. The constants are from linux/inet_diag.h.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -8,8 +9,8 @@ use rustix::net::{AddressFamily, SendFlags, SocketFlags, SocketType, ipproto};
 use super::address::{family, from_octets, octets};
 use super::netlink;
 
-/// The states in which the peer may still wait: established, and each in which it has not confirmed
-/// this side's end.
+/// The states in which the peer may still be waiting: `ESTABLISHED`, `FIN_WAIT1`, `CLOSE_WAIT`,
+/// `LAST_ACK` and `CLOSING`.
 const OPEN_STATES: u32 = 1 << 1 | 1 << 4 | 1 << 8 | 1 << 9 | 1 << 11;
 
 /// Size of `inet_diag_sockid`, which is empty in a request for all sockets.
@@ -17,7 +18,7 @@ const SOCKET_ID_BYTES: usize = 48;
 
 const TCP: u8 = 6;
 
-/// A TCP header after its ports and numbers: five words, the flag ACK, and a window.
+/// The TCP header fields after the sequence numbers: a data offset of 5, the ACK flag, and a window.
 const BARE_ACK: [u8; 4] = [0x50, 0x10, 0x04, 0];
 
 /// The two ends of a connection, which have the same family.
@@ -44,7 +45,7 @@ impl Connection {
 
     fn parse(message: &[u8], length: usize) -> Option<Self> {
         let end = |port: usize, ip: usize| {
-            // A socket for both families has its IPv4 addresses in the form of IPv6.
+            // A dual-stack socket reports IPv4-mapped IPv6 addresses.
             let ip = from_octets(message.get(ip..ip + length)?)?.to_canonical();
             Some(SocketAddr::new(
                 ip,
@@ -57,9 +58,9 @@ impl Connection {
         })
     }
 
-    /// Sends the peer an acknowledgement with wrong numbers. The peer answers with the right ones
-    /// (RFC 9293, 3.10.7.4). If this host does not know the connection, its kernel then resets it. A
-    /// connection that lives is not harmed.
+    /// Sends the peer an ACK with invalid sequence numbers, to which it replies with the correct ones
+    /// (RFC 9293, 3.10.7.4). If this host does not know the connection, its kernel then resets it. A live
+    /// connection is unaffected.
     pub(crate) fn tickle(&self) -> io::Result<()> {
         let (from, to) = (self.local.ip(), self.peer.ip());
         let socket = rustix::net::socket_with(

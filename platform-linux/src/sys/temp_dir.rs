@@ -1,4 +1,5 @@
-//! The directory for temporary files. A minimal or read-only container has no usable `/tmp`.
+//! Chooses the directory for temporary files at startup, because a minimal or read-only container has no
+//! usable `/tmp`.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,5 @@
-//! What kind of layer or disk a block device is.
+//! Classifies a block device by its sysfs attributes: multipath, transport, and layers that are unsafe to
+//! share between hosts.
 
 use std::path::PathBuf;
 
@@ -8,7 +9,7 @@ use crate::sys::inspect;
 /// Names that LVM reserves for the parts of RAIDs, mirrors, thin pools, VDO pools and caches.
 const LVM_PARTS: [&str; 6] = ["_rimage", "_mimage", "_tdata", "_vdata", "_corig", "_wcorig"];
 
-/// The start of the numbers of each DRBD device.
+/// DRBD's major number, as a prefix of the `dev` attribute.
 const DRBD_MAJOR: &str = "147:";
 
 impl BlockDevice {
@@ -29,12 +30,12 @@ impl BlockDevice {
             .is_some_and(|transport| transport != "pcie")
     }
 
-    /// The folder with the state and the settings of this disk's iSCSI session.
+    /// The sysfs directory of this disk's iSCSI session.
     pub(crate) fn iscsi_session(&self) -> Option<PathBuf> {
         self.connection("iscsi_session")
     }
 
-    /// The same for its remote port of Fibre Channel.
+    /// The sysfs directory of this disk's Fibre Channel remote port.
     pub(crate) fn remote_port(&self) -> Option<PathBuf> {
         self.connection("fc_remote_ports")
     }
@@ -47,8 +48,8 @@ impl BlockDevice {
         folders.find(|folder| inspect::exists(folder))
     }
 
-    /// Whether each host has its own state for this layer: a cache, a map of blocks, or a list of the
-    /// mirrors that work.
+    /// Whether each host keeps its own state for this layer, such as a cache, a block map or a list of
+    /// healthy mirror legs. Hosts may then not see each other's writes.
     pub(crate) fn is_private(&self) -> bool {
         let has = |attribute, test: fn(&str) -> bool| self.text(attribute).is_some_and(|text| test(&text));
         has("md/level", |level| !["raid0", "linear"].contains(&level))
@@ -58,7 +59,7 @@ impl BlockDevice {
             || self.is_drbd()
     }
 
-    /// Whether this is DRBD, which gives each host a copy of its own.
+    /// Whether this is DRBD, where each host has its own replica.
     fn is_drbd(&self) -> bool {
         self.name().starts_with("drbd")
             || self
@@ -66,8 +67,8 @@ impl BlockDevice {
                 .is_some_and(|number| number.starts_with(DRBD_MAJOR))
     }
 
-    /// Whether this layer may write although nobody uses it. Besides the private layers, these are a
-    /// `pvmove` of LVM, and a snapshot, which may be merging.
+    /// Whether this layer may write while nobody uses it: any layer with host-local state, an LVM
+    /// `pvmove`, or a snapshot, which may be merging.
     pub(crate) fn writes_by_itself(&self) -> bool {
         // LVM joins group, volume and layer with dashes, and doubles each dash within them.
         let name = self.text("dm/name").unwrap_or_default().replace("--", "_");

@@ -1,7 +1,7 @@
-//! A block device as sysfs shows it, and the one way to walk a stack of them.
+//! Block devices as sysfs shows them. All code that traverses a device stack goes through this module.
 //!
-//! A device is *above* another if it is made from it: a partition, a logical volume, a RAID or a
-//! multipath device.
+//! A device is *above* another if it is built on it, like a partition, logical volume, RAID or multipath
+//! device.
 
 mod kinds;
 #[cfg(test)]
@@ -16,7 +16,7 @@ use super::cached_path;
 use super::devices::{self, Device};
 use super::inspect::{self, entries};
 
-/// The lists of block devices in sysfs, or in a folder that stands for it.
+/// The root of sysfs, or a test directory in its place.
 #[derive(Clone, Debug)]
 pub(crate) struct Sysfs(PathBuf);
 
@@ -40,7 +40,7 @@ impl Sysfs {
         entries(&self.0.join("dev/block")).filter_map(|link| devices::number(&inspect::name(&link)))
     }
 
-    /// The folder of a disk by the short path that people know.
+    /// A disk's familiar path, `/sys/block/<name>`, for messages. Falls back to the canonical path.
     pub(crate) fn usual_folder(&self, disk: &BlockDevice) -> PathBuf {
         let usual = self.0.join("block").join(disk.name());
         if BlockDevice::at(&usual) == *disk {
@@ -50,7 +50,7 @@ impl Sysfs {
         }
     }
 
-    /// The loop devices on this device, or on one above it. sysfs lists none as a holder.
+    /// The loop devices backed by this device or one above it. sysfs does not list them as holders.
     pub(crate) fn loops_on(&self, device: &BlockDevice) -> Vec<BlockDevice> {
         let own = device.numbers_upward();
         let is_on_own =
@@ -75,13 +75,13 @@ impl Sysfs {
     }
 }
 
-/// A block device. Each call reads sysfs anew. A device that is gone has no attributes and no
-/// neighbours.
+/// A block device, identified by its sysfs directory. Nothing is cached. A removed device has no
+/// attributes, and no devices above or below it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct BlockDevice(PathBuf);
 
 impl BlockDevice {
-    /// The device with this folder. All links to one folder give equal values.
+    /// The device with this sysfs directory. The path is canonicalized, so that aliases compare equal.
     pub(crate) fn at(folder: impl AsRef<Path>) -> Self {
         Self(inspect::canonicalize(&folder).unwrap_or_else(|_| folder.as_ref().to_owned()))
     }
@@ -96,7 +96,7 @@ impl BlockDevice {
         BTreeSet::from_iter(entries(folder).map(Self::at)).into_iter()
     }
 
-    /// The folders above this one are those of the adapter and the connection.
+    /// The canonical sysfs directory. Its ancestors represent the host adapter and the transport.
     pub(crate) fn folder(&self) -> &Path {
         &self.0
     }
@@ -122,7 +122,7 @@ impl BlockDevice {
         self.text(attribute).is_some_and(|found| found == value)
     }
 
-    /// One of the numbers in an attribute. 0 if this kind of device has no such number.
+    /// The number at `position` in a whitespace-separated attribute, or 0 if there is none.
     pub(crate) fn counter(&self, attribute: &str, position: usize) -> u64 {
         let read = |text: String| text.split_whitespace().nth(position)?.parse().ok();
         self.text(attribute).and_then(read).unwrap_or(0)
@@ -134,7 +134,7 @@ impl BlockDevice {
         Self(disk.unwrap_or(&self.0).to_owned())
     }
 
-    /// The devices right below this one. None for a partition: see [`whole`](Self::whole).
+    /// The devices directly below this one. Empty for a partition: see `whole_disk`.
     pub(crate) fn below(&self) -> Vec<Self> {
         Self::all_in(&self.0.join("slaves")).collect()
     }
@@ -160,8 +160,8 @@ impl BlockDevice {
         self.with_all_above().iter().filter_map(Self::number).collect()
     }
 
-    /// Those of them that carry no other. A filesystem anywhere on this device prevents the exclusive
-    /// open of one of these.
+    /// The topmost devices built on this one, or itself if there are none. A filesystem mounted anywhere
+    /// on this device makes an exclusive open of one of them fail.
     pub(crate) fn uppermost(&self) -> BTreeSet<Device> {
         let higher = BTreeSet::from_iter(self.above().flat_map(|above| above.uppermost()));
         if higher.is_empty() {
@@ -182,7 +182,7 @@ impl BlockDevice {
         [self, &whole].contains(&lower) || whole.below().iter().any(|next| next.lies_on(lower))
     }
 
-    /// The paths of a multipath device, of either kind. None for any other device.
+    /// The paths of a dm-multipath or native NVMe multipath device. Empty for other devices.
     pub(crate) fn paths(&self) -> Vec<Self> {
         if self.is_multipath() {
             self.below()
@@ -191,7 +191,7 @@ impl BlockDevice {
         }
     }
 
-    /// The paths of a disk with NVMe's own multipath. Only they have time-outs. The path to `nvme0n1`
+    /// The paths of a native NVMe multipath disk. Only the paths have timeouts. The path to `nvme0n1`
     /// through controller 2 is `nvme0c2n1`.
     pub(crate) fn nvme_paths(&self) -> Vec<Self> {
         let disk = self.name();
@@ -207,12 +207,13 @@ impl BlockDevice {
             .collect()
     }
 
-    /// The device behind a loop device. Asks no filesystem but `/dev`, because a share may hang.
+    /// The block device that backs a loop device. Accesses no filesystem but `/dev`, because a network
+    /// share may hang.
     pub(crate) fn backing_device(&self) -> Option<Device> {
         let line = inspect::read(self.0.join("loop/backing_file")).ok()?;
         let file = Path::new(OsStr::from_bytes(line.strip_suffix(b"\n").unwrap_or(&line)));
         cached_path::block_device(file).or_else(|| {
-            // The name loses its `/dev` when the namespace of a program ends.
+            // The path loses its `/dev` prefix when the mount namespace that set up the loop device is gone.
             let name = file.strip_prefix("/dev").or(file.strip_prefix("/")).ok()?;
             devices::block_device(Path::new("/dev").join(name))
         })
