@@ -1,4 +1,5 @@
-//! The answer to a request, as the caller reads it.
+//! The caller's end of a request: a streamed response, read as an iterator or asynchronously. The
+//! connection's event loop delivers its parts through a `Mailbox`.
 
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
@@ -16,11 +17,11 @@ use super::mailbox::{Ending, Mail, Mailbox};
 pub struct Entry {
     /// The key.
     pub key: Vec<u8>,
-    /// The whole value. It is empty if it was not asked for.
+    /// The complete value. Empty if it was not requested.
     pub value: Vec<u8>,
     /// The revision that created the key.
     pub created: u64,
-    /// The revision that made this version.
+    /// The revision that wrote this version.
     pub modified: u64,
     /// The number of puts since the key was created. A deletion has 0.
     pub version: u64,
@@ -31,26 +32,26 @@ pub struct Entry {
 /// A lease that was granted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Lease {
-    /// The name of the lease.
+    /// The lease id.
     pub id: LeaseId,
-    /// The time that each keep-alive gives.
+    /// The time to live (TTL), which each keep-alive restarts.
     pub time_ms: u64,
-    /// The time until the lease ends.
+    /// The time until the lease expires.
     pub left_ms: u64,
 }
 
-/// A part of an answer. The parts come in the order of the
-/// [`Piece`](ostrakon_core::store::Piece)s, but each value is whole.
+/// A part of a response. Parts correspond to core's [`Piece`](ostrakon_core::store::Piece)s, in the same
+/// order, but with values reassembled.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Part {
-    /// The request was carried out.
+    /// The request was executed.
     Outcome {
         /// The revision of the store after the request.
         revision: u64,
         /// Whether all compares held.
         succeeded: bool,
     },
-    /// A version of a key, and why the answer has it.
+    /// A version of a key, and its role in the response.
     Entry(Role, Entry),
     /// The end of an operation or a list.
     Done {
@@ -59,7 +60,7 @@ pub enum Part {
         /// Whether a limit has cut the list short.
         more: bool,
     },
-    /// A range that salvages has left out a damaged block.
+    /// A salvaging range read has skipped a corrupt block.
     Lost {
         /// The block.
         block: BlockNo,
@@ -70,7 +71,7 @@ pub enum Part {
     Through(u64),
     /// A lease.
     Lease(Lease),
-    /// The use of space.
+    /// The store's space usage.
     Usage(Usage),
 }
 
@@ -85,15 +86,16 @@ impl Part {
     }
 }
 
-/// The parts of an answer. `next` waits for the next one, and an error is the last item. An async
-/// program awaits [`next_part`](Self::next_part) instead, under any runtime.
+/// A streamed response. `next` blocks for the next part, and an error is always the last item. Async
+/// programs await [`next_part`](Self::next_part) instead, under any runtime.
 ///
-/// The server holds the answer back while the reader is slow. A request is cancelled when its
-/// answer is dropped, but may still be carried out.
+/// The leader pauses the response while the reader is slow. Dropping it cancels the request, which may
+/// still be applied.
+#[doc(alias = "response")]
 #[derive(Debug)]
 #[must_use = "a request is cancelled when its answer is dropped"]
 pub struct Answer {
-    /// `None` after the end.
+    /// `None` once the response has ended.
     pub(super) mailbox: Option<Arc<Mailbox>>,
     pub(super) link: Arc<Link>,
 }
@@ -104,7 +106,7 @@ impl Answer {
         std::future::poll_fn(|context| self.poll_part(context)).await
     }
 
-    /// Takes the next part if it has come. Otherwise the task of `context` is woken when it comes.
+    /// Takes the next part, or registers the task of `context` to be woken when it arrives.
     pub fn poll_part(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Part, Error>>> {
         let Some(mailbox) = &self.mailbox else {
             return Poll::Ready(None);
@@ -137,7 +139,7 @@ impl Iterator for Answer {
     type Item = Result<Part, Error>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        // Most parts of a long answer are there already, and need no waker.
+        // Most parts of a long response are already queued, so try without allocating a waker.
         if let Poll::Ready(part) = self.poll_part(&mut Context::from_waker(Waker::noop())) {
             return part;
         }

@@ -1,4 +1,7 @@
-//! A plain client's mount, and the way to it.
+//! The application's handle to the store. It encodes requests, and queues them for the `Dispatcher`.
+//!
+//! That runs in the event loop of the connection's *mount*, a non-voting cluster node. A *turn* is one
+//! iteration of this loop.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,28 +22,28 @@ use crate::disk::Access;
 use crate::host::{Host, HostOptions, Order, Orders};
 use crate::offline::Volume;
 
-/// How long a connection tries to leave cleanly. After that, the server evicts it later.
+/// How long a closing connection tries to unmount cleanly. Failing that, the leader evicts it later.
 const LEAVE_TIME: Duration = Duration::from_secs(1);
 
-/// A mount that gives up must not free its locks while their holders rely on them.
+/// Timing out unmounts and so releases locks, which must not happen while their holders rely on them.
 const PATIENCE_MIN_MICROS: u128 = EVICTION_TIME_MIN.0 as u128;
 
-/// A longer patience could overflow, and means "for ever" too.
+/// Effectively forever. A longer timeout could overflow.
 const PATIENCE_MAX_MICROS: u128 = 1 << 62;
 
-/// What the loop shares with the other threads.
+/// State shared between the event loop and the application's threads.
 #[derive(Debug, Default)]
 pub(super) struct Link {
     pub(super) orders: Orders,
     ended: OnceLock<Error>,
     server: Mutex<Option<Ballot>>,
     is_turn_due: AtomicBool,
-    /// The task that takes the turns, if the mount has no thread.
+    /// The task that drives the event loop, if that has no thread of its own.
     task: Mutex<Option<Waker>>,
 }
 
 impl Link {
-    /// Makes the loop look at the calls. Only the first request since its last turn costs a system call.
+    /// Wakes the event loop. Only the first call since its last turn costs a system call.
     pub(super) fn ask_for_turn(&self) {
         if !self.is_turn_due.swap(true, Ordering::SeqCst) {
             match &*self.task.lock().unwrap_or_else(PoisonError::into_inner) {
@@ -57,13 +60,14 @@ impl Link {
         self.is_turn_due.load(Ordering::SeqCst)
     }
 
-    /// The loop calls this before it looks at the calls.
+    /// Clears the wake-up flag, and publishes the leader. Must precede processing the calls, or a wake-up
+    /// could be lost.
     pub(super) fn begin_turn(&self, server: Option<Ballot>) {
         self.is_turn_due.swap(false, Ordering::SeqCst);
         *self.server.lock().unwrap_or_else(PoisonError::into_inner) = server;
     }
 
-    /// Makes the mount leave. The first reason counts.
+    /// Starts unmounting. Only the first reason is kept.
     pub(super) fn end(&self, why: Error) {
         self.ended.get_or_init(|| why);
         self.orders.give(Order::Unmount);
@@ -77,8 +81,8 @@ impl Link {
 
 /// A connection to the store of a volume, whichever host leads. Many threads can share it.
 ///
-/// Up to [`LANES_MAX`](ostrakon_core::store::LANES_MAX) requests are under way at once, watches
-/// included. Further requests wait.
+/// Up to [`LANES_MAX`](ostrakon_core::store::LANES_MAX) requests are in flight at once, including
+/// watches. Further requests are queued.
 #[derive(Debug)]
 pub struct Connection {
     rid: Rid,
@@ -88,8 +92,8 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Joins the cluster of the volume on `device`, and does not wait for a server. The connection
-    /// ends when it has had no server for as long as `patience`, which is at least a second.
+    /// Joins the cluster of the volume on `device`, without waiting for a leader. `patience` is a
+    /// timeout, raised to at least a second: the connection ends after that long without a leader.
     ///
     /// # Errors
     /// [`Error::Volume`] or [`Error::System`].
@@ -97,9 +101,8 @@ impl Connection {
         Self::open_for(Awaited::Server, device, patience)
     }
 
-    /// Like [`open`](Self::open). The connection also ends when a request has had no part of its
-    /// answer for as long as `timeout`. A watch may be quiet for ever, while the server answers
-    /// other requests.
+    /// Like [`open`](Self::open), but the connection also ends when a response makes no progress for
+    /// `timeout`. A watch may stay idle indefinitely, as long as the leader responds to other requests.
     ///
     /// # Errors
     /// As [`open`](Self::open).
@@ -107,9 +110,9 @@ impl Connection {
         Self::open_for(Awaited::Answers, device, timeout)
     }
 
-    /// Like [`open`](Self::open), but the mount gets no thread. An async program takes its turns, and
-    /// so saves two hand-overs between threads for each request. Methods that block must then be
-    /// called from other threads. The connection waits for a server for ever.
+    /// Like [`open`](Self::open), but without a thread or a timeout. An async program drives the
+    /// [`PolledMount`] itself, which saves two context switches per request. Blocking methods must then
+    /// be called from other threads.
     ///
     /// # Errors
     /// As [`open`](Self::open).
@@ -156,7 +159,7 @@ impl Connection {
         Ok((connection, PolledMount::new(host.into_guest(), dispatcher)))
     }
 
-    /// Sends any request, and does not wait. Requests that are under way together have no order.
+    /// Sends a request without blocking. Concurrent requests may be applied in any order.
     pub fn send(&self, request: &Request<'_>) -> Answer {
         self.send_encoded(matches!(request, Request::Watch(_)), |bytes| {
             request.encode(bytes)
@@ -185,7 +188,7 @@ impl Connection {
 
     fn send_encoded(&self, is_watch: bool, encode: impl Fn(&mut [u8]) -> Result<usize, usize>) -> Answer {
         let mailbox = Arc::<Mailbox>::default();
-        // If the mount has ended, the call is dropped, and the answer says why.
+        // If the mount has ended, the call is dropped, and the response reports why.
         let _ = self.calls.send(Call::new(encode, is_watch, Arc::clone(&mailbox)));
         self.link.ask_for_turn();
         Answer {
@@ -194,7 +197,8 @@ impl Connection {
         }
     }
 
-    /// The leader that this connection talks to. `None` during a fail-over, and after the end.
+    /// The ballot of the connected leader. `None` during a failover, and after the connection has ended.
+    #[doc(alias = "leader")]
     pub fn server(&self) -> Option<Ballot> {
         let server = *self.link.server.lock().unwrap_or_else(PoisonError::into_inner);
         server.filter(|_| self.ended().is_none())
@@ -215,7 +219,7 @@ impl Connection {
     pub fn close(&self) {
         self.link.end(Error::Closed);
         let mut thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner);
-        // A panic of the thread was printed already.
+        // If the thread panicked, that has already been printed.
         let _ = thread.take().map(JoinHandle::join);
     }
 }

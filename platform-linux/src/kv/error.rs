@@ -1,4 +1,4 @@
-//! Why a request has failed.
+//! The store client's error type, with the messages that `ostrakon kv` prints.
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,26 +10,27 @@ use crate::offline::OfflineError;
 
 /// Why a connection or a request has failed.
 ///
-/// After `NoServer`, `NoRoom`, `Evicted` and `Closed` the connection has ended. A request without an answer
-/// may or may not have been carried out.
+/// After `NoServer`, `NoRoom`, `Evicted` and `Closed` the connection has ended. An unacknowledged request
+/// may or may not have been applied.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum Error {
     /// The volume cannot be opened.
     Volume(Arc<OfflineError>),
-    /// An error of the system, in words.
+    /// An operating system error, as a message.
     System(String),
-    /// The store has refused the request, or cannot answer it.
+    /// The store has rejected the request, or cannot execute it.
     Store(Failure),
-    /// No server was reached for this long, or none has answered.
+    /// Timeout: no leader was reachable, or none responded, for this long.
     NoServer(Duration),
-    /// The server has evicted the mount, because it was away for too long.
+    /// The leader has evicted this client, because it was unreachable for too long.
     Evicted,
     /// The connection was closed.
     Closed,
-    /// The answer does not fit the request.
+    /// The response does not match the request.
     BadAnswer,
-    /// Leaders cannot write, because the image has holes and its filesystem is full.
+    /// Out of space: no leader can write, because the image is sparse and its filesystem is full.
+    #[doc(alias = "ENOSPC")]
     NoRoom,
 }
 

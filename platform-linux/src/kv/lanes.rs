@@ -1,4 +1,7 @@
-//! The side of a connection that runs in the loop of its mount. Nothing here waits for a reader.
+//! The event loop's side of a `Connection`. It assigns queued requests to *lanes* (the request slots of
+//! core's store client), reassembles responses, and enforces the timeout.
+//!
+//! It never waits for a slow reader, but asks the leader to pause that response.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -31,22 +34,22 @@ pub(super) fn caller() -> Caller {
     }
 }
 
-/// A request, and the way to the reader of its answer.
+/// An encoded request, and the state of its response.
 pub(super) struct Call {
     request: Vec<u8>,
-    /// A watch may be silent for ever.
+    /// Watches are exempt from the response timeout.
     is_watch: bool,
     mailbox: Arc<Mailbox>,
-    /// The parts of this turn. They are delivered together.
+    /// The parts received in this loop iteration, to be delivered together.
     parts: Vec<Part>,
-    /// What the reader is told when this call is dropped.
+    /// The result that the reader gets when this call is dropped.
     ending: Ending,
     holds: bool,
-    /// Since when no piece has come, although the reader waits.
+    /// Since when the response has made no progress, although it is not paused.
     silent_since: Option<Instant>,
-    /// An entry whose value is not complete, and the length of that value.
+    /// An entry whose value is still arriving, and that value's full length.
     open: Option<(Role, Entry, usize)>,
-    /// The parts of the next entry's key, if that is long.
+    /// Accumulates the next entry's key, if that is sent in fragments.
     long_key: Vec<u8>,
 }
 
@@ -168,32 +171,33 @@ impl Application for Calls {
     }
 }
 
-/// What must come within the patience of a connection.
+/// What the connection's timeout applies to: only reaching a leader, or responses too.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Awaited {
     Server,
-    /// A server, and the next piece of each answer.
+    /// Reaching a leader, and the next piece of each response.
     Answers,
 }
 
-/// A quiet watch is followed by a probe after this share of the patience.
+/// Idle watches trigger a probe after the timeout divided by this.
 const PROBE_SHARE: u64 = 8;
 
-/// Puts calls on free lanes, and ends the mount when its patience has run out.
+/// Assigns calls to free lanes, and ends the connection when it times out.
 pub(super) struct Dispatcher {
     pub(super) waiting: Receiver<Call>,
     pub(super) link: Arc<Link>,
     pub(super) patience: Duration,
     pub(super) awaited: Awaited,
-    /// Since when the mount has had no server.
+    /// Since when no leader has been connected.
     pub(super) alone_since: Option<Instant>,
-    /// `None` for a replicated volume, whose witness holds no store and may hang.
+    /// The path for the free space check. `None` for a replicated volume, whose witness holds no store
+    /// and may hang.
     pub(super) device: Option<PathBuf>,
     pub(super) room_check: Option<JoinHandle<()>>,
 }
 
 impl Dispatcher {
-    /// Ends the mount if the image lacks room. The filesystem may hang, so a thread asks it.
+    /// Ends the connection if the image's filesystem is full. Runs in a thread, because that may hang.
     fn check_room(&mut self) {
         if self.room_check.as_ref().is_none_or(JoinHandle::is_finished) {
             let (device, link) = (self.device.clone(), Arc::clone(&self.link));
@@ -206,7 +210,7 @@ impl Dispatcher {
         }
     }
 
-    /// Returns whether the mount has something new to send.
+    /// Starts queued calls on free lanes. Returns whether it started any.
     fn begin_calls(&self, client: &mut Client<Calls, LANES_MAX>) -> bool {
         let mut has_begun = false;
         while let Some(lane) = client.free_lane()
@@ -222,7 +226,7 @@ impl Dispatcher {
         has_begun
     }
 
-    /// Returns since when the oldest request that is no watch has waited for a piece.
+    /// Updates each call's idle time, and returns the earliest among those that are not watches.
     fn silent_since(now: Instant, calls: &mut Calls) -> Option<Instant> {
         let waiting = calls.0.iter_mut().flatten().filter_map(|call| {
             call.silent_since = (!call.holds).then(|| call.silent_since.unwrap_or(now));
@@ -231,8 +235,8 @@ impl Dispatcher {
         waiting.min()
     }
 
-    /// Only another request shows whether the server of a quiet watch still works. Returns when a
-    /// turn is due for that.
+    /// Sends an empty transaction when all watches are idle, to distinguish a quiet store from a hung
+    /// leader. Returns when to run again.
     fn probe(&self, now: Instant, client: &mut Client<Calls, LANES_MAX>) -> Option<Instant> {
         let watches = client.application.0.iter().flatten();
         let due =
@@ -249,7 +253,8 @@ impl Dispatcher {
         Some(now)
     }
 
-    /// Returns when the patience ends, for something that is missing `since` then.
+    /// Ends the connection if the timeout that started at `since` has expired. Otherwise returns its
+    /// deadline.
     fn lose_patience(&self, now: Instant, since: Instant) -> Option<Instant> {
         let until = since + self.patience;
         if now >= until && self.link.orders.standing() == Order::Stay {
@@ -263,8 +268,8 @@ impl Dispatcher {
     }
 }
 
-/// Delivers the new parts of a call. Cancels it or holds it back, as its reader needs, and returns
-/// whether that is a change.
+/// Delivers a call's new parts, and cancels, pauses or resumes it to match its reader. Returns whether it
+/// did one of these three.
 fn follow_reader(client: &mut Client<Calls, LANES_MAX>, lane: Lane) -> bool {
     let Some(call) = client.application.on(lane) else {
         return false;
@@ -289,7 +294,7 @@ impl Steer<Caller> for Dispatcher {
     fn hear(&mut self, event: &HostEvent) -> bool {
         match event {
             HostEvent::Mount(Event::Evicted) => self.link.end(Error::Evicted),
-            // A leader stops when a write fails, and its successors would do the same.
+            // The leader may have stopped on a full filesystem, and its successors would do the same.
             HostEvent::Mount(Event::Disconnected { .. }) => self.check_room(),
             _ => {}
         }

@@ -1,29 +1,31 @@
-//! Locks. A lock is a key with a lease, and its holder is the client that created the key.
+//! Distributed locks on top of `Connection`. A lock is a key with a lease, held by the client that
+//! created the key. Its creation revision serves as the fencing token.
 
 use ostrakon_core::platform::time::{Duration, Instant};
 
 use super::{Compare, Connection, Error, Failure, Field, Keys, LeaseId, Op, Part, Relation, Role};
 use crate::clock;
 
-/// No server evicts a client sooner than this after it has taken a request of that client.
+/// The minimum time from a leader's receipt of a request until it may evict that client.
 ///
-/// The usual time is `--recovery-ms`. But while all connected clients want to leave, a server waits
-/// only for one ping interval and a second (`absence_max` in core's `sweep.rs`). The ping interval
-/// depends on the server's options, so only the second is certain.
+/// Eviction normally takes `--recovery-ms`. But while all connected clients are unmounting, the leader
+/// waits only for one ping interval plus a second (see core's timeout scan). The ping interval depends on
+/// the leader's options, so only the second is guaranteed.
 pub(super) const EVICTION_TIME_MIN: Duration = Duration::from_secs(1);
 
-/// How long a lock outlives a holder that has died or is cut off.
+/// A lock's expiry policy: how long it outlives a holder that has died or is partitioned.
+#[doc(alias = "TTL")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Tenure {
-    /// Until the server evicts the holder's mount. The holder can rely on only one second.
+    /// Until the leader evicts the holder's connection. The holder can rely on only one second.
     Mount,
     /// For this many milliseconds after the last [`Lock::confirm`]. The lock has its own lease.
     LeaseMs(u64),
 }
 
 impl Tenure {
-    /// The time that a confirmation is good for. A tenth is left for clocks that differ, and for
-    /// the holder to stop.
+    /// How long a confirmation is valid. A margin of a tenth allows for clock drift, and for the holder
+    /// to stop.
     pub fn safe_time(self) -> Duration {
         let whole = match self {
             Self::Mount => EVICTION_TIME_MIN,
@@ -33,7 +35,7 @@ impl Tenure {
     }
 }
 
-/// A lock that was taken. Unless it is released, it stays until its [`Tenure`] ends.
+/// An acquired lock. Unless it is released, it is held until its [`Tenure`] ends.
 #[derive(Clone, Debug)]
 #[must_use = "a lock must be confirmed and released"]
 pub struct Lock {
@@ -45,8 +47,8 @@ pub struct Lock {
 
 /// Each method returns an [`Error`] if the store refuses a request, or if the connection ends.
 impl Connection {
-    /// Takes a lock, and waits while another client has it. Waiting clients have no order. `value`
-    /// tells others who has the lock.
+    /// Acquires a lock, and blocks while another client holds it. Waiters are not served in order.
+    /// `value` identifies the holder to others.
     pub fn lock(&self, key: &[u8], value: &[u8], tenure: Tenure) -> Result<Lock, Error> {
         loop {
             match self.take_lock(key, value, tenure)? {
@@ -64,7 +66,7 @@ impl Connection {
     /// The inner error is a revision at which another client had the lock.
     fn take_lock(&self, key: &[u8], value: &[u8], tenure: Tenure) -> Result<Result<Lock, u64>, Error> {
         match self.put_lock(key, value, tenure) {
-            // A stall has ended the new lease before the put arrived.
+            // After a stall, the new lease expired before the put arrived. Retry once.
             Err(Error::Store(Failure::NoSuchLease)) => self.put_lock(key, value, tenure),
             taken => taken,
         }
@@ -94,7 +96,7 @@ impl Connection {
         }))
     }
 
-    /// Also returns if the history is too short to tell.
+    /// Also returns if revision `from` has been compacted, so that the caller tries again.
     fn wait_for_deletion(&self, key: &[u8], from: u64) -> Result<(), Error> {
         for part in self.watch(Keys::One(key), from) {
             match part {
@@ -105,7 +107,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Revokes a lease, unless it has ended or belongs to the mount.
+    /// Revokes a lease, unless it has expired or is the connection's own.
     fn end_lease(&self, lease: LeaseId) -> Result<(), Error> {
         match (!lease.is_of_mount()).then(|| self.revoke(lease)) {
             None | Some(Err(Error::Store(Failure::NoSuchLease))) => Ok(()),
@@ -114,7 +116,7 @@ impl Connection {
     }
 }
 
-/// Each method takes the connection that has taken the lock, and returns its errors.
+/// Each method needs the connection that acquired the lock, and returns its errors.
 impl Lock {
     /// The fencing token: the revision that created the key. Each later holder has a higher one.
     pub const fn token(&self) -> u64 {
@@ -139,7 +141,7 @@ impl Lock {
         Ok(outcome.succeeded.then(|| asked_at + self.tenure.safe_time()))
     }
 
-    /// Gives the lock up. The key of a later holder stays.
+    /// Releases the lock. A later holder's key is left untouched.
     pub fn release(&self, connection: &Connection) -> Result<(), Error> {
         let delete = Op::Delete {
             keys: Keys::One(&self.key),
@@ -150,7 +152,7 @@ impl Lock {
     }
 }
 
-/// A key that does not exist was created in revision 0.
+/// Compares a key's creation revision, which is 0 if the key does not exist.
 const fn was_created(key: &[u8], revision: u64) -> Compare<'_> {
     Compare {
         keys: Keys::One(key),

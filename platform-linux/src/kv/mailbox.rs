@@ -1,4 +1,5 @@
-//! Passes the parts of one answer from the loop of the mount to their reader, a thread or a task.
+//! The queue that passes one response from the event loop to its reader, a thread or a task. Delivery
+//! never waits for the reader: the count of unread bytes drives flow control instead.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -9,8 +10,7 @@ use ostrakon_core::store::Failure;
 
 use super::Part;
 
-/// The server holds an answer back when this many bytes of it are unread. It goes on below the
-/// second number.
+/// High and low watermarks of unread bytes, at which the leader pauses and resumes the response.
 const HOLD_BYTES: usize = 1 << 20;
 const GO_ON_BYTES: usize = HOLD_BYTES / 2;
 
@@ -18,13 +18,13 @@ const GO_ON_BYTES: usize = HOLD_BYTES / 2;
 pub(super) enum Ending {
     Complete,
     Failed(Failure),
-    /// The mount has ended first.
+    /// The connection ended before the response did.
     Abandoned,
 }
 
 #[derive(PartialEq, Eq, Debug)]
 pub(super) enum Mail {
-    /// `has_caught_up` says that the loop must let the server go on.
+    /// `has_caught_up`: the queue fell below the low watermark, so wake the loop to resume the response.
     Part {
         part: Part,
         has_caught_up: bool,
@@ -51,7 +51,7 @@ impl Mailbox {
         self.content.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Moves the parts into the box, and wakes the reader once for all of them.
+    /// Queues the parts, and wakes the reader once for all of them.
     pub(super) fn deliver(&self, parts: &mut Vec<Part>, ending: Option<Ending>) {
         let bytes = parts.iter().map(Part::bytes).sum();
         self.unread_bytes.fetch_add(bytes, Ordering::SeqCst);
@@ -76,7 +76,7 @@ impl Mailbox {
         Poll::Pending
     }
 
-    /// Whether the server should hold the answer back. `holds` says whether it does now.
+    /// Whether the leader should pause the response, with hysteresis.
     pub(super) fn is_behind(&self, holds: bool) -> bool {
         self.unread_bytes.load(Ordering::SeqCst) >= if holds { GO_ON_BYTES } else { HOLD_BYTES }
     }

@@ -1,7 +1,7 @@
-//! A client of the key-value store, for threads and async tasks. `docs/store.md` is the guide.
+//! The key-value store client, for threads and async tasks. `docs/store.md` is the guide.
 //!
-//! A [`Connection`] joins the cluster as a plain client, in a thread of its own. Each request is
-//! carried out once, across any number of fail-overs.
+//! A [`Connection`] joins the cluster as a non-voting node (its *mount*), with an event loop in its own
+//! thread. Each request is applied exactly once, across any number of failovers.
 //!
 //! ```no_run
 //! use std::time::Duration;
@@ -21,7 +21,7 @@
 //! # Ok::<(), ostrakon_linux::kv::Error>(())
 //! ```
 //!
-//! Those methods block. [`Connection::send`] never does, and a task can await its answer:
+//! Those methods block. [`Connection::send`] never does, and a task can await its response:
 //!
 //! ```no_run
 //! use ostrakon_linux::kv::{Connection, Entry, Error, Op, Part, Request};
@@ -36,12 +36,6 @@
 //!     Ok(None)
 //! }
 //! ```
-//!
-//! - `connection`, `polled`: the way to the mount, and its turns.
-//! - `lanes`: passes requests and answers through those turns.
-//! - `answer`, `mailbox`: the parts of an answer, and their way to its reader.
-//! - `requests`: the usual requests, as methods.
-//! - `lock`: locks.
 
 mod answer;
 mod connection;
@@ -63,8 +57,9 @@ pub use ostrakon_core::store::{
 pub use polled::PolledMount;
 pub use requests::Outcome;
 
-/// The slot of the private value in which the etcd front keeps its users. A backup has only this one.
+/// The private value (store metadata outside the key space) that holds the etcd gateway's users. Backups
+/// include only this slot.
 pub const USERS_SLOT: u8 = 0;
 
-/// The slot in which the etcd front keeps the key of its tokens. Emptying it ends all tokens.
+/// The private value that holds the etcd gateway's token signing key. Clearing it invalidates all tokens.
 pub const TOKENS_SLOT: u8 = 2;

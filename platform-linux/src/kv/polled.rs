@@ -1,4 +1,5 @@
-//! The mount of a connection, for the thread or the task that takes its turns.
+//! A `Connection`'s event loop, driven one iteration (*turn*) at a time: by the connection's own thread,
+//! or by an async task as in the etcd gateway.
 
 use std::fmt;
 use std::os::fd::{AsRawFd, RawFd};
@@ -11,16 +12,16 @@ use super::lanes::{Caller, Dispatcher};
 use crate::clock;
 use crate::host::Guest;
 
-/// The mount of [`Connection::open_polled`](super::Connection::open_polled). It waits for nothing,
-/// but asks for the size of the device after an error of that device.
+/// The event loop of [`Connection::open_polled`](super::Connection::open_polled). It never blocks, except
+/// to query the device's size after an I/O error.
 ///
 /// A [turn](Self::turn) is due at the start, and then for any of three reasons:
 ///
 /// - The descriptor is readable. Call [`take_input`](Self::take_input) first.
 /// - [`poll_requests`](Self::poll_requests) is ready.
-/// - The time that the last turn has given is over.
+/// - The delay that the last turn returned has elapsed.
 ///
-/// A mount without turns is like a frozen host: after the server's `--recovery-ms`, it is evicted.
+/// If it is not driven, it looks like a frozen host, and is evicted after the leader's `--recovery-ms`.
 #[must_use = "a connection does nothing without the turns of its mount"]
 pub struct PolledMount {
     guest: Box<Guest<Caller>>,
@@ -37,12 +38,12 @@ impl PolledMount {
         }
     }
 
-    /// Takes all news of the descriptor. It is readable again only when more have come.
+    /// Drains the descriptor's pending events. It becomes readable again only when more arrive.
     pub fn take_input(&mut self) {
         self.wait_for_input(Duration::ZERO);
     }
 
-    /// Is ready when the connection has something for the mount.
+    /// Ready when the application has sent, cancelled or resumed a request.
     pub fn poll_requests(&self, context: &mut Context<'_>) -> Poll<()> {
         match self.dispatcher.link.is_turn_due(context.waker()) {
             true => Poll::Ready(()),
@@ -50,13 +51,13 @@ impl PolledMount {
         }
     }
 
-    /// Sends requests, and delivers answers. Returns the time until the next turn, or `None` when
-    /// the mount has ended. Drop it then, so that the open requests fail.
+    /// Runs one loop iteration: sends requests, and delivers responses. Returns the delay until the next
+    /// one, or `None` when the mount has ended. Drop it then, so that outstanding requests fail.
     pub fn turn(&mut self) -> Option<std::time::Duration> {
         self.take_turn().map(clock::std_duration)
     }
 
-    /// Takes all turns in this thread.
+    /// Runs the loop in this thread until the mount ends.
     pub(super) fn run(mut self) {
         while let Some(wait) = self.take_turn() {
             self.wait_for_input(wait);

@@ -1,11 +1,12 @@
-//! The usual requests, as methods that wait for the whole answer.
+//! Convenience methods of `Connection` for the common requests. All but `watch` block until the response
+//! is complete.
 
 use super::{
     Answer, Compare, Connection, Control, Entry, Error, Extension, Failure, Keys, Lease, LeaseId, Op, Part,
     Request, StoreStatus, Usage, Watch,
 };
 
-/// The whole answer to a transaction.
+/// The complete response to a transaction.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Outcome {
     /// The revision of the store after the transaction.
@@ -20,8 +21,8 @@ pub struct Outcome {
 
 /// Each method returns an [`Error`] if the store refuses the request, or if the connection ends.
 impl Connection {
-    /// Carries out `then` if all `compares` hold, and `otherwise` if one does not. The whole answer
-    /// is kept in memory: read long ranges with [`send`](Self::send).
+    /// Applies `then` if all `compares` hold, or else `otherwise`. The whole response is buffered in
+    /// memory, so read large ranges with [`send`](Self::send).
     pub fn txn(
         &self,
         compares: &[Compare<'_>],
@@ -69,7 +70,7 @@ impl Connection {
         Ok(outcome.counts.iter().sum())
     }
 
-    /// Reports each change of some keys from a revision on, until the answer is dropped.
+    /// Streams every change to `keys`, starting at revision `from`, until the response is dropped.
     pub fn watch(&self, keys: Keys<'_>, from: u64) -> Answer {
         self.send(&Request::Watch(Watch {
             keys,
@@ -78,12 +79,12 @@ impl Connection {
         }))
     }
 
-    /// Makes a lease that ends `time_ms` after its last keep-alive.
+    /// Grants a lease that expires `time_ms` after its last keep-alive.
     pub fn grant(&self, time_ms: u64) -> Result<Lease, Error> {
         self.control(Control::Grant(time_ms), lease_of)
     }
 
-    /// Makes a lease with this id, from 1 to 2^63 - 1. `None` if a lease has the id.
+    /// Grants a lease with this id, from 1 to 2^63 - 1. `None` if the id is in use.
     pub fn grant_as(&self, id: LeaseId, time_ms: u64) -> Result<Option<Lease>, Error> {
         let parts = self
             .send_extension(&Extension::Grant { id, time_ms })
@@ -91,8 +92,8 @@ impl Connection {
         Ok(parts.into_iter().find_map(lease_of))
     }
 
-    /// The keys that have this lease, in order. The list is read in parts, so a key that gets or
-    /// loses the lease meanwhile may or may not be in it.
+    /// The keys attached to this lease, sorted. The list is paginated, so a key that is attached or
+    /// detached meanwhile may or may not appear.
     pub fn keys_of(&self, lease: LeaseId) -> Result<Vec<Vec<u8>>, Error> {
         let (mut keys, mut has_more) = (Vec::new(), true);
         while std::mem::take(&mut has_more) {
@@ -123,7 +124,7 @@ impl Connection {
         StoreStatus::decode(&self.extension(&Extension::Status)?).ok_or(Error::BadAnswer)
     }
 
-    /// Reads a private value. It begins again if a change comes between.
+    /// Reads a private value: metadata outside the key space. Retries after a concurrent change.
     pub fn private(&self, slot: u8) -> Result<Vec<u8>, Error> {
         loop {
             match self.extension(&Extension::GetPrivate { slot }) {
@@ -143,7 +144,7 @@ impl Connection {
         self.extension(&Extension::Guard(is_guarded)).map(drop)
     }
 
-    /// The value in the answer, if it has one.
+    /// Sends an extension request, and returns the value in its response, if any.
     fn extension(&self, request: &Extension<'_>) -> Result<Vec<u8>, Error> {
         self.send_extension(request)
             .try_fold(Vec::new(), |value, part| match part? {
@@ -152,17 +153,17 @@ impl Connection {
             })
     }
 
-    /// Begins the time of a lease anew.
+    /// Renews a lease for its full time to live.
     pub fn keep_alive(&self, lease: LeaseId) -> Result<Lease, Error> {
         self.control(Control::KeepAlive(lease), lease_of)
     }
 
-    /// Ends a lease, and deletes its keys.
+    /// Revokes a lease, and deletes its keys.
     pub fn revoke(&self, lease: LeaseId) -> Result<(), Error> {
         self.control(Control::Revoke(lease), |_| Some(()))
     }
 
-    /// The use of space.
+    /// The store's space usage.
     pub fn usage(&self) -> Result<Usage, Error> {
         self.control(Control::Usage, |part| match part {
             Part::Usage(usage) => Some(usage),
