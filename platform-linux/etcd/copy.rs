@@ -1,4 +1,5 @@
-//! Reads the keys and leases of a running etcd, or a snapshot, and prints them for `ostrakon kv import`.
+//! The etcd side of `ostrakon kv import`. Reads the keys and leases of a running etcd or of a snapshot,
+//! and writes them to stdout as `Copied` records for the parent process.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
@@ -30,7 +31,7 @@ use crate::wire::Wire;
 const CONNECT_TIME: Duration = Duration::from_secs(10);
 const CALL_TIME: Duration = Duration::from_secs(30);
 
-/// etcd counts the rest of the keys for each page, so pages grow while they are short.
+/// etcd counts all remaining keys for every page, so the page size doubles until it reaches `PAGE_BYTES`.
 const FIRST_PAGE_KEYS: i64 = 64;
 const PAGE_KEYS_MAX: i64 = 16_384;
 const PAGE_BYTES: usize = 16 << 20;
@@ -130,8 +131,8 @@ fn broken(error: &(dyn std::error::Error + 'static)) -> Status {
     ))
 }
 
-/// An id that the store cannot keep gives way to a positive one with the same low bits. A refusal
-/// would make the last backup of an etcd useless.
+/// Maps an etcd lease id to the store. An unrepresentable id is replaced by a positive one with the same
+/// low bits, because rejecting it could make an etcd's only backup unusable.
 fn in_store(id: i64) -> u64 {
     const NEW_IDS: u64 = 1 << 61;
     static WARNING: Once = Once::new();
@@ -206,7 +207,7 @@ impl Etcd {
         tokio::time::timeout(CALL_TIME, answered).await.map_err(late)?
     }
 
-    /// Prints all keys of one revision, and returns it.
+    /// Exports all keys at a single revision, and returns that revision.
     async fn keys(
         &mut self,
         print: &mut impl FnMut(Copied<'_>) -> Result<(), Status>,
@@ -241,7 +242,8 @@ impl Etcd {
         }
     }
 
-    /// No call of etcd tells the hash of a password. A client that may not list the users has some too.
+    /// Users cannot be copied, because no etcd RPC returns password hashes. "Permission denied" also
+    /// implies that users exist.
     async fn warn_of_users(&mut self) {
         let has_users = match self.call::<UsersResponse>("Auth/UserList", &Empty {}).await {
             Ok(list) => !list.users.is_empty(),
@@ -254,7 +256,7 @@ impl Etcd {
         }
     }
 
-    /// Prints each lease with its whole time, so that none ends early. Returns the newest revision.
+    /// Exports each lease with its full TTL, so that none expires early. Returns etcd's current revision.
     async fn leases(
         &mut self,
         print: &mut impl FnMut(Copied<'_>) -> Result<(), Status>,

@@ -1,5 +1,7 @@
-//! What clients may have open at once. Each connection has an account, and all accounts share one
-//! ledger. A claim that passes a limit is refused at once. Only the output of a stream waits.
+//! Resource quotas, which keep one client from exhausting the gateway.
+//!
+//! Each connection has an `Account`, and the `Ledger` holds the totals. A `Claim` reserves an amount
+//! until it is dropped. A claim over a limit fails immediately, except that streamed output waits.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,16 +14,16 @@ use crate::error::{Error, Result};
 /// Further connections are closed at once.
 pub(crate) const CONNECTIONS_MAX: usize = 10_000;
 
-/// The lanes of the mount for ordinary requests. One connection lines up for no more than these, so
-/// its backlog does not stand before other clients.
+/// The store request slots (*lanes*) for ordinary requests. One connection may queue for at most this
+/// many, so that its backlog does not delay other clients.
 pub(crate) const ORDINARY_LANES: usize = 48;
 
 const MIB: usize = 1 << 20;
 
-/// The events of one revision may pass their limits, up to this size.
+/// A single revision's events may exceed the quota, up to this size.
 pub(crate) const REVISION_BYTES_MAX: usize = 512 * MIB;
 
-/// How often a claim that waits looks for room. A bell would wake all such claims for each message.
+/// How often a waiting claim retries. A notification would wake all waiters for every message sent.
 const ROOM_LOOK_INTERVAL: Duration = Duration::from_millis(25);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -30,13 +32,13 @@ pub(crate) enum Resource {
     Streams,
     Watches,
     RequestBytes,
-    /// Events of watches. They can wait, so a small budget is enough.
+    /// Watch events. They can wait, so a small budget is enough.
     EventBytes,
     AnswerBytes,
 }
 
 struct Limit {
-    /// Each connection gets this much, even if others have used up `in_all`.
+    /// Each connection gets this much, even if others have used up `total`.
     granted: usize,
     each: usize,
     in_all: usize,
@@ -78,7 +80,7 @@ impl Amounts {
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     used: Amounts,
-    /// Rings when all connections together have used up their bytes.
+    /// Notified when a claim fails on a global memory limit.
     pub(crate) shortage: Notify,
 }
 
@@ -92,7 +94,7 @@ impl Ledger {
 pub(crate) struct Account {
     ledger: Arc<Ledger>,
     used: Amounts,
-    /// The bytes that were ever sent or given back.
+    /// Cumulative bytes sent or released. It shows whether the connection makes progress.
     turnover: AtomicUsize,
     pub(crate) lanes: Semaphore,
 }
@@ -107,7 +109,7 @@ impl Account {
         })
     }
 
-    /// A claim of nothing yet.
+    /// An empty claim, which can grow later.
     pub(crate) fn open(self: &Arc<Self>, resource: Resource) -> Claim {
         Claim {
             account: Arc::clone(self),
@@ -121,8 +123,8 @@ impl Account {
         claim.grow(amount).map(|()| claim)
     }
 
-    /// Waits for room. The claim may pass the limits if they are not reached yet, so that small
-    /// claims cannot starve a large one.
+    /// Waits until the amount can be claimed. The claim may overshoot limits that are not yet reached, so
+    /// that small claims cannot starve a large one.
     pub(crate) async fn reserve(self: &Arc<Self>, resource: Resource, amount: usize) -> Claim {
         let mut claim = self.open(resource);
         while claim.grow(amount).is_err() {
@@ -161,7 +163,7 @@ impl Account {
     }
 }
 
-/// An amount of a resource. It is given back when this value is dropped.
+/// A reserved amount of a resource, released on drop.
 #[derive(Debug)]
 pub(crate) struct Claim {
     account: Arc<Account>,
@@ -189,7 +191,7 @@ impl Claim {
         Ok(())
     }
 
-    /// Grows past the limits, for memory that is in use already.
+    /// Grows regardless of the limits, for memory that is already allocated.
     pub(crate) fn overdraw(&mut self, more: usize) {
         self.amount += more;
         for amounts in [&self.account.used, &self.account.ledger.used] {

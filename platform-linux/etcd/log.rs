@@ -1,4 +1,4 @@
-//! Lines of the log that clients can cause. They must not flood it.
+//! Rate limiting for warnings that clients can trigger, so that they cannot flood the log.
 
 use std::fmt::Display;
 use std::sync::{Mutex, PoisonError};
@@ -8,7 +8,7 @@ use ostrakon_linux::cli::front::warn;
 
 const PAUSE: Duration = Duration::from_secs(10);
 
-/// One kind of line.
+/// The rate limiter for one kind of warning.
 pub(crate) struct Seldom(Mutex<Option<Instant>>);
 
 impl Seldom {
@@ -16,7 +16,7 @@ impl Seldom {
         Self(Mutex::new(None))
     }
 
-    /// Prints the line, unless one of its kind was printed a moment ago.
+    /// Logs a warning, unless this limiter has logged one within `MIN_INTERVAL`.
     pub(crate) fn log(&self, text: impl Display) {
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if last.is_none_or(|last| last.elapsed() >= PAUSE) {

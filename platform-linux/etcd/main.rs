@@ -1,18 +1,18 @@
-//! `ostrakon-etcd`: serves the store to etcd clients. `ostrakon etcd` starts it.
+//! `ostrakon-etcd`, the etcd gateway: serves the store to etcd v3 clients. `ostrakon etcd` starts it.
 //!
-//! It is a plain client of the store, and keeps nothing durable. All its tasks run on one thread.
-//! `docs/internals/etcd.md` has the design. A module imports only from the rows below its own:
+//! It is a non-voting client of the store, and has no durable state of its own. All its tasks run on one
+//! thread. `docs/internals/etcd.md` has the design. A module imports only from the rows below its own:
 //!
-//! | module | owns |
+//! | module | responsibility |
 //! |---|---|
-//! | `serve`, `copy` | the two jobs of this program |
-//! | `http` | ports, gRPC, JSON and probes |
-//! | `api` | the meaning of each call |
-//! | `watch` | the feed, and the position of each watch |
+//! | `serve`, `copy` | serving clients; importing from etcd |
+//! | `http` | listeners, gRPC, JSON and health probes |
+//! | `api` | the semantics of each RPC |
+//! | `watch` | the shared change feed, and each watch's position in it |
 //! | `auth` | users, roles, passwords and tokens |
-//! | `snapshot` | etcd's file of a snapshot |
-//! | `store`, `wire` | the mount and its lanes; messages on their way |
-//! | `proto`, `error`, `limits`, `meters`, `log`, `tls` | etcd's messages and errors, accounts, certificates |
+//! | `snapshot` | etcd's snapshot file format |
+//! | `store`, `wire` | the store connection and its request slots; message encoding |
+//! | `proto`, `error`, `limits`, `meters`, `log`, `tls` | messages, errors, quotas, metrics, logs, TLS |
 
 #![forbid(unsafe_code)]
 
@@ -57,7 +57,7 @@ fn run(job: Job) -> Result<(), String> {
         Job::Copy(source, url) => runtime.block_on(copy::run(&source, &url)),
         Job::Load { checks_hash } => copy::load(checks_hash).map_err(|error| error.to_string()),
     };
-    // A new mount may still wait for a device that hangs.
+    // Do not wait for blocking tasks: a reconnect may be stuck on a hung device.
     runtime.shutdown_background();
     done
 }

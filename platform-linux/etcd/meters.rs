@@ -1,9 +1,9 @@
-//! Counters and histograms for the metrics.
+//! Atomic counters and latency histograms, which `http/metrics.rs` exports to Prometheus.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// As in etcd, the first bucket ends at 1 ms, and each further one at twice the time.
+/// As in etcd, bucket bounds start at 1 ms, and double each time.
 const BUCKETS: usize = 14;
 
 #[derive(Debug, Default)]
@@ -27,7 +27,7 @@ pub(crate) struct Traffic {
 
 #[derive(Debug, Default)]
 pub(crate) struct Histogram {
-    /// The last one has no end.
+    /// The last bucket is unbounded.
     buckets: [Counter; BUCKETS + 1],
     sum_micros: Counter,
 }
@@ -43,7 +43,7 @@ impl Histogram {
         (self.sum_micros.0).fetch_add(time.as_micros() as u64, Ordering::Relaxed);
     }
 
-    /// For each end in seconds, the number of times up to there.
+    /// Each bucket's upper bound in seconds, with the cumulative count. `None` is `+Inf`.
     pub(crate) fn counts(&self) -> impl Iterator<Item = (Option<f64>, u64)> {
         self.buckets
             .iter()

@@ -1,4 +1,7 @@
-//! The life of the front: it listens, tells the voter that it is ready, and stops with the voter.
+//! The gateway's startup and shutdown. It opens the listeners, connects to the store, and runs the
+//! background tasks.
+//!
+//! stdin is a socket to the parent, `ostrakon etcd`. The gateway sends heartbeats on it, and stops at EOF.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -91,7 +94,7 @@ fn greet(settings: &Settings, target: &Target) {
     }
 }
 
-/// The reasons to stop: the end of the line to `ostrakon etcd`, or a signal.
+/// The shutdown triggers: EOF on the socket to the parent, or a signal.
 struct Stop {
     line: UnixStream,
     signals: Vec<Signal>,
@@ -119,7 +122,7 @@ impl Stop {
         let line_ends = async {
             self.line.writable().await?;
             loop {
-                // The first byte says that the front is ready, and each later one that it lives.
+                // The first byte signals readiness, and later ones are heartbeats.
                 let _ = self.line.try_write(&[1]);
                 let Ok(ready) = tokio::time::timeout(LIFE_SIGN_INTERVAL, self.line.readable()).await else {
                     continue;

@@ -1,4 +1,5 @@
-//! Messages on their way: in protobuf for gRPC, or in JSON.
+//! Message encoding, as protobuf for gRPC or as JSON, and backpressure for streamed responses. It lets
+//! the handlers in `api` ignore which transport a client uses.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -13,16 +14,16 @@ use crate::error::{Error, Result};
 use crate::limits::{Account, Claim, Resource};
 use crate::proto::json::{Field, Message};
 
-/// A stream waits while its client has left this many bytes unread. A longer message goes alone.
+/// A stream blocks while this many bytes are unsent. A larger message is queued by itself.
 const UNSENT_BYTES_MAX: usize = 256 * 1024;
 
-/// What a message costs beside its bytes.
+/// The bookkeeping overhead that is charged per message.
 const OVERHEAD_BYTES: usize = 256;
 
-/// From this length on, page faults would cost more than the encoding.
+/// Messages from this size use huge pages, because page faults would cost more than the encoding.
 const HUGE_BYTES_MIN: usize = 4 << 20;
 
-/// The flag of compression, and the length.
+/// gRPC's message prefix: a compression flag, and a 32-bit length.
 pub(crate) const GRPC_PREFIX_BYTES: usize = 5;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -48,7 +49,7 @@ impl Incoming {
     }
 }
 
-/// The request of a call that has one request and many responses.
+/// Reads the single request of a server-streaming RPC.
 pub(crate) async fn only<M: Message>(mut requests: Inbound) -> Result<M> {
     let none = Error::Unimplemented("this call takes exactly one request");
     requests.next().await.unwrap_or(Err(none))?.decode()
@@ -78,7 +79,7 @@ fn write_grpc(message: &impl Message, length: usize, mut buffer: impl BufMut) {
 }
 
 impl Wire {
-    /// Each message gets a buffer of its own, so that its bytes count until they are sent.
+    /// Each message gets its own buffer, so that it can be charged to a quota until it is sent.
     pub(crate) fn encode(self, message: &impl Message) -> Encoded {
         match self {
             Self::Grpc => {
@@ -104,7 +105,7 @@ impl Wire {
     }
 }
 
-/// Bytes that keep `held` until they are sent or dropped.
+/// Ties a guard, such as a quota claim, to a buffer. It is released when the bytes are sent or dropped.
 pub(crate) fn holding(bytes: Encoded, held: impl Send + 'static) -> Bytes {
     struct Holding<T>(Encoded, #[allow(dead_code)] T);
     impl<T> AsRef<[u8]> for Holding<T> {
@@ -115,7 +116,7 @@ pub(crate) fn holding(bytes: Encoded, held: impl Send + 'static) -> Bytes {
     Bytes::from_owner(Holding(bytes, held))
 }
 
-/// Takes the responses of one stream.
+/// The bounded response queue of one streaming RPC.
 pub(crate) struct Outbox {
     wire: Wire,
     account: Arc<Account>,
@@ -146,8 +147,8 @@ impl Outbox {
         self.enqueue(response, claim, room)
     }
 
-    /// Waits only while the client is slow. The events have waited for memory before they were read,
-    /// and a second wait with that memory in hand could last for ever.
+    /// Like `send`, but does not wait for memory. The events already hold a claim, and waiting for more
+    /// while holding it could deadlock.
     pub(crate) async fn send_events(&self, response: impl Message) -> Result<()> {
         let room = self.room_for(response.encoded_len() + OVERHEAD_BYTES).await;
         self.enqueue(response, self.account.open(Resource::EventBytes), room)

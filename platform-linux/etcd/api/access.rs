@@ -1,8 +1,9 @@
-//! Decides whether a call is permitted.
+//! Authenticates and authorizes calls, optimistically.
 //!
-//! The front decides by its copy of the users, and stamps the request with that copy. The store
-//! refuses the request if the users have changed since, and the front then decides again. So a
-//! change on one front holds at once on all, and an ordinary request costs no further one.
+//! The gateway checks a call against its cached users (the `Registry`), and *stamps* the store request
+//! with that cache's version. The store rejects a stale stamp, and the gateway then refreshes and checks
+//! again. So a permission change takes effect on all gateways at once, without an extra round trip per
+//! request.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,16 +16,16 @@ use super::registry::Registry;
 use crate::auth::{Rights, Who};
 use crate::error::{AuthError, Error, Result};
 
-/// What a client has shown.
+/// The auth token and certificate name that a client has presented.
 #[derive(Clone, Default)]
 pub(crate) struct Credentials {
     pub(crate) token: Option<Arc<str>>,
     pub(super) common_name: Option<Arc<str>>,
 }
 
-/// A client, and one state of the users.
+/// A client's identity, resolved against one version of the users.
 pub(super) struct Pass {
-    /// Its requests have the stamp of that state.
+    /// Its requests are stamped with that version.
     pub(super) caller: Caller,
     pub(super) registry: Arc<Registry>,
     /// `None` while authentication is off.
@@ -52,7 +53,7 @@ impl Pass {
     }
 }
 
-/// A token counts before a certificate.
+/// A token takes precedence over a client certificate.
 fn identify(caller: &Caller, registry: &Registry) -> Result<Who> {
     let (users, shown) = (registry.users()?, &caller.credentials);
     let Some(token) = &shown.token else {
@@ -65,8 +66,8 @@ fn identify(caller: &Caller, registry: &Registry) -> Result<Who> {
     Ok(users.who(Some(&user.ok_or(AuthError::InvalidToken)?.name)))
 }
 
-/// Runs work that checks its rights, and then sends a request with the stamp. The work is repeated
-/// if it has had an old copy of the users.
+/// Runs `work`, which must check permissions and then send a stamped request. Retries if the cached users
+/// were stale. A denial is returned only after a refresh has confirmed the cache.
 pub(super) async fn permitted<T, F>(caller: &Caller, work: impl Fn(Pass) -> F) -> Result<T>
 where
     F: Future<Output = Result<T>>,
@@ -95,7 +96,7 @@ where
     }
 }
 
-/// Waits for an event. The client's token counts as in use meanwhile, because the call needs it again.
+/// Keeps the client's token from expiring during a long wait, because the call needs it afterwards.
 pub(super) async fn keeping_token<T>(caller: &Caller, wait: impl Future<Output = T>) -> T {
     let interval = Duration::from_secs(caller.front.settings.auth_token_ttl.into()) / 4;
     let mut wait = std::pin::pin!(wait);
@@ -113,7 +114,7 @@ pub(super) async fn keeping_token<T>(caller: &Caller, wait: impl Future<Output =
     }
 }
 
-/// For a call that sends no request with a stamp.
+/// Authenticates against freshly read users, for calls that cannot rely on a stamped request.
 pub(super) async fn fresh_pass(caller: &Caller) -> Result<Pass> {
     Pass::new(caller, caller.front.registry.fresh().await?)
 }
@@ -122,7 +123,8 @@ pub(crate) async fn demand_root(caller: &Caller) -> Result<()> {
     Ok(fresh_pass(caller).await?.rights().demand_root()?)
 }
 
-/// For a call that must answer without a leader, or from a stuck store.
+/// Fresh metadata if available in time, or else the cache. For calls that must respond without a leader,
+/// or from a stuck store.
 pub(super) async fn recent(caller: &Caller) -> Option<Arc<Registry>> {
     let (cache, link) = (&caller.front.registry, &caller.store().link);
     if link.is_leaderless() || !link.has_leader() && cache.last().is_some() {
@@ -132,7 +134,7 @@ pub(super) async fn recent(caller: &Caller) -> Option<Arc<Registry>> {
     fresh.ok().and_then(Result::ok).or_else(|| cache.last())
 }
 
-/// For a call that tells only of the store's health. It passes while the users cannot be read.
+/// Requires authentication unless the users are unreadable. For calls that only report the store's health.
 pub(super) fn demand_name_if_known(caller: &Caller, registry: Option<Arc<Registry>>) -> Result<()> {
     match registry.filter(|registry| registry.users().is_ok()) {
         Some(registry) => Ok(Pass::new(caller, registry)?.rights().demand_name()?),

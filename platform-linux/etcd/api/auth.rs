@@ -1,4 +1,7 @@
-//! The service `Auth`.
+//! etcd's `Auth` service: logins, and the management of users and roles.
+//!
+//! All users and roles are one metadata value in the store. A change rewrites it, conditional on the
+//! version that was read, and is retried after a conflict (`Error::Outdated`).
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -23,10 +26,10 @@ use crate::proto::{
 };
 use crate::store::{NO_END, Slot};
 
-/// The name is a part of each token, and so of each request's head.
+/// The user name is part of each token, and so must fit in a request header.
 const NAME_BYTES_MAX: usize = 4096;
 
-/// So often in the time of a token, the front looks for uses to tell.
+/// How often per token TTL the gateway checks for token uses to publish.
 const SHARES_PER_TTL: u32 = 8;
 
 static WRONG_LOGIN: Seldom = Seldom::new();
@@ -58,12 +61,12 @@ async fn save(pass: &Pass, directory: &Directory) -> Result<()> {
     }
 }
 
-/// Gives root's work a fresh state, until the store has not changed under it.
+/// Requires root, and runs `work` on fresh metadata. Retries after a concurrent change.
 async fn as_root<F>(caller: &Caller, work: impl Fn(Pass) -> F) -> Result<Done>
 where
     F: Future<Output = Result<()>>,
 {
-    // Changes of one front would only outdate one another.
+    // Concurrent changes on one gateway would only force each other to retry.
     let _turn = caller.front.changing.lock().await;
     loop {
         let pass = access::fresh_pass(caller).await?;
@@ -112,7 +115,8 @@ pub(crate) async fn enable(caller: &Caller, _: Empty) -> Result<Done> {
         {
             return Err(AuthError::NoRootRole.into());
         }
-        // The tokens of an earlier time with authentication must not hold again.
+        // Replace the signing key first, so that tokens from an earlier enabled period stay invalid. That
+        // changes the metadata version, hence the retry.
         if !has_new_key.load(Ordering::Relaxed) {
             store
                 .set_private(asker, Slot::Tokens, &Shared::fresh().encode_to_vec())
@@ -132,7 +136,7 @@ pub(crate) async fn disable(caller: &Caller, _: Empty) -> Result<Done> {
         if pass.registry.is_enabled {
             pass.caller.store().set_guard(pass.caller.asker(), false).await?;
             log("authentication is off");
-            // Only etcd's count of changes is left, and no decision depends on it.
+            // Best effort: only etcd's auth revision remains to be incremented, and nothing depends on it.
             if let Ok(pass) = access::fresh_pass(&pass.caller).await {
                 let _ = save(&pass, &pass.registry.users()?.directory.with_next_revision()).await;
             }
@@ -152,7 +156,7 @@ pub(crate) async fn status(caller: &Caller, _: Empty) -> Result<AuthStatusRespon
     })
 }
 
-/// A token is bound to the hash that was checked. So it does not hold if the password changes meanwhile.
+/// The token is bound to the password hash that was checked, so a concurrent password change invalidates it.
 pub(crate) async fn authenticate(caller: &Caller, login: Login) -> Result<LoginResponse> {
     let mut registry = caller.front.registry.fresh().await?;
     if !registry.is_enabled {
@@ -177,7 +181,7 @@ pub(crate) async fn authenticate(caller: &Caller, login: Login) -> Result<LoginR
                 token,
             });
         }
-        // An import has switched authentication on.
+        // There is no signing key yet, as when an import has enabled authentication.
         let (stamped, tokens) = (caller.stamped(&registry), Shared::fresh().encode_to_vec());
         match caller
             .store()
@@ -190,7 +194,7 @@ pub(crate) async fn authenticate(caller: &Caller, login: Login) -> Result<LoginR
     }
 }
 
-/// Tells the other fronts which tokens are in use. It runs until it is dropped.
+/// Background task: publishes recent token uses, so that other gateways do not expire those tokens.
 pub(crate) async fn share_uses(caller: &Caller) {
     let front = &caller.front;
     loop {
@@ -213,7 +217,7 @@ pub(crate) async fn share_uses(caller: &Caller) {
     }
 }
 
-/// Only root may keep the threads of bcrypt busy with a new password.
+/// Checks for root first, so that other clients cannot load the bcrypt threads this way.
 async fn hash(caller: &Caller, password: String) -> Result<Bytes> {
     access::demand_root(caller).await?;
     password::hash(password, caller.front.settings.bcrypt_cost).await
@@ -314,7 +318,7 @@ pub(crate) async fn revoke_permission(caller: &Caller, request: RevokePermission
     .await
 }
 
-/// A pass for root, or for a user whom the call concerns.
+/// Admits root, and any user for whom `is_concerned` is true.
 async fn pass_for(caller: &Caller, is_concerned: impl FnOnce(&User) -> bool) -> Result<Pass> {
     let pass = access::fresh_pass(caller).await?;
     if !pass.rights().user().is_some_and(is_concerned) {

@@ -1,4 +1,5 @@
-//! The service `Election`.
+//! etcd's `Election` service, built on the wait queue in `queue.rs`. "Leader" here is the client at the
+//! head of that queue, and is unrelated to ostrakon's own leader.
 
 use futures_util::StreamExt;
 
@@ -27,7 +28,7 @@ pub(crate) async fn campaign(caller: &Caller, request: JoinRequest) -> Result<Ca
     })
 }
 
-/// Carries out an operation if the leader's key is still the one of its campaign.
+/// Applies `op` only if the leader's key still has the creation revision from its campaign.
 async fn as_leader(caller: &Caller, leader: LeaderKey, op: RequestOp) -> Result<TxnResponse> {
     let target = CompareTarget::Create.into();
     let is_same = Compare {
@@ -47,7 +48,7 @@ pub(crate) async fn proclaim(caller: &Caller, request: AsLeader) -> Result<Done>
         lease: leader.lease,
         ..PutRequest::default()
     };
-    // A key without a lease would lead for ever.
+    // Keep the key's lease if the request names none. Otherwise this leader would never expire.
     let put = PutRequest {
         ignore_lease: leader.lease == 0,
         ..put

@@ -1,4 +1,4 @@
-//! gRPC's own service of health. As in etcd, only the empty name is a service.
+//! The standard `grpc.health.v1.Health` service. As in etcd, only the empty service name is known.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::wire::{self, Inbound, Outbox};
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A fail-over is only a pause, so clients should stay.
+/// Stays `SERVING` until `--no-leader-timeout`: a failover only delays requests, so clients should stay.
 fn serving(caller: &Caller, request: &HealthRequest) -> Serving {
     match (request.service.is_empty(), caller.store().link.is_leaderless()) {
         (false, _) => Serving::UnknownService,

@@ -1,4 +1,7 @@
-//! The service `Lease`.
+//! etcd's `Lease` service, mapped to the store's leases.
+//!
+//! Using a lease requires permission on all its keys. Keep-alives have reserved request slots
+//! (`Lanes::Urgent`), so that a backlog of other requests cannot make a lease expire.
 
 use std::sync::atomic::Ordering;
 
@@ -24,14 +27,14 @@ use crate::wire::{Inbound, Incoming, Outbox};
 const TTL_MIN_SECONDS: i64 = 1;
 const TTL_MAX_SECONDS: i64 = 9_000_000_000;
 
-/// The keep-alives of one stream that share a write of the log.
+/// How many keep-alives of one stream are sent concurrently, so that they can share a log write.
 const RENEWALS_AT_ONCE: usize = 16;
 
-/// The leases of a list whose permissions are checked concurrently.
+/// How many leases have their permissions checked concurrently when listing.
 const CHECKS_AT_ONCE: usize = 16;
 
-/// The store would choose small ids, which clients like to choose too. So each front counts on
-/// from a random one between 2^61 and 2^62.
+/// The store would assign small ids, which could collide with client-chosen ones. So each gateway counts
+/// up from a random id between 2^61 and 2^62.
 pub(super) fn first_id() -> u64 {
     u64::from_ne_bytes(entropy::bytes()) >> 3 | 1 << 61
 }
@@ -40,7 +43,7 @@ fn seconds(time_ms: u64) -> i64 {
     (time_ms / 1000) as i64
 }
 
-/// A lease that another command has granted may be shorter than a second. 0 would say that it has ended.
+/// A lease granted outside the gateway may be shorter than a second, but a TTL of 0 would mean expired.
 fn granted_seconds(lease: &Lease) -> i64 {
     seconds(lease.time_ms).max(TTL_MIN_SECONDS)
 }
@@ -79,7 +82,7 @@ pub(crate) async fn grant(caller: &Caller, request: GrantRequest) -> Result<Leas
     }
 }
 
-/// Fails unless the client has a name, and this right on each key of the lease.
+/// Requires an authenticated client with this permission on every key of the lease.
 pub(super) async fn demand_keys(pass: &Pass, lanes: Lanes, lease: LeaseId, right: Right) -> Result<()> {
     pass.rights().demand_name()?;
     if pass.rights().is_unlimited() {
@@ -100,7 +103,7 @@ pub(super) async fn demand_keys(pass: &Pass, lanes: Lanes, lease: LeaseId, right
     }
 }
 
-/// Revokes or renews a lease, which concerns all its keys.
+/// Revokes or renews a lease, which needs write permission on all its keys.
 async fn as_writer(caller: &Caller, lanes: Lanes, id: i64, control: fn(LeaseId) -> Control) -> Result<Reply> {
     let id = lease_id::in_store(id);
     access::permitted(caller, move |pass| async move {
@@ -124,7 +127,7 @@ pub(crate) async fn revoke(caller: &Caller, request: LeaseName) -> Result<Done> 
 pub(crate) async fn keep_alive(caller: &Caller, requests: Inbound, outbox: &Outbox) -> Result<()> {
     let mut requests = requests.ready_chunks(RENEWALS_AT_ONCE);
     while let Some(batch) = requests.next().await {
-        // No lane is held while the client is slow to read.
+        // Complete all renewals first, so that a slow reader holds no request slot.
         for response in try_join_all(batch.into_iter().map(|request| renew(caller, request))).await? {
             outbox.send(response).await?;
         }
@@ -174,7 +177,7 @@ fn log_refused_keep_alive(caller: &Caller, id: i64, cause: AuthError) {
     ));
 }
 
-/// The revision, and the lease if it lives.
+/// The store's revision, and the lease if it exists.
 async fn find(caller: &Caller, id: LeaseId) -> Result<(u64, Option<Lease>)> {
     let from_there = Control::Leases(LeaseId(id.0.saturating_sub(1)));
     let reply = caller
@@ -187,7 +190,7 @@ async fn find(caller: &Caller, id: LeaseId) -> Result<(u64, Option<Lease>)> {
     ))
 }
 
-/// Fails unless the lease lives.
+/// Fails unless the lease exists.
 pub(super) async fn demand(caller: &Caller, id: LeaseId) -> Result<()> {
     find(caller, id).await?.1.map(drop).ok_or(Error::LeaseNotFound)
 }
@@ -236,7 +239,7 @@ pub(crate) async fn leases(caller: &Caller, _: Empty) -> Result<LeasesResponse> 
     access::permitted(caller, list).await
 }
 
-/// As in etcd, the lease that ends first comes first.
+/// Sorted by expiry, as in etcd.
 async fn list(pass: Pass) -> Result<LeasesResponse> {
     pass.rights().demand_name()?;
     let caller = &pass.caller;

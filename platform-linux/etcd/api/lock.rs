@@ -1,4 +1,5 @@
-//! The service `Lock`.
+//! etcd's `Lock` service. The holder is the client at the head of a wait queue (`queue.rs`), and
+//! unlocking deletes its key.
 
 use bytes::Bytes;
 

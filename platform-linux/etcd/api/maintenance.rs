@@ -1,4 +1,5 @@
-//! The service `Maintenance`, and the health of the store.
+//! etcd's `Maintenance` service: status, alarms, defragmentation and hashes. The HTTP probes and metrics
+//! share its store health check.
 
 use std::time::Duration;
 
@@ -13,10 +14,10 @@ use crate::proto::{
 };
 use crate::store::Lanes;
 
-/// A status or a check of health waits this long for a leader.
+/// How long a status call or health check waits for the leader.
 pub(super) const HEALTH_TIME: Duration = Duration::from_secs(3);
 
-/// Why clients cannot use the store fully.
+/// A condition that makes the store unhealthy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Ailment {
     NoLeader,
@@ -30,7 +31,7 @@ async fn alarms_now(caller: &Caller) -> Result<Vec<AlarmType>> {
     }
 }
 
-/// Asks the leader, for a short time. The worst ailment comes first.
+/// Probes the leader, with a short timeout. The most severe problem comes first.
 pub(crate) async fn ailments(caller: &Caller) -> Vec<Ailment> {
     if caller.store().link.is_leaderless() {
         return vec![Ailment::NoLeader];
@@ -48,7 +49,7 @@ pub(crate) async fn status(caller: &Caller, _: Empty) -> Result<StatusResponse> 
     let leader = match registry {
         _ if ailments.contains(&Ailment::NoLeader) => 0,
         Some(registry) if registry.stamp.has_values() => cluster::leader(caller).await.unwrap_or(0),
-        // The list of members has only this front.
+        // Without a stored member list, this gateway is the only member that clients know.
         _ => member_id,
     };
     let error = |ailment| match ailment {
@@ -105,12 +106,12 @@ pub(crate) async fn alarm(caller: &Caller, request: AlarmRequest) -> Result<Alar
     })
 }
 
-/// The store uses freed pages again, so there is nothing to do.
+/// A no-op, because the store reuses freed pages.
 pub(crate) async fn defragment(caller: &Caller, _: Empty) -> Result<Done> {
     Ok(caller.done(caller.store().known_revision()))
 }
 
-/// A checksum of the keys at one revision. It is the same on each front, but is not etcd's.
+/// A checksum of all keys at one revision. It is equal on all gateways, but differs from etcd's.
 pub(crate) async fn hash(caller: &Caller, request: AtRevision) -> Result<HashResponse> {
     let (store, revision) = (caller.store(), request.revision.try_into().unwrap_or(0));
     let (newest, usage) = store.usage(&caller.account).await?;

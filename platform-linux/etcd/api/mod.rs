@@ -1,4 +1,5 @@
-//! The calls of etcd v3, one file or folder for each service. None of them knows the transport.
+//! The etcd v3 RPC handlers, one module per service, and the state that they share. `http` routes calls
+//! to them, and they are independent of the transport.
 
 pub(crate) mod access;
 pub(crate) mod auth;
@@ -30,11 +31,11 @@ use crate::proto::{Done, Header};
 use crate::store::{Asker, Link, Stamp, Store};
 use crate::watch::{Feed, Subscription};
 
-/// The version of etcd whose answers the front gives. Clients choose their features by it.
+/// The etcd version that the gateway reports. Clients select features by it.
 pub(crate) const VERSION: &str = "3.5.33";
 pub(crate) const CLUSTER_VERSION: &str = "3.5.0";
 
-/// What all connections share.
+/// The state that all connections share.
 pub(crate) struct Front {
     pub(crate) settings: Settings,
     pub(crate) store: Arc<Store>,
@@ -42,23 +43,24 @@ pub(crate) struct Front {
     feed: Arc<Feed>,
     cluster_id: u64,
     pub(crate) member: cluster::Record,
-    /// Whether the store could have a list when this front began.
+    /// Whether the store could already have held a member list when this gateway started.
     may_have_members: bool,
     capacity_bytes: u64,
     registry: Cache,
     token_uses: Uses,
-    /// Held during a change of users.
+    /// Serializes changes to users and roles.
     changing: tokio::sync::Mutex<()>,
-    /// Held during a hand-over, which takes a thread and a mount.
+    /// Serializes leadership transfers, each of which needs a thread and its own cluster connection.
     moving: Arc<tokio::sync::Mutex<()>>,
     next_lease: AtomicU64,
-    /// A new store counts as compacted at 1, but a new etcd takes a compaction at 0 and at 1 once.
+    /// Emulates a new etcd, which accepts one compaction each at 0 and 1. A new store is already
+    /// compacted at 1.
     compacted_below: AtomicU64,
     members: place::Members,
     is_stopping: tokio::sync::watch::Sender<bool>,
 }
 
-/// One connection of a client, or one of its calls.
+/// The context of a client connection. Each call gets a clone, with its own token.
 #[derive(Clone)]
 pub(crate) struct Caller {
     pub(crate) front: Arc<Front>,
@@ -74,7 +76,7 @@ pub(crate) enum Origin {
     Unix,
     Tcp {
         peer: SocketAddr,
-        /// The address by which the client has reached this host.
+        /// The local address that the client connected to.
         reached: IpAddr,
     },
 }
@@ -115,7 +117,7 @@ impl Front {
         self.is_stopping.send_replace(true);
     }
 
-    /// Returns when the stop has begun.
+    /// Resolves once shutdown has begun.
     pub(crate) async fn stopping(&self) {
         let _ = self
             .is_stopping
@@ -126,7 +128,7 @@ impl Front {
 }
 
 impl Caller {
-    /// `common_name` is from a certificate that was verified.
+    /// `common_name` must come from a verified client certificate.
     pub(crate) fn new(front: Arc<Front>, origin: Origin, common_name: Option<String>) -> Self {
         let common_name =
             common_name.filter(|name| !name.is_empty() && front.settings.has_certificate_users());
@@ -142,11 +144,12 @@ impl Caller {
         }
     }
 
-    /// The longest key of the store.
+    /// The store's maximum key length.
     fn key_bytes(&self) -> usize {
         self.store().link.layout().key_bytes()
     }
 
+    /// A caller whose store requests succeed only while `registry` is the current metadata.
     fn stamped(&self, registry: &Registry) -> Self {
         Self {
             stamp: Some(registry.stamp),

@@ -1,5 +1,7 @@
-//! The key of a member of a queue. When the last call for it has ended without the lock, the key is
-//! deleted. A client may have several calls for one key, because it repeats a call that times out.
+//! Removes a client's key from a lock or election queue (`queue.rs`) when the client stops waiting.
+//!
+//! Clients retry calls that time out, so several calls may share a key, even on different gateways. The
+//! key is deleted when its last call here ends, unless any of them may have acquired the lock.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -12,13 +14,13 @@ use crate::error::{Error, Result};
 use crate::limits::Resource;
 use crate::proto::{Compare, CompareTarget, PutRequest};
 
-/// The keys for which this front has open calls.
+/// The queue keys for which this gateway has calls in progress.
 #[derive(Default)]
 pub(super) struct Members(Mutex<HashMap<Bytes, Member>>);
 
 #[derive(Default)]
 struct Member {
-    /// A deletion that is under way counts as a call.
+    /// A deletion in flight counts as a call.
     calls: usize,
     key: KnownKey,
 }
@@ -29,9 +31,9 @@ struct KnownKey {
     created: i64,
     modified: i64,
     version: i64,
-    /// The puts of these calls. Any other put may stand for a call that has got the lock.
+    /// The puts by these calls. Any other put may belong to a call that has acquired the lock.
     own_puts: i64,
-    /// The number of other puts when the member was last seen to wait.
+    /// The number of other puts when the key was last seen waiting. Those had not acquired the lock.
     harmless_puts: i64,
     was_first: bool,
     /// The newest revision for which a deletion was sent.
@@ -54,17 +56,17 @@ impl Members {
     }
 }
 
-/// One open call.
+/// One lock or campaign call. Dropping the last one for a key triggers the cleanup.
 pub(super) struct Place {
     caller: Caller,
     pub(super) key: Bytes,
-    /// 0 until the put is answered.
+    /// The key's creation revision. 0 until the put is acknowledged.
     pub(super) created: i64,
 }
 
 impl Place {
-    /// The key is put even if it exists. So a deletion that is under way cannot hit the key of the
-    /// client's next call.
+    /// Puts the key, even if it exists. Its new revision makes an earlier call's in-flight deletion fail,
+    /// which could otherwise release the lock that this call acquires.
     pub(super) async fn take(caller: &Caller, put: PutRequest) -> Result<Self> {
         let claim = caller.account.claim(Resource::Requests, 1)?;
         caller
@@ -79,7 +81,7 @@ impl Place {
             key: put.key.clone(),
             created: 0,
         };
-        // A task of its own learns the outcome even if the call is cancelled.
+        // A separate task records the outcome even if the call is cancelled.
         let taken = tokio::spawn(async move {
             let _claim = claim;
             let response = kv::put(&place.caller, put).await?;
@@ -120,8 +122,8 @@ impl Place {
         }
     }
 
-    /// Deletes the key unless it was put again. If this fails, the key ends with its lease.
-    /// The client may have lost its rights by now, and must not get the lock.
+    /// Deletes the key unless it was put again. If that fails, the key expires with its lease. Skips
+    /// authorization: the client may have lost its permissions, and must still not get the lock.
     fn abandon(&self, modified: i64) {
         let is_unchanged = Compare {
             target: CompareTarget::Mod.into(),
@@ -153,7 +155,7 @@ impl Drop for Place {
         } else if member.key.must_go() {
             let modified = member.key.modified;
             member.key.abandoned = modified;
-            // A runtime that shuts down drops the new task at once.
+            // Unlock first: during shutdown, the runtime drops the new task at once, which re-enters here.
             drop(members);
             self.abandon(modified);
         } else {

@@ -1,5 +1,5 @@
-//! The queue behind a lock or an election, with the keys of etcd's own client library. Each member
-//! has the key `NAME/LEASE`, and the oldest key is first.
+//! The wait queue behind the `Lock` and `Election` services. Each waiter puts the key `NAME/LEASE`, and
+//! the oldest key wins. etcd's client library uses the same keys, so both can share a lock.
 
 use bytes::Bytes;
 
@@ -12,7 +12,7 @@ use crate::proto::{
 };
 use crate::store::{Span, above_prefix};
 
-/// The lease of a client that names none. Nobody keeps it alive.
+/// The TTL of the lease granted to a client that supplies none. It is not renewed.
 const DEFAULT_TTL_SECONDS: i64 = 60;
 
 pub(super) struct Queue {
@@ -20,7 +20,7 @@ pub(super) struct Queue {
     end: Bytes,
 }
 
-/// A member that is first.
+/// A waiter that has reached the head of the queue.
 pub(super) struct Head {
     pub(super) key: Bytes,
     pub(super) lease: i64,
@@ -53,14 +53,14 @@ impl Queue {
         }
     }
 
-    /// The revision, and the first member.
+    /// The store's revision, and the key at the head of the queue.
     pub(super) async fn first(&self, caller: &Caller) -> Result<(u64, Option<KeyValue>)> {
         let mut found = kv::range(caller, self.one(SortOrder::Ascend)).await?;
         Ok((revision_of(found.header.as_ref()), found.kvs.pop()))
     }
 }
 
-/// Joins a queue, and waits until the member is first. `None` if its key is deleted meanwhile.
+/// Joins a queue, and waits to reach its head. `None` if the caller's key was deleted meanwhile.
 pub(super) async fn join(caller: &Caller, request: JoinRequest) -> Result<Option<Head>> {
     let queue = Queue::named(&request.name);
     let lease = match request.lease {
@@ -92,7 +92,7 @@ pub(super) async fn join(caller: &Caller, request: JoinRequest) -> Result<Option
     };
     let place = Place::take(caller, put).await?;
     loop {
-        // The member itself, or the one that it waits for.
+        // Read our own key and its predecessor. Watching only that one avoids a thundering herd.
         let before = RangeRequest {
             max_create_revision: place.created,
             keys_only: true,
@@ -118,7 +118,7 @@ pub(super) async fn join(caller: &Caller, request: JoinRequest) -> Result<Option
             .until(&ahead, revision, |event| event.is_deletion().then_some(()));
         let waited = tokio::select! {
             biased;
-            // The wait could outlast the stop, and then the key would stay.
+            // End the call at shutdown, while its key can still be deleted.
             () = caller.front.stopping() => Err(Error::Stopped),
             waited = access::keeping_token(caller, leaves) => waited,
         };

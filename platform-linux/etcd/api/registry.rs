@@ -1,4 +1,7 @@
-//! The front's copy of the private values: users, members and the key of tokens.
+//! The gateway's cache of the shared metadata: users, cluster members and token state.
+//!
+//! The store keeps these as *private values*, outside the key space, under one version (the *stamp*).
+//! Refreshing an unchanged cache only reads that version.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -11,10 +14,10 @@ use crate::error::{Error, Result};
 use crate::limits::Account;
 use crate::store::{Private, Stamp, Store};
 
-/// One state of the private values.
+/// One decoded version of the metadata.
 pub(super) struct Registry {
     pub(super) stamp: Stamp,
-    /// Authentication is on while the store is guarded.
+    /// Whether authentication is enabled, which the store records as its guard flag.
     pub(super) is_enabled: bool,
     users: Option<Users>,
     pub(super) members: Records,
@@ -22,7 +25,7 @@ pub(super) struct Registry {
 }
 
 impl Registry {
-    /// The fronts can make members and tokens anew if they are damaged.
+    /// Corrupt members and tokens are treated as empty, because the gateways can recreate them.
     fn decode(private: Private) -> Self {
         Self {
             stamp: private.stamp,
@@ -48,9 +51,9 @@ pub(super) struct Cache {
     store: Arc<Store>,
     account: Arc<Account>,
     last: Mutex<Option<Arc<Registry>>>,
-    /// After a change, all open requests find their copy outdated. Only one of them reads.
+    /// After a change, all requests in flight find the cache stale. This lets only one reload it.
     reading: tokio::sync::Mutex<()>,
-    /// Set when there is a copy.
+    /// Set once the cache has been filled.
     first_read: tokio::sync::OnceCell<()>,
 }
 
@@ -65,13 +68,13 @@ impl Cache {
         }
     }
 
-    /// The copy, however old.
+    /// The cached metadata, however stale.
     pub(super) fn last(&self) -> Option<Arc<Registry>> {
         self.last.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// The same, but waits for the first copy. All callers share one read, because a backlog of reads
-    /// would stand before other clients and their keep-alives.
+    /// Like `last`, but fills an empty cache. All callers share one read, because a backlog of reads
+    /// would delay other clients and their keep-alives.
     pub(super) async fn any(&self) -> Result<Arc<Registry>> {
         loop {
             if let Some(last) = self.last() {
@@ -82,12 +85,12 @@ impl Cache {
         }
     }
 
-    /// A state that the store has had since this call began.
+    /// A version that was current at some point during this call.
     pub(super) async fn fresh(&self) -> Result<Arc<Registry>> {
         loop {
-            // In a box, because each call would have room for it.
+            // Boxed, to keep every RPC's future small.
             match Box::pin(self.read()).await {
-                // Nothing was changed, so it can be repeated with the next mount.
+                // A read is safe to retry, even on a new connection.
                 Err(Error::Outdated | Error::ConnectionLost) => {}
                 read => return read,
             }
@@ -97,7 +100,7 @@ impl Cache {
     async fn read(&self) -> Result<Arc<Registry>> {
         let (stamp, is_guarded) = self.store.stamp(&self.account).await?;
         let _reading = self.reading.lock().await;
-        // A read error may pass.
+        // Reload unreadable users even at the same version, because the error may be transient.
         if let Some(last) = self
             .last()
             .filter(|last| last.stamp == stamp && last.users.is_some())

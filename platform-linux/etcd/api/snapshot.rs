@@ -1,4 +1,5 @@
-//! The call `Maintenance.Snapshot`.
+//! The `Maintenance.Snapshot` RPC. A blocking thread builds the file with the `snapshot` module, and this
+//! handler streams it to the client.
 
 use std::io;
 use std::time::Duration;
@@ -14,18 +15,18 @@ use crate::proto::{Empty, SnapshotResponse};
 use crate::snapshot::{Capture, SaveError};
 use crate::wire::{Inbound, Outbox};
 
-/// Each snapshot has a thread, a lane, temporary files and about 30 MiB. Further calls wait.
+/// Limits concurrent snapshots. Each needs a thread, a request slot, temporary files and about 30 MiB.
 static PLACES: Semaphore = Semaphore::const_new(2);
 
 static CANNOT_SPOOL: Seldom = Seldom::new();
 
-/// A client that reads nothing for this long loses its place.
+/// A snapshot is aborted if its client reads nothing for this long.
 const STALL_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// How often the keys are read, if compactions overtake the read.
+/// How many attempts are made if the revision is compacted while it is being read.
 const TRIES: usize = 3;
 
-/// A part of the file, the bytes behind it, and the revision.
+/// A chunk of the file, the number of bytes remaining after it, and the revision.
 type Piece = (Vec<u8>, u64, u64);
 
 pub(crate) async fn save(caller: &Caller, mut requests: Inbound, outbox: &Outbox) -> Result<()> {

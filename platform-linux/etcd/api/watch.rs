@@ -1,4 +1,8 @@
-//! The service `Watch`.
+//! etcd's `Watch` service: the protocol of one stream, which multiplexes many watches.
+//!
+//! Events come from a `Subscription`. They are delivered in rounds up to the *horizon*, the newest
+//! revision that the gateway has completely received. Clients resume from the revision in a progress
+//! notification, so one is sent only when its watches are exactly at the horizon.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,31 +20,31 @@ use crate::store::{NO_END, Span};
 use crate::watch::{BatchSize, Subscription, WatchId};
 use crate::wire::{Inbound, Outbox};
 
-/// The id of a watch that was refused, and of a progress that concerns all watches.
+/// The watch id in a rejection, and in a progress notification for the whole stream.
 const NO_ID: WatchId = -1;
 
-/// A watch that begins in the past gets many revisions in one response, as from etcd.
+/// As in etcd, a watch that starts in the past gets many revisions per response.
 const BACKLOG: BatchSize = BatchSize {
     bytes: 16 << 20,
     ..BatchSize::USUAL
 };
 
-/// How often a stream with a shortened bound checks the key limit.
+/// How often a stream with a truncated range bound checks whether the key length limit has changed.
 const KEY_LIMIT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A fragment is longer only if it has a single event.
+/// Only a fragment with a single event may exceed this.
 const FRAGMENT_BYTES_MAX: usize = 1 << 20;
 
 struct Watch {
     from: u64,
-    /// The oldest revision when the watch was created. The values that it replaced are compacted.
+    /// The compaction revision when the watch was created. Events at it have no `prev_kv`.
     oldest: u64,
-    /// The revision of the store when the watch was created, while it has not read so far.
+    /// The store's revision when the watch was created. `None` once the watch has caught up to it.
     backlog_through: Option<u64>,
     filters: Vec<Filter>,
     fragments: bool,
     wants_progress: bool,
-    /// No event was sent in this interval of progress.
+    /// No event was sent in the current progress interval.
     is_quiet: bool,
 }
 
@@ -51,11 +55,11 @@ struct Stream<'a> {
     watches: BTreeMap<WatchId, Watch>,
     next_id: WatchId,
     owes_progress: bool,
-    /// The key limit to which a bound of a watch was shortened, if any was.
+    /// The key length limit, if a watch's range bound was truncated to it.
     shortened_to: Option<usize>,
 }
 
-/// Goes on after the client's last request, until the stream is dropped.
+/// Keeps delivering after the client half-closes, until the stream is dropped.
 pub(crate) async fn watch(caller: &Caller, mut requests: Inbound, outbox: &Outbox) -> Result<()> {
     let interval = caller.front.settings.watch_progress_notify_interval;
     let mut ticks = tokio::time::interval_at(Instant::now() + interval, interval);
@@ -99,7 +103,7 @@ impl Stream<'_> {
         } else if let Some(cancel) = request.cancel_request {
             self.cancel(cancel.watch_id, 0).await?;
         } else if request.progress_request.is_some() && !self.watches.is_empty() {
-            // The progress must cover each write that was answered before, on any host.
+            // The notification must cover every write acknowledged so far, through any gateway.
             let (revision, _) = self.caller.store().usage(&self.caller.account).await?;
             self.subscription.reach(revision).await;
             self.owes_progress = true;
@@ -119,7 +123,7 @@ impl Stream<'_> {
             .await
     }
 
-    /// As in etcd, a watch needs its right only now.
+    /// As in etcd, permission is checked only when the watch is created.
     async fn create(&mut self, mut request: WatchCreate) -> Result<()> {
         if request.key.is_empty() {
             request.key = Bytes::from_static(&[0]);
@@ -130,7 +134,7 @@ impl Stream<'_> {
             pass.caller.store().usage(pass.caller.asker()).await
         });
         let (revision, usage) = match begun.await {
-            // Go's client compares this whole text, to log in again.
+            // The Go client matches this exact text to decide to log in again.
             Err(refusal @ Error::Auth(_)) => {
                 let status = refusal.status();
                 return self
@@ -153,11 +157,11 @@ impl Stream<'_> {
                 ..self.response(id, revision)
             })
             .await?;
-        // The ring may still have revisions that were compacted.
+        // Check compaction here, because the event cache may still hold compacted revisions.
         if from < usage.oldest {
             return self.cancel(id, usage.oldest).await;
         } else if from <= revision || self.owes_progress {
-            // A progress that is owed must not name a revision before this watch began.
+            // A pending progress notification must not report a revision from before this watch was created.
             self.subscription.reach(revision).await;
         }
         Ok(())
@@ -231,7 +235,8 @@ impl Stream<'_> {
             .await
     }
 
-    /// After an upgrade, a shortened bound would miss long keys. The stream then ends, and its client resumes.
+    /// Fails if an upgrade has raised the key length limit, because a truncated bound would then miss
+    /// long keys. The client resumes on a new stream.
     async fn horizon(&self) -> Result<u64> {
         if let Some(limit) = self.shortened_to
             && self.caller.store().link.layout_for(limit + 1).await.key_bytes() != limit
@@ -243,8 +248,8 @@ impl Stream<'_> {
         Ok(self.subscription.horizon())
     }
 
-    /// Gives one batch to each watch that is behind. No watch passes the horizon, because a client
-    /// goes on from the revision of a progress, and would get later events twice.
+    /// Sends one batch to each lagging watch. All stop at the same horizon, because a client that resumes
+    /// from a progress notification would otherwise get later events twice.
     async fn deliver(&mut self) -> Result<()> {
         let horizon: u64 = self.horizon().await?;
         for id in self.subscription.behind(horizon) {
@@ -256,7 +261,7 @@ impl Stream<'_> {
         self.owes_progress &= !self.watches.is_empty();
         if self.owes_progress && self.subscription.is_level(horizon) {
             self.owes_progress = false;
-            // A client would move the start of a later watch back to this revision.
+            // Skip it if a watch starts in the future: the client would rewind that watch to this revision.
             if self.watches.values().all(|watch| watch.from <= horizon + 1) {
                 self.outbox.send(self.response(NO_ID, horizon)).await?;
             }

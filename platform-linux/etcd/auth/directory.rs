@@ -1,4 +1,5 @@
-//! All users and roles, and etcd's rules for their changes. Each list is sorted by name.
+//! The user directory: all users and roles, each sorted by name, and etcd's rules for changing them. A
+//! change produces a new directory, which `api/auth.rs` writes to the store.
 
 use bytes::Bytes;
 
@@ -6,7 +7,7 @@ use crate::error::AuthError::{self, *};
 use crate::proto::{Directory, Permission, Role, User};
 use crate::store::NO_END;
 
-/// The name of a user and of a role. That role may do everything, and need not exist.
+/// The name of the root user and of the root role. That role has all permissions, and need not exist.
 pub(crate) const ROOT: &[u8] = b"root";
 
 #[derive(Debug)]
@@ -49,7 +50,7 @@ impl User {
 }
 
 impl Directory {
-    /// An import may have written another order.
+    /// Imported lists may be unsorted.
     pub(super) fn sort(&mut self) {
         self.users.sort_by(|one, other| one.name.cmp(&other.name));
         self.roles.sort_by(|one, other| one.name.cmp(&other.name));
@@ -92,7 +93,8 @@ impl Directory {
         }
     }
 
-    /// `None` if there is nothing to change. While authentication is on, root cannot be locked out.
+    /// Returns the changed directory, or `None` for a no-op. While authentication is on, changes that
+    /// would lock out root are rejected.
     pub(crate) fn after(&self, change: &Change, is_enabled: bool) -> Result<Option<Self>, AuthError> {
         let mut next = self.with_next_revision();
         match change {
@@ -153,8 +155,8 @@ impl Directory {
         Ok(Some(next))
     }
 
-    /// A new permission replaces that for the same keys. etcd does so only for the first of several
-    /// that begin with one key, and leaves the earlier right in force otherwise.
+    /// Replaces any permission for the same key range. etcd checks only the first of several ranges with
+    /// the same start key, and otherwise leaves the old permission in force.
     fn permit(&mut self, role: &[u8], new: &Permission) -> Result<(), AuthError> {
         if new.key.is_empty()
             || !new.range_end.is_empty() && new.range_end != NO_END && new.range_end <= new.key
@@ -173,7 +175,7 @@ impl Directory {
     }
 }
 
-/// `None` if nothing was meant.
+/// Removes all matching items. `None` if there were none.
 fn remove<T>(items: &mut Vec<T>, is_meant: impl Fn(&T) -> bool) -> Option<()> {
     let count = items.len();
     items.retain(|item| !is_meant(item));

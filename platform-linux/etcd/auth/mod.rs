@@ -1,8 +1,8 @@
-//! Users and roles. Nothing here reads or writes the store.
+//! etcd's role-based access control, as logic for `api` to call. Nothing here accesses the store.
 //!
-//! - `directory`: all users and roles, and etcd's rules for their changes.
-//! - `rights`: what one client may do.
-//! - `password`, `token`: how a client proves its name.
+//! - `directory`: all users and roles, and etcd's rules for changing them.
+//! - `rights`: permission checks.
+//! - `password`, `token`: authentication.
 
 mod directory;
 pub(crate) mod password;

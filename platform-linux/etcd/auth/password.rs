@@ -1,4 +1,5 @@
-//! Hashes and checks passwords with bcrypt, as etcd does. That takes long, so it has its own threads.
+//! Hashes and verifies passwords with bcrypt, as etcd does. bcrypt is slow by design, so it runs on a
+//! limited number of blocking threads, off the thread that serves clients.
 
 use std::sync::LazyLock;
 
@@ -10,14 +11,14 @@ use crate::error::{AuthError, Error, Result};
 /// bcrypt would ignore the rest of a longer password.
 const PASSWORD_BYTES_MAX: usize = 72;
 
-/// Logins leave half of the processors to the voter and to other clients.
+/// Logins leave half of the CPUs to the voter and to other clients.
 static THREADS: LazyLock<Semaphore> = LazyLock::new(|| {
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     Semaphore::new((processors / 2).clamp(1, 8))
 });
 
 async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T> {
-    // The thread keeps its place even if the client leaves.
+    // The thread holds the permit until it finishes, even if the call is cancelled.
     let place = THREADS.acquire().await;
     let done = tokio::task::spawn_blocking(move || (work(), place).0);
     done.await.map_err(|_| Error::Stopped)

@@ -1,4 +1,5 @@
-//! What one client may do.
+//! Permission checks. The permissions of a user's roles are merged into sorted key intervals, one set for
+//! reads and one for writes. A requested range must lie within one interval.
 
 use std::sync::OnceLock;
 
@@ -16,7 +17,7 @@ pub(crate) enum Right {
     Write,
 }
 
-/// A right on some keys, which are named as in a request.
+/// A required permission on a key range, in etcd's `key` and `range_end` notation.
 #[derive(Clone, Debug)]
 pub(crate) struct Need {
     pub(crate) right: Right,
@@ -34,7 +35,7 @@ impl Right {
     }
 }
 
-/// The lowest key above an interval.
+/// The exclusive end of an interval.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum End {
     At(Bytes),
@@ -49,13 +50,13 @@ fn end_of(key: &Bytes, range_end: &Bytes) -> End {
     }
 }
 
-/// Intervals of keys that do not touch, in order.
+/// Sorted key intervals that neither overlap nor touch.
 #[derive(Debug)]
 struct KeySet(Vec<(Bytes, End)>);
 
 impl KeySet {
     fn of(mut intervals: Vec<(Bytes, End)>) -> Self {
-        // etcd 3.4 has stored such permissions, and they grant nothing.
+        // etcd 3.4 could store permissions with an empty key or range. They grant nothing.
         intervals.retain(|(start, end)| !start.is_empty() && End::At(start.clone()) < *end);
         intervals.sort();
         intervals.dedup_by(|(start, end), (_, earlier_end)| {
@@ -68,7 +69,7 @@ impl KeySet {
         Self(intervals)
     }
 
-    /// The end of the interval that has this key.
+    /// The end of the interval that contains this key.
     fn end_around(&self, key: &Bytes) -> Option<&End> {
         let (_, end) = self.0[..self.0.partition_point(|(start, _)| start <= key)].last()?;
         (End::At(key.clone()) < *end).then_some(end)
@@ -80,7 +81,7 @@ impl KeySet {
     }
 }
 
-/// The directory, and the keys of each user that has made a request.
+/// The user directory, with each user's permitted key ranges computed on first use.
 #[derive(Debug)]
 pub(crate) struct Users {
     pub(crate) directory: Directory,
@@ -118,7 +119,7 @@ impl Users {
             [right as usize]
     }
 
-    /// `name` was proved by a token or a certificate.
+    /// Looks up a name that a token or a client certificate has authenticated.
     pub(crate) fn who(&self, name: Option<&[u8]>) -> Who {
         match name.map(|name| self.directory.user_index(name)) {
             None => Who::Nameless,
@@ -131,7 +132,7 @@ impl Users {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Who {
     Nameless,
-    /// A certificate has a name that no user has.
+    /// The client certificate's name matches no user.
     Unknown,
     /// The index in the directory.
     User(usize),
@@ -172,7 +173,7 @@ impl<'a> Rights<'a> {
         self.demand_root().is_ok()
     }
 
-    /// Demands a right on one key. Returns the next key that lacks this right, if there is one.
+    /// Requires a permission on one key. Returns the next key that lacks it, if there is one.
     pub(crate) fn demand_from(self, right: Right, key: &Bytes) -> Result<Option<&'a Bytes>, AuthError> {
         self.demand_name()?;
         let end = match self {

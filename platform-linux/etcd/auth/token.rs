@@ -1,8 +1,8 @@
-//! Tokens that each front can check.
+//! Signed auth tokens, which are valid on every gateway.
 //!
-//! A token has a random id, the time of its login and the name of its user. Its signature also
-//! covers the hash of the password, so a new password ends it. As in etcd, a token ends when it was
-//! not used for some time. The fronts tell one another of uses through the store.
+//! A token holds a random id, the login time and the user name. Its HMAC also covers the password hash,
+//! so a password change revokes it. As in etcd, a token expires when it is unused for its TTL, so the
+//! gateways share last-use times through the store.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -15,22 +15,22 @@ use ring::hmac;
 
 use crate::proto::{Directory, User};
 
-/// The store keeps the newest uses, in about 40 KB. Other tokens last only on their own front.
+/// The store keeps this many recent uses, about 40 KB. Other uses extend a token only on their own gateway.
 const SHARED_USES_MAX: usize = 2_000;
 
 const KEY_BYTES: usize = 32;
 
-/// The private value of tokens.
+/// The token metadata in the store: the signing key, and last-use times.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Shared {
     #[prost(bytes = "bytes", tag = "1")]
     key: Bytes,
-    /// By id, the time of the last use in milliseconds.
+    /// The last use of each token id, in Unix milliseconds.
     #[prost(btree_map = "fixed64, uint64", tag = "2")]
     uses: BTreeMap<u64, u64>,
 }
 
-/// What is signed. The body ends with the name, so the length of the hash comes first.
+/// The HMAC input. The hash and the name both vary in length, so the hash has a length prefix.
 fn signed(body: &[u8], user: &User) -> Vec<u8> {
     [
         &(user.password.len() as u64).to_be_bytes(),
@@ -41,7 +41,7 @@ fn signed(body: &[u8], user: &User) -> Vec<u8> {
 }
 
 impl Shared {
-    /// No earlier token holds with this value.
+    /// A new signing key, which invalidates all earlier tokens.
     pub(crate) fn fresh() -> Self {
         Self {
             key: entropy::bytes::<KEY_BYTES>().to_vec().into(),
@@ -63,12 +63,12 @@ impl Shared {
 
 #[derive(Clone, Copy)]
 struct Use {
-    /// What the other fronts know.
+    /// The last use that the other gateways know of.
     shared_ms: u64,
     last_ms: u64,
 }
 
-/// The tokens that this front has seen.
+/// The last-use times of the tokens that this gateway has seen.
 pub(crate) struct Uses {
     by_id: Mutex<BTreeMap<u64, Use>>,
     ttl_ms: u64,
@@ -86,7 +86,7 @@ impl Uses {
         self.by_id.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the user of a token that holds, and notes this use.
+    /// Validates a token, records this use, and returns its user.
     pub(crate) fn admit<'a>(
         &self,
         token: &str,
@@ -118,8 +118,8 @@ impl Uses {
         })
     }
 
-    /// Forgets ended tokens. Returns the next private value, if the other fronts lag by a quarter of
-    /// the time for any token.
+    /// Forgets expired tokens. Returns new metadata to store, if any token's shared last-use time lags by
+    /// a quarter of the TTL.
     pub(crate) fn share(&self, shared: &Shared, now_ms: u64) -> Option<Shared> {
         let holds = |used_ms: u64| now_ms.saturating_sub(used_ms) <= self.ttl_ms;
         let mut by_id = self.by_id();

@@ -1,4 +1,5 @@
-//! Why a call fails. Clients match on etcd's codes and texts, so these are the same.
+//! The gateway's errors, and their mapping from store errors and to gRPC statuses. Clients match on
+//! etcd's codes and messages, so these are reproduced exactly.
 
 use std::fmt::Display;
 
@@ -20,7 +21,7 @@ pub(crate) enum Error {
     TooManyOps,
     DuplicateKey,
     InvalidSortOption,
-    /// With the oldest revision that is left.
+    /// With the oldest revision that is still available.
     Compacted(u64),
     FutureRevision,
     NoSpace,
@@ -28,7 +29,7 @@ pub(crate) enum Error {
     LeaseExists,
     TtlTooLarge,
     RequestTooLarge,
-    /// A message was not read to its end. `found` counts the bytes that are known.
+    /// Reading stopped at the limit, so `found` may be only a lower bound.
     MessageTooLarge {
         found: usize,
         allowed: usize,
@@ -37,7 +38,7 @@ pub(crate) enum Error {
     NoLeader,
     TimedOut,
     DeadlineExceeded,
-    /// The mount of the front has ended, so the outcome is unknown.
+    /// The gateway's store connection has ended, so the request's outcome is unknown.
     ConnectionLost,
     Stopped,
     Corrupt,
@@ -53,13 +54,13 @@ pub(crate) enum Error {
     // etcd does not have the following ones.
     /// The options allow the request, but the store does not. Made by [`Error::logged_over_limit`].
     OverLimit(Limit),
-    /// The leader takes requests of at most this many bytes.
+    /// The leader accepts requests of at most this many bytes.
     TooLongForStore(usize),
-    /// A change was made, but its answer is too long or was compacted.
+    /// The write was applied, but its response is too large or was compacted.
     AnswerLost,
-    /// The private values have changed, and the request has had no effect. No client sees this.
+    /// The request was conditional on stale metadata, and had no effect. The gateway retries it.
     Outdated,
-    /// The store has no private values.
+    /// The store's format predates metadata for users and members.
     OldFormat,
     /// With what to use instead.
     Unimplemented(&'static str),
@@ -73,7 +74,7 @@ pub(crate) enum Error {
     Transport(Status),
 }
 
-/// A refusal that depends on the users and roles.
+/// An error from authentication, authorization or user management.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum AuthError {
     NotEnabled,

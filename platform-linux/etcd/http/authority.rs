@@ -1,11 +1,10 @@
-//! Overwrites the header `:authority` in the bytes that come from a client of HTTP/2.
+//! A stream filter that overwrites the `:authority` header in incoming HTTP/2 bytes, before h2 sees them.
 //!
-//! Some of etcd's own clients put a whole URL there, such as `etcdctl endpoint status` of 3.4.
-//! etcd accepts that. The crate h2 resets the stream, and has no option to allow it. The front does
-//! not use this header, so each of its values becomes letters.
+//! Some etcd clients, such as `etcdctl endpoint status` 3.4, put a whole URL there. etcd accepts that,
+//! but h2 always resets the stream. The gateway does not use the header, so each byte becomes `x`.
 //!
-//! No length changes on the wire. A value that was compressed becomes shorter in the table of
-//! HPACK. The server then keeps entries longer than the client, which does no harm (RFC 7541, 4.4).
+//! Wire lengths are unchanged. A Huffman-coded value becomes a shorter HPACK table entry, so the server
+//! evicts entries later than the client, which is harmless (RFC 7541, 4.4).
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -23,27 +22,26 @@ const PADDED: u8 = 0x08;
 const PRIORITY: u8 = 0x20;
 const PRIORITY_BYTES: usize = 5;
 
-/// The place of `:authority` in the static table of HPACK.
+/// The index of `:authority` in HPACK's static table.
 const AUTHORITY_INDEX: u8 = 1;
 
-/// In the length of a string, this bit says that it is compressed. In the rest of a number, it says
-/// that more follows.
+/// The Huffman flag in a string length's first byte, and the continuation flag in an integer's later bytes.
 const HIGH_BIT: u8 = 0x80;
 
-/// The place in the bytes of the connection.
+/// The state of the HTTP/2 frame parser.
 #[derive(Clone, Copy, Debug)]
 enum Frame {
-    /// So many bytes of the preface have come.
+    /// This many bytes of the connection preface have matched.
     Preface(usize),
     NoHttp2,
-    /// The first bytes of a frame's head, and their number.
+    /// A partial frame header, and its length so far.
     Head([u8; HEAD_BYTES], usize),
     /// The next byte is the length of the padding.
     Padded {
         skip: usize,
         rest: usize,
     },
-    /// The bytes to pass, then those of header fields, then those to pass again.
+    /// The remaining payload: bytes to skip, then header fields, then padding.
     Payload {
         skip: usize,
         fields: usize,
@@ -51,7 +49,7 @@ enum Frame {
     },
 }
 
-/// What a string of a header field is.
+/// The role of an HPACK string literal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Text {
     Name,
@@ -59,11 +57,11 @@ enum Text {
     Authority,
 }
 
-/// The place in the header fields.
+/// The state of the HPACK parser.
 #[derive(Clone, Copy, Debug)]
 enum Field {
     Start,
-    /// The rest of an index. A value follows if it is that of a name.
+    /// The continuation bytes of an index. If it refers to a name, a literal value follows.
     Index {
         is_name: bool,
     },
@@ -73,7 +71,7 @@ enum Field {
         length: usize,
         shift: u32,
     },
-    /// So many bytes are left.
+    /// Inside a string, with this many bytes left.
     Bytes(Text, usize),
 }
 
@@ -119,7 +117,7 @@ impl Field {
         }
     }
 
-    /// The first byte says what follows, and its low bits begin a number.
+    /// The first byte's high bits select the representation, and its low bits start an integer.
     fn begin(byte: u8) -> Self {
         let (mask, is_name): (u8, bool) = match byte {
             0x80.. => (0x7f, false),
@@ -162,7 +160,7 @@ impl Frame {
         }
     }
 
-    /// h2 refuses a frame that is too short for its parts.
+    /// Clamps inconsistent lengths. h2 rejects such a frame anyway.
     fn payload(length: usize, skip: usize, padding: usize) -> Self {
         let skip = skip.min(length);
         let padding = padding.min(length - skip);
@@ -242,7 +240,7 @@ impl Filter {
     }
 }
 
-/// A connection whose input has passed the filter.
+/// A connection whose input is filtered.
 pub(super) struct AnyAuthority<T>(T, Filter);
 
 impl<T> AnyAuthority<T> {

@@ -1,4 +1,5 @@
-//! The bodies of requests and responses.
+//! HTTP body helpers for the gRPC and JSON transports: building complete or streamed responses, and
+//! reading a request within its size limit.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -45,7 +46,7 @@ pub(super) fn broken(error: hyper::Error) -> Error {
     Error::Transport(Status::from_error(error.into()))
 }
 
-/// Reads a whole body. Its bytes count from the moment in which they come.
+/// Reads a whole body, charging its bytes to the connection's quota as they arrive.
 pub(super) async fn read(
     mut body: Incoming,
     bytes_max: usize,

@@ -1,4 +1,5 @@
-//! `--host-whitelist` and `--cors`, which decide what a page in a browser may do.
+//! Restricts what web pages can do with the HTTP API: `--host-whitelist` guards against DNS rebinding,
+//! and `--cors` allows cross-origin requests.
 
 use hyper::header::{self, HeaderValue};
 use hyper::http::uri::Authority;
@@ -11,7 +12,7 @@ fn allows(list: &[String], name: &str) -> bool {
         .any(|item| item == "*" || item.eq_ignore_ascii_case(name))
 }
 
-/// A request of HTTP/2 has lost its host, and passes only without a list.
+/// HTTP/2's `:authority` has been overwritten, so a request without `Host` fails a restrictive whitelist.
 pub(super) fn has_allowed_host(request: &Request, hosts: &[String]) -> bool {
     let named = request
         .headers()

@@ -1,4 +1,5 @@
-//! Runs one call within its limits and its time, whichever way it has come.
+//! Runs one RPC, for both gRPC and JSON: extracts the auth token, charges the connection's quotas,
+//! enforces the deadline, and records metrics.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -30,7 +31,7 @@ pub(super) struct Call {
     counted: Counted,
 }
 
-/// How long a client wants to wait.
+/// When a call gives up, from its `grpc-timeout` header and etcd's `hasleader` metadata.
 #[derive(Clone, Copy, Debug)]
 struct Patience {
     deadline: Option<Duration>,
@@ -95,7 +96,7 @@ impl Call {
         self.caller.account.claim(resource, 1)
     }
 
-    /// `request` gives the request, and the claim of its bytes.
+    /// `request` resolves to the request, and the quota claim for its bytes.
     pub(super) async fn unary(
         &self,
         handler: Unary,
@@ -123,8 +124,8 @@ impl Call {
         answer
     }
 
-    /// A request waits through a fail-over until its deadline. Without one, it ends when the leader
-    /// has stayed away for too long. Its outcome is unknown in both cases.
+    /// Resolves when the call times out. A call waits through failovers until its deadline or, without
+    /// one, until there has been no leader for `--no-leader-timeout`. Either way its outcome is unknown.
     async fn end_of_patience(&self) -> Error {
         let time = self
             .patience
@@ -138,9 +139,9 @@ impl Call {
         Error::TimedOut
     }
 
-    /// The handler gets a task of its own. So it frees its lane even if the client reads nothing.
+    /// Runs the handler in its own task, so that it frees its request slot even if the client stops reading.
     pub(super) fn stream(mut self, handler: Streaming, requests: Inbound) -> Result<Responses> {
-        // Patroni would trust its cache for as long as its watch is open.
+        // JSON streams always end without a leader, because Patroni trusts its cache while its watch is open.
         self.patience.needs_leader |= self.wire == Wire::Json;
         let place = self
             .admit(Resource::Streams)

@@ -1,4 +1,5 @@
-//! Serves one connection.
+//! Serves one accepted client connection: the TLS handshake, then HTTP/1 or HTTP/2 with hyper. When
+//! memory is short, it disconnects a client that holds buffers without making progress.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -18,22 +19,21 @@ use super::port::Terms;
 use crate::api::{Caller, Origin};
 use crate::log::Seldom;
 
-/// The time for the handshake of TLS.
 const HANDSHAKE_TIME: Duration = Duration::from_secs(10);
 
-/// A connection of HTTP/1 is closed when it has had no request for this long.
+/// An HTTP/1 connection is closed after this long without a request.
 const IDLE_TIME: Duration = Duration::from_secs(3600);
 
-/// Above the limits of an account, so that a client gets an error and does not wait in silence.
+/// Above the per-connection quotas, so that a client gets an error instead of queueing silently.
 const HTTP2_STREAMS_MAX: u32 = 8192;
 const HEADER_BYTES_MAX: usize = 64 << 10;
 
-/// When memory is short, a connection that holds much is closed if it moves fewer bytes during
-/// so many looks. A pause of this host counts as one look.
+/// When memory is short, a connection that holds much of it is closed if it transfers less than this over
+/// `STALL_CHECKS` checks. Counting checks instead of time tolerates a pause of this host.
 const MOVED_BYTES_MIN: usize = 64 << 10;
 const HOARD_LOOKS: u32 = 5;
 
-/// A shortage rings often, but wakes each connection only once in this time.
+/// Also limits how often shortage notifications wake each connection.
 const HOARD_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 static HOARDS: Seldom = Seldom::new();
@@ -71,7 +71,7 @@ pub(super) async fn serve(
         .http2()
         .max_concurrent_streams(asked_streams.unwrap_or(u32::MAX).min(HTTP2_STREAMS_MAX))
         .max_header_list_size(HEADER_BYTES_MAX as u32);
-    // A client that cancels all its calls at once is no attacker.
+    // Do not mistake a client that cancels all its calls for a rapid reset attack.
     builder
         .http2()
         .max_pending_accept_reset_streams(HTTP2_STREAMS_MAX as usize)
@@ -95,12 +95,12 @@ pub(super) async fn serve(
     cork.around(connection).await
 }
 
-/// One type for both kinds of connection halves the code of HTTP.
+/// Any client socket, with or without TLS. As a trait object, it avoids compiling the HTTP stack twice.
 pub(crate) trait Transport: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Transport for T {}
 
-/// Returns when this connection keeps memory from others.
+/// Resolves when this connection is stalled while holding memory that others need.
 async fn hoards(caller: &Caller) {
     let account = &caller.account;
     loop {

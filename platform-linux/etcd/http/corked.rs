@@ -1,5 +1,5 @@
-//! Collects what one poll of a connection writes, and sends it in one system call. h2 would make
-//! one for each answer.
+//! Write coalescing, like `TCP_CORK`: buffers what hyper writes during one poll of a connection, and
+//! sends it in one system call. h2 would make one per response.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -11,13 +11,12 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use super::Transport;
 use crate::limits::{Account, Claim, Resource};
 
-/// The most bytes that wait here.
 const UNSENT_BYTES_MAX: usize = 64 << 10;
 
-/// How hyper has ended a connection.
+/// The result of hyper's connection future.
 type Ended = Result<(), Box<dyn std::error::Error + Send + Sync>>;
 
-/// A stream that ignores each flush. Its clone in [`Corked::around`] sends the bytes.
+/// A stream that ignores flushes. `Corked::drive`, called on a clone, sends the bytes.
 #[derive(Clone)]
 pub(super) struct Corked(Arc<Mutex<Inner>>);
 
@@ -25,9 +24,9 @@ struct Inner {
     stream: Box<dyn Transport>,
     unsent: Vec<u8>,
     account: Arc<Account>,
-    /// The memory of `unsent`, while the client is slow.
+    /// Charges `unsent` to the connection's quota while the socket is blocked.
     claim: Option<Claim>,
-    /// The stream has bytes that it may not have passed on, as TLS does.
+    /// The inner stream may have buffered bytes of its own, as TLS does.
     needs_flush: bool,
 }
 
@@ -46,10 +45,10 @@ impl Corked {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Runs the writer of this stream, and sends its bytes after each poll. `None` if either fails.
+    /// Polls the future that writes to this stream, and flushes after each poll. `None` if either fails.
     ///
-    /// A writer that ends well has shut the stream down. One that fails may keep a request with its
-    /// lane, so nothing waits for its client.
+    /// There is no final wait for the client. On success the writer has already shut the stream down, and
+    /// on failure it may still hold a store request slot.
     pub(super) async fn around(
         &self,
         mut writer: Pin<&mut (dyn Future<Output = Ended> + Send)>,

@@ -1,4 +1,5 @@
-//! Calls in JSON, as etcd's gateway takes them.
+//! The JSON transport, compatible with etcd's grpc-gateway under `/v3/`. Streams are sequences of JSON
+//! objects, and gRPC codes map to HTTP statuses.
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
@@ -40,7 +41,7 @@ pub(super) fn refusal(error: &Error) -> Response {
     body::whole(http_status(status.code()), JSON, object.to_string())
 }
 
-/// An error of a stream has another form.
+/// An error in mid-stream has a different JSON format.
 fn last_line(error: &Error) -> Bytes {
     let status = error.status();
     let http = http_status(status.code());
@@ -65,7 +66,7 @@ pub(super) async fn answer(call: Call, request: Request) -> Result<Response> {
     match call.route.handler {
         Handler::Unary(handler) => {
             let read = async {
-                // The longest request of gRPC, in base64.
+                // The gRPC size limit, with a margin for base64.
                 let bytes_max: usize = message_bytes_max(&call.caller) / 2 * 3;
                 let (bytes, claim) = body::read(request.into_body(), bytes_max, &call.caller.account).await?;
                 let object = match unmarked(&bytes).trim_ascii() {
@@ -82,7 +83,7 @@ pub(super) async fn answer(call: Call, request: Request) -> Result<Response> {
         }
         Handler::Streaming(handler) => {
             let mut responses = call.stream(handler, objects(request.into_body()).boxed())?;
-            // An error before the first response still gets a status of HTTP.
+            // Wait for the first response, so that an early error can still set the HTTP status.
             let first = responses.next().await.transpose()?;
             let lines = stream::iter(first)
                 .chain(responses.map(|line| line.unwrap_or_else(|error| last_line(&error))));
@@ -91,7 +92,7 @@ pub(super) async fn answer(call: Call, request: Request) -> Result<Response> {
     }
 }
 
-/// The objects of a body, each as soon as it is complete.
+/// Parses a body incrementally, and yields each JSON object as soon as it is complete.
 fn objects(body: hyper::body::Incoming) -> impl Stream<Item = Result<Incoming>> {
     stream::try_unfold((body, Vec::new()), |(mut body, mut text)| async move {
         loop {

@@ -1,4 +1,5 @@
-//! Calls in gRPC.
+//! The gRPC transport: message framing, gzip requests, size limits and status trailers. The handlers
+//! decode the protobuf messages themselves.
 
 use std::future::ready;
 use std::pin::pin;
@@ -27,7 +28,7 @@ const KIND: &str = "application/grpc";
 /// As in etcd, a message may exceed `--max-request-bytes` by this much before it is refused unread.
 const MESSAGE_MARGIN_BYTES: usize = 512 << 10;
 
-/// The requests of streams have two keys at most.
+/// The size limit for a streaming RPC's requests, which contain at most two keys.
 pub(super) const STREAMED_BYTES_MAX: usize = 16 << 10;
 
 /// Leaves the decoding of a message to its handler.
@@ -46,7 +47,7 @@ impl Decoder for Undecoded {
     }
 }
 
-/// The longest message of a unary call.
+/// The size limit for a unary request.
 pub(super) fn message_bytes_max(caller: &Caller) -> usize {
     let asked: usize = caller.front.settings.max_request_bytes;
     asked.clamp(REQUEST_BYTES_MAX, Limit::Request.ceiling()) + MESSAGE_MARGIN_BYTES
@@ -58,7 +59,7 @@ pub(super) fn is_grpc(request: &Request) -> bool {
     rest.is_some_and(|rest| matches!(rest.strip_prefix(b"+proto").unwrap_or(rest), [] | [b';', ..]))
 }
 
-/// Responses are never compressed, which each client must bear.
+/// Advertises gzip for requests. Responses are never compressed, which every client must accept.
 fn finish(answered: Result<Response>) -> Response {
     let mut response = answered.unwrap_or_else(|error| error.status().into_http());
     response
@@ -67,7 +68,7 @@ fn finish(answered: Result<Response>) -> Response {
     response
 }
 
-/// tonic's code for a long message is the one with which etcd reports a compaction.
+/// Remaps tonic's code for an oversized message, which etcd clients would take for a compaction.
 fn unreadable(status: Status, bytes_max: usize) -> Error {
     match status.code() {
         Code::OutOfRange | Code::ResourceExhausted => {
@@ -87,7 +88,7 @@ fn unreadable(status: Status, bytes_max: usize) -> Error {
 
 fn trailers(status: &Status) -> Frame<Bytes> {
     let mut trailers = HeaderMap::with_capacity(1);
-    // Only metadata can be invalid, and the front has none.
+    // Only custom metadata can be invalid, and the gateway sets none.
     let _ = status.add_header(&mut trailers);
     Frame::trailers(trailers)
 }
@@ -124,7 +125,7 @@ pub(super) fn answer(call: Result<Call>, request: Request) -> BoxFuture<'static,
     }
 }
 
-/// Returns the request of a unary call, and the claim of its bytes.
+/// Reads a unary call's request. Also returns the quota claim for its bytes.
 async fn only_message(
     body: Body,
     compression: Option<CompressionEncoding>,
@@ -133,7 +134,7 @@ async fn only_message(
     let bytes_max: usize = message_bytes_max(caller);
     let (mut bytes, mut claim) = body::read(body, GRPC_PREFIX_BYTES + bytes_max, &caller.account).await?;
     match bytes.split_first_chunk() {
-        // One whole message that is not compressed.
+        // Fast path: exactly one uncompressed message.
         Some((&[0, a, b, c, d], message)) if u32::from_be_bytes([a, b, c, d]) as usize == message.len() => {
             bytes.advance(GRPC_PREFIX_BYTES);
         }

@@ -1,5 +1,5 @@
-//! Counts the bytes that a connection sends. So a client that reads a long message over a slow
-//! network does not seem to read nothing.
+//! A stream wrapper that counts sent bytes as progress. Without it, `connection.rs` would consider a
+//! client stalled while it reads a large message over a slow network.
 
 use std::io;
 use std::pin::Pin;

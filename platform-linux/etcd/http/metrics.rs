@@ -1,4 +1,5 @@
-//! The metrics of the front, for Prometheus. They have etcd's names where they mean the same.
+//! Renders `/metrics` in the Prometheus text format. Metrics have etcd's names where the meaning is the
+//! same, so that existing dashboards work.
 
 use std::fmt::{Display, Write};
 
@@ -14,7 +15,7 @@ use crate::limits::{Ledger, Resource};
 use crate::meters::Histogram;
 use crate::store::Store;
 
-/// The leader is the only peer of a front.
+/// The leader is a gateway's only peer.
 const TO_LEADER: &str = r#"To="leader""#;
 const FROM_LEADER: &str = r#"From="leader""#;
 

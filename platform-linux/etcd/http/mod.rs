@@ -1,10 +1,8 @@
-//! The port of the front: gRPC, JSON and the probes, over HTTP/1 or HTTP/2.
+//! The gateway's server: gRPC, JSON and health probes, over HTTP/1 or HTTP/2.
 //!
-//! - `port`, `connection`, `authority`, `metered`, `corked`: listen, and serve each connection.
-//! - `routes`, `call`: which call a path means, and its limits.
-//! - `grpc`, `gateway`, `body`: the two forms of a call.
-//! - `probes`, `metrics`, `tally`: the other paths.
-//! - `browsers`: which hosts and origins a request may name.
+//! `port` accepts a connection, and `connection` serves it. This file dispatches each request: `routes`
+//! finds its handler in `api`, `grpc` or `json` does the framing, and `call` enforces quotas and
+//! deadlines. Other paths go to `probes`.
 
 mod authority;
 mod body;
@@ -41,11 +39,11 @@ use call::Call;
 use routes::Unrouted;
 use tally::Tally;
 
-/// Open requests get this long at a stop.
+/// How long requests in flight may take to finish at shutdown.
 const DRAIN_TIME: Duration = Duration::from_secs(3);
 const DRAIN_LOOK_INTERVAL: Duration = Duration::from_millis(10);
 
-/// What a port answers. Each has the probes.
+/// Which APIs a listener serves. All serve the probes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Offer {
     All,
@@ -69,7 +67,7 @@ impl Server {
         })
     }
 
-    /// Closes the ports, ends the streams and the waits for locks, and waits for the open requests.
+    /// Graceful shutdown: closes the listeners, ends streams and lock waits, and drains requests in flight.
     pub(crate) async fn stop(&self) {
         self.front.begin_stop();
         let drained = async {
@@ -84,8 +82,8 @@ impl Server {
         let _ = tokio::time::timeout(DRAIN_TIME, drained).await;
     }
 
-    /// This is no async function, so that a call in gRPC gets a small future. Each future is moved
-    /// several times before it runs.
+    /// Not an `async fn`, so that a gRPC call gets its own small future, which is moved several times
+    /// before it runs.
     fn answer(
         self: Arc<Self>,
         caller: Caller,

@@ -1,4 +1,5 @@
-//! Listens at one URL, and accepts its connections.
+//! The TCP or Unix listener for one configured URL. It spawns a task per accepted connection, up to the
+//! global connection limit.
 
 use std::io;
 use std::net::SocketAddr;
@@ -19,12 +20,12 @@ use crate::limits::CONNECTIONS_MAX;
 use crate::log::Seldom;
 use crate::tls::Acceptor;
 
-/// The front of a voter that was killed a moment ago may still have the port.
+/// How long to retry binding. The gateway of a voter that was just killed may still hold the port.
 const BIND_TIME: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 const BACKLOG: u32 = 4096;
 
-/// The kernel then asks a silent client whether it lives, so that its watches and locks end.
+/// TCP keepalive detects dead clients, so that their watches and lock waits end.
 const SILENCE_TIME: Duration = Duration::from_secs(30);
 const SILENCE_PROBE_PAUSE: Duration = Duration::from_secs(5);
 
@@ -36,7 +37,7 @@ pub(crate) struct Port {
     terms: Terms,
 }
 
-/// What the connections of a port get.
+/// The settings for a listener's connections.
 #[derive(Clone)]
 pub(super) struct Terms {
     pub(super) offer: Offer,
@@ -64,7 +65,7 @@ fn listen_tcp(addr: SocketAddr) -> io::Result<TcpListener> {
     socket.listen(BACKLOG)
 }
 
-/// Replaces a socket at which nobody listens, and no other file.
+/// Replaces a stale socket file, but neither a live one nor any other kind of file.
 fn listen_unix(path: &Path) -> io::Result<UnixListener> {
     let is_dead = || {
         let connected = std::os::unix::net::UnixStream::connect(path);

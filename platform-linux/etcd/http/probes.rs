@@ -1,4 +1,5 @@
-//! `/version`, `/health`, `/readyz`, `/livez` and `/metrics`.
+//! etcd's plain HTTP endpoints for load balancers and monitoring: `/version`, `/health`, `/readyz`,
+//! `/livez` and `/metrics`.
 
 use hyper::{StatusCode, Uri};
 use serde_json::json;
@@ -9,10 +10,10 @@ use crate::api::maintenance::{self, Ailment};
 use crate::api::{CLUSTER_VERSION, Caller, VERSION};
 use crate::proto::AlarmType;
 
-/// A check of etcd, and the ailment that fails it.
+/// The name of an etcd health check, and the problem that fails it.
 type Check = (&'static str, Option<Ailment>);
 
-/// A restart of the front brings no leader, so it counts as alive without one.
+/// Liveness does not need a leader, because restarting the gateway would not bring one back.
 const LIVE: &[Check] = &[("serializable_read", None)];
 const READY: &[Check] = &[
     ("data_corruption", Some(Ailment::Alarm(AlarmType::Corrupt))),

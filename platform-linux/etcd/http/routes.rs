@@ -1,4 +1,5 @@
-//! The calls, with their paths in gRPC and in JSON.
+//! The routing table: maps each RPC's gRPC and JSON paths to its handler in `api`, and lists the
+//! unsupported RPCs.
 
 use futures_util::future::BoxFuture;
 
@@ -19,13 +20,13 @@ pub(super) enum Handler {
 
 pub(super) struct Route {
     pub(super) grpc: &'static str,
-    /// The paths behind `/v3`.
+    /// The JSON paths, without the `/v3` prefix.
     json: &'static [&'static str],
     pub(super) handler: Handler,
 }
 
 impl Route {
-    /// gRPC's name for the form of the call.
+    /// The RPC type, for the `grpc_type` metric label.
     pub(super) fn kind(&self) -> &'static str {
         match (self.handler, self.grpc) {
             (Handler::Unary(_), _) => "unary",
@@ -34,14 +35,14 @@ impl Route {
         }
     }
 
-    /// A stream, or a wait for a lock, may last for any time.
+    /// Whether latency is meaningful. Streams and lock waits may last indefinitely.
     pub(super) fn should_be_quick(&self) -> bool {
         self.kind() == "unary"
             && !["/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign"].contains(&self.grpc)
     }
 }
 
-/// With `root:`, only root may make the call. Each other handler checks the rights that it needs.
+/// With `root:`, only root may make the call. All other handlers check permissions themselves.
 macro_rules! unary {
     (root: $call:path) => {
         Handler::Unary(|caller, request, wire| {
@@ -130,7 +131,7 @@ pub(super) const ROUTES: &[Route] = routes! {
     "/grpc.health.v1.Health/Watch" => streaming!(health::watch),
 };
 
-/// What is left out: the beginnings of its paths in gRPC and in JSON, and what to use instead.
+/// Unsupported RPCs: the gRPC and JSON path prefixes, and what to do instead.
 const LEFT_OUT: &[(&str, &str, &str)] = &[
     (
         "/etcdserverpb.Cluster/",

@@ -1,4 +1,4 @@
-//! Counts the calls of clients.
+//! Per-RPC counts, status codes and latencies. `call.rs` records them, and `metrics.rs` exports them.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -12,7 +12,7 @@ use crate::error::Error;
 use crate::meters::{Histogram, Traffic};
 
 pub(super) struct Tally {
-    /// By the path in gRPC.
+    /// By gRPC path.
     calls: Mutex<BTreeMap<&'static str, Calls>>,
     pub(super) traffic: Arc<Traffic>,
 }
@@ -20,13 +20,13 @@ pub(super) struct Tally {
 #[derive(Default)]
 pub(super) struct Calls {
     pub(super) started: u64,
-    /// By their code.
+    /// Finished calls, by gRPC status code.
     pub(super) ended: BTreeMap<i32, u64>,
     pub(super) times: Option<Histogram>,
 }
 
 impl Default for Tally {
-    /// A series that begins at 0 shows its first rise.
+    /// Starts every route's series at 0, so that Prometheus sees its first increase.
     fn default() -> Self {
         let unused = || Calls {
             ended: [(Code::Ok.into(), 0)].into(),
@@ -45,7 +45,7 @@ impl Tally {
     }
 }
 
-/// One call. If it is dropped before its end, its client has cancelled it.
+/// Records one call on drop. If `end` was not called, it counts as cancelled.
 pub(super) struct Counted {
     server: Arc<Server>,
     route: &'static Route,

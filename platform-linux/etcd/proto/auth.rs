@@ -1,4 +1,4 @@
-//! The service `Auth`, and users and roles as etcd stores them.
+//! Messages of etcd's `Auth` service, and its storage format for users and roles (`authpb`).
 
 use bytes::Bytes;
 
@@ -31,7 +31,7 @@ messages! {
         #[prost(message, repeated, tag = "2")] permissions: Vec<Permission>,
     }
 
-    /// The private value with all users and roles. A revision of 0 stands for 1.
+    /// All users and roles, as kept in the store's metadata. A revision of 0 stands for 1.
     struct Directory {
         #[prost(message, repeated, tag = "1")] users: Vec<User>,
         #[prost(message, repeated, tag = "2")] roles: Vec<Role>,
@@ -66,7 +66,7 @@ messages! {
         #[prost(string, tag = "3")] hashed_password: String,
     }
 
-    /// The request for a user, or for a new role.
+    /// The request of `UserGet`, `UserDelete` and `RoleAdd`.
     struct Named {
         #[prost(string, tag = "1")] name: String,
     }

@@ -1,4 +1,4 @@
-//! The services `Cluster` and `Maintenance`, and gRPC's check of health.
+//! Messages of etcd's `Cluster` and `Maintenance` services, and of the gRPC health service.
 
 use super::{Empty, Header};
 

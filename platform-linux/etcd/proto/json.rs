@@ -1,5 +1,5 @@
-//! Messages as JSON, in the way of etcd's gateway: bytes in base64, numbers of 64 bits in quotes,
-//! and no field that has its default.
+//! The JSON encoding behind the `messages!` macro. It matches etcd's grpc-gateway: bytes are base64,
+//! 64-bit integers are strings, and fields with default values are omitted.
 
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -52,7 +52,7 @@ impl Object<'_> {
     }
 }
 
-/// Clients write `range_end` or `rangeEnd`.
+/// Ignores case and underscores, because clients send `range_end` or `rangeEnd`.
 pub(crate) fn is_same_name(one: &str, other: &str) -> bool {
     fn letters(name: &str) -> impl Iterator<Item = u8> {
         name.bytes()
@@ -185,7 +185,7 @@ fn whole_number<N: std::str::FromStr>(value: &Value) -> Option<N> {
 }
 
 fn base64(value: &Value) -> Option<Bytes> {
-    // The program `base64` breaks its lines.
+    // base64(1) wraps its output.
     let text = value.as_str()?.replace(['\r', '\n'], "");
     ALPHABETS
         .iter()
@@ -193,7 +193,7 @@ fn base64(value: &Value) -> Option<Bytes> {
         .map(Bytes::from)
 }
 
-/// Only enumerations have 32 bits and a sign.
+/// Every `i32` field is an enumeration.
 impl Field for i32 {
     fn is_default(&self) -> bool {
         *self == 0

@@ -1,4 +1,4 @@
-//! The service `KV`.
+//! Messages of etcd's `KV` service, which `api/kv` implements.
 
 use bytes::Bytes;
 
@@ -82,7 +82,7 @@ messages! {
         #[prost(message, repeated, tag = "3")] prev_kvs: Vec<KeyValue>,
     }
 
-    /// Only the operand of `target` counts. If the client has set another one, it is 0 or empty.
+    /// Only the operand that `target` selects is used. It is 0 or empty if the client set a different one.
     struct Compare {
         #[prost(int32, tag = "1")] result in CompareResult: i32,
         #[prost(int32, tag = "2")] target in CompareTarget: i32,
@@ -122,7 +122,7 @@ messages! {
         #[prost(message, repeated, tag = "3")] responses: Vec<ResponseOp>,
     }
 
-    /// The request of a compaction, or of a hash.
+    /// The request of `Compact`, `Hash` and `HashKV`.
     struct AtRevision {
         #[prost(int64, tag = "1")] revision: i64,
     }

@@ -1,4 +1,4 @@
-//! The service `Lease`. Times are in seconds.
+//! Messages of etcd's `Lease` service, which `api/lease.rs` implements. TTLs are in seconds.
 
 use bytes::Bytes;
 
@@ -10,7 +10,7 @@ messages! {
         #[prost(int64, tag = "2")] id as "ID": i64,
     }
 
-    /// The request of a revoke or a keep-alive, and an item of the list.
+    /// A revoke or keep-alive request, or an item in the lease list.
     struct LeaseName {
         #[prost(int64, tag = "1")] id as "ID": i64,
     }

@@ -1,11 +1,11 @@
-//! The services `Lock` and `Election`.
+//! Messages of etcd's `Lock` and `Election` services. Requests with compatible fields share a type.
 
 use bytes::Bytes;
 
 use super::{Header, KeyValue};
 
 messages! {
-    /// The request of a lock or a campaign. Only a campaign has a value.
+    /// A `Lock` or `Campaign` request. Only the latter has a value.
     struct JoinRequest {
         #[prost(bytes = "bytes", tag = "1")] name: Bytes,
         #[prost(int64, tag = "2")] lease: i64,
@@ -42,7 +42,7 @@ messages! {
         #[prost(message, optional, tag = "2")] kv: Option<KeyValue>,
     }
 
-    /// The request of a proclamation or a resignation. Only a proclamation has a value.
+    /// A `Proclaim` or `Resign` request. Only the former has a value.
     struct AsLeader {
         #[prost(message, optional, tag = "1")] leader: Option<LeaderKey>,
         #[prost(bytes = "bytes", tag = "2")] value: Bytes,

@@ -1,7 +1,7 @@
-//! The messages of etcd v3, as protobuf and as JSON. They are declared here, so the build needs no
-//! `protoc`. Fields that the front neither reads nor writes are left out.
+//! etcd v3's messages, with protobuf and JSON encodings. They are declared in Rust, so the build needs no
+//! `protoc`. Fields that the gateway does not use are omitted.
 //!
-//! Each member of a `oneof` is a field of its own, which gives the same bytes.
+//! Each member of a `oneof` is a separate field, which has the same wire format.
 
 /// Declares messages. `as` gives a field another name in JSON, and `in` names its enumeration.
 macro_rules! messages {
@@ -72,7 +72,7 @@ pub(crate) use snapshot::*;
 pub(crate) use watch::*;
 
 messages! {
-    /// Each request that has no field for the front.
+    /// Any message of which the gateway uses no field.
     struct Empty {}
 
     struct Header {
@@ -82,7 +82,7 @@ messages! {
         #[prost(uint64, tag = "4")] raft_term: u64,
     }
 
-    /// Each response that has only its header.
+    /// Any response that has only a header.
     struct Done {
         #[prost(message, optional, tag = "1")] header: Option<Header>,
     }

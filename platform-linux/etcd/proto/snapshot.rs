@@ -1,4 +1,4 @@
-//! The answer of `Maintenance.Snapshot`.
+//! The streamed response of etcd's `Maintenance.Snapshot`: one chunk of the file per message.
 
 use bytes::Bytes;
 

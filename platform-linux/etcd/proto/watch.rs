@@ -1,4 +1,4 @@
-//! The service `Watch`.
+//! Messages of etcd's `Watch` service. The gateway also caches changes as `Event`s.
 
 use bytes::Bytes;
 
@@ -58,7 +58,7 @@ impl Event {
         self.kind == EventType::Delete as i32
     }
 
-    /// About the memory that this event takes.
+    /// The approximate memory use of this event.
     pub(crate) fn bytes(&self) -> usize {
         let heap = |kv: &KeyValue| kv.key.len() + kv.value.len();
         size_of::<Self>() + heap(&self.kv) + self.prev_kv.as_ref().map_or(0, heap)

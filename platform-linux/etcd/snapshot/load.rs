@@ -1,4 +1,6 @@
-//! Checks a snapshot of etcd, and reads its newest keys, its leases and its users.
+//! Validates an etcd snapshot, and extracts its users, leases and live keys for an import.
+//!
+//! The file holds the MVCC history in revision order, so an external sort finds each key's latest version.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Read};
@@ -14,13 +16,13 @@ use super::bolt::{Item, META_BYTES, Meta, Reader, damaged};
 use super::schema::{self, Directory, HASH_BYTES, Lease, Named, Stamp, decode};
 use crate::proto::KeyValue;
 
-/// The hash is computed in parts of this length.
+/// The read size for hashing.
 const PART_BYTES: usize = 1 << 18;
 
-/// etcd tells a file with a hash by its length: pages are multiples of this.
+/// Page sizes are multiples of this, so etcd detects an appended hash from the file's length.
 const SECTOR_BYTES: u64 = 512;
 
-/// A part of a snapshot.
+/// An item read from a snapshot.
 pub(crate) enum Loaded {
     Key(KeyValue),
     Lease { id: i64, seconds: i64 },
@@ -68,7 +70,7 @@ fn temporary(error: io::Error) -> io::Error {
     io::Error::other(format!("cannot use a temporary file under TMPDIR: {error}"))
 }
 
-/// Copies a stream to a file. The header says how much of it can matter, so it may be endless.
+/// Copies a pipe to a temporary file. Stops just past the size in the header, even if the input is endless.
 fn spool(mut input: impl Read) -> io::Result<File> {
     let mut first = [0; META_BYTES];
     input.read_exact(&mut first)?;
@@ -90,7 +92,7 @@ fn spool(mut input: impl Read) -> io::Result<File> {
     Ok(file)
 }
 
-/// `expected` is the length of the pages.
+/// `expected` is the database's size without the hash.
 fn check_length(file: &File, expected: u64, checks_hash: bool) -> io::Result<()> {
     let found = file.metadata()?.len();
     if found < expected {
@@ -136,8 +138,8 @@ fn each_of(
         .map_or(Ok(()), |root| reader.each(&root, take))
 }
 
-/// The file has the whole history. Returns the place of each key's last version, which is empty after
-/// a deletion, and the last revision.
+/// Scans the history. Returns the offset and length of each key's latest version (empty if it is
+/// deleted), and the last revision.
 fn locate_keys(reader: &Reader<'_>) -> io::Result<(Sorted, u64)> {
     let foreign =
         || io::Error::other("this file of bbolt has no bucket \"key\", expected a snapshot of etcd v3");
@@ -174,7 +176,7 @@ fn keys(
     Ok(())
 }
 
-/// A compaction may have removed the last changes, if they were deletions.
+/// The compaction revision. It exceeds that of all keys if the last changes were compacted deletions.
 fn compacted(reader: &Reader<'_>) -> io::Result<u64> {
     let mut revision = 0;
     each_of(reader, schema::META, |item| {

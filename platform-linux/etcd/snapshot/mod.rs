@@ -1,9 +1,9 @@
-//! Snapshots in the format of etcd: a file of bbolt, and behind it the SHA-256 of that file.
+//! etcd's snapshot format, for backups and migration: a bbolt database followed by its SHA-256.
 //!
-//! - `bolt`: the pages of bbolt.
-//! - `schema`: what etcd keeps in them.
-//! - `save`: makes a snapshot of the store.
-//! - `load`: checks a snapshot, and reads its newest keys.
+//! - `bolt`: bbolt's page format.
+//! - `schema`: etcd's buckets and records.
+//! - `save`: writes a snapshot of the store.
+//! - `load`: validates a snapshot, and reads the latest version of each key.
 
 mod bolt;
 mod load;

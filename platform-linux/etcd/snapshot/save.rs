@@ -1,7 +1,7 @@
-//! Makes a snapshot of the store. Its methods block.
+//! Writes a snapshot of the store in etcd's format. It blocks, so `api/snapshot.rs` runs it in a thread.
 //!
-//! The store gives keys in their order, and etcd wants them in the order of their revisions. So they
-//! wait in temporary files, and a slow client needs none of the store's history.
+//! The store returns keys in key order, but the file needs revision order, so they are spooled to
+//! temporary files and sorted. A slow download then does not depend on the store's history either.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -18,17 +18,17 @@ use super::bolt::{Meta, Writer};
 use super::schema::{self, Directory, Lease, Named, Stamp, decode};
 use crate::store::{key_value, lease_id};
 
-/// The time of a lease that has ended since the revision of the snapshot. Without its lease, etcd
-/// would keep a key for ever.
+/// The TTL for a lease that has ended since the snapshot's revision. If it were omitted, etcd would keep
+/// its keys forever.
 const ENDED_LEASE_MS: u64 = 1_000;
 
-/// The longest message, as in etcd.
+/// The chunk size, as in etcd.
 const PART_BYTES: usize = 32 << 10;
 
 pub(crate) enum SaveError {
     Store(kv::Error),
     Files(io::Error),
-    /// Nobody waits for the snapshot.
+    /// The client has gone away.
     Abandoned,
 }
 
@@ -51,7 +51,7 @@ pub(crate) struct Capture {
     records: File,
     /// The revision, the offset and the length of each record.
     order: Sorted,
-    /// The keys and values of etcd's bucket.
+    /// The entries of etcd's lease bucket.
     leases: Sorted,
     users: Users,
 }
@@ -65,7 +65,7 @@ impl Capture {
             match part? {
                 _ if is_abandoned() => return Err(SaveError::Abandoned),
                 Part::Outcome { revision, .. } => newest = revision,
-                // Such a key ends with its mount, and no restored store has that mount.
+                // This key lives only as long as a node's session, which a restored store does not have.
                 Part::Entry(_, entry) if entry.lease.is_of_mount() => {}
                 Part::Entry(_, entry) => {
                     if entry.lease != LeaseId::NONE {
@@ -90,7 +90,7 @@ impl Capture {
         })
     }
 
-    /// Passes the pages to `send`, in parts, each with the bytes that remain after it. The hash comes last.
+    /// Passes the file to `send` in chunks, each with the number of bytes remaining. The hash comes last.
     pub(crate) fn stream(mut self, mut send: impl FnMut(Vec<u8>, u64) -> io::Result<()>) -> io::Result<()> {
         let meta = self.write(io::sink(), None)?;
         let parts = Parts {
@@ -109,7 +109,7 @@ impl Capture {
         send(hash.as_ref().to_vec(), 0)
     }
 
-    /// Without `meta`, only the lengths of the records count.
+    /// Without `meta`, this is a dry run that only computes the layout.
     fn write(&mut self, out: impl Write, meta: Option<Meta>) -> io::Result<Meta> {
         let mut writer = Writer::begin(out, meta.unwrap_or_default())?;
         self.write_keys(&mut writer, meta.is_some())?;
@@ -149,7 +149,8 @@ impl Capture {
             };
             writer.put(&last.encode(), &record)?;
         }
-        // etcd's tools take the last change for the revision. No client can have the empty key.
+        // etcd's tools take the revision from the last change, so add a tombstone for the empty key,
+        // which no client can use.
         if last.revision < self.revision {
             let deletion = Stamp {
                 deletes: true,
@@ -162,7 +163,7 @@ impl Capture {
 }
 
 fn add_lease(leases: &mut Sorter, id: LeaseId, time_ms: u64) -> io::Result<()> {
-    /// etcd grants no longer lease. Its count of nanoseconds would overflow.
+    /// etcd's maximum TTL, which still fits in 64-bit nanoseconds.
     const SECONDS_MAX: u64 = 9_000_000_000;
     let lease = Lease {
         id: lease_id::in_etcd(id),
@@ -205,7 +206,7 @@ fn write_users(writer: &mut Writer<impl Write>, users: &Users) -> io::Result<()>
     writer.end_bucket(schema::AUTH)
 }
 
-/// Cuts the pages into messages, and hashes them.
+/// Splits the file into chunks, and hashes them.
 struct Parts<F> {
     send: F,
     hash: Context,

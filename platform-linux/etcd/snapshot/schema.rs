@@ -1,4 +1,5 @@
-//! The buckets of etcd, and their keys and values. They are the same from etcd 3.4 on.
+//! The bbolt buckets and record encodings in an etcd snapshot, for both saving and loading. They are
+//! unchanged since etcd 3.4.
 
 use std::io;
 
@@ -7,11 +8,11 @@ use prost::Message;
 
 use super::bolt::damaged;
 
-/// A [`Stamp`], and the `KeyValue` that was put or deleted then.
+/// Maps a `RevisionKey` to the `KeyValue` that was put or deleted.
 pub(super) const KEYS: &[u8] = b"key";
-/// An id as eight bytes, and its [`Lease`].
+/// Maps an 8-byte id to its [`Lease`].
 pub(super) const LEASES: &[u8] = b"lease";
-/// A name, and the message of etcd that begins with it.
+/// These two map a name to etcd's `User` or `Role` message.
 pub(super) const USERS: &[u8] = b"authUsers";
 pub(super) const ROLES: &[u8] = b"authRoles";
 
@@ -20,20 +21,20 @@ pub(super) const AUTH_ENABLED: &[u8] = b"authEnabled";
 pub(super) const AUTH_REVISION: &[u8] = b"authRevision";
 
 pub(super) const META: &[u8] = b"meta";
-/// The keys of the compaction that has ended, and of the one that has begun. Each has a [`Stamp`].
+/// The keys of the last finished and last scheduled compaction. Each value is a `RevisionKey`.
 pub(super) const COMPACTIONS: [&[u8]; 2] = [b"finishedCompactRev", b"scheduledCompactRev"];
 
-/// The restore of etcd expects these too. It fills them for the new cluster.
+/// etcd's restore expects these buckets to exist, and fills them for the new cluster.
 pub(super) const EMPTY_BUCKETS: [&[u8]; 4] = [b"alarm", b"cluster", b"members", b"members_removed"];
 
-/// The length of the SHA-256 behind the pages.
+/// The length of the trailing SHA-256.
 pub(super) const HASH_BYTES: usize = 32;
 
-/// Names a change.
+/// Identifies a change in etcd's MVCC history.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Stamp {
     pub(super) revision: u64,
-    /// The place of the change within its revision.
+    /// The index of the change within its revision.
     pub(super) place: u64,
     pub(super) deletes: bool,
 }
@@ -80,7 +81,7 @@ pub(super) struct Lease {
     pub(super) seconds: i64,
 }
 
-/// The users and roles as the front keeps them in the store. Each stays in etcd's own encoding.
+/// The users and roles as the gateway keeps them in the store. Each stays in etcd's own encoding.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Directory {
     #[prost(bytes = "bytes", repeated, tag = "1")]
@@ -91,7 +92,7 @@ pub(super) struct Directory {
     pub(super) revision: u64,
 }
 
-/// The beginning of a user or a role.
+/// Decodes only the first field: the name of a user or role, or the key of a `KeyValue`.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Named {
     #[prost(bytes = "bytes", tag = "1")]

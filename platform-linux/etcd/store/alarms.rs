@@ -1,4 +1,5 @@
-//! etcd's alarms: what the front and the leader have learned about a full or a damaged store.
+//! etcd's NOSPACE and CORRUPT alarms, for the `Maintenance` service and the health probes. They are not
+//! stored: each gateway derives them from its own failed requests and the leader's status.
 
 use std::fmt::Display;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -10,7 +11,7 @@ use ostrakon_linux::kv::{StoreStatus, Usage};
 
 use crate::proto::AlarmType;
 
-/// The store keeps this much room for the smallest put.
+/// The free space that the store requires for the smallest put.
 const PUT_ROOM_BYTES: u64 = 2 * BLOCK_BYTES as u64;
 
 #[derive(Debug, Default)]
@@ -19,11 +20,11 @@ pub(crate) struct Alarms(Mutex<Causes>);
 #[derive(Debug, Default)]
 struct Causes {
     has_met_damage: bool,
-    /// The block that the leader names. It raises the alarm once, so that an operator can disarm that.
+    /// The corrupt block that the leader reports. It raises the alarm only once, so that it can be disarmed.
     damaged: Option<BlockNo>,
-    /// The last request of this front that the store had no room for.
+    /// This gateway's last request that was rejected for lack of space.
     refusal: Option<Refusal>,
-    /// The leader has refused the last put of any client.
+    /// The leader rejected the most recent put, from whichever client.
     has_leader_refused: bool,
     lacks_any_room: bool,
 }
@@ -74,7 +75,7 @@ impl Alarms {
         }
     }
 
-    /// The alarm lasts until the store has more room than now, and enough for such a request.
+    /// The alarm lasts until free space exceeds both its current value and this request's size.
     pub(super) fn note_refusal(&self, request_bytes: usize, usage: Usage) {
         let refusal = Refusal {
             request_bytes: request_bytes as u64,
@@ -93,7 +94,8 @@ impl Alarms {
         });
     }
 
-    /// The store frees compacted history late, unless a put needs it.
+    /// A successful put of at least the rejected size clears the rejection too. Usage may not show the
+    /// space yet, because the store frees compacted history lazily.
     pub(super) fn note_put(&self, request_bytes: usize) {
         self.note_room(|causes| {
             causes

@@ -1,18 +1,19 @@
-//! Remembers how many keys were left after recent pages of lists.
+//! A bounded cache of key counts for paginated ranges. A *bookmark* records how many keys remained from
+//! some key on, so that `pages.rs` need not count them again for the next page.
 
 use std::collections::VecDeque;
 
 use ostrakon_core::format::ids::Ballot;
 use ostrakon_linux::kv::LeaseId;
 
-/// About 2,000 bookmarks with usual keys. The oldest ones go first.
+/// About 2,000 bookmarks with typical keys. The oldest are evicted first.
 const BYTES_MAX: usize = 256 << 10;
 
 /// Fewer keys are cheap to count, and must not evict the bookmarks of long lists.
 const COUNT_MIN: u64 = 128;
 
-/// The gateway's mount and its leader. A restore, a repair or a rollback changes at least one of
-/// them, and may reuse revisions.
+/// Identifies the store connection and its leader. Bookmarks are valid only within one such pair: a
+/// restore, repair or rollback may reuse revisions, and changes at least one of the two.
 pub(super) type Epoch = (LeaseId, Ballot);
 
 /// At `revision`, there were `count` keys from `key` up to `end`.
@@ -54,7 +55,7 @@ impl Bookmarks {
         }
     }
 
-    /// The bookmarks of lists with this end, from `start` backward.
+    /// The bookmarks at or before `start`, of ranges with this end.
     pub(super) fn before(
         &self,
         epoch: Epoch,

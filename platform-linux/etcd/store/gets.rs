@@ -1,7 +1,8 @@
-//! Gets of one key that wait together share one request.
+//! Coalesces concurrent gets of the same key into one store request.
 //!
-//! A get joins only a request that is not sent yet. So the leader reads the key after each of them
-//! has begun, and all stay linearizable. If that request fails, each get is sent alone.
+//! A get joins (*follows*) only a request that has not been sent yet. The leader therefore reads the key
+//! after all of them began, so all are linearizable. If the shared request fails, each follower sends its
+//! own.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry as Place;
@@ -16,11 +17,11 @@ use super::{Asker, Question, Reply, Stamp, Store};
 use crate::error::Result;
 use crate::limits::Resource;
 
-/// The most bytes that the followers of one request copy. The others wait for lanes of their own,
-/// so that their answers do not all need memory at once.
+/// Limits the bytes that one request's followers copy. The rest send their own requests, so that their
+/// responses do not all need memory at once.
 const COPIED_BYTES_MAX: usize = 1 << 20;
 
-/// Each get was permitted by the private values of its stamp, so the stamps must be equal too.
+/// The key, and the metadata version that authorized the get. The store checks that, so it must match too.
 type Wish = (Bytes, Option<Stamp>);
 
 /// The revision of the store, and the key if it exists.
@@ -32,7 +33,7 @@ type Followers = Vec<oneshot::Sender<Shared>>;
 #[derive(Debug, Default)]
 pub(super) struct Gets(Mutex<HashMap<Wish, Followers>>);
 
-/// A request that others can join. If it is dropped, they go on alone.
+/// A request that others can join. If it is dropped, they send their own.
 struct Unsent<'a>(&'a Gets, Option<Wish>);
 
 enum Role<'a> {
@@ -54,7 +55,7 @@ impl Gets {
             Place::Occupied(mut place) => {
                 let (sender, receiver) = oneshot::channel();
                 let followers = place.get_mut();
-                // Clients may give up many gets while the first one waits.
+                // Prune cancelled followers, which could pile up while the first get waits.
                 if followers.len() == followers.capacity() {
                     followers.retain(|follower| !follower.is_closed());
                     followers.reserve(followers.len());
@@ -91,7 +92,7 @@ fn share(shared: &Shared, followers: Followers) {
     }
 }
 
-/// Lets the tasks run that are ready now. Unlike tokio's yield, it costs no system call.
+/// Yields to the tasks that are ready now. Unlike tokio's `yield_now`, it costs no system call.
 async fn queue_up() {
     let mut has_waited = false;
     let wait = |context: &mut std::task::Context<'_>| match std::mem::replace(&mut has_waited, true) {
@@ -107,7 +108,7 @@ async fn queue_up() {
 impl Store {
     /// Reads the newest version of one key. Returns the revision of the store too.
     pub(crate) async fn get(&self, asker: Asker<'_>, key: &Bytes) -> Result<(u64, Option<Entry>)> {
-        // This comes first, so that nobody follows a get that waits behind its own connection.
+        // Take the per-connection permit first, so that no follower waits on another client's backlog.
         let own_lane = asker.account.lanes.acquire().await.ok();
         let mut unsent = match self.gets.join((key.clone(), asker.stamp)) {
             Role::First(unsent) => {

@@ -1,8 +1,8 @@
-//! etcd's ids of leases, and those of the store.
+//! Maps etcd's signed lease ids to the store's, and back.
 //!
-//! In the store, an id with the highest bit names a mount. Some clients need negative ids all the
-//! same: a hash of 32 bits gives those near 0, and a count without a sign gives those near -2^63.
-//! So both kinds are kept in a band of the positive ids.
+//! The store reserves ids with the top bit set for the session leases of nodes. But some clients choose
+//! negative ids: near 0 from a 32-bit hash, or near -2^63 from an unsigned counter. Those two ranges are
+//! mapped to a reserved band of positive ids.
 
 use std::ops::Range;
 
@@ -13,18 +13,18 @@ use crate::error::{Error, Result};
 const WIDTH: i64 = 1 << 32;
 const BAND: Range<i64> = 0x7fff_fffd_0000_0000..0x7fff_ffff_0000_0000;
 
-/// The first of [`WIDTH`] ids in etcd, and the first of their ids in the store.
+/// For each negative range of [`WIDTH`] ids: its start in etcd, and its start in the store.
 const NEGATIVE: [(i64, i64); 2] = [(i64::MIN, BAND.start), (-WIDTH, BAND.start + WIDTH)];
 
-/// No lease has this id, and no mount.
+/// An id that never exists in the store.
 const UNUSED: LeaseId = LeaseId(1 << 63);
 
-/// Moves an id from one run of [`WIDTH`] ids to another. `None` if it is not in the first run.
+/// Translates an id between two ranges of [`WIDTH`] ids. `None` if it is outside the first.
 fn moved(id: i64, from: i64, to: i64) -> Option<i64> {
     (from..from + WIDTH).contains(&id).then(|| to + (id - from))
 }
 
-/// The id of a new lease in the store.
+/// Maps a client-chosen id for a new lease. Fails if the store cannot represent it.
 pub(crate) fn chosen(id: i64) -> Result<LeaseId> {
     match NEGATIVE.iter().find_map(|&(etcd, store)| moved(id, etcd, store)) {
         Some(kept) => Ok(LeaseId(kept as u64)),
@@ -37,12 +37,12 @@ pub(crate) fn chosen(id: i64) -> Result<LeaseId> {
     }
 }
 
-/// The id under which the store would have this lease.
+/// Maps an id for a lookup. An unrepresentable one maps to an id that is never found.
 pub(crate) fn in_store(id: i64) -> LeaseId {
     chosen(id).unwrap_or(UNUSED)
 }
 
-/// The reverse of [`in_store`]. The lease of a mount is a negative id too.
+/// The inverse of [`in_store`]. A node's session lease also appears as a negative id.
 pub(crate) fn in_etcd(lease: LeaseId) -> i64 {
     let id = lease.0 as i64;
     let negative = NEGATIVE.iter().find_map(|&(etcd, store)| moved(id, store, etcd));

@@ -1,5 +1,7 @@
-//! Lists the keys of a lease. The store returns at most seven per request, so neighbouring keys
-//! come from ranges, and a permission check skips the intervals that it has accepted.
+//! Iterates over the keys attached to a lease, for `LeaseTimeToLive` and permission checks.
+//!
+//! The store's `KeysOf` request returns at most seven keys. So where a lease's keys are dense, this reads
+//! ordinary ranges and filters them. A permission check can also skip whole permitted intervals.
 
 use bytes::Bytes;
 use ostrakon_linux::kv::{Detail, Entry, Extension, Keys, LeaseId, Op, Range};
@@ -7,12 +9,12 @@ use ostrakon_linux::kv::{Detail, Entry, Extension, Keys, LeaseId, Op, Range};
 use super::{Asker, Lanes, Store};
 use crate::error::{Error, Result};
 
-/// A range doubles its length between these bounds while it pays off.
+/// The range limit doubles between these bounds while the lease's keys are dense.
 const RANGE_KEYS_MIN: u64 = 64;
 const RANGE_KEYS_MAX: u64 = 4_096;
-/// It pays off if one in this many keys has the lease.
+/// They count as dense if at least one in this many keys has the lease.
 const SPARSENESS_MAX: u64 = 16;
-/// Plain requests before the first range, and after one that has not paid off.
+/// The number of `KeysOf` requests before the first range, and after a sparse one.
 const PLAIN_REQUESTS: u32 = 8;
 
 /// A position may be padded to this length, which every store allows.
@@ -23,7 +25,7 @@ pub(crate) struct LeaseKeys<'a> {
     asker: Asker<'a>,
     lanes: Lanes,
     lease: LeaseId,
-    /// The keys up to here are done. `None` after the last one.
+    /// The cursor: keys up to and including it are done. `None` at the end.
     position: Option<Vec<u8>>,
     plain_requests: u32,
     range_keys: u64,
@@ -49,12 +51,12 @@ impl Store {
 }
 
 impl LeaseKeys<'_> {
-    /// The next keys in order, perhaps none, or `None` at the end. Fails if the lease has ended.
+    /// The next batch of keys, possibly empty, or `None` at the end. Fails if the lease has expired.
     pub(crate) async fn next(&mut self) -> Result<Option<Vec<Bytes>>> {
         let Some(above) = self.position.clone() else {
             return Ok(None);
         };
-        // Ranges use ordinary lanes, for which a keep-alive must not wait.
+        // Ranges use the ordinary request slots, for which a keep-alive must not wait.
         let entries = match self.plain_requests == 0 && self.lanes == Lanes::Ordinary {
             true => self.read_range(&above).await?,
             false => self.read_attached(&above).await?,
@@ -62,7 +64,7 @@ impl LeaseKeys<'_> {
         Ok(Some(entries.into_iter().map(|entry| entry.key.into()).collect()))
     }
 
-    /// Leaves out keys below `end`. A few of them may still come.
+    /// Skips ahead to `end`. A few keys just below it may still be returned.
     pub(crate) fn skip_to(&mut self, end: &[u8]) {
         if let Some(position) = &mut self.position {
             *position = just_below(end, position.len().max(PADDED_BYTES)).max(std::mem::take(position));
@@ -90,7 +92,7 @@ impl LeaseKeys<'_> {
             ..Range::of(Keys::From(above))
         };
         let mut entries = match self.store.txn(self.asker, &[], [&[Op::Range(range)], &[]]).await {
-            // The damage may concern only other keys.
+            // The corruption may affect only unrelated keys, so fall back to `KeysOf`.
             Err(Error::Corrupt) => Vec::new(),
             reply => reply?.results.pop().unwrap_or_default().entries,
         };
@@ -105,7 +107,7 @@ impl LeaseKeys<'_> {
     }
 }
 
-/// The highest key of up to this length that is below `end`, or nothing.
+/// The highest key of at most `length` bytes that is below `end`. Empty if there is none.
 fn just_below(end: &[u8], length: usize) -> Vec<u8> {
     let mut key = end.to_vec();
     if let Some(last @ 1..) = key.pop() {

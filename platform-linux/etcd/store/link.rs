@@ -1,4 +1,5 @@
-//! The mount of the front. It is made anew after an eviction, and knows whether a leader serves.
+//! Supervises the gateway's connection to the store. It reconnects (*remounts*) after an eviction, tracks
+//! whether a leader is reachable, and notices upgrades of the store's format.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -22,15 +23,15 @@ use crate::meters::Counter;
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A longer time between two looks is a pause of this host, and says nothing about the leader.
+/// A longer gap between two polls means that this host was paused, and says nothing about the leader.
 const LOOK_TIME_MAX: Duration = Duration::from_millis(500);
 
 const REMOUNT_PAUSE: Duration = Duration::from_secs(1);
 
-/// A new front waits this long for its first leader before it says so.
+/// How long a new gateway waits for its first leader before logging that it has none.
 const START_TIME: Duration = Duration::from_secs(1);
 
-/// What the log says about the leader.
+/// The leader state that was last logged.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Told {
     Nothing,
@@ -38,7 +39,7 @@ enum Told {
     Term(u64),
 }
 
-/// The time for which the front has run without a leader.
+/// How long the gateway has run without a leader, excluding pauses of this host.
 struct Solitude {
     time: Duration,
     looked_at: Instant,
@@ -55,7 +56,7 @@ impl Solitude {
     }
 }
 
-/// A reading of the store's label, which began when this term had a leader.
+/// The store's layout, as read from the device after the leader of `term` was elected.
 #[derive(Clone, Copy, Debug)]
 struct SeenLayout {
     layout: Layout,
@@ -66,9 +67,9 @@ struct SeenLayout {
 pub(crate) struct Link {
     pub(crate) device: PathBuf,
     connection: watch::Sender<Arc<Connection>>,
-    /// The task of its mount.
+    /// The task that drives the connection's event loop.
     turns: tokio::sync::Mutex<Option<JoinHandle<()>>>,
-    /// No leader was reached for the time of `--no-leader-timeout`.
+    /// No leader has been reachable for `--no-leader-timeout`.
     is_leaderless: watch::Sender<bool>,
     term: AtomicU64,
     layout: Arc<Mutex<SeenLayout>>,
@@ -112,8 +113,8 @@ impl Link {
         !layout.has_newest_format() && self.leader().is_none_or(|leader| leader.term.0 > term)
     }
 
-    /// The layout for a request with a key or bound of this length. A bound that is shortened to an
-    /// outdated limit would name other keys, so such a request waits until the limit is certain.
+    /// The layout for a request with a key or range bound of this length. Truncating a bound to a stale
+    /// limit would select the wrong keys, so a long one waits until the limit is known to be current.
     pub(crate) async fn layout_for(&self, key_bytes: usize) -> Layout {
         while key_bytes > KEY_BYTES_MAX && self.may_be_upgraded() {
             Box::pin(tokio::time::sleep(LOOK_INTERVAL)).await;
@@ -122,7 +123,7 @@ impl Link {
     }
 
     fn follow_upgrade(&self, term: u64) {
-        // A read that hangs keeps its reference, so threads do not pile up.
+        // A hung read still holds its `Arc`, which keeps further threads from piling up.
         if !self.may_be_upgraded() || Arc::strong_count(&self.layout) > 1 {
             return;
         }
@@ -142,7 +143,7 @@ impl Link {
         Arc::clone(&self.connection.borrow())
     }
 
-    /// Waits while the front mounts again.
+    /// The current connection. Waits while the gateway reconnects.
     pub(crate) async fn connection(&self) -> Arc<Connection> {
         if self.connection.borrow().ended().is_some() {
             let mut connections = self.connection.subscribe();
@@ -182,7 +183,7 @@ impl Link {
         read.await.ok()?
     }
 
-    /// The term of the last leader. It never falls, because Patroni takes that for a stale member.
+    /// The highest leader term seen. It never decreases, because Patroni would consider the member stale.
     pub(crate) fn term(&self) -> u64 {
         let now = self
             .connection
@@ -196,7 +197,7 @@ impl Link {
         *self.is_leaderless.borrow() && !self.has_leader()
     }
 
-    /// Returns when the front has been without a leader for too long.
+    /// Resolves once there has been no leader for `--no-leader-timeout`.
     pub(crate) async fn leaderless(&self) {
         let _ = self
             .is_leaderless
@@ -205,7 +206,7 @@ impl Link {
             .await;
     }
 
-    /// Runs until it is dropped.
+    /// Background task: polls the leader state, logs its changes, and reconnects if the connection has ended.
     pub(crate) async fn tend(&self, no_leader_time: Duration) {
         let mut remount_at = Instant::now();
         let mut solitude = Solitude {
@@ -232,7 +233,7 @@ impl Link {
             else {
                 continue;
             };
-            // A device that hangs must not keep clients from hearing that there is no leader.
+            // Keep updating the no-leader state, because the remount may hang on the device.
             let mut remount = std::pin::pin!(self.remount());
             let remounted = loop {
                 match tokio::time::timeout(LOOK_INTERVAL, &mut remount).await {
@@ -285,7 +286,7 @@ impl Link {
         let (new, mount) = opened.await.unwrap_or(Err(kv::Error::Closed))?;
         *self.turns.lock().await = Some(tokio::spawn(turns::take(mount)));
         self.connection.send_replace(Arc::new(new));
-        // A repair ends all mounts.
+        // A repair disconnects all nodes, so the corruption may now be fixed.
         self.alarms.forget_damage();
         Ok(())
     }

@@ -1,5 +1,5 @@
-//! What the front measures of the leader. The time of a fail-over is no time of the disk, so a
-//! request counts only if one leader had it from its beginning to its end.
+//! Metrics of the gateway's store requests. Their latencies are exported as disk and network latencies,
+//! so a request that spans a failover is not sampled.
 
 use std::time::Instant;
 
@@ -10,9 +10,9 @@ use crate::meters::{Counter, Histogram, Traffic};
 
 #[derive(Debug, Default)]
 pub(crate) struct Meters {
-    /// Requests that need a write of the log.
+    /// The latency of transactions that write.
     pub(crate) changes: Histogram,
-    /// Requests that read no key.
+    /// The latency of status requests, which read no key.
     pub(crate) questions: Histogram,
     pub(crate) changes_begun: Counter,
     pub(crate) changes_ended: Counter,
@@ -42,7 +42,7 @@ impl Stopwatch {
     }
 }
 
-/// A transaction that may change keys. It has failed if it is dropped without an answer.
+/// Counts a write transaction for etcd's proposal metrics. It has failed if it gets no response.
 pub(super) struct Proposal<'a> {
     meters: &'a Meters,
     pub(super) is_answered: bool,

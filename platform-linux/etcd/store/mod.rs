@@ -1,13 +1,8 @@
-//! The store, as the front uses it: one mount whose lanes all clients share.
+//! The gateway's access to the store: one connection that all etcd clients share.
 //!
-//! - `link`, `turns`: the mount, and its task.
-//! - `gets`: one request for many gets of a key.
-//! - `pages`, `bookmarks`: lists that count their keys only once.
-//! - `lease_keys`: the keys of a lease.
-//! - `alarms`: a full or a damaged store.
-//! - `meters`: the times of requests.
-//! - `private`: the values that are no keys.
-//! - `span`, `lease_id`: etcd's keys and leases in the store's terms.
+//! The connection has a fixed number of request slots, called *lanes*. This module divides them into
+//! pools, sends requests, and collects responses within each client's memory quota. A request may carry a
+//! *stamp*, the metadata version that authorized it, and fails if that is stale.
 
 mod alarms;
 mod bookmarks;
@@ -45,15 +40,16 @@ use crate::proto::KeyValue;
 const URGENT_LANES: usize = 7;
 const CATCH_UP_LANES: usize = 8;
 
-// The last lane is that of the feed.
+// One lane is reserved for the change feed.
 const _: () = assert!(ORDINARY_LANES + URGENT_LANES + CATCH_UP_LANES + 1 == LANES_MAX);
 
+/// The pool from which a request takes its lane.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Lanes {
     Ordinary,
-    /// For keep-alives and checks of health, which must not wait behind a backlog.
+    /// For keep-alives and health checks, which must not wait behind a backlog.
     Urgent,
-    /// For watches that are behind the feed.
+    /// For the history scans of lagging watches.
     CatchUp,
     Feed,
 }
@@ -68,16 +64,16 @@ pub(crate) struct Store {
     gets: Gets,
     bookmarks: Mutex<Bookmarks>,
     revision: AtomicU64,
-    /// As the leader last reported it.
+    /// Recent revisions that the leader has dropped for lack of space, as last reported.
     pub(crate) young_revisions_dropped: AtomicU64,
     usage: Mutex<Option<Usage>>,
 }
 
-/// For whom a request is sent.
+/// The client on whose behalf a request is sent.
 #[derive(Clone, Copy)]
 pub(crate) struct Asker<'a> {
     pub(crate) account: &'a Arc<Account>,
-    /// The private values by which the request was permitted.
+    /// The metadata version that authorized the request.
     pub(crate) stamp: Option<Stamp>,
 }
 
@@ -93,7 +89,7 @@ pub(crate) enum Question<'a> {
     Extension(&'a Extension<'a>),
 }
 
-/// A request under way, with its lane.
+/// A request in flight. It holds its lane until it is dropped.
 pub(crate) struct Asked<'a> {
     answer: Answer,
     store: &'a Store,
@@ -101,17 +97,17 @@ pub(crate) struct Asked<'a> {
     _lanes: [Option<SemaphorePermit<'a>>; 2],
 }
 
-/// A whole answer.
+/// A complete response.
 pub(crate) struct Reply {
     pub(crate) revision: u64,
     pub(crate) succeeded: bool,
-    /// One for each operation, or for a list.
+    /// One per operation, or one for a listing.
     pub(crate) results: Vec<Found>,
     pub(crate) leases: Vec<Lease>,
-    /// The entries that no operation has ended yet.
+    /// Entries that no `Part::Done` has assigned to a result yet.
     loose: Vec<Entry>,
     usage: Option<Usage>,
-    /// The memory of `results`.
+    /// The quota claim for `results`.
     pub(crate) claim: Claim,
 }
 
@@ -135,7 +131,7 @@ pub(crate) fn key_value(entry: Entry) -> KeyValue {
 
 impl Asked<'_> {
     pub(crate) async fn next(&mut self) -> Option<Result<Part, kv::Error>> {
-        // A long answer lets other tasks run.
+        // Yield to other tasks during a long response.
         tokio::task::consume_budget().await;
         let part = self.answer.next_part().await;
         match &part {
@@ -173,7 +169,7 @@ impl Store {
         }
     }
 
-    /// The newest revision that an answer has shown.
+    /// The highest revision seen in any response.
     pub(crate) fn known_revision(&self) -> u64 {
         self.revision.load(Ordering::Relaxed)
     }
@@ -182,7 +178,7 @@ impl Store {
         self.revision.fetch_max(revision, Ordering::Relaxed);
     }
 
-    /// The use of space, as the leader has told it last.
+    /// The space usage that the leader last reported.
     pub(crate) fn known_usage(&self) -> Option<Usage> {
         *self.usage.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -222,7 +218,7 @@ impl Store {
         self.asked(send(&*self.link.connection().await), lanes)
     }
 
-    /// Waits for a lane, and sends a request with the stamp of its asker.
+    /// Waits for a lane, and sends a request with the requester's stamp.
     pub(crate) async fn ask<'a>(
         &'a self,
         asker: Asker<'a>,
@@ -294,13 +290,14 @@ impl Store {
         self.heed_refusal(account, reply, bytes).await
     }
 
-    /// Returns the length of the request.
+    /// Adds a request to the traffic metric, and returns its encoded length.
     fn count_sent(&self, request: &Request<'_>) -> usize {
         let (Ok(bytes) | Err(bytes)) = request.encode(&mut []);
         self.meters.traffic.sent_bytes.add(bytes);
         bytes
     }
 
+    /// Logs an oversized request, and raises the NOSPACE alarm if the store is full.
     async fn heed_refusal(
         &self,
         account: &Arc<Account>,
@@ -341,7 +338,7 @@ impl Store {
         self.heed_refusal(asker.account, reply, 0).await
     }
 
-    /// Asks the leader for the revision and the use of space.
+    /// Queries the leader for its revision and space usage.
     pub(crate) async fn usage(&self, asker: impl Into<Asker<'_>>) -> Result<(u64, Usage)> {
         let reply = self
             .control(asker.into(), Lanes::Ordinary, Control::Usage)
@@ -370,8 +367,7 @@ impl Store {
         self.note_usage(&reply).map(|_| status)
     }
 
-    /// Brings the use of space and the alarms up to date. It also reads a key, to find a store
-    /// whose reads all fail.
+    /// Refreshes the space usage and the alarms. Also reads a key, to detect a store whose reads all fail.
     pub(crate) async fn probe(&self, account: &Arc<Account>) -> Result<()> {
         let read = async {
             let one = [Op::Range(Range::of(Keys::One(b"\0health")))];
@@ -381,7 +377,7 @@ impl Store {
         tokio::try_join!(read, self.status(account.into())).map(drop)
     }
 
-    /// `changes` says whether the request makes a change if it has this outcome.
+    /// Reads a response to its end. `changes(succeeded)` says whether that branch of the request writes.
     async fn collect(
         &self,
         account: &Arc<Account>,
@@ -403,7 +399,7 @@ impl Store {
             }
             let taken = part.map_err(Error::from).and_then(|part| reply.take(part));
             match taken {
-                // These errors would say that nothing has changed.
+                // The write was applied, but clients take these errors to mean that it was not.
                 Err(Error::TooManyRequests | Error::Compacted(_) | Error::Outdated)
                     if reply.revision > 0 && changes(reply.succeeded) =>
                 {
@@ -438,7 +434,7 @@ impl Reply {
         Ok(())
     }
 
-    /// Whether a list goes on.
+    /// Whether a listing has more items.
     pub(crate) fn has_more(&self) -> bool {
         self.results.last().is_some_and(|found| found.more)
     }

@@ -1,5 +1,8 @@
-//! One page of a list. etcd reports how many keys are left, and counting them for every page would
-//! make a list quadratic. So a page derives its count from the bookmark of an earlier page.
+//! Paginated range reads. etcd reports the number of remaining keys with every page, and recounting them
+//! would make a listing quadratic.
+//!
+//! So a page starts from a *bookmark*, the count cached by an earlier page. It subtracts the keys in
+//! between, and corrects for keys created or deleted since the bookmark's revision.
 
 use std::sync::{MutexGuard, PoisonError};
 
@@ -12,7 +15,7 @@ use crate::error::{Error, Result};
 /// A bookmark is useless if more keys than this lie between it and the page.
 const GAP_KEYS_MAX: u64 = 16_384;
 
-/// The cost of updating a bookmark from the history, in counted keys: once, and per revision.
+/// The fixed and per-revision cost of updating a bookmark from the history, in units of one counted key.
 const UPDATE_COST: u64 = 1_024;
 const REVISION_COST: u64 = 16;
 /// Receiving this much of a value costs about as much as counting a key.
@@ -24,7 +27,7 @@ fn is_worth_updating(mark: &Bookmark, revision: u64) -> bool {
 }
 
 impl Store {
-    /// Answers like a transaction of this range and a count of all its keys.
+    /// Equivalent to a transaction of this range and an unlimited count of the same range.
     pub(crate) async fn page(&self, asker: Asker<'_>, page: Range<'_>) -> Result<Reply> {
         let (start, end) = match page.keys {
             Keys::Between(start, end) if start < end => (start, Some(end)),
@@ -34,7 +37,7 @@ impl Store {
         let epoch = self.link.epoch();
         let derived = match epoch.and_then(|epoch| self.nearest(epoch, (start, end), page.revision)) {
             Some(mark) => match self.page_after(asker, page, &mark).await {
-                // These may concern only what lies between the bookmark and the page.
+                // These errors may come from using the bookmark, so fall back to a full count.
                 Err(Error::Compacted(_) | Error::Corrupt | Error::TooManyRequests) => None,
                 derived => derived?,
             },
@@ -48,7 +51,7 @@ impl Store {
             && found.more
             && self.link.epoch() == Some(epoch)
         {
-            // The last entry only shows that there are more, so the next page starts just before it.
+            // The last entry is only a lookahead for `more`, so the client's page ends one before it.
             let shown = found.entries.iter().enumerate().nth_back(1);
             for (passed, key) in [(0, start)]
                 .into_iter()

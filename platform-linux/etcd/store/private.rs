@@ -1,4 +1,7 @@
-//! The private values of the store, in which the fronts keep users, members and the key of tokens.
+//! Reads and writes the store's *private values*: metadata outside the key space, in which the gateways
+//! keep users, members and token state.
+//!
+//! One version covers all of them. The store's *guard* flag records that authentication is enabled.
 
 use std::sync::Arc;
 
@@ -17,10 +20,10 @@ pub(crate) enum Slot {
     Tokens = TOKENS_SLOT,
 }
 
-/// Names one state of the private values. A request with a stamp is carried out only in that state.
+/// A version of the private values. A request with a stamp is executed only while that version is current.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Stamp {
-    /// The store may have been upgraded or replaced between two mounts.
+    /// Identifies the connection, because the store may be upgraded or replaced between two connections.
     pub(super) mount: LeaseId,
     /// `None` in a store of format 2.
     pub(super) version: Option<u64>,
@@ -32,7 +35,7 @@ impl Stamp {
     }
 }
 
-/// One state. A value that is damaged is `None`.
+/// A consistent snapshot of the private values. A corrupt value is `None`.
 pub(crate) struct Private {
     pub(crate) stamp: Stamp,
     pub(crate) is_guarded: bool,
@@ -42,7 +45,7 @@ pub(crate) struct Private {
 }
 
 impl Store {
-    /// The present stamp, and whether the store is guarded.
+    /// The current stamp, and whether the store is guarded.
     pub(crate) async fn stamp(&self, account: &Arc<Account>) -> Result<(Stamp, bool)> {
         let mount = self.link.connection().await.own_lease();
         let asker = Asker {
@@ -57,7 +60,7 @@ impl Store {
         ))
     }
 
-    /// Fails as outdated if the state changes meanwhile.
+    /// Reads all values at `stamp`. Fails with `Outdated` if they have changed.
     pub(crate) async fn private(
         &self,
         account: &Arc<Account>,

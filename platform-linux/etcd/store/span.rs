@@ -1,4 +1,5 @@
-//! etcd's `key` and `range_end`, as a set of the store's keys.
+//! Converts etcd's `key` and `range_end` to a key range of the store. etcd allows bounds of any length,
+//! so overlong ones are replaced by equivalent bounds within the store's key limit.
 
 use bytes::Bytes;
 use ostrakon_linux::kv::Keys;
@@ -45,7 +46,7 @@ impl Span {
         }
     }
 
-    /// The same span in memory of its own.
+    /// A deep copy, which does not keep the request's buffer alive.
     pub(crate) fn copied(&self) -> Self {
         let copy = |bytes: &Bytes| Bytes::copy_from_slice(bytes);
         match self {
@@ -59,7 +60,7 @@ impl Span {
         matches!(self, Self::One(_))
     }
 
-    /// The bytes with which each key of the set begins.
+    /// A prefix that all keys in the span share.
     pub(crate) fn stem(&self) -> &[u8] {
         match self {
             Self::One(key) => key,
@@ -76,7 +77,7 @@ impl Span {
     }
 }
 
-/// A bound that the store takes, and that has the same keys on each side. `None` is above all keys.
+/// A bound of at most `key_bytes` that divides all storable keys in the same way. `None` is above all keys.
 fn shorten(bound: Bytes, key_bytes: usize) -> Option<Bytes> {
     if bound.len() <= key_bytes {
         Some(bound)

@@ -1,6 +1,6 @@
-//! Takes the turns of the mount, as a task beside those of the clients.
+//! Drives the store connection's event loop (`PolledMount`) as a tokio task. A *turn* is one iteration.
 //!
-//! The task queues up behind all clients that have work, so one turn sends all their requests.
+//! The task is scheduled after all client tasks that are ready, so their requests are sent as one batch.
 
 use std::future::poll_fn;
 use std::task::Poll;
@@ -11,7 +11,7 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::time::Instant;
 
-/// A turn that has begun requests needs another to send them.
+/// A turn that has started requests needs a second one to send them.
 fn turn(mount: &mut PolledMount) -> Option<Duration> {
     match mount.turn()? {
         Duration::ZERO => mount.turn(),
@@ -19,9 +19,9 @@ fn turn(mount: &mut PolledMount) -> Option<Duration> {
     }
 }
 
-/// Returns when the mount has ended.
+/// Runs until the connection ends.
 pub(super) async fn take(mount: PolledMount) {
-    // Without its descriptor the mount ends, and the link makes another.
+    // If registration fails, the dropped mount ends the connection, and `Link` reconnects.
     #[allow(
         deprecated,
         reason = "this is sound, because the mount owns its descriptor and never changes it"
@@ -32,7 +32,7 @@ pub(super) async fn take(mount: PolledMount) {
     let mut timer = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
     while let Some(wait) = turn(mount.get_mut()) {
         if wait.is_zero() {
-            // A long answer lets its reader and other clients run.
+            // During a long response, yield to its reader and to other clients.
             tokio::task::yield_now().await;
             mount.get_mut().take_input();
             continue;
@@ -51,7 +51,7 @@ pub(super) async fn take(mount: PolledMount) {
         })
         .await;
     }
-    // Closing a file may wait for its device.
+    // Closing the device may block.
     let mount = mount.into_inner();
     let _ = tokio::task::spawn_blocking(|| drop(mount)).await;
 }

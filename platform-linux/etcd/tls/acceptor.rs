@@ -1,4 +1,5 @@
-//! The handshake of the front, with the versions, ciphers and clients that its options allow.
+//! The server side of TLS. Builds the rustls configuration from etcd's options, reloads it when a
+//! certificate file changes, and performs the handshake for each connection.
 
 use std::fmt::Display;
 use std::os::unix::fs::MetadataExt;
@@ -26,13 +27,13 @@ const HTTP1: &[u8] = b"http/1.1";
 static BAD_CERTIFICATE: Seldom = Seldom::new();
 static NO_HANDSHAKE: Seldom = Seldom::new();
 
-/// Whether Go has this name for the suite.
+/// Whether `name` is Go's name for the suite.
 fn is_named(suite: &SupportedCipherSuite, name: &str) -> bool {
     let own = format!("{:?}", suite.suite()).replace("TLS13_", "TLS_");
     own == name || name.ends_with("POLY1305") && own.strip_suffix("_SHA256") == Some(name)
 }
 
-/// The suites of `--cipher-suites`. As in Go, a list without a suite of TLS 1.3 leaves that version as it is.
+/// Applies `--cipher-suites`. As in Go, a list without any TLS 1.3 suite does not restrict TLS 1.3.
 fn allowed_ciphers(names: &[String]) -> Result<CryptoProvider, String> {
     let (mut provider, names) = (
         CryptoProvider::clone(&ciphers()),
@@ -70,7 +71,7 @@ fn allowed_ciphers(names: &[String]) -> Result<CryptoProvider, String> {
     Ok(provider)
 }
 
-/// What the options ask for.
+/// The parsed TLS options, from which the configuration is rebuilt on each reload.
 struct Recipe {
     begun: ConfigBuilder<ServerConfig, WantsVerifier>,
     cert: PathBuf,
@@ -81,7 +82,7 @@ struct Recipe {
     common_names: Vec<String>,
 }
 
-/// For each file its inode, its length and the time of its last change.
+/// Each file's inode, size and ctime, to detect changes.
 type Stamps = Vec<Option<(u64, u64, i64, i64)>>;
 
 impl Recipe {
@@ -168,7 +169,7 @@ pub(crate) struct Acceptor {
 }
 
 impl Acceptor {
-    /// `None` if the front has no certificate.
+    /// `None` if no server certificate is configured.
     pub(crate) fn new(settings: &Settings) -> Result<Option<Arc<Self>>, String> {
         let Some((cert, key)) = settings.cert_file.clone().zip(settings.key_file.clone()) else {
             return Ok(None);
@@ -193,7 +194,7 @@ impl Acceptor {
         acceptor.clone()
     }
 
-    /// Also returns the name in the client's certificate.
+    /// Performs the handshake. Also returns the client certificate's common name.
     pub(crate) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         socket: S,
@@ -207,7 +208,7 @@ impl Acceptor {
             }
             Err(error) => error,
         };
-        // Any other error only says that the client has left, as a check of the port does.
+        // Other errors only mean that the client disconnected, as a TCP health check does.
         let refusal: &rustls::Error = error.get_ref()?.downcast_ref()?;
         let kind = match refusal {
             rustls::Error::InvalidCertificate(_) | rustls::Error::General(_) => &BAD_CERTIFICATE,

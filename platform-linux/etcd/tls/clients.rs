@@ -1,8 +1,8 @@
-//! Decides which certificates of clients count.
+//! Client certificate verification, compatible with etcd.
 //!
-//! rustls follows the rules of the web. etcd also takes a certificate of version 1, that of an
-//! authority, and each one that is itself in the trusted file. The front takes these too, unless
-//! they need a chain.
+//! rustls follows WebPKI rules. etcd also accepts X.509 v1 certificates, CA certificates, and any
+//! certificate that is itself in the trusted file. The gateway accepts these too, unless they need an
+//! intermediate CA.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ use x509_parser::x509::X509Version;
 
 #[derive(Debug)]
 pub(super) struct Verifier {
-    /// Knows the trusted certificates that may sign others. `None` if there are none.
+    /// The standard verifier, with the trusted certificates that are CAs. `None` if there are none.
     of_the_web: Option<Arc<dyn ClientCertVerifier>>,
     subjects: Vec<DistinguishedName>,
     trusted: Vec<CertificateDer<'static>>,
@@ -45,7 +45,7 @@ fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>,
     }
 }
 
-/// The name that counts as a user. Like Go, the front takes the last of several.
+/// The common name, which serves as the user name. As in Go, the last of several is used.
 pub(super) fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
     let parsed = parse(certificate).ok()?;
     let name = parsed.subject().iter_common_name().last()?;
@@ -56,7 +56,7 @@ fn refused(why: &str) -> Error {
     Error::General(why.to_owned())
 }
 
-/// Checks all but the signature.
+/// Checks the validity period, extended key usage and critical extensions, but not the signature.
 fn examine(certificate: &X509Certificate<'_>, now: UnixTime) -> Result<(), Error> {
     let now = ASN1Time::from_timestamp(now.as_secs() as i64).map_err(|_| Error::FailedToGetCurrentTime)?;
     let purposes = certificate
@@ -81,7 +81,7 @@ fn examine(certificate: &X509Certificate<'_>, now: UnixTime) -> Result<(), Error
     }
 }
 
-/// Version 1 has no field that says so. Such a certificate is an authority if it has signed itself.
+/// Whether this is a CA. X.509 v1 has no such flag, so there a self-issued certificate counts as one.
 fn may_sign(certificate: &X509Certificate<'_>) -> bool {
     let is_old_root =
         certificate.version() == X509Version::V1 && certificate.subject() == certificate.issuer();
@@ -93,7 +93,7 @@ fn may_sign(certificate: &X509Certificate<'_>) -> bool {
 
 fn has_signed(authority: &X509Certificate<'_>, certificate: &X509Certificate<'_>) -> bool {
     may_sign(authority)
-        // Only rustls checks names against such limits.
+        // Name constraints are enforced only on the rustls path.
         && matches!(authority.name_constraints(), Ok(None))
         && authority.subject().as_raw() == certificate.issuer().as_raw()
         && ![OID_PKCS1_SHA1WITHRSA, OID_SHA1_WITH_RSA].contains(&certificate.signature_algorithm.algorithm)
@@ -101,8 +101,8 @@ fn has_signed(authority: &X509Certificate<'_>, certificate: &X509Certificate<'_>
 }
 
 impl Verifier {
-    /// rustls would let any trusted certificate sign others. A client that is trusted by its own
-    /// certificate could then give itself the name of root.
+    /// Only CAs become trust anchors. rustls lets any anchor sign, so a directly trusted client could
+    /// otherwise issue itself a certificate for root.
     pub(super) fn trusting(trusted: Vec<CertificateDer<'static>>) -> Result<Self, Error> {
         let (mut authorities, mut subjects) = (RootCertStore::empty(), Vec::new());
         for certificate in &trusted {
@@ -125,7 +125,7 @@ impl Verifier {
         })
     }
 
-    /// `None` unless the certificate is in the trusted file, or its authority is.
+    /// `None` unless the certificate or its direct issuer is in the trusted file.
     fn verify_without_chain(&self, shown: &CertificateDer<'_>, now: UnixTime) -> Option<Result<(), Error>> {
         let certificate = parse(shown).ok()?;
         if self.trusted.contains(shown) {

@@ -1,4 +1,5 @@
-//! Reads certificates and keys, as people save them.
+//! Loads certificates, private keys and revocation lists. It tolerates the encodings and indentation that
+//! editors add, and its errors name the option and the fix.
 
 use std::collections::HashSet;
 use std::path::Path;
@@ -20,7 +21,7 @@ impl Named<'_> {
         format!("{} {}: {why}", self.0, self.1.display())
     }
 
-    /// Blanks around the lines are removed, because a file that was copied from YAML has them.
+    /// Trims each line, because PEM that was copied from YAML is indented.
     fn pem(self) -> Result<String, String> {
         let text = read_text(self.1).map_err(|error| self.fault(error))?;
         let text = text.ok_or_else(|| {
@@ -61,7 +62,7 @@ impl Named<'_> {
         Ok(Arc::new(roots))
     }
 
-    /// The serial numbers in the lists of revoked certificates. etcd takes DER, and openssl writes PEM.
+    /// The revoked serial numbers in a CRL file. Accepts DER, which etcd uses, and PEM, which openssl writes.
     pub(super) fn revoked(self) -> Result<HashSet<Vec<u8>>, String> {
         let damaged =
             || self.fault("found no whole list of revoked certificates, expected one as from `openssl crl`");

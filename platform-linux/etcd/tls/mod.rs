@@ -1,8 +1,8 @@
-//! TLS.
+//! TLS with rustls, for the gateway's listeners and for importing from a running etcd.
 //!
-//! - `files`: certificates and keys.
-//! - `clients`: which certificates of clients count.
-//! - `acceptor`: the handshake of the front.
+//! - `files`: loads certificates and keys.
+//! - `clients`: verifies client certificates.
+//! - `acceptor`: the server's configuration and handshake.
 
 mod acceptor;
 mod clients;
@@ -30,7 +30,7 @@ fn ciphers() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
-/// An error of TLS, with a remedy if its cause is a usual one.
+/// Formats a TLS error, with a remedy for the common causes.
 pub(crate) fn explain(error: &(dyn std::error::Error + 'static)) -> String {
     use rustls::Error::{General, InconsistentKeys, InvalidCertificate, NoCertificatesPresented};
     // rustls has no variants for some errors of its parser.
@@ -58,7 +58,7 @@ pub(crate) fn explain(error: &(dyn std::error::Error + 'static)) -> String {
     }
 }
 
-/// The client that copies a running etcd. `None` for an http URL.
+/// The TLS client for importing from a running etcd. `None` for an http URL.
 pub(crate) fn connector(source: &Source) -> Result<Option<TlsConnector>, String> {
     let Some(authorities) = &source.cacert else {
         return Ok(None);

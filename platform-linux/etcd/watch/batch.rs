@@ -1,4 +1,8 @@
-//! The events that a watch reads at once, within its size and the memory that is free.
+//! Accumulates one watch's next events, within a size limit and the client's memory quota.
+//!
+//! A batch holds only complete revisions. If memory runs out, it ends at the last complete one. If not
+//! even one fits, the reader waits for memory, and retries with an *overdraft*: permission to exceed the
+//! quota.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -23,11 +27,11 @@ impl BatchSize {
     };
 }
 
-/// The batches that the watches of one stream read in the background. Together they get the size of
-/// one batch, so that a slow client holds no more with many watches than with one.
+/// The shared budget for one stream's background reads. Together they get the size of one batch, so that
+/// a slow client holds no more memory with many watches than with one.
 #[derive(Clone, Default)]
 pub(super) struct Backlog {
-    /// For batches of the usual size, and for larger ones, which would starve those.
+    /// Separate totals for default-sized batches and for larger ones, which would starve them.
     bytes: [Arc<AtomicUsize>; 2],
     overdraft: Arc<Mutex<()>>,
 }
@@ -52,15 +56,15 @@ impl Drop for Share {
     }
 }
 
-/// All events of a watch from its position on, up to a revision.
+/// All of a watch's events from its position up to revision `through`.
 pub(crate) struct Batch {
     pub(crate) events: Vec<Event>,
     pub(crate) through: u64,
     left: BatchSize,
-    /// The size of all events that were offered, also of those that found no memory.
+    /// The size of all offered events, including those for which there was no memory.
     bytes: usize,
     claim: Claim,
-    /// The watch has waited for memory, so its first revision may pass the limits.
+    /// Set after the watch has waited for memory. Its first revision may then exceed the quota.
     pub(super) overdraft: Option<OwnedMutexGuard<()>>,
     share: Option<Share>,
     is_short: bool,
@@ -81,7 +85,7 @@ impl Batch {
         }
     }
 
-    /// Call this while the batch is empty.
+    /// Charges this batch to the stream's budget. The batch must still be empty.
     pub(super) fn count_in(&mut self, backlog: &Backlog) {
         self.share = Some(Share {
             total: Arc::clone(&backlog.bytes[usize::from(self.left.bytes > BatchSize::USUAL.bytes)]),
@@ -95,7 +99,7 @@ impl Batch {
         self.left.revisions == 0 || self.left.bytes == 0 || self.share.as_ref().is_some_and(is_used_up)
     }
 
-    /// Drops the last revision if it is this one, because it is incomplete and will come again.
+    /// Drops the events from `revision` on, which may be incomplete and will be read again.
     pub(super) fn drop_from(&mut self, revision: u64) {
         let whole = self.events.partition_point(|event| event.revision() < revision);
         let bytes: usize = self.events.drain(whole..).map(|event| event.bytes()).sum();
@@ -103,7 +107,7 @@ impl Batch {
         (self.left.bytes, self.bytes) = (self.left.bytes + bytes, self.bytes - bytes);
     }
 
-    /// Returns whether the batch takes more. The events come in order.
+    /// Offers the next event, in revision order. Returns `false` if the batch has ended without it.
     pub(super) fn add(&mut self, event: &Event, previous: bool) -> Result<bool> {
         let revision = event.revision();
         if self.events.last().is_none_or(|last| last.revision() < revision) {

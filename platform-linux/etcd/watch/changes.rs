@@ -1,4 +1,5 @@
-//! A watch of the store, as etcd's events.
+//! Opens a watch on the store, and converts its responses to etcd events. Both the shared change feed and
+//! the history scans read through it.
 
 use ostrakon_linux::kv::{self, Keys, Part, Request, Role, Watch};
 
@@ -9,7 +10,7 @@ use crate::store::{Asked, Lanes, Store, key_value};
 #[allow(clippy::large_enum_variant)]
 pub(super) enum Change {
     Event(Event),
-    /// Each event up to this revision has come.
+    /// All events up to this revision have been delivered.
     Through(u64),
 }
 
@@ -41,7 +42,7 @@ impl<'a> Changes<'a> {
         Self::begin(store, account, Lanes::Feed, watch).await
     }
 
-    /// Nothing is lost if the future is dropped.
+    /// Cancel-safe: nothing is lost if the future is dropped.
     pub(super) async fn next(&mut self) -> Result<Change, kv::Error> {
         loop {
             let (kind, entry) = match self.asked.next().await.ok_or(kv::Error::BadAnswer)?? {

@@ -1,4 +1,7 @@
-//! Fills the ring while a client watches, and tells each watch when it has news.
+//! The change feed: one store watch on all keys, which runs while any client is watching.
+//!
+//! It appends each event to the ring buffer, and marks the matching watches as *due* in their stream's
+//! `Inbox`. Streams are woken only when a revision is complete.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,14 +21,14 @@ use crate::limits::Account;
 use crate::proto::Event;
 use crate::store::{Span, Store};
 
-/// The pause before a watch of the store that has failed begins again.
+/// The delay before a failed store watch is restarted.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
-/// What the feed tells one stream.
+/// The feed's notifications for one stream.
 #[derive(Debug, Default)]
 pub(super) struct Inbox {
-    /// For each watch that may have news, the first revision that it has not read. Each other watch
-    /// has read all that the feed has, or is pending.
+    /// The first unread revision of each watch that may have events. All other watches are caught up, or
+    /// in `pending`.
     due: Mutex<BTreeMap<WatchId, u64>>,
     /// The same for the watches that read in the background. The stream need not visit them.
     pending: Mutex<BTreeMap<WatchId, u64>>,
@@ -48,11 +51,12 @@ impl Inbox {
     }
 }
 
+/// A watch's registration with the feed.
 #[derive(Debug)]
 pub(super) struct Interest {
     pub(super) inbox: Arc<Inbox>,
     pub(super) id: WatchId,
-    /// Earlier revisions do not concern this watch.
+    /// The watch's start revision.
     pub(super) from: u64,
     pub(super) previous: bool,
 }
@@ -63,19 +67,19 @@ pub(crate) struct Feed {
     pub(super) history: Arc<History>,
     account: Arc<Account>,
     state: Mutex<State>,
-    /// Rings while the ring holds more than its size.
+    /// Wakes `shrink_ring` when the ring starts retaining events beyond its normal size.
     holding: Notify,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct State {
-    /// It has the events up to `through`.
     pub(super) ring: Ring,
+    /// The newest revision that has been received completely.
     pub(super) through: u64,
     /// The revision of the last event. It is above `through` while that revision is not complete.
     newest: u64,
     index: Index<Interest>,
-    /// Their bells ring when `through` grows.
+    /// The streams to wake when `through` advances.
     waiting: Vec<Arc<Inbox>>,
     filler: Option<AbortHandle>,
 }
@@ -95,8 +99,9 @@ impl Feed {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// `revision` is one that the store has reached. Also returns the first revision that enters
-    /// the ring with regard to this watch.
+    /// Registers a watch, and starts the feed after `revision` if it is not running. The store must have
+    /// reached that revision. Also returns the first revision for which the ring takes this watch into
+    /// account.
     pub(super) fn add(self: &Arc<Self>, span: &Span, interest: Interest, revision: u64) -> (Serial, u64) {
         let mut state = self.state();
         if state.filler.is_none() {
@@ -150,7 +155,7 @@ impl Feed {
                     Err(error) => break error,
                 }
             };
-            // After a gap, each watch asks the store itself, and is told if its history is gone.
+            // Skip unreadable revisions. Each watch then reads them from the history, and gets its own error.
             let is_gap = matches!(
                 error,
                 kv::Error::Store(Failure::Compacted(_) | Failure::Damaged(_) | Failure::Stuck { .. })
@@ -207,13 +212,13 @@ impl State {
         }
     }
 
-    /// Returns the revision from which the ring must be filled again.
+    /// Discards a partly received revision, and returns the revision to resume from.
     fn drop_incomplete(&mut self) -> u64 {
         self.ring.drop_above(self.through);
         self.through + 1
     }
 
-    /// Goes on behind this revision, without the events up to there.
+    /// Restarts the ring after `revision`. Watches become due, to read the skipped events from the history.
     fn skip_to(&mut self, revision: u64) {
         for interest in self.index.all().filter(|interest| interest.from <= revision) {
             interest
@@ -227,7 +232,7 @@ impl State {
         self.advance(revision);
     }
 
-    /// Notes that a watch has read all below `next`.
+    /// Records that a watch has read all revisions below `next`.
     pub(super) fn settle(&self, inbox: &Inbox, id: WatchId, next: u64) {
         match next > self.newest {
             true => inbox.due().remove(&id),

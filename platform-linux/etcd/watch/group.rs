@@ -1,4 +1,7 @@
-//! The watches that share one scan of the history. This file does no I/O.
+//! The policy for sharing one history scan among lagging watches. `history.rs` does the I/O.
+//!
+//! A group scans one key range that covers all its members, and distributes the events to their batches.
+//! Events that no member wants are *waste*. The group splits when they cost more than a second scan.
 
 use std::ops::ControlFlow;
 
@@ -30,7 +33,7 @@ pub(super) struct Member {
     /// The first revision that the batch lacks.
     pub(super) from: u64,
     pub(super) batch: Batch,
-    /// It has left a group because of unwanted events.
+    /// Whether its group has already split because of waste.
     pub(super) has_split: bool,
     pub(super) done: oneshot::Sender<Result<Batch>>,
 }
@@ -56,22 +59,22 @@ pub(super) struct Group {
     /// Covers the keys of all members.
     pub(super) span: Span,
     pub(super) previous: bool,
-    /// All events below this revision have come.
+    /// All events below this revision have been received.
     pub(super) revision: u64,
     /// The last revision that a member wants.
     last: u64,
     /// Ordered by `from`. Finished members are `None`.
     members: Vec<Option<Member>>,
     index: Index<usize>,
-    /// The first member that has not finished, and how many have not.
+    /// The index of the first unfinished member.
     first: usize,
     unfinished: usize,
-    /// What separate scans would have cost, and the events that nobody wanted.
+    /// The estimated cost that sharing has saved over separate scans.
     saved_bytes: usize,
     wasted_bytes: usize,
     largest_waste: (usize, Bytes),
-    /// The first key of each member, in order, and the unwanted events up to the next one. Empty after a
-    /// split, so that small events never cause more than two scans.
+    /// Each member's start key, sorted, with the count of unwanted events before the next one. Empty
+    /// after a split, so that small events never cause more than two scans.
     gaps: Vec<(Bytes, u64)>,
     /// A lower bound for the changes that the leader has scanned.
     scanned: u64,
@@ -96,8 +99,8 @@ fn covering(one: Span, other: Span) -> Span {
 }
 
 impl Group {
-    /// A watch that is slightly behind does not wait for one that is far behind. Each group starts
-    /// four times closer to the present than the last, so together they add a third at most.
+    /// Groups watches by lag, so that one slightly behind does not wait for one far behind. Each group
+    /// has at most a quarter of the previous one's lag, so the extra scans add at most a third.
     pub(super) fn by_position(mut members: Vec<Member>) -> Vec<Self> {
         members.sort_by_key(|member| member.from);
         let mut groups: Vec<Self> = Vec::new();
@@ -140,6 +143,7 @@ impl Group {
         })
     }
 
+    /// Adds an event to the matching members' batches. `Break` ends this scan.
     pub(super) fn take(&mut self, event: &Event) -> ControlFlow<Continue> {
         let revision = event.revision();
         self.scanned += revision.saturating_sub(self.revision).max(1);
@@ -147,7 +151,7 @@ impl Group {
             return ControlFlow::Break(self.complete(self.last));
         } else if std::mem::replace(&mut self.revision, revision) < revision {
             if self.unfinished <= self.members.len() / 2 {
-                // The others may need far fewer keys.
+                // Restart, because the remaining members may need a much narrower range.
                 return ControlFlow::Break(Continue::Together);
             } else if self.is_wasteful() {
                 return ControlFlow::Break(Continue::AroundWaste);
@@ -213,7 +217,7 @@ impl Group {
         }
     }
 
-    /// All events up to this revision have come, and the scan ends.
+    /// Finishes all members, after all events up to `through` have been received.
     pub(super) fn complete(&mut self, through: u64) -> Continue {
         for mut member in self.members.drain(..).flatten() {
             member.batch.through = member.batch.through.min(through.max(member.from - 1));
@@ -238,7 +242,7 @@ impl Group {
         Continue::Together
     }
 
-    /// The groups that continue at the last revision, which may have been incomplete.
+    /// Regroups the unfinished members. They resume at the last revision, which may have been incomplete.
     pub(super) fn regroup(self, how: Continue) -> Vec<Self> {
         let waiting = self
             .members

@@ -1,4 +1,7 @@
-//! Scans the store's history for the watches that are behind the ring, in groups.
+//! Serves watches whose events are not in the ring buffer, from the store's MVCC history.
+//!
+//! Many watches resume together after a reconnect. So requests are gathered briefly, and each `Group` of
+//! them shares one scan.
 
 use std::fmt;
 use std::ops::ControlFlow;
@@ -33,7 +36,7 @@ pub(super) struct History {
     store: Arc<Store>,
     account: Arc<Account>,
     waiting: Mutex<Vec<Member>>,
-    /// One of them has had a batch before, and would fall further behind with each long wait.
+    /// A waiting watch is in the middle of catching up, and would fall further behind with each long wait.
     is_urgent: AtomicBool,
     running: AtomicU32,
 }
@@ -59,7 +62,7 @@ impl History {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Fills a batch from this revision on. It waits through failovers.
+    /// Fills a batch, starting at revision `from`. Waits through failovers.
     pub(super) async fn fill(self: &Arc<Self>, watch: &Reader, from: u64, batch: Batch) -> Result<Batch> {
         let (done, filled) = oneshot::channel();
         let (span, previous) = (watch.span.clone(), watch.previous);

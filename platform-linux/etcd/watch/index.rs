@@ -1,16 +1,19 @@
-//! Finds the watches that a key concerns, without a visit to the others.
+//! Finds the watches that match a key, for the change feed and for history scans.
+//!
+//! Watches are bucketed by their key range's common prefix. A lookup probes one bucket per prefix length
+//! in use, instead of visiting every watch.
 
 use std::collections::{BTreeMap, HashMap};
 
 use crate::store::Span;
 
-/// The place of a watch in the index.
+/// The handle by which a watch is removed from the index.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Serial(u64);
 
 type Shelf<T> = HashMap<Serial, (Span, T)>;
 
-/// Each watch stands under the stem of its span.
+/// Watches by prefix length, and then by prefix.
 #[derive(Debug)]
 pub(super) struct Index<T> {
     by_length: BTreeMap<usize, HashMap<Box<[u8]>, Shelf<T>>>,

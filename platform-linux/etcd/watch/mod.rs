@@ -1,15 +1,8 @@
-//! Watches. One watch of all keys, the *feed*, fills a ring, and the watches of all clients read it.
+//! Event delivery for etcd watches, which `api` uses through a `Subscription`.
 //!
-//! A watch is only a position. So a slow client costs no queue: when it has fallen behind the ring,
-//! it reads the history of the store.
-//!
-//! - `changes`: a watch of the store, as etcd's events.
-//! - `index`: finds the watches that a key concerns.
-//! - `ring`, `feed`: the newest events, and who must read them.
-//! - `batch`: what a watch reads at once.
-//! - `group`, `history`: one scan of the history for many watches.
-//! - `reader`: chooses between ring and history.
-//! - `subscription`: the watches of one stream.
+//! A single store watch on all keys, the change *feed*, fills a ring buffer that all client watches read.
+//! A client watch is only a position, so a slow client needs no queue. Once it falls behind the ring, it
+//! reads the store's MVCC history, in scans shared with other watches.
 
 mod batch;
 mod changes;
@@ -25,5 +18,5 @@ pub(crate) use batch::BatchSize;
 pub(crate) use feed::Feed;
 pub(crate) use subscription::Subscription;
 
-/// The name of a watch within its stream.
+/// A watch's id, unique within its stream.
 pub(crate) type WatchId = i64;

@@ -1,4 +1,5 @@
-//! Reads the batches of one watch, from the ring or from the history.
+//! Reads one watch's next batch for its `Subscription`: from the ring buffer of recent events if
+//! possible, or else from the store's history.
 
 use std::sync::Arc;
 
@@ -16,7 +17,7 @@ pub(super) struct Reader {
     pub(super) previous: bool,
     /// The revision from which the client watches.
     pub(super) start: u64,
-    /// The first revision that entered the ring with regard to this watch.
+    /// The first revision for which the ring took this watch into account.
     pub(super) joined: u64,
 }
 
@@ -27,6 +28,8 @@ impl Reader {
         Ok((self.read_ring(from, &mut batch)? && batch.lacked_bytes().is_none()).then_some(batch))
     }
 
+    /// Waits for the history and for memory. A partial batch is dropped before waiting for memory, so
+    /// that watches cannot deadlock on each other's claims.
     pub(super) async fn read(
         &self,
         from: u64,

@@ -1,8 +1,8 @@
-//! The newest events.
+//! The buffer of recent events, which the change feed fills and all watches read.
 //!
-//! One deletion can be larger than the ring, and than the history of the store. So the ring *holds*
-//! a large revision and all later ones until their watches have read them. Meanwhile it takes only
-//! what a watch wants.
+//! One range deletion can exceed both this buffer and the store's history. So a large revision starts a
+//! *hold*: the ring grows to retain it, and all later ones, until their watches have read them. During a
+//! hold it stores only what some watch wants.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -15,11 +15,11 @@ const RING_BYTES_MAX: usize = 4 << 20;
 /// A revision of several events is large above this size. A single event is large if it exceeds the ring.
 const LARGE_BYTES: usize = RING_BYTES_MAX / 2;
 
-/// A hold ends after so many looks, so that a slow client keeps no memory.
+/// A hold ends after this many checks (30 s), so that a slow client cannot pin the memory.
 const HOLD_LOOKS: u32 = 120;
 pub(super) const HOLD_LOOK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// What the watches want of an event.
+/// How much of an event the registered watches need.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Wanted {
     Nothing,
@@ -31,9 +31,9 @@ pub(super) enum Wanted {
 pub(super) struct Ring {
     events: VecDeque<Event>,
     bytes: usize,
-    /// From this revision on, the ring has all that its watches wanted.
+    /// From this revision on, the ring has every event that the watches of that time wanted.
     first: u64,
-    /// From this revision on, it has all that any watch could want.
+    /// From this revision on, no event was filtered by a hold.
     first_whole: u64,
     /// The revision of the last event, and its bytes so far.
     last: (u64, usize),
@@ -79,7 +79,8 @@ impl Ring {
         self.drop_oldest(RING_BYTES_MAX + held_bytes_max, u64::MAX);
     }
 
-    /// One look of a hold. `unread` is the first revision that is incomplete, or that a watch has not read.
+    /// The periodic check during a hold: evicts what has been read, and ends the hold if possible.
+    /// `unread` is the first revision that is incomplete, or that a watch has not read.
     pub(super) fn shrink(&mut self, unread: u64) {
         self.hold_looks_left = self.hold_looks_left.saturating_sub(1);
         self.drop_oldest(RING_BYTES_MAX, if self.is_holding() { unread } else { u64::MAX });
@@ -111,8 +112,8 @@ impl Ring {
         self.last = (revision, 0);
     }
 
-    /// The events from this revision on, unless the ring lacks some. The wishes of the reader count
-    /// from the revision `joined` on.
+    /// The events from `revision` on, or `None` if any may be missing. Filtering has taken the reader's
+    /// watch into account since revision `joined`.
     pub(super) fn events_from(&self, revision: u64, joined: u64) -> Option<impl Iterator<Item = &Event>> {
         let start = self.events.partition_point(|event| event.revision() < revision);
         (revision >= self.first.max(self.first_whole.min(joined))).then(|| self.events.range(start..))

@@ -1,4 +1,7 @@
-//! The watches of one stream.
+//! The watches of one client stream, as registered with the shared change feed.
+//!
+//! The *horizon* is the newest revision that the feed has received completely. A watch that needs the
+//! history, or must wait for memory, reads in a background task, so that it does not block the others.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -52,7 +55,7 @@ impl Subscription {
         revision: u64,
     ) -> Result<()> {
         let claim = self.account.claim(Resource::Watches, 1)?;
-        // A copy, because the bytes of the span would keep the whole buffer of their request.
+        // Copy the span, which would otherwise keep its whole request buffer alive.
         let span = span.copied();
         let (serial, joined) = self.feed.add(
             &span,
@@ -111,7 +114,7 @@ impl Subscription {
         self.inbox.first_unread(id).is_some_and(|due| due <= horizon)
     }
 
-    /// Whether each watch has read all up to this revision.
+    /// Whether every watch has read all events up to `horizon`.
     pub(crate) fn is_level(&self, horizon: u64) -> bool {
         self.inbox.pending().is_empty() && self.behind(horizon).is_empty()
     }
@@ -139,8 +142,8 @@ impl Subscription {
         }
     }
 
-    /// The next events of a watch that is behind this horizon. `None` while it waits for the history
-    /// or for memory; [`news`](Self::news) tells when to ask again.
+    /// The next events of a watch that is behind `horizon`. `None` while it waits for the history or for
+    /// memory. Try again when `wait_for_events` returns.
     pub(crate) fn read(&mut self, id: WatchId, horizon: u64, size: BatchSize) -> Result<Option<Batch>> {
         let watch = self
             .watches
@@ -184,7 +187,7 @@ impl Subscription {
         Ok(None)
     }
 
-    /// Watches some keys behind a revision of the store, until `look` finds something in an event.
+    /// Watches `span` after `revision`, which the store must have reached, until `find` returns a value.
     pub(crate) async fn until<T>(
         mut self,
         span: &Span,

@@ -1,4 +1,7 @@
-//! The service `Cluster`, and who leads. Each front enters itself into the list of members.
+//! etcd's `Cluster` service, and `MoveLeader`.
+//!
+//! The members that clients see are the gateways. Each registers itself in a list in the store's
+//! metadata. The list is for client discovery, and has no effect on the election.
 
 mod record;
 
@@ -26,8 +29,8 @@ fn with_this_front(caller: &Caller, records: &Records) -> Records {
     records.with(&caller.front.member, caller.front.settings.name.is_none())
 }
 
-/// Keeps this front in the list, and its copy of the private values up to date. So an idle front
-/// learns of members and alarms too. It runs until it is dropped.
+/// Background task: keeps this gateway registered, and refreshes its metadata cache, so that even an idle
+/// gateway learns of members and alarms.
 pub(crate) async fn tend(caller: &Caller) {
     let mut told = String::new();
     loop {
@@ -64,7 +67,7 @@ async fn enrol(caller: &Caller) -> Result<()> {
                 &next.encode_to_vec(),
             )
             .await?;
-        // The list is then at hand without a leader.
+        // Cache the new list, so that it can be served without a leader.
         caller.front.registry.fresh().await?;
     }
     Ok(())
@@ -81,19 +84,19 @@ fn response(caller: &Caller, records: &Records) -> MembersResponse {
     }
 }
 
-/// Anybody may ask. Older clients do so before they log in.
+/// Needs no authentication, because older clients call it before they log in.
 pub(crate) async fn list(caller: &Caller, _: Empty) -> Result<MembersResponse> {
     let front = &caller.front;
     let records = match access::recent(caller).await {
         Some(registry) => with_this_front(caller, &registry.members),
-        // A client would take a part of the list for the whole, and forget the other fronts.
+        // A client would take a partial list as complete, and forget the other gateways.
         None if front.may_have_members => return Err(Error::NoLeader),
         None => with_this_front(caller, &Records::default()),
     };
     Ok(response(caller, &records))
 }
 
-/// A front that still runs enters itself again, because clients need it for their fail-over.
+/// A removed gateway that is still running registers again, because clients need it for failover.
 pub(crate) async fn remove(caller: &Caller, MemberName { id }: MemberName) -> Result<MembersResponse> {
     loop {
         let pass = access::fresh_pass(caller).await?;
@@ -116,7 +119,7 @@ pub(crate) async fn remove(caller: &Caller, MemberName { id }: MemberName) -> Re
     }
 }
 
-/// The id of the voter that leads. It is not in the list if that voter has no front.
+/// The leader's member id. It is not in the member list if that voter runs no gateway.
 pub(crate) async fn leader(caller: &Caller) -> Option<u64> {
     let addr = tokio::time::timeout(HEALTH_TIME, caller.store().link.leader_addr())
         .await
@@ -124,7 +127,7 @@ pub(crate) async fn leader(caller: &Caller) -> Option<u64> {
     Some(id_of_voter(caller.front.cluster_id, addr))
 }
 
-/// Returns when this front has reached the new leader.
+/// Transfers leadership, then waits briefly for this gateway to connect to the new leader.
 pub(crate) async fn move_leader(caller: &Caller, request: MoveLeaderRequest) -> Result<Done> {
     let pass = access::fresh_pass(caller).await?;
     pass.rights().demand_root()?;

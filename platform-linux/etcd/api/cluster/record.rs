@@ -1,4 +1,5 @@
-//! What the store keeps of each front, and what a client is told of that.
+//! The stored member record of each gateway, and its conversion to etcd's `Member`. Wildcard and loopback
+//! URLs are rewritten or omitted, depending on where the client connects from.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::MetadataExt;
@@ -12,7 +13,7 @@ use ring::digest::{SHA256, digest};
 use crate::api::Origin;
 use crate::proto::Member;
 
-/// The private value of members.
+/// The member list, as kept in the store's metadata.
 #[derive(Clone, PartialEq, Message)]
 pub(in crate::api) struct Records {
     #[prost(message, repeated, tag = "1")]
@@ -29,25 +30,25 @@ pub(crate) struct Record {
     advertised: Vec<String>,
     #[prost(string, repeated, tag = "4")]
     listening: Vec<String>,
-    /// The `--server-addr`, or nothing for a front alone.
+    /// The voter's `--server-addr`. Empty for a gateway without a voter.
     #[prost(string, tag = "5")]
     voter: String,
-    /// 1 or 2, or 0 for none.
+    /// The voter's seat in a two-node setup: 1 or 2, or 0 for none.
     #[prost(uint32, tag = "6")]
     seat: u32,
     #[prost(string, tag = "7")]
     hostname: String,
-    /// Fronts with the same number have the same loopback.
+    /// A hash of the machine and network namespace. Equal values indicate a shared loopback interface.
     #[prost(fixed64, tag = "8")]
     loopback: u64,
 }
 
-/// Operators read ids, so those of similar texts must look different. 0 means no member.
+/// SHA-256, so that similar inputs give ids that operators can tell apart. 0 is reserved for "no member".
 fn id_of(text: &str) -> u64 {
     digest(&SHA256, text.as_bytes()).as_ref().get_u64().max(1)
 }
 
-/// A voter's id follows from its address, so each front can name the leader.
+/// Derived from the voter's address, so that every gateway computes the same id for the leader.
 pub(super) fn id_of_voter(cluster_id: u64, addr: SocketAddr) -> u64 {
     id_of(&format!("{cluster_id} {addr}"))
 }
@@ -78,7 +79,7 @@ impl Record {
         self.voter.parse().ok()
     }
 
-    /// Hosts that were cloned can have one name and one machine id, but not one address.
+    /// Also compares addresses, because cloned hosts can share a host name and a machine id.
     fn shares_loopback_with(&self, other: &Self) -> bool {
         let ips = self
             .voter()
@@ -93,7 +94,7 @@ impl Record {
             || other.listening == self.listening && self.shares_loopback_with(other)
     }
 
-    /// The URLs that lead a client of the front `asked` to this front, and to no other.
+    /// The URLs by which a client of the gateway `serving` reaches this member, and no other.
     fn urls_for(&self, urls: &[String], asked: &Self, origin: Origin) -> Vec<String> {
         let (reached, is_client_here) = match origin {
             Origin::Unix => (Ipv4Addr::LOCALHOST.into(), true),
@@ -135,7 +136,7 @@ impl Record {
 }
 
 impl Records {
-    /// The list with this front. It replaces each earlier one that had its seat, or its ports.
+    /// The list with `own` added, replacing any record with the same id, seat, or ports on the same host.
     pub(super) fn with(&self, own: &Record, may_rename: bool) -> Self {
         let (earlier, mut all): (Vec<_>, Vec<_>) =
             (self.all.iter().cloned()).partition(|other| own.replaces(other));

@@ -1,4 +1,5 @@
-//! A compare of a transaction.
+//! A validated compare of an etcd transaction. Normally the store evaluates it. For nested transactions
+//! (`guarded.rs`), the gateway evaluates it itself.
 
 use std::cmp::Ordering;
 
@@ -27,7 +28,7 @@ pub(super) enum Operand {
 }
 
 impl Condition {
-    /// `None` if the compare holds for every store.
+    /// Validates a compare. `None` if it is always true.
     pub(super) fn check(compare: Compare, key_bytes: usize) -> Result<Option<Self>> {
         demand_key(&compare.key)?;
         let unknown = |error| Error::Invalid(format!("a compare has an {error}"));
@@ -54,7 +55,7 @@ impl Condition {
                 relation,
                 operand,
             }),
-            // The store has no negative numbers: each field is above this one.
+            // The operand is negative, so every stored value is greater, and the result is constant.
             None if relation.holds(Ordering::Greater) => None,
             None => Some(Self {
                 span,
@@ -95,7 +96,7 @@ impl Condition {
         }
     }
 
-    /// The order of a key's field to the operand. A missing key has zeros, and no value.
+    /// Compares a key's field with the operand. A missing key has zero in all numeric fields, and no value.
     fn order(&self, entry: Option<&Entry>) -> Option<Ordering> {
         let number = |field: fn(&Entry) -> u64| entry.map_or(0, field);
         Some(match &self.operand {
@@ -107,9 +108,9 @@ impl Condition {
         })
     }
 
-    /// `None` if the condition holds for these keys, which are all of its span. Otherwise
-    /// conditions that hold now, and under which this one fails. They are weak, so that other
-    /// clients' changes seldom break them.
+    /// Evaluates the condition on `entries`, which are all keys in its span. `None` if it holds.
+    /// Otherwise returns guards that hold now, and imply that it fails. They are kept weak, so that
+    /// concurrent writes rarely force a retry.
     pub(super) fn refutation(&self, entries: &[Entry]) -> Option<Vec<Self>> {
         let holds = |entry| self.order(entry).is_some_and(|order| self.relation.holds(order));
         if entries.is_empty() {
@@ -128,7 +129,7 @@ impl Condition {
             relation,
             operand: self.operand.clone(),
         };
-        // A missing key counts as 0 alone, but not at all in a range.
+        // A missing key compares as 0 by itself, but is ignored in a range, so it must still exist.
         let exists = (!self.span.is_one()).then(|| Self::exists(key));
         Some(Vec::from_iter([opposite].into_iter().chain(exists)))
     }

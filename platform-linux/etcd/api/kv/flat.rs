@@ -1,4 +1,5 @@
-//! Sends a transaction whose lists are decided, and builds etcd's response from the answer.
+//! Executes a *flat* transaction: one whose operations are fully known, with any nesting already
+//! resolved. Sends it as one store request, and rebuilds etcd's nested response from the results.
 
 use bytes::Bytes;
 use ostrakon_core::store::Layout;
@@ -13,7 +14,7 @@ use crate::error::{Error, Result};
 use crate::proto::{DeleteResponse, Header, PutResponse, ResponseOp, TxnResponse};
 use crate::store::{Found, key_value};
 
-/// A step, with all that it depends on.
+/// An operation with its value, lease or branch resolved.
 pub(super) enum Action<'a> {
     Read(&'a Read),
     Put {
@@ -22,19 +23,19 @@ pub(super) enum Action<'a> {
         lease: LeaseId,
     },
     Delete(&'a Delete),
-    /// Begins a nested transaction, whose list has so many steps.
+    /// Starts a nested transaction, whose chosen branch has `steps` operations.
     Nested {
         succeeded: bool,
         steps: usize,
     },
 }
 
-/// One list of a transaction, and the chosen lists of its nested transactions, in order.
+/// One branch of a transaction, with the chosen branches of nested transactions inlined in order.
 #[derive(Default)]
 pub(super) struct Plan<'a>(pub(super) Vec<Action<'a>>);
 
 impl<'a> Plan<'a> {
-    /// `None` if a step depends on what the store has.
+    /// `None` if resolving an operation needs a read from the store.
     pub(super) fn of_plain(steps: &'a [Step]) -> Option<Self> {
         let action = |step: &'a Step| match step {
             Step::Read(read) => Some(Action::Read(read)),
@@ -128,7 +129,7 @@ struct Responder<'a> {
     actions: std::slice::Iter<'a, Action<'a>>,
     results: std::vec::IntoIter<Found>,
     counting: Counting,
-    /// Each response has the revision that its operation has seen or made.
+    /// The revision for the next response header. It becomes `last_revision` at the first actual change.
     revision: u64,
     last_revision: u64,
 }

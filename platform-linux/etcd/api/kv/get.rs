@@ -1,4 +1,5 @@
-//! The most frequent range: the newest version of one key. It needs no transaction.
+//! The fast path for the most frequent range request: the latest version of one key. It skips transaction
+//! planning, and lets concurrent gets share a store request.
 
 use ostrakon_core::store::KEY_BYTES_MAX;
 
@@ -8,13 +9,13 @@ use crate::error::Result;
 use crate::proto::{RangeRequest, RangeResponse};
 use crate::store::key_value;
 
-/// Whether a range has no option that changes its answer.
+/// Whether a range qualifies: one short key, and no options.
 pub(super) fn is_get(caller: &Caller, request: &RangeRequest) -> bool {
     let get = RangeRequest {
         key: request.key.clone(),
         ..RangeRequest::default()
     };
-    // A transaction checks the length of a request, and of a key that not every store takes.
+    // Only the transaction path checks size limits, so leave it anything that could exceed one.
     let is_short = 2 * KEY_BYTES_MAX <= caller.front.settings.max_request_bytes;
     is_short && (1..=KEY_BYTES_MAX).contains(&request.key.len()) && *request == get
 }

@@ -1,8 +1,9 @@
-//! Transactions that the store cannot carry out as they are.
+//! Emulates what the store lacks (nested transactions, `ignore_value` and `ignore_lease`) with optimistic
+//! concurrency control.
 //!
-//! The front reads the keys on which the transaction depends, chooses the path, and sends that as
-//! one list. *Guards* assert all that the choice has relied on. If one fails, nothing has changed,
-//! and the front begins again. So the reads need not be of one revision.
+//! The gateway reads the keys that the transaction depends on, chooses the branches, and sends them as
+//! one flat list. Its compares, the *guards*, assert everything that the choice relied on. If one fails,
+//! nothing is applied, and the gateway retries. So the reads need not be at a single revision.
 
 use std::collections::HashMap;
 
@@ -51,7 +52,7 @@ pub(super) async fn run(caller: &Caller, txn: &Txn) -> Result<TxnResponse> {
             }
             (Err(error), _) => return Err(error),
         };
-        // etcd checks the puts in their order, and then the ranges.
+        // etcd validates the puts in order, and then the ranges, so a missing lease takes precedence.
         for id in Vec::from_iter(plan.leases().filter(|&id| id != LeaseId::NONE)) {
             lease::demand(caller, id).await?;
         }
@@ -59,7 +60,7 @@ pub(super) async fn run(caller: &Caller, txn: &Txn) -> Result<TxnResponse> {
     }
 }
 
-/// Notes the keys on which any path depends, and whether their values are needed.
+/// Collects the keys that any branch depends on, and whether their values are needed.
 fn note_needs(txn: &Txn, needed: &mut HashMap<Span, bool>) {
     for condition in &txn.conditions {
         *needed.entry(condition.span.clone()).or_default() |= matches!(condition.operand, Operand::Value(_));
@@ -98,7 +99,7 @@ async fn read<'a>(caller: &Caller, needed: &'a HashMap<Span, bool>) -> Result<(S
     Ok((seen, memory))
 }
 
-/// As in etcd, each compare sees the store as it was before the whole transaction.
+/// The branches chosen so far. As in etcd, every compare sees the state before the whole transaction.
 struct Path<'a> {
     seen: &'a Seen<'a>,
     guards: Vec<Condition>,
@@ -118,7 +119,7 @@ impl<'a> Path<'a> {
         }
     }
 
-    /// A refusal counts only if the guards hold.
+    /// Appends the chosen branch and its guards. An error is valid only once the store confirms the guards.
     fn follow(&mut self, txn: &'a Txn) -> Result<()> {
         let refutation = txn
             .conditions

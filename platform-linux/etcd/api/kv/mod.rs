@@ -1,14 +1,8 @@
-//! The service `KV`. Each range, put and deletion runs as a transaction.
+//! etcd's `KV` service. Ranges, puts and deletions run as transactions, except for a plain `get`.
 //!
-//! - `request`, `condition`, `read`: a transaction that was checked.
-//! - `overlap`: etcd's rule against two changes of one key.
-//! - `needs`: the rights that it needs.
-//! - `get`: the exception, a plain read of one key.
-//! - `flat`: what the store can carry out as it is.
-//! - `guarded`: nested transactions, and puts that keep a value or a lease.
-//! - `stream`: a range in chunks.
-//!
-//! Rare ways have their futures in boxes, so that the future of each call stays small.
+//! A transaction is validated (`request`), authorized (`permissions`), and sent to the store (`flat`).
+//! One that nests, or keeps a key's value or lease, is first resolved with extra reads (`guarded`).
+//! Futures on rare paths are boxed, to keep the common ones small.
 
 mod condition;
 mod flat;
@@ -54,7 +48,7 @@ pub(crate) async fn range(caller: &Caller, request: RangeRequest) -> Result<Rang
 pub(crate) async fn put(caller: &Caller, request: PutRequest) -> Result<PutResponse> {
     let id = request.lease;
     let answered = alone(caller, request.into()).await;
-    // Outside a transaction, etcd names a missing lease first.
+    // Outside a transaction, etcd reports a missing lease before a missing key.
     if id != 0 && matches!(answered, Err(Error::KeyNotFound)) {
         Box::pin(lease::demand(caller, lease_id::in_store(id))).await?;
     }
@@ -124,7 +118,7 @@ fn log_refusal(logged: &Once, option: &str, value: usize) {
     });
 }
 
-/// For what the front does on its own behalf. It checks no rights.
+/// Runs a transaction on the gateway's own behalf, without authorization.
 pub(super) async fn own_txn(caller: &Caller, request: TxnRequest) -> Result<TxnResponse> {
     run(
         caller,
@@ -138,7 +132,7 @@ async fn run(caller: &Caller, txn: &Txn) -> Result<TxnResponse> {
         return Box::pin(guarded::run(caller, txn)).await;
     };
     match flat::run(caller, &txn.conditions, [&success, &failure]).await {
-        // etcd names a missing lease first.
+        // etcd reports a missing lease before a bad revision. The guarded path checks in that order.
         Err(Error::Compacted(_) | Error::FutureRevision)
             if success
                 .leases()

@@ -1,4 +1,5 @@
-//! The rights that a transaction needs. As in etcd, both of its lists count.
+//! Collects and checks the permissions that a transaction requires. As in etcd, both branches count,
+//! whichever is taken.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +15,7 @@ use crate::store::{Lanes, lease_id};
 #[derive(Default)]
 pub(super) struct Needs {
     keys: Vec<Need>,
-    /// A put with a lease needs the right to change all keys of that lease.
+    /// A put with a lease needs write permission on all keys of that lease.
     leases: BTreeSet<i64>,
 }
 

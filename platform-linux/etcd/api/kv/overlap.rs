@@ -1,5 +1,5 @@
-//! etcd refuses a transaction that puts a key twice, or that puts and deletes it. The store would
-//! allow that. The two lists of one transaction exclude each other, so they may overlap.
+//! etcd's duplicate key check: a transaction may not put a key twice, or both put and delete it. The
+//! store itself would allow that. A transaction's two branches are exclusive, so they may overlap.
 
 use std::collections::BTreeSet;
 
@@ -20,8 +20,8 @@ pub(super) fn check(steps: &[Step]) -> Result<()> {
     }
 }
 
-/// etcd misses two overlaps, and clients may rely on that: a deletion without an end, and one in a
-/// later nested transaction than the put.
+/// Reproduces two gaps in etcd's check, on which clients may rely: it misses an open-ended deletion, and
+/// a deletion in a later nested transaction than the put.
 fn changed_by(steps: &[Step]) -> Result<Changed<'_>> {
     let mut all = Changed::default();
     all.deleted.extend(steps.iter().filter_map(|step| match step {

@@ -1,4 +1,5 @@
-//! A range. The store reads in the order of the keys, and the front filters and sorts.
+//! Translates an etcd range request into store operations, and builds its response. The store returns
+//! keys in key order only, so the gateway applies revision filters and other sort orders.
 
 use std::ops::RangeInclusive;
 
@@ -22,12 +23,12 @@ pub(super) struct Read {
     modified: RangeInclusive<i64>,
 }
 
-/// etcd counts all keys of a range, also those behind its limit.
+/// How to get etcd's `count`, which includes the keys beyond the limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Counting {
-    /// A second operation counts.
+    /// With a second, count-only operation.
     Apart,
-    /// The list has no room for more operations, so all keys are read.
+    /// By reading all keys, if more operations would exceed the transaction limit.
     ByReading,
 }
 
@@ -56,12 +57,12 @@ impl Read {
         })
     }
 
-    /// The number of keys from which the answer is chosen, unless that is all.
+    /// How many keys must be read to produce the response. `None` means all.
     fn candidates(&self) -> Option<u64> {
         let is_whole =
             self.span.is_one() || self.detail == Detail::Count || self.created != ANY || self.modified != ANY;
         match (self.limit.filter(|_| !is_whole)?, self.order, self.target) {
-            // Without an order, etcd sorts only the first keys.
+            // Without a sort order, etcd limits before it sorts. The extra key determines `more`.
             (limit, SortOrder::None, _) | (limit, SortOrder::Ascend, SortTarget::Key) => Some(limit + 1),
             _ => None,
         }
@@ -91,7 +92,7 @@ impl Read {
         .map(Op::Range)
     }
 
-    /// Takes one result for each of the operations.
+    /// Builds the response, consuming one result per operation from `ops`.
     pub(super) fn response(
         &self,
         counting: Counting,
@@ -127,7 +128,7 @@ impl Read {
         })
     }
 
-    /// Equal ones stay in the order of their keys.
+    /// A stable sort, so ties stay in key order.
     fn sort(&self, entries: &mut [Entry]) {
         let ascending = |one: &Entry, other: &Entry| match self.target {
             SortTarget::Key => one.key.cmp(&other.key),

@@ -1,4 +1,5 @@
-//! A transaction that has passed etcd's checks.
+//! Validates a `TxnRequest` against etcd's rules and the store's limits, and converts it to the `Txn`
+//! tree that the rest of the `KV` service works on.
 
 use bytes::Bytes;
 use ostrakon_core::store::Layout;
@@ -12,7 +13,7 @@ use crate::error::{Error, Result};
 use crate::proto::{DeleteRequest, PutRequest, RequestOp, TxnRequest};
 use crate::store::{Span, lease_id};
 
-/// Compares and operations on all levels together. The check of overlaps takes their square.
+/// The limit on compares and operations across all nesting levels, because the overlap check is quadratic.
 const PARTS_MAX: usize = 4_096;
 
 pub(super) struct Txn {
@@ -30,7 +31,7 @@ pub(super) enum Step {
 
 pub(super) struct Put {
     pub(super) key: Bytes,
-    /// `None` keeps what the key has.
+    /// `None` keeps the key's current value (`ignore_value`). Likewise for `lease`.
     pub(super) value: Option<Bytes>,
     pub(super) lease: Option<LeaseId>,
     pub(super) previous: bool,

@@ -1,4 +1,5 @@
-//! `RangeStream`: a range in chunks, all of one revision. Merged, they are the answer of `Range`.
+//! The `RangeStream` RPC: a range in chunks, which together equal the response to `Range`. Each chunk is
+//! a separate store request, pinned to the first one's revision.
 
 use bytes::Bytes;
 use ostrakon_linux::kv::{Detail, Op, Part, Range, Request};
@@ -85,7 +86,7 @@ pub(crate) async fn range_stream(caller: &Caller, requests: Inbound, outbox: &Ou
             chunk = read(caller, &request).await?;
             continue;
         }
-        // Unlike a plain count, a page can reuse what earlier pages have counted.
+        // Count the rest with a one-key page, which unlike a plain count can reuse cached counts.
         let left = match chunk.is_cut {
             true => {
                 super::range(
@@ -111,7 +112,7 @@ pub(crate) async fn range_stream(caller: &Caller, requests: Inbound, outbox: &Ou
     }
 }
 
-/// Gives up the rest of the answer after one chunk, so that a slow client holds no lane.
+/// Reads one chunk, and cancels the rest of the request, so that a slow client holds no request slot.
 async fn read(caller: &Caller, request: &RangeRequest) -> Result<Chunk> {
     let _memory = caller.account.reserve(Resource::AnswerBytes, CHUNK_BYTES).await;
     let layout = caller

@@ -1,10 +1,10 @@
-//! The file format of bbolt, version 2, as little-endian machines write it.
+//! The file format of bbolt, etcd's storage engine: version 2, little-endian.
 //!
-//! Pages 0 and 1 each name the root of a B+tree, whose values name the trees of the buckets. A node
-//! fills one or more pages in a row: a header, one element for each key, and then keys and values.
+//! The meta pages, 0 and 1, point to a root B+tree, whose values point to the buckets' trees. A node
+//! fills consecutive pages with a header, one element per key, and then the keys and values.
 //!
-//! No crate serves here. `bbolt-rs` needs a whole mapped file, so it cannot stream, and it trusts the
-//! offsets in that file. `jammdb` has another format.
+//! No existing crate fits: `bbolt-rs` maps the whole file, so it cannot stream, and it trusts the file's
+//! offsets. `jammdb` has a different format.
 
 mod read;
 mod write;
@@ -18,7 +18,7 @@ pub(super) use write::Writer;
 const MAGIC: u32 = 0xED0C_DAED;
 const VERSION: u32 = 2;
 
-/// The header of a node, an element, and the value that names a bucket all have this length.
+/// The size of a page header, of an element, and of a bucket header.
 const UNIT_BYTES: usize = 16;
 
 // The kinds of pages.
@@ -27,22 +27,22 @@ const LEAF: u16 = 0x02;
 const META: u16 = 0x04;
 const FREE_LIST: u16 = 0x10;
 
-/// The flag of an element whose value names a bucket.
+/// Flags an element whose value is a bucket.
 const BUCKET: u32 = 0x01;
 
-/// The part of the first two pages that is used. The checksum is its end.
+/// The used length of a meta page, which ends with the checksum.
 pub(super) const META_BYTES: usize = UNIT_BYTES + 64;
 
-/// The page that lists no free pages, in a file of ours.
+/// The page of the (empty) freelist in the files that we write.
 const FREE_LIST_PAGE: u64 = 2;
 
-/// What each of the first two pages says.
+/// The contents of a meta page.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct Meta {
     pub(super) page_bytes: u32,
     root: u64,
     pages: u64,
-    /// The page with the higher one counts.
+    /// The meta page with the higher transaction id is current.
     transaction: u64,
 }
 

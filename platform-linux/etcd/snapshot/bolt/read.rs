@@ -1,4 +1,5 @@
-//! Reads the buckets of a file of bbolt, with one node of each level in memory. It trusts no byte.
+//! Iterates over the buckets of a bbolt file, with one node per tree level in memory. The file is
+//! untrusted, so offsets, sizes, depth and key order are all validated.
 
 use std::fs::File;
 use std::io;
@@ -7,7 +8,7 @@ use std::os::unix::fs::FileExt;
 
 use super::{BRANCH, BUCKET, LEAF, META_BYTES, Meta, UNIT_BYTES, damaged, u32_at, u64_at};
 
-/// No tree of etcd is deeper.
+/// Deeper than any real etcd tree.
 const DEPTH_MAX: usize = 24;
 
 /// A leaf can have four of etcd's largest requests. A branch has only keys.
@@ -22,14 +23,14 @@ pub(in crate::snapshot) struct Reader<'a> {
 /// The root of a bucket.
 pub(in crate::snapshot) enum Root {
     Page(u64),
-    /// A small bucket stands in the value that names it: its place in the file, and its leaf.
+    /// A small bucket stored inside its parent's value: the leaf's file offset and bytes.
     Inline(u64, Vec<u8>),
 }
 
 pub(in crate::snapshot) struct Item<'a> {
     pub(in crate::snapshot) key: &'a [u8],
     pub(in crate::snapshot) value: &'a [u8],
-    /// The place of the value in the file.
+    /// The value's file offset.
     pub(in crate::snapshot) offset: u64,
     is_bucket: bool,
 }
@@ -37,7 +38,7 @@ pub(in crate::snapshot) struct Item<'a> {
 struct Walk<'a> {
     take: &'a mut dyn FnMut(Item<'_>) -> io::Result<()>,
     last_key: Option<Vec<u8>>,
-    /// Ends a walk in a circle.
+    /// Bounds the traversal if the pages form a cycle.
     pages_left: u64,
 }
 

@@ -1,6 +1,7 @@
-//! Writes a file of bbolt from its first byte to its last, with one node of each level in memory.
+//! Writes a bbolt file sequentially from sorted keys, bottom-up, with one node per tree level in memory.
 //!
-//! The first pages name the last one. So a file is written twice, and the first time only counts.
+//! The meta pages come first, but point to the root, which comes last. So the caller makes two passes, of
+//! which the first only computes the `Meta`.
 
 use std::io::{self, Write};
 
@@ -8,14 +9,14 @@ use super::{BRANCH, BUCKET, FREE_LIST, LEAF, META, Meta, UNIT_BYTES};
 
 const PAGE_BYTES: usize = 4096;
 
-/// bbolt panics when it deletes below a branch with one child. So a full branch hands its last child
-/// on to the next one, and must then still have two.
+/// bbolt panics when it deletes below a branch with one child. So a full branch moves its last child to
+/// the next branch, and must itself still have two.
 const CHILDREN_TO_SPLIT_MIN: usize = 3;
 
 pub(in crate::snapshot) struct Writer<W> {
     out: W,
     pages: u64,
-    /// The open node of each level of the present bucket, from the leaf up.
+    /// The unfinished node at each level of the current bucket, from the leaf up.
     levels: Vec<Node>,
     /// The buckets that are complete, and the pages of their roots.
     buckets: Vec<(&'static [u8], u64)>,
@@ -38,7 +39,7 @@ impl Node {
     fn encode(&self, kind: u16, flags: u32) -> Vec<u8> {
         let (mut elements, mut data) = (Vec::new(), Vec::<u8>::new());
         for (index, (key, value)) in self.0.iter().enumerate() {
-            // The position of a key counts from its element.
+            // A key's position is relative to its element.
             let position = (self.0.len() - index) * UNIT_BYTES + data.len();
             let [position, key_bytes, value_bytes] = [position, key.len(), value.len()].map(|n| n as u32);
             data.extend(key);
@@ -60,7 +61,7 @@ impl Node {
 }
 
 impl<W: Write> Writer<W> {
-    /// `meta` is what [`finish`](Self::finish) has returned for the same content, or anything at first.
+    /// `meta` is the first pass's result from [`finish`](Self::finish). In that pass it is arbitrary.
     pub(in crate::snapshot) fn begin(out: W, meta: Meta) -> io::Result<Self> {
         let mut writer = Self {
             out,
@@ -75,12 +76,12 @@ impl<W: Write> Writer<W> {
         Ok(writer)
     }
 
-    /// Adds a key to the present bucket. It is above all earlier ones.
+    /// Adds a key to the current bucket. Keys must be strictly ascending.
     pub(in crate::snapshot) fn put(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
         self.add(0, key.to_vec(), value.to_vec())
     }
 
-    /// The keys since the last call are the bucket with this name.
+    /// Finishes the current bucket, and gives it this name.
     pub(in crate::snapshot) fn end_bucket(&mut self, name: &'static [u8]) -> io::Result<()> {
         let mut level = 0;
         while level + 1 < self.levels.len() {
@@ -121,7 +122,7 @@ impl<W: Write> Writer<W> {
         Ok(())
     }
 
-    /// Writes the open node of a level, which has keys, and enters it in its parent.
+    /// Writes a level's unfinished node, which must not be empty, and adds it to its parent.
     fn close(&mut self, level: usize) -> io::Result<()> {
         let mut node = std::mem::take(&mut self.levels[level]);
         let page = self.write_node(&node, level)?;
