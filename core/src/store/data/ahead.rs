@@ -1,5 +1,7 @@
-//! Begins to read the pages that a range or a watch needs next. Otherwise it would wait for the
-//! device at each page.
+//! Read-ahead for ranges and watches, which would otherwise wait for the device at every page.
+//!
+//! `response` decides when to call it. It scans ahead of the response's cursor, and starts reads for
+//! uncached leaves: those of keys, of long values' chunks, and of MVCC history.
 
 use super::Data;
 use super::rows::{self, Change, Stamp, Table};
@@ -8,16 +10,16 @@ use crate::store::limits::SERVES_LARGE;
 use crate::store::protocol::request::{Detail, Keys, Range, Watch};
 use crate::store::tree::{Flow, Link, RowKey, Scanned, Stall, pass};
 
-/// A leaf that is not read yet counts as this many keys of a range's limit.
+/// The assumed number of keys in an uncached leaf, counted against a range's limit.
 const KEYS_PER_LEAF: u64 = 16;
 
-/// Short values share a leaf. So a search may take this many steps for each leaf of its window.
+/// Several values can share a leaf, so a scan gets this many steps per leaf of its window.
 const STEPS_PER_LEAF: usize = 8;
 
 /// A value, as its stamp and its length, and the index of one of its chunks.
 pub(super) type ChunkOf = ((Stamp, u32), u16);
 
-/// One search for missing pages. It keeps nothing, so the next one passes the same leaves again.
+/// One scan for uncached pages. It saves no position, so the next scan revisits the same leaves.
 pub(super) struct Lookout<'d, 'a, 'b> {
     data: &'d mut Data<'a, 'b>,
     leaves_left: usize,
@@ -39,8 +41,8 @@ impl<'d, 'a, 'b> Lookout<'d, 'a, 'b> {
         }
     }
 
-    /// Asks for the rest of a value, and then for `keys_left` keys from the cursor on, as they were
-    /// before the stamp. Returns whether a later search may find more to read.
+    /// Prefetches the `rest` of a value, then `keys_left` keys from the cursor on, as they were before
+    /// the stamp. Returns whether a later scan may find more to read.
     pub(super) fn search(
         mut self,
         query: (&Range<'_>, Stamp),
@@ -61,7 +63,7 @@ impl<'d, 'a, 'b> Lookout<'d, 'a, 'b> {
         self.data.tree.read_leaves_ahead(cursor, &within, leaves, leaves)
     }
 
-    /// The same for a watch. It looks for further long values only while it sends one.
+    /// Prefetches history for a watch. Later long values are included only while it is sending one.
     pub(super) fn search_history(
         mut self,
         watch: &Watch<'_>,
@@ -78,7 +80,7 @@ impl<'d, 'a, 'b> Lookout<'d, 'a, 'b> {
         self.data.tree.read_leaves_ahead(cursor, &within, leaves, leaves) || self.has_missed
     }
 
-    /// `None` ends the search, here and below.
+    /// Spends one step of the budget. Here and below, `None` ends the scan.
     fn step(&mut self) -> Option<()> {
         let has_reads = self.data.tree.cache.may_read_ahead();
         self.has_missed |= !has_reads;
@@ -142,7 +144,7 @@ impl<'d, 'a, 'b> Lookout<'d, 'a, 'b> {
         Some(())
     }
 
-    /// Asks for the long values that a watch reports after the change at the cursor.
+    /// Prefetches the long values that a watch will report after the change at the cursor.
     fn ask_for_changes(&mut self, watch: &Watch<'_>, cursor: &mut RowKey) -> Option<()> {
         Table::History.within(cursor)?;
         cursor.push(0).ok()?;
@@ -187,7 +189,7 @@ impl<'d, 'a, 'b> Lookout<'d, 'a, 'b> {
         Some(())
     }
 
-    /// Asks for the leaf of the cursor, and moves the cursor behind it.
+    /// Prefetches the cursor's leaf, and moves the cursor past it.
     fn ask_for_leaf(&mut self, cursor: &mut RowKey) -> Option<Scanned> {
         let (leaf, scanned) = self.data.tree.pass_page(0, cursor);
         self.has_missed |= leaf == Err(Stall::Wait);

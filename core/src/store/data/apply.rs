@@ -1,8 +1,9 @@
-//! Carries out a record. Requests and the recovery use the same code.
+//! Applies a write-ahead log record to the B+tree, for both live requests and recovery.
 //!
-//! A checkpoint may begin between any two steps, so the recovery may find a part of a record in the
-//! tree. Each step is safe to repeat. The row of a key is changed after all rows that it relies on,
-//! and its stamp shows that the change is done. Only the branches of a new long key follow that row.
+//! A checkpoint may start between any two steps, so recovery may find a record partly applied. Every step
+//! is therefore idempotent. A key's row is written after all rows that it depends on, and its stamp
+//! (revision and operation index) marks the change as done. Only the trie branches of a new long key are
+//! added later.
 
 use super::long::names;
 use super::private::GUARD_SLOT;
@@ -15,7 +16,6 @@ use crate::store::protocol::extension::Extension;
 use crate::store::protocol::request::{Chore, Control, Keys, LeaseId, Op, Parsed};
 use crate::store::tree::{End, Flow, RowKey, Scanned, Stall, pass};
 
-/// The change of one key.
 #[derive(Clone, Copy, Debug)]
 enum Deed<'a> {
     Put(&'a [u8], LeaseId),
@@ -24,23 +24,26 @@ enum Deed<'a> {
     Revoke(LeaseId),
 }
 
-/// The next row that the change of one key works on.
+/// The next row that a key mutation touches, in order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 enum Row {
+    /// Reads the current version, and skips a mutation that is already applied.
     #[default]
     Old,
-    /// This chunk. Behind the last one, the row that attaches the key to its lease.
+    /// Writes this chunk of the value. After the last one, attaches the key to its new lease.
     Chunk(u16),
+    /// Saves the old and new version in the MVCC history, before the old one is overwritten.
     History,
     Key,
+    /// Detaches the key from its old lease.
     Detach,
 }
 
-/// Changes one key.
+/// The progress of one key mutation.
 #[derive(Clone, Debug, Default)]
 struct KeyChange {
     next: Row,
-    /// The levels of branches that are still due above the last row, if the key is long.
+    /// For a long key: the trie levels still to be linked or unlinked above the row just changed.
     branches: u8,
     /// The version before the change. It is empty if there is none.
     old: heapless::Vec<u8, VERSION_BYTES_MAX>,
@@ -78,7 +81,7 @@ impl KeyChange {
         }
         let levels: u8 = names::levels(key.len());
         self.next = match self.next {
-            // The checkpoint may have the row of the key, and lack its branches.
+            // The checkpoint may have captured the key's row, but not yet its branches.
             Row::Old if levels > 0 && old.stamp == stamp && old.number == 1 => {
                 self.branches = levels;
                 Row::Detach
@@ -185,16 +188,17 @@ enum Stage {
     Delete,
     /// Removes the row at the cursor, which attaches a key to the revoked lease.
     Detach,
-    /// Removes the row of the lease, or the results of the mount.
+    /// Removes the lease's row, or the departed mount's saved results.
     Owner,
-    /// Keeps the result of the request.
+    /// Saves the request's result.
     Result,
 }
 
+/// The progress of applying one log record.
 #[derive(Clone, Debug, Default)]
 pub(in crate::store) struct Applier {
     stage: Stage,
-    /// The offset and the index of the operation.
+    /// The current operation's byte offset in its list, and its index.
     offset: u32,
     op: u16,
     cursor: RowKey,
@@ -202,12 +206,12 @@ pub(in crate::store) struct Applier {
 }
 
 impl Applier {
-    /// Whether a key is half changed. The history of this record must not be swept then.
+    /// Whether a key is partly updated. This record's history must not be garbage-collected meanwhile.
     pub(in crate::store) fn is_within_key(&self) -> bool {
         !self.change.is_done()
     }
 
-    /// Returns whether the record is wholly in the tree.
+    /// Runs one step. Returns whether the record is fully applied.
     pub(in crate::store) fn step(
         &mut self,
         data: &mut Data<'_, '_>,
@@ -320,6 +324,7 @@ impl Applier {
         })
     }
 
+    /// One step of deleting a lease's keys, and then the lease itself.
     fn revoke(
         &mut self,
         data: &mut Data<'_, '_>,
@@ -354,7 +359,7 @@ impl Applier {
         })
     }
 
-    /// Removes one result of a mount.
+    /// Removes one saved result, or the session, of a departed mount.
     fn forget(&mut self, data: &mut Data<'_, '_>, client: u64) -> Result<Stage, Stall> {
         let prefix = Table::Results.key(&[&client.to_be_bytes()]);
         if self.cursor.is_empty() {
@@ -368,7 +373,7 @@ impl Applier {
     }
 }
 
-/// The last step of a record (S6).
+/// The last step of a record: saves the result for deduplication (S6), and advances the counters.
 fn keep_result(data: &mut Data<'_, '_>, head: &RecordHead, request: &Parsed<'_>) -> Result<(), Stall> {
     let RecordHead { ticket, outcome, .. } = *head;
     let index = request.granted_ms().map_or(head.index, |_| head.lease.0);

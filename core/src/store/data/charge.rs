@@ -1,8 +1,8 @@
 //! What keys and leases count against the quota of a format 4 store.
 //!
-//! A *charge* is about the bytes of pages that a row needs among packed rows of its own size. It
-//! depends only on lengths, so the same content has the same usage in any order and after a restore.
-//! Roots store the sum: these formulas are part of the format.
+//! A *charge* estimates the page bytes that a row needs when packed among rows of its own size. It
+//! depends only on lengths, so the same content has the same usage in any insertion order, and after a
+//! restore. Checkpoint records store the sum, so these formulas are part of the on-disk format.
 
 use super::long::names::{NODE_BYTES, Tail, branch_bytes, levels, stem_bytes};
 use super::rows::{self, FIELDS_BYTES, Table, Version};
@@ -10,7 +10,7 @@ use crate::bounds::BLOCK_BYTES;
 use crate::store::protocol::request::LeaseId;
 use crate::store::tree::{ROOM, row_bytes};
 
-/// Six branches of long keys fill a leaf. The rest is for inner pages.
+/// The charge of a long key's trie branch: a sixth of a leaf, plus a share of the inner pages.
 const BRANCH_CHARGE: u64 = 832;
 
 const CHUNK_KEY_BYTES: usize = 12;
@@ -27,7 +27,8 @@ pub fn put_charge(key_bytes: usize, value_bytes: u32, lease: LeaseId) -> u64 {
     key_charge(key_bytes, value_bytes) + attachment
 }
 
-/// The charge of a row. A live key pays for its chunks, so all that compaction frees costs nothing.
+/// The charge of a row. Chunks are charged to their live key, so anything that compaction frees costs
+/// nothing.
 pub fn row_charge(row: &[u8], value: &[u8]) -> u64 {
     match unfolded(row) {
         Some((table, key_bytes)) if table == Table::Keys as u8 => Version::of_key(value)
@@ -46,7 +47,7 @@ pub(super) fn may_be_charged(row: &[u8]) -> bool {
     row < &[Table::Results as u8][..]
 }
 
-/// The table of a row, and the length of its whole key behind that byte. `None` for a branch.
+/// A row's table byte, and the length of the rest of its full key. `None` for a trie branch.
 fn unfolded(row: &[u8]) -> Option<(u8, usize)> {
     match Tail::of(row) {
         Some(tail) => Some((*tail.prefix.first()?, tail.prefix.len() - 1 + tail.key_bytes()?)),
@@ -82,7 +83,7 @@ const fn leaf_share(key_bytes: usize, value_bytes: usize) -> u64 {
     (BLOCK_BYTES * ROOM).div_ceil(rows_per_leaf * (ROOM - key_bytes * 5 / 2)) as u64
 }
 
-/// A short last chunk can displace a whole one from its leaf. So this fills some leaves with such values.
+/// Simulates filling some leaves with such values, because a short last chunk can displace a full one.
 fn chunks_charge(value_bytes: u32, chunks: u16) -> u64 {
     const LEAVES: u64 = 12;
     let (mut index, mut placed): (u16, u64) = (0, 0);

@@ -1,7 +1,8 @@
-//! Finds the leases that have ended, and the mounts that are gone.
+//! Background scans for expired leases and departed nodes. The scheduler runs them, and executes each
+//! resulting `InternalRequest` like a client's request.
 //!
-//! Each mount that has put a key has a kept result. So a walk through the results also finds the
-//! mounts whose departure an earlier server had no time to record.
+//! Every mount that has put a key has a saved result. Scanning the results table therefore also finds
+//! mounts whose departure an earlier leader did not get to log.
 
 use super::rows::{Lease, Table};
 use super::{Data, Times};
@@ -11,30 +12,30 @@ use crate::server::stream::IsMounted;
 use crate::store::protocol::request::{Chore, LeaseId};
 use crate::store::tree::{Flow, RowKey, Scanned, Stall, pass};
 
-/// The pause between two walks through the leases, and what each leaf of the last walk adds to it.
+/// The minimum pause between lease scans, and its increase per leaf of the previous scan.
 const WALK_PAUSE: Duration = Duration::from_millis(50);
 const LEAF_PAUSE: Duration = Duration::from_millis(1);
 
-/// Limits of the time between two records while a lease runs. The death of a leader adds up to
-/// that time to each lease.
+/// Bounds on the interval at which the lease clock is logged while leases exist. A leader crash extends
+/// each lease by up to that interval.
 const TICK_MIN: Duration = Duration::from_millis(250);
 const TICK_MAX: Duration = Duration::from_secs(5);
 
-/// A late write may have erased the record of a mount that has just been told that its lock holds.
-/// So a new leader with a seat forgets no mount for this time, which no eviction undercuts either.
+/// Without a fence, a delayed write may erase the client table entry of a mount whose lock was just
+/// confirmed. So a new leader deletes no mount's keys for this long. No eviction is faster either.
 const MOUNTS_SPARED: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug)]
 pub(in crate::store) struct Chores {
-    /// The position of the walk. It is empty between two walks.
+    /// The scan position. Empty between scans.
     cursor: RowKey,
-    /// A mount may have left since the last walk through the results began.
+    /// A mount may have left since the last mount scan started.
     mounts_changed: bool,
-    /// No such walk begins before this time.
+    /// The earliest start of a mount scan.
     mounts_after: Instant,
-    /// The leaves of this walk.
+    /// Leaves visited since the lease scan started.
     leaves: u64,
-    /// No lease ends before this time, among those that were walked through or granted.
+    /// The earliest expiry among the leases scanned or granted so far.
     first_end: Instant,
     walk_after: Instant,
 }
@@ -59,7 +60,7 @@ impl Chores {
         self.mounts_after = now + MOUNTS_SPARED;
     }
 
-    /// When the next walk of either kind begins.
+    /// When the next scan of either kind starts.
     pub(in crate::store) fn next_deadline(&self) -> Option<Instant> {
         let mounts = (self.mounts_changed && self.cursor.is_empty()).then_some(self.mounts_after);
         earliest(&[self.next_walk(), mounts])
@@ -69,7 +70,6 @@ impl Chores {
         self.first_end = self.first_end.min(at);
     }
 
-    /// When the next walk through the leases begins.
     fn next_walk(&self) -> Option<Instant> {
         self.first_end
             .max(self.walk_after)
@@ -82,15 +82,16 @@ impl Chores {
         self.first_end != Instant::NEVER || self.cursor.starts_with(&[Table::Leases as u8])
     }
 
-    /// When the store's clock needs a record, after one at `recorded`. That is soon if a lease is
-    /// near its end. It is also soon after the start, because leaders may die in quick succession.
+    /// When to log the lease clock next, given its last `recorded` value. The interval is short if a
+    /// lease is about to expire, and also for a new leader, so that leases expire despite repeated
+    /// failovers.
     pub(in crate::store) fn next_tick(&self, times: &Times, recorded: u64) -> Option<Instant> {
         let last = times.instant_of(recorded);
         let pause = (self.first_end.if_ever()?.since(last).0 / 16).min(last.since(times.since).0 / 2);
         Some(last + Duration(pause).clamp(TICK_MIN, TICK_MAX))
     }
 
-    /// Whether a walk is under way, or has begun now.
+    /// Starts a scan if one is due. Returns whether one is in progress.
     pub(in crate::store) fn is_walking(&mut self, now: Instant) -> bool {
         if self.next_walk().is_some_and(|at| now >= at) {
             (self.cursor, self.first_end, self.leaves) = (Table::Leases.key(&[]), Instant::NEVER, 0);
@@ -103,7 +104,7 @@ impl Chores {
         !self.cursor.is_empty()
     }
 
-    /// Walks through one leaf, or up to the first row that needs a chore.
+    /// Scans one leaf, stopping at the first expired lease or departed mount.
     pub(in crate::store) fn step(
         &mut self,
         data: &mut Data<'_, '_>,

@@ -1,4 +1,6 @@
-//! Evaluates one condition of a transaction.
+//! Evaluates one compare of a transaction, for `decide`.
+//!
+//! A compare may cover a key range and long values, so each step reads only one leaf or one value chunk.
 
 use core::cmp::Ordering;
 
@@ -14,11 +16,11 @@ pub(super) enum Comparer {
     Begin,
     /// The condition holds for the keys before the cursor.
     Scan { has_seen_a_key: bool },
-    /// The value of the key at the cursor equals the operand before this chunk.
+    /// The value at the cursor matches the operand up to, but excluding, this chunk.
     Value { value: (Stamp, u32), chunk: u16 },
 }
 
-/// The order of a field to its operand. `None` for a value that is cut into chunks.
+/// Compares a field with its operand. `None` for a chunked value, which takes further steps.
 fn order(version: &Version<'_>, field: Field<'_>) -> Option<Ordering> {
     Some(match field {
         Field::Version(number) => version.number.cmp(&number),

@@ -1,6 +1,8 @@
-//! Decides a request before its record is written. A record can always be applied, so every
-//! refusal comes from here. The decision also reads each leaf whose keys the request changes, so
-//! that a damaged page fails this request and not the store.
+//! Evaluates a request before it enters the write-ahead log: deduplication, compares, validation and
+//! space admission. `serve` calls it step by step.
+//!
+//! A logged record can no longer be rejected, so all checks happen here. This also reads every leaf whose
+//! keys the request changes, so that a corrupt page fails only this request, and not the store.
 
 use super::answer::Answer;
 use super::compare::Comparer;
@@ -19,42 +21,42 @@ use crate::store::protocol::request::{Chore, Control, LeaseId, Op, Parsed, Txn, 
 use crate::store::rules::Rule;
 use crate::store::tree::{Flow, RowKey, Scanned, pass};
 
-/// The call that a request came with.
+/// Identifies a request across retries: its client, session, request slot and sequence number.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::store) struct Asker {
     /// `None` for the server itself.
     pub(in crate::store) client: Option<Rid>,
-    /// 0 for a client that has opened none.
+    /// 0 if the client has no session.
     pub(in crate::store) session: u64,
     pub(in crate::store) lane: u8,
     pub(in crate::store) ticket: u64,
 }
 
-/// The decision on a request. The [`Answer`] has its outcome.
+/// Whether a request must be logged. Its outcome is stored in the [`ResponseCursor`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::store) enum Verdict {
-    /// The request needs no record, or has one already.
+    /// Respond without logging: the request needs no log record, or already has one.
     Answer,
-    /// The request needs a record.
+    /// Log and apply the request, then respond.
     Record,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 enum Stage {
-    /// Looks for the kept result.
+    /// Checks for a saved result, in case this is a retry.
     #[default]
     Result,
-    /// Looks at the kind of the request.
+    /// Dispatches on the request type.
     Kind,
     /// Evaluates the compare at this offset.
     Compare(u32, Comparer),
     /// Checks the operation at this offset. A deletion has begun when the cursor is not empty.
     Op(u32),
-    /// Looks for the next row of a key that may have the lease.
+    /// Finds the next key attached to the lease being revoked.
     Attached(LeaseId),
-    /// Checks the key of that row.
+    /// Checks whether that key still has the lease.
     Attachment(LeaseId),
-    /// Checks that the store has room.
+    /// Checks the quota and the free space.
     Room,
 }
 
@@ -66,12 +68,12 @@ pub(in crate::store) struct Decider {
     succeeded: bool,
     changes: bool,
     changes_long_key: bool,
-    /// The offset of the operation that makes the first change, and the keys that it deletes.
+    /// The offset of the first operation that changes a key, and the number of keys that it deletes.
     first_change: (u32, u32),
     pub(in crate::store) demand: Demand,
-    /// The lane has no kept result yet.
+    /// The request slot has no saved result yet, so saving one adds a row.
     adds_result: bool,
-    /// The branches of a new long key that were read.
+    /// The trie levels of a new long key that were read so far.
     branches: u8,
     /// The id that a grant gets.
     pub(in crate::store) lease: LeaseId,
@@ -92,7 +94,8 @@ impl Decider {
         }
     }
 
-    /// Returns the verdict once it is known. After [`Failure::Full`], a further step tries again.
+    /// Returns the verdict once it is known. After [`Failure::Full`], the caller may free space and step
+    /// again.
     pub(in crate::store) fn step(
         &mut self,
         data: &mut Data<'_, '_>,
@@ -130,7 +133,7 @@ impl Decider {
         Ok(None)
     }
 
-    /// Answers a request again that has a record (S6).
+    /// Deduplicates: a retry of an applied request gets its saved result (S6).
     fn find_result(
         &mut self,
         data: &mut Data<'_, '_>,
@@ -145,7 +148,7 @@ impl Decider {
             return self.check_precondition(data);
         };
         if asker.session != 0 && session_of(data, client)? != Some(asker.session) {
-            // The results of an ended session are gone, so this request may have one (S8).
+            // An ended session's results are deleted, so a retry could not be recognized (S8).
             return Err(Failure::NoStore.into());
         }
         match data.row(&Kept::key(client.value(), asker.lane), Kept::decode)? {
@@ -245,12 +248,12 @@ impl Decider {
         let depth: usize = data.tree.depth()?;
         let is_full: bool =
             !data.has_room_for(&mut self.demand, asker.client, depth as u32) || data.tree.is_too_deep(depth);
-        // No sweep frees the results. Only very many mounts can make that many.
+        // Garbage collection never frees saved results, so very many mounts could overfill the tree.
         let is_overfull: bool = data.tree.space.state.used > data.context.layout.admitted_pages_max();
         if is_full && self.demand.pages > 0 || is_overfull && self.adds_result {
             return Err(Failure::Full.into());
         }
-        // Only now, because a small cache cannot hold this path beside those that make room.
+        // Read the history leaf only now: a small cache cannot hold its path while space is reclaimed.
         if self.changes {
             data.tree
                 .get(&Stamp::after(data.counters.revision).history(&[]))?;
@@ -287,7 +290,7 @@ impl Decider {
             }
             Control::Compact(revision) if revision == data.counters.compacted => self.succeeded = false,
             Control::Compact(revision) => {
-                // History that has ended by its size is no obstacle.
+                // Compaction succeeds even if the size limit has already dropped that history.
                 if !(data.counters.compacted..=data.counters.revision).contains(&revision) {
                     check_revision(data, revision)?;
                 }
@@ -353,8 +356,8 @@ impl Decider {
         Ok(Some(Verdict::Answer))
     }
 
-    /// A front must be able to start in a full store. So a private value may take a part of the room
-    /// that is kept for deletions.
+    /// The etcd gateway must be able to start on a full store, so a private value may use part of the
+    /// space reserved for deletions.
     fn check_private(&mut self, data: &mut Data<'_, '_>, slot: u8, value: &[u8]) -> Decided {
         if data.visit_private(slot, &mut self.cursor)? != Scanned::End {
             return Ok(None);
@@ -368,7 +371,7 @@ impl Decider {
         self.go_to(Stage::Room)
     }
 
-    /// The number of a session is the index of the record that opens it. It travels as a lease's id.
+    /// A session's number is the index of the log record that opens it. It is returned as a lease id.
     fn open_session(&mut self, data: &mut Data<'_, '_>, asker: Asker, answer: &mut Answer) -> Decided {
         let found = session_of(data, asker.client.ok_or(Failure::Malformed)?)?;
         answer.add(&whole_lease(
@@ -379,7 +382,7 @@ impl Decider {
         found.map_or_else(|| self.go_to(Stage::Room), |_| Ok(Some(Verdict::Answer)))
     }
 
-    /// Takes one key in a step.
+    /// Lists a lease's keys, one per step.
     fn list_keys(
         &mut self,
         data: &mut Data<'_, '_>,
@@ -433,6 +436,7 @@ impl Decider {
         Ok(Some(Verdict::Answer))
     }
 
+    /// Decides an expiry or a mount cleanup. A lease may have been renewed or revoked since the scan.
     fn chore(&mut self, data: &mut Data<'_, '_>, chore: Chore, request: &Parsed<'_>) -> Decided {
         if let Chore::Expire(id) = chore
             && data
@@ -457,7 +461,7 @@ impl Decider {
         }
     }
 
-    /// Whether the key that the row at the cursor attaches still has this lease.
+    /// Whether the key in the attachment row at the cursor still has this lease.
     fn has_lease(&self, data: &mut Data<'_, '_>, lease: LeaseId) -> Result<bool, Halt> {
         data.with_row(&self.cursor, |data, row| {
             let (_, key) = Table::Attached.number(row).unwrap_or_default();
@@ -504,7 +508,7 @@ fn begin_watch(data: &Data<'_, '_>, watch: &Watch<'_>, answer: &mut Answer) -> D
     if revision < data.counters.oldest_change() {
         return Err(Failure::Compacted(data.counters.oldest_change()).into());
     }
-    // A watch needs the history from its revision on, as a transaction that made this revision does.
+    // `changed` pins the history from this revision on, as for a transaction that created it.
     answer.begin(Outcome {
         revision,
         succeeded: true,

@@ -1,8 +1,8 @@
-//! The time of leases.
+//! Lease renewal and expiry times.
 //!
-//! From format 2 on they run on the *store's clock*, which counts only while a leader serves. Each record
-//! and each root has its time, and the next leader goes on from the last one. So the clock is never
-//! faster than real time, and no lease ends early. In format 1, each leader begins all leases anew.
+//! From format 2 on, leases run on the *lease clock*, which advances only while a leader serves. Log
+//! records and checkpoints store its value, and the next leader continues from the latest. So it never
+//! outruns real time, and no lease expires early. In format 1, each new leader restarts all leases.
 
 use super::Data;
 use super::rows::Lease;
@@ -11,21 +11,22 @@ use crate::store::limits::Format;
 use crate::store::protocol::request::LeaseId;
 use crate::store::tree::Stall;
 
+/// Maps between the platform's time and the lease clock.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::store) struct Times {
     pub(in crate::store) now: Instant,
-    /// When the clock last began to run, and the store's clock at that moment.
+    /// When the lease clock last resumed, and its value at that moment.
     pub(in crate::store) since: Instant,
     pub(in crate::store) clock_then: u64,
 }
 
 impl Times {
-    /// The store's clock, in microseconds.
+    /// The lease clock, in microseconds.
     pub(in crate::store) fn clock(&self) -> u64 {
         self.clock_then.saturating_add(self.now.since(self.since).0)
     }
 
-    /// When the store's clock shows this time, but not before this server began.
+    /// When the lease clock reaches `clock`, but no earlier than `since`.
     pub(in crate::store) fn instant_of(&self, clock: u64) -> Instant {
         self.since + Duration(clock.saturating_sub(self.clock_then))
     }
@@ -36,7 +37,7 @@ impl Data<'_, '_> {
         self.row(&Lease::key(id), Lease::decode)
     }
 
-    /// Returns when a lease ends.
+    /// Returns a function that computes a lease's expiry time.
     pub(super) fn lease_ends(&self) -> impl Fn(&Lease) -> Instant + use<> {
         let (format, term, times) = (self.format(), self.context.generation.term, self.times);
         move |lease| {
@@ -45,19 +46,19 @@ impl Data<'_, '_> {
                 Format::One if lease.term == term => Instant(lease.renewed).max(times.since) + Duration(time),
                 Format::One => times.since + Duration(time),
                 _ if lease.term == 0 => times.instant_of(lease.renewed.saturating_add(time)),
-                // The row is from before the upgrade, at which the clock began.
+                // The row predates the upgrade from format 1, when the clock started at 0.
                 _ => times.instant_of(time),
             }
         }
     }
 
-    /// Begins the time of a lease anew, if it exists.
+    /// Renews a lease, if it exists.
     pub(in crate::store) fn keep_alive(&mut self, id: LeaseId, clock: u64) -> Result<(), Stall> {
         self.lease(id)?
             .map_or(Ok(()), |lease| self.renew(id, lease.time_ms, clock))
     }
 
-    /// Begins the time of a lease. From format 2 on, that is at the `clock` of a record.
+    /// Writes a lease's row, restarting its TTL. From format 2 on, that counts from the log record's `clock`.
     pub(super) fn renew(&mut self, id: LeaseId, time_ms: u64, clock: u64) -> Result<(), Stall> {
         let (term, renewed) = match self.format() {
             Format::One => (self.context.generation.term, self.times.now.0),

@@ -1,7 +1,8 @@
-//! Makes the rows agree with one another, after some were lost. A leader runs this on its tree, and
-//! `ostrakon kv repair` on its draft. A run that was interrupted can begin again.
+//! Restores consistency between tables after rows were lost. Online repair runs it on the leader's tree,
+//! and `ostrakon kv repair` on an in-memory copy. An interrupted run can be restarted.
 //!
-//! The mender sees only the last row of a long key. `ostrakon kv repair` mends its branches and attachments.
+//! It first removes incomplete values and restores missing lease rows, then deletes orphaned chunks. It
+//! sees only the last row of a long key: the offline tool repairs that key's branches and attachments.
 
 use super::long::names::{NODES, Tail};
 use super::private::PrivatePart;
@@ -12,13 +13,13 @@ use crate::store::protocol::frames::Outcome;
 use crate::store::protocol::request::LeaseId;
 use crate::store::tree::{RowKey, pass, set_key};
 
-/// A lease whose row is lost gets ten years, because any shorter time could end it early.
+/// The TTL of a lease whose row is lost: ten years, because a shorter guess could expire it early.
 const LOST_LEASE_MS: u64 = 10 * 365 * 86_400_000;
 
 /// Takes the key and the value of a row.
 pub type RowVisitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]);
 
-/// The rows that are left. A method that fails changes no row.
+/// Access to the surviving rows. A method that fails changes nothing.
 pub trait Rows {
     /// Why a row cannot be reached now.
     type Error;
@@ -37,13 +38,13 @@ pub trait Rows {
         lease.0
     }
 
-    /// Whether a lease may have been lost, of which no key tells.
+    /// Whether any lease row may be lost, including one that no key refers to.
     fn may_lack_leases(&self) -> bool {
         self.may_be_lost(&Lease::key(LeaseId::NONE), &Lease::key(LeaseId(u64::MAX)))
     }
 }
 
-/// The result of a step. The next step makes the change that belongs to a loss.
+/// The result of a repair step. A loss is reported one step before the change that repairs it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Mended {
     /// Further steps follow.
@@ -54,42 +55,43 @@ pub enum Mended {
     LostLeaseTime(LeaseId),
     /// The private value in this slot lacks a part.
     LostPrivate(u8),
-    /// All rows agree. The history has so many bytes.
+    /// The tables are consistent. Holds the recounted history size in bytes.
     Done(u64),
 }
 
-/// A long value, and whether a key or the history owns it. Each pass over the rows finds the owners
-/// of as many values as the caller has room for.
+/// A chunked value, and whether a key or the history references it. Each pass over the rows checks as
+/// many values as fit in the caller's buffer.
 pub type Candidate = (LongValue, bool);
 
 #[derive(Clone, Copy, Debug)]
 enum Task {
-    /// Judges the next row.
+    /// Validates the next row.
     Next,
     /// Removes the row at the cursor.
     Remove,
-    /// Adds up the parts of a private value.
+    /// Checks that a private value has all its parts.
     Private {
         slot: u8,
         record: u64,
         missing: usize,
     },
     RemovePrivate(u8),
-    /// The key at the cursor needs the chunks below this index.
+    /// Checks that the key at the cursor has all chunks below this index.
     Chunks(LongValue, u16, LeaseId),
     Attach(LeaseId),
     FindLease(LeaseId),
-    /// With its time in milliseconds.
+    /// Recreates a lease row with this TTL in milliseconds.
     RestoreLease(LeaseId, u64),
-    /// Lists the next long values that have chunks.
+    /// Collects the next batch of candidates from the chunk table.
     Gather,
     FindOwners,
-    /// Removes the chunks of the candidates without an owner, from this one on.
+    /// Deletes the chunks of unreferenced candidates, from this index on.
     Purge(usize),
     Done,
 }
 
-/// The position of the work. A step reads one row, and changes one at most.
+/// The row repair state machine. A step reads one row, and changes at most one.
+#[doc(alias = "repair")]
 #[derive(Clone, Debug)]
 pub struct Mender {
     task: Task,
@@ -139,7 +141,7 @@ fn remove_part<R: Rows>(rows: &mut R, first: &[u8]) -> Result<bool, R::Error> {
 }
 
 impl Mender {
-    /// Restored leases begin at this time of the store's clock.
+    /// Starts a repair. Restored leases count from this value of the lease clock.
     pub const fn new(clock: u64) -> Self {
         Self {
             task: Task::Next,
@@ -155,12 +157,12 @@ impl Mender {
         Table::Keys.within(&self.cursor).unwrap_or_default()
     }
 
-    /// The row of that key. A long key has no other name here.
+    /// That key's row key, which is all that identifies a long key here.
     pub fn row(&self) -> &[u8] {
         &self.cursor
     }
 
-    /// Does one step. `room` is not empty, and stays untouched between the steps.
+    /// Runs one step. `scratch` must not be empty, and must be preserved between steps.
     ///
     /// # Errors
     /// Those of `rows`. The step may then be repeated.
@@ -198,7 +200,7 @@ impl Mender {
                 Task::FindLease(lease)
             }
             Task::FindLease(lease) if lease.is_of_mount() => {
-                // A leader finds by its results that a mount is gone.
+                // The leader finds departed mounts by scanning saved results, so this one needs such a row.
                 let kept = Kept {
                     ticket: 0,
                     index: 0,
@@ -213,7 +215,7 @@ impl Mender {
                     mended = Mended::LostLeaseTime(lease);
                     Task::RestoreLease(lease, LOST_LEASE_MS)
                 }
-                // The log has ended the lease, and could not find all its keys.
+                // Log replay revoked the lease, but missed this key. Let it expire again at once.
                 _ => Task::RestoreLease(lease, 0),
             },
             Task::RestoreLease(lease, time_ms) => {
@@ -264,13 +266,13 @@ impl Mender {
         };
         (self.cursor, self.history_bytes) = (key, self.history_bytes + history_bytes);
         Ok(match Table::Results.number(&self.cursor) {
-            // Without its kept result, a request of this session could be carried out twice (S8).
+            // End the session: without its saved results, a retry could be applied twice (S8).
             Some((client, [])) if rows.may_be_lost(&self.cursor, &Kept::key(client, u8::MAX)) => Task::Remove,
             _ => task.unwrap_or_else(|| self.pass(Task::Next)),
         })
     }
 
-    /// `None` if the parts do not make one whole value.
+    /// Checks the next part of a private value. `None` if the value is incomplete or inconsistent.
     fn add_part<R: Rows>(
         &mut self,
         rows: &mut R,
@@ -319,7 +321,7 @@ impl Mender {
 
     fn find_owner<R: Rows>(&mut self, rows: &mut R, candidates: &mut [Candidate]) -> Result<Task, R::Error> {
         let found = find(rows, &self.cursor, |row| {
-            // The chunks of a replaced value go with its history.
+            // A history row owns the chunks of the value that it replaced.
             if let Row::Key(_, name, 1..) | Row::Change(name, _) = row
                 && let Ok(index) = candidates.binary_search_by_key(&name, |candidate| candidate.0)
             {

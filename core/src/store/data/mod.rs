@@ -1,23 +1,19 @@
-//! What requests mean: keys with their versions, history, leases and results, as rows of the tree.
+//! The data model: keys, MVCC history, leases and saved results, stored as B+tree rows.
 //!
-//! All work is done in *steps*. A step changes one row at most, and changes nothing if it stalls.
+//! `serve` drives this layer in *steps*, so that the event loop never blocks. A step changes at most one
+//! row. If it *stalls*, for example on a cache miss, it changes nothing and is retried later.
 //!
-//! - `rows`: the tables.
-//! - `long`: keys that do not fit into one row.
-//! - `decide`: decides a request, without a change.
-//! - `charge`, `quota`: what rows count against the quota, and whether a request fits.
-//! - `compare`: the conditions of a transaction.
-//! - `apply`: carries out a record of the log.
-//! - `answer`: reads the pieces of an answer, at the revision of its request.
-//! - `ahead`: begins to read the pages that a range or a watch needs next.
-//! - `shortcut`: finds an old version without undoing every later change.
-//! - `leases`: their time.
-//! - `private`: the values that are no keys.
-//! - `sieve`: spares idle watches the reading.
-//! - `tools`: single rows, for programs that work without a leader.
-//! - `mend`: makes the rows agree again, after some were lost.
-//! - `sweep`: removes old history.
-//! - `chores`: finds leases that have ended, and mounts that are gone.
+//! - `rows`, `long`: the table schemas, and keys that need several rows.
+//! - `decide`, `compare`: evaluate a request before it is logged.
+//! - `charge`, `quota`: space accounting and admission.
+//! - `apply`: applies a write-ahead log record.
+//! - `response`: streams a response from the snapshot at its revision.
+//! - `read_ahead`, `shortcut`: prefetching, and faster reads at old revisions.
+//! - `change_filter`: a Bloom filter that avoids waking unaffected watches.
+//! - `leases`, `expiry`: the lease clock, and scans for expired leases and departed nodes.
+//! - `private`: values outside the key space.
+//! - `gc`: garbage collection of history.
+//! - `row_repair`, `tools`: consistency repair after data loss, and row decoding for offline tools.
 
 mod ahead;
 mod answer;
@@ -55,19 +51,19 @@ use super::tree::{Flow, RowKey, Scanned, Stall, Tree};
 use long::names::{Tail, branch_bytes};
 use rows::{Stamp, Table, Version};
 
-/// The tree, and all that its rows depend on.
+/// The borrowed state that a step works on.
 pub(super) struct Data<'a, 'b> {
     tree: &'a mut Tree<'b>,
     counters: &'a mut Counters,
     context: &'a Context,
     times: Times,
-    /// The place of a page that is known to be damaged, or 0.
+    /// The number of a page that is known to be corrupt, or 0.
     damaged: u32,
-    /// Without it, scans show a branch in place of the long keys below it.
+    /// Reassembles long keys. If it is empty, scans do not descend into their tries.
     key_buffer: &'a mut [u8],
 }
 
-/// Why a step of a request has not gone on.
+/// Why a request's step made no progress.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Halt {
     Stall(Stall),
@@ -86,7 +82,7 @@ impl From<Failure> for Halt {
     }
 }
 
-/// Begins to read the leaf that a request needs first. Returns whether nothing is left to do for it.
+/// Prefetches the first leaf that a request needs. Returns `false` if this should be called again later.
 pub(super) fn read_ahead(tree: &mut Tree<'_>, request: &[u8]) -> bool {
     Parsed::first_key(request).is_none_or(|key| tree.read_ahead(&Table::Keys.key(&[key])))
 }
@@ -105,7 +101,7 @@ impl<'a, 'b> Data<'a, 'b> {
         }
     }
 
-    /// Reads a row with `read`, which returns `None` for an invalid value.
+    /// Looks up a row and decodes it with `read`. If that returns `None`, the leaf counts as corrupt.
     fn row<T>(&mut self, key: &[u8], read: impl FnOnce(&[u8]) -> Option<T>) -> Result<Option<T>, Stall> {
         match self.tree.get(key)?.map(read) {
             Some(None) => Err(self.tree.blame(key)),
@@ -118,12 +114,12 @@ impl<'a, 'b> Data<'a, 'b> {
         self.row(key, read)?.ok_or_else(|| self.tree.blame(key))
     }
 
-    /// Looks at the newest version of a key, if it has a row.
+    /// Visits the newest version of a key, which may be a tombstone.
     fn newest<T>(&mut self, key: &[u8], look: impl FnOnce(Version<'_>) -> T) -> Result<Option<T>, Stall> {
         self.row(&Table::Keys.key(&[key]), |value| Version::of_key(value).map(look))
     }
 
-    /// Looks at one chunk of the value that was put at this stamp.
+    /// Visits one chunk of the value that was put at this stamp.
     fn chunk<T>(
         &mut self,
         (stamp, value_bytes): (Stamp, u32),
@@ -141,7 +137,7 @@ impl<'a, 'b> Data<'a, 'b> {
         cursor: &mut RowKey,
         mut visit: impl FnMut(&[u8], Version<'_>) -> Flow,
     ) -> Result<Scanned, Stall> {
-        // Firmware has one copy of the scan, and a host has a faster one for each caller.
+        // Dynamic dispatch keeps firmware small. Other builds monomorphize the scan for speed.
         match SERVES_LARGE {
             true => self.scan_keys_with(keys, cursor, visit),
             false => {

@@ -1,5 +1,5 @@
-//! Private values: bytes of a front that are no keys. They have no history, so a change replaces
-//! their rows in place, and a reader that meets a change fails.
+//! Private values: a few slots outside the key space, in which the etcd gateway keeps its users and
+//! members. They have no MVCC history, so an update overwrites their rows, and a concurrent read fails.
 
 use super::Data;
 use super::rows::{self, Table};
@@ -7,14 +7,15 @@ use crate::store::limits::{CHUNK_BYTES, PRIVATE_SLOTS, VALUE_BYTES_LIMIT};
 use crate::store::protocol::bytes::{Input, Output};
 use crate::store::tree::{Flow, RowKey, Scanned, Stall};
 
-/// The guard also has a row, as a value of one byte in this slot. So a repair without a root finds it.
+/// Holds one byte while the guard, which locks out old clients, is set. A repair can then recover that
+/// flag without a checkpoint record.
 pub const GUARD_SLOT: u8 = PRIVATE_SLOTS;
 
 /// A row of a private value. An empty value has none.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct PrivatePart<'a> {
-    /// The index of the record that has set the value. Parts of two values never pass for one.
+    /// The index of the log record that set the value, so that parts of two values are never mixed.
     pub record: u64,
     /// The length of the whole value.
     pub value_bytes: u32,
@@ -52,14 +53,14 @@ impl Data<'_, '_> {
         self.scan_while(cursor, within, |_, _| Some(Flow::Next))
     }
 
-    /// Sets the part at `index`, or removes one that the new value lacks. Returns whether the value
-    /// is whole. The cursor is empty at first.
+    /// Writes the part at `index`, or removes a leftover part of the old value. Returns whether the
+    /// update is complete. The cursor must start empty.
     pub(super) fn set_private(
         &mut self,
         (slot, value, record): (u8, &[u8], u64),
         (index, cursor): (&mut u32, &mut RowKey),
     ) -> Result<bool, Stall> {
-        // First of all, so that no open answer goes on in the new rows.
+        // Bump the version first, so that an open response fails instead of reading the new rows.
         self.counters.private_version = record;
         let key = PrivatePart::key(slot, *index as u16);
         if let Some(part) = value.chunks(CHUNK_BYTES).nth(*index as usize) {

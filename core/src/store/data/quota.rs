@@ -1,4 +1,4 @@
-//! Decides whether a request fits, and reports the usage.
+//! Space admission for `decide`, and usage reporting.
 //!
 //! Before format 4, usage is the number of pages in the tree. In format 4 it is the sum of the
 //! [charges](super::charge), and history and fragmentation may take pages beyond the quota.
@@ -15,11 +15,11 @@ use crate::store::protocol::request::LeaseId;
 use crate::store::rules::Rule;
 use crate::store::tree::{Flow, RowKey, Scanned, Stall, set_key};
 
-/// Any put needs so many pages of the quota.
+/// The minimum quota that a put needs, in pages.
 const PUT_PAGES_MIN: u32 = 2;
 
-/// Packing leaves up to a quarter of each leaf empty, and most of the last leaf of each parent. So
-/// a tree that is packed again may need half as many pages more.
+/// Packing leaves up to a quarter of each leaf empty, and most of each parent's last leaf. So a repacked
+/// tree may need 50 % more pages.
 const REPACK_DIVISOR: u32 = 2;
 
 /// Within the quota it needs at most a quarter more, because the charges include most of those gaps.
@@ -30,7 +30,7 @@ const CHARGED_REPACK_DIVISOR: u32 = 4;
 pub(in crate::store) struct Demand {
     /// The pages that it adds if each row splits a leaf.
     pub(super) pages: u32,
-    /// The rows that it may insert far from each other.
+    /// The scattered rows that it may insert, each of which can split a whole path.
     pub(super) rows: u32,
     /// Its charge: about the bytes of its rows in packed pages.
     pub(super) bytes: u32,
@@ -57,8 +57,8 @@ impl Data<'_, '_> {
     /// tree of this `depth` (S10).
     pub(super) fn has_room_for(&mut self, demand: &mut Demand, client: Option<Rid>, depth: u32) -> bool {
         let (layout, used) = (&self.context.layout, self.tree.space.state.used);
-        // Each row may split a page of each level. If that is more, the tree is packed again while the
-        // record is applied, but its rows may then fill their pages less well than they do now.
+        // The margin is the smaller of two bounds: every row splits a page on every level, or the tree is
+        // repacked while the record is applied, and ends up less dense than now.
         let split_pages: u32 = demand.rows * depth * u32::from(self.context.rules.hold(Rule::RecordFits));
         let fits = |pages: u32, divisor: u32| {
             pages + split_pages.min(pages / divisor) <= layout.admitted_pages_max()
@@ -69,7 +69,7 @@ impl Data<'_, '_> {
             return used + demand.pages <= layout.used_max() + reserve
                 && fits(used + charged, REPACK_DIVISOR);
         };
-        // History yields so many pages in advance. A record that needs more takes them as it is applied.
+        // Reclaim only this many pages up front. A record that needs more drops history as it is applied.
         let new_pages: u32 = demand.pages.min(2 * charged + layout.room() / 10);
         if demand.uses_reserve || client.is_some_and(|rid| ledger.restorer == rid.value()) {
             return used + new_pages <= layout.reserve_pages_max() && fits(used + charged, REPACK_DIVISOR);
@@ -113,8 +113,8 @@ impl Data<'_, '_> {
         }
     }
 
-    /// Adds up the charges of one leaf, if the root had no usage: after a format, an upgrade or a
-    /// repair. Returns whether more can be done at once.
+    /// Sums the charges of one more leaf, if the checkpoint stored no usage: after a format, upgrade or
+    /// repair. Returns whether it made progress.
     pub(in crate::store) fn recount_usage(&mut self) -> bool {
         let is_counted: bool = self.tree.space.state.is_counted;
         let Some(ledger) = self.tree.space.ledger().filter(|_| !is_counted) else {

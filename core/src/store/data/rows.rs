@@ -1,5 +1,8 @@
-//! The rows of the tree. The first byte of a row's key names its table. Numbers in keys are
-//! big-endian, so that their bytes are in their order.
+//! The schema of the B+tree's rows, used by the whole `data` layer.
+//!
+//! All tables share one tree, and a row key's first byte selects the table. Numbers in keys are
+//! big-endian, so that they sort numerically. For MVCC, `Keys` holds each key's newest version, and
+//! `History` is an undo log that leads back to older ones.
 
 use super::long::{is_long, names};
 use crate::store::limits::{CHUNK_BYTES, INLINE_BYTES_MAX, ROW_KEY_BYTES_MAX, SERVES_LARGE};
@@ -9,19 +12,19 @@ use crate::store::protocol::frames::Outcome;
 use crate::store::protocol::request::LeaseId;
 use crate::store::tree::{ROW_BYTES_MAX, RowKey, row_bytes, set_key};
 
-/// A table. History comes last, because it grows at its end.
+/// The tables, each described as "row key: value". History sorts last, because it grows by appending.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub(super) enum Table {
-    /// Slot, index: a [`PrivatePart`](super::private::PrivatePart). The nodes of long keys follow.
+    /// Slot, index: a [`PrivatePart`](super::private::PrivatePart). Long keys' trie nodes sort after these.
     Private = 0,
-    /// Lease, key: nothing. The key may have lost that lease since.
+    /// Lease, key: empty. An index of keys by lease, whose entries may be stale.
     Attached,
-    /// Key: its newest [`Version`], which may be a deletion.
+    /// Key: its newest [`Version`], which may be a tombstone.
     Keys,
     /// Lease: [`Lease`].
     Leases,
-    /// Rid, lane: [`Kept`]. The rid alone: the record that has opened the session of that mount.
+    /// Mount id, request slot: [`SavedResult`]. The mount id alone: the result of opening its session.
     Results,
     /// Stamp, index: a part of the value that was put at this stamp.
     Chunks,
@@ -33,7 +36,7 @@ impl Table {
     /// What precedes a key in [`Table::Keys`].
     pub(super) const KEYS: &[u8] = &[Self::Keys as u8];
 
-    /// The key of a row of this table. If the last part is a long key, that row is in a node.
+    /// Builds a row key. If the last part is a long key, the row lies in a trie node.
     pub(super) fn key(self, parts: &[&[u8]]) -> RowKey {
         if let [prefix @ .., key] = parts
             && is_long(key)
@@ -49,26 +52,26 @@ impl Table {
         key
     }
 
-    /// The key of a row without its table, if the row is of this table.
+    /// Strips the table byte. `None` if the row belongs to another table.
     pub(super) fn within(self, key: &[u8]) -> Option<&[u8]> {
         key.strip_prefix(&[self as u8])
     }
 
-    /// The number that the key of a row of this table begins with, and the rest.
+    /// Splits a row key of this table into its leading number and the rest.
     pub(super) fn number(self, key: &[u8]) -> Option<(u64, &[u8])> {
         let (number, rest) = self.within(key)?.split_first_chunk()?;
         Some((u64::from_be_bytes(*number), rest))
     }
 }
 
-/// The moment of a change: a revision, and the index of the operation in its transaction.
+/// An MVCC timestamp: a revision, and the operation's index within its transaction.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub(super) struct Stamp {
     pub(super) revision: u64,
     pub(super) op: u16,
 }
 
-/// From this index on, an operation takes two bytes, and the first has this bit. The order stays.
+/// Operation indexes from here on take two bytes, with this bit set in the first. That preserves their order.
 const WIDE_OP: u8 = 0x80;
 
 fn with_op_bytes<T>(op: u16, take: impl FnOnce(&[u8]) -> T) -> T {
@@ -87,7 +90,7 @@ fn decode_op(input: &mut Input<'_>) -> Option<u16> {
 }
 
 impl Stamp {
-    /// The first stamp behind this revision.
+    /// The first stamp after this revision.
     pub(super) const fn after(revision: u64) -> Self {
         let revision = revision.saturating_add(1);
         Self { revision, op: 0 }
@@ -106,7 +109,7 @@ impl Stamp {
         Self::of_row(Table::History, row)
     }
 
-    /// The stamp that the key of a row of this table begins with, and the rest.
+    /// Splits a row key of `table` into its leading stamp and the rest.
     pub(super) fn of_row(table: Table, row: &[u8]) -> Option<(Self, &[u8])> {
         let (revision, rest) = table.number(row)?;
         let mut rest = Input(rest);
@@ -124,7 +127,7 @@ impl Stamp {
 pub(super) struct Version<'a> {
     pub(super) stamp: Stamp,
     pub(super) created: u64,
-    /// 0 for a deletion.
+    /// The number of puts since the key was created. 0 for a tombstone.
     pub(super) number: u64,
     pub(super) lease: LeaseId,
     pub(super) value_bytes: u32,
@@ -132,7 +135,7 @@ pub(super) struct Version<'a> {
     pub(super) inline: &'a [u8],
 }
 
-/// A version without its value, if its stamp is narrow.
+/// The encoded size of a version without its value, given a one-byte operation index.
 pub(super) const FIELDS_BYTES: usize = 37;
 pub(super) const VERSION_BYTES_MAX: usize = FIELDS_BYTES + SERVES_LARGE as usize + INLINE_BYTES_MAX;
 
@@ -225,11 +228,11 @@ impl<'a> Change<'a> {
     pub(super) fn at(stamp: Stamp, key: &'a [u8], value: &'a [u8]) -> Option<Self> {
         let mut input = Input(value);
         let (new, old) = (Version::decode(&mut input)?, Version::decode(&mut input)?);
-        // The order of the stamps ends every walk into the past.
+        // Strictly decreasing stamps guarantee that every version chain terminates.
         (new.stamp == stamp && old.stamp < new.stamp).then_some(Self { key, new, old })
     }
 
-    /// About the bytes that a compaction of this change frees.
+    /// The approximate bytes freed by compacting this change.
     pub(super) const fn history_bytes(&self) -> u64 {
         self.history_bytes_for(self.key.len())
     }
@@ -245,8 +248,8 @@ impl<'a> Change<'a> {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Lease {
     pub(super) time_ms: u64,
-    /// In format 1, the term of the last server that renewed the lease, and the time of that on its
-    /// own clock. In format 2, the term is 0, and the time is on the store's clock.
+    /// In format 1, the term of the leader that last renewed the lease, and `renewed` is on that leader's
+    /// own clock. From format 2 on, this is 0, and `renewed` is on the lease clock.
     pub(super) term: u64,
     pub(super) renewed: u64,
 }
@@ -276,7 +279,7 @@ impl Lease {
     }
 }
 
-/// A row of [`Table::Results`]: the last request of a lane that has a record.
+/// A row of [`Table::Results`]: the result of a request slot's last write, to deduplicate retries (S6).
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Kept {
     pub(super) ticket: u64,

@@ -1,4 +1,4 @@
-//! Speeds up reads at an old revision.
+//! Speeds up MVCC reads at an old revision, for `response` and `read_ahead`.
 //!
 //! A key's old version is in the history row of its first change after that revision. Walking back
 //! from the newest change finds that row quickly if the key seldom changes. Scanning the history
@@ -16,17 +16,17 @@ use crate::store::tree::{Flow, Hint, Scanned, Stall};
 const LEAVES_PER_HOP: usize = 4;
 /// Reads that it starts per hop.
 const READS_PER_HOP: usize = 2;
-/// The first changes that it collects before it writes their hints.
+/// The most matches that it buffers before storing them as hints.
 const FINDS_MAX: usize = 32;
 
-/// Some keys as they were before a stamp.
+/// A key range as it was just before a stamp.
 #[derive(Clone, Copy)]
 pub(super) struct Past<'a> {
     pub(super) keys: Keys<'a>,
     pub(super) before: Stamp,
 }
 
-/// A change of a key, not before the stamp of a [`Past`].
+/// A change of a key, at or after the stamp of a [`Snapshot`].
 #[derive(Clone, Copy)]
 pub(super) struct Reached {
     pub(super) stamp: Stamp,
@@ -47,7 +47,7 @@ impl Past<'_> {
         })
     }
 
-    /// Names the position of the forward scan.
+    /// The hint key under which the forward scan saves its position.
     fn scan_name(&self) -> u64 {
         match self.keys {
             Keys::One(key) => self.name(&[key, key]),
@@ -59,7 +59,7 @@ impl Past<'_> {
 }
 
 impl Data<'_, '_> {
-    /// Gets closer to the first change of the key of this row, starting at its change `stamp`.
+    /// Hops back from the change at `stamp`, towards this key's first change after the snapshot.
     pub(super) fn shortcut(&mut self, past: Past<'_>, row: &[u8], stamp: Stamp) -> Result<Reached, Stall> {
         let unknown = |stamp: Stamp| Reached {
             stamp,
@@ -87,7 +87,8 @@ impl Data<'_, '_> {
                 replaced,
             }),
             Err(Stall::Wait) => Err(Stall::Wait),
-            // The hint is wrong, or the plain walk will report the damage.
+            // Fall back to the plain version chain. The hint was wrong, or that path will report the
+            // corruption.
             Ok(None) | Err(Stall::Damaged(_)) => Ok(unknown(stamp)),
         }
     }

@@ -1,4 +1,7 @@
-//! Finds the watches that new changes cannot concern, so that these need not read them.
+//! A Bloom filter, with one hash function, over recently changed keys and their prefixes.
+//!
+//! `serve` builds it once from the new MVCC history, and wakes only the watches that may match. Otherwise
+//! every watch would have to read every change.
 
 use super::Data;
 use super::long::head;
@@ -8,15 +11,15 @@ use crate::store::tree::{Flow, Scanned};
 
 const BITS: usize = 4096;
 
-/// The sieve would let most watches pass after more leaves of history than this.
+/// With more history leaves than this, the filter would match most watches.
 const LEAVES_MAX: usize = 128;
 
-/// A bit that each key of a watch sets in a sieve.
+/// A filter bit that any change within a watch's key range sets.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::store) struct Mesh(u16);
 
 impl Mesh {
-    /// The bit of the empty beginning, which every key has.
+    /// The bit of the empty prefix, which every key sets.
     pub(in crate::store) const ANY: Self = Self(0);
 
     pub(in crate::store) fn of(keys: Keys<'_>) -> Self {
@@ -37,7 +40,7 @@ impl Mesh {
     }
 }
 
-/// The mesh of each beginning of a key, by its length from 1. A long key counts as its head.
+/// The bit for each prefix of a key, from length 1 up. Long keys are truncated to their head.
 fn meshes(key: &[u8]) -> impl Iterator<Item = Mesh> {
     head(key).iter().scan(1_u32, |hash, &byte| {
         *hash = (hash.rotate_left(5) ^ u32::from(byte)).wrapping_mul(0x9e37_79b1);
@@ -45,16 +48,16 @@ fn meshes(key: &[u8]) -> impl Iterator<Item = Mesh> {
     })
 }
 
-/// Whether the beginnings of this length go into the sieve. All of them would fill it too soon.
+/// Whether prefixes of this length are added. Adding all lengths would saturate the filter.
 const fn is_noted(length: usize) -> bool {
     length <= 2 || (length <= 32 && length.is_multiple_of(4))
 }
 
-/// The keys that some revisions have changed, and their beginnings, as bits.
 pub(in crate::store) struct Sieve([u8; BITS / 8]);
 
 impl Sieve {
-    /// The changes above one revision, and up to another. `None` if they cannot be read at once.
+    /// Builds the filter for the revisions in `(above, up_to]`. `None` if their history is too long,
+    /// uncached or gone.
     pub(in crate::store) fn of(data: &mut Data<'_, '_>, above: u64, up_to: u64) -> Option<Self> {
         let (mut sieve, mut cursor) = (Self([0; _]), Stamp::after(above).history(&[]));
         let is_within = |row: &[u8]| {

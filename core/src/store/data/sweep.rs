@@ -1,4 +1,6 @@
-//! Removes the oldest history. The log has no record of this, because no answer depends on it.
+//! Garbage collection of MVCC history, oldest change first. `serve::history` decides how much to remove.
+//!
+//! It is not logged, because no request's outcome depends on it.
 
 use super::Data;
 use super::long::{is_long, names};
@@ -6,13 +8,13 @@ use super::rows::{Change, Stamp, Table};
 use crate::bounds::BLOCK_BYTES;
 use crate::store::tree::{Flow, RowKey, Scanned, Stall, set_key};
 
-/// Each step passes the damaged leaves again, so they must fit into the smallest cache.
+/// The most corrupt leaves to skip. Every step revisits them, so they must fit in the smallest cache.
 const DAMAGED_LEAVES_MAX: usize = 3;
 
-/// If the volume allows this much history, it is cut by whole leaves, and may lack one leaf.
+/// From this history limit on, whole leaves are dropped at once, which may undershoot the limit by one.
 const LONG_HISTORY_BYTES: u64 = 16 * BLOCK_BYTES as u64;
 
-/// Background work reads so many leaves at once, to keep up with the writes.
+/// The read-ahead window of background scans, so that they keep up with writes.
 pub(super) const LEAVES_AHEAD: usize = 16;
 
 #[derive(Clone, Debug, Default)]
@@ -21,9 +23,9 @@ pub(in crate::store) struct Sweeper {
     oldest: u64,
     /// A replaced value, and the number of its chunks that were removed.
     removed: (Stamp, u16),
-    /// The levels of branches that were checked above a long key, after its deletion was removed.
+    /// The trie levels unlinked so far, after removing a long key's tombstone.
     unlinked: u8,
-    /// Where a step that waits for a page goes on. So it needs only one path to the history in the cache.
+    /// Where a stalled step resumes, so that only one path into the history must stay cached.
     row: RowKey,
 }
 
@@ -67,6 +69,8 @@ impl Sweeper {
         result
     }
 
+    /// Removes the replaced value's chunks, then the tombstone and its trie branches, and the history row
+    /// last. That row is the only pointer to the others, so a checkpoint between steps leaks nothing.
     fn remove_oldest(&mut self, data: &mut Data<'_, '_>, below: u64) -> Result<bool, Stall> {
         let (change, row) = (oldest(data, &mut self.row)?, &self.row);
         self.oldest = change.map_or(data.counters.revision + 1, |change| change.stamp.revision);
@@ -119,7 +123,7 @@ fn remove_chunk(data: &mut Data<'_, '_>, (value, chunks): (Stamp, u16), index: u
     unless_damaged(result)
 }
 
-/// Counts the young revisions that a step has dropped, although no client has compacted them.
+/// Counts the uncompacted revisions, less than five minutes old, that a step has dropped.
 fn count_young_revisions(data: &mut Data<'_, '_>, oldest_before: u64) {
     let swept: u64 = data.counters.swept;
     if let Some(ledger) = data.tree.space.ledger().filter(|_| swept > oldest_before) {
@@ -146,7 +150,7 @@ fn remove_leaf(data: &mut Data<'_, '_>, row: &[u8], below: u64) -> Result<bool, 
     Ok(is_removed)
 }
 
-/// Moves the cursor to the first change. On its way, it removes the branches of swept changes.
+/// Moves the cursor to the oldest change, removing emptied trie branches on the way.
 fn oldest(data: &mut Data<'_, '_>, cursor: &mut RowKey) -> Result<Option<Oldest>, Stall> {
     let mut found = None;
     let mut visit = |row: &[u8], value: &[u8]| {
@@ -163,7 +167,7 @@ fn oldest(data: &mut Data<'_, '_>, cursor: &mut RowKey) -> Result<Option<Oldest>
     loop {
         unless_damaged(data.unlink_at(cursor))?;
         let scanned = match data.scan_while(cursor, |_| true, &mut visit) {
-            // Many branches may lead to one damaged leaf, so those do not count.
+            // Many branches may lead to the same corrupt leaf, so those skips do not count.
             Err(Stall::Damaged(_)) if data.tail_at(cursor).is_some() || skips.next().is_some() => {
                 data.skip_damage(cursor)
             }
@@ -175,7 +179,7 @@ fn oldest(data: &mut Data<'_, '_>, cursor: &mut RowKey) -> Result<Option<Oldest>
     }
 }
 
-/// A row in a damaged page stays, so that the rest of the history can go.
+/// Ignores a row in a corrupt page, so that the rest of the history can still be collected.
 fn unless_damaged<T: Default>(result: Result<T, Stall>) -> Result<T, Stall> {
     result.or_else(|stall| (stall != Stall::Wait).then(T::default).ok_or(stall))
 }

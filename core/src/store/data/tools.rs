@@ -1,4 +1,6 @@
-//! What single rows mean, outside a running store.
+//! Decodes single B+tree rows, and estimates the space that keys need.
+//!
+//! The offline tools and online repair use this to interpret rows outside any request.
 
 pub use super::charge::{LEASE_CHARGE, put_charge, row_charge};
 pub use super::long::names::{COPIES, NODES, Tail, attachment_rows, branch_bytes, copy_of, node_below};
@@ -11,7 +13,7 @@ use crate::store::protocol::answer::{Item, Role};
 use crate::store::protocol::request::LeaseId;
 use crate::store::tree::{ROOM, RowKey, row_bytes};
 
-/// Names a value that is cut into chunks.
+/// Identifies a value that is split into chunks.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct LongValue(Stamp);
 
@@ -22,22 +24,22 @@ impl LongValue {
     }
 }
 
-/// The meaning of a row.
+/// A decoded row.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub enum Row<'a> {
-    /// A key that exists, the name of its value, and the number of its chunks. In a [`Tail`], the item
-    /// has an empty key.
+    /// A live key, its value's id, and its chunk count. For a long key, whose row is a [`Tail`], the
+    /// item's key is empty.
     Key(Item<'a>, LongValue, u16),
     /// A lease.
     Lease(LeaseId),
     /// A part of a value, with its index.
     Chunk(LongValue, u16),
-    /// A change in the history: the value that it has replaced, and the bytes that it counts for.
+    /// An MVCC history entry: the value that it replaced, and its share of the history size.
     Change(LongValue, u64),
     /// A part of a private value, with its slot and its index.
     Private(u8, u16, PrivatePart<'a>),
-    /// A deleted key, an attachment to a lease, a branch, or a result.
+    /// A tombstone, lease attachment, trie branch or saved result.
     Other,
 }
 
@@ -81,7 +83,7 @@ impl<'a> Row<'a> {
     }
 }
 
-/// The revision that has made a row of a key or of the history.
+/// The revision that wrote a key row or history row.
 pub fn revision_of_row(key: &[u8], value: &[u8]) -> Option<u64> {
     let key: &[u8] = Tail::of(key).map_or(key, |tail| tail.prefix);
     let version = Table::Keys.within(key).and_then(|_| Version::of_key(value));
@@ -89,12 +91,12 @@ pub fn revision_of_row(key: &[u8], value: &[u8]) -> Option<u64> {
     Some(stamp.or(Stamp::of_history(key).map(|(stamp, _)| stamp))?.revision)
 }
 
-/// Whether a row can be decoded. A leaf with any other row counts as damaged.
+/// Whether a row can be decoded. If not, its whole leaf counts as corrupt.
 pub fn is_valid_row(key: &[u8], value: &[u8]) -> bool {
     Row::decode(key, value).is_some()
 }
 
-/// The keys whose rows lie from one row on, and below another. `None` stands for no upper end.
+/// Converts a range of row keys to the user keys within it, if any. A `below` of `None` is unbounded.
 pub fn keys_between<'a>(from: &'a [u8], below: Option<&'a [u8]>) -> Option<(&'a [u8], Option<&'a [u8]>)> {
     let overlaps =
         from < &[Table::Keys as u8 + 1][..] && below.is_none_or(|below| below > &[Table::Keys as u8][..]);
@@ -106,12 +108,12 @@ pub fn keys_between<'a>(from: &'a [u8], below: Option<&'a [u8]>) -> Option<(&'a 
     })
 }
 
-/// Counts the room that new keys need, if they are put in their order.
+/// Estimates the space that new keys need when they are inserted in sorted order.
 #[derive(Clone, Debug, Default)]
 pub struct Packing {
     /// The free bytes in the last leaf of keys, of chunks, and of attachments.
     free: [usize; 3],
-    /// Attachments of long keys, and the gaps that keys leave which come out of order.
+    /// Attachments of long keys, and fragmentation from out-of-order inserts.
     other_bytes: u64,
     leaves: u64,
     inner_bytes: u64,
@@ -120,7 +122,7 @@ pub struct Packing {
 }
 
 impl Packing {
-    /// Adds a key. `shared_bytes` is the beginning that it has in common with the key before.
+    /// Adds a key. `shared_bytes` is the length of its common prefix with the previous key.
     pub fn add(&mut self, key_bytes: usize, shared_bytes: usize, value_bytes: u32) {
         let (chunks, stamp_bytes) = (rows::chunks(value_bytes), Stamp::default().chunk(0).len());
         let version_bytes = FIELDS_BYTES + if chunks == 0 { value_bytes as usize } else { 0 };

@@ -1,4 +1,5 @@
-//! Decides when an answer reads ahead, and from where.
+//! The read-ahead policy for responses. It runs after each frame, and decides whether to start a
+//! `ReadAheadScan` from the response's cursor.
 
 use super::{Answer, Query, Stage};
 use crate::store::data::Data;
@@ -8,7 +9,7 @@ use crate::store::protocol::request::{Detail, Parsed};
 use crate::store::tree::pass;
 
 impl Answer {
-    /// Reads ahead after a frame that waits for a page, and again while pages are missing.
+    /// Reads ahead after a cache miss (`waits`), then periodically for as long as it finds uncached pages.
     pub(in crate::store) fn read_ahead(
         &mut self,
         data: &mut Data<'_, '_>,
@@ -24,8 +25,8 @@ impl Answer {
             Stage::Before(_) if SERVES_LARGE => (None, true),
             _ => return,
         };
-        // A leaf fills about four frames, so a quarter of the leaves are given by then. An answer
-        // that sends nothing passes many leaves per frame.
+        // A leaf fills about four frames, so this repeats after a quarter of the window. A response that
+        // emits nothing scans many leaves per frame, and repeats every time.
         let frames = data.tree.cache.state.leaves_ahead() as u8;
         let frames_if = |sends: bool| if sends { frames } else { 1 };
         let (lookout, mut cursor) = (Lookout::new(data), self.cursor.clone());

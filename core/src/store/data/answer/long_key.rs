@@ -1,4 +1,5 @@
-//! Gives an item whose key does not fit into a frame: the parts of the key, and then the item without it.
+//! Emits a response item whose key does not fit in a frame: first the key in parts, then the item with an
+//! empty key. Only clients that have announced support can receive these.
 
 use super::{Answer, DONE_BYTES, Place, Read};
 use crate::store::data::Data;
@@ -13,12 +14,13 @@ use crate::store::tree::RowKey;
 pub(super) enum LongKeys {
     Unsupported,
     Supported,
-    /// The answer has met one, and the client cannot take it.
+    /// The response reached a long key, and the client does not support them.
     Refused,
 }
 
 impl Place {
-    /// Goes on where the last frame was full. Each part counts as a piece, so a mark may lie in a key.
+    /// Continues where the last frame filled up. Each part counts as a piece, so a response can resume
+    /// mid-key.
     pub(super) fn give_in_parts(&mut self, out: &mut Output<'_>, item: &Item<'_>) -> bool {
         if self.long_keys != LongKeys::Supported {
             self.long_keys = LongKeys::Refused;
@@ -37,7 +39,7 @@ impl Place {
             self.count_piece();
             self.key_parts += 1;
         }
-        // A list of a lease's keys begins again after a lost connection, so its item comes with its end.
+        // A lease's key list restarts after a reconnect, so its item and `Done` must share a frame.
         if self.skip == 0 && out.room() < ITEM_HEAD_BYTES + item.value.len() + DONE_BYTES {
             return false;
         }
@@ -51,12 +53,12 @@ impl Answer {
         self.place.long_keys = LongKeys::Supported;
     }
 
-    /// Whether the answer cannot go on, because its client takes no long key.
+    /// Whether the response must fail, because its client does not support long keys.
     pub(in crate::store) fn is_refused(&self) -> bool {
         SERVES_LARGE && self.place.long_keys == LongKeys::Refused
     }
 
-    /// Ends a list of a lease's keys at a long one. That is listed alone, because it stays in the key buffer.
+    /// Ends a lease's key list at a long key. Such a key is listed alone, because it occupies the key buffer.
     pub(in crate::store::data) fn end_at_long_key(&mut self, cursor: &RowKey) {
         if self.count == 0 {
             self.cursor.clone_from(cursor);

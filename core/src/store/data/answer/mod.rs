@@ -1,8 +1,8 @@
-//! Reads the pieces of an answer, a frame at a time.
+//! Streams a response from the B+tree, one frame at a time, for `serve::responses`.
 //!
-//! Each operation reads the store as it was just before that operation. Later changes are undone
-//! with the history. So an answer is only a position, however long it is and however slowly it is
-//! taken.
+//! Each operation reads an MVCC snapshot from just before that operation, by undoing later changes from
+//! the history. So a response needs only a cursor and no buffer, however long it is or however slow the
+//! client. It is also deterministic: any leader can resume it by skipping the pieces already sent.
 
 mod ahead;
 mod long_key;
@@ -25,7 +25,7 @@ use long_key::LongKeys;
 /// Bytes of a [`Piece::Done`].
 const DONE_BYTES: usize = 10;
 
-/// So many items fit into one frame, if their keys fit into a cursor together.
+/// This many items fit in one frame, provided that their keys fit in the cursor buffer.
 const LISTED_KEYS_MAX: u64 = 7;
 
 /// The result of a step.
@@ -44,11 +44,11 @@ enum Stage {
     Outcome,
     /// Begins the next operation, or the watch.
     Begin,
-    /// Goes on at the cursor.
+    /// Continues the scan at the cursor.
     Scan,
-    /// Looks for the key at the cursor as it was before the change at this stamp.
+    /// Undoes the change at this stamp, to reach an older version of the cursor's key.
     Before(Stamp),
-    /// Gives this chunk of a value.
+    /// Emits this chunk of a value.
     Chunk((Stamp, u32), u16),
     /// Ends the operation. More keys follow if its limit has cut it short.
     Done {
@@ -56,44 +56,46 @@ enum Stage {
     },
 }
 
-/// The position in an answer.
+/// The position in a response. Each call slot has one, so request types share its fields to save RAM.
 #[derive(Clone, Debug)]
 // Large fields come last, because a short offset takes less code.
 #[repr(C)]
 pub(in crate::store) struct Answer {
     stage: Stage,
     place: Place,
-    /// The offset and the index of the operation, and the keys that it has counted. A watch counts
-    /// its changes since the last [`Piece::Through`]. A private value has its next part and its version.
+    /// The current operation's byte offset, index and key count. For a watch, `count` is the changes
+    /// since the last [`Piece::Through`]. For a private value, `offset` is the next part and `count` the
+    /// version.
     offset: u32,
     op: u16,
     count: u64,
-    /// The items of the row at the cursor that were given.
+    /// The items already emitted for the row at the cursor.
     items: u8,
-    /// The frames until the next pages are read ahead. 0 if no page was missing.
+    /// Frames until the next read-ahead. 0 if the last one found everything cached.
     ahead_in: u8,
-    /// The history above this revision is needed, besides that of the outcome.
+    /// The oldest revision that a range names explicitly. The history above it is needed too.
     history_after: u64,
     /// The revision in the last mark that a watch has sent.
     told: u64,
-    /// If the first change of the request is a deletion: its offset, and the keys that it deletes.
+    /// If the request's first change is a deletion: its offset, and the number of keys deleted.
     pub(super) deleted: Option<(u32, u32)>,
-    /// A row of the tree. A request that is no transaction and no watch has its pieces here.
+    /// The scan position. Requests other than transactions and watches buffer their short response here.
     cursor: RowKey,
 }
 
+/// Writes pieces into frames, and counts them for the resume mark.
 #[derive(Clone, Copy, Debug)]
 struct Place {
     mark: Mark,
-    /// The client has this many more pieces already.
+    /// Pieces to suppress, because a resuming client already has them.
     skip: u32,
-    /// The parts of the next item's key that were given.
+    /// The parts of the next item's long key that were already emitted.
     key_parts: u8,
     long_keys: LongKeys,
 }
 
 impl Place {
-    /// Gives a piece, unless the frame is full.
+    /// Emits or skips a piece. Returns `false` if the frame is full.
     fn give(&mut self, out: &mut Output<'_>, piece: &Piece<'_>) -> bool {
         if let Piece::Item(item) = piece
             && is_long(item.key)
@@ -130,7 +132,7 @@ fn fit(out: &mut Output<'_>, piece: &Piece<'_>) -> bool {
     fits
 }
 
-/// The keys and the moment that an operation reads.
+/// The key range and snapshot that an operation reads.
 #[derive(Clone, Copy)]
 struct Query<'a> {
     range: Range<'a>,
@@ -183,7 +185,7 @@ impl Answer {
         self.place.mark.outcome
     }
 
-    /// The position behind all pieces that the client has.
+    /// The position after the last piece that the client has.
     pub(in crate::store) const fn mark(&self) -> Mark {
         Mark {
             pieces: self.place.mark.pieces.wrapping_add(self.place.skip),
@@ -204,7 +206,7 @@ impl Answer {
         }
     }
 
-    /// The oldest revision whose history this answer may need.
+    /// The oldest revision whose history this response may need.
     pub(in crate::store) fn oldest_needed(&self) -> u64 {
         let Outcome {
             revision, changed, ..
@@ -214,7 +216,7 @@ impl Answer {
             .min(self.history_after.saturating_add(1))
     }
 
-    /// Adds a piece to a short answer, if it leaves room for the end of a list.
+    /// Buffers a piece of a short response, if that leaves space for the final `Done`.
     pub(super) fn add(&mut self, piece: &Piece<'_>) -> bool {
         let mut bytes = [0; 80];
         let mut out = Output::new(&mut bytes);
@@ -230,7 +232,7 @@ impl Answer {
         fits && self.cursor.extend_from_slice(&bytes[..length]).is_ok()
     }
 
-    /// Adds a key of a lease, if it fits. `items` notes that one did not.
+    /// Buffers a lease's key, if it fits. Otherwise sets `items`, to mark the list as truncated.
     pub(super) fn add_key(&mut self, key: &[u8]) -> bool {
         let fits =
             self.count < LISTED_KEYS_MAX && self.cursor.len() + 2 + key.len() <= self.cursor.capacity();
@@ -308,7 +310,7 @@ impl Answer {
         Read::More
     }
 
-    /// `None` for an operation whose answer needs no row.
+    /// `None` if the operation's response reads no rows.
     fn query<'a>(&self, op: Op<'a>) -> Option<Query<'a>> {
         let Outcome {
             revision, changed, ..
@@ -361,7 +363,7 @@ impl Answer {
             let Op::Delete { previous: false, .. } = op else {
                 return Err(Failure::Compacted(data.counters.oldest()).into());
             };
-            // A large deletion may need the room of its own history. Only its count depends on that.
+            // A large deletion may have dropped its own history to free space. Only its count is affected.
             let known = self.deleted.filter(|&(offset, _)| offset == self.offset);
             let known: Option<u32> = known.map(|(_, count)| count).or_else(|| {
                 let ledger = data.tree.space.ledger().filter(|_| self.outcome().changed)?;
@@ -447,7 +449,7 @@ impl Answer {
         Ok(self.stop_at(stop.unwrap_or(Stop::At(Stage::Scan))))
     }
 
-    /// The next scan goes on behind the key at the cursor, unless the frame was full.
+    /// Makes the next scan continue after the cursor's key, unless the frame was full.
     const fn stop_at(&mut self, stop: Stop) -> Read {
         let Stop::At(stage) = stop else { return Read::Full };
         (self.stage, self.items) = (stage, 1);
@@ -471,7 +473,7 @@ impl Answer {
             return Ok(self.give(out, &Piece::Value(&[]), then));
         }
         if out.room() < rows::chunk_bytes(value.1, index) {
-            // Spares the search for a chunk that cannot fit.
+            // Avoid the tree lookup for a chunk that cannot fit.
             return Ok(Read::Full);
         }
         data.chunk(value, index, |chunk| self.give(out, &Piece::Value(chunk), then))
@@ -491,7 +493,7 @@ fn chunks_of(version: &Version<'_>) -> Option<Stop> {
 }
 
 impl Query<'_> {
-    /// Gives a version of a key, if it is the one that this query reads.
+    /// Emits a version if it is visible in this snapshot. One that is too new stops the scan, to be undone.
     fn see(
         &self,
         key: &[u8],

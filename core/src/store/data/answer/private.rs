@@ -1,4 +1,7 @@
-//! The answer that is a private value.
+//! The response to `Extension::GetPrivate`.
+//!
+//! Private values lie outside the key space and have no MVCC history, so the response fails as stale if
+//! any of them changes while it is being sent.
 
 use super::{Answer, Read};
 use crate::store::data::private::PrivatePart;
@@ -13,7 +16,7 @@ impl Answer {
         self.count = version;
     }
 
-    /// Gives the item, or the next part of its value.
+    /// Emits the item, or the next part of its value.
     pub(super) fn private(
         &mut self,
         data: &mut Data<'_, '_>,

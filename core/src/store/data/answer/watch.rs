@@ -1,4 +1,6 @@
-//! The answer of a watch: the history from its revision on.
+//! The response to a watch: a scan of the MVCC history from its start revision, filtered by key.
+//!
+//! It stops at the `confirmed` revision, which is durable and has passed a leadership check (S5).
 
 use super::{Answer, Place, Read, Stage, Stop, chunks_of, fit};
 use crate::store::data::rows::{Change, Stamp, Table};
@@ -52,9 +54,9 @@ impl Answer {
         })
     }
 
-    /// Moves a watch behind revisions that have no further change for it. Returns whether it must
-    /// tell its position. A watch without changes does that now and then. Otherwise its mark would
-    /// fall behind the history, and the next server could not go on from there.
+    /// Skips revisions that hold no more changes for this watch. Returns whether a progress notification
+    /// is due. An idle watch sends one after a quarter of the retained history. Otherwise its resume mark
+    /// would be compacted away, and it could not survive a failover.
     pub(in crate::store) fn pass_to(&mut self, confirmed: u64, oldest: u64) -> bool {
         let next = confirmed + 1;
         self.place.reach(next);
@@ -75,7 +77,7 @@ impl Answer {
     }
 }
 
-/// Gives the items of a change that were not given yet.
+/// Emits the remaining items of a change: the previous version if requested, then the new one.
 fn report(
     change: &Change<'_>,
     previous: bool,

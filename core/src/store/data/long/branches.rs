@@ -1,7 +1,8 @@
-//! Adds and removes the branches above a row, one level in a step.
+//! Maintains the trie of long keys for `apply` and `gc`, one level per step. A *branch* is a row that
+//! leads to a *node*, the run of rows with the next key segments.
 //!
-//! Both go from the row upwards, and only the branch of an empty node is removed. So the sweep may run
-//! between any two steps of a put, and never cuts off its key.
+//! Linking and unlinking both go bottom-up, and only an empty node loses its branch. So garbage
+//! collection may run between any two steps of a put without making its key unreachable.
 
 use super::names::{NODES, branch_of, copy_of, node_below};
 use crate::store::data::Data;
@@ -24,7 +25,7 @@ impl Data<'_, '_> {
         self.tree.get(&row).map(drop)
     }
 
-    /// The branch if it is missing. If another key has it already, its copy if that is missing.
+    /// The row to insert, if any: the branch itself, or its backup copy once a second key shares it.
     fn missing_row(&mut self, branch: RowKey) -> Result<Option<RowKey>, Stall> {
         if self.tree.get(&branch)?.is_none() {
             return Ok(Some(branch));

@@ -5,7 +5,7 @@
 //! A node is named by the hash of its branch. So the row of a key follows from the key alone, and a
 //! lookup reads one leaf. Only scans and the upkeep of the trie use branches.
 //!
-//! - `names`: the keys of those rows.
+//! - `names`: the row keys of branches and nodes.
 //! - `scan`: visits the rows in the order of their whole keys.
 //! - `branches`: adds and removes branches.
 
@@ -20,7 +20,7 @@ pub(super) const fn is_long(key: &[u8]) -> bool {
     SERVES_LARGE && key.len() > KEY_BYTES_MAX
 }
 
-/// The part of a key that stands in its table.
+/// The part of a key that is stored in its own table.
 pub(super) fn head(key: &[u8]) -> &[u8] {
     if is_long(key) { &key[..KEY_BYTES_MAX] } else { key }
 }

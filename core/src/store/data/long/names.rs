@@ -1,4 +1,8 @@
-//! The keys of the rows of a trie. A *prefix* is what precedes the key in a row of its table.
+//! Computes the row keys in the trie of long keys.
+//!
+//! A long key is split into a *head* and *segments*. A *branch* row leads to a *node*, the run of rows
+//! with the next segments, whose row keys contain the branch's hash. A *prefix* is what precedes the user
+//! key in a row key: the table byte, and any lease or stamp.
 
 use blake2::{Blake2s256, Digest};
 
@@ -9,14 +13,14 @@ use crate::store::limits::{
 use crate::store::protocol::request::LeaseId;
 use crate::store::tree::{RowKey, pass, set_key};
 
-/// Begins the copy of a branch that several keys share. No private value has this slot.
+/// Starts the backup copy of a branch that several keys share. No private value uses this slot.
 pub const COPIES: [u8; 2] = [Table::Private as u8, 0xfe];
 
-/// Begins the rows of all nodes.
+/// Starts the row keys of all nodes.
 pub const NODES: [u8; 2] = [Table::Private as u8, 0xff];
 
-/// A node repeats so many bytes of its first branch. They keep related nodes in the same leaves, and
-/// tell the table and the prefix of its rows.
+/// A node's key repeats this many bytes of its top-level branch. They cluster related nodes in the same
+/// leaves, and identify the table and prefix.
 const ORIGIN_BYTES: usize = 48;
 
 /// Bytes of the first branch's hash that follow the origin. They keep the nodes of one head together.
@@ -54,7 +58,7 @@ fn split(row: &[u8]) -> Option<(&[u8], &[u8])> {
     Some(row.split_at(row.len() - key.len()))
 }
 
-/// A row of a node, or a position in it.
+/// A parsed row key, or cursor position, inside a trie node.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct Tail<'a> {
@@ -105,8 +109,8 @@ pub fn branch_bytes(row: &[u8]) -> Option<&[u8]> {
 
 /// The node that a branch leads to.
 ///
-/// Deeper nodes sort first, so all rows below a branch lie between that branch and its copy. A leaf
-/// that has both has nothing to lose outside itself.
+/// Deeper nodes sort first, so all rows below a branch lie between that branch and its copy. Losing a
+/// leaf that holds both therefore orphans no rows elsewhere.
 pub fn node_below(branch: &[u8]) -> RowKey {
     let (hash, mut node) = (Blake2s256::digest(branch), RowKey::new());
     match Tail::of(branch) {
@@ -144,8 +148,8 @@ pub(super) fn branch_of(prefix: &[u8], key: &[u8], level: u8) -> RowKey {
     branch
 }
 
-/// The row from which a repair restores a branch. `None` outside the table of keys, because a repair
-/// rebuilds attachments and gives up the history.
+/// The row key of a branch's backup copy, for repair. `None` outside the keys table, because repair
+/// rebuilds attachments and discards the history.
 pub fn copy_of(branch: &[u8]) -> Option<RowKey> {
     Table::Keys.within(Tail::of(branch).map_or(branch, |tail| tail.prefix))?;
     let mut copy = RowKey::new();

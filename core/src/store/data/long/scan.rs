@@ -1,5 +1,7 @@
-//! Scans through a trie. A cursor in a node has only the last segment of its position. The *key
-//! buffer* has the prefix and the bytes before, so it belongs to one cursor at a time.
+//! Scans long keys in order, by following trie *branch* rows into their *nodes* and back out.
+//!
+//! Inside a node, a cursor holds only the key's last segment. The *key buffer* holds the table prefix and
+//! the earlier bytes, so it can serve only one cursor at a time.
 
 use super::is_long;
 use super::names::{Tail, branch_bytes, branch_of, node_below, row_of, stem_bytes};
@@ -7,7 +9,7 @@ use crate::store::data::Data;
 use crate::store::limits::{SEGMENT_BYTES, SERVES_LARGE};
 use crate::store::tree::{Flow, RowKey, Scanned, Stall, Visit, pass, set_key};
 
-/// A position in this node, as if its table had the whole key.
+/// Reassembles the full row key of a position in this node.
 fn unfold<'k>(buffer: &'k mut [u8], node: &Tail<'_>, segment: &[u8]) -> &'k [u8] {
     let from: usize = node.prefix.len() + stem_bytes(node.level);
     buffer[from..][..segment.len()].copy_from_slice(segment);
@@ -43,7 +45,7 @@ impl<'a> Data<'a, '_> {
         *cursor = row_of(prefix, key);
     }
 
-    /// Lends the prefix and the whole key of the row at a cursor. `work` cannot follow branches.
+    /// Calls `work` with the full row key at the cursor. `work` cannot follow branches.
     #[inline]
     pub(in crate::store::data) fn with_row<T>(
         &mut self,
@@ -110,7 +112,7 @@ impl<'a> Data<'a, '_> {
             visit(whole, value)
         })?;
         let segment: Option<&[u8]> = cursor.strip_prefix(node.node).filter(|_| scanned != Scanned::End);
-        // All keys behind the node are above this position. So a lookup need not climb out of the trie.
+        // All keys after the node sort above this position, so a lookup need not climb out of the trie.
         let position: &[u8] = segment.unwrap_or(&[u8::MAX; SEGMENT_BYTES + 1]);
         Ok(if !within(unfold(buffer, &node, position)) {
             Scanned::End
@@ -135,7 +137,7 @@ impl<'a> Data<'a, '_> {
         Scanned::More
     }
 
-    /// Moves the cursor behind the damaged page at which a scan has just stalled, or behind its node.
+    /// Moves the cursor past the corrupt page at which a scan just stalled, or past its node.
     #[inline]
     pub(in crate::store::data) fn skip_damage(&mut self, cursor: &mut RowKey) -> Scanned {
         if !self.follows_branches() {
