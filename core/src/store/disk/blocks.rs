@@ -1,4 +1,8 @@
-//! The blocks of the store, besides its pages. `docs/internals/store.md` describes their bytes.
+//! The on-disk encoding of all store blocks except B+tree pages.
+//!
+//! The *label* describes the layout. A *marker* is an epoch record: it names the generation (leader
+//! epoch) that owns a block set. A *root* is a checkpoint record, and has its own page allocation *map*.
+//! Log blocks hold the write-ahead log.
 
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned, transmute_mut, transmute_ref};
@@ -22,25 +26,26 @@ pub(super) const LOG_BYTES: usize = BLOCK_BYTES - HEADER_BYTES - 40;
 /// Bytes of the map in one block.
 pub(super) const MAP_BYTES: usize = BLOCK_BYTES - HEADER_BYTES - 24;
 
-/// The flag of a label whose store an offline tool is changing. No leader opens such a store.
+/// Label flag: an offline tool is changing the store, so no leader may open it.
 const CLOSED: u32 = 1;
 
-/// The flag of a store that keeps its small zone when it grows.
+/// Label flag: the allocation zones stay small when the store grows.
 const SMALL_CACHES: u32 = 2;
 
-/// The flag of a store without a fence.
+/// Label flag: the store runs without a fence.
 const SEATS: u32 = 4;
 
-/// The flag of a store whose history may use free space. Only format 4 has it.
+/// Label flag: the history may use free space. Format 4 only.
 const ELASTIC_HISTORY: u32 = 8;
 
-/// The content of a copy of the label.
+/// The store's label, which describes its layout.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Label {
     /// The size and the limits.
     pub layout: Layout,
-    /// The log is empty, and the map may still have to be written for this layout.
+    /// An offline tool is changing the layout. The log is empty, and the allocation map may not be
+    /// written yet.
     pub is_closed: bool,
 }
 
@@ -114,10 +119,10 @@ impl Label {
     }
 }
 
-/// The two members of a mirror in a root. They are zero while the store has one device.
+/// Space reserved in a checkpoint record for two member devices. This release writes zeros.
 const MEMBERS_BYTES: usize = 32;
 
-/// Completes and verifies the headers of the store's blocks.
+/// Writes and verifies block headers, which bind each block to its volume, address and kind.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::store) struct Headers {
     pub(in crate::store) volume: VolumeId,
@@ -134,7 +139,7 @@ impl Headers {
         }
     }
 
-    /// The number in the volume of a block of the store.
+    /// Converts a store-relative block number to a volume block number.
     pub(in crate::store) const fn block(&self, at: u64) -> BlockNo {
         BlockNo(self.first.0 + at)
     }
@@ -153,7 +158,7 @@ impl Headers {
         self.finish(block, kind, at);
     }
 
-    /// Reads the fields of a block. The bytes behind them must be zero.
+    /// Verifies a block and decodes its fields. The remaining bytes must be zero.
     pub(super) fn read<'a, T>(
         &self,
         bytes: &'a [u8],
@@ -187,8 +192,8 @@ impl Headers {
         self.read(bytes, (Kind::StoreLabel, at), Label::decode)
     }
 
-    /// Two leaders that write the same number write the same bytes. So the late marker of one does
-    /// not harm the marker of the other.
+    /// The bytes depend only on the generation number. So if two leaders take the same number, a delayed
+    /// or torn write by one cannot corrupt the other's epoch record.
     pub(super) fn write_marker(&self, block: &mut Block, at: u64, generation: u64) {
         self.write(block, Kind::StoreMarker, at, |out| _ = out.u64(generation));
     }
@@ -278,7 +283,7 @@ impl Headers {
         });
     }
 
-    /// The root that a part of a map belongs to, and that part.
+    /// Returns the checkpoint that a map block belongs to, and its part of the map.
     pub(super) fn read_map<'a>(&self, bytes: &'a [u8], at: u64) -> Option<(RootName, &'a [u8])> {
         self.read(bytes, (Kind::StoreMap, at), |input| {
             Some((read_name(input)?, input.bytes(MAP_BYTES)?))
@@ -336,43 +341,43 @@ pub(super) fn read_name(input: &mut Input<'_>) -> Option<RootName> {
     })
 }
 
-/// The state of the store at a checkpoint.
+/// A checkpoint record: points to the B+tree, and to the write-ahead log to replay on top of it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
 pub struct Root {
-    /// Orders the roots.
+    /// Identifies and orders checkpoint records.
     pub name: RootName,
-    /// The top page.
+    /// The B+tree's root page.
     pub tree: Link,
-    /// Pages of the tree.
+    /// The number of pages in the tree.
     pub used: u32,
-    /// The log block in which the first record begins that is not wholly in the tree.
+    /// Where replay starts: the log block of the first record that is not fully applied.
     pub log_from: u64,
-    /// The log blocks below this one were durable before the root was written.
+    /// The log blocks below this one were durable before this record was written.
     pub log_until: u64,
     /// The state of the tree.
     pub counters: Counters,
-    /// The root names a second device. This release cannot keep that up to date.
+    /// The reserved member fields are set, which this release does not support. Unrelated to replicas.
     pub has_mirror: bool,
-    /// The place of a page that a leader has found damaged, or 0. Always 0 in format 1.
+    /// The number of a page that a leader found corrupt, or 0. Always 0 in format 1.
     /// See also [`UNDER_REPAIR`](Self::UNDER_REPAIR).
     pub damaged: u32,
     /// Overrides the label, from the announcement of an online growth on (G3).
     pub(super) layout: LargeOnly<Layout>,
     /// The layout of a growth that is announced, and not committed yet (G1).
     pub(super) planned: LargeOnly<Layout>,
-    /// The usage of a format 4 store, for display. 0 until a leader of that format has written a root.
+    /// The usage of a format 4 store, for display. 0 until a leader has checkpointed in that format.
     pub usage_pages: u32,
     /// The sum of the rows' charges plus one, or 0 if the next leader must recount it.
     pub charged_bytes: u64,
 }
 
 impl Root {
-    /// The value of `damaged` while a leader's repair is unfinished. The map may have leaves that no
-    /// link reaches, and rows may rely on lost ones.
+    /// The value of `damaged` during an online repair. The allocation map may then include unreachable
+    /// leaves, and rows may refer to lost ones.
     pub const UNDER_REPAIR: u32 = u32::MAX;
 
-    /// The term in the intent of an unfinished factory reset. No election has it.
+    /// The term that marks a factory reset's intent record. No election reaches it.
     pub const RESET_TERM: u64 = u64::MAX;
 
     /// Lets the label decide the layout again, and drops an unfinished growth. No earlier write may
@@ -382,7 +387,7 @@ impl Root {
     }
 }
 
-/// A block of the log. Records run from one block into the next.
+/// A write-ahead log block. Records may span blocks.
 #[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 pub(super) struct LogBlock {
@@ -393,9 +398,9 @@ pub(super) struct LogBlock {
     /// The blocks below this one were durable when this one was written.
     pub(super) durable: U64,
     pub(super) used: U16,
-    /// The first bytes that belong to a record of the block before.
+    /// The number of leading bytes that continue a record from the previous block.
     pub(super) continued: U16,
-    /// 1 if the first root of the generation was settled before (S9). Always 0 before format 3.
+    /// 1 if written after the generation's first checkpoint settled (S9). Always 0 before format 3.
     pub(super) has_root: U32,
     pub(super) bytes: [u8; LOG_BYTES],
 }

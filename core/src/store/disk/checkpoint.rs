@@ -1,4 +1,12 @@
-//! A checkpoint writes the frozen pages and the map, and then a root (S4). Requests go on meanwhile.
+//! Checkpoints write the copy-on-write B+tree to disk, so that log and cache space can be reused. The
+//! scheduler starts them, and requests continue meanwhile. The order is (S4):
+//!
+//! 1. Freeze the dirty pages, and snapshot the allocation map. Later changes go to copies.
+//! 2. Write the pages and the map, then flush. Neither overwrites anything of the previous checkpoint.
+//! 3. Wait until the write-ahead log is durable, because recovery must finish a partly applied record.
+//! 4. Write the checkpoint record ([`Root`]) to the slot that does not hold the newest one. This commits.
+//! 5. Pass a leadership check, because a successor could be recovering from the previous checkpoint. Only
+//!    then is this one *settled*, and the pages and log blocks that it frees may be overwritten.
 
 use core::mem::replace;
 
@@ -12,28 +20,28 @@ use crate::store::limits::{Block, Format};
 use crate::store::rules::RootName;
 use crate::store::tree::Page;
 
-/// Each write of the log lets this many blocks pass, so a checkpoint ends under any load.
+/// The minimum batch per log write, so that a checkpoint finishes under any load.
 const WAVE_BLOCKS_MIN: usize = 8;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[repr(u8)]
 enum Stage {
-    /// The newest root is settled.
+    /// No checkpoint is in progress.
     #[default]
     Settled,
     /// Writes the pages, and then the map from this block on.
     Pages { map_next: u64 },
     /// Waits for the flush.
     Flush,
-    /// Writes the root from this copy on, when the log is durable.
+    /// Writes the checkpoint record from this copy on, once the log is durable.
     Root { copy: u64 },
-    /// The root is durable, and needs a look.
+    /// The checkpoint record is durable, and needs a leadership check.
     Durable,
-    /// That look is under way.
+    /// That check is in progress.
     Looking,
 }
 
-/// The writes that a checkpoint has under way together. The log has the device between two waves.
+/// The budget for checkpoint writes that are in flight together. The log gets the device between batches.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::store) struct Wave {
     pub(in crate::store) writes: usize,
@@ -43,19 +51,19 @@ pub(in crate::store) struct Wave {
 #[derive(Clone, Debug, Default)]
 pub(in crate::store) struct Checkpoint {
     stage: Stage,
-    /// The newest root, or the one that is being written.
+    /// The newest checkpoint record, or the one being written.
     pub(super) root: Root,
-    /// [`Root::damaged`] of the next root.
+    /// [`Root::damaged`] for the next checkpoint.
     pub(in crate::store) damaged: u32,
-    /// Transfers that are under way.
+    /// Transfers in flight.
     writes: usize,
-    /// The writes and blocks that this wave may still take.
+    /// The remaining budget of the current batch.
     wave: Wave,
-    /// The blocks of the waves so far.
+    /// Page and map blocks issued so far.
     written: usize,
-    /// The end of the newest write of the log at the last poll.
+    /// The end of the issued log at the last poll, to detect a new log write.
     log_seen: u64,
-    /// The first block of the last transfer.
+    /// The first block of the last transfer, for error reports.
     pub(super) last_at: u64,
 }
 
@@ -79,17 +87,18 @@ impl Checkpoint {
     }
 }
 
-/// The low bits of a birth, which come from the number of its root alone.
+/// The low bits of a checkpoint tag, which depend only on the sequence number.
 pub(super) const SEQ_BITS: u32 = 22;
 
-/// The birth of the pages that first appear in this root. It has the low bits of both numbers.
+/// The tag (`Link::birth`) of the pages that this checkpoint writes. It combines the low bits of the
+/// generation (leader epoch) and of the sequence number.
 pub(super) const fn birth(root: RootName) -> u32 {
     (root.generation.number as u32) << SEQ_BITS ^ root.seq as u32
 }
 
 impl Disk<'_> {
-    /// Whether the cache, the zone or the log need a checkpoint, and none is under way. `log_from` is
-    /// the block in which the first record begins that is not wholly in the tree.
+    /// Whether a checkpoint can and should start: the log is long, the noted corrupt page has changed, or
+    /// the cache or allocation zone is full. See [`Root::log_from`] for the argument.
     pub(in crate::store) fn is_checkpoint_due(&self, log_from: u64) -> bool {
         let (cache, log, layout) = (&self.tree.cache.state, &self.log.state, &self.context.layout);
         let frees_log = log_from > log.from && log.end - log.from >= layout.tail_blocks();
@@ -99,18 +108,19 @@ impl Disk<'_> {
             && (frees_log || has_news || cache.lacks_room && cache.changed_pages() > 0)
     }
 
-    /// Whether a checkpoint could begin now, after which a recovery would need less of the log.
+    /// Whether a checkpoint could start now, and would shorten the log to replay.
     pub(in crate::store) fn can_free_log(&self, log_from: u64) -> bool {
         self.checkpoint.is_settled() && log_from > self.log.state.from
     }
 
-    /// Lets the roots name a damaged page, so that tools see it without a search.
+    /// Notes a corrupt page in later checkpoint records, so that tools see it without a scan.
     pub(in crate::store) fn note_damage(&mut self, place: u32) {
         if self.checkpoint.damaged == 0 && self.context.layout.format >= Format::Two {
             self.checkpoint.damaged = place;
         }
     }
 
+    /// Step 1: captures the tree, map and counters without any I/O. A log record may be partly applied.
     pub(in crate::store) fn begin_checkpoint(&mut self, counters: &Counters, log_from: u64) {
         if !self.tree.space.is_taken(self.checkpoint.damaged) && !self.checkpoint.is_under_repair() {
             self.checkpoint.damaged = 0;
@@ -157,6 +167,7 @@ impl Disk<'_> {
         };
     }
 
+    /// The next transfer of steps 2 to 4.
     pub(super) fn poll_checkpoint(&mut self, out: &mut [Block]) -> Option<Transfer> {
         let may_write_root = |pages_are_durable| {
             let log_until = self.checkpoint.root.log_until;
@@ -174,6 +185,7 @@ impl Disk<'_> {
             Stage::Pages { map_next } if map_next < self.context.layout.map_blocks() => {
                 self.write_in_wave(map_next, out)?
             }
+            // Skips the flush. Only a test that disables `RootAfterPages` gets here.
             Stage::Pages { .. } if is_idle && may_write_root(false) => {
                 self.tree.cache.thaw();
                 self.write_root(0, out)
@@ -190,8 +202,9 @@ impl Disk<'_> {
         Some(transfer)
     }
 
-    /// A durable write of the log also waits for the waves that begin before its flush. So a wave
-    /// begins only together with that write, and just keeps the checkpoint ahead of the new changes.
+    /// Paces the checkpoint. A durable log write also waits for any batch issued before its flush. So
+    /// while the log is busy, a batch starts only together with a log write, and is just large enough to
+    /// stay ahead of the newly dirtied pages.
     fn next_wave(&self, log_has_begun: bool) -> Wave {
         let (most, changed) = (self.context.wave, self.tree.cache.state.changed_pages());
         let behind = (changed + changed / 4).saturating_sub(self.checkpoint.written);
@@ -274,7 +287,7 @@ impl Disk<'_> {
         }
     }
 
-    /// A look has succeeded.
+    /// Step 5: a leadership check has passed. It counts only if it started after the record was durable.
     pub(super) fn checkpoint_looked(&mut self) {
         if self.checkpoint.stage == Stage::Looking {
             self.settle(true);

@@ -1,4 +1,5 @@
-//! The writes of an online growth: its announcement, its commit, and the labels.
+//! The disk writes of online growth, which `store::growth` sequences: the announcement in a checkpoint
+//! record (`Root`), the commit of the new layout, and the label updates.
 
 use super::blocks::{Label, MAP_BYTES, Root};
 use super::layout::Layout;
@@ -19,7 +20,7 @@ const fn transfer(action: Action, first: u64, count: u32) -> Transfer {
 }
 
 impl Context {
-    /// The places that no zone may take (G2).
+    /// The page numbers that must never be allocated (G2).
     pub(in crate::store) fn retired(&self) -> Retired {
         match self.rules.hold(Rule::RetireBlocks) {
             true => self.layout.retired,
@@ -27,7 +28,7 @@ impl Context {
         }
     }
 
-    /// The layout that this root names, unless it is the present one (G3).
+    /// The layout in this checkpoint record, if it differs from the current one (G3).
     #[inline(always)]
     pub(super) fn other_layout(&self, root: &Root) -> Option<Layout> {
         let named: &Layout = root.layout.get()?;
@@ -35,7 +36,7 @@ impl Context {
         (differs && self.rules.hold(Rule::RootDecidesLayout)).then_some(*named)
     }
 
-    /// The read or the write of a copy of the label, whose content goes to `out`. `None` behind the last copy.
+    /// Reads or writes one label copy, and puts its expected content in `out`. `None` after the last copy.
     pub(in crate::store) fn label_transfer(
         &self,
         (copy, action): (usize, Action),
@@ -50,7 +51,7 @@ impl Context {
 }
 
 impl Disk<'_> {
-    /// The layout with which the recovery must read the roots again.
+    /// The layout with which recovery must restart, if the label was outdated (G3).
     pub(in crate::store) fn needed_layout(&self) -> Option<Layout> {
         match self.recovery.stage {
             Stage::OtherLayout => self.context.other_layout(self.recovery.roots.newest.as_ref()?),
@@ -74,8 +75,8 @@ impl Disk<'_> {
         self.checkpoint.is_settled() && self.context.rules.may_commit_growth(is_announced, is_log_empty)
     }
 
-    /// The write of the commit that follows `written` durable blocks: the settled root's map in its new
-    /// place, and then the root that names it (G4). `None` at the end.
+    /// The commit's next write, after `written` durable blocks: first the last checkpoint's allocation
+    /// map at its new location, then a checkpoint record with the new layout (G4). `None` when done.
     pub(in crate::store) fn commit_write(
         &self,
         new: &Layout,

@@ -1,4 +1,5 @@
-//! The first blocks of a store, for tools that show a volume without a mount.
+//! Decodes the fixed metadata blocks at the start of a store: labels, epoch records and checkpoint
+//! records. Tools use this to display a volume without mounting it.
 
 use super::blocks::Headers;
 use super::layout::{LAST_LABEL, Layout, MAPS, MARKERS, ROOTS};
@@ -10,39 +11,41 @@ use crate::platform::checksum::Checksum;
 /// One of the first reserved blocks of a volume with a store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum HeadBlock {
-    /// A copy of the label.
+    /// A copy of the label, which describes the layout.
     Label(Layout),
-    /// A marker, with its generation.
+    /// An epoch record, with the generation (leader epoch) that wrote it.
+    #[doc(alias = "epoch record")]
     Marker(u64),
-    /// A copy of a root.
+    /// A copy of a checkpoint record.
     Root(RootSummary),
     /// The checksum is right, but this release cannot read the fields.
     Unknown,
 }
 
 /// The state of the store at a checkpoint. The log may have later changes.
+#[doc(alias = "checkpoint")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RootSummary {
-    /// The generation that wrote the root. The newest root has the highest one.
+    /// The leader epoch that wrote the checkpoint. The newest checkpoint has the highest.
     pub generation: u64,
-    /// Orders the roots of one generation.
+    /// Orders the checkpoints of one generation.
     pub seq: u64,
     /// The newest revision in the tree.
     pub revision: u64,
     /// The [usage](crate::store::Usage::used_bytes), or the tree's pages until a leader has counted it.
     pub used_bytes: u64,
-    /// The root names a second device.
+    /// The reserved member fields are set, which this release does not support. Unrelated to replicas.
     pub has_mirror: bool,
 }
 
 impl HeadBlock {
     /// The number of these blocks.
     pub const COUNT: u64 = MAPS;
-    /// The blocks from this one on are slots for roots, and `format` does not write them all. In
-    /// format 3, the last one is a copy of the label.
+    /// The first checkpoint record slot. Formatting does not write all slots. From format 3 on, the last
+    /// of these blocks is a label copy.
     pub const FIRST_ROOT: u64 = ROOTS;
 
-    /// Decodes the block `at` of the volume with this super block.
+    /// Decodes block `at` of the volume with this superblock.
     ///
     /// # Errors
     /// If the header or the checksum is wrong.

@@ -1,4 +1,9 @@
-//! Where the parts of a store lie. Blocks count from the first block of the store.
+//! Sizes a store, and computes its block addresses, relative to the store's first block.
+//!
+//! A new store has, in order: labels, epoch records (`MARKERS`), checkpoint records (`ROOTS`), allocation
+//! maps, write-ahead log rings, and B+tree pages, which are numbered by `place`. Leaders rotate through
+//! four block sets (`TURNS`). Each has an epoch record, two checkpoint slots with maps, a log ring, and
+//! an allocation zone: the free pages that its leader may write.
 
 mod growth;
 mod large;
@@ -15,7 +20,7 @@ use crate::store::limits::{
 use crate::store::rules::{SLOTS, TURNS};
 use crate::store::tree::{Retired, map_bytes};
 
-/// Copies of the label, and of each root.
+/// Copies of the label, and of each checkpoint record.
 pub(super) const COPIES: u64 = 2;
 pub(super) const MARKERS: u64 = COPIES;
 pub(super) const ROOTS: u64 = MARKERS + TURNS;
@@ -24,33 +29,33 @@ pub(super) const MAPS: u64 = ROOTS + TURNS * SLOTS * COPIES;
 /// The second copy of the label. Format 3 keeps it for older clients.
 pub(super) const OLD_LABEL: u64 = 1;
 
-/// Format 3 has a further copy of the label here, in a block that its roots have left. No 64 KiB
-/// reach both this copy and the first one.
+/// A further label copy from format 3 on, in a block that checkpoint records no longer use. No 64 KiB of
+/// corruption can hit both this copy and the first.
 pub(super) const LAST_LABEL: u64 = MAPS - 1;
 
-/// The most blocks that 64 KiB of damage touch.
+/// The most blocks that 64 KiB of contiguous corruption can touch.
 pub(super) const DAMAGE_BLOCKS: u64 = 17;
 
-/// The slots for roots, of all turns.
+/// Checkpoint record slots in all block sets.
 pub(super) const ROOT_SLOTS: u64 = TURNS * SLOTS;
 
-/// Only a store with seats has these blocks: two copies of each marker, and two blocks for the
-/// first claim of each seat. Its maps begin behind them.
+/// Only a store with seats has these blocks: two copies of each epoch record, and two blocks per seat for
+/// its first claim. The maps follow them.
 pub(super) const SEAT_MARKERS: u64 = MAPS;
 pub(super) const SEAT_CLAIMS: u64 = SEAT_MARKERS + TURNS * COPIES;
 pub(super) const SEATS_END: u64 = SEAT_CLAIMS + 4;
 
-/// A zone has room for the largest change of the tree.
+/// An allocation zone must cover the largest single B+tree update.
 const ZONE_PAGES_MIN: u32 = 2 * DEPTH_LIMIT as u32 + 8;
 
-/// The shortest limit of requests that a label may have.
+/// The lowest request size limit that a label may have.
 const REQUEST_BYTES_MIN: usize = 1056;
 const HISTORY_BYTES_DEFAULT_MAX: u64 = 256 << 20;
 
 const _: () = assert!(REQUEST_BYTES_MIN <= SMALL_REQUEST_BYTES);
 
-/// The most places in a zone, and blocks in a ring. The zone limits the dirty pages. A larger one
-/// needs fewer checkpoints, but a recovery changes the pages of up to two zones again.
+/// Upper bounds for an allocation zone and a log ring. The zone limits the dirty pages. A larger one
+/// needs fewer checkpoints, but recovery must redo up to two zones of pages.
 #[derive(Clone, Copy)]
 struct Scale {
     zone_pages: u32,
@@ -88,11 +93,11 @@ pub struct Layout {
     /// The store was planned for leaders with little memory. Format 1 does not say.
     pub(super) has_small_caches: bool,
     pub(super) has_seats: bool,
-    /// Places for pages of the tree.
+    /// The size of the page area.
     pub(in crate::store) pages: u32,
-    /// Places in the zone of each turn.
+    /// Pages per allocation zone.
     pub(in crate::store) zone_pages: u32,
-    /// Blocks in the log ring of each turn, with their copies.
+    /// Blocks per log ring, counting both copies.
     pub(super) ring_blocks: u32,
     /// The longest request.
     pub(in crate::store) request_bytes: u32,
@@ -104,7 +109,7 @@ pub struct Layout {
     pub(in crate::store) history_bytes: u64,
     /// The first block of the maps, which the rings follow.
     pub(super) maps_from: u32,
-    /// The block of place 0.
+    /// The block of page number 0.
     pub(super) pages_from: u32,
     pub(super) retired: Retired,
 }
@@ -131,7 +136,8 @@ impl Layout {
         Self::fit_or_needed(blocks, Some(request_bytes))
     }
 
-    /// The layout for this many blocks, or the fewest blocks that have one. These are some thousand.
+    /// The layout for this many blocks, or else the minimum size. A linear search suffices for its few
+    /// thousand blocks.
     const fn fit_or_needed(blocks: u64, request_bytes: Option<usize>) -> Result<Self, u64> {
         let mut tried = blocks;
         loop {
@@ -147,7 +153,7 @@ impl Layout {
         }
     }
 
-    /// The same new store without a fence. It takes [`SEAT_BLOCKS`](Self::SEAT_BLOCKS) more, so
+    /// Converts a new layout to run without a fence. That adds [`SEAT_BLOCKS`](Self::SEAT_BLOCKS), so
     /// call this last.
     #[must_use]
     pub const fn with_seats(self) -> Self {
@@ -203,7 +209,7 @@ impl Layout {
         layout.with_pages_behind_rings()
     }
 
-    /// The only order of format 1, and that of a new store. `None` if the layout is invalid.
+    /// Puts the pages after the log rings, as in a new store and always in format 1. `None` if invalid.
     pub(super) const fn with_pages_behind_rings(mut self) -> Option<Self> {
         if !self.has_valid_sizes() {
             return None;
@@ -225,7 +231,7 @@ impl Layout {
         }
     }
 
-    /// The same layout with a fixed size of the history.
+    /// Sets a fixed size for the MVCC history.
     #[must_use]
     pub const fn with_history(self, history_bytes: u64) -> Self {
         Self {
@@ -310,7 +316,7 @@ impl Layout {
         self.request_bytes as usize
     }
 
-    /// Bytes of the map of used pages. A server keeps it twice in memory.
+    /// The size of the page allocation map. A leader keeps two copies in memory.
     pub const fn map_bytes(&self) -> usize {
         map_bytes(self.pages, self.zone_pages)
     }
@@ -363,8 +369,8 @@ impl Layout {
             )
     }
 
-    /// The same in both formats, so that each store can be upgraded in place. The longer head of
-    /// format 2 takes at most one of the ring's spare blocks.
+    /// The log blocks of the longest record. All formats use format 1's header size, so that any store
+    /// can be upgraded in place. The longer header takes at most one of the ring's extra blocks.
     const fn record_blocks(&self) -> u32 {
         (RecordHead::bytes(Format::One) + self.request_bytes()).div_ceil(LOG_BYTES) as u32
     }
@@ -373,12 +379,12 @@ impl Layout {
         2 * self.record_blocks() + 12
     }
 
-    /// Whether the copies of the label, of each root and of each log block lie far apart.
+    /// Whether the copies of labels, checkpoint records and log blocks lie far apart.
     pub(super) const fn has_parted_copies(&self) -> bool {
         self.version() >= Format::Three as u32
     }
 
-    /// The lowest place of a page. Parted copies take the places below it.
+    /// The lowest page number for the tree. From format 3 on, lower ones hold label and checkpoint copies.
     pub(in crate::store) const fn first_place(&self) -> u32 {
         1 + if self.has_parted_copies() {
             ROOT_SLOTS as u32
@@ -393,10 +399,10 @@ impl Layout {
         [0, OLD_LABEL, LAST_LABEL, self.page(0)].into_iter().take(count)
     }
 
-    /// What block [`OLD_LABEL`] of a store in format 3 shows to releases before 0.4.0. Their clients
-    /// find the limits in it, and can use the store. Their leaders and tools refuse it, because its
-    /// maps lie behind the end of the volume. `None` if the volume is too large for that.
-    /// Format 4 shows nothing: an older gateway would report long keys as missing.
+    /// The layout that block [`OLD_LABEL`] of a format 3 store presents to releases before 0.4.0. Their
+    /// clients find the limits there, and can use the store. Their leaders and tools refuse it, because
+    /// its maps lie beyond the volume's end. `None` if the volume is too large for that trick, and in
+    /// format 4, where an older gateway would report long keys as missing.
     pub(super) fn for_older_clients(&self, reserved_blocks: u64) -> Option<Self> {
         let shown = Self {
             maps_from: u32::MAX,
@@ -405,7 +411,7 @@ impl Layout {
         (self.format == Format::Three && shown.blocks() > reserved_blocks).then_some(shown)
     }
 
-    /// The copies of the root in a slot. Slots count through all turns.
+    /// The blocks of a checkpoint record's copies. Slots are numbered across all block sets.
     pub(super) const fn root_copies(&self, slot: u64) -> [u64; COPIES as usize] {
         let first = ROOTS + slot * COPIES;
         match self.has_parted_copies() {
@@ -414,8 +420,8 @@ impl Layout {
         }
     }
 
-    /// The most pages that the tree can have. The rest is for the zones, and for the pages that the
-    /// next checkpoint frees.
+    /// The tree's capacity in pages. It excludes the four allocation zones, and a fifth for the pages
+    /// that the next checkpoint frees.
     pub(in crate::store) const fn room(&self) -> u32 {
         self.pages
             .saturating_sub((TURNS as u32 + 1) * self.zone_pages + self.first_place() + self.retired.places())
@@ -427,7 +433,7 @@ impl Layout {
         self.room() + self.zone_pages / 2
     }
 
-    /// Above this many pages, puts are refused. Deletions need the rest for their history.
+    /// The quota in pages, above which puts are refused. Deletions need the rest for their history.
     pub(in crate::store) const fn used_max(&self) -> u32 {
         self.room() / 5 * 4
     }
@@ -459,7 +465,7 @@ impl Layout {
         self.map_bytes().div_ceil(MAP_BYTES) as u64
     }
 
-    /// The first block of the map that belongs to a root slot.
+    /// The first block of a checkpoint slot's allocation map.
     pub(super) const fn map(&self, turn: u64, slot: u64) -> u64 {
         self.maps_from as u64 + (turn * SLOTS + slot) * self.map_blocks()
     }
@@ -474,8 +480,8 @@ impl Layout {
         }
     }
 
-    /// A copy of a log block, and the number of log blocks from there to the end of its ring. Parted
-    /// copies have four rings each.
+    /// The address of one copy of a log block, and the log blocks left until its ring wraps. With distant
+    /// copies, the first copies of all four rings precede the second copies.
     pub(super) const fn log(&self, turn: u64, number: u64, copy: u64) -> (u64, u64) {
         let index = number % self.ring();
         let offset = match self.has_parted_copies() {

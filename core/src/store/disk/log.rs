@@ -1,6 +1,8 @@
-//! The log: one record for each request that changes something. One batch is under way at a time,
-//! and takes all blocks that wait. No block is written twice. A block is durable when all its
-//! copies are.
+//! The write-ahead log: `serve` appends one record per mutating request to a ring of blocks.
+//!
+//! It uses group commit: one batch is in flight at a time, and the next takes the blocks that have
+//! accumulated. An issued block is never extended, so a torn write cannot harm acknowledged records. A
+//! block is durable when all its copies are.
 
 use core::ops::Range;
 
@@ -14,20 +16,20 @@ use crate::store::protocol::frames::Outcome;
 use crate::store::protocol::request::LeaseId;
 use crate::store::rules::LogName;
 
-/// The beginning of a record. The bytes of the request follow.
+/// A log record's header. The encoded request follows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(in crate::store) struct RecordHead {
     pub(in crate::store) request_bytes: u32,
     /// Counts the records of the store, from 1.
     pub(in crate::store) index: u64,
-    /// The rid of the client, or 0 for a request of the server.
+    /// The client's mount id, or 0 for an internal request. With `lane` and `ticket`, it identifies retries.
     pub(in crate::store) client: u64,
     pub(in crate::store) lane: u8,
     pub(in crate::store) ticket: u64,
     pub(in crate::store) outcome: Outcome,
-    /// The store's clock. 0 in format 1.
+    /// The lease clock. 0 in format 1.
     pub(in crate::store) clock: u64,
-    /// The id that a grant has got. In format 1, that is the index.
+    /// The id of a granted lease. In format 1, it equals `index`.
     pub(in crate::store) lease: LeaseId,
 }
 
@@ -41,7 +43,7 @@ impl RecordHead {
         }
     }
 
-    /// Format 1 has only the first of these bytes.
+    /// Format 1 stores only a prefix of these bytes.
     fn to_bytes(self) -> [u8; Self::BYTES_MAX] {
         let mut bytes = [0; _];
         let mut out = Output::new(&mut bytes);
@@ -69,22 +71,22 @@ impl RecordHead {
     }
 }
 
-/// Numbers of log blocks, in ascending order.
+/// Log positions, as block numbers: `from <= durable <= copied <= issued <= end`.
 #[derive(Clone, Debug, Default)]
 pub(in crate::store) struct LogState {
-    /// The settled root needs the blocks from here on.
+    /// The last settled checkpoint needs the blocks from here on, so they must not be overwritten.
     pub(super) from: u64,
     /// The blocks below this one are durable.
     pub(in crate::store) durable: u64,
-    /// The blocks below this one have left the buffer with all their copies.
+    /// All copies of the blocks below this one were issued, so their buffer slots are free.
     copied: u64,
     /// The blocks below this one take no more records, because their first copy was issued.
     issued: u64,
     /// The blocks below this one exist.
     pub(in crate::store) end: u64,
-    /// Transfers that are under way.
+    /// Transfers in flight.
     writes: u32,
-    /// The first root of this generation is settled, and the copied blocks are durable.
+    /// This leader's first checkpoint is settled, and the log that it inherited is durable (S9).
     pub(super) has_root: bool,
 }
 
@@ -113,13 +115,13 @@ impl Log<'_> {
         self.open().unwrap_or(self.state.end)
     }
 
-    /// Further blocks that fit into the buffer and into the ring.
+    /// How many more blocks fit in both the buffer and the ring.
     pub(in crate::store) fn room(&self, context: &Context) -> u64 {
         let in_buffer = self.buffer.len() as u64 - (self.state.end - self.state.copied);
         in_buffer.min(context.layout.ring() - (self.state.end - self.state.from))
     }
 
-    /// Adds a block that begins with this many bytes of the record before.
+    /// Adds a block that starts with the remaining `continued` bytes of a record.
     fn add_block(&mut self, continued: usize) -> &mut LogBlock {
         let block = &mut self.buffer[self.slot(self.state.end)];
         self.state.end += 1;
@@ -129,14 +131,13 @@ impl Log<'_> {
         block
     }
 
-    /// Adds the records of a block of an earlier generation.
+    /// Appends a copy of an earlier leader's log block, during recovery (S2).
     pub(super) fn adopt(&mut self, old: &LogBlock) {
         let block = self.add_block(old.continued.get().into());
         (block.used, block.bytes) = (old.used, old.bytes);
     }
 
-    /// Appends a record, of which `done` bytes are in the log already. Returns whether all of it
-    /// had room.
+    /// Appends a record from byte `done` on. Returns `false` if the log filled up: call again to continue.
     pub(in crate::store) fn append(
         &mut self,
         context: &Context,
@@ -163,8 +164,8 @@ impl Log<'_> {
         true
     }
 
-    /// The next write. A batch begins when the one before is durable. Parted copies need a write each,
-    /// and so do neighbours on a platform whose transfers have one block.
+    /// The next write. A batch starts once the previous one is durable. Its two copies need separate
+    /// writes, unless they are adjacent and the platform allows multi-block transfers.
     pub(super) fn poll_disk(&mut self, context: &Context, out: &mut [Block]) -> Option<Transfer> {
         let (state, layout) = (&mut *self.state, &context.layout);
         let (from, room) = (state.copied, out.len() as u64);
@@ -188,7 +189,7 @@ impl Log<'_> {
         Some(self.write(context, from..from + count, copies, out))
     }
 
-    /// These copies of these blocks must follow one another on the device.
+    /// Builds one write. The given copies of these blocks must be contiguous on the device.
     fn write(
         &self,
         context: &Context,
@@ -224,12 +225,12 @@ impl Log<'_> {
         }
     }
 
-    /// Whether no write is under way.
+    /// Whether no batch is in flight.
     pub(in crate::store) const fn is_idle(&self) -> bool {
         self.state.durable == self.state.issued
     }
 
-    /// The blocks of the write that is under way.
+    /// The blocks of the batch in flight.
     pub(super) const fn writing(&self) -> Range<u64> {
         self.state.durable..self.state.issued
     }

@@ -1,4 +1,8 @@
-//! Finds the end of a root's log (S3). A recovery and the offline tools both judge a log by this.
+//! Finds the end of a checkpoint's write-ahead log (S3), for recovery and the offline tools.
+//!
+//! The log ends at the first block with no valid copy of the expected generation (leader epoch) and
+//! number. That is normal after a crash. It is corruption if the checkpoint record or a later block says
+//! that this block was durable, or if the device can read none of its copies.
 
 use super::Context;
 use super::blocks::{LogBlock, Root};
@@ -11,29 +15,29 @@ pub(super) struct LogScan {
     /// [`Root::log_from`] and [`Root::log_until`].
     from: u64,
     until: u64,
-    /// The next copy to read. Copies count through all log blocks.
+    /// The next copy to read: block number times copies per block, plus the copies already tried.
     next: u64,
-    /// Of parted copies, the one that is read first: the last that was valid.
+    /// Which of two distant copies to try first: the one that was last valid.
     preferred: u64,
-    /// The first block that does not belong to the log. The blocks behind it are read too, because
-    /// they may show that it was damaged after it was written.
+    /// The first block that is not part of the log. The scan continues past it, because later blocks may
+    /// prove that it was once durable.
     end: Option<u64>,
-    /// This block seemed to be damaged, and is read a second time (S7).
+    /// This block seemed corrupt, and is re-read once, because a predecessor may have just written it (S7).
     doubted: Option<u64>,
-    /// The device could read no copy of the present block so far.
+    /// Every copy of the current block so far was unreadable.
     is_unreadable: bool,
 }
 
-/// The meaning of a block for the log.
+/// The result of scanning one block.
 pub(super) enum LogStep<'a> {
-    /// The log goes on with this block.
+    /// This is the log's next block.
     Block(&'a LogBlock),
     Nothing,
     /// The scan goes back, and needs a new read.
     Again,
-    /// The log is whole, and ends before this number.
+    /// The log is intact, and ends before this block number.
     Ends(u64),
-    /// The block of this number was durable, and is lost. A further read tries it again.
+    /// This block is lost, and was or may have been durable. Continuing the scan retries it.
     Broken(u64),
 }
 
@@ -51,13 +55,13 @@ impl LogScan {
         }
     }
 
-    /// The log blocks that are read behind the end: one write, and what damage can hide.
+    /// How many log blocks to read past the end: one batch, plus what 64 KiB of corruption can hide.
     pub(super) fn overshoot(context: &Context) -> u64 {
         let layout = &context.layout;
         (layout.batch_blocks() + DAMAGE_BLOCKS.div_ceil(layout.log_stride())).min(layout.ring() - 1)
     }
 
-    /// The first copy of a log block.
+    /// The address of a log block's first copy.
     pub(super) fn place(&self, context: &Context, number: u64) -> u64 {
         context.layout.log(self.turn(context), number, 0).0
     }
@@ -66,7 +70,7 @@ impl LogScan {
         context.rules.turn(self.generation.number)
     }
 
-    /// The first block and the length of the next read. The reader has `room` for so many log blocks.
+    /// The first block and length of the next read. The caller can accept `capacity` log blocks.
     pub(super) fn next_read(&self, context: &Context, room: u64) -> (u64, u64) {
         let layout = &context.layout;
         let (number, tried) = (self.next / layout.log_copies(), self.next % layout.log_copies());
@@ -78,10 +82,10 @@ impl LogScan {
         (first, if tried == 0 { count } else { count.min(1) })
     }
 
-    /// Takes the next block of a read. It has no bytes if the device cannot read it.
+    /// Handles the next block of a read. `bytes` is empty if it is unreadable.
     pub(super) fn take<'a>(&mut self, context: &Context, at: u64, bytes: &'a [u8]) -> LogStep<'a> {
         if at != self.next_read(context, 0).0 {
-            // Another copy is due.
+            // Not the copy that the scan needs next.
             return LogStep::Nothing;
         }
         let (copies, generation) = (context.layout.log_copies(), self.generation);
@@ -97,19 +101,19 @@ impl LogScan {
             (self.next, self.end) = ((number + 1) * copies, fills_ring.then_some(number + 1));
             return LogStep::Block(block);
         }
-        // Behind the end, one of two parted copies is enough: they do not fail together.
+        // Past the end, one of two distant copies is enough, because they do not fail together.
         self.next += if self.end.is_some() && context.layout.has_parted_copies() {
             copies
         } else {
             1
         };
         self.is_unreadable = bytes.is_empty() && (self.is_unreadable || copy == 0);
-        // Any later block of the generation counts, also one of its next round through the ring.
+        // Any block of this generation is evidence, even one from its next lap of the ring.
         let later = block.filter(|block| block.name().generation == generation);
         let known_durable = later.map_or(0, |block| block.durable.get()).max(self.until);
         let end = match self.end {
             None if copy + 1 < copies => return LogStep::Nothing,
-            // A block that the device cannot read may have records.
+            // An unreadable block may hold records, so it cannot count as the end.
             None if self.is_unreadable => return self.go_back(number, copies, LogStep::Broken(number)),
             end => end.unwrap_or(number),
         };

@@ -1,7 +1,10 @@
-//! A *look* reads the marker of the next turn. It confirms answers (S5), roots (S4) and damage (S7).
+//! Leadership checks. A leader learns of a successor by reading the next epoch's record.
+//!
+//! It must do so before it acknowledges a request (S5), relies on a checkpoint (S4), or reports
+//! corruption (S7). One check runs at a time. This file counts them, and `Disk` issues the reads.
 
-/// Names the first look that begins after some damage was read. A successor reuses the blocks of
-/// its predecessor, so they count as damaged only when that look has found no successor.
+/// The number of the first check that starts after some read. A successor reuses its predecessor's
+/// blocks, so an invalid block counts as corrupt only once that check has passed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Doubt(u64);
 
@@ -16,12 +19,13 @@ pub(super) enum Look {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Looks {
     pub(super) present: Look,
-    /// The looks that have found no successor, and how many the newest doubt needs.
+    /// How many checks have passed, and how many the newest `RequiredCheck` needs.
     pub(super) passed: u64,
     needed: u64,
 }
 
 impl Looks {
+    /// Requests a check that starts after now. One that is already in flight does not count.
     pub(super) fn doubt(&mut self) -> Doubt {
         self.needed = self.passed + 1 + u64::from(self.present == Look::Issued);
         Doubt(self.needed)

@@ -1,16 +1,17 @@
-//! All that the store reads and writes. `docs/internals/store.md` says why it is safe.
+//! The store's disk I/O. `serve` polls [`Disk`] for transfers, and passes their completions back.
 //!
-//! - `layout`, `blocks`, `new_store`: the places, the bytes, and an empty store.
-//! - `opening`, `recovery`, `replay`: how a generation begins.
-//! - `root_scan`, `log_scan`: which root and which log count, also for the offline tools.
-//! - `log`, `checkpoint`: how changes become durable.
-//! - `growth`: the writes of an online growth.
-//! - `looks`: how a generation learns of its successor.
-//! - `seat`, `seat_steps`: the blocks and the further steps of a store without a fence.
-//! - `reader`: reads for the recovery.
-//! - `head`, `origin`, `tools`: single blocks, for programs that work without a leader.
-//! - `patrol`: checks all pages, slowly.
-//! - `probe`, `reset`: check single blocks, and overwrite the whole store, on request.
+//! A *generation* is one leader's epoch. It claims one of four block sets (`turn`) by writing an epoch
+//! record (`marker`). A `root` is a checkpoint record, and a `place` is a page number.
+//!
+//! - `layout`, `blocks`, `retired`, `new_store`: block addresses, encodings and formatting.
+//! - `opening`, `recovery`, `replay`: starting a generation.
+//! - `root_scan`, `log_scan`: finding the newest checkpoint, and the end of its log.
+//! - `log`, `checkpoint`: the write-ahead log and checkpoints.
+//! - `leadership_check`: detecting a successor.
+//! - `seat`, `seat_steps`: the extra blocks and steps of a store without a fence.
+//! - `reader`: metadata reads with retries.
+//! - `scrub`, `probe`, `reset`, `growth`: background scrub, verification, factory reset and online growth.
+//! - `head`, `origin`, `tools`: block decoding for programs that run without a leader.
 
 mod blocks;
 mod checkpoint;
@@ -60,7 +61,7 @@ use crate::platform::time::{Instant, earliest};
 use crate::server::stream::{Action, Transfer};
 use looks::{Doubt, Look, Looks};
 
-/// The facts that stay the same while a generation runs.
+/// A generation's parameters. They are constant once recovery has chosen its number.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Context {
     pub(super) headers: Headers,
@@ -77,7 +78,7 @@ impl Context {
         self.rules.turn(self.generation.number)
     }
 
-    /// The copies of a root.
+    /// The blocks that hold the two copies of a checkpoint record.
     fn root_copies(&self, name: RootName) -> [u64; layout::COPIES as usize] {
         let turn = self.rules.turn(name.generation.number);
         self.layout.root_copies(turn * SLOTS + self.rules.slot(name.seq))
@@ -101,7 +102,7 @@ enum Tag {
     Log = READS_LIMIT as u8,
     Checkpoint,
     Look,
-    /// A write before the copy of the log: the marker, or a root that lacks a copy.
+    /// A write that precedes the log copy: the epoch record, or a checkpoint record that lacks a copy.
     Marker,
     Recovery,
     Patrol,
@@ -128,33 +129,34 @@ impl Tag {
     }
 }
 
+/// The state of leadership checks, failed page reads and the scrub.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Reads {
     looks: Looks,
-    /// Reads for the looks.
+    /// Reads the epoch records for leadership checks.
     markers: seat_steps::MarkerReader,
-    /// One bit for each read that has brought no valid page, and the look that confirms them all.
+    /// One bit per read that returned an invalid page, and the check that will confirm the corruption (S7).
     doubted: Option<(u64, Doubt)>,
     /// After an error, no page is read before this time.
     retry_at: Option<Instant>,
-    /// The device could not read a block since the last try began.
+    /// A block was unreadable since the last `try_again`.
     pub(super) has_failed: bool,
     pub(super) patrol: patrol::Patrol,
 }
 
-/// The meaning of a completed transfer for the rest of the store.
+/// What a completed transfer means for the rest of the store.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub(super) enum News {
-    /// The look has found no successor.
+    /// A leadership check found no successor.
     Looked,
-    /// The look has found a successor, or a damaged marker.
+    /// A leadership check found a successor, or a corrupt epoch record.
     Superseded,
-    /// The generation must take this number.
+    /// Recovery restarts under this generation number (S1).
     Renumbered(u64),
-    /// The device has refused the marker.
+    /// The device rejected the epoch record. The write will be retried.
     Unwritable(crate::BlockNo),
-    /// Another write has failed.
+    /// A write failed, and the leader must stop.
     Failed(Fault),
 }
 
@@ -165,7 +167,7 @@ pub(super) struct Disk<'a> {
     pub(super) checkpoint: &'a mut Checkpoint,
     pub(super) recovery: &'a mut Recovery,
     pub(super) reads: &'a mut Reads,
-    /// The map as the checkpoint under way writes it.
+    /// The snapshot of the allocation map that the current checkpoint writes.
     pub(super) frozen_map: &'a mut [u8],
 }
 
@@ -187,12 +189,12 @@ impl Disk<'_> {
         self.reads.markers.reader.wake(now);
     }
 
-    /// Whether no look is due or under way.
+    /// Whether no leadership check is queued or in flight.
     pub(super) fn may_begin_look(&self) -> bool {
         self.reads.looks.present == Look::None
     }
 
-    /// Begins a look, if answers or the checkpoint wait for one.
+    /// Queues a leadership check, if a response, the checkpoint or a `RequiredCheck` is waiting for one.
     pub(super) fn begin_look(&mut self, answers_wait: bool) {
         if answers_wait || self.checkpoint.needs_look() || self.reads.looks.has_doubts() {
             self.reads.looks.present = Look::Due;
@@ -200,7 +202,7 @@ impl Disk<'_> {
         }
     }
 
-    /// The next transfer. Those that answers wait for come first.
+    /// The next transfer. I/O that responses wait for takes priority over checkpoints and the scrub.
     pub(super) fn poll_disk(&mut self, now: Instant, out: &mut [Block]) -> Option<Transfer> {
         self.log
             .poll_disk(self.context, out)
@@ -238,7 +240,7 @@ impl Disk<'_> {
         })
     }
 
-    /// Takes the end of a transfer. The recovery sets `counters` to those of the newest root.
+    /// Handles a completed transfer. Recovery loads `counters` from the newest checkpoint record.
     pub(super) fn handle_disk(
         &mut self,
         now: Instant,
@@ -275,7 +277,7 @@ impl Disk<'_> {
         };
         if let Some(error) = outcome.write_error() {
             let (first, write) = (self.context.headers.block(at), true);
-            // With a seat, the leader stops. It then waits for the failed write (F2).
+            // With a seat there is no retry: the leader stops, and waits out the failed write (F2).
             if purpose == Tag::Marker && error != DiskError::TimedOut && self.context.seat.is_none() {
                 self.marker_refused(now);
                 return Some(News::Unwritable(first));
@@ -315,7 +317,7 @@ impl Disk<'_> {
         self.page_read(tag, blocks.next().unwrap_or_default());
     }
 
-    /// Counts a failed read of a page. A look between two tries shows that the device answers.
+    /// Counts a failed page read. A leadership check between attempts proves that the device still responds.
     fn has_failed_often(&mut self, tag: u8) -> bool {
         self.reads.looks.doubt();
         self.tree.cache.count_failure(tag, self.reads.looks.passed as u8) >= reader::TRIES
@@ -334,7 +336,7 @@ impl Disk<'_> {
         }
     }
 
-    /// The page that a link names, if these bytes are that page.
+    /// Returns the block if it is the valid page that `link` refers to.
     fn verify_page<'b>(&mut self, bytes: &'b [u8], link: Link) -> Option<&'b Block> {
         let block = self
             .context
@@ -347,7 +349,7 @@ impl Disk<'_> {
         Some(block)
     }
 
-    /// Ends a read whose damage a look has confirmed (S7), and returns its place.
+    /// Completes a read whose corruption a leadership check has confirmed (S7). Returns the page number.
     pub(super) fn next_damaged(&mut self) -> Option<u32> {
         let (reads, doubt) = self
             .reads

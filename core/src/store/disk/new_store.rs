@@ -1,4 +1,5 @@
-//! Lays out an empty store.
+//! Generates the blocks of an empty store, for formatting and factory reset: epoch records, one
+//! checkpoint record with its allocation map, an empty B+tree leaf, and the labels.
 
 use super::blocks::{Headers, Label, MAP_BYTES, Root};
 use super::checkpoint::birth;
@@ -22,10 +23,10 @@ pub struct NewStore {
 }
 
 impl NewStore {
-    /// A store for the volume with this first super block.
+    /// Prepares a store for the volume with this initial superblock.
     ///
     /// # Panics
-    /// If the layout has more blocks than the volume has reserved, or if only one of them has seats.
+    /// If the layout exceeds the volume's reserved blocks, or the two disagree on whether there are seats.
     pub fn new(state: &SuperBlock, layout: Layout, checksum: Checksum) -> Self {
         assert!(
             layout.blocks() <= state.geometry.reserved_blocks,
@@ -77,13 +78,13 @@ impl NewStore {
             step = at.saturating_sub(run.end);
             run.contains(&at).then_some(at)
         });
-        // The label comes last.
+        // The labels come last, so that an interrupted format leaves no half-written store to open.
         let at = in_run.or_else(|| layout.labels().nth(step as usize))?;
         self.fill(block, at, &self.root(RootName::default(), Counters::NEW));
         Some(self.headers.block(at))
     }
 
-    /// A root of the empty store.
+    /// A checkpoint record for the empty store.
     pub(super) fn root(&self, name: RootName, counters: Counters) -> Root {
         let tree = Link {
             place: self.layout.first_place(),
@@ -98,7 +99,7 @@ impl NewStore {
         }
     }
 
-    /// The content of any block of the empty store with this root. An unused block has zeros.
+    /// Generates block `at` of the empty store with this checkpoint record. Unused blocks are zeroed.
     pub(super) fn fill(&self, block: &mut Block, at: u64, root: &Root) {
         let (headers, layout, number) = (&self.headers, self.layout, root.name.generation.number);
         let (turn, slot) = (Rules::ALL.turn(number), Rules::ALL.slot(root.name.seq));

@@ -1,4 +1,7 @@
-//! Finds out whether a volume has a store. This needs none of the store's memory.
+//! A new leader's read-only first step: finds the store's label, and the highest generation (leader
+//! epoch) in its epoch records (`marker`).
+//!
+//! It needs none of the store's memory. `Store::open` uses the result to size that memory and start recovery.
 
 use super::blocks::{Headers, Root};
 use super::layout::{LAST_LABEL, Layout, MAPS, MARKERS, ROOTS};
@@ -11,13 +14,13 @@ use crate::platform::time::{Duration, Instant};
 use crate::server::stream::{Site, Transfer};
 use crate::store::rules::{Rules, SLOTS, TURNS};
 
-/// A leader with a seat gives way after the try that follows this pause.
+/// Once its backoff reaches this pause, a leader with a seat steps down if the next attempt fails too.
 const LAST_PAUSE: Duration = Duration::from_secs(8);
 
 /// The longest pause before the platform is asked for memory again.
 const MEMORY_PAUSE_MAX: Duration = Duration::from_secs(8);
 
-/// Reads the label, the markers and the roots. It writes nothing.
+/// One attempt to read the labels, epoch records and checkpoint records.
 #[derive(Clone, Debug)]
 pub(in crate::store) struct Opening {
     pub(in crate::store) site: Site,
@@ -26,16 +29,17 @@ pub(in crate::store) struct Opening {
     next: u64,
     /// One bit for each block that the device cannot read.
     unreadable: u32,
-    /// One closed copy of the label is enough. It says that the log is empty, which must stay true.
+    /// An offline tool has closed at least one label copy. That promises an empty log, so the store stays
+    /// off.
     is_closed: bool,
     pub(in crate::store) layout: Option<Layout>,
-    /// The highest generation in a valid marker.
+    /// The highest generation in a valid epoch record.
     pub(in crate::store) marker: Option<u64>,
-    /// The newest root. The recovery reads the roots again, when its marker is durable (S1).
+    /// The newest checkpoint record. Recovery re-reads it once its own epoch record is durable (S1).
     root: Option<Root>,
     seat: Option<OwnSeat>,
     seat_reader: MarkerReader,
-    /// The markers of a store with seats. They are read last.
+    /// The epoch records of a store with seats, which are read last.
     pub(in crate::store) seat_markers: Option<SeenMarkers>,
 }
 
@@ -67,16 +71,16 @@ impl Opening {
         }
     }
 
-    /// An unreadable block that must not count as empty. A label may hide the whole store. A marker
-    /// may hide a generation, if a root of its turn is unreadable too. With seats, each marker is needed
-    /// (F3).
+    /// An unreadable block that must not be treated as empty. A label may hide the whole store. An epoch
+    /// record may hide a generation, if a checkpoint record of its block set is unreadable too. With
+    /// seats, every epoch record is needed (F3).
     pub(in crate::store) fn missing_block(&self) -> Option<BlockNo> {
         if let Some(markers) = &self.seat_markers {
             let turn = markers.iter().position(|copies| *copies == [None, None])?;
             return Some(self.headers.block(marker_block(turn as u64, 0)));
         }
         let is_unreadable = |at: u64| self.unreadable >> at & 1 == 1;
-        // With parted copies, the recovery judges the roots.
+        // From format 3 on, recovery itself checks for unreadable checkpoint records.
         let adjacent = self.layout.filter(|layout| !layout.has_parted_copies());
         let lacks_root = |turn, slot| {
             adjacent.is_some_and(|layout| {
@@ -95,13 +99,13 @@ impl Opening {
             .map(|at| self.headers.block(at))
     }
 
-    /// Lets a store without a usable label begin with this layout, in order to be reset.
+    /// Supplies a fallback layout, so that a store without a usable label can be factory-reset.
     pub(in crate::store) fn assume(&mut self, layout: Layout) {
         let fits = layout.blocks() <= self.site.blocks && !layout.has_seats;
         self.layout = self.layout.or(fits.then_some(layout));
     }
 
-    /// The next try, which begins after a pause.
+    /// The next attempt, with exponential backoff.
     pub(in crate::store) fn repeat(&self, now: Instant) -> Self {
         let mut next = Self::new(&self.site, self.seat);
         next.reader.pause = self.reader.pause;
@@ -109,7 +113,8 @@ impl Opening {
         next
     }
 
-    /// The next try after a lack of memory. It cannot stall the disk, so the pause stays short.
+    /// The next attempt after a memory shortage. Such retries cannot stall the disk, so the pause stays
+    /// short.
     pub(in crate::store) fn repeat_soon(&self, now: Instant) -> Self {
         let mut next: Self = self.repeat(now);
         next.reader.retry_at = next.reader.retry_at.min(Some(now + MEMORY_PAUSE_MAX));
@@ -117,8 +122,9 @@ impl Opening {
         next
     }
 
-    /// Whether the host of the other seat should try, because this one cannot read a block. With a
-    /// fence the leader stays: nothing shows that the others have tried, and each election moves the service.
+    /// Whether to step down over an unreadable block, so that the other seat can try. With a fence, the
+    /// leader stays: it cannot tell whether others have already tried, and every election moves the
+    /// service.
     pub(in crate::store) fn should_give_way(&self) -> bool {
         let has_failed = self.reader.has_failed || self.seat_reader.reader.has_failed;
         self.seat.is_some() && has_failed && self.reader.pause >= Some(LAST_PAUSE)
@@ -134,13 +140,14 @@ impl Opening {
         self.next >= MAPS && self.seat_to_read().is_none()
     }
 
-    /// The own seat, while the markers of the seats are due.
+    /// This host's seat, if the seats' epoch records are to be read next.
     fn seat_to_read(&self) -> Option<OwnSeat> {
         let is_due = self.next >= MAPS && self.layout.is_some() && self.seat_markers.is_none();
         self.seat.filter(|_| is_due)
     }
 
-    /// A volume without a label has no roots to read, but the last copy of the label may follow them.
+    /// Where the next read stops. Without a label so far, it skips the checkpoint records to try the last
+    /// label copy.
     const fn end(&self) -> u64 {
         if self.next >= MARKERS && self.next < ROOTS && self.layout.is_none() {
             ROOTS

@@ -1,4 +1,6 @@
-//! When a block was written, as the block itself states it. Replication orders two versions by this.
+//! Extracts the logical write time from a store block's own fields.
+//!
+//! Replication uses it to tell which of two versions of a block is newer.
 
 use super::blocks::{LogBlock, counter, read_name};
 use super::checkpoint::SEQ_BITS;
@@ -13,23 +15,23 @@ use crate::store::tree::Page;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Origin {
-    /// A marker with this generation.
+    /// An epoch record of this generation (leader epoch).
     Marker(u64),
-    /// A root.
+    /// A checkpoint record.
     Root(RootName),
-    /// A part of this root's map.
+    /// A part of this checkpoint's allocation map.
     Map(RootName),
     /// A log block.
     Log(LogName),
-    /// A page, with its first root's sequence number modulo [`Self::PAGE_SEQ_MODULUS`].
+    /// A B+tree page, with its checkpoint's sequence number modulo [`Self::PAGE_SEQ_MODULUS`].
     Page(u64),
 }
 
 impl Origin {
-    /// A page has only the low bits of its root's sequence number.
+    /// A page stores only the low bits of its checkpoint's sequence number.
     pub const PAGE_SEQ_MODULUS: u64 = 1 << SEQ_BITS;
 
-    /// `None` for any other kind of block. The caller verifies the checksum and the place.
+    /// `None` for any other kind of block. The caller verifies the checksum and the address.
     pub fn of(block: &Block) -> Option<Self> {
         let fields = &mut Input(&block[HEADER_BYTES..]);
         if has_kind(block, Kind::StorePage) {

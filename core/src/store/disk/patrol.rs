@@ -1,7 +1,7 @@
-//! The *patrol* reads each page of the tree from the device, to find damage before a request does.
+//! The background scrub: slowly reads every B+tree page from the device, to find corruption before a
+//! request does. The scheduler polls it while the store serves.
 //!
-//! It takes one level after the other, the leaves first. The page that it checks does not enter the
-//! cache. Only the inner pages above it do.
+//! It goes level by level, leaves first. The checked page bypasses the cache, but its ancestors do not.
 
 use super::checkpoint::birth;
 use super::looks::Doubt;
@@ -12,12 +12,12 @@ use crate::platform::time::{Duration, Instant};
 use crate::server::stream::{Action, Transfer};
 use crate::store::tree::{Link, RowKey, Scanned, Stall};
 
-/// A round is spread over this time, as far as the limits of the pause between two pages allow.
+/// The target duration of a full pass, within the following bounds on the pause between pages.
 const ROUND_TIME: Duration = Duration::from_secs(24 * 3600);
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
-/// The pause between two rounds. So a damaged page is reported at most this often.
+/// The pause between passes. It also limits how often a corrupt page is reported.
 const REST: Duration = Duration::from_secs(3600);
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -30,7 +30,7 @@ enum Stage {
     Find,
     Due(Link),
     Issued(Link),
-    /// The page was read. It may have left the tree meanwhile, and then the result means nothing.
+    /// The read has completed. Its result is discarded if the page has left the tree meanwhile.
     Read {
         link: Link,
         damage: Option<Doubt>,
@@ -40,12 +40,12 @@ enum Stage {
 #[derive(Clone, Debug, Default)]
 pub(in crate::store) struct Patrol {
     stage: Stage,
-    /// The next page is the one of this level that has this key.
+    /// The next page is the one on this level that covers `cursor`.
     level: u8,
     cursor: RowKey,
-    /// The pages that this level may still take. History can grow faster than the patrol goes.
+    /// The page budget for this level. Without it, history could grow faster than the scrub advances.
     steps_left: u32,
-    /// The reads of the present page that have failed without a verdict of the device.
+    /// Failed reads of the current page, other than medium errors.
     failures: u8,
 }
 
@@ -63,7 +63,7 @@ impl Patrol {
 }
 
 impl Disk<'_> {
-    /// Does one step if that is due. Returns the place of a page that the patrol has found damaged.
+    /// Runs one step, if due. Returns the number of a corrupt page, once a leadership check confirms it (S7).
     pub(in crate::store) fn patrol(&mut self, now: Instant) -> Option<u32> {
         let read = match self.reads.patrol.stage {
             Stage::Off => {
@@ -92,7 +92,7 @@ impl Disk<'_> {
                 self.reads.patrol.stage = Stage::Due(link);
                 return None;
             }
-            // The cache reports the damage of an inner page.
+            // Not on disk yet, or below a corrupt inner page, which the cache's own read reports.
             (Ok(_) | Err(Stall::Damaged(_)), _) => None,
         };
         let is_root = found.map_or_else(
@@ -103,7 +103,7 @@ impl Disk<'_> {
         damaged
     }
 
-    /// Goes on to the next page of the level, or else to the next level.
+    /// Moves to the next page of this level, or else to the next level.
     fn patrol_on(&mut self, now: Instant, next: Option<RowKey>, ends_round: bool) {
         let pause = Duration(ROUND_TIME.0 / u64::from(self.tree.space.state.used.max(1)));
         let (patrol, pause) = (&mut self.reads.patrol, pause.clamp(PAUSE_MIN, PAUSE_MAX));
@@ -145,7 +145,7 @@ impl Disk<'_> {
             DiskOutcome::Read(bytes) => self.verify_page(bytes, link).is_none(),
             DiskOutcome::Failed(DiskError::Medium) => true,
             _ => {
-                // The next try follows the look, which shows that the device answers.
+                // Retry after the leadership check, which proves that the device still responds.
                 self.reads.patrol.failures = failures % TRIES;
                 true
             }

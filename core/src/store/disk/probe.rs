@@ -1,4 +1,7 @@
-//! Checks single blocks on the device, whatever the cache has, and restores a label or a map.
+//! Disk access for online verify and repair (`serve::inspection`).
+//!
+//! It validates single blocks on the device, bypassing the cache, and rewrites corrupt labels. It also
+//! lets recovery continue with a rebuilt allocation map.
 
 use super::blocks::{Label, Root};
 use super::layout::COPIES;
@@ -19,13 +22,14 @@ use crate::store::tree::{Link, Page, RowTest, Stall};
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::store) enum Target {
     Label,
-    /// The same, after the probe has written it.
+    /// A label that the probe rewrites first, and then reads back.
     NewLabel,
+    /// The newest checkpoint record.
     Root,
     Map,
     /// The log block of this number.
     Log(u64),
-    /// A page, with its birth and its level as far as a link shows them.
+    /// A B+tree page, with its expected checkpoint tag and level, where known.
     Page(Option<u32>, Option<u8>),
 }
 
@@ -37,7 +41,7 @@ enum State {
         is_issued: bool,
     },
     Read(u64, Target),
-    /// With the birth of a page.
+    /// Holds a page's checkpoint tag, or 0.
     Sound(u32),
     Doubted(Doubt),
 }
@@ -60,8 +64,9 @@ impl Probe {
         }
     }
 
-    /// Checks a block: call this until it no longer waits. `None` if the block is damaged (S7).
-    /// Otherwise the birth of a page, or 0.
+    /// Validates a block: repeat the call until it no longer stalls. Returns `None` if the block is
+    /// corrupt and a leadership check has confirmed that (S7). Otherwise returns a page's checkpoint tag,
+    /// or 0.
     pub(in crate::store) fn check(
         &mut self,
         disk: &Disk<'_>,
@@ -96,7 +101,7 @@ impl Probe {
         let tag = MAINTENANCE_TAG;
         match self.state {
             State::Read(at, _) => self.reader.read(now, at, 1).map(|read| Transfer { tag, ..read }),
-            // Each leader would write the same bytes, so this write may land late.
+            // Every leader would write the same bytes, so a delayed write is harmless.
             State::Write { at, is_issued: false } => {
                 let label = Label {
                     layout: disk.context.layout,
@@ -159,7 +164,7 @@ impl Probe {
 }
 
 impl Disk<'_> {
-    /// Lists the blocks that a recovery from the settled root needs, besides the pages.
+    /// Enumerates the blocks other than pages that recovery from the newest checkpoint needs.
     pub(in crate::store) fn metadata_block(&self, index: u64) -> Option<(u64, Target)> {
         let (layout, root) = (&self.context.layout, &self.checkpoint.root);
         let Some(index) = index.checked_sub(layout.labels().count() as u64) else {
@@ -183,7 +188,7 @@ impl Disk<'_> {
         })
     }
 
-    /// Whether this generation has a settled root, and neither writes nor loads anything.
+    /// Whether this leader's checkpoint is settled, its log is durable, and no page is being read.
     pub(in crate::store) fn is_at_rest(&self) -> bool {
         matches!(self.recovery.stage, Stage::Replay(_) | Stage::Done)
             && self.checkpoint.is_settled()
@@ -191,19 +196,19 @@ impl Disk<'_> {
             && !self.tree.cache.state.is_loading()
     }
 
-    /// Whether the recovery is stuck at a map that the tree can give again.
+    /// Whether recovery is stuck on an allocation map that can be rebuilt from the tree.
     pub(in crate::store) fn lacks_only_map(&self) -> bool {
         let map = self.old_map()..self.old_map() + self.context.layout.map_blocks();
         self.recovery.stuck.is_some_and(|(at, _)| map.contains(&at)) && !self.checkpoint.is_under_repair()
     }
 
-    /// Lets the recovery go on with the map that is in memory.
+    /// Continues recovery with the rebuilt map in memory.
     pub(in crate::store) const fn accept_map(&mut self) {
         self.recovery.stuck = None;
         self.recovery.stage = Stage::Copy(LogScan::new(self.context, &self.checkpoint.root));
     }
 
-    /// Sets whether the next roots say that a repair is unfinished.
+    /// Sets whether later checkpoint records flag an unfinished repair.
     pub(in crate::store) const fn set_under_repair(&mut self, is_under_repair: bool) {
         self.checkpoint.damaged = if is_under_repair { Root::UNDER_REPAIR } else { 0 };
     }

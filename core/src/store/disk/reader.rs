@@ -1,4 +1,6 @@
-//! Reads consecutive blocks, one request at a time.
+//! Reads block ranges with retries, one request at a time, for recovery, leadership checks and verification.
+//!
+//! It narrows a failed read down to single blocks, and tells a bad block from an unresponsive device.
 
 use super::Tag;
 use super::layout::LAST_LABEL;
@@ -11,37 +13,35 @@ use crate::server::stream::{Action, Transfer};
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(600);
 
-/// A block is unreadable when so many reads of it have failed in a row, while the device has answered
-/// other reads between them. A disk may need longer for its verdict than the platform waits, or may
-/// give it with any error.
+/// A block counts as unreadable after this many consecutive failures, with the device responding in
+/// between. A disk may report a bad block only after the platform's timeout, or with any error code.
 pub(super) const TRIES: u8 = 3;
 
-/// One of these *controls* is read between two tries. No 64 KiB reach both.
+/// Control blocks, read between attempts to test the device. No 64 KiB of corruption can hit both.
 const CONTROLS: [u64; 2] = [0, LAST_LABEL];
 
-/// Repeats a read that has failed, and finds the single blocks that the device cannot read.
 #[derive(Clone, Debug, Default)]
 pub(super) struct BlockReader {
-    /// The first block and the length of the read that is under way.
+    /// The first block and length of the read in flight.
     issued: Option<(u64, u64)>,
     /// This many more blocks are read one by one.
     singles: u64,
     pub(super) retry_at: Option<Instant>,
     /// The last pause after a bad block.
     pub(super) pause: Option<Duration>,
-    /// The failed tries of the present block.
+    /// Failed attempts on the current block.
     tries: u8,
-    /// Whether the next read is that of a control, and which one has answered last.
+    /// Whether a control block is read next, and which one. A control that fails is swapped for the other.
     needs_control: bool,
     control: bool,
-    /// Nobody needs the read that is under way.
+    /// Discard the result of the read in flight.
     is_ignored: bool,
     /// A block was unreadable.
     pub(super) has_failed: bool,
 }
 
 impl BlockReader {
-    /// Reads up to `count` blocks, unless a read is under way.
+    /// Reads up to `count` blocks, unless a read is in flight or a backoff is pending.
     pub(super) fn read(&mut self, now: Instant, first: u64, count: u64) -> Option<Transfer> {
         self.wake(now);
         if self.issued.is_some() || self.retry_at.is_some() || count == 0 {
@@ -69,7 +69,8 @@ impl BlockReader {
         self.retry_at.take_if(|at| now >= *at);
     }
 
-    /// The blocks that a read has brought, with their numbers. An unreadable block has no bytes.
+    /// Handles a completion, and yields its numbered blocks: none if a retry is needed. An unreadable
+    /// block is empty.
     pub(super) fn blocks<'a>(
         &mut self,
         now: Instant,

@@ -1,13 +1,16 @@
-//! The beginning of a generation (S1 to S3). The steps, in order:
+//! Recovery, which starts every generation (one leader's epoch) after `opening` (S1 to S3).
 //!
-//! 1. Write the marker. From now on no earlier generation answers.
-//! 2. Read all roots, and take the newest. Check that no newer one was lost (S9).
-//! 3. Read its map.
-//! 4. Copy its log into the own ring.
-//! 5. Write the first root.
-//! 6. Apply the copied records, with ordinary checkpoints: see `replay`.
+//! 1. Write the epoch record (`marker`), claiming one of four block sets (`turn`). Earlier leaders now
+//!    fail their leadership checks, so the following reads see everything that they ever acknowledge.
+//! 2. Read all checkpoint records (`root`), and take the newest. If it lies in the claimed block set,
+//!    restart with the next number. Check that no newer record was lost (S9).
+//! 3. Load its allocation map.
+//! 4. Copy its write-ahead log into this generation's ring, where the predecessor's delayed writes cannot
+//!    change it.
+//! 5. Write a first checkpoint, with the old tree and the copied log. The old ring is then obsolete.
+//! 6. Replay the copied log, with ordinary checkpoints: see `replay`.
 //!
-//! With a seat, a look comes after step 2, and another before step 5: see `seat_steps`.
+//! Without a fence, leadership checks follow the reads of steps 2 and 4: see `seat_steps`.
 
 use super::blocks::MAP_BYTES;
 use super::layout::{COPIES, MARKERS, ROOTS};
@@ -33,11 +36,11 @@ pub(super) enum Stage {
         is_issued: bool,
     },
     Roots,
-    /// The newest root names another layout, which needs other memory (G3).
+    /// The newest checkpoint record names another layout, so the store must resize its memory (G3).
     OtherLayout,
-    /// Only with a seat: waits for this look (F4).
+    /// Seats only: waits for this leadership check (F4).
     LookBeforeCopy(Doubt),
-    /// Only with a seat: writes this copy of the newest root again (F1).
+    /// Seats only: rewrites this copy of the newest checkpoint record (F1).
     CompleteRoot {
         copy: u64,
         is_issued: bool,
@@ -47,7 +50,7 @@ pub(super) enum Stage {
         next: u64,
     },
     Copy(LogScan),
-    /// Only with a seat: waits for this look (F5).
+    /// Seats only: waits for this leadership check (F5).
     LookBeforeRoot(Doubt),
     FirstRoot,
     Replay(Replay),
@@ -56,17 +59,17 @@ pub(super) enum Stage {
 
 #[derive(Clone, Debug)]
 pub(in crate::store) struct Recovery {
-    /// While the recovery is stuck, this is the stage of its next try.
+    /// While recovery is stuck, this is the stage at which it will retry.
     pub(super) stage: Stage,
     pub(super) reader: BlockReader,
     pub(super) roots: RootScan,
-    /// The recovery needs this block, which is damaged, and writes nothing more. The look confirms that.
+    /// The corrupt block that has halted recovery, and the leadership check that must confirm it (S7).
     pub(super) stuck: Option<(u64, Doubt)>,
     pub(super) seat: SeatRecovery,
 }
 
 impl Recovery {
-    /// Whether the first root was begun, and nothing has stopped the recovery.
+    /// Whether recovery has reached step 5, and is not stuck.
     pub(super) const fn allows_checkpoints(&self) -> bool {
         self.stuck.is_none() && matches!(self.stage, Stage::FirstRoot | Stage::Replay(_) | Stage::Done)
     }
@@ -83,7 +86,7 @@ impl Recovery {
         }
     }
 
-    /// The recovery of a generation whose marker is durable already.
+    /// Starts at step 2, for a generation whose epoch record is already durable.
     pub(in crate::store) fn after_marker() -> Self {
         Self {
             stage: Stage::Roots,
@@ -97,18 +100,18 @@ impl Recovery {
     }
 }
 
-/// How far the recovery is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::store) enum Recovered {
     NotYet,
-    /// The records of the log are due from now on.
+    /// The caller must now replay the log. Returned once.
     ReplayBegins,
     Done,
-    /// The recovery needs this block, which is damaged.
+    /// Recovery needs this block, which is corrupt.
     Stuck(u64),
 }
 
 impl Disk<'_> {
+    /// Reports progress, and starts the replay once the copied log is durable and step 5 has settled (S2).
     pub(in crate::store) fn recovered(&mut self) -> Recovered {
         let is_copied = self.log.state.durable == self.log.state.end;
         match (self.recovery.stuck, &self.recovery.stage) {
@@ -130,7 +133,7 @@ impl Disk<'_> {
         self.recovery.stuck = Some((at, self.reads.looks.doubt()));
     }
 
-    /// The turn of the root that was found.
+    /// The block set of the checkpoint being recovered.
     fn old_turn(&self) -> u64 {
         self.context
             .rules
@@ -183,8 +186,8 @@ impl Disk<'_> {
         self.recovery.reader.read(now, first, count.min(out.len() as u64))
     }
 
-    /// Every successor would need the same block, so this leader stays and tries again. The failed
-    /// write may still land, but it has the same bytes.
+    /// Retries a rejected epoch record. Stepping down would not help, because every successor needs the
+    /// same block. The failed write may still land, but it has the same bytes.
     pub(super) fn marker_refused(&mut self, now: Instant) {
         self.recovery.stage = Stage::Marker { is_issued: false };
         self.recovery.reader.back_off(now);
@@ -203,8 +206,7 @@ impl Disk<'_> {
         };
     }
 
-    /// Takes the outcome of a read. Returns the number that this generation must take instead of its
-    /// own, if any.
+    /// Handles a completed read. Returns a new generation number if recovery must restart under it (S1).
     pub(super) fn handle_recovery(
         &mut self,
         now: Instant,
@@ -247,13 +249,13 @@ impl Disk<'_> {
         None
     }
 
-    /// Only the marker is written so far, so the next try begins with the roots.
+    /// Nothing has been copied yet, so the retry restarts at step 2.
     fn get_stuck_before_copy(&mut self, at: u64) {
         self.recovery.stage = Stage::Roots;
         self.get_stuck(at);
     }
 
-    /// Reads again what was damaged. A replay begins anew, and passes the records that it has applied.
+    /// Retries after corruption. A replay restarts from the beginning, and skips the records already applied.
     pub(in crate::store) fn try_again(&mut self) {
         self.tree.cache.forget_damage();
         (self.recovery.stuck, self.reads.has_failed) = (None, false);
@@ -272,16 +274,19 @@ impl Disk<'_> {
         matches!(self.recovery.stage, Stage::Done)
     }
 
-    /// Whether earlier leaders seem to have met this block too. `None` if no root says.
+    /// Whether earlier leaders seem to have hit this corruption too: the checkpoint notes it, or is more
+    /// than four generations old. `None` if no checkpoint record was found.
     pub(in crate::store) fn has_damage_outlived_leaders(&self, block: crate::BlockNo) -> Option<bool> {
         let found = self.recovery.roots.newest?;
         let was_noted = found.damaged != 0 && self.context.page_block(found.damaged) == block;
         Some(was_noted || self.context.generation.number > found.name.generation.number + TURNS)
     }
 
+    /// Adopts the newest checkpoint record. Returns a new generation number if this one must not be used
+    /// (S1).
     fn take_root(&mut self, counters: &mut Counters) -> Option<u64> {
         let roots = &self.recovery.roots;
-        // The opening has refused a mirror, unless its root has landed late.
+        // `Store::open` refuses a record with member devices, but one may have landed since.
         let Some(root) = roots.newest.filter(|root| !root.has_mirror) else {
             self.get_stuck_before_copy(ROOTS);
             return None;
@@ -290,7 +295,7 @@ impl Disk<'_> {
             self.recovery.stage = Stage::OtherLayout;
             return None;
         }
-        // A stuck leader has answered from the tree of its first try.
+        // While stuck, this leader may have served reads from a different tree. Drop its cached pages first.
         if ![root.tree, Link::default()].contains(self.tree.root) && !self.tree.cache.forget_tree() {
             self.recovery.stage = self.recovery.read_roots();
             return None;
@@ -312,7 +317,7 @@ impl Disk<'_> {
         number
     }
 
-    /// Returns whether the map has further blocks.
+    /// Loads one block of the allocation map. Returns whether more are needed.
     fn take_map(&mut self, index: u64, at: u64, bytes: &[u8]) -> bool {
         let map = self.context.headers.read_map(bytes, at);
         let Some((_, part)) = map.filter(|&(name, _)| name == self.checkpoint.root.name) else {
@@ -334,7 +339,8 @@ impl Disk<'_> {
         false
     }
 
-    /// Returns whether the scan goes on with the next block.
+    /// Copies one log block, and moves towards step 5 at the log's end. Returns `false` if a new read is
+    /// needed.
     fn take_log(&mut self, at: u64, bytes: &[u8], counters: &Counters) -> bool {
         let (context, Stage::Copy(scan)) = (self.context, &mut self.recovery.stage) else {
             return false;

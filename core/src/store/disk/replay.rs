@@ -1,4 +1,7 @@
-//! Reads the records that a new generation has copied into its ring.
+//! The last step of recovery: reassembles records from the write-ahead log that this leader has copied
+//! into its own ring. `serve::execute` applies them.
+//!
+//! If the whole log fits in the log buffer, it is still there and needs no reads.
 
 use super::log::{Log, RecordHead};
 use super::recovery::Stage;
@@ -17,10 +20,10 @@ pub(super) struct Replay {
     offset: usize,
     /// The buffer has the blocks from `block` up to this one.
     loaded: u64,
-    /// The copies of that block which were invalid.
+    /// How many copies of block `loaded` were invalid.
     bad_copies: u64,
     format: Format,
-    /// The block in which the present record begins, and how many of its bytes were read.
+    /// The block in which the current record starts, and how many of its bytes were read.
     begins: u64,
     done: usize,
     head: [u8; RecordHead::BYTES_MAX],
@@ -49,11 +52,11 @@ impl Replay {
         (first, if self.bad_copies == 0 { count } else { count.min(1) })
     }
 
-    /// Takes a copy of the next block into the buffer. Returns `false` if all its copies are invalid.
+    /// Buffers a copy of the next block. Returns `false` if all its copies are invalid.
     pub(super) fn load(&mut self, context: &Context, log: &mut Log<'_>, at: u64, bytes: &[u8]) -> bool {
         let (generation, number) = (context.generation, self.loaded);
         if at != context.layout.log(context.turn(), number, self.bad_copies).0 || number == log.state.end {
-            // Another copy is due.
+            // Not the copy that is needed next.
             return true;
         }
         let block = context.headers.read_log(bytes, at);
@@ -66,13 +69,13 @@ impl Replay {
         self.bad_copies < context.layout.log_copies()
     }
 
-    /// Reads on until a record is whole. `Err` if the record is invalid.
+    /// Assembles the next record. `None` if the buffered blocks run out, and `Err` if it is invalid.
     fn next(&mut self, log: &Log<'_>, request: &mut [u8]) -> Result<Option<RecordHead>, ()> {
         let head_bytes = RecordHead::bytes(self.format);
         while self.block < self.loaded {
             let block = log.block(self.block);
             if self.offset == 0 && (self.done == 0 || block.continued == 0) {
-                // The tree has the record that ends here. Or the writer of the last one has died.
+                // Skip the tail of a checkpointed record, or discard a record that a crash cut short.
                 (self.offset, self.done) = (block.continued.get().into(), 0);
             }
             while let bytes @ [_, ..] = &block.records()[self.offset..] {
@@ -106,9 +109,8 @@ impl Replay {
 }
 
 impl Disk<'_> {
-    /// The next record behind the one with the index `applied`. Its request goes into `request`.
-    /// Also returns the block in which the record begins. `None` if a block must be read first, or if
-    /// the recovery has ended.
+    /// Returns the record after index `applied` and its first block, and copies its body into `request`.
+    /// `None` if a block must be read first, or recovery has ended. A gap in the indexes is corruption.
     pub(in crate::store) fn replay(&mut self, applied: u64, request: &mut [u8]) -> Option<(RecordHead, u64)> {
         let (Stage::Replay(replay), None) = (&mut self.recovery.stage, self.recovery.stuck) else {
             return None;
@@ -138,8 +140,7 @@ impl Disk<'_> {
         }
     }
 
-    /// Begins to read the leaves that the next `records` of the replay need. `read_for` does that
-    /// for one request.
+    /// Prefetches the leaves for the next `records` records, by calling `read_for` on each request.
     pub(in crate::store) fn read_ahead(
         &mut self,
         records: usize,

@@ -1,8 +1,9 @@
-//! The factory reset (M1 to M3 in `docs/internals/maintenance.md`). A generation ends with it:
+//! The writes of a factory reset (M1 to M3), which `maintenance` runs with the store stopped.
 //!
-//! 1. Write the *intent*: a root without a tree. The old store is gone from here on.
-//! 2. Overwrite each other block with that of an empty store.
-//! 3. Write the root of the empty store.
+//! 1. Write the *intent*: a checkpoint record (`Root`) without a tree. This commits the reset, and the
+//!    next leader finishes it after a power cut.
+//! 2. Overwrite all other blocks with those of an empty store, and flush.
+//! 3. Write the empty store's checkpoint record.
 //! 4. Erase the intent.
 
 use super::blocks::Root;
@@ -18,12 +19,12 @@ use crate::store::limits::{Block, LOG_RECORDS_MAX};
 use crate::store::rules::{Generation, RootName};
 use crate::store::tree::Link;
 
-/// Each step has the copy or the block that is next.
+/// Each variant holds the next copy or block.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Step {
     Intent(u64),
     Overwrite(u64),
-    /// A valid label stays, so that power cuts cannot tear one copy after the other.
+    /// A valid label is not rewritten, so that repeated power cuts cannot tear all its copies.
     ReadLabel(u64),
     Flush,
     Root(u64),
@@ -37,7 +38,7 @@ pub(in crate::store) struct Reset {
     issued: Option<Transfer>,
     /// The blocks below this one are written one by one.
     singles_below: u64,
-    /// The first bad block that has kept its content.
+    /// The first bad block that could not be overwritten.
     pub(in crate::store) bad_block: Option<BlockNo>,
     store: NewStore,
     root: Root,
@@ -46,12 +47,12 @@ pub(in crate::store) struct Reset {
 }
 
 impl Disk<'_> {
-    /// Whether the newest root is the intent of an unfinished reset.
+    /// Whether the newest checkpoint record is the intent of an unfinished reset.
     pub(in crate::store) const fn has_reset_intent(&self) -> bool {
         self.checkpoint.root.name.generation.term == Root::RESET_TERM
     }
 
-    /// Whether this generation has its turn (S1), and a free slot for its next root (S4).
+    /// Whether this leader has claimed its block set (S1), and no checkpoint is in progress (S4).
     pub(in crate::store) fn may_reset(&self) -> bool {
         let has_turn = self.recovery.stuck.is_some()
             || !matches!(
@@ -68,7 +69,8 @@ impl Disk<'_> {
             generation,
             ..
         } = *self.context;
-        // Mounts outlive the reset, so no revision, session or lease may come again. The log may be unread.
+        // Clients outlive the reset, so never reuse a revision, session or lease id, even one in an
+        // unread log.
         let mut counters = Counters {
             history_bytes: 0,
             is_guarded: false,
@@ -158,7 +160,7 @@ impl Reset {
         self.issued
     }
 
-    /// Returns the number of blocks that one write takes.
+    /// Fills `out` for one write, and returns its block count.
     fn fill_run(&self, first: u64, out: &mut [Block]) -> u32 {
         let mut count = 0;
         for (block, at) in out.iter_mut().zip(first..) {
@@ -184,7 +186,7 @@ impl Reset {
         }
     }
 
-    /// After an error the leader must stop. Its successor goes on with the reset, in another turn.
+    /// After an error the leader must stop. Its successor finishes the reset from another block set.
     pub(in crate::store) fn handle_disk(&mut self, outcome: DiskOutcome<'_>) -> Result<(), Fault> {
         let Some(Transfer { first, count, .. }) = self.issued.take() else {
             return Ok(());
@@ -199,7 +201,7 @@ impl Reset {
                 self.singles_below = end;
                 self.step
             }
-            // Each successor would meet the same block.
+            // Skip the bad block, because every successor would fail on it too.
             (Step::Overwrite(_), Some(DiskError::Medium)) => {
                 self.bad_block = self.bad_block.or(Some(headers.block(first)));
                 self.step_at(end)

@@ -1,4 +1,5 @@
-//! The retired places, as labels and roots encode them.
+//! Encodes `Retired` for labels and checkpoint records: the page number ranges that online growth has
+//! taken out of use, because they held the old allocation maps and log rings.
 
 use crate::store::limits::SERVES_LARGE;
 use crate::store::protocol::bytes::{Input, Output};

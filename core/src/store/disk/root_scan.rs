@@ -1,5 +1,7 @@
-//! Finds the newest root (S3), and the signs that a newer one was lost (S9). A recovery and the
-//! offline tools both judge the roots by this.
+//! Finds the newest checkpoint record (`Root`, S3), and detects whether a newer one was lost (S9), which
+//! would silently drop acknowledged writes. Recovery and the offline tools share this code.
+//!
+//! A *generation* is one leader's epoch, and its `turn` is the one of four block sets that it writes.
 
 use super::Context;
 use super::blocks::{LogBlock, Root};
@@ -8,12 +10,12 @@ use super::log_scan::{LogScan, LogStep};
 use crate::store::limits::Format;
 use crate::store::rules::{FoundRoots, Generation, RootName, SLOTS, TURNS};
 
-/// Reads all copies of all roots.
+/// Reads both copies of every checkpoint record.
 #[derive(Clone, Debug)]
 pub(super) struct RootScan {
     next: u64,
     pub(super) newest: Option<Root>,
-    /// The valid copies of the newest root, and the newest of the other roots.
+    /// The number of valid copies of `newest`, and the next newest record.
     copies: u64,
     before: Option<RootName>,
     /// For each slot, the copies that the device cannot read.
@@ -38,7 +40,7 @@ impl RootScan {
         (self.next, end - self.next)
     }
 
-    /// Takes the next block, and returns whether it was the last one.
+    /// Handles the next block, and returns whether it was the last.
     pub(super) fn take(&mut self, context: &Context, at: u64, bytes: &[u8]) -> bool {
         let layout = &context.layout;
         if let Some(slot) = (0..ROOT_SLOTS).find(|&slot| layout.root_copies(slot).contains(&at)) {
@@ -75,14 +77,14 @@ impl RootScan {
     }
 }
 
-/// A root that was durable, is newer than the newest valid one, and has no valid copy. Or a block
-/// without which such a root cannot be ruled out.
+/// A checkpoint record that was durable and is newer than the newest valid one, but has no valid copy. Or
+/// a bad block without which such a record cannot be ruled out.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct LostRoot {
     /// Its first copy, or that block.
     pub at: u64,
-    /// Its content, if it was the first root of its generation. That repeats the root before it.
+    /// The reconstructed record, if it was its generation's first, which repeats the previous checkpoint.
     pub content: Option<Root>,
 }
 
@@ -91,27 +93,27 @@ pub struct LostRoot {
 enum Stage {
     /// Reads the first block of this slot's map.
     Map(u64),
-    /// Measures the log that the heirs have copied.
+    /// Measures the log that the successors have copied.
     Log(LogScan),
-    /// Reads a copy of the block behind so many copied ones, in the ring of a turn's heir.
+    /// Reads the first block past the `copied` ones in a successor's log ring.
     Ring { turn: u64, copy: u64, copied: u64 },
 }
 
-/// An heir whose map the device cannot read. No log block has this generation.
+/// Stands for a successor whose allocation map is unreadable. No log block has this generation.
 const UNKNOWN: Generation = Generation { number: 0, term: 0 };
 
-/// A later generation than that of the newest root has either died early, or its roots are lost.
-/// Two signs show the loss: a map of its second checkpoint, or a log block behind those that it has
-/// copied. It writes both only when its first root is settled.
+/// Searches for lost checkpoint records. A later generation without one either crashed during recovery,
+/// or lost its records. Two things prove a loss, because it writes them only after its first checkpoint
+/// has settled: its second checkpoint's allocation map, or a log block past those that it copied.
 #[derive(Clone, Debug)]
 pub(super) struct LossScan {
     stage: Stage,
-    /// By their turns, the generations that have begun the checkpoint behind the newest root.
+    /// Per block set, the generation that started the checkpoint following the newest valid one.
     heirs: [Option<Generation>; TURNS as usize],
     unreadable: [u8; ROOT_SLOTS as usize],
-    /// Another root has the number of the newest one, so an heir may have copied another log.
+    /// Another record shares the newest one's sequence number, so a successor may have copied another log.
     has_rival: bool,
-    /// The device could read no copy of the present heir's block so far.
+    /// Every copy of the current successor's log block so far was unreadable.
     is_ring_unreadable: bool,
 }
 
@@ -135,7 +137,7 @@ impl LossScan {
         }
     }
 
-    /// Takes the next block. Returns the verdict, once it is known.
+    /// Handles the next block. Returns the result once it is known.
     pub(super) fn take(
         &mut self,
         context: &Context,
@@ -161,7 +163,8 @@ impl LossScan {
             }
             Stage::Log(ref mut scan) => match scan.take(context, at, bytes) {
                 LogStep::Ends(end) => self.ask_heir(0, end - newest.log_from),
-                // The block may be readable again when the log is copied, so the doubt must stay here.
+                // Fail here: if the block became readable for the log copy, this check would have been
+                // skipped.
                 LogStep::Broken(end) => Some(Err(LostRoot {
                     at: scan.place(context, end),
                     content: None,
@@ -169,7 +172,7 @@ impl LossScan {
                 _ => None,
             },
             Stage::Ring { turn, copy, copied } => {
-                // Older formats lack the flag. There a copied block passes too, if its original is lost.
+                // Older formats lack the flag, so a copied block whose original is lost also matches.
                 let is_own = |block: &&LogBlock| block.has_root != 0 || context.layout.format < Format::Three;
                 let block = context.headers.read_log(bytes, at).filter(is_own);
                 let later = block.map(|block| block.name().generation);
@@ -200,7 +203,7 @@ impl LossScan {
         }
     }
 
-    /// Returns the slot of a lost root.
+    /// Examines one slot's allocation map, and notes a successor. Returns the slot of a lost record, if any.
     fn take_map(
         &mut self,
         context: &Context,
@@ -220,7 +223,7 @@ impl LossScan {
             self.heirs[(slot / SLOTS) as usize] = Some(UNKNOWN);
         }
         let may_have_root = is_of_later
-            // Parted copies hardly fail together for good, so the next try may read them.
+            // Distant copies rarely both fail permanently, so a retry may read them.
             || is_newer && context.layout.has_parted_copies();
         if may_have_root && u64::from(self.unreadable[slot as usize]) == COPIES {
             return Some(slot);
@@ -229,11 +232,11 @@ impl LossScan {
         if map.seq == newest.seq + 1 && !self.has_rival {
             self.heirs[(slot / SLOTS) as usize] = Some(map.generation);
         }
-        // The root before that map stood in the other slot of its turn.
+        // The checkpoint record before that map was in the other slot of the same block set.
         (map.seq >= newest.seq + 2).then_some(slot ^ 1)
     }
 
-    /// Goes on with the first heir from this turn on.
+    /// Moves to the next successor's ring, from block set `from` on. If there is none, nothing was lost.
     fn ask_heir(&mut self, from: u64, copied: u64) -> Option<Result<(), LostRoot>> {
         let Some(turn) = (from..TURNS).find(|&turn| self.heirs[turn as usize].is_some()) else {
             return Some(Ok(()));

@@ -1,5 +1,7 @@
-//! The seats of a store without a fence, and the bytes of their blocks.
-//! `docs/internals/store-without-fence.md` has the rules F1 to F8.
+//! Seats, and the encoding of their epoch records (`Marker`), for a store without a fence (F1 to F8).
+//!
+//! A *seat* gives one host exclusive use of two of the store's four block sets (`turn`). So an old leader
+//! that is still running cannot overwrite what its successor on the other host writes.
 
 use core::net::SocketAddr;
 
@@ -17,9 +19,9 @@ use crate::store::rules::Marker;
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[non_exhaustive]
 pub enum SeatNumber {
-    /// Owns the turns 0 and 1.
+    /// Owns the store's block sets 0 and 1.
     One,
-    /// Owns the turns 2 and 3.
+    /// Owns the store's block sets 2 and 3.
     Two,
 }
 
@@ -40,8 +42,7 @@ impl core::fmt::Display for SeatNumber {
     }
 }
 
-/// The host that has a seat. Copies of a virtual machine may share their id, so the address counts
-/// too.
+/// The host that holds a seat. Cloned virtual machines may share a host id, so the address counts too.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[non_exhaustive]
 pub struct SeatHolder {
@@ -54,7 +55,7 @@ pub struct SeatHolder {
 impl SeatHolder {
     /// The holder with this id and server address.
     pub fn new(host: HostId, addr: SocketAddr) -> Self {
-        // The device keeps no flow label.
+        // Normalize to the on-disk form, which has no IPv6 flow label.
         let addr = AddrBytes::from(addr).verified();
         Self { host, addr }
     }
@@ -67,7 +68,7 @@ pub(in crate::store) struct OwnSeat {
     pub(in crate::store) holder: SeatHolder,
 }
 
-/// The block of a copy of a turn's marker.
+/// The address of one copy of a block set's epoch record.
 pub(super) const fn marker_block(turn: u64, copy: u64) -> u64 {
     SEAT_MARKERS + turn * COPIES + copy
 }

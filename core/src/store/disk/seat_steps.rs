@@ -1,5 +1,8 @@
-//! The steps that only a generation with a seat has: its marker, its looks, and the two looks of
-//! its recovery (F1 to F5).
+//! The extra recovery steps and leadership checks of a store without a fence (F1 to F5).
+//!
+//! Each host's *seat* owns two of the four block sets (`turn`). A generation (one leader's epoch) claims
+//! one by writing both copies of its epoch record (`marker`). A successor may be in any block set, so a
+//! leadership check reads all epoch records. A `root` is a checkpoint record.
 
 use super::blocks::Headers;
 use super::layout::{COPIES, SEAT_CLAIMS, SEAT_MARKERS};
@@ -15,19 +18,19 @@ use crate::store::counters::Counters;
 use crate::store::limits::Block;
 use crate::store::rules::{AfterRoots, Marker, MarkerWrites, Markers, Rules, TURNS};
 
-/// The markers as one host sees them. The host of a copy is `true` if it is this one.
+/// All epoch records, with each holder reduced to whether it is this host.
 pub(in crate::store) type SeenMarkers = Markers<bool>;
 
-/// Reads all markers: in one transfer, unless the platform or a bad block prevents that.
+/// Reads all epoch records, in one transfer unless the platform or a bad block prevents that.
 #[derive(Clone, Debug, Default)]
 pub(super) struct MarkerReader {
     pub(super) reader: BlockReader,
     done: u64,
     markers: SeenMarkers,
-    /// One bit for each copy that the device could not read. Each try may take seconds, so such a
-    /// copy counts as invalid while the other one is valid.
+    /// One bit per copy found unreadable earlier. A retry may take seconds, so such a copy is skipped as
+    /// invalid while the other one is valid.
     unreadable: u8,
-    /// The same for the present look.
+    /// The copies found unreadable in the current pass.
     failed: u8,
 }
 
@@ -41,7 +44,8 @@ impl MarkerReader {
         self.reader.read(now, first, count)
     }
 
-    /// Returns the markers when all were read. The next poll then begins anew.
+    /// Returns the records once all are read, and resets for the next pass. If a record has no valid copy
+    /// and some copies were skipped, it first repeats the pass without skipping.
     pub(super) fn handle(
         &mut self,
         now: Instant,
@@ -81,16 +85,16 @@ impl MarkerReader {
     }
 }
 
-/// The turn that a generation takes.
+/// A new generation's number, which selects its block set.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::store) struct TakenTurn {
     pub(in crate::store) number: u64,
-    /// The copies of its marker that are not written yet, in their order.
+    /// The epoch record copies still to be written, in order.
     pub(super) copies: &'static [u64],
 }
 
 impl OwnSeat {
-    /// `None` if a marker is unknown. `before` is the number that the generation had so far.
+    /// `None` if an epoch record has no valid copy. `before` is the number being abandoned, if any.
     pub(in crate::store) fn take_turn(
         &self,
         rules: Rules,
@@ -114,14 +118,14 @@ impl OwnSeat {
 /// The state of a recovery with a seat, besides its stage.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SeatRecovery {
-    /// See [`TakenTurn::copies`].
+    /// See [`BlockSetClaim::copies`].
     pub(super) marker_copies: &'static [u64],
-    /// A root that stays incomplete must not be written for ever.
+    /// Limits the rewrite of a checkpoint record to one attempt, in case it keeps lacking a copy.
     has_completed_root: bool,
 }
 
 impl Disk<'_> {
-    /// The next copy of the own marker (F3).
+    /// Writes the next copy of this generation's epoch record (F3).
     pub(super) fn write_seat_marker(&self, seat: &OwnSeat, out: &mut Block) -> Transfer {
         let (number, host) = (self.context.generation.number, Some(seat.holder));
         let at = self.own_marker();
@@ -131,7 +135,7 @@ impl Disk<'_> {
         Tag::Marker.transfer(Action::WriteDurably, at, 1)
     }
 
-    /// The block that the write of the own marker goes to.
+    /// The address of the current epoch record write.
     pub(super) fn own_marker(&self) -> u64 {
         let number = self.context.generation.number;
         match self.recovery.seat.marker_copies {
@@ -140,12 +144,12 @@ impl Disk<'_> {
         }
     }
 
-    /// The block of this copy of the newest root.
+    /// The address of one copy of the newest checkpoint record.
     pub(super) fn found_root_block(&self, copy: u64) -> u64 {
         self.context.root_copies(self.checkpoint.root.name)[copy as usize]
     }
 
-    /// Takes a part of a look (F3). A whole look that succeeds also lets the recovery go on.
+    /// Handles one read of a leadership check (F3). A passed check also resumes a recovery that waits for it.
     pub(super) fn seat_looked(
         &mut self,
         now: Instant,
@@ -175,7 +179,8 @@ impl Disk<'_> {
         Some(News::Looked)
     }
 
-    /// The step after the roots were read, and a look has succeeded (F1, F4).
+    /// Chooses the next recovery step, after the checkpoint records were read and a check has passed (F1,
+    /// F4).
     fn follow_roots(&mut self, seat: &OwnSeat, markers: &SeenMarkers) -> News {
         let (own, rules) = (self.context.generation.number, self.context.rules);
         let state = &mut self.recovery.seat;

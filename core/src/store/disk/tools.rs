@@ -1,4 +1,8 @@
-//! The blocks of a store, outside a running one. Blocks count from the first block of the store.
+//! Block-level access to a store, for offline tools such as verify, repair and upgrade.
+//!
+//! Block numbers are relative to the store. In these names, a `marker` is an epoch record, a `root` a
+//! checkpoint record, a `turn` one of four block sets, and a `place` a page number. A *generation* is one
+//! leader's epoch.
 
 use core::ops::Range;
 
@@ -24,10 +28,10 @@ use crate::store::rules::{Generation, LogName, Marker, RootName, Rules, SLOTS, T
 use crate::store::tree::Link;
 use crate::store::tree::tools::{self, Sheet};
 
-/// A block, and where it belongs.
+/// A block's address and content.
 pub type Placed = (u64, Block);
 
-/// The numbers of a record.
+/// The counters in a write-ahead log record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct RecordSummary {
@@ -35,11 +39,11 @@ pub struct RecordSummary {
     pub index: u64,
     /// The revision after the record.
     pub revision: u64,
-    /// The store's clock.
+    /// The lease clock.
     pub clock: u64,
 }
 
-/// Encodes and decodes the blocks of one store. A block that cannot be read is given as no bytes.
+/// Encodes and decodes the blocks of one store. Pass an unreadable block as an empty slice.
 #[derive(Clone, Copy, Debug)]
 pub struct Codec {
     headers: Headers,
@@ -60,9 +64,9 @@ fn turn(root: RootName) -> u64 {
 impl Codec {
     /// The blocks in which a leader looks for the label.
     pub const LABELS: [u64; 3] = [0, 1, LAST_LABEL];
-    /// The markers.
+    /// The epoch records.
     pub const MARKERS: Range<u64> = MARKERS..ROOTS;
-    /// The roots among the first blocks.
+    /// The checkpoint records at the start of the store.
     pub const ROOTS: Range<u64> = ROOTS..MAPS;
 
     /// The store that a copy of the label describes, if it fits into its volume.
@@ -115,8 +119,7 @@ impl Codec {
         if self.layout.is_large() { None } else { Some(self) }
     }
 
-    /// The same store in up to this many blocks, with the limits of `like`. `None` if that gives no
-    /// more room.
+    /// The store grown to at most `blocks`, with the limits of `like`. `None` if that adds no capacity.
     pub fn grown(self, blocks: u64, like: &Layout, history_bytes: Option<u64>) -> Option<Self> {
         let layout = self.layout.grown(blocks, like)?;
         let layout = history_bytes.map_or(layout, |bytes| layout.with_history(bytes));
@@ -128,7 +131,7 @@ impl Codec {
         })
     }
 
-    /// The same store with the layout that its newest root names, if it names one (G3).
+    /// Adopts the layout in the newest checkpoint record, if it has one (G3).
     ///
     /// # Errors
     /// Those of `read`.
@@ -160,12 +163,12 @@ impl Codec {
         self.layout.labels()
     }
 
-    /// The blocks of all copies of all roots.
+    /// The addresses of all checkpoint record copies.
     pub fn root_blocks(&self) -> impl Iterator<Item = u64> {
         (0..ROOT_SLOTS).flat_map(|slot| self.layout.root_copies(slot))
     }
 
-    /// The view of a generation of this number.
+    /// A context for running recovery's scans as generation `number`.
     const fn context(&self, number: u64) -> Context {
         Context {
             headers: self.headers,
@@ -177,8 +180,8 @@ impl Codec {
         }
     }
 
-    /// The newest valid root, and a newer one that is lost, as the recovery of generation `number`
-    /// would find them.
+    /// Finds the newest valid checkpoint record, and any newer one that is lost, as recovery would in
+    /// generation `number`.
     ///
     /// # Errors
     /// Those of `read`.
@@ -199,8 +202,7 @@ impl Codec {
         }
     }
 
-    /// The number behind the last block of a root's log, and whether the log is whole, as a recovery
-    /// would find them.
+    /// Finds the exclusive end of a checkpoint's log, and whether the log is intact, as recovery would.
     ///
     /// # Errors
     /// Those of `read`.
@@ -221,7 +223,7 @@ impl Codec {
         }
     }
 
-    /// A copy of the label.
+    /// Encodes a label copy.
     pub fn label(&self, at: u64, is_closed: bool) -> Placed {
         placed(at, |block| {
             self.headers.write_label(
@@ -236,17 +238,17 @@ impl Codec {
         })
     }
 
-    /// A marker.
+    /// Encodes an epoch record.
     pub fn marker(&self, at: u64, generation: u64) -> Placed {
         placed(at, |block| self.headers.write_marker(block, at, generation))
     }
 
-    /// The generation in a marker.
+    /// Decodes the generation in an epoch record.
     pub fn read_marker(&self, bytes: &[u8], at: u64) -> Option<u64> {
         self.headers.read_marker(bytes, at)
     }
 
-    /// The markers and the claims of the seats. A store with a fence has none.
+    /// The seats' epoch records and claim blocks. Empty in a store with a fence.
     pub const fn seat_blocks(&self) -> Range<u64> {
         SEAT_MARKERS..if self.layout.has_seats {
             SEATS_END
@@ -255,35 +257,35 @@ impl Codec {
         }
     }
 
-    /// The copies of a turn's marker, in a store with seats.
+    /// The addresses of a block set's epoch record, in a store with seats.
     pub const fn seat_marker_blocks(turn: u64) -> [u64; 2] {
         [marker_block(turn, 0), marker_block(turn, 1)]
     }
 
-    /// The two blocks for the first claim of a seat. They have the bytes of a marker.
+    /// The two blocks for a seat's first claim. They are encoded like epoch records.
     pub const fn claim_blocks(seat: SeatNumber) -> [u64; 2] {
         let first = SEAT_CLAIMS + 2 * seat.index();
         [first, first + 1]
     }
 
-    /// One of the [`seat_blocks`](Self::seat_blocks).
+    /// Encodes one of the [`seat_blocks`](Self::seat_blocks).
     pub fn seat_marker(&self, at: u64, marker: Marker<SeatHolder>) -> Placed {
         placed(at, |block| self.headers.write_seat_marker(block, at, marker))
     }
 
-    /// The content of such a block.
+    /// Decodes one of the [`seat_blocks`](Self::seat_blocks).
     pub fn read_seat_marker(&self, bytes: &[u8], at: u64) -> Option<Marker<SeatHolder>> {
         self.headers.read_seat_marker(bytes, at)
     }
 
-    /// The same store with a fence. A tool replays its log like this, in memory.
+    /// The same store without seats, so that a tool can replay its log in memory.
     #[must_use]
     pub const fn without_seats(mut self) -> Self {
         self.layout.has_seats = false;
         self
     }
 
-    /// The copies of a root.
+    /// Encodes both copies of a checkpoint record.
     pub fn root(&self, root: &Root) -> impl Iterator<Item = Placed> {
         let slot = turn(root.name) * SLOTS + Rules::ALL.slot(root.name.seq);
         self.layout
@@ -292,18 +294,19 @@ impl Codec {
             .map(|at| placed(at, |block| self.headers.write_root(block, at, root)))
     }
 
-    /// A copy of a root.
+    /// Decodes a checkpoint record.
     pub fn read_root(&self, bytes: &[u8], at: u64) -> Option<Root> {
         self.headers.read_root(bytes, at)
     }
 
-    /// The blocks of the map of a root.
+    /// The addresses of a checkpoint's allocation map.
     pub fn map_blocks(&self, root: RootName) -> Range<u64> {
         let first = self.layout.map(turn(root), Rules::ALL.slot(root.seq));
         first..first + self.layout.map_blocks()
     }
 
-    /// The map of a tree with these places, and without zones. `buffer` has [`Layout::map_bytes`] zeros.
+    /// Encodes a map with these pages in use, and empty allocation zones. `buffer` must hold
+    /// [`Layout::map_bytes`] zeros.
     pub fn map(
         &self,
         root: RootName,
@@ -317,7 +320,7 @@ impl Codec {
         parts.map(move |(at, part)| placed(at, |block| self.headers.write_map(block, at, root, part)))
     }
 
-    /// A part of the map of this root.
+    /// Decodes a map block, if it belongs to this checkpoint.
     pub fn read_map<'a>(&self, bytes: &'a [u8], at: u64, root: RootName) -> Option<&'a [u8]> {
         self.headers
             .read_map(bytes, at)
@@ -330,12 +333,12 @@ impl Codec {
         (0..ROOT_SLOTS).map(|slot| self.layout.map(slot / SLOTS, slot % SLOTS))
     }
 
-    /// The root that a part of a map belongs to.
+    /// The checkpoint that a map block belongs to.
     pub fn read_map_name(&self, bytes: &[u8], at: u64) -> Option<RootName> {
         self.headers.read_map(bytes, at).map(|(name, _)| name)
     }
 
-    /// The places that a whole map gives to the tree or to a zone.
+    /// The page numbers that a complete map assigns to the tree or to an allocation zone.
     pub fn taken(&self, map: &[u8]) -> impl Iterator<Item = u32> {
         self.places().filter(|&place| {
             let (byte, bit) = tools::bit_of(place, self.layout.zone_pages);
@@ -343,28 +346,28 @@ impl Codec {
         })
     }
 
-    /// The places that it gives to a zone.
+    /// The page numbers in a map's allocation zones, with 0 for each empty entry.
     pub fn zones(&self, map: &[u8]) -> impl Iterator<Item = u32> {
         tools::zones(map, self.layout.zone_pages)
     }
 
-    /// The numbers that the log blocks of a root can have.
+    /// The possible block numbers of a checkpoint's log.
     pub const fn log_numbers(&self, root: &Root) -> Range<u64> {
         root.log_from..root.log_from + self.layout.ring()
     }
 
-    /// A recovery reads so many log blocks behind the end, for signs that the log was longer.
+    /// How many blocks recovery reads past the log's end, for evidence that it was longer.
     pub fn log_overshoot(&self) -> u64 {
         LogScan::overshoot(&self.context(0))
     }
 
-    /// The copies of a log block of this root.
+    /// The addresses of all copies of a log block.
     pub fn log_blocks(&self, root: RootName, number: u64) -> impl Iterator<Item = u64> + use<> {
         let layout = self.layout;
         (0..layout.log_copies()).map(move |copy| layout.log(turn(root), number, copy).0)
     }
 
-    /// The first of them.
+    /// The address of a log block's first copy.
     pub fn log_block(&self, root: RootName, number: u64) -> u64 {
         self.layout.log(turn(root), number, 0).0
     }
@@ -381,7 +384,7 @@ impl Codec {
         self.layout.map(TURNS, 0)..self.layout.rings_end()
     }
 
-    /// The records whose heads lie wholly in a log block.
+    /// The records whose headers lie entirely within a log block.
     pub fn read_records<'a>(
         &self,
         bytes: &'a [u8],
@@ -400,17 +403,17 @@ impl Codec {
         })
     }
 
-    /// The places that a page can have.
+    /// The valid page numbers.
     pub const fn places(&self) -> Range<u32> {
         self.layout.first_place()..self.layout.pages
     }
 
-    /// The block of a place.
+    /// The address of a page.
     pub const fn page_block(&self, place: u32) -> u64 {
         self.layout.page(place)
     }
 
-    /// A page that first appears in this root, and the link to it.
+    /// Encodes a page as written by checkpoint `root`, and returns it with its link.
     pub fn page(&self, mut sheet: Sheet, place: u32, root: RootName) -> (Placed, Link) {
         let (at, birth) = (self.page_block(place), birth(root));
         sheet.set_birth(birth);
@@ -418,17 +421,18 @@ impl Codec {
         ((at, sheet.0), Link { place, birth })
     }
 
-    /// Whether one page was born before another, if less than two million checkpoints lie between.
+    /// Whether one page was written before another. Valid if they are under two million checkpoints apart.
     pub const fn is_older(one: Link, other: Link) -> bool {
         ((one.birth.wrapping_sub(other.birth) << (u32::BITS - SEQ_BITS)) as i32) < 0
     }
 
-    /// The number of the root in which a page was born, if that is the next such number from `least` on.
+    /// The sequence number of the checkpoint that wrote a page: the first from `least` on that matches
+    /// its tag.
     pub const fn seq_of(link: Link, least: u64) -> u64 {
         least + (link.birth as u64).wrapping_sub(least) % (1 << SEQ_BITS)
     }
 
-    /// The page at a place, and the link that would name it.
+    /// Decodes a page, and returns it with the link that would refer to it.
     pub fn read_page(&self, bytes: &[u8], place: u32) -> Option<(Sheet, Link)> {
         Sheet::of(
             self.headers

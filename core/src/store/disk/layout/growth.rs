@@ -1,13 +1,14 @@
-//! Plans the same store in more blocks.
+//! Plans the layout for offline and online growth. B+tree pages stay where they are, and the allocation
+//! maps and log rings move to the end of the enlarged page area.
 
 use super::{DAMAGE_BLOCKS, Layout};
 use crate::store::limits::{PAGES_LIMIT, SERVES_LARGE};
 use crate::store::tree::Retired;
 
 impl Layout {
-    /// This store in more blocks, with the zone, the ring and the longest request of `like`. Each
-    /// page knows its block, so the pages stay, and the maps and rings move behind them. `None` if
-    /// that gives no more room.
+    /// This layout grown to `blocks`, with the allocation zone, log ring and request sizes of `like`.
+    /// Pages contain their own address, so they stay, and the maps and rings move after them. `None` if
+    /// that adds no capacity.
     pub fn grown(&self, blocks: u64, like: &Self) -> Option<Self> {
         self.grown_around(Retired::NONE, blocks, like)
     }
@@ -15,7 +16,7 @@ impl Layout {
     /// Like [`grown`](Self::grown), for [`Store::grow`](crate::store::Store::grow). The present maps
     /// and rings stay reserved, so this needs more blocks. Only format 4 grows online.
     pub fn grown_online(&self, blocks: u64, like: &Self) -> Option<Self> {
-        // The zones of the other turns must keep all their places (S1).
+        // Allocation zones must not shrink: an earlier leader's writes may still land in its zone (S1).
         let zone_pages: u32 = like.zone_pages.max(self.zone_pages);
         self.grown_around(self.retiring()?, blocks, &Self { zone_pages, ..*like })
             .filter(|grown| grown.can_follow(self))
@@ -40,7 +41,7 @@ impl Layout {
         self.blocks() <= reserved_blocks || SERVES_LARGE && self.online_growths() > 0 || !self.is_supported()
     }
 
-    /// Whether both layouts have their roots, markers and pages in the same blocks.
+    /// Whether both layouts keep checkpoint records, epoch records and pages at the same addresses.
     pub(in crate::store) fn is_same_store(&self, other: &Self) -> bool {
         self.is_large()
             && other.is_large()
@@ -58,14 +59,14 @@ impl Layout {
             && self.request_bytes >= old.request_bytes
     }
 
-    /// Adds all that lies behind the pages. That is nothing in a store that has never grown.
+    /// The retired ranges, plus everything after the page area, which is empty until the first growth.
     fn retiring(&self) -> Option<Retired> {
         let end = u32::try_from(self.blocks() - self.page(0)).ok()?;
         self.retired.with(self.pages..end)
     }
 
     fn grown_around(&self, retired: Retired, blocks: u64, like: &Self) -> Option<Self> {
-        // The map stands in for a damaged inner page, so no damage may reach both.
+        // Repair needs the map to recover from a corrupt inner page, so one corrupt extent must not hit both.
         let gap = if self.has_parted_copies() {
             DAMAGE_BLOCKS
         } else {

@@ -1,4 +1,5 @@
-//! Plans and upgrades stores for hosts with ample memory: format 4.
+//! Plans and upgrades layouts for hosts with ample memory. These get larger allocation zones and log
+//! rings, and format 4 if the build supports it. Stores that firmware leads stay in format 3.
 
 use super::{LOG_BYTES, Layout, RecordHead, Scale};
 use crate::bounds::BLOCK_BYTES;
@@ -8,8 +9,8 @@ use crate::store::limits::{Format, LARGE_REQUEST_BYTES_LIMIT, REQUEST_BYTES_LIMI
 /// A build plans only what it can lead.
 const FORMAT: Format = if SERVES_LARGE { Format::Four } else { Format::Three };
 
-/// A request limit up to this one has no room for transactions with long keys. Only firmware
-/// needs it, and earlier releases let firmware lead such a store without a further option.
+/// A request limit up to this size marks a firmware store. It is too small for transactions with long
+/// keys, and earlier releases let firmware lead such a store without a further option.
 const FIRMWARE_REQUEST_BYTES_MAX: u32 = 32 << 10;
 
 /// The rings take eight times the longest request. So the share falls from a 32nd to a 64th of the

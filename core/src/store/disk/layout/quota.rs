@@ -1,6 +1,7 @@
-//! How data and history share the pages of a format 4 store.
+//! How live data and MVCC history share the pages of a format 4 store. Admission and garbage collection
+//! use these thresholds. *Elastic* history has no fixed size, and fills free space.
 //!
-//! | share of the room | limit |
+//! | share of the tree's capacity | limit |
 //! |---|---|
 //! | 80 % | the quota, which the usage is compared with |
 //! | 85 % | above it, history is dropped in the background |
@@ -33,7 +34,7 @@ impl Layout {
         }
     }
 
-    /// The usage, which refuses puts when it reaches [`used_max`](Self::used_max).
+    /// The usage in pages. Puts are refused when it reaches [`used_max`](Self::used_max).
     pub(in crate::store) fn usage_pages(&self, space: &SpaceState, counters: &Counters) -> u32 {
         if !self.is_large() {
             return space.used;
@@ -50,8 +51,8 @@ impl Layout {
         bytes.div_ceil(BLOCK_BYTES as u64).clamp(1, (u32::MAX / 4).into()) as u32
     }
 
-    /// So much elastic history is dropped only if packing has failed. Otherwise fragmentation could
-    /// displace all of it.
+    /// The floor for elastic history, which is undercut only if packing has failed. Otherwise
+    /// fragmentation could displace all history.
     pub(in crate::store) fn history_bytes_min(&self, space: &SpaceState, counters: &Counters) -> u64 {
         let usage: u32 = self.usage_pages(space, counters).min(self.used_max());
         u64::from(self.put_pages_max() - usage) * BLOCK_BYTES as u64 / 3
