@@ -1,5 +1,7 @@
-//! A store that its own leader verifies, repairs and resets. `docs/internals/maintenance.md` explains
-//! why that is safe. This is a layer around the [`Store`], so firmware without it links none of the code.
+//! Online verify, repair and factory reset, run by the store's own leader (rules M1 to M6).
+//!
+//! [`Maintained`] wraps the [`Store`], intercepts maintenance requests, and pauses the scheduler while
+//! one runs. Firmware that does not use the wrapper links none of this code.
 
 mod orders;
 
@@ -18,16 +20,17 @@ use orders::{Orders, Taken, kind_of};
 #[allow(clippy::large_enum_variant)]
 enum Task {
     None,
+    /// A verify or repair.
     Inspect(Inspection),
     /// Waits until the store may be reset.
     Drain,
     Reset(Reset),
-    /// The empty store starts. This bad block was not overwritten.
+    /// The empty store is starting. Holds the first bad block that could not be overwritten.
     Reopen(Option<BlockNo>),
 }
 
-/// A [`Store`] that also carries out [`Maintenance`] requests, and completes those that a power cut
-/// has interrupted. Use it as the backend of all voters of a volume.
+/// A [`Store`] that also executes [`Maintenance`] requests, and finishes those that a power cut
+/// interrupted. Use it as the backend on all voters of a volume.
 ///
 /// A store with seats has no fence, and refuses these requests.
 #[derive(Clone, Debug)]
@@ -35,13 +38,13 @@ enum Task {
 pub struct Maintained<M> {
     /// `None` while this mount does not lead, or has a seat.
     site: Option<Site>,
-    /// No write of an earlier leader can land from then on.
+    /// After this time, no write of an earlier leader can land.
     quiet_at: Instant,
     /// When the task needs its next poll.
     due_at: Option<Instant>,
-    /// The transfers of the store that are under way.
+    /// The wrapped store's transfers in flight.
     outstanding: u32,
-    /// The store has forgotten the calls of its clients.
+    /// The store has lost its open calls, so clients must reconnect and resend them.
     needs_restart: bool,
     layout: Layout,
     orders: Orders,
@@ -76,7 +79,8 @@ impl<M: StoreMemory> Maintained<M> {
         matches!(self.task, Task::Drain | Task::Reset(_) | Task::Reopen(_))
     }
 
-    /// Takes up what the newest root says is unfinished, or else the next request.
+    /// Resumes a reset or repair that the newest checkpoint record marks as unfinished, or starts the
+    /// next request.
     fn choose_task(&mut self, now: Instant, site: &Site) {
         let (next, is_opening) = (
             self.orders.next(),
@@ -127,7 +131,7 @@ impl<M: StoreMemory> Maintained<M> {
         } else if is_unheard {
             inspection.drop_finding();
             self.due_at = Some(now);
-            // No data is given up before a client has heard of the loss (M5).
+            // Do not start discarding data before a client has received the finding (M5).
             if !is_under_repair {
                 self.task = Task::None;
             }
@@ -232,7 +236,7 @@ impl<M: StoreMemory> Backend for Maintained<M> {
         let Some(site) = self.site else {
             return self.store.poll(now, is_mounted);
         };
-        // The recovery may read the roots after an inspection has begun.
+        // Recovery may discover unfinished maintenance after an inspection has started.
         if let (Task::Inspect(inspection), Some(parts)) = (&self.task, self.store.parts())
             && inspection.is_outdated(&parts)
         {

@@ -1,5 +1,8 @@
-//! The maintenance requests that a leader has received, and their answers. They need no call slot,
-//! so they also reach a store that cannot start.
+//! The queue of maintenance commands for `Maintained`, and their responses.
+//!
+//! Commands need no call slot, so they also reach a store that cannot start. Findings are sent one at a
+//! time, and the client acknowledges each. A `Seat` here identifies a client's connection, a `lane` its
+//! request slot, and a `ticket` the request.
 
 use crate::format::ids::Rid;
 use crate::server::stream::{FrameBuffer, Seat};
@@ -14,11 +17,11 @@ const ORDERS_MAX: usize = 4;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum State {
     Waits,
-    /// The client gets the findings of the present inspection.
+    /// The client receives the findings of the current inspection.
     Listens,
-    /// A finding was sent, and `Again` follows.
+    /// A finding was sent. An `Again` frame follows, to request an acknowledgement.
     Told,
-    /// The client answers `Again` when it has taken the finding (M5).
+    /// The client acknowledges the finding by resending its request (M5).
     Confirms,
     Ended {
         revision: u64,
@@ -30,8 +33,7 @@ enum State {
 struct Order {
     kind: Maintenance,
     state: State,
-    /// `None` without a stream, or after the answer. Only a reset is kept then, because its client
-    /// may send it again.
+    /// `None` after a disconnect or the final response. Only a reset is kept then, to deduplicate a retry.
     seat: Option<Seat>,
     client: Rid,
     lane: u8,
@@ -50,22 +52,22 @@ impl Order {
     }
 }
 
-/// What a frame was.
+/// The classification of an incoming frame.
 pub(super) enum Taken {
     ForStore,
     Order,
-    /// The client has the last finding.
+    /// The client has acknowledged the last finding.
     Confirmation,
 }
 
 #[derive(Clone, Debug)]
 pub(super) struct Orders {
     all: heapless::Vec<Order, ORDERS_MAX>,
-    /// The order whose frame is next.
+    /// The command that sends the next frame.
     chosen: Option<usize>,
 }
 
-/// The request that a frame begins, if it is one of maintenance.
+/// The maintenance request in a frame, if any.
 pub(super) fn kind_of(frame: &Up<'_>) -> Option<Maintenance> {
     match *frame {
         Up::Begin { bytes, length, .. } if bytes.len() == length as usize => Maintenance::decode(bytes),
@@ -156,7 +158,7 @@ impl Orders {
             .map(|order| order.kind)
     }
 
-    /// Lets the first request of this kind get the findings, unless another one does.
+    /// Subscribes the first queued command of this kind to the findings, unless there is a listener.
     pub(super) fn listen(&mut self, kind: Maintenance, note: Option<Finding<'static>>) {
         if !self.has_listener()
             && let Some(order) = self
@@ -179,7 +181,7 @@ impl Orders {
         self.all.iter().any(Order::listens)
     }
 
-    /// Ends the request that listens, and all requests of the kind `also`.
+    /// Completes the listening command, and all commands of the kind `also`.
     pub(super) fn end(
         &mut self,
         also: Option<Maintenance>,
@@ -208,7 +210,7 @@ impl Orders {
         self.all[self.chosen?].seat
     }
 
-    /// Writes the frame of the order that was just chosen, if one was.
+    /// Writes the next frame of the command that `choose_seat` selected, if any.
     pub(super) fn give(&mut self, finding: Option<Finding<'_>>, frame: &mut FrameBuffer) -> Option<usize> {
         let order = self.all.get_mut(self.chosen.take()?)?;
         let mut out = Output::new(&mut frame[PIECES_FROM..]);

@@ -1,4 +1,8 @@
-//! Confirms answers (S5), and gives them out frame by frame.
+//! Confirms responses, sends them frame by frame, and wakes watches.
+//!
+//! A response, even to a read, waits until the log records that it reflects are durable, and then for a
+//! leadership check (S5). So any successor recovers what was acknowledged, and a deposed leader serves no
+//! stale data. One check confirms a whole batch. A `Seat` here is a client's connection.
 
 use super::Parts;
 use super::calls::Queue;
@@ -12,15 +16,15 @@ use crate::store::protocol::frames::{Down, PIECES_FROM};
 use crate::store::protocol::request::Parsed;
 use crate::store::tree::Stall;
 
-/// Steps that one frame may take. A frame is also sent when it is not full after them.
+/// The work limit per frame. After this many steps, the frame is sent even if it is not full.
 const STEPS_PER_FRAME: usize = 16;
 
-/// Each watch adds this much to the time between two turns of the watches. A turn visits each
-/// watch. Without the pause, many watches would delay every put.
+/// Microseconds per watch between two wakeups. A wakeup visits every watch, so without this pause many
+/// watches would delay every put.
 const PAUSE_PER_WATCH: Duration = Duration(8);
 
 impl Parts<'_> {
-    /// Begins a look for the answers whose records are durable.
+    /// Starts a leadership check for the responses whose log records are durable.
     pub(super) fn begin_look(&mut self) {
         if !self.disk.may_begin_look() {
             return;
@@ -35,7 +39,7 @@ impl Parts<'_> {
             .begin_look(self.calls.state.first(Queue::Looking).is_some());
     }
 
-    /// The look has found no successor.
+    /// Releases the responses whose leadership check has passed.
     pub(super) fn confirm(&mut self) {
         let mut has_news = false;
         while let Some(call) = self.calls.state.first(Queue::Looking) {
@@ -54,7 +58,7 @@ impl Parts<'_> {
         self.work.watches_are_due |= has_news;
     }
 
-    /// Lets the watches read the new changes, unless their last turn was a moment ago.
+    /// Wakes watches for newly confirmed changes, subject to the rate limit.
     pub(super) fn wake_watches(&mut self, now: Instant) {
         if now >= self.work.watch_after && core::mem::take(&mut self.work.watches_are_due) {
             self.work.watch_after = now + PAUSE_PER_WATCH.times(self.calls.state.watches as u64);
@@ -62,8 +66,8 @@ impl Parts<'_> {
         }
     }
 
-    /// Reads the new changes once, and wakes only the watches that they may concern. Each watch
-    /// that has caught up has reached the revision of the last turn.
+    /// Builds a Bloom filter of the new changes, and wakes the watches that match or owe a progress
+    /// notification. This relies on every caught-up watch having reached `dispatched`.
     fn sift_watches(&mut self) {
         let (confirmed, oldest) = (self.work.confirmed, self.counters.oldest());
         let above = core::mem::replace(&mut self.work.sifted, confirmed);
@@ -84,6 +88,7 @@ impl Parts<'_> {
         }
     }
 
+    /// The connection that gets the next frame. Parks calls that are paused, or whose connection is full.
     pub(in crate::store) fn choose_seat(&mut self, has_room: &mut dyn FnMut(Seat) -> bool) -> Option<Seat> {
         loop {
             let call = self.calls.state.first(Queue::Ready)?;
@@ -129,7 +134,7 @@ impl Parts<'_> {
             Err(Halt::Stall(Stall::Wait)) => self.calls.move_to(call, Queue::Stalled),
             _ => self.calls.move_to(call, Queue::Ready),
         }
-        // A read may wait for a checkpoint, which begins in the next poll.
+        // A page read may need a checkpoint to free cache frames, and only a poll starts one.
         self.work.is_busy |= read.is_err() && self.disk.is_checkpoint_due(0);
         let head = Down::Pieces {
             ticket,
@@ -161,7 +166,7 @@ impl Parts<'_> {
         if answer.is_refused() {
             return Err(Failure::Malformed.into());
         }
-        // The key buffer belongs to the cursor of the answer.
+        // Read-ahead must not overwrite the key buffer, which the response's cursor still needs.
         answer.read_ahead(
             &mut data.with_key_buffer(&mut []),
             &request,

@@ -1,10 +1,8 @@
-//! Lets calls pass the first one, if that takes long or is stuck.
+//! Avoids head-of-line blocking: the scheduler lets reads and keep-alives overtake a slow request.
 //!
-//! The change of the first call is not answered yet, so a read may take effect before it. An answer
-//! undoes later changes with the history, also those of a record that is half applied.
-//!
-//! A keep-alive gets a record behind that of the first call, but changes its row at once. The two
-//! touch different rows, and a recovery repeats both.
+//! That request is not yet acknowledged, so a read may be linearized before it. The MVCC history hides
+//! its changes, even if they are partly applied. A keep-alive is logged after a record being applied, but
+//! updates its row at once. The two touch different rows, and recovery replays both.
 
 use super::calls::Queue;
 use super::execute::Job;
@@ -18,6 +16,7 @@ use crate::store::protocol::request::{Control, LeaseId, Op, Parsed, Range};
 use crate::store::tree::Stall;
 
 impl Parts<'_> {
+    /// Serves the queued calls that may overtake. If corruption has halted the store, fails all others.
     pub(super) fn bypass(&mut self) {
         let now = self.work.times.now;
         self.work.bypass_at.take_if(|at| now >= *at);
@@ -36,7 +35,7 @@ impl Parts<'_> {
         while let (Some(failure), Some(call)) =
             (self.stuck_failure(), self.calls.state.first(Queue::NeedsRoom))
         {
-            // The next try needs the memory for long requests.
+            // Long requests cannot get a buffer, because the retry needs that memory.
             self.conclude(call, Some(failure));
         }
     }
@@ -65,7 +64,7 @@ impl Parts<'_> {
             Parsed::Watch(_) | Parsed::Control(Control::Usage) | Parsed::Extension(Extension::Status)
         );
         if let Parsed::Control(Control::KeepAlive(lease)) = request {
-            // The decision of a grant or of a session depends on the index of its record.
+            // Do not overtake a grant or a session open, whose result depends on its log index.
             let is_apart = running
                 .and_then(|running| self.request(running))
                 .is_some_and(|first| {
@@ -82,7 +81,7 @@ impl Parts<'_> {
         }
     }
 
-    /// Decides a call in one go. It stays where it is if it has to wait for a page.
+    /// Decides a call without yielding. On a cache miss it stays queued, and starts over later.
     fn pass(&mut self, call: u32, kept_alive: Option<LeaseId>) {
         let Some(mut decider) = self.prepare(call) else {
             return;
@@ -115,6 +114,7 @@ impl Parts<'_> {
         let clock = self.record_clock();
         Data::new(&mut self.disk, self.counters, self.work.times).keep_alive(lease, clock)?;
         let (index, revision) = match &self.work.job {
+            // `applied` must not skip the unfinished record. It catches up when that completes.
             Job::Apply(record, _) => {
                 self.work.passing_index = self.work.passing_index.max(record.head.index) + 1;
                 (self.work.passing_index, record.head.outcome.revision)
@@ -145,7 +145,7 @@ impl Parts<'_> {
     }
 }
 
-/// Whether a request has no conditions, and only such ranges.
+/// Whether a request has no compares, and only ranges that satisfy `is_wanted`.
 fn only_reads(request: &Parsed<'_>, is_wanted: impl Fn(Range<'_>) -> bool) -> bool {
     let Parsed::Txn(txn) = request else { return false };
     txn.compares.at(0).is_none()

@@ -1,4 +1,8 @@
-//! The calls of a server. Each is in exactly one queue, which says what it waits for.
+//! The leader's table of calls (requests with their responses). Each call is in exactly one queue, which
+//! says what it is waiting for.
+//!
+//! A `seat` here is a client table index, and a `lane` is one of that client's request slots. A request
+//! that finds no memory is dropped, and its client is later *invited* to resend it.
 
 use super::key_room::KeyBuffers;
 use super::requests::{Extent, RequestRoom};
@@ -6,7 +10,7 @@ use crate::store::data::{Answer, Asker, Mesh};
 use crate::store::limits::{NONE, SMALL_REQUEST_BYTES};
 use crate::store::protocol::answer::Failure;
 
-/// The slot for the server's own requests.
+/// The call slot reserved for the leader's internal requests.
 pub(super) const CHORE: u32 = 0;
 
 /// The state of a call.
@@ -17,27 +21,27 @@ pub(super) enum Queue {
     Receiving,
     /// The call waits for memory for its long request.
     NeedsRoom,
-    /// The call waits for its turn. The first one is being carried out.
+    /// The call waits to be executed. The head of this queue is the current request.
     Due,
-    /// The call waits for the log, and for the beginning of a look.
+    /// The call waits for its log records to be durable, and for a leadership check to start.
     Unconfirmed,
-    /// The call waits for the end of that look.
+    /// The call waits for that check to pass.
     Looking,
     /// The call may send a frame.
     Ready,
-    /// The connection has no room. The call tries again after each poll.
+    /// The connection's send buffer is full. The call retries after each poll.
     Blocked,
-    /// The answer needs a page. The call tries again after each transfer.
+    /// The response needs an uncached page. The call retries after each disk completion.
     Stalled,
     /// The watch waits for a further revision.
     CaughtUp,
-    /// The client holds the answer back. The slot for chores also rests here.
+    /// The client has paused the response. The internal slot also stays here while it is idle.
     Held,
 }
 
 const QUEUES: usize = Queue::Held as usize + 1;
 
-/// The server's memory for one request and its answer.
+/// The leader's memory for one request and its response.
 #[derive(Clone, Debug)]
 // Large fields come last, because a short offset takes less code.
 #[repr(C)]
@@ -45,28 +49,28 @@ pub struct CallSlot {
     queue: Queue,
     previous: u32,
     next: u32,
-    /// The calls before and behind this one, among those of its seat.
+    /// The previous and next call of the same client.
     siblings: (u32, u32),
-    /// [`NONE`] if nobody waits for the answer.
+    /// [`NONE`] if no client is waiting for the response.
     pub(super) seat: u32,
     pub(super) asker: Asker,
     pub(super) length: usize,
     pub(super) received: usize,
-    /// The place of a long request.
+    /// The buffer of a request that does not fit in `short`.
     pub(super) extent: Option<Extent>,
-    /// The client is told, or was told, to send its request again.
+    /// The client was, or is about to be, asked to resend its request.
     pub(super) is_invited: bool,
     pub(super) is_held: bool,
     /// The client may use a guarded store.
     pub(super) has_greeted: bool,
     pub(super) is_watch: bool,
-    /// The keys of the watch, for a sieve.
+    /// The Bloom filter bit for the watch's keys.
     pub(super) mesh: Mesh,
-    /// The leaf that the request needs first was asked for.
+    /// The request's first leaf was prefetched.
     pub(super) is_read_ahead: bool,
-    /// The client has the outcome already.
+    /// The client is resuming a response, and already has the outcome.
     pub(super) resumes: bool,
-    /// The answer shows this revision, and records from the log blocks below this one.
+    /// The revision that the response reflects, and the log position that must be durable first (S5).
     pub(super) shows: (u64, u64),
     pub(super) failure: Option<Failure>,
     pub(super) answer: Answer,
@@ -113,7 +117,7 @@ impl CallSlot {
             .map_or(&self.short[..], |extent| &long[extent.offset..])[..self.length]
     }
 
-    /// The request, and the position in its answer.
+    /// The request bytes and the response cursor.
     pub(super) fn open<'a>(&'a mut self, long: &'a [u8]) -> (&'a [u8], &'a mut Answer) {
         let bytes = self
             .extent
@@ -122,14 +126,14 @@ impl CallSlot {
     }
 }
 
-/// The server's memory for the calls of one client.
+/// The leader's memory for one client table entry. It tracks that client's calls.
 #[derive(Clone, Copy, Debug)]
 pub struct SeatSlot {
     /// One bit for each lane whose request was dropped, because no call slot was free.
     refused: u64,
     /// One bit for each lane that has a call.
     busy: u64,
-    /// The lane at which the search for a refused one goes on.
+    /// Round-robin position among the refused lanes.
     next_lane: u32,
     first: u32,
     pub(super) has_greeted: bool,
@@ -154,7 +158,7 @@ pub(super) struct CallsState {
     ends: [(u32, u32); QUEUES],
     /// The slots from this one on were never used. So their memory is not touched before it is needed.
     unused: u32,
-    /// The number of refused lanes, and the seat at which the search for one goes on.
+    /// The number of refused lanes, and the round-robin position among their clients.
     refused: usize,
     next_refused: usize,
     pub(super) watches: usize,
@@ -202,7 +206,7 @@ impl Calls<'_> {
         &mut self.slots[call as usize]
     }
 
-    /// The call behind this one in its queue.
+    /// The next call in the same queue.
     pub(super) fn behind(&self, call: u32) -> Option<u32> {
         Some(self.slots[call as usize].next).filter(|&next| next != NONE)
     }
@@ -264,7 +268,7 @@ impl Calls<'_> {
         Some(call).filter(|&call| call != NONE)
     }
 
-    /// Gives a lane a call slot. If it has to wait for one, its client is invited later.
+    /// Allocates a call slot, unless none is free or others are waiting. The client is then invited later.
     pub(super) fn open(&mut self, seat: u32, lane: u8) -> Option<u32> {
         let call = (self.state.refused == 0)
             .then(|| self.assign(seat, lane))
@@ -305,7 +309,7 @@ impl Calls<'_> {
         Some(call)
     }
 
-    /// Gives free slots to refused lanes. The seats take turns, and so do the lanes of a seat.
+    /// Assigns free slots to refused lanes, round-robin across clients and across each client's lanes.
     pub(super) fn invite_refused(&mut self) {
         while self.state.refused > 0 && self.has_free_slot() {
             let seat = self.state.next_refused;
@@ -341,7 +345,7 @@ impl Calls<'_> {
         self.move_to(call, Queue::Ready);
     }
 
-    /// Ends a call for its client. A call that is being carried out or confirmed goes on.
+    /// Cancels a call. One that is executing or awaiting confirmation continues without its client.
     pub(super) fn cancel(&mut self, call: u32) {
         let is_running = self.state.first(Queue::Due) == Some(call);
         if is_running || matches!(self.slot(call).queue, Queue::Unconfirmed | Queue::Looking) {
@@ -351,8 +355,8 @@ impl Calls<'_> {
         }
     }
 
-    /// Tells the client of the running call a failure, through another slot. The call goes on without
-    /// a client. If no slot is free, the client is invited to send its request again.
+    /// Reports a failure to the current call's client through another slot, while the call itself is kept
+    /// without a client. If no slot is free, the client is invited to resend its request.
     pub(super) fn fail_apart(&mut self, call: u32, failure: Failure) {
         let (seat, asker) = (self.slot(call).seat, self.slot(call).asker);
         self.detach(call);

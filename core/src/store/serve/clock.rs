@@ -1,15 +1,16 @@
-//! The store's clock, on which leases run. It stands while a keep-alive could not be answered.
+//! Advances the lease clock for the scheduler. The clock pauses whenever a keep-alive could not be
+//! served, so that an outage of the store does not expire the leases of healthy clients.
 
 use super::Parts;
 use crate::platform::time::{Duration, Instant, earliest};
 use crate::store::limits::Format;
 
-/// The clock stops when a request, an answer or a timer has waited for this long. So a stall of the
-/// disk, or of the leader itself, takes no more than this from a lease.
+/// The clock pauses once a request, response or timer has waited this long. So a stall of the disk, or of
+/// the leader itself, costs a lease no more than this.
 const WAIT_MAX: Duration = Duration::from_millis(250);
 
 impl Parts<'_> {
-    /// Lets the time pass since the last call.
+    /// Advances to `now`, without counting the part of a stall beyond [`WAIT_MAX`].
     pub(super) fn advance_clock(&mut self, now: Instant) {
         let work = &mut *self.work;
         let walk_at = work.chores.next_deadline().filter(|_| work.may_walk);
@@ -27,12 +28,13 @@ impl Parts<'_> {
         times.now = now;
     }
 
+    /// Pins the clock to its last recorded value.
     pub(super) const fn hold_clock(&mut self) {
         let times = &mut self.work.times;
         (times.since, times.clock_then) = (times.now, self.counters.clock);
     }
 
-    /// Reads the store's clock for a record or a root. It never goes back behind such a time.
+    /// Reads the clock for a log record or checkpoint. It never falls below this value again.
     pub(super) fn record_clock(&mut self) -> u64 {
         if self.has_clock() {
             self.counters.clock = self.counters.clock.max(self.work.times.clock());

@@ -1,4 +1,7 @@
-//! Carries out one request at a time: decides it, writes its record, and applies the record.
+//! Executes one request at a time: decides it, appends it to the write-ahead log, and applies it to the
+//! cached B+tree. The scheduler calls this, also to replay the log during recovery.
+//!
+//! Execution does not wait for the log write. Only the response does, which allows group commit.
 
 use super::calls::{CHORE, Queue};
 use super::{Closing, Mode, Parts};
@@ -13,10 +16,10 @@ use crate::store::protocol::request::{Chore, Control, Parsed};
 use crate::store::rules::Rule;
 use crate::store::tree::Stall;
 
-/// Steps of one request before the other work has a turn.
+/// Steps of one request before it yields to background work.
 const STEPS_IN_A_ROW: usize = 16;
 
-/// Reads and keep-alives pass a request that has taken this long.
+/// Reads and keep-alives may overtake a request that has run this long.
 const LONG_JOB: Duration = Duration::from_millis(20);
 
 /// The record that is being written or applied.
@@ -25,11 +28,11 @@ pub(super) struct Record {
     pub(super) head: RecordHead,
     /// The log block in which the record begins, or the one before.
     pub(super) begins: u64,
-    /// This leader has admitted the record to a tree that was within its room.
+    /// This leader admitted the record while the tree was within capacity, so it must fit (S10).
     fits: bool,
 }
 
-/// The work on the first call that is due, or on a record of the replay.
+/// The progress of the current request, or of the record being replayed.
 #[derive(Clone, Debug, Default)]
 #[allow(clippy::large_enum_variant)]
 #[repr(u8)]
@@ -37,13 +40,13 @@ pub(super) enum Job {
     #[default]
     None,
     Decide(Decider),
-    /// The log has this many bytes of the record.
+    /// This many bytes of the record have been appended.
     Log(Record, usize),
     Apply(Record, Applier),
 }
 
 impl Parts<'_> {
-    /// Does some steps. Returns whether more can be done at once.
+    /// Runs a few steps. Returns `false` if idle or waiting for I/O.
     pub(super) fn execute(&mut self) -> bool {
         let call = match (self.work.mode, self.calls.state.first(Queue::Due)) {
             (Mode::Recovering, _) => return self.replay(),
@@ -86,7 +89,8 @@ impl Parts<'_> {
         }
     }
 
-    /// Concludes a call that needs no decision. Otherwise returns its decider.
+    /// Pins the history that a call needs, and returns its decider. A resumed or barred call needs none,
+    /// and is concluded here.
     pub(super) fn prepare(&mut self, call: u32) -> Option<Decider> {
         let (slot, revision) = (&mut self.calls.slots[call as usize], self.counters.revision);
         let (request, answer) = slot.open(self.calls.long);
@@ -106,6 +110,7 @@ impl Parts<'_> {
         None
     }
 
+    /// Evaluates the request. If it does not fit, reclaims space and retries before failing it as full.
     fn decide(&mut self, call: u32) -> bool {
         let Job::Decide(decider) = &mut self.work.job else {
             return false;
@@ -173,7 +178,7 @@ impl Parts<'_> {
         is_whole
     }
 
-    /// Without a call, the request is that of the replay.
+    /// Applies a few steps of the record, reclaiming space as needed. `call` is `None` during replay.
     fn apply(&mut self, call: Option<u32>) -> bool {
         self.disk.tree.space.take_exhaustion();
         for _ in 0..STEPS_IN_A_ROW {
@@ -198,14 +203,14 @@ impl Parts<'_> {
             ) {
                 Ok(false) => {}
                 Ok(true) => {
-                    // After a revoke, no lease may be left that needs the clock.
+                    // Rescan after a revoke: if no lease is left, the clock no longer needs to be logged.
                     let is_revoke = matches!(request, Parsed::Control(Control::Revoke(_)));
                     if let Some(time_ms) = request.granted_ms().or(is_revoke.then_some(0)) {
                         let time = Duration(time_ms.saturating_mul(1000));
                         self.work.chores.look_at_leases_by(self.work.times.now + time);
                     }
                     if let Parsed::Extension(Extension::Guard(true)) = request {
-                        // The watches of older clients end in their next turn.
+                        // Wake all watches, so that those of older clients fail.
                         self.calls.move_all(Queue::CaughtUp, Queue::Ready);
                     }
                     self.applied(call);
@@ -227,15 +232,16 @@ impl Parts<'_> {
         }
     }
 
-    /// A record that needs a damaged page, or finds no free one, cannot be applied, and no later record
-    /// can. Returns whether more can be done at once.
+    /// Handles a stall while applying. A logged record cannot be skipped, so a corrupt page or a lack of
+    /// free pages halts the store. Returns `false` for an ordinary wait.
     fn stall(&mut self, call: Option<u32>, stall: Stall) -> bool {
         let block: BlockNo = match stall {
             Stall::Damaged(place) => self.disk.context.page_block(place),
             Stall::Wait if self.disk.tree.space.take_exhaustion() => {
-                // An older release may have logged a record of the replay, or have overfilled the tree.
+                // S10 does not cover a record that an older release logged, or a tree that it overfilled.
                 let is_promised: bool = matches!(&self.work.job, Job::Apply(record, _) if record.fits);
-                // Damaged pages can also defeat the packing, so a release build reports the stop instead.
+                // Corrupt pages can also defeat packing, so a release build reports the store as stuck
+                // instead.
                 debug_assert!(
                     !is_promised || self.disk.checkpoint.damaged != 0,
                     "an admitted record finds its pages (S10)"
@@ -246,7 +252,7 @@ impl Parts<'_> {
         };
         let revision: u64 = self.counters.revision;
         match call {
-            // The job and its request stay for the next try.
+            // Keep the job and its request for the retry.
             Some(call) => self.calls.fail_apart(call, Failure::Stuck { block, revision }),
             None => self.work.job = Job::None,
         }
@@ -259,13 +265,13 @@ impl Parts<'_> {
         self.conclude(call, failure);
     }
 
-    /// The answer now waits for its confirmation.
+    /// Queues the response until the log so far is durable, and a leadership check has passed (S5).
     pub(super) fn conclude(&mut self, call: u32, failure: Option<Failure>) {
         let slot = self.calls.slot(call);
         (slot.failure, slot.shows) = (failure, (self.counters.revision, self.disk.log.state.end));
         self.work.sweep.keep(slot.answer.oldest_needed());
         if slot.seat == NONE && call != CHORE {
-            // The client may be gone, and the last walk may have missed this result.
+            // The client may have left, and the last mount scan may have missed this saved result.
             self.work.chores.look_for_gone_mounts();
         }
         self.work.unconfirmed_since.get_or_insert(self.work.times.now);
@@ -279,7 +285,7 @@ impl Parts<'_> {
         self.calls.move_to(CHORE, Queue::Due);
     }
 
-    /// While one request waits for a page, begins to read the leaves of the next ones.
+    /// Prefetches the first leaf of each upcoming request, so that their cache misses overlap.
     pub(super) fn read_ahead(&mut self) {
         let requests = self.disk.tree.cache.state.requests_ahead();
         if self.disk.tree.cache.state.reads_left() == 0 {

@@ -1,14 +1,13 @@
-//! Decides how much history to remove.
+//! The garbage collection policy for MVCC history. `data::gc` removes the rows.
 //!
-//! History is due when a client has compacted it, or when it is larger than the volume allows.
-//! *Elastic* history may fill the free space, and yields to puts.
-//! Open answers keep the history that they need, unless space is short.
+//! History is due for collection once a client compacts it, or it exceeds its size limit. *Elastic*
+//! history has no fixed limit: it fills free space, and yields to puts.
 //!
-//! | space | what stays |
+//! | free space | history that is protected |
 //! |---|---|
-//! | enough | What an open answer or watch needs. After the start, everything stays for a while |
-//! | a put would be refused | The newest revision, if an answer needs it |
-//! | a record cannot be applied | Nothing |
+//! | enough | What open responses and watches need. Everything, for a while after a leader starts |
+//! | a put would be refused | The newest revision, if a response needs it |
+//! | a log record cannot be applied | None |
 
 use super::execute::Job;
 use super::{Mode, Parts};
@@ -18,10 +17,10 @@ use crate::store::disk::{Context, Layout};
 use crate::store::rules::Rule;
 use crate::store::tree::Stall;
 
-/// Clients of the previous server have this time to come back for the rest of their answers.
+/// How long the previous leader's clients have to reconnect and resume their responses.
 const RETURN_TIME: Duration = Duration::from_secs(10);
 
-/// The pause before the server asks again which history the open answers need.
+/// The minimum interval for recomputing `needed_from` in the background.
 const RECOUNT_PAUSE: Duration = Duration::from_millis(50);
 
 /// Four chunks, less their share of the inner pages.
@@ -31,10 +30,10 @@ const VALUE_BYTES_PER_PAGE: u32 = 3700;
 // Large fields come last, because a short offset takes less code.
 #[repr(C)]
 pub(super) struct Sweep {
-    /// No answer needs the history below this revision.
+    /// No response needs the history below this revision.
     needed_from: u64,
     recount_after: Instant,
-    /// Answers hold the sweep up, and it tries again at this time.
+    /// When to retry, while pinned history blocks the collection.
     pub(super) retry_at: Option<Instant>,
     sweeper: Sweeper,
 }
@@ -45,14 +44,14 @@ impl Sweep {
         self.recount_after = now + RETURN_TIME;
     }
 
-    /// An answer needs the history from this revision on.
+    /// Pins the history from this revision on.
     pub(super) fn keep(&mut self, revision: u64) {
         self.needed_from = self.needed_from.min(revision);
     }
 }
 
 impl Parts<'_> {
-    /// The history below this revision is due.
+    /// The revision below which history should be collected.
     fn due_below(&self) -> u64 {
         let layout: &Layout = &self.disk.context.layout;
         self.due_for_size(match layout.has_elastic_history() {
@@ -61,7 +60,7 @@ impl Parts<'_> {
         })
     }
 
-    /// The same for a history of at most so many bytes.
+    /// Like `due_below`, for a given size limit.
     const fn due_for_size(&self, bytes_max: u64) -> u64 {
         match self.counters.history_bytes > bytes_max {
             true => self.counters.revision + 1,
@@ -69,7 +68,7 @@ impl Parts<'_> {
         }
     }
 
-    /// Tells the ledger that all later revisions are made by this leader, from now on.
+    /// Samples the revision's age, and notes that this leader applies all later revisions in full.
     pub(super) fn observe_revision(&mut self) {
         if let (Mode::Serving, Some(ledger)) = (self.work.mode, self.disk.tree.space.ledger()) {
             ledger.ages.observe(self.work.times.now, self.counters.revision);
@@ -88,7 +87,7 @@ impl Parts<'_> {
         self.work.sweep.sweeper.step(&mut data, revision)
     }
 
-    /// One step while there is enough space. Returns whether more can be done at once.
+    /// One background step of garbage collection, and of any usage recount. Returns whether to call again.
     pub(super) fn sweep(&mut self) -> bool {
         let recounts: bool = self.disk.context.layout.is_large()
             && self.work.mode == Mode::Serving
@@ -117,7 +116,8 @@ impl Parts<'_> {
         }
     }
 
-    /// One step for a put that would be refused. Returns whether a further try is worth it.
+    /// One step to free space for a put: first trims the history, then packs the tree, and last drops the
+    /// remaining elastic history. Returns whether admission is worth retrying.
     pub(super) fn make_room(&mut self) -> Result<bool, Stall> {
         let layout: &Layout = &self.disk.context.layout;
         let is_elastic: bool = layout.has_elastic_history();
@@ -143,7 +143,7 @@ impl Parts<'_> {
         }
     }
 
-    /// Returns whether it has removed something.
+    /// One step of trimming the history to `kept_bytes`. Returns whether it removed anything.
     fn sweep_for_room(&mut self, kept_bytes: u64) -> Result<bool, Stall> {
         let (due_below, revision) = (
             self.due_for_size(kept_bytes).max(self.counters.compacted + 1),
@@ -156,14 +156,14 @@ impl Parts<'_> {
         self.sweep_below(due_below.min(self.work.sweep.needed_from))
     }
 
-    /// One step if the tree has outgrown its room: drops history, or else packs. Returns whether more
-    /// may be gained.
+    /// One step if applying a record takes the tree over capacity: drops history, or else packs (S10).
+    /// Returns whether more may be gained.
     pub(super) fn reclaim_if_out_of_room(&mut self) -> Result<bool, Stall> {
         let Job::Apply(record, applier) = &self.work.job else {
             return Ok(false);
         };
         let (context, is_within_key): (&Context, bool) = (self.disk.context, applier.is_within_key());
-        // Nothing is swept within a key, so the longest value must find its pages free.
+        // History cannot be collected mid-key, so free the pages for the longest possible value first.
         let value_pages: u32 = record.head.request_bytes / VALUE_BYTES_PER_PAGE;
         if !is_within_key
             && self.disk.tree.space.state.used + value_pages > context.layout.room()

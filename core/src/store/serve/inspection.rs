@@ -1,7 +1,9 @@
-//! Verifies and repairs a running store (M4 to M6 in `docs/internals/maintenance.md`).
+//! Online verify and repair (M4 to M6), which `maintenance` drives while requests are paused.
 //!
-//! A repair changes the tree in the cache, like any request, and ordinary checkpoints write it. So it
-//! needs no memory that grows with the store, and the rules S1 to S10 cover its writes.
+//! Both read all metadata and pages from the device. A repair then unlinks corrupt pages, reinserts the
+//! rows of *orphans* (pages below a lost inner page), applies the log, and restores consistency between
+//! tables. It changes the cached B+tree like any request, and ordinary checkpoints write it. So it needs
+//! constant memory, and rules S1 to S10 cover its writes. A `place` is a page number.
 
 use super::pause::{LiveRows, LostTables};
 use super::{Mode, Parts, ROUNDS_PER_POLL};
@@ -15,13 +17,13 @@ use crate::store::limits::Format;
 use crate::store::protocol::maintenance::Finding;
 use crate::store::tree::{Link, Stall, Walk};
 
-/// The places among which one walk finds the orphans.
+/// How many page numbers one tree traversal checks for orphans.
 const WINDOW_PLACES: u32 = 1024;
 
-/// The long values whose owners one pass over the rows finds.
+/// How many chunked values one pass over the rows checks for references.
 const CANDIDATES: usize = 16;
 
-/// A repair that meets new damage begins again, so many times.
+/// How often an inspection restarts on new corruption before it gives up.
 const RESTARTS_MAX: u8 = 3;
 
 const DOOMED_MAX: usize = 8;
@@ -33,20 +35,20 @@ const ALL_KEYS: Finding<'static> = Finding::Keys {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stage {
-    /// Waits for the first root of the generation, and for the transfers under way.
+    /// Waits for this leader's first checkpoint, and for in-flight I/O.
     Rest,
-    /// The recovery is stuck at this block, which was reported.
+    /// The store is stuck on this block, which has been reported.
     Stuck(BlockNo),
     Metadata {
         index: u64,
         restores: bool,
     },
     Walk(Purpose, Visit),
-    /// Looks for an orphan at this place.
+    /// Checks whether this page is an orphan.
     Orphan(u32),
-    /// Takes this row of an orphan.
+    /// Reinserts this row of an orphan.
     Adopt(Link, usize),
-    /// This orphan is damaged.
+    /// This orphan is corrupt, so its key range is unknown.
     Lost(u32),
     Free(u32),
     /// Applies the records of the log.
@@ -63,14 +65,14 @@ enum Stage {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Purpose {
     RebuildMap,
-    /// Reads each page from the device, and reports the damaged ones.
+    /// Reads each page from the device, and reports the corrupt ones.
     Check,
     Prune,
-    /// Notes the places that links reach, in the window from this place on.
+    /// Marks the reachable pages, in the window that starts at this page number.
     Reach(u32),
 }
 
-/// How far the work on one page is.
+/// The progress on the current page.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Visit {
     Find,
@@ -79,7 +81,7 @@ enum Visit {
     Leave,
 }
 
-/// A finding, whose keys are still in the walk or in the mender.
+/// A pending finding. Its keys are borrowed from `walk` or `row_repair` when it is sent.
 #[derive(Clone, Copy, Debug)]
 enum Report {
     Plain(Finding<'static>),
@@ -90,16 +92,16 @@ enum Report {
 #[derive(Clone, Debug)]
 pub(in crate::store) struct Inspection {
     stage: Stage,
-    /// The work waits until the client has this.
+    /// Work pauses until the client has acknowledged this finding (M5).
     report: Option<Report>,
     repairs: bool,
     has_findings: bool,
     has_orphans: bool,
     restarts: u8,
     lost: LostTables,
-    /// The first places that the check has reported as lost. Any other is reported when it is pruned.
+    /// The first few pages that the check reported as lost. Any other is reported when it is pruned.
     doomed: heapless::Vec<u32, DOOMED_MAX>,
-    /// No write of an earlier leader can land from then on.
+    /// After this time, no write of an earlier leader can land.
     quiet_at: Instant,
     pub(in crate::store) probe: Probe,
     reached: [u8; WINDOW_PLACES as usize / 8],
@@ -117,7 +119,7 @@ impl Inspection {
         quiet_at: Instant,
     ) -> Self {
         parts.pause(now);
-        // Nothing says what an interrupted repair has given up.
+        // An interrupted repair leaves no record of what it discarded, so assume the worst.
         let resumes = parts.disk.checkpoint.is_under_repair();
         Self {
             stage: Stage::Rest,
@@ -141,7 +143,7 @@ impl Inspection {
         }
     }
 
-    /// Whether the newest root shows an unfinished reset, or a repair that is not this one.
+    /// Whether the newest checkpoint record shows an unfinished reset, or a repair other than this one.
     pub(in crate::store) fn is_outdated(&self, parts: &Parts<'_>) -> bool {
         let has_pruned = self.has_orphans || self.lost != LostTables::NONE;
         parts.disk.has_reset_intent() || parts.disk.checkpoint.is_under_repair() && !has_pruned
@@ -196,7 +198,7 @@ impl Inspection {
         Some(now)
     }
 
-    /// The root must stay the same while it is read back.
+    /// The checkpoint record must not change while it is being verified or awaited.
     const fn allows_checkpoints(&self) -> bool {
         !matches!(
             self.stage,
@@ -215,7 +217,8 @@ impl Inspection {
             (Stage::Rest, _) => return Err(Stall::Wait),
             (Stage::Stuck(block), _) if !parts.disk.lacks_only_map() => self.give_up(block),
             (Stage::Stuck(_), _) if !self.repairs => Stage::Done { succeeded: false },
-            // The new map has no zones, which keep late writes away from the tree (S1).
+            // A rebuilt map lacks the allocation zones that keep delayed writes off the tree (S1), so
+            // wait those out.
             (Stage::Stuck(_), _) if parts.work.times.now < self.quiet_at => return Err(Stall::Wait),
             (Stage::Stuck(_), _) => {
                 parts.disk.tree.space.map.fill(0);
@@ -272,7 +275,7 @@ impl Inspection {
         self.tell(Finding::Unrepairable(block), Stage::Done { succeeded: false })
     }
 
-    /// A block is damaged that the check has not reported.
+    /// Starts over, after hitting a corrupt block that the check did not report.
     fn restart(&mut self, parts: &mut Parts<'_>, block: BlockNo) -> Stage {
         if self.restarts == RESTARTS_MAX {
             return self.give_up(block);
@@ -282,7 +285,8 @@ impl Inspection {
         Stage::Rest
     }
 
-    /// The last checkpoint of a repair replaces the root, the map and the log.
+    /// Verifies one metadata block. Only labels are rewritten, because the final checkpoint replaces the
+    /// rest.
     fn check_metadata(&mut self, parts: &Parts<'_>, index: u64, restores: bool) -> Result<Stage, Stall> {
         let Some((at, target)) = parts.disk.metadata_block(index) else {
             return Ok(Stage::Walk(Purpose::Check, Visit::Find));
@@ -309,7 +313,7 @@ impl Inspection {
             (Purpose::Check, Visit::Find) => match self.walk.link(&mut disk.tree) {
                 Ok(link) if disk.is_written(link) => return Ok(then(Visit::Read(link))),
                 Ok(_) => {}
-                // The page above was reported on its own level.
+                // The corrupt ancestor was already reported on its own level.
                 Err(Stall::Damaged(_)) if !self.doomed.is_empty() => {}
                 Err(stall) => return Err(stall),
             },
@@ -327,7 +331,7 @@ impl Inspection {
             }
             (Purpose::Check, Visit::Damaged(_))
                 if self.repairs && disk.tree.rewrite(&self.walk, is_valid_row)? => {}
-            // A root of format 1 cannot say that a repair is unfinished, and long keys need the offline repair.
+            // Format 1 cannot record an unfinished repair, and format 4's long keys need the offline tool.
             (Purpose::Check, Visit::Damaged(link))
                 if self.repairs
                     && (disk.context.layout.format == Format::One || disk.context.layout.is_large()) =>
@@ -348,7 +352,7 @@ impl Inspection {
             }
             (Purpose::Prune, Visit::Damaged(link)) => self.prune(parts, link)?,
             (Purpose::RebuildMap | Purpose::Reach(_), _) => {
-                // A walk that ended at a damaged top page would miss all other pages.
+                // Fail on a corrupt root page, or the traversal would silently miss all other pages.
                 disk.tree.depth()?;
                 let place = self.walk.link(&mut disk.tree)?.place;
                 match purpose {
@@ -369,7 +373,7 @@ impl Inspection {
         tree.prune(&self.walk, link)?;
         parts.disk.set_under_repair(true);
         if self.walk.level.is_none() && self.has_orphans {
-            // Orphans count as used, so this top page may have been a leaf.
+            // Orphans count as used, so the page count cannot rule out that this root was a leaf.
             self.lost = LostTables::ALL;
         }
         self.has_orphans |= !is_leaf;
@@ -391,7 +395,7 @@ impl Inspection {
             Purpose::Check | Purpose::Prune if self.has_orphans => self.begin_window(0),
             Purpose::Check | Purpose::Prune => Stage::Apply,
             Purpose::Reach(first) => {
-                // From here on, new pages take places of the zone. Those are no orphans either.
+                // Exclude free and zone pages now, because adopting rows may allocate them.
                 for offset in
                     (0..WINDOW_PLACES).filter(|offset| !parts.disk.tree.space.is_of_tree(first + offset))
                 {

@@ -1,7 +1,7 @@
-//! The memory for long keys, at the end of [`Areas::requests`]. Short keys never touch it.
+//! Carves the buffers for format 4's long keys from the end of [`Areas::requests`].
 //!
-//! Each call of a client has room for a long watch request, because a watch would block the shared
-//! memory for ever. Each call and the sweep have a key buffer.
+//! Each client call gets its own space for a long watch request, which would otherwise occupy the shared
+//! pool indefinitely. Each call, and garbage collection, also gets a buffer to reassemble keys.
 
 use crate::store::disk::Layout;
 use crate::store::limits::{KEY_BUFFER_BYTES, LONG_KEY_CALL_BYTES, LONG_WATCH_BYTES, SERVES_LARGE};
@@ -28,7 +28,7 @@ pub(super) fn shared_bytes(areas: &Areas<'_>, layout: &Layout) -> usize {
 pub(super) struct KeyBuffers<'a>(&'a mut [[u8; KEY_BUFFER_BYTES]]);
 
 impl<'a> KeyBuffers<'a> {
-    /// Takes the buffers out of the areas, and the call slots that have none.
+    /// Splits the key buffers off `areas`, and drops the call slots that get none.
     pub(super) fn take(areas: &mut Areas<'a>, layout: &Layout) -> Self {
         let calls @ 1.. = calls_with_room(areas, layout) else {
             return Self(&mut []);

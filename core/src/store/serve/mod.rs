@@ -1,15 +1,13 @@
-//! One generation of the store, from its recovery until its leader stops.
+//! The store's scheduler. It runs one generation (one leader's epoch) from recovery to shutdown, and
+//! interleaves requests with background work. `Store` calls it, and [`Engine::poll`] has the policy.
 //!
-//! - `calls`: the slots of the calls, and their queues.
-//! - `requests`: receives requests.
-//! - `key_room`: the memory for long keys.
-//! - `execute`: carries them out, one at a time.
-//! - `bypass`: lets reads and keep-alives pass a request that takes long.
-//! - `stuck`: tries again after damage has stopped the store.
-//! - `clock`: the store's clock, which stands while nothing can be answered.
-//! - `answers`: confirms the answers, and sends them.
-//! - `history`: decides how much history to remove.
-//! - `inspection`, `pause`: verify and repair the store, while its requests wait.
+//! - `calls`, `requests`, `key_buffers`: request slots, queues and buffers.
+//! - `execute`: decides, logs and applies one request at a time.
+//! - `bypass`: lets reads and keep-alives overtake a slow request.
+//! - `responses`: releases responses after a leadership check, and sends them.
+//! - `history`: the garbage collection policy for MVCC history.
+//! - `clock`, `stuck`: the lease clock; retries after corruption has halted the store.
+//! - `inspection`, `pause`: online verify and repair.
 
 mod answers;
 mod bypass;
@@ -48,11 +46,10 @@ use stuck::Stuck;
 /// Rounds of work in one poll. The limit leaves time for the election and for the connections.
 const ROUNDS_PER_POLL: usize = 1024;
 
-/// A damaged page is read again after this time, if it is needed.
+/// How long the cache remembers that a page is corrupt, before a request may re-read it.
 const DAMAGE_TIME: Duration = Duration::from_secs(10);
 
-/// A checkpoint follows a record after this time at the latest. So the recovery of a quiet store
-/// needs no log.
+/// The longest that a log record waits for a checkpoint to start, so that an idle store needs no replay.
 const LOG_TIME_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -60,15 +57,15 @@ const LOG_TIME_MAX: Duration = Duration::from_secs(5);
 enum Mode {
     Recovering,
     Serving,
-    /// This block is damaged, and the store cannot go on. Only older revisions can be read.
+    /// This corrupt block has halted the store. Only reads at an explicit revision are served.
     Stuck(BlockNo),
 }
 
-/// How far a clean stop is.
+/// The progress of a clean stop.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Closing {
     No,
-    /// No further request begins. The last checkpoint waits for the one under way, and for the log.
+    /// No new request starts. The final checkpoint waits for the current request, checkpoint and log writes.
     Drains,
     Checkpoint,
 }
@@ -79,32 +76,32 @@ enum Closing {
 struct Work {
     mode: Mode,
     closing: Closing,
-    /// When the store's clock needs its next record.
+    /// When the lease clock must next be logged.
     tick_at: Option<Instant>,
-    /// The confirmed revision at the last turn of the watches.
+    /// The value of `confirmed` when watches were last woken.
     sifted: u64,
     times: Times,
-    /// The next poll is due at once.
+    /// Work remains, so the next poll is due immediately.
     is_busy: bool,
-    /// Only the time keeps the next walk from beginning.
+    /// Nothing blocks the next expiry scan, so its timer counts as a deadline.
     may_walk: bool,
-    /// The newest revision that answers may show.
+    /// The newest revision that is durable and has passed a leadership check (S5). Watches stop here.
     confirmed: u64,
-    /// The oldest revision when the watches last had a turn.
+    /// The oldest readable revision at the last leadership check. A change wakes the watches.
     oldest_told: u64,
-    /// The watches need a turn, and get it at `watch_after` or later.
+    /// Watches must be woken, but not before `watch_after`.
     watches_are_due: bool,
     watch_after: Instant,
-    /// Records of the replay.
+    /// The number of log records replayed.
     replayed: u64,
     forget_damage_at: Option<Instant>,
     checkpoint_at: Option<Instant>,
-    /// When the job of a call began, and when others may pass it. The second is `None` from then on.
+    /// When the current request started, and when others may overtake it (`None` once they may).
     job_since: Option<Instant>,
     bypass_at: Option<Instant>,
-    /// The last record that has passed the one which is being applied.
+    /// The log index of the last keep-alive that overtook a record being applied.
     passing_index: u64,
-    /// Since when answers have waited without any confirmation.
+    /// Since when responses have been waiting without any being confirmed.
     unconfirmed_since: Option<Instant>,
     /// Requests that have failed because the store is full.
     refusals: u64,
@@ -115,7 +112,7 @@ struct Work {
     job: Job,
 }
 
-/// The state of a generation, apart from the memory of the platform.
+/// A generation's state, without the buffers that the platform lends.
 #[derive(Clone, Debug)]
 pub(super) struct Run {
     phase: Phase,
@@ -130,7 +127,7 @@ pub(super) struct Run {
     work: Work,
 }
 
-/// A generation with its memory.
+/// A [`RunState`] joined with the platform's buffers, for the duration of one call.
 pub(super) struct Parts<'a> {
     pub(super) disk: Disk<'a>,
     pub(super) counters: &'a mut Counters,
@@ -274,12 +271,12 @@ impl Run {
         self.work.refusals
     }
 
-    /// Begins a clean stop, after which the next leader needs no log.
+    /// Starts a clean stop, after which the next leader has no log to replay.
     pub(super) const fn close(&mut self) {
         (self.work.closing, self.work.is_busy) = (Closing::Drains, true);
     }
 
-    /// Acts on the news that change the generation itself.
+    /// Handles the events that renumber or end the generation, which `Engine` cannot do.
     pub(super) fn hear(&mut self, news: News) {
         match news {
             News::Renumbered(number) => self.context.generation.number = number,
@@ -319,6 +316,16 @@ impl Parts<'_> {
         self.notices.tell(notice);
     }
 
+    /// Runs up to [`ROUNDS_PER_POLL`] rounds. Each advances the current request, garbage collection and
+    /// the expiry scan, so that none starves. A round follows recovery or starts a checkpoint only if no
+    /// request made progress. `is_mounted` is `None` until the client table is loaded. The flags:
+    ///
+    /// - `executed`: the request, or the replay, made progress in this round.
+    /// - `gc_active`, `scan_active`: cleared when that task is idle or blocked, so later rounds skip it.
+    /// - `unblocked`: recovery advanced or a checkpoint started, so both tasks are tried again.
+    /// - `log_first`: a lone record was just appended. Yield, so that its write overlaps with applying it.
+    ///
+    /// The loop ends when nothing makes progress. If it is cut short, `is_busy` requests another poll.
     pub(super) fn poll(&mut self, now: Instant, is_mounted: Option<IsMounted<'_>>) {
         self.advance_clock(now);
         self.work.tick_at = None;
@@ -335,12 +342,12 @@ impl Parts<'_> {
         self.disk.wake(now);
         if self.work.forget_damage_at.take_if(|at| now >= *at).is_some() {
             self.disk.tree.cache.forget_damage();
-            // A walk or a chore may have met the damage.
+            // An expiry scan, or the request that it issued, may have hit the corrupt page.
             self.work.chores.look_for_gone_mounts();
             self.work.chores.look_at_leases_by(now);
         }
         self.observe_revision();
-        // Before the long request, which takes all room that a checkpoint has made.
+        // Let reads and keep-alives overtake first: the slow request would use all that a checkpoint freed.
         self.bypass();
         let (mut sweeps, mut walks, mut writes_first) = (true, true, false);
         self.work.is_busy = (0..ROUNDS_PER_POLL).all(|_| {
@@ -355,9 +362,10 @@ impl Parts<'_> {
         });
         self.work.is_busy |= writes_first;
         if self.work.mode != Mode::Serving {
+            // The store may just have become stuck, and must then respond to the queued calls.
             self.bypass();
         }
-        // The last requests may have made work for the sweep, or for a walk.
+        // Requests may have created background work after its flag was cleared.
         self.work.is_busy |= self.sweep() | is_mounted.is_some_and(|is_mounted| self.walk(is_mounted));
         self.patrol();
         self.work.is_busy |= self.checkpoint_if_due();
@@ -383,13 +391,14 @@ impl Parts<'_> {
         self.disk.tree.cache.state.is_too_small.then(needs)
     }
 
-    /// Whether the log is idle, and no further request could join its next write. That write then
-    /// begins at once, and the record is applied while the device works.
+    /// Whether the log is idle and no other request is queued, so that group commit has nothing to gain.
     fn is_record_alone(&self) -> bool {
         let call = self.calls.state.first(Queue::Due);
         self.disk.log.is_idle() && call.and_then(|call| self.calls.behind(call)).is_none()
     }
 
+    /// Finishes the current request, then writes a final checkpoint to empty the log and save the lease
+    /// clock.
     fn poll_closing(&mut self) {
         self.disk.wake(self.work.times.now);
         self.work.is_busy = self.work.mode == Mode::Serving && (0..ROUNDS_PER_POLL).all(|_| self.execute());
@@ -410,7 +419,7 @@ impl Parts<'_> {
 
     fn report_damage(&mut self, place: u32) {
         self.disk.note_damage(place);
-        // At once, because a record that needs this page ends all checkpoints.
+        // Persist the note now: once a log record needs this page, the store is stuck and cannot checkpoint.
         self.checkpoint_if_due();
         self.tell(Notice::Damaged(self.disk.context.page_block(place)));
     }
@@ -423,7 +432,7 @@ impl Parts<'_> {
         }
     }
 
-    /// Returns whether the recovery has reached a new stage.
+    /// Updates the mode as recovery progresses. Returns whether it reached a new stage.
     fn follow_recovery(&mut self) -> bool {
         if self.work.mode != Mode::Recovering {
             return false;
@@ -455,7 +464,7 @@ impl Parts<'_> {
         });
     }
 
-    /// The log block in which the first record begins that is not wholly in the tree.
+    /// Where a replay would have to start: the log block of the first record that is not fully applied.
     pub(super) fn log_from(&self) -> u64 {
         match &self.work.job {
             Job::Log(record, _) | Job::Apply(record, _) => record.begins,
@@ -481,7 +490,7 @@ impl Parts<'_> {
         at.take_if(|at| now >= *at).is_some()
     }
 
-    /// One step of the search for a chore. Returns whether more can be done at once.
+    /// One step of the expiry scan, if the internal call slot is free. Returns whether it made progress.
     fn walk(&mut self, is_mounted: IsMounted<'_>) -> bool {
         let is_free = self.work.mode == Mode::Serving && self.calls.slot(CHORE).queue() == Queue::Held;
         (self.work.may_walk, self.work.tick_at) = (is_free, None);
@@ -496,7 +505,7 @@ impl Parts<'_> {
         true
     }
 
-    /// Records the store's clock, if a lease runs and no other record has done so for a while.
+    /// Logs the lease clock, if a lease exists and no other record has done so recently.
     fn tick(&mut self) -> bool {
         let work = &mut *self.work;
         work.tick_at = work.chores.next_tick(&work.times, self.counters.clock);
@@ -521,7 +530,7 @@ impl Parts<'_> {
     pub(super) fn poll_disk(&mut self, now: Instant, out: &mut [Block]) -> Option<Transfer> {
         self.begin_look();
         let transfer = self.disk.poll_disk(now, out);
-        // A write has made room in the log buffer.
+        // Issuing a write may have freed the log buffer space that an append is waiting for.
         self.work.is_busy |= transfer.is_some() && matches!(self.work.job, Job::Log(..));
         transfer
     }

@@ -1,4 +1,5 @@
-//! Pauses the requests of a running store for an inspection, and lends its rows to the mender.
+//! The scheduler's hooks for maintenance and online growth: pausing requests, finishing logged records,
+//! and resuming. It also adapts the live B+tree to the row repair's `Rows` trait.
 
 use super::calls::Queue;
 use super::execute::Job;
@@ -12,7 +13,7 @@ use crate::store::protocol::request::LeaseId;
 use crate::store::tree::{Flow, RowKey, Scanned, Stall, Tree, set_key};
 
 impl Parts<'_> {
-    /// Forgets all that is known of damage, and the decision that is under way. A record stays.
+    /// Clears cached corruption, and restarts a request that is still being decided. A logged one is kept.
     pub(super) fn pause(&mut self, now: Instant) {
         self.advance_clock(now);
         if self.work.mode == Mode::Serving {
@@ -30,7 +31,8 @@ impl Parts<'_> {
         self.disk.reads.patrol.stop();
     }
 
-    /// Lets the time pass. No client can keep a lease alive, so the store's clock stands.
+    /// Replaces `poll` while paused, and returns the next deadline. No client can renew a lease, so the
+    /// lease clock stops.
     pub(in crate::store) fn stay_paused(&mut self, now: Instant) -> Option<Instant> {
         self.work.times.now = now;
         self.hold_clock();
@@ -39,7 +41,7 @@ impl Parts<'_> {
         self.disk.reads.next_deadline(self.disk.recovery)
     }
 
-    /// Works on the records that are in the log. Returns whether all of them are in the tree.
+    /// One step of applying logged records. Returns whether all are applied.
     pub(super) fn apply_records(&mut self) -> Result<bool, Stall> {
         if self.work.mode == Mode::Serving && matches!(self.work.job, Job::None) {
             return Ok(true);
@@ -49,7 +51,7 @@ impl Parts<'_> {
             .ok_or(Stall::Wait)
     }
 
-    /// One step of packing, if the tree has outgrown its room. Returns whether more may be gained.
+    /// One step of packing, if the tree exceeds its capacity. Returns whether more may be gained.
     pub(super) fn pack_if_out_of_room(&mut self) -> Result<bool, Stall> {
         let context: &Context = self.disk.context;
         self.work
@@ -57,7 +59,7 @@ impl Parts<'_> {
             .force(&mut self.disk.tree, context.layout.room(), context.rules)
     }
 
-    /// A settled root has the repaired tree.
+    /// Wakes watches and expiry scans, once the repaired tree's checkpoint has settled.
     pub(super) fn resume_after_repair(&mut self) {
         (self.work.confirmed, self.work.sifted) = (self.counters.revision, self.counters.revision);
         self.calls.move_all(Queue::CaughtUp, Queue::Ready);
@@ -98,7 +100,7 @@ impl LostTables {
     }
 }
 
-/// The tree of a leader, as the mender sees it.
+/// The leader's tree, as the row repair sees it.
 pub(super) struct LiveRows<'a, 'b> {
     pub(super) tree: &'a mut Tree<'b>,
     pub(super) lost: LostTables,
@@ -130,7 +132,7 @@ impl Rows for LiveRows<'_, '_> {
         self.lost.0 & LostTables::bit_of(first) != 0
     }
 
-    /// The lease hides the highest bit of the rid.
+    /// A mount's lease id overwrites the top bit of its mount id, so check which candidate is mounted.
     fn holder(&self, lease: LeaseId) -> u64 {
         let lower = Rid::new(lease.0 & u64::MAX >> 1).filter(|&rid| (self.is_mounted)(rid));
         lower.map_or(lease.0, |rid| rid.value())

@@ -1,5 +1,8 @@
-//! Receives requests. A request that finds no memory is dropped, and its client is invited to send
-//! it again when memory is reserved. So half requests cannot block one another.
+//! Reassembles requests from client frames, validates them, and queues them for execution.
+//!
+//! A request that finds no memory is dropped. Once memory is reserved, its client is *invited* to resend
+//! it, so partly received requests cannot deadlock. A `seat` here is a client table index, a `lane` is a
+//! request slot, and a `ticket` numbers its requests.
 
 use super::calls::{Calls, Queue};
 use crate::format::ids::Rid;
@@ -23,10 +26,10 @@ pub(super) struct Extent {
     length: usize,
 }
 
-/// Knows which parts of the memory for long requests are in use.
+/// A bitmap allocator for the memory that long requests share.
 #[derive(Clone, Debug)]
 pub(super) struct RequestRoom {
-    /// The replay uses the memory until this is set.
+    /// Set after recovery. Until then, log replay uses the memory.
     pub(super) is_open: bool,
     bytes: usize,
     used: [u8; UNITS_MAX / 8],
@@ -45,7 +48,7 @@ impl RequestRoom {
         self.bytes.div_ceil(UNITS_MAX).max(1)
     }
 
-    /// Takes the first part that is long enough.
+    /// First-fit allocation.
     pub(super) fn take(&mut self, length: usize) -> Option<Extent> {
         let (unit_bytes, mut offset) = (self.unit_bytes(), 0);
         for unit in (0..UNITS_MAX).take_while(|_| self.is_open) {
@@ -61,7 +64,7 @@ impl RequestRoom {
     }
 
     pub(super) fn release(&mut self, extent: Extent) {
-        // The room of a watch is not shared.
+        // A watch's own buffer lies outside the pool.
         if !SERVES_LARGE || extent.offset < self.bytes {
             self.flip(extent);
         }
@@ -74,7 +77,7 @@ impl RequestRoom {
     }
 }
 
-/// The beginning of a call.
+/// The header of a call's first frame.
 #[derive(Clone, Copy)]
 struct Begin {
     client: Rid,
@@ -85,7 +88,7 @@ struct Begin {
 }
 
 impl Calls<'_> {
-    /// Takes a frame. The layout has the limits of a request.
+    /// Handles a client frame. `layout` supplies the request limits.
     pub(super) fn take(
         &mut self,
         (seat, client): (u32, Rid),
@@ -141,12 +144,12 @@ impl Calls<'_> {
     ) -> Option<u32> {
         match old {
             Some(call) if self.slot(call).is_invited => return Some(call),
-            // The client has followed an invitation that was meant for an earlier call.
+            // A duplicate: the client followed an invitation meant for an earlier call.
             Some(call) if self.slot(call).asker.ticket == ticket => {
                 self.hold(call, false);
                 return None;
             }
-            // The same, and that call may have been answered meanwhile.
+            // Also a duplicate, whose original may have completed meanwhile.
             _ if is_again => return None,
             Some(call) => self.cancel(call),
             None => self.set_refused(seat, lane, false),
@@ -196,7 +199,7 @@ impl Calls<'_> {
         self.move_to(call, queue);
     }
 
-    /// Takes a part of a request. Parts of a request that was dropped are ignored.
+    /// Buffers part of a request. Parts of a dropped request are ignored.
     fn receive(&mut self, call: u32, offset: usize, bytes: &[u8], layout: &Layout) -> Result<(), BadFrame> {
         let slot = &mut self.slots[call as usize];
         if slot.queue() != Queue::Receiving || slot.is_invited || slot.received != offset {
@@ -214,7 +217,8 @@ impl Calls<'_> {
         Ok(())
     }
 
-    /// Checks a whole request. Watches never end, so they leave a quarter of the slots to others.
+    /// Validates and queues a complete request. Watches never end, so they may use only three quarters of
+    /// the slots.
     fn admit(&mut self, call: u32, layout: &Layout) {
         let watches_max = (self.slots.len() - 1) * 3 / 4;
         let slot = &mut self.slots[call as usize];
@@ -230,7 +234,7 @@ impl Calls<'_> {
             Some(Parsed::Watch(watch)) => Mesh::of(watch.keys),
             _ => Mesh::ANY,
         };
-        // Such a list was cut within its only key. It begins again behind its outcome.
+        // A lease's key list can break off only within its single long key. Restart it after the outcome.
         let restarts: bool = layout.is_large()
             && resumes
             && matches!(request, Some(Parsed::Extension(Extension::KeysOf { .. })));
@@ -262,7 +266,7 @@ impl Calls<'_> {
         self.move_to(call, queue);
     }
 
-    /// Moves a long watch request to the room of its call, so that it blocks no other request.
+    /// Moves a long watch request from the shared pool to its call's own buffer.
     fn set_watch_aside(&mut self, call: u32) {
         let offset: usize = self.state.room.bytes + (call as usize - 1) * LONG_WATCH_BYTES;
         if let Some(extent) = &mut self.slots[call as usize].extent {

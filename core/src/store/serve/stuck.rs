@@ -1,18 +1,20 @@
-//! A store is *stuck* when it cannot go on without a damaged block, or without a free page. The damage
-//! may pass, so the leader tries again. If its device only fails to read the block, another host may do
-//! better.
+//! The retry policy for a *stuck* store: one that cannot recover or apply its log, because of a corrupt
+//! block or a lack of free pages.
+//!
+//! The fault may be transient, so the scheduler retries with backoff. If the device returns read errors,
+//! the leader eventually steps down, because another host may be able to read the block.
 
 use super::{Mode, Parts};
 use crate::format::ids::BlockNo;
 use crate::platform::time::{Duration, Instant};
 use crate::store::Notice;
 
-/// The pause between two tries doubles, because each try can stall the disk.
+/// Bounds of the exponential backoff. Each retry can stall the disk.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(64);
 
-/// How long a leader tries before it gives way. Each election disturbs the cluster, so the leader
-/// waits longer if it cannot tell that it is the first one to try, and longest if it is not.
+/// How long a leader retries before stepping down. Every election disrupts the cluster, so it waits
+/// longer if it cannot tell whether it is the first to try, and longest if others have tried.
 const PATIENCE_OF_FIRST: Duration = Duration::from_secs(5);
 const PATIENCE_IN_DOUBT: Duration = Duration::from_secs(60);
 const PATIENCE_OF_LATER: Duration = Duration::from_secs(600);
@@ -22,13 +24,13 @@ pub(super) struct Stuck {
     block: BlockNo,
     since: Instant,
     pause: Duration,
-    /// `None` during a try.
+    /// `None` during a retry.
     pub(super) retry_at: Option<Instant>,
     gives_way: bool,
 }
 
 impl Stuck {
-    /// The block for which the leader stops.
+    /// The unreadable block, if the leader must step down.
     pub(super) fn gives_way(self) -> Option<BlockNo> {
         self.gives_way.then_some(self.block)
     }
