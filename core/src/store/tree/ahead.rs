@@ -1,4 +1,6 @@
-//! Reads leaves ahead by their links alone, without decoding their rows.
+//! Prefetches consecutive B+tree leaves for ranges, watches and background scans.
+//!
+//! It follows the links in their parents, so it needs no leaf's contents to find the next one.
 
 use super::{Path, RowKey, Scanned, Stall, Tree};
 

@@ -1,14 +1,15 @@
-//! The pages in memory. Each has a *frame* that says what it is.
+//! The B+tree's page cache, hashed by page number (`place`), with CLOCK eviction. A miss queues a read
+//! for `disk` to issue. Dirty pages stay pinned until a checkpoint has *frozen* and written them.
 
 use super::hints::{Hints, tree_pages};
 use super::page::{Link, Page};
 use super::{End, Stall};
 use crate::store::limits::{Block, CACHE_PAGES_MIN, NONE, READS_LIMIT, SERVES_LARGE, cache_pages_for};
 
-/// Frames that changes leave to readers.
+/// Frames that dirty pages must leave available for reads.
 const FRAMES_FOR_READERS: usize = 8;
 
-/// An inner page that is not used stays up to this many times as long as a leaf.
+/// An unused inner page stays cached up to this many times as long as a leaf.
 const INNER_PASSES_MAX: usize = 16;
 
 /// Writes alone fill no more frames than this, so that a larger cache takes memory only when reads miss.
@@ -17,9 +18,7 @@ const FRAMES_FOR_WRITES: usize = 7_424;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum State {
     Empty,
-    /// The page is being read.
     Loading,
-    /// The page is as on the device.
     Clean,
     /// The device has no valid page for this link.
     Damaged,
@@ -27,20 +26,20 @@ enum State {
     Dirty,
     /// The page was dirty, and has left the tree.
     Dropped,
-    /// The checkpoint under way writes this page. A change goes to a copy.
+    /// The current checkpoint is writing this page, so changes go to a copy.
     Frozen,
     /// The page is frozen, and has left the tree.
     Replaced,
 }
 
-/// The store's note on one page of its cache.
+/// The descriptor of one page in the store's cache.
 #[derive(Clone, Copy, Debug)]
 pub struct Frame {
     link: Link,
     state: State,
-    /// How often the search for a frame to evict still passes it. Each use of the page renews this.
+    /// How many more passes of the CLOCK hand the page survives. Each access renews this.
     passes: u8,
-    /// Where the last search in the page has ended. One request searches the same keys several times.
+    /// The last search result in this page. A request looks up the same keys several times.
     guess: u16,
     /// The first frame whose place hashes to this frame, and the next frame with the same hash.
     bucket: u32,
@@ -62,8 +61,7 @@ impl Frame {
     };
 }
 
-/// Frames whose places come from the high end of the zone, and then the others. Each part is in the
-/// order of the zone.
+/// Dirty or frozen frames: those from the allocation zone's high end, then the rest, each in zone order.
 #[derive(Clone, Copy, Debug)]
 struct List {
     head: u32,
@@ -96,7 +94,7 @@ struct Load {
     stage: LoadStage,
     /// The read of the next block in the same transfer.
     follower: Option<u8>,
-    /// The failed tries that count, and the number of looks at the last one.
+    /// The counted failures, and the number of passed leadership checks at the last one.
     failures: (u8, u8),
 }
 
@@ -111,22 +109,21 @@ pub(in crate::store) struct CacheState {
     frozen: List,
     /// The next frozen frame to write.
     unwritten: u32,
-    /// Where the search for a frame to evict goes on.
+    /// The CLOCK hand.
     hand: usize,
     loading: usize,
     reads_max: usize,
-    /// A checkpoint would give room for a change or a read that waits.
+    /// A change or read is waiting for frames or free pages that a checkpoint would provide.
     pub(in crate::store) lacks_room: bool,
     /// A page was read whose tree is more than one level too deep for this cache.
     pub(in crate::store) is_too_small: bool,
-    /// The levels of the deepest tree that a page has shown.
+    /// The greatest tree depth seen so far.
     levels: u8,
     loads: [Option<Load>; READS_LIMIT],
 }
 
 impl CacheState {
-    /// Empties the frames. A small cache reads few pages at once, or its readers would evict each
-    /// other's pages.
+    /// Empties the frames. A small cache limits parallel reads, or they would evict each other's pages.
     pub(in crate::store) fn new(frames: &mut [Frame], reads_max: usize) -> Self {
         for (frame, index) in frames.iter_mut().zip(0_u32..) {
             (frame.state, frame.bucket, frame.next) = (State::Empty, NONE, index + 1);
@@ -149,7 +146,7 @@ impl CacheState {
         }
     }
 
-    /// The pages that have become dirty since the last checkpoint began.
+    /// The pages dirtied since the last checkpoint started.
     pub(in crate::store) const fn changed_pages(&self) -> usize {
         self.dirty.count
     }
@@ -208,7 +205,6 @@ impl<'a> Cache<'a> {
         both.expect("two different frames").map(Page::of_mut)
     }
 
-    /// [`Page::search`] in the page of a frame.
     pub(super) fn search(&mut self, frame: u32, key: &[u8]) -> usize {
         let index = self
             .page(frame)
@@ -229,7 +225,7 @@ impl<'a> Cache<'a> {
         self.frames[frame as usize].state == State::Frozen
     }
 
-    /// The frame of this page. A page that is missing is read, if there is room for that.
+    /// Looks up a page. On a miss, queues a read if a frame and a read slot are available.
     pub(super) fn get(&mut self, link: Link) -> Result<u32, Stall> {
         let mut index = self.frames[self.bucket(link.place)].bucket;
         while let Some(frame) = self.frames.get_mut(index as usize) {
@@ -247,8 +243,8 @@ impl<'a> Cache<'a> {
         Err(Stall::Wait)
     }
 
-    /// Keeps an inner page longer than the leaves, because all keys below it need it. In a small
-    /// cache, the leaves of one change would then evict each other.
+    /// Keeps an inner page longer than leaves, because all keys below it need it. A small cache does not,
+    /// or the leaves of one change would evict each other.
     pub(super) fn favour(&mut self, frame: u32) {
         self.state.levels = self.state.levels.max(self.page(frame).level + 1);
         self.frames[frame as usize].passes = (self.frames.len() / 64).clamp(1, INNER_PASSES_MAX) as u8;
@@ -273,8 +269,7 @@ impl<'a> Cache<'a> {
         self.state.loading += 1;
     }
 
-    /// The next transfer: the number of its first read, its place, and its pages. It takes up to
-    /// `pages_max` reads of consecutive places.
+    /// Merges up to `pages_max` adjacent reads. Returns the first read's id and page number, and the count.
     pub(in crate::store) fn next_read(&mut self, pages_max: usize) -> Option<(u8, u32, u32)> {
         if self.state.loading == 0 {
             return None;
@@ -288,7 +283,7 @@ impl<'a> Cache<'a> {
             self.state.loads[usize::from(last)].as_mut()?.follower = Some(next);
             (last, count) = (next, count + 1);
         }
-        // The history takes its places in descending order.
+        // History pages are allocated in descending order, so merge downwards too.
         while SERVES_LARGE
             && stage == LoadStage::Due
             && (count as usize) < pages_max
@@ -300,7 +295,7 @@ impl<'a> Cache<'a> {
         Some((first, place, count))
     }
 
-    /// Issues the first read whose stage and place are wanted. Returns them behind its number.
+    /// Marks the first matching read as issued. Returns its id, page number and previous stage.
     fn issue(&mut self, is_wanted: impl Fn(LoadStage, u32) -> bool) -> Option<(u8, u32, LoadStage)> {
         self.state.loads.iter_mut().zip(0..).find_map(|(load, number)| {
             let load = load.as_mut()?;
@@ -315,7 +310,7 @@ impl<'a> Cache<'a> {
         })
     }
 
-    /// The next read of a transfer that has ended. Says so only once.
+    /// Unlinks and returns the next read that was merged into the same transfer.
     pub(in crate::store) fn take_follower(&mut self, number: u8) -> Option<u8> {
         self.state
             .loads
@@ -325,21 +320,20 @@ impl<'a> Cache<'a> {
             .take()
     }
 
-    /// The page of a read that is under way.
+    /// The page of a pending read.
     pub(in crate::store) fn link_of_read(&self, number: u8) -> Option<Link> {
         let load = (*self.state.loads.get(usize::from(number))?)?;
         Some(self.link(load.frame))
     }
 
-    /// Makes a read due again.
+    /// Requeues a failed read, to be issued on its own.
     pub(in crate::store) fn repeat_read(&mut self, number: u8) {
         if let Some(Some(load)) = self.state.loads.get_mut(usize::from(number)) {
             load.stage = LoadStage::DueAlone;
         }
     }
 
-    /// Notes that a read has failed, and returns its failures. It counts only the first one after each
-    /// of the `looks` that have passed.
+    /// Counts a failure, at most one per passed leadership check, and returns this read's total.
     pub(in crate::store) fn count_failure(&mut self, number: u8, looks: u8) -> u8 {
         let Some(Some(Load { failures, .. })) = self.state.loads.get_mut(usize::from(number)) else {
             return 0;
@@ -351,7 +345,7 @@ impl<'a> Cache<'a> {
         failures.0
     }
 
-    /// Ends a read. `block` is `None` if the page is damaged.
+    /// Completes a read. `block` is `None` if the page is corrupt.
     pub(in crate::store) fn end_read(&mut self, number: u8, block: Option<&Block>) {
         let Some(Load { frame, .. }) = self.state.loads[usize::from(number)].take() else {
             return;
@@ -364,7 +358,7 @@ impl<'a> Cache<'a> {
         self.frames[frame as usize].state = block.map_or(State::Damaged, |_| State::Clean);
     }
 
-    /// Forgets which pages are damaged, so that they are read again.
+    /// Forgets which pages are corrupt, so that they are read again.
     pub(in crate::store) fn forget_damage(&mut self) {
         self.forget(State::Damaged);
     }
@@ -376,7 +370,7 @@ impl<'a> Cache<'a> {
         self.state.loading == 0
     }
 
-    /// Forgets the unchanged page at a place, if the cache has it.
+    /// Drops this page from the cache, if it is clean or corrupt.
     pub(super) fn forget_place(&mut self, place: u32) -> Result<(), Stall> {
         for index in 0..self.frames.len() {
             match self.frames[index] {
@@ -403,7 +397,6 @@ impl<'a> Cache<'a> {
         }
     }
 
-    /// Whether the cache is large enough for a tree of so many levels.
     pub(in crate::store) const fn holds_levels(&self, levels: usize) -> bool {
         cache_pages_for(levels) <= self.frames.len()
     }
@@ -439,7 +432,7 @@ impl<'a> Cache<'a> {
         frame
     }
 
-    /// Gives a clean or frozen page a new place. Returns its dirty frame.
+    /// Copy-on-write: renumbers a clean page, or copies a frozen one. Returns the dirty frame.
     pub(super) fn relocate(&mut self, frame: u32, link: Link) -> u32 {
         let mut moved = frame;
         if self.is_frozen(frame) {
@@ -479,8 +472,7 @@ impl<'a> Cache<'a> {
         }
     }
 
-    /// Copies the next frozen pages with consecutive places into `buffer`. Returns the first place,
-    /// and their number.
+    /// Copies the next run of adjacent frozen pages into `buffer`. Returns its first page number and length.
     pub(in crate::store) fn next_write(&mut self, buffer: &mut [Block]) -> Option<(u32, usize)> {
         let (mut first, mut count) = (None, 0);
         while let Some(frame) = self.frames.get(self.state.unwritten as usize) {
@@ -497,8 +489,7 @@ impl<'a> Cache<'a> {
         Some((first?, count))
     }
 
-    /// The frozen pages are durable, so they may be evicted. Those of the history go first, because
-    /// few requests read them again.
+    /// Unpins the frozen pages once they are durable. History is rarely re-read, so it is evicted first.
     pub(in crate::store) fn thaw(&mut self) {
         let frozen = core::mem::replace(&mut self.state.frozen, List::EMPTY);
         let (mut index, mut history) = (frozen.head, 0..frozen.high);

@@ -1,4 +1,7 @@
-//! Inserts and removes rows. A change first checks that it has all pages and all room that it needs.
+//! Inserts and removes rows in the copy-on-write B+tree, with page splits and merges.
+//!
+//! A change first checks that its pages are cached, and that enough frames and free page numbers
+//! (`place`) are available. So it either stalls without effect, or completes.
 
 use super::page::{ROOM, ROW_BYTES_MAX, row_bytes};
 use super::{End, Hop, Link, Path, RowKey, Stall, Tree, set_key};
@@ -9,8 +12,7 @@ use crate::store::limits::SERVES_LARGE;
 const LEAF_BYTES_MIN: usize = ROOM / 3;
 const MERGED_BYTES_MAX: usize = ROOM * 7 / 8;
 
-/// The shortest key that tells two leaves apart, by the last and the first of their keys. It leaves
-/// more room in inner pages.
+/// The shortest separator between a leaf's `last` key and the next leaf's `first`, to save inner page space.
 pub(super) fn separator(last: &[u8], first: &[u8]) -> RowKey {
     let common = last.iter().zip(first).take_while(|(one, other)| one == other);
     let mut separator = RowKey::new();
@@ -24,7 +26,7 @@ impl Tree<'_> {
         self.put_at(End::Low, key, value)
     }
 
-    /// Like [`put`](Self::put). New pages get places from this end of the zone.
+    /// Like [`put`](Self::put), but splits allocate from this end of the allocation zone.
     pub(in crate::store) fn put_at(&mut self, end: End, key: &[u8], value: &[u8]) -> Result<bool, Stall> {
         let bytes = row_bytes(key.len(), value.len());
         assert!(bytes <= ROW_BYTES_MAX, "long values are cut into chunks");
@@ -76,8 +78,8 @@ impl Tree<'_> {
         Ok(true)
     }
 
-    /// Removes all rows in the leaf of a key, if `may_go` holds for each, and the leaf is not the root.
-    /// Returns whether it did. The leaf needs no new place for that. Its rows must have no charge.
+    /// Drops a key's whole leaf without copying it, if `may_go` holds for every row and it is not the
+    /// root. Returns whether it did. The rows must not count against the quota.
     pub(in crate::store) fn remove_leaf(
         &mut self,
         key: &[u8],
@@ -101,8 +103,8 @@ impl Tree<'_> {
         Ok(true)
     }
 
-    /// Gives each page of the path a new place, unless it has one. There must be room for
-    /// `new_pages` more. Returns the last page.
+    /// Copy-on-write: moves each page of the path to a new page number, unless it is already dirty.
+    /// Stalls unless `new_pages` more could be allocated too. Returns the last page.
     pub(super) fn make_dirty(&mut self, path: &mut Path, new_pages: usize) -> Result<Hop, Stall> {
         if self.relocate(path, new_pages)? {
             self.relink(path);
@@ -117,7 +119,7 @@ impl Tree<'_> {
         let lacks_places: bool = self.space.left() < moves + new_pages;
         if lacks_places || !self.cache.has_room(moves + new_pages) {
             self.cache.state.lacks_room = true;
-            // Only a change frees places, so no checkpoint can add any.
+            // Only changes free pages, so without dirty pages a checkpoint could not refill the zone.
             self.space.state.is_exhausted = lacks_places && self.cache.state.changed_pages() == 0;
             return Err(Stall::Wait);
         }

@@ -1,5 +1,6 @@
-//! A lossy hash table in the last pages of a large cache. Its initial bytes are arbitrary, and
-//! names can collide, so whoever uses a hint must verify it.
+//! A lossy hash table in the last pages of a large cache, which `data::shortcut` uses for MVCC reads.
+//!
+//! Its initial bytes are arbitrary, and hashes can collide, so every hint must be verified before use.
 
 use crate::store::limits::{Block, SERVES_LARGE};
 

@@ -1,4 +1,5 @@
-//! Keeps the sum of the rows' charges, which is the usage of a format 4 store.
+//! Tracks the usage of a format 4 store as rows change. Usage is the sum of the rows' *charges*, which
+//! estimate their packed size. The `data` layer supplies the formula.
 
 use zerocopy::FromBytes;
 
@@ -10,7 +11,7 @@ pub(in crate::store) struct Meter<'a> {
     charge: Charge,
 }
 
-/// Takes the key and the value of a row.
+/// Computes a row's charge from its key and value.
 type Charge = fn(&[u8], &[u8]) -> u64;
 
 impl<'a> Meter<'a> {
@@ -35,7 +36,7 @@ impl Space<'_> {
         }
     }
 
-    /// Takes a step of the recount, which continues at `next`.
+    /// Adds the bytes from one step of the recount, which continues at `next` or is complete.
     pub(in crate::store) fn add_recounted(&mut self, bytes: u64, next: Option<&[u8]>) {
         if let Some(ledger) = self.ledger() {
             ledger.set_recount_cursor(next.unwrap_or_default());

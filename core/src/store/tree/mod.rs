@@ -1,17 +1,16 @@
-//! A B+tree of rows, whose pages are copied and never changed in place.
+//! The copy-on-write B+tree in which the `data` layer stores its rows. A checkpointed page is never
+//! updated in place: its first change moves it, and its ancestors, to a new page number (`place`).
 //!
-//! Each method either does all its work in the cache, or changes nothing and returns a [`Stall`].
+//! The tree does no I/O. Each method either completes in the cache, or changes no row and returns a
+//! [`Stall`], to be retried after `disk` has read a page or written a checkpoint.
 //!
-//! - `page`: one page.
-//! - `cache`: the pages in memory.
-//! - `hints`: a lossy hash table beside them.
-//! - `ahead`: reads consecutive leaves ahead.
-//! - `space`: which places are used, and which ones this server may write.
-//! - `change`: inserts and removes rows.
-//! - `meter`: adds up what the rows count against the quota.
-//! - `pack`: closes the gaps in leaves.
-//! - `prune`: takes damaged pages out of the tree.
-//! - `tools`: single pages, for programs that work without a leader.
+//! - `page`: the slotted page format.
+//! - `cache`, `read_ahead`, `hints`: the page cache, prefetching, and a lossy hash table.
+//! - `space`, `retired`, `meter`: page allocation and quota accounting.
+//! - `change`: inserts, removals, splits and merges.
+//! - `pack`: defragmentation.
+//! - `prune`: removes corrupt pages during a repair.
+//! - `tools`: page access for offline tools.
 
 mod ahead;
 mod cache;
@@ -37,15 +36,15 @@ pub(super) use space::{End, Space, SpaceState, grown_map_byte, map_bytes};
 
 use super::limits::{DEPTH_LIMIT, DEPTH_MAX, ROW_KEY_BYTES_MAX};
 
-/// The key of a row. One more byte makes the position behind a row.
+/// A row key or scan cursor. One extra byte can express the position just after any row.
 pub type RowKey = heapless::Vec<u8, { ROW_KEY_BYTES_MAX + 1 }>;
 
 /// Why a step of work cannot be done now.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Stall {
-    /// A read or a checkpoint must end first.
+    /// A page read or a checkpoint must complete first.
     Wait,
-    /// The page at this place is damaged.
+    /// The page with this number is corrupt.
     Damaged(u32),
 }
 
@@ -70,7 +69,7 @@ pub(super) enum Scanned {
     End,
 }
 
-/// A page on the way from the root, and the index of the row that the way takes.
+/// One element of a root-to-leaf path: a cached page, and a row index in it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Hop {
     frame: u32,
@@ -82,7 +81,7 @@ type Path = heapless::Vec<Hop, DEPTH_LIMIT>;
 #[derive(Clone, Debug)]
 pub(super) struct TreeState {
     pub(super) root: Link,
-    /// The birth of the pages that become dirty now.
+    /// The checkpoint tag for pages that become dirty now.
     pub(super) birth: u32,
     pub(super) cache: CacheState,
     pub(super) space: SpaceState,
@@ -104,7 +103,7 @@ pub(super) fn set_key(key: &mut RowKey, parts: &[&[u8]]) {
     }
 }
 
-/// Moves a cursor from a row to the position behind it.
+/// Moves a cursor just past its row, by appending a zero byte.
 pub(super) fn pass(cursor: &mut RowKey) {
     cursor.push(0).expect("a row's key leaves room for one byte");
 }
@@ -144,7 +143,7 @@ impl Tree<'_> {
         Ok(leaf.has(index, key).then(|| leaf.value(index)))
     }
 
-    /// Begins to read the pages of a key. Returns whether its leaf is there or under way.
+    /// Prefetches the path to a key. Returns whether the prefetch has got as far as it can.
     pub(super) fn read_ahead(&mut self, key: &[u8]) -> bool {
         let mut path = Path::new();
         self.cache.state.reads_left() > 0
@@ -154,7 +153,7 @@ impl Tree<'_> {
                     .is_some_and(|hop| self.cache.page(hop.frame).level == 1))
     }
 
-    /// Begins to read a page, unless it is in the cache. Returns whether nothing has to wait for it.
+    /// Starts reading a page unless it is cached. Returns whether an access would not have to wait.
     pub(super) fn ask_for(&mut self, link: Link) -> bool {
         self.fetch(link, None) != Err(Stall::Wait)
     }
@@ -176,7 +175,7 @@ impl Tree<'_> {
         Ok(self.leave(&path, cursor))
     }
 
-    /// Moves the cursor behind the page that this path leads to.
+    /// Moves the cursor past the child page that this path leads to.
     fn leave(&self, path: &[Hop], cursor: &mut RowKey) -> Scanned {
         for hop in path.iter().rev() {
             let page = self.cache.page(hop.frame);
@@ -188,7 +187,7 @@ impl Tree<'_> {
         Scanned::End
     }
 
-    /// Moves the cursor behind the damaged page at which a scan has just stalled.
+    /// Moves the cursor past the corrupt page at which a scan just stalled.
     pub(super) fn skip_damage(&mut self, cursor: &mut RowKey) -> Scanned {
         let mut path = Path::new();
         if self.descend(cursor, &mut path).is_ok() {
@@ -198,15 +197,15 @@ impl Tree<'_> {
         self.leave(&path, cursor)
     }
 
-    /// Finds the link to the cursor's page of this level, or to the root if that is no higher.
-    /// Moves the cursor behind that page, or behind the page above it that is missing.
+    /// Returns the link to the cursor's page on `level`, or to the root if that is no higher. Moves the
+    /// cursor past that page, or past an ancestor that is unavailable.
     pub(super) fn pass_page(&mut self, level: u8, cursor: &mut RowKey) -> (Result<Link, Stall>, Scanned) {
         let mut path = Path::new();
         let link = self.link_at(level, cursor, &mut path);
         (link, self.leave(&path, cursor))
     }
 
-    /// Reads no page of this level, apart from the root.
+    /// The link to the page on `level` that covers `key`. That page is not read, unless it is the root.
     fn link_at(&mut self, level: u8, key: &[u8], path: &mut Path) -> Result<Link, Stall> {
         let (mut link, top) = (*self.root, self.depth()? as u8 - 1);
         for above in (level + 1..=top).rev() {
@@ -222,7 +221,7 @@ impl Tree<'_> {
             .ok_or(Stall::Damaged(link.place))
     }
 
-    /// The stall for a row that is invalid or missing, although its leaf is valid.
+    /// Reports a key's leaf as corrupt, because a row in it is invalid or missing.
     pub(super) fn blame(&mut self, key: &[u8]) -> Stall {
         let leaf = self.descend(key, &mut Path::new());
         leaf.map_or_else(
@@ -242,8 +241,8 @@ impl Tree<'_> {
         depth >= DEPTH_MAX || !self.cache.holds_levels(depth)
     }
 
-    /// Begins a checkpoint: freezes the dirty pages, and fills the zone of this turn for the pages
-    /// that become dirty next. These get the given birth.
+    /// Starts a checkpoint: freezes the dirty pages, and refills the allocation zone of block set `turn`.
+    /// Pages dirtied from now on get `next_tag`.
     pub(super) fn cut(&mut self, turn: u64, birth: u32) {
         self.cache.freeze();
         self.space.refill(turn);

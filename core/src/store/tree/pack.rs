@@ -1,30 +1,30 @@
-//! Closes the gaps in pages, so that a store is full only when its rows need the room.
+//! Packing: defragments the B+tree when space runs short, so that gaps alone never make a store full.
 //!
-//! Splits and removals leave pages partly empty. The packing goes round the tree, and fills each page
-//! from its right sibling. Only siblings exchange rows, so inner pages are filled too: otherwise
-//! sparse parents would keep sparse leaves apart. It changes no row, so the log has no record of it.
+//! Splits and removals leave pages partly empty. Packing cycles through the tree, and fills each page
+//! from its right sibling. Only siblings exchange rows, so inner pages are packed too: otherwise sparse
+//! parents would keep sparse leaves apart. It changes no row, so it is not logged.
 
 use super::change::separator;
 use super::page::{Page, ROOM, row_bytes};
 use super::{Hop, Path, RowKey, Scanned, Stall, Tree, set_key};
 use crate::store::rules::{Rule, Rules};
 
-/// A leaf with fewer free bytes is not worth a write. An inner page keeps so many free, because the
-/// separators of its children may become longer.
+/// A leaf with less free space is not worth rewriting. Inner pages keep this much free, because their
+/// separators may grow.
 const GAP_BYTES_MIN: usize = ROOM / 16;
 
-/// Each split or removal lets the packing pass so many further leaves.
+/// Each split or removal adds this many leaves to the packing budget.
 const HOPE_PER_GAP: u32 = 16;
 
-/// One request waits for at most so many leaves without a gain. The next one goes on from there.
+/// The most leaves that one request scans without freeing a page. The next request continues from there.
 const LEAVES_PER_REQUEST: u32 = 8192;
 
 #[derive(Clone, Debug, Default)]
 pub(in crate::store) struct Packer {
     cursor: RowKey,
-    /// The leaves without a gain that the present request has waited for.
+    /// Leaves scanned for the current request since a page was last freed.
     pub(in crate::store) passed: u32,
-    /// The pages by which the tree exceeded its room at the last forced step.
+    /// The pages by which the tree exceeded its capacity at the last forced step.
     excess: u32,
 }
 
@@ -37,7 +37,7 @@ enum Packed {
 }
 
 impl Packer {
-    /// Does one step if the tree has more than `room` pages. Returns whether more may be gained.
+    /// Runs one step if the tree exceeds `capacity` pages. Returns whether more may be gained.
     pub(in crate::store) fn force(
         &mut self,
         tree: &mut Tree<'_>,
@@ -53,9 +53,9 @@ impl Packer {
         Ok(excess > 0 && self.step(tree, rules)?)
     }
 
-    /// Does one step. Returns `false` if no gain is in sight.
+    /// Runs one step. Returns `false` once a budget is used up.
     pub(in crate::store) fn step(&mut self, tree: &mut Tree<'_>, rules: Rules) -> Result<bool, Stall> {
-        // Two rounds, because the gaps of one page may lie on both sides of the cursor.
+        // Two passes, because the gaps that add up to a page may lie on both sides of the cursor.
         let rounds = tree.space.state.used.saturating_mul(2);
         let hope = tree.space.state.hope.min(rounds);
         if hope == 0 || self.passed >= LEAVES_PER_REQUEST {
@@ -98,7 +98,7 @@ impl Tree<'_> {
         if let Some((next, rows)) = self.rows_to_move(&path)? {
             self.space.take_exhaustion();
             match self.move_rows(&mut path, next, rows) {
-                // A merge needs fewer free places, and one may follow elsewhere.
+                // Out of free pages. Move on, because a full merge elsewhere needs fewer.
                 Err(Stall::Wait) if self.space.take_exhaustion() => {}
                 Ok(None) => {}
                 Ok(Some(packed)) => return Ok(packed),
@@ -118,7 +118,7 @@ impl Tree<'_> {
             index: 0,
         };
         if !takes_all {
-            // Both pages at once, or a checkpoint between the two could undo the first one each time.
+            // Dirty both pages at once, or a checkpoint in between could freeze the first one every time.
             if path.push(sibling).is_err() {
                 return Ok(None);
             }
@@ -145,7 +145,7 @@ impl Tree<'_> {
         self.cache
             .page_mut(parent.frame)
             .insert(parent.index + 1, &bound, &link);
-        // Below an inner page, the cursor's page has a sibling now.
+        // After an inner page gains children, the cursor's page below it has a right sibling.
         Ok(is_inner.then_some(Packed::Stays))
     }
 
@@ -176,7 +176,7 @@ impl Tree<'_> {
             .is_some()
         };
         let rows: usize = (0..other.count()).take_while(fits).count();
-        // A checksum does not show that two pages agree.
+        // Valid checksums do not prove that the two pages' keys are in order.
         let ignored: usize = usize::from(level > 0);
         let is_in_order: bool = (own.count() == ignored || own.key(own.count() - 1) < bound)
             && (other.count() == ignored || moved_key(other, 0, bound) >= bound)

@@ -1,4 +1,4 @@
-//! One page of the tree: rows that are sorted by their keys.
+//! The slotted page format of the B+tree, both in the cache and on disk. Rows are sorted by key.
 //!
 //! Slots grow from the head of the page, and each has the offset of one row. Rows grow from the
 //! end, without gaps. A row of an inner page has a [`Link`] as its value. The key of an inner page's
@@ -23,13 +23,13 @@ const ROW_HEAD_BYTES: usize = 4;
 /// Says whether the key and the value of a row are valid.
 pub(in crate::store) type RowTest = fn(&[u8], &[u8]) -> bool;
 
-/// Names a page. The birth tells it from earlier pages in the same place.
+/// A pointer to a B+tree page.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 #[non_exhaustive]
 pub struct Link {
-    /// The index among the blocks for pages.
+    /// The page number.
     pub place: u32,
-    /// Stands for the first root that has the page.
+    /// The tag of the checkpoint that wrote the page. It exposes a stale page left by a lost write.
     pub birth: u32,
 }
 
@@ -44,14 +44,15 @@ impl Link {
 #[repr(C)]
 pub(in crate::store) struct Page {
     header: [u8; HEADER_BYTES],
+    /// The checkpoint tag, which must match [`Link::birth`].
     pub(in crate::store) birth: U32,
     /// 0 for a leaf.
     pub(in crate::store) level: u8,
     reserved_69: u8,
     count: U16,
-    /// The offset of the first row in `room`.
+    /// The offset of the first row in `body`.
     rows_from: U16,
-    /// The index behind the row that was inserted last.
+    /// The index after the last inserted row, to detect sequential inserts.
     follower: U16,
     reserved_76: [u8; 4],
     room: [u8; ROOM],
@@ -214,7 +215,7 @@ impl Page {
     fn rows_to_keep(&self, index: usize, new_bytes: usize) -> usize {
         let before: usize = (0..index).map(|row| self.bytes_of(row)).sum();
         if index == self.follower.get().into() && before >= ROOM / 2 {
-            // Rows come in the order of their keys, so no more will come for the rows before.
+            // Sequential inserts: split at the new row, because the left page is unlikely to get more.
             return index + usize::from(before + new_bytes <= ROOM);
         }
         let old = |rows: core::ops::Range<usize>| rows.map(|row| self.bytes_of(row));
@@ -237,7 +238,7 @@ impl Page {
         self.birth == link.birth && self.is_valid()
     }
 
-    /// Whether every other method can work with this page. A checksum does not show that.
+    /// Validates the structure that all other methods rely on. A checksum does not prove it.
     pub(super) fn is_valid(&self) -> bool {
         let (count, from) = (self.count(), usize::from(self.rows_from.get()));
         let inner = usize::from(self.level > 0);

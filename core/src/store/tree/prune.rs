@@ -1,20 +1,21 @@
-//! Takes damaged pages out of the tree, and brings back the rows of the leaves below them.
+//! B+tree operations for online repair (`serve::inspection`): traverses all links, unlinks corrupt pages,
+//! and reinserts the rows of the leaves that this orphans. A `place` is a page number.
 
 use super::{End, Hop, Link, Path, ROW_BYTES_MAX, RowKey, RowTest, Scanned, Stall, Tree};
 
-/// Visits each link: the top page, and then one level after the other, the leaves last.
+/// A breadth-first traversal of all links, from the root to the leaves.
 #[derive(Clone, Debug, Default)]
 pub(in crate::store) struct Walk {
-    /// `None` at the top page, whose level no link shows.
+    /// `None` at the root, whose level is unknown until it is read.
     pub(in crate::store) level: Option<u8>,
-    /// The lowest key of the present page.
+    /// The lowest key of the current page.
     pub(in crate::store) from: RowKey,
     /// That of the next page. It is empty at the end of a level.
     next: RowKey,
 }
 
 impl Walk {
-    /// The link to the present page. After `Damaged`, the next page lies behind the damaged one.
+    /// The link to the current page. After `Damaged`, the traversal continues past the corrupt page.
     pub(in crate::store) fn link(&mut self, tree: &mut Tree<'_>) -> Result<Link, Stall> {
         self.next.clone_from(&self.from);
         let (link, scanned) = match self.level {
@@ -28,7 +29,7 @@ impl Walk {
         link
     }
 
-    /// The first key behind the present page.
+    /// The exclusive upper bound of the current page's keys.
     pub(in crate::store) fn below(&self) -> Option<&[u8]> {
         Some(&self.next[..]).filter(|next| !next.is_empty())
     }
@@ -37,7 +38,7 @@ impl Walk {
         self.level == Some(0) || tree.space.state.used == 1
     }
 
-    /// Goes to the next page. Returns `false` at the end, from where the walk begins anew.
+    /// Moves to the next page. Returns `false` at the end, and resets to the root.
     pub(in crate::store) fn advance(&mut self, tree: &mut Tree<'_>) -> Result<bool, Stall> {
         if self.next.is_empty() {
             let top = match tree.depth() {
@@ -52,7 +53,7 @@ impl Walk {
 }
 
 impl Tree<'_> {
-    /// The link to the page of a walk, and its frame if it is valid. `path` gets the pages above it.
+    /// The current page's link, and its frame if it is valid. `path` receives its ancestors.
     fn reach(
         &mut self,
         walk: &Walk,
@@ -70,12 +71,13 @@ impl Tree<'_> {
         }
     }
 
-    /// Whether the cache or the device has the page of a walk.
+    /// Whether the cache or the device has a valid copy of the current page.
     pub(in crate::store) fn has_page(&mut self, walk: &Walk, is_valid: RowTest) -> Result<bool, Stall> {
         Ok(self.reach(walk, is_valid, &mut Path::new())?.1.is_some())
     }
 
-    /// Gives the page of a walk a new place, if the cache still has it. Returns whether it did.
+    /// Dirties the current page if a valid copy is cached, so that a checkpoint rewrites it. Returns
+    /// whether it did.
     pub(in crate::store) fn rewrite(&mut self, walk: &Walk, is_valid: RowTest) -> Result<bool, Stall> {
         let mut path = Path::new();
         let (link, Some(frame)) = self.reach(walk, is_valid, &mut path)? else {
@@ -86,7 +88,7 @@ impl Tree<'_> {
         self.make_dirty(&mut path, 0).map(|_| true)
     }
 
-    /// Removes the link to the page of a walk. The pages below it stay in the map, as *orphans*.
+    /// Unlinks the current page. Its descendants stay allocated, as *orphans*.
     pub(in crate::store) fn prune(&mut self, walk: &Walk, link: Link) -> Result<(), Stall> {
         let mut path = Path::new();
         if let Some(level) = walk.level {
@@ -109,8 +111,8 @@ impl Tree<'_> {
         Ok(())
     }
 
-    /// Copies a row of an orphan into the tree, unless that has the key. Returns `false` behind the
-    /// last row. An inner page has none.
+    /// Copies an orphan's row into the tree, unless the key exists. Returns `false` past the last row,
+    /// and for an inner page.
     pub(in crate::store) fn adopt(&mut self, orphan: Link, index: usize) -> Result<bool, Stall> {
         let frame = self.fetch(orphan, None)?;
         let (page, mut row) = (self.cache.page(frame), [0; ROW_BYTES_MAX]);
@@ -127,7 +129,7 @@ impl Tree<'_> {
         Ok(true)
     }
 
-    /// Frees a place that no link reaches.
+    /// Frees an unreachable page.
     pub(in crate::store) fn free(&mut self, place: u32) -> Result<(), Stall> {
         self.cache.forget_place(place)?;
         self.space.release(place);

@@ -1,5 +1,6 @@
-//! The places that held maps and rings before an online growth. A paused leader may still write
-//! there, so they never take a page (G2).
+//! The page numbers whose blocks held allocation maps and log rings before an online growth.
+//!
+//! A paused former leader may still write there, so the page allocator never uses them (G2).
 
 use core::ops::Range;
 
@@ -8,7 +9,7 @@ use crate::store::limits::{ONLINE_GROWTHS_MAX, SERVES_LARGE};
 const RANGES: usize = if SERVES_LARGE { ONLINE_GROWTHS_MAX } else { 0 };
 const UNUSED: [u32; 2] = [0; 2];
 
-/// One range for each online growth, in ascending order. Firmware has room for none.
+/// One range per online growth, in ascending order. Zero-sized in firmware builds.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(in crate::store) struct Retired([[u32; 2]; RANGES]);
 

@@ -1,8 +1,8 @@
-//! The map of used pages.
+//! The B+tree's page allocator. Each checkpoint saves its map. A `place` is a page number.
 //!
-//! The map begins with the *zone* of each turn: a list of places that only a generation of that
-//! turn may write. One bit for each place follows. It is set if the tree or a zone has the place.
-//! Place 0 is never used, and stands for an empty entry of a zone.
+//! The map starts with four *allocation zones*, one per block set (`turn`): lists of free pages that only
+//! that set's leader may write, so that its delayed writes cannot hit a successor's pages (S1). A bitmap
+//! follows, which marks the pages in the tree or in a zone. Page 0 stands for an empty zone entry.
 
 use super::{Meter, Retired};
 use crate::store::large_only::LargeOnly;
@@ -15,8 +15,8 @@ pub(in crate::store) const fn map_bytes(pages: u32, zone_pages: u32) -> usize {
     TURNS as usize * zone_pages as usize * ENTRY_BYTES + pages.div_ceil(8) as usize
 }
 
-/// A byte of `map` as it stands in the map of a grown store, whose zones have `new` places instead of
-/// `old`. The added entries are empty, and the added places are free.
+/// Byte `index` of `map` after growing its zones from `old` to `new` entries. The added entries are
+/// empty, and the added pages are free.
 pub(in crate::store) fn grown_map_byte(map: &[u8], [old, new]: [u32; 2], index: usize) -> u8 {
     let [old_zone, new_zone] = [old, new].map(|places| places as usize * ENTRY_BYTES);
     let source: Option<usize> = match index.checked_sub(map_bytes(0, new)) {
@@ -26,8 +26,8 @@ pub(in crate::store) fn grown_map_byte(map: &[u8], [old, new]: [u32; 2], index: 
     source.and_then(|source| map.get(source).copied()).unwrap_or(0)
 }
 
-/// An end of the zone. History is freed in the order in which it was written. Its pages come from
-/// their own end, so that they leave long runs of free places.
+/// The end of the zone to allocate from. MVCC history is freed in write order, so it uses the high end,
+/// apart from other pages, and leaves long free runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::store) enum End {
     Low,
@@ -36,14 +36,14 @@ pub(in crate::store) enum End {
 
 #[derive(Clone, Debug)]
 pub(in crate::store) struct SpaceState {
-    /// The lowest place, and the one behind the highest.
+    /// The valid page numbers are `first..pages`.
     first: u32,
     pages: u32,
     zone_pages: u32,
     retired: Retired,
-    /// The entries of the own zone that are not used yet.
+    /// The unused entries of this leader's zone.
     left: core::ops::Range<usize>,
-    /// Where the search for free places goes on.
+    /// Where the search for free pages continues.
     cursor: u32,
     /// Pages of the tree.
     pub(in crate::store) used: u32,
@@ -53,7 +53,7 @@ pub(in crate::store) struct SpaceState {
     pub(in crate::store) young_revisions_dropped: u64,
     /// The usage in pages when the last put was refused.
     pub(in crate::store) refused_at: Option<u32>,
-    /// The leaves that the packing may still pass without a gain. Changes that leave gaps add to it.
+    /// How many more leaves packing may scan without freeing a page. Splits and removals add to it.
     pub(super) hope: u32,
     /// A change has stalled because the zone is too small, and no checkpoint can refill it.
     pub(super) is_exhausted: bool,
@@ -99,32 +99,32 @@ impl Space<'_> {
         (self.state.first..self.state.pages).contains(&place)
     }
 
-    /// Whether the tree or a zone has this place.
+    /// Whether this page is in the tree or in a zone.
     pub(in crate::store) fn is_taken(&mut self, place: u32) -> bool {
         self.has_place(place) && self.split().1[place as usize / 8] & 1 << (place % 8) != 0
     }
 
-    /// Whether the map gives this place to the tree, and not to a zone.
+    /// Whether this page is allocated to the tree, and not to a zone.
     pub(in crate::store) fn is_of_tree(&mut self, place: u32) -> bool {
         self.is_taken(place) && !self.split().0.contains(&place.to_le_bytes())
     }
 
-    /// Gives a place to the tree, in a map that is being rebuilt.
+    /// Marks a page as used, while the map is being rebuilt.
     pub(in crate::store) fn restore(&mut self, place: u32) {
         self.split().1[place as usize / 8] |= 1 << (place % 8);
     }
 
-    /// Places that can be taken before the next checkpoint.
+    /// How many pages can be allocated before the next checkpoint.
     pub(super) fn left(&self) -> usize {
         self.state.left.len()
     }
 
-    /// Whether a change since the last call has stalled for places that will never come.
+    /// Returns and clears `is_exhausted`.
     pub(in crate::store) fn take_exhaustion(&mut self) -> bool {
         core::mem::take(&mut self.state.is_exhausted)
     }
 
-    /// Takes a place from the own zone.
+    /// Allocates a page from this leader's zone.
     pub(super) fn take(&mut self, end: End) -> u32 {
         let entry = match end {
             End::Low => self.state.left.next(),
@@ -135,7 +135,7 @@ impl Space<'_> {
         u32::from_le_bytes(core::mem::take(&mut self.split().0[entry]))
     }
 
-    /// Frees a place of the tree. It can join a zone at the next checkpoint.
+    /// Frees a page. It cannot be reused until the next checkpoint adds it to a zone.
     pub(super) fn release(&mut self, place: u32) {
         self.state.used = self.state.used.saturating_sub(1);
         self.split().1[place as usize / 8] &= !(1 << (place % 8));
@@ -150,15 +150,15 @@ impl Space<'_> {
         }
     }
 
-    /// Goes on with the search for free places where the generation of this turn has left it. Most
-    /// places are free there, because the search has not passed them for the longest time.
+    /// Continues the free page search where this block set's leader left off. That area was searched
+    /// longest ago, so it has the most free pages.
     pub(in crate::store) fn resume_search(&mut self, turn: u64) {
         let last = (turn as usize + 1) * self.state.zone_pages as usize - 1;
         self.state.cursor = u32::from_le_bytes(self.split().0[last]) % self.state.pages;
     }
 
-    /// Fills the zone of this turn with free places. The new places may be written when a root with
-    /// this map is settled.
+    /// Refills this block set's zone with free pages. They may be written only after the checkpoint with
+    /// this map has settled, because the previous one may still use them (S4).
     pub(super) fn refill(&mut self, turn: u64) {
         let (pages, size, mut cursor) = (
             self.state.pages,

@@ -1,4 +1,6 @@
-//! One page and the map, outside a running store.
+//! Reads and builds single B+tree pages without a cache, and locates entries in the allocation map.
+//!
+//! The offline tools and formatting use this. A `place` is a page number.
 
 pub use super::RowKey;
 pub use super::page::Link;
@@ -6,7 +8,8 @@ use super::page::{Page, ROOM, row_bytes};
 use super::space::map_bytes;
 use crate::store::limits::Block;
 
-/// A valid page.
+/// An owned, structurally valid B+tree page.
+#[doc(alias = "page")]
 #[derive(Clone, Debug)]
 pub struct Sheet(pub(in crate::store) Block);
 
@@ -47,13 +50,13 @@ impl Sheet {
         (index < page.count()).then(|| (page.key(index), page.value(index)))
     }
 
-    /// The children of an inner page, each with its lowest key. That of the first one means nothing.
+    /// An inner page's children, each with its lowest key. The first child's key is meaningless.
     pub fn children(&self) -> impl Iterator<Item = (&[u8], Link)> {
         let page = Page::of(&self.0);
         (0..page.count()).map(|index| (page.key(index), page.link(index)))
     }
 
-    /// Adds a row that is above all others. Returns whether it had room.
+    /// Appends a row, whose key must sort last. Returns whether it fit.
     pub fn push(&mut self, key: &[u8], value: &[u8]) -> bool {
         let page = Page::of_mut(&mut self.0);
         let fits = page.used() + row_bytes(key.len(), value.len()) <= ROOM;
@@ -64,12 +67,12 @@ impl Sheet {
     }
 }
 
-/// The byte and the bit of a place in a map.
+/// The byte offset and bit mask of a page in the allocation map.
 pub(in crate::store) const fn bit_of(place: u32, zone_pages: u32) -> (usize, u8) {
     (map_bytes(0, zone_pages) + place as usize / 8, 1 << (place % 8))
 }
 
-/// The places in the zones of a map, and 0 for each empty entry.
+/// The page numbers in a map's allocation zones, with 0 for each empty entry.
 pub(in crate::store) fn zones(map: &[u8], zone_pages: u32) -> impl Iterator<Item = u32> {
     map[..map_bytes(0, zone_pages)]
         .as_chunks()
