@@ -1,5 +1,8 @@
-//! The client of the store. It sends each request again until the whole answer has come, across
-//! connections and servers.
+//! The store client, which runs in any mount and exchanges frames with the leader's `serve` module.
+//!
+//! Each *lane* is a request slot, and *tickets* number its requests. After a reconnect or failover, the
+//! client resends every open request with the same ticket and its last resume mark. The leader
+//! deduplicates it (S6), and continues the response where it broke off.
 
 use super::limits::LANES_MAX;
 use super::protocol::answer::{Failure, KeyPart, Piece};
@@ -9,33 +12,34 @@ use super::protocol::request::{OPEN, Parsed};
 use crate::format::ids::BlockNo;
 use crate::server::stream::{BadFrame, Caller, FrameBuffer};
 
-/// One of a client's places for a request, counted from 0.
+/// A request slot of a [`Client`], counted from 0. It holds one outstanding request.
+#[doc(alias = "request slot")]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
 pub struct Lane(pub u8);
 
-/// Keeps the bytes of the requests, and takes the answers. The client itself has no buffers.
+/// Owns the request buffers and receives the responses. The client itself has no buffers.
 pub trait Application {
     /// The [encoded](super::Request::encode) request of a busy lane. It must not change.
     fn request(&self, lane: Lane) -> &[u8];
-    /// Takes the next piece of an answer.
+    /// Receives the next piece of a response.
     fn piece(&mut self, lane: Lane, piece: Piece<'_>);
-    /// The answer is complete, or the request has failed. The lane is free again.
+    /// The response is complete, or the request has failed. The lane is free again.
     fn ended(&mut self, lane: Lane, result: Result<(), Failure>);
-    /// Whether the application implements [`key_part`](Self::key_part). If not, an answer ends as
-    /// [`Failure::Malformed`] at the first key above [`KEY_BYTES_MAX`](super::KEY_BYTES_MAX).
+    /// Whether the application implements [`key_part`](Self::key_part). If not, a response fails as
+    /// [`Failure::Malformed`] at the first key longer than [`KEY_BYTES_MAX`](super::KEY_BYTES_MAX).
     fn takes_long_keys(&self) -> bool {
         false
     }
-    /// Takes the bytes of a long key from this offset on. The parts come in order, and offset 0 begins
-    /// a new key. If the next item has an empty key, the parts are its key. Otherwise they are void.
+    /// Receives part of a long key. Parts arrive in order, and offset 0 starts a new key. If the next
+    /// item has an empty key, the parts are its key. Otherwise discard them.
     fn key_part(&mut self, _lane: Lane, _offset: usize, _bytes: &[u8]) {}
 }
 
-/// A client with `LANES` lanes. The server carries out each request once. Requests on different
-/// lanes have no order.
+/// A store client with `LANES` request slots. The leader executes each request once, even across
+/// failovers. Requests on different lanes are unordered.
 ///
-/// A turn of the mount is due after each call of `begin`, `cancel` or `hold`. A client belongs to
-/// one mount. If that mount ends, a request without an answer may or may not have been carried out.
+/// Call `Mount::turn` after `begin`, `cancel` or `hold`. A client belongs to one mount. If that mount
+/// ends, the outcome of an unacknowledged request is unknown.
 #[derive(Clone, Debug)]
 pub struct Client<A, const LANES: usize> {
     /// The application.
@@ -43,21 +47,22 @@ pub struct Client<A, const LANES: usize> {
     lanes: [LaneState; LANES],
     /// One bit for each lane that may have a frame to send.
     due: u64,
-    /// The lane that has the next turn.
+    /// Round-robin position among the lanes.
     next: u32,
     session: Session,
-    /// The server has got the greeting on this stream.
+    /// The greeting frame was sent on this connection.
     has_greeted: bool,
-    /// The next frame says that the application takes long keys.
+    /// The next frame announces that the application accepts long keys.
     announces_long_keys: bool,
     renews_sessions: bool,
 }
 
-/// The store refuses a change whose session has ended, because its kept result may be gone (S8).
+/// Scopes deduplication. The store rejects writes from an ended session, whose saved results may be gone
+/// (S8).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 enum Session {
-    /// No change was sent yet.
+    /// The next write request must open a session first.
     Unopened,
     /// The number of the session. It is 0 in a store of format 1, which has none.
     Open(u64),
@@ -68,18 +73,19 @@ struct LaneState {
     ticket: u64,
     /// The session in which the request was first sent, or 0. It stays in that session (S8).
     session: u64,
-    /// An earlier stream has carried the request, so it may have been carried out.
+    /// The request was sent on an earlier connection, so it may have been applied.
     is_repeated: bool,
     is_busy: bool,
-    /// The present call opens the session. The request follows, with the next ticket.
+    /// The call in flight opens the session. The application's request follows, with the next ticket.
     opens: bool,
-    /// Bytes of the request that were sent on this stream. `None` if the server has no call here.
+    /// Request bytes sent on this connection. `None` if the `Begin` frame is still to be sent.
     sent: Option<usize>,
     /// The server has asked for the request again.
     is_again: bool,
     mark: Option<Mark>,
-    /// The answer has left out this damaged block. Another server may not, so the mark is useless.
+    /// The response skipped this corrupt block. Another leader might not, so it cannot be resumed.
     lost: Option<BlockNo>,
+    /// Whether the application wants the response paused, and what the server last received.
     holds: bool,
     server_holds: bool,
     /// The server may still have an earlier call on this lane.
@@ -102,9 +108,9 @@ impl<A: Application, const LANES: usize> Client<A, LANES> {
         }
     }
 
-    /// The same client for a store with [`Maintenance`](super::Maintenance), which may end all
-    /// sessions. A change that is refused for that reason is sent again in a new session, unless an
-    /// earlier connection has carried it. Without this, all lanes end once with [`Failure::NoStore`].
+    /// Enables session renewal, for a store with [`Maintenance`](super::Maintenance), which may end all
+    /// sessions. A write rejected for that reason is resent in a new session, unless it was already sent
+    /// on an earlier connection. Without this, all busy lanes fail once with [`Failure::NoStore`].
     #[must_use]
     pub const fn renewing_sessions(mut self) -> Self {
         self.renews_sessions = true;
@@ -116,7 +122,7 @@ impl<A: Application, const LANES: usize> Client<A, LANES> {
         (0..LANES as u8).map(Lane).find(|&lane| !self.is_busy(lane))
     }
 
-    /// Whether this lane has a request whose answer has not ended.
+    /// Whether this lane has an outstanding request.
     pub fn is_busy(&self, lane: Lane) -> bool {
         self.lanes
             .get(usize::from(lane.0))
@@ -138,7 +144,7 @@ impl<A: Application, const LANES: usize> Client<A, LANES> {
         };
     }
 
-    /// Frees a lane at once. Its request may still be carried out.
+    /// Frees a lane immediately. Its request may still be applied.
     ///
     /// # Panics
     /// If the lane does not exist.
@@ -147,10 +153,11 @@ impl<A: Application, const LANES: usize> Client<A, LANES> {
         state.cancel_due |= core::mem::take(&mut state.is_busy);
     }
 
-    /// Asks the server to hold the answer back, or to go on. Pieces that are under way still come.
+    /// Flow control: pauses or resumes the response. Pieces already in flight still arrive.
     ///
     /// # Panics
     /// If the lane does not exist.
+    #[doc(alias = "pause")]
     pub fn hold(&mut self, lane: Lane, holds: bool) {
         self.change(lane).holds = holds;
     }
@@ -161,8 +168,8 @@ impl<A: Application, const LANES: usize> Client<A, LANES> {
         state
     }
 
-    /// Several lanes may open the session. Only the first number counts: a later one would let
-    /// requests of an ended session pass.
+    /// Handles the response to opening a session. Several lanes may race to open one. Only the first
+    /// number is kept, because a later one would let requests of an ended session through (S8).
     fn opened(&mut self, lane: Lane, number: u64) {
         if self.session == Session::Unopened {
             self.session = Session::Open(number);
@@ -306,7 +313,7 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
                 self.session = Session::Unopened;
             }
             Down::Pieces { ticket, mark, pieces } if open == Some(ticket) => {
-                // The whole frame is checked first, so that the mark covers all that was delivered.
+                // Validate the whole frame first, so that no piece is delivered without advancing the mark.
                 let has_key_parts: bool = self.application.takes_long_keys();
                 each_piece(pieces, has_key_parts, |piece| {
                     if let Received::Piece(Piece::Lost(block)) = piece {
@@ -332,7 +339,7 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
         self.has_greeted = false;
         for lane in (0..LANES as u8).map(Lane) {
             if self.is_busy(lane) {
-                // The store may have begun to run since, and may have taken this call.
+                // The store may have started since the refusal, and accepted this call.
                 self.cancel(lane);
                 self.end(lane, Err(Failure::NoStore));
             }

@@ -1,25 +1,27 @@
-//! The numbers that requests change, and that a checkpoint saves with the tree.
+//! Store-wide counters, such as the revision and the applied log index.
+//!
+//! Applying a write-ahead log record updates them, and each checkpoint saves them with the B+tree.
 
 use super::limits::{LEASES_PER_REVISION, LOG_RECORDS_MAX};
 use crate::bounds::COUNTER_MAX;
 
-/// The numbers that belong to the state of the tree.
+/// The counters that describe one state of the B+tree.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
 pub struct Counters {
-    /// The index of the last record that is wholly in the tree.
+    /// The index of the last fully applied log record.
     pub applied: u64,
     /// The revision after that record.
     pub revision: u64,
-    /// Clients have given up the revisions below this one.
+    /// Clients have compacted the revisions below this one.
     pub compacted: u64,
-    /// The history up to this revision may be gone.
+    /// Garbage collection may have removed the MVCC history up to this revision.
     pub swept: u64,
-    /// About the bytes that the history takes.
+    /// The approximate size of the history.
     pub history_bytes: u64,
-    /// The store's clock at the last record or checkpoint, in microseconds. 0 in format 1.
+    /// The lease clock at the last record or checkpoint, in microseconds. 0 in format 1.
     pub clock: u64,
-    /// The ids that the store chooses for leases are above this one. 0 in format 1.
+    /// Lease ids that the store assigns are above this one. 0 in format 1.
     pub last_lease: u64,
     /// The index of the last record that has changed a private value or the guard. 0 before format 3.
     pub private_version: u64,
@@ -41,8 +43,8 @@ impl Counters {
         is_guarded: false,
     };
 
-    /// Moves on after records were lost, so that none of their numbers comes again. No lost record
-    /// had more than this `revision` and this `index`.
+    /// Skips past lost log records, so that no revision, index or lease id is reused. `revision` and
+    /// `index` are upper bounds for those records.
     #[doc(hidden)]
     pub fn skip_to(&mut self, revision: u64, index: u64) {
         (self.revision, self.applied) = (self.revision.max(revision), self.applied.max(index));
@@ -54,8 +56,8 @@ impl Counters {
         }
     }
 
-    /// No change tells a watch of lost rows. So each watch must fail and read the keys again, and a
-    /// gateway must read the private values again.
+    /// Compacts all history after data loss. Lost rows produce no watch events, so every watch must fail
+    /// and re-read its keys, and the etcd gateway must re-read the private values.
     #[doc(hidden)]
     pub const fn give_up_history(&mut self, has_private_values: bool) {
         self.revision += 1;

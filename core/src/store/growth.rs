@@ -1,7 +1,8 @@
-//! Grows a store while it serves. `docs/internals/growth.md` has the rules G1 to G5.
+//! The state machine for online growth, driven by `Store::poll`. It follows rules G1 to G5.
 //!
-//! A root announces the new layout. The leader then empties its log, commits the layout with a second
-//! root, and begins a new generation. Clients reconnect and send their open requests again.
+//! A checkpoint record announces the new layout. The leader then empties its write-ahead log, commits the
+//! layout with a second checkpoint record, and reopens the store as a new generation (leader epoch).
+//! Clients reconnect and resend their open requests.
 
 use super::disk::{Context, GROWTH_TAG, Layout, News, Opening, Recovery};
 use super::limits::Block;
@@ -12,20 +13,20 @@ use crate::platform::event::Fault;
 use crate::platform::time::{Duration, Instant};
 use crate::server::stream::{Action, Phase, Site, Transfer};
 
-/// A closing generation sets no timers, but may have to repeat a read.
+/// The poll interval while closing. A closing generation sets no timers, but may have to retry a read.
 const CLOSING_TICK: Duration = Duration::from_millis(10);
 
-/// The layout of a store that serves.
+/// The current and planned layout of a running store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Dimensions {
-    /// The present layout.
+    /// The current layout.
     pub layout: Layout,
-    /// The layout of an interrupted growth. No other can follow.
+    /// The target of an interrupted growth, which must be completed before any other.
     pub planned: Option<Layout>,
 }
 
-/// Why a growth has not begun.
+/// Why [`Store::grow`] was refused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum GrowthRefusal {
@@ -40,31 +41,31 @@ pub enum GrowthRefusal {
 #[derive(Clone, Copy, Debug)]
 enum Step {
     Idle,
-    /// Waits for the late writes of a fenced predecessor (G5), and for a settled announcement (G1).
+    /// Waits out a fenced predecessor's delayed writes (G5), then checkpoints the announcement (G1).
     Announce(Layout),
-    /// Waits for the last checkpoint. Requests wait from here on.
+    /// Waits for the final checkpoint, which empties the log (G4). Requests are paused from here on.
     Close(Layout),
-    /// So many blocks of the commit are durable.
+    /// Writes the commit, of which this many blocks are durable.
     Commit(Layout, u64),
-    /// The store opens again when its transfers have ended.
+    /// Waits for in-flight I/O, then reopens the store.
     Reopen,
-    /// A generation recovers that does not know the calls of its clients.
+    /// The new generation recovers. It has lost all open calls, so clients must then reconnect.
     Recover,
 }
 
-/// The state that outlasts the generations of one leadership.
+/// Growth state. It lasts for a whole leadership, which may span several generations.
 #[derive(Clone, Debug)]
 pub(super) struct Growth {
     site: Site,
     step: Step,
-    /// The copy of the label that is compared or rewritten next.
+    /// The label copy to check or rewrite next. Labels are updated lazily after a growth (G3).
     label: Option<(usize, Action)>,
-    /// No write of a fenced predecessor can land from then on.
+    /// After this time, no write of a fenced predecessor can land.
     pub(super) quiet_at: Instant,
     pub(super) due_at: Option<Instant>,
-    /// The blocks of the largest layout so far.
+    /// The size of the largest layout so far.
     pub(super) blocks: u64,
-    /// All transfers that are under way, and the one of the growth.
+    /// The number of the store's transfers in flight, including `issued`, which is the growth's own.
     pub(super) outstanding: u32,
     issued: Option<Transfer>,
     pub(super) needs_restart: bool,
@@ -91,12 +92,12 @@ impl Growth {
         self.label = (layout.online_growths() > 0).then_some((0, Action::Read));
     }
 
-    /// Whether no frames come or go.
+    /// Whether client traffic is suspended.
     pub(super) const fn pauses(&self) -> bool {
         !matches!(self.step, Step::Idle | Step::Announce(_))
     }
 
-    /// Gives the growth up for a clean stop. Returns whether the generation can still make one.
+    /// Abandons the growth for a clean stop. Returns `false` if it is too late for that.
     pub(super) const fn cancel(&mut self) -> bool {
         let serves: bool = !self.pauses();
         if serves {
@@ -107,7 +108,7 @@ impl Growth {
 }
 
 impl<M: StoreMemory> Store<M> {
-    /// `None` unless the store serves, and no growth is under way. It needs the feature `store-large`.
+    /// `None` unless the store is serving and not growing. Needs the feature `store-large`.
     pub fn dimensions(&mut self) -> Option<Dimensions> {
         self.growth
             .get()
@@ -143,7 +144,8 @@ impl<M: StoreMemory> Store<M> {
         self.growth.get().is_some_and(Growth::pauses)
     }
 
-    /// Takes the next step, after the generation has had its poll.
+    /// Advances the growth by one step. Also restarts a recovery whose newest checkpoint record names a
+    /// different layout than the label, because its memory must be resized (G3).
     pub(super) fn poll_growth(&mut self, now: Instant) {
         let Some(growth) = self.growth.get_mut() else {
             return;
@@ -213,7 +215,7 @@ impl<M: StoreMemory> Store<M> {
         growth.due_at = Some(now);
     }
 
-    /// The next transfer of a running store.
+    /// The next transfer of a running store. Commit and label I/O take priority.
     pub(super) fn poll_disk_with_growth(&mut self, now: Instant, out: &mut [Block]) -> Option<Transfer> {
         let (Some(growth), Life::Running(run)) = (self.growth.get_mut(), &mut self.life) else {
             return self.parts()?.poll_disk(now, out);
@@ -228,7 +230,7 @@ impl<M: StoreMemory> Store<M> {
                 growth.issued
             }
             (Step::Commit(..) | Step::Reopen, ..) => None,
-            // Only a settled root makes the layout final.
+            // The layout is final only once this generation's first checkpoint is confirmed.
             (_, Some(label), None) if parts.is_serving() => {
                 growth.issued = parts
                     .disk
@@ -241,7 +243,7 @@ impl<M: StoreMemory> Store<M> {
         }
     }
 
-    /// Counts the end of a transfer. Returns whether it was one of the growth.
+    /// Counts a completed transfer. Returns whether it belonged to the growth, and so is handled.
     pub(super) fn handle_growth_disk(&mut self, now: Instant, tag: u8, outcome: DiskOutcome<'_>) -> bool {
         let Some(growth) = self.growth.get_mut() else {
             return false;
@@ -265,7 +267,7 @@ impl<M: StoreMemory> Store<M> {
                 .label_transfer((copy, action), growth.site.blocks, &mut expected);
             growth.label = match action {
                 Action::Read if outcome != DiskOutcome::Read(&expected) => Some((copy, Action::WriteDurably)),
-                // The other copies must stay valid, however old they are. The next leader tries again.
+                // Stop, so that the other copies stay valid, even if outdated. The next leader retries.
                 Action::WriteDurably if outcome.write_error().is_some() => None,
                 _ => Some((copy + 1, Action::Read)),
             };

@@ -1,4 +1,6 @@
-//! State that only a leader of format 4 has.
+//! A wrapper for state that only store format 4 needs.
+//!
+//! Firmware builds cannot lead that format, and should pay neither RAM nor code for it.
 
 use super::limits::SERVES_LARGE;
 

@@ -1,6 +1,7 @@
-//! A format 4 leader's bookkeeping of space and history. None of it is stored on the device.
+//! A format 4 leader's in-memory accounting: the age of revisions, the key counts of recent deletions,
+//! and the progress of a usage recount. The `data` layer reaches it through `Space::ledger`.
 //!
-//! It lives in the platform's memory, behind the maps, so that firmware reserves no RAM for it.
+//! It lives in the platform's memory, after the allocation maps, so that firmware reserves no RAM for it.
 
 use zerocopy::native_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -8,17 +9,17 @@ use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligne
 use super::limits::{LARGE_LIST_LENGTH_MAX, ROW_KEY_BYTES_MAX};
 use crate::platform::time::{Duration, Instant};
 
-/// History is *young* for five minutes, which Kubernetes allows a paged list.
+/// History counts as *young* for five minutes, the time that Kubernetes allows a paginated list.
 const YOUNG_INTERVALS: usize = 60;
 const INTERVAL: Duration = Duration::from_secs(5);
 
-/// The deletions of the longest transaction, and as many of the requests after it.
+/// Enough for the longest transaction, plus as many deletions from later requests.
 const DELETIONS_MAX: usize = 2 * LARGE_LIST_LENGTH_MAX;
 
 #[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 pub(super) struct Ledger {
-    /// The rid of the mount that may exceed the quota, or 0.
+    /// The id (`Rid`) of the mount that is restoring a backup and may exceed the quota, or 0.
     pub(super) restorer: U64,
     pub(super) ages: Ages,
     pub(super) deletions: Deletions,
@@ -27,13 +28,13 @@ pub(super) struct Ledger {
 }
 
 impl Ledger {
-    /// Starts over at a root with this revision. Its tree may contain a part of the next one.
+    /// Restarts from a checkpoint at `revision`, whose tree may contain part of the next revision.
     pub(super) fn reset(&mut self, revision: u64) {
         self.zero();
         self.deletions.complete_above.set(revision + 1);
     }
 
-    /// A recount of the usage has passed the rows below this key.
+    /// The usage recount has covered the rows below this key.
     pub(super) fn recount_cursor(&self) -> &[u8] {
         &self.recount_cursor[..self.recount_cursor_bytes.get().into()]
     }
@@ -101,7 +102,7 @@ impl Deletion {
 }
 
 impl Deletions {
-    /// This leader applies all later revisions from their start.
+    /// Marks the counts above `revision` as exact, because this leader applies those revisions in full.
     pub(super) fn trust_above(&mut self, revision: u64) {
         self.complete_above = self.complete_above.min(revision.into());
     }

@@ -1,5 +1,6 @@
-//! The fixed limits of the store. A volume has further limits of its own: see
-//! [`Layout`](super::Layout).
+//! Compile-time limits and on-disk format versions, shared by all layers of the store.
+//!
+//! Per-volume limits are in [`Layout`](super::Layout).
 
 use crate::bounds::BLOCK_BYTES;
 
@@ -30,13 +31,13 @@ pub(super) const VALUE_BYTES_LIMIT: usize = if SERVES_LARGE {
     REQUEST_BYTES_LIMIT
 };
 
-/// The version of a store's bytes. It stands in the label.
+/// The on-disk format version, as recorded in the store's label.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(super) enum Format {
     One = 1,
-    /// Adds a copy of each log block, sessions, the clock of leases, longer keys, and growth.
+    /// Adds a second copy of each log block, sessions, the lease clock, longer keys, and growth.
     Two = 2,
-    /// Adds private values, and parts the copies of the label, the roots and the log.
+    /// Adds private values, and places the copies of labels, checkpoint records and log blocks far apart.
     Three = 3,
     /// Adds longer keys, lists and requests, and history in free space. Not for firmware.
     Four = 4,
@@ -67,26 +68,26 @@ impl Format {
     }
 }
 
-/// The highest revision that a client may advance a store to. JSON can still count on from there.
+/// The highest revision that a client may advance a store to. It leaves headroom in JSON's exact integers.
 pub(super) const ADVANCE_MAX: u64 = 1 << 52;
 
-/// After an advance, the ids of leases go on from this many times the revision. Not each record
-/// makes a revision, so ids can grow faster than revisions.
+/// After `Extension::Advance`, lease ids continue from this multiple of the revision. Not every log
+/// record creates a revision, so ids can grow faster than revisions.
 pub(super) const LEASES_PER_REVISION: u64 = 512;
 
-/// More records than any log holds.
+/// An upper bound on the records in any write-ahead log.
 pub const LOG_RECORDS_MAX: u64 = 1 << 21;
 
-/// The longest request that a volume before format 4 can allow. It has room for a value of 1.5 MiB.
+/// The longest request that a volume before format 4 can allow. It fits a value of 1.5 MiB.
 pub const REQUEST_BYTES_LIMIT: usize = 400 * BLOCK_BYTES;
 
-/// Compares of a transaction, and operations in each of its two lists, before format 4.
+/// The most compares in a transaction, and operations in each of its branches, before format 4.
 pub const LIST_LENGTH_MAX: usize = 128;
 
-/// The private values of a store. Their slots count from 0.
+/// The number of slots for private values, which lie outside the key space. Slots count from 0.
 pub const PRIVATE_SLOTS: u8 = 8;
 
-/// Requests that one mount can have under way.
+/// The most requests that one mount can have in flight.
 pub const LANES_MAX: usize = 64;
 
 /// Pages of the largest store: 32 GiB. Each checkpoint writes one bit for each page.
@@ -102,33 +103,34 @@ pub const LOG_BLOCKS_MIN: usize = 2;
 /// The fewest call slots of a server. The server uses one of them itself.
 pub const CALLS_MIN: usize = 3;
 
-/// Pages that a server can read at once.
+/// The most page reads that a server can have in flight.
 pub const READS_LIMIT: usize = 64;
 
 /// A request of up to this length needs no memory besides its call slot. Every watch on keys
 /// of up to [`KEY_BYTES_MAX`] fits.
 pub const SMALL_REQUEST_BYTES: usize = 2 * KEY_BYTES_MAX + 32;
 
-/// A value of up to this length stands in the row of its key. A longer one is cut into chunks.
+/// Values up to this length are stored inline in their key's row. Longer ones are split into chunks.
 pub(super) const INLINE_BYTES_MAX: usize = 320;
 
 /// Bytes of a chunk. One chunk fits into a frame, and four into a page.
 pub(super) const CHUNK_BYTES: usize = 944;
 
-/// The longest key of a row: table, stamp and key. Format 4 adds a byte to stamps, and one to branches.
+/// The longest B+tree row key: table, stamp and user key. Format 4 adds one byte for wide stamps, and one
+/// for trie branches.
 pub(super) const ROW_KEY_BYTES_MAX: usize = 10 + KEY_BYTES_MAX + 2 * SERVES_LARGE as usize;
 
-/// Behind its first [`KEY_BYTES_MAX`] bytes, a key is cut into segments of this length.
+/// Beyond its first [`KEY_BYTES_MAX`] bytes, a key is split into segments of this length.
 pub(super) const SEGMENT_BYTES: usize = 512;
 
-/// The memory in which a scan puts a long key together.
+/// The size of the buffer in which a scan reassembles a long key.
 pub(super) const KEY_BUFFER_BYTES: usize = LARGE_KEY_BYTES_MAX + SEGMENT_BYTES;
 
 /// The longest watch request of format 4.
 pub(super) const LONG_WATCH_BYTES: usize = 2 * LARGE_KEY_BYTES_MAX + 32;
 
-/// What a store of format 4 takes of [`Areas::requests`](super::Areas::requests) for each call slot.
-/// Only keys above [`KEY_BYTES_MAX`] touch this memory.
+/// The bytes of [`Areas::requests`](super::Areas::requests) that format 4 reserves per call slot. Only
+/// keys longer than [`KEY_BYTES_MAX`] touch this memory.
 pub const LONG_KEY_CALL_BYTES: usize = LONG_WATCH_BYTES + KEY_BUFFER_BYTES;
 
 /// A step on a long key needs up to seven paths, and half of the cache may be dirty. So format 4
@@ -141,14 +143,14 @@ pub(super) const DEPTH_LIMIT: usize = 12;
 /// A tree with this many levels counts as full.
 pub(super) const DEPTH_MAX: usize = DEPTH_LIMIT - 2;
 
-/// The cache for a tree of so many levels: three paths, which share the top page, and one more leaf.
-/// One step needs two paths and a leaf, or a path with its splits. So a full tree, which has one more
-/// level, can still be emptied.
+/// The minimum cache for a tree of this depth: three root-to-leaf paths, which share the root, and one
+/// more leaf. A step needs only two paths and a leaf, or one path with its splits. So a tree that is one
+/// level deeper, and counts as full, can still be emptied.
 pub(super) const fn cache_pages_for(levels: usize) -> usize {
     3 * levels - 1
 }
 
-/// The end of a list of slots.
+/// The null index in linked lists of slots or frames.
 pub(super) const NONE: u32 = u32::MAX;
 
 /// One block in memory.

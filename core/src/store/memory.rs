@@ -1,11 +1,13 @@
-//! The memory of the store, which the platform supplies.
+//! The store's memory. The store never allocates: the platform lends it all buffers through
+//! [`StoreMemory`], and needs to do so only while its node leads.
 
 use super::disk::Layout;
 use super::limits::{Block, CACHE_PAGES_MIN, CALLS_MIN, LOG_BLOCKS_MIN, LONG_KEY_CALL_BYTES};
 use super::serve::{CallSlot, SeatSlot};
 use super::tree::Frame;
 
-/// The memory that a volume asks of each server.
+/// The buffer sizes that a leader needs for a given volume.
+#[doc(alias = "memory requirements")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Needs {
     /// The length of [`Areas::maps`].
@@ -17,7 +19,7 @@ pub struct Needs {
 }
 
 impl Needs {
-    /// The needs of this store, on a volume for so many clients.
+    /// The sizes for this layout, on a volume with capacity for `clients` clients.
     pub const fn of(layout: &Layout, clients: u32) -> Self {
         Self {
             map_bytes: 2 * layout.map_bytes()
@@ -29,25 +31,26 @@ impl Needs {
     }
 }
 
-/// The memory of a store. Its contents at the start do not matter.
+/// The store's buffers. Their initial contents do not matter.
+#[doc(alias = "buffers")]
 #[derive(Debug)]
 pub struct Areas<'a> {
-    /// The cache, with at least [`Layout::cache_pages_min`] pages.
+    /// The page cache, with at least [`Layout::cache_pages_min`] pages.
     pub pages: &'a mut [Block],
-    /// One frame for each page.
+    /// One descriptor per cache page.
     pub frames: &'a mut [Frame],
-    /// The log buffer, with at least [`LOG_BLOCKS_MIN`] blocks.
+    /// The write-ahead log buffer, with at least [`LOG_BLOCKS_MIN`] blocks.
     pub log: &'a mut [Block],
-    /// Two copies of the map of used pages, and the bookkeeping of format 4: [`Needs::map_bytes`].
+    /// Two copies of the page allocation map, and format 4's accounting: [`Needs::map_bytes`].
     pub maps: &'a mut [u8],
-    /// The requests that do not fit into their call slots. A store of format 4 also takes
-    /// [`LONG_KEY_CALL_BYTES`] for each call slot, and leaves the slots unused that have no such room.
+    /// Holds requests that are too long for their call slots. Format 4 also reserves
+    /// [`LONG_KEY_CALL_BYTES`] per call slot here, and uses only the slots that this covers.
     /// [`Needs::request_bytes`] covers [`CALLS_MIN`] slots.
     pub requests: &'a mut [u8],
-    /// One slot for each request under way, and at least [`CALLS_MIN`]. Further requests wait.
+    /// One slot per request in flight, and at least [`CALLS_MIN`]. Further requests wait.
     /// Watches may take three quarters of the slots.
     pub calls: &'a mut [CallSlot],
-    /// One slot for each client that the volume has room for.
+    /// One slot per entry of the volume's client table.
     pub seats: &'a mut [SeatSlot],
 }
 
@@ -57,7 +60,7 @@ impl Areas<'_> {
         self.has(CACHE_PAGES_MIN, needs)
     }
 
-    /// Whether this memory is enough for this store, on a volume for so many clients.
+    /// Whether this memory is enough for this layout and number of clients.
     pub const fn serves(&self, layout: &Layout, clients: u32) -> bool {
         layout.is_supported() && self.has(layout.cache_pages_min(), &Needs::of(layout, clients))
     }

@@ -1,20 +1,53 @@
 //! A transactional, ordered key-value store with watches and leases, on the shared device.
-//! `docs/internals/store.md` explains it.
 //!
-//! The leader runs the [`Store`], and any mount talks to it with a [`Client`]. A mount gets both
-//! through [`WithStreams`]. [`NewStore`] puts an empty store on a volume.
+//! The leader runs the [`Store`], and any node sends it requests through a [`Client`]. A mount gets both
+//! through [`WithStreams`]. [`NewStore`] formats an empty store. Requests are linearizable, and the
+//! client resends them after a failover without their being applied twice.
 //!
-//! | folder | what it does |
+//! ```
+//! use ostrakon_core::store::{Application, Client, Failure, Lane, Op, Piece, Request};
+//!
+//! // The application owns the request buffer, and receives the response.
+//! struct OneRequest<'a>(&'a [u8]);
+//!
+//! impl Application for OneRequest<'_> {
+//!     fn request(&self, _: Lane) -> &[u8] {
+//!         self.0
+//!     }
+//!     fn piece(&mut self, _: Lane, piece: Piece<'_>) {
+//!         println!("received {piece:?}");
+//!     }
+//!     fn ended(&mut self, _: Lane, result: Result<(), Failure>) {
+//!         println!("finished with {result:?}");
+//!     }
+//! }
+//!
+//! let (ops, mut buffer) = ([Op::put(b"mode", b"auto")], [0_u8; 64]);
+//! let length = Request::of(&ops).encode(&mut buffer).unwrap();
+//! let mut client: Client<_, 1> = Client::new(OneRequest(&buffer[..length]));
+//! // Queues the put. Once the client is part of a mount, the mount's event loop sends it.
+//! client.begin(Lane(0));
+//! assert!(client.is_busy(Lane(0)));
+//! ```
+//!
+//! # Design
+//!
+//! The leader appends each change to a write-ahead log, and applies it to a cached copy-on-write B+tree,
+//! which checkpoints write out. MVCC history in the same tree serves watches and reads at old revisions.
+//!
+//! A *generation* is one leader's epoch. It starts by writing an epoch record (*marker*), and writes only
+//! to one of four rotating block sets (*turns*), so that its predecessor's delayed writes are harmless.
+//! Before it responds, a leader checks that no later epoch record exists.
+//!
+//! | module | responsibility |
 //! |---|---|
-//! | `protocol` | The bytes of requests, answers and frames |
-//! | `client` | Sends requests again until they are answered |
-//! | `serve` | Receives requests, carries them out in order, and sends the answers |
-//! | `maintenance` | Lets a leader verify, repair and reset its store |
-//! | `growth` | Lets a leader grow its store |
-//! | `data` | Keys, history, leases and results, as rows |
-//! | `tree` | Rows in pages, the cache, the map of used pages |
-//! | `disk` | The log, checkpoints, the recovery |
-//! | [`rules`] | The decisions that safety rests on |
+//! | `protocol`, `client` | Wire format; retries across connections and leaders |
+//! | `serve` | Request queues and the scheduler |
+//! | `data` | Keys, MVCC history, leases and saved results, as B+tree rows |
+//! | `tree` | The B+tree, page cache and page allocation |
+//! | `disk` | Write-ahead log, checkpoints and recovery |
+//! | `maintenance`, `growth` | Online verify, repair, factory reset and growth |
+//! | `rules` | The safety-critical decisions, shared with the model checker |
 
 mod client;
 mod counters;
@@ -32,7 +65,7 @@ pub mod rules;
 mod serve;
 mod tree;
 
-/// Single blocks and rows, for the offline tools of `ostrakon-linux`. They may change in any release.
+/// Block and row access for the offline tools of `ostrakon-linux`. It may change in any release.
 #[doc(hidden)]
 pub mod tools {
     pub use super::counters::Counters;
@@ -76,15 +109,15 @@ use large_only::LargeOnly;
 use rules::{Generation, Rules};
 use serve::{Parts, Run};
 
-/// How many disk requests the store has under way, besides two writes of the log, one look, and one
-/// read that checks a page in the background.
+/// Limits on the store's in-flight disk requests. Two log writes, one leadership check and one scrub read
+/// come on top of these.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Parallel {
-    /// Reads of pages: up to [`READS_LIMIT`], and one for each 32 pages of the cache.
+    /// Page reads. Capped at [`READS_LIMIT`], and at one per 32 cache pages.
     pub reads: usize,
-    /// Writes of a checkpoint. The next ones begin when all of them have ended.
+    /// Writes per checkpoint batch. The next batch starts when all have completed.
     pub writes: usize,
-    /// The blocks of those writes together. Many blocks delay the log, and the election's requests.
+    /// Total blocks per checkpoint batch. Large batches delay the log and the election's I/O.
     pub write_blocks: usize,
 }
 
@@ -97,42 +130,45 @@ impl Parallel {
     };
 }
 
-/// News of the store, for the platform's log.
+/// A store event, for the platform's log.
+#[doc(alias = "event")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Notice {
-    /// The store serves, for the first time or after it was stuck.
+    /// The store has started serving, after recovery or after being stuck.
     Recovered {
-        /// Counts the leaders that have run the store.
+        /// The number of this leader's epoch. It increases with each leader.
         generation: u64,
         /// The newest revision.
         revision: u64,
-        /// The records that were applied from the log.
+        /// The number of records replayed from the write-ahead log.
         records: u64,
     },
     /// The platform's memory is too small for this volume. The store asks for it again every few
     /// seconds, and the mount hands over to any voter that is ready.
     LacksMemory(Needs),
-    /// The volume has a store, but both copies of its label are damaged, or are of another version.
-    /// Or only one of store and leader has seats. The store stays off. If this build only lacks the
-    /// feature for that version, [`Fault::StoreFormat`] names it.
+    /// The store's label, which describes its layout, is unusable: all copies are corrupt or of an
+    /// unsupported version, or the store and the leader disagree on whether there are seats. The store
+    /// stays off. If this build merely lacks the feature for that version, [`Fault::StoreFormat`] names
+    /// it.
     NoLabel,
-    /// The device cannot read this block, which may be a label or a marker. Or both copies of a
-    /// seat's marker are damaged. The store tries again, less and less often.
+    /// The device cannot read this block, which may hold a label or an epoch record, or both copies of a
+    /// seat's epoch record are corrupt. The store retries with backoff.
     Unreadable(BlockNo),
-    /// The device has refused the write of this marker. Requests wait, and the store tries again.
+    /// The device rejected the write of this epoch record. Requests wait while the store retries.
     Unwritable(BlockNo),
-    /// The store has a mirror, which this release cannot use. The store stays off.
+    /// The newest checkpoint record lists member devices, in a reserved field that this release never
+    /// sets. The store stays off. This is unrelated to a volume with two replicas.
     HasMirror,
-    /// A page on the device is damaged. Requests that need it fail, unless the cache still has it.
+    /// A page on the device is corrupt. Requests that need it fail, unless it is still cached.
     Damaged(BlockNo),
     /// See [`Failure::Stuck`].
     Stuck {
-        /// The damaged block, or [`Failure::NO_FREE_PAGE`].
+        /// The corrupt block, or [`Failure::NO_FREE_PAGE`].
         block: BlockNo,
         /// The newest revision that can be read.
         revision: u64,
     },
-    /// Another leader has begun to use the store, or its marker is damaged. This leader stops.
+    /// A successor has started to use the store, or its epoch record is corrupt. This leader stops.
     Superseded,
 }
 
@@ -159,24 +195,24 @@ enum Life {
     Failed(Fault),
 }
 
-/// Why a leader gives way to another one, whose host may be able to read this block.
+/// The fault with which a leader steps down, in case another host can read this block.
 const fn unreadable(first: BlockNo) -> Fault {
     let (write, error) = (false, DiskError::Medium);
     Fault::Disk { first, write, error }
 }
 
-/// The server's side of the store. It runs while its mount leads a volume that has a store.
+/// The server side of the store. It runs while its mount leads a volume that has a store.
 #[derive(Clone, Debug)]
 pub struct Store<M> {
     memory: M,
     parallel: Parallel,
     rules: Rules,
     seat: Option<OwnSeat>,
-    /// The last volume was too large for this build or its memory.
+    /// This build, or the platform's memory, could not serve the last store that was opened.
     is_unfit: bool,
-    /// The format of that volume, if it was the reason.
+    /// That store's format version, if it was the reason.
     unsupported_format: Option<u32>,
-    /// The layout and the number of clients for which the platform has refused the memory.
+    /// The layout and client count for which the platform had too little memory.
     refused: Option<(Layout, u32)>,
     notices: Notices,
     life: Life,
@@ -184,7 +220,7 @@ pub struct Store<M> {
 }
 
 impl<M: StoreMemory> Store<M> {
-    /// A store that is off.
+    /// Creates a store, which stays off until its mount leads.
     pub const fn new(memory: M, parallel: Parallel) -> Self {
         Self {
             memory,
@@ -200,18 +236,18 @@ impl<M: StoreMemory> Store<M> {
         }
     }
 
-    /// The same store for a host that has a seat on a volume without a fence. The device must name
-    /// this holder already.
+    /// Configures this host's seat, for a volume without a fence. The device must already name `holder`.
     ///
-    /// The platform must run only one mount for the seat at a time (F2). That mount becomes no
-    /// candidate in its first W, because writes of an earlier one may still land.
+    /// The platform must run only one mount per seat at a time (F2). That mount does not stand for
+    /// election during its first W, the bound on write delay, because an earlier mount's writes may still
+    /// land.
     #[must_use]
     pub fn with_seat(self, number: SeatNumber, holder: SeatHolder) -> Self {
         let seat = Some(OwnSeat { number, holder });
         Self { seat, ..self }
     }
 
-    /// The same store with other rules. Only tests can leave a rule out.
+    /// Replaces the safety rules. Only tests can disable a rule.
     #[doc(hidden)]
     #[must_use]
     pub fn with_rules(self, rules: Rules) -> Self {
@@ -223,7 +259,7 @@ impl<M: StoreMemory> Store<M> {
         &mut self.memory
     }
 
-    /// The next notice. Ask after each turn of the mount.
+    /// Returns the next event. Poll after each `Mount::turn`.
     pub fn poll_notice(&mut self) -> Option<Notice> {
         self.notices.0.pop_front()
     }
@@ -233,13 +269,13 @@ impl<M: StoreMemory> Store<M> {
         !matches!(self.life, Life::Off)
     }
 
-    /// Whether this leader has failed to open the store, and tries again.
+    /// Whether this leader failed to open the store, and is retrying.
     pub fn is_retrying(&self) -> bool {
         matches!(&self.life, Life::Opening(opening) if opening.is_repeated())
     }
 
-    /// The [usage](Usage::used_bytes), and that above which puts are refused. `None` until the store
-    /// has recovered.
+    /// The [usage](Usage::used_bytes) and the quota, in bytes. `None` until the store has recovered.
+    #[doc(alias = "usage")]
     pub fn room(&self) -> Option<(u64, u64)> {
         let Life::Running(run) = &self.life else {
             return None;
@@ -247,7 +283,7 @@ impl<M: StoreMemory> Store<M> {
         run.room()
     }
 
-    /// The requests that have failed as [`Failure::Full`] since the store began to run.
+    /// The number of requests rejected as [`Failure::Full`] since the store started.
     pub const fn refusals(&self) -> u64 {
         let Life::Running(run) = &self.life else { return 0 };
         run.refusals()
@@ -264,7 +300,7 @@ impl<M: StoreMemory> Store<M> {
             Life::Off => Phase::Off,
             Life::Opening(opening) if opening.is_repeated() => Phase::Unavailable,
             Life::Opening(_) => Phase::Starting,
-            // The generation that a growth has closed is not the last one.
+            // Online growth closes one generation only to start another.
             Life::Running(run) if self.is_paused() && run.phase() == Phase::Off => Phase::Running,
             Life::Running(run) => run.phase(),
             Life::Failed(fault) => Phase::Failed(Some(fault.clone())),
@@ -278,7 +314,7 @@ impl<M: StoreMemory> Store<M> {
         run.parts(self.memory.areas(), &mut self.notices)
     }
 
-    /// Begins a generation, if the volume has a store that fits into memory.
+    /// Starts a generation from the metadata that `opening` has read, or reports why it cannot.
     fn open(&mut self, now: Instant, opening: &Opening) -> Life {
         if let Some(block) = opening.missing_block() {
             self.notices.tell(Notice::Unreadable(block));
@@ -331,7 +367,7 @@ impl<M: StoreMemory> Store<M> {
         !self.is_unfit
     }
 
-    /// Runs a generation, if its layout fits into memory. Otherwise `opening` is repeated.
+    /// Starts recovery, if the format is supported. If memory is short, schedules a retry of `opening`.
     #[inline(always)]
     fn run(&mut self, now: Instant, context: Context, recovery: Recovery, opening: &Opening) -> Life {
         let layout: Layout = context.layout;
@@ -429,7 +465,8 @@ impl<M: StoreMemory> Backend for Store<M> {
             let opening = opening.clone();
             self.life = self.open(now, &opening);
         }
-        // Also before the generation's poll, which under load begins one checkpoint after the other.
+        // Growth needs a gap between checkpoints, and under load the scheduler leaves none. So poll it
+        // first too.
         self.poll_growth(now);
         if let Some(mut parts) = self.parts() {
             match parts.obstacle() {

@@ -1,112 +1,115 @@
-//! The decisions that the store's safety rests on, without I/O. `docs/internals/store.md` has the
-//! rules S1 to S10, and the reasons.
+//! The store's safety-critical decisions, as pure functions that the store and the model checker share.
+//! Rules S1 to S10 always apply, G1 to G5 cover online growth, and F1 to F8 a store without a fence.
 //!
-//! The decisions of the rules F1 to F8 stand last. `docs/internals/store-without-fence.md` has them.
+//! In the names here, a *generation* is one leader's epoch, a *turn* is one of four block sets, a
+//! *marker* is an epoch record, and a *root* is a checkpoint record. A *look* is a leadership check: a
+//! read of the epoch record that a successor would have written.
 
-/// Sets of places that successive generations use in turn.
+/// The number of block sets. Generations rotate through them, so that delayed writes hit nothing live.
 pub const TURNS: u64 = 4;
 
-/// Root slots of each turn.
+/// Checkpoint record slots per block set.
 pub const SLOTS: u64 = 2;
 
-/// A part of a rule, which a test can leave out.
+/// A part of a safety rule. Tests disable one at a time, to show that it is needed.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Rule {
-    /// S1: each generation writes only to the places of its turn.
+    /// S1: each generation writes only to its own block set.
     OwnTurn,
-    /// S1: the zones of other turns are kept from root to root.
+    /// S1: each checkpoint preserves the allocation zones of the other block sets.
     KeepZones,
-    /// S1: a generation whose turn holds the newest root takes the next turn.
+    /// S1: a generation skips the block set that holds the newest checkpoint record.
     SkipTurn,
-    /// S2: a generation serves only when its first root is settled.
+    /// S2: a generation serves only after its first checkpoint is settled.
     ServeAfterRoot,
-    /// S3: roots are ordered by generation first.
+    /// S3: checkpoint records are ordered by generation first.
     GenerationFirst,
-    /// S3: a log block must be of the root's generation.
+    /// S3: a log block must have the checkpoint record's generation.
     LogGeneration,
     /// S3: a log block must have the expected number.
     LogNumber,
-    /// S4: a root is written when its pages and its map are durable.
+    /// S4: a checkpoint record is written only after its pages and allocation map are durable.
     RootAfterPages,
-    /// S4: a root is written when the records of its tree are durable.
+    /// S4: a checkpoint record is written only after the log records applied to its tree are durable.
     RootAfterLog,
-    /// S4: a root goes to the slot that does not hold the newest one.
+    /// S4: a checkpoint record never overwrites the newest one.
     TwoSlots,
-    /// S4: a root is settled by a look that began after the root was durable.
+    /// S4: a checkpoint is *settled* by a leadership check that started after its record was durable.
     SettleAfterLook,
-    /// S5: an answer shows only durable records.
+    /// S5: a response reflects only durable log records.
     AnswerDurable,
-    /// S5: a look ends this generation if it shows a later one.
+    /// S5: a leadership check that finds a later generation ends this one.
     LookForSuccessor,
-    /// S6: the result of a request is kept with its changes.
+    /// S6: a request's result is saved atomically with its changes, to deduplicate retries.
     KeepResult,
-    /// S3: the recovery takes either copy of a log block.
+    /// S3: recovery accepts either copy of a log block.
     EitherLogCopy,
     /// S5: a log block is durable only when both copies are.
     BothLogCopies,
-    /// S7: damage is reported only after a look that began after the read.
+    /// S7: corruption is reported only after a leadership check that started after the bad read.
     DoubtDamage,
     /// S7: a log that seems to end early is read again, because it may have grown.
     ReadLogAgain,
-    /// S8: a change is refused unless the store has its session.
+    /// S8: a write is rejected unless its session still exists.
     CheckSession,
-    /// S8: each session has another number.
+    /// S8: session numbers are unique.
     NumberSessions,
-    /// S8: a client keeps the first number that it gets.
+    /// S8: a client keeps the first session number that it receives.
     FirstSessionNumber,
     /// S8: a client whose session has ended gives up all its open requests.
     EndCallsWithSession,
-    /// The clock of leases: a keep-alive is a record.
+    /// Lease clock: every keep-alive is logged.
     RecordRenewal,
-    /// The clock of leases: a leader goes on from the time in the last record.
+    /// Lease clock: a new leader continues from the last recorded time.
     ClockFromLog,
-    /// The clock of leases, and F8: the end of a lease does not depend on a term.
+    /// Lease clock, and F8: lease expiry does not depend on the election term.
     NoTerm,
-    /// F1: a host uses only the two turns of its seat.
+    /// F1: a host uses only the two block sets of its seat.
     OwnSeat,
-    /// F1: a generation whose turn holds the newest root takes the other turn of its seat.
+    /// F1: if its block set holds the newest checkpoint record, a generation moves to the seat's other set.
     OtherTurn,
-    /// S1 and F1: while the newest root has only one copy, the turn of the root before is not used.
+    /// S1 and F1: while the newest checkpoint record has only one copy, the previous one's block set is
+    /// not reused.
     SpareFallback,
-    /// F1: a host refuses a seat whose markers name another host.
+    /// F1: a host refuses a seat whose epoch records name another host.
     OwnHost,
-    /// F1: a host refuses a seat whose markers name no host.
+    /// F1: a host refuses a seat whose epoch records name no host.
     NamedSeat,
-    /// F1: the hand-over of a seat keeps the numbers in its markers.
+    /// F1: a seat handover preserves the generation numbers in its epoch records.
     KeepNumbers,
     /// F2: a host runs one process for its seat.
     LockSeat,
-    /// F2: a host takes a turn only when its earlier writes to that turn have ended.
+    /// F2: a host claims a block set only after its earlier writes to that set have completed.
     WaitForOwnWrites,
-    /// F2: a hand-over begins only when the writes of the old host have ended.
+    /// F2: a handover starts only after the old host's writes have completed.
     WaitForOldHost,
-    /// F3: a look reads all markers.
+    /// F3: a leadership check reads all epoch records.
     LookAtAll,
-    /// F3: a marker has the highest number in its valid copies.
+    /// F3: an epoch record's value is the highest number among its valid copies.
     EitherMarkerCopy,
-    /// F3: a marker is durable only when both copies are.
+    /// F3: an epoch record is durable only when both copies are.
     BothMarkerCopies,
-    /// F3: the copies of a marker are written one after the other.
+    /// F3: the copies of an epoch record are written one after the other.
     OneCopyAtATime,
-    /// F3: an invalid copy of a marker is written first.
+    /// F3: an invalid copy of an epoch record is overwritten first.
     InvalidCopyFirst,
-    /// F3: a marker without a valid copy stops every generation.
+    /// F3: an epoch record without a valid copy stops every generation.
     DoubtMarker,
-    /// F4: a generation looks after it has read the roots, and before it writes on.
+    /// F4: recovery checks its leadership after reading the checkpoint records, before any further write.
     LookBeforeCopy,
-    /// F5: a generation looks after it has read the old log, and before its first checkpoint.
+    /// F5: recovery checks its leadership after reading the old log, before its first checkpoint.
     LookBeforeRoot,
-    /// S9: a log block behind the copied ones shows that its generation had a root.
+    /// S9: a log block beyond those copied in recovery proves that its generation had a checkpoint record.
     LogShowsRoot,
-    /// G1: a settled root announces a growth before any new block is written.
+    /// G1: a settled checkpoint announces a growth before any new block is written.
     AnnounceGrowth,
     /// G1: an announced growth is committed before any other.
     KeepPlan,
-    /// G2: the blocks of earlier maps and rings never take a page.
+    /// G2: the blocks of former allocation maps and log rings are never reused for pages.
     RetireBlocks,
-    /// G3: the newest root decides the layout, and not the label.
+    /// G3: the newest checkpoint record overrides the label's layout.
     RootDecidesLayout,
-    /// G4: the root that commits a growth has an empty log.
+    /// G4: the checkpoint that commits a growth has an empty log.
     CommitEmptyLog,
     /// S10: a request is logged only if its rows fit into the packed tree, and the packing reaches
     /// every gap.
@@ -114,7 +117,7 @@ pub enum Rule {
 }
 
 impl Rule {
-    /// The rules that the store asks [`Rules`] about.
+    /// The basic rules for which the store consults [`Rules`].
     pub const ALL: [Self; 14] = [
         Self::OwnTurn,
         Self::KeepZones,
@@ -132,7 +135,7 @@ impl Rule {
         Self::KeepResult,
     ];
 
-    /// The rules that the store follows without asking. Only the model can leave one out.
+    /// The rules that are hard-coded in the store. Only the model can disable them.
     pub const BUILT_IN: [Self; 11] = [
         Self::EitherLogCopy,
         Self::BothLogCopies,
@@ -150,7 +153,7 @@ impl Rule {
     /// The rules against a disk that loses a write.
     pub const OF_LOST_WRITES: [Self; 1] = [Self::LogShowsRoot];
 
-    /// The rules of an online growth. `docs/internals/growth.md` has them.
+    /// The rules for online growth.
     pub const OF_GROWTH: [Self; 5] = [
         Self::AnnounceGrowth,
         Self::KeepPlan,
@@ -181,21 +184,22 @@ impl Rule {
     ];
 }
 
-/// One leader's use of the store.
+/// One leader's epoch in the store.
+#[doc(alias = "epoch")]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Generation {
-    /// Counts the generations. It decides the turn.
+    /// Increases with each generation, and selects its block set.
     pub number: u64,
-    /// The leader's term. A damaged marker can repeat a number, but not a term.
+    /// The leader's election term. A corrupt epoch record can cause a number to repeat, but not a term.
     pub term: u64,
 }
 
-/// The identity of a root.
+/// The identity of a checkpoint record.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct RootName {
-    /// The generation that wrote the root.
+    /// The generation that wrote it.
     pub generation: Generation,
-    /// One higher than that of the root before.
+    /// The sequence number, one above the previous checkpoint's.
     pub seq: u64,
 }
 
@@ -237,7 +241,7 @@ impl Rules {
         true
     }
 
-    /// The turn whose root slots, ring and zone a generation uses (S1).
+    /// The block set whose checkpoint slots, log ring and allocation zone a generation uses (S1).
     pub fn turn(self, generation: u64) -> u64 {
         if self.hold(Rule::OwnTurn) {
             generation % TURNS
@@ -246,15 +250,15 @@ impl Rules {
         }
     }
 
-    /// The number that a generation must take instead of its `own`, after it has found the `newest`
-    /// root. `None` if it may go on (S1).
+    /// The number that generation `own` must switch to, given the generation of the `newest` checkpoint
+    /// record. It must be later, and in another block set. `None` if `own` already is (S1).
     pub fn renumber(self, own: u64, newest: u64) -> Option<u64> {
         let shares_turn = own % TURNS == newest % TURNS && self.hold(Rule::SkipTurn);
         (own <= newest || shares_turn).then(|| own.max(newest) + 1)
     }
 
-    /// Like [`renumber`](Self::renumber). While the newest root has one copy, the generation also
-    /// leaves the turn of the root before, whose log would count again without that copy (S1).
+    /// Like [`renumber`](Self::renumber). While the newest checkpoint record has only one copy, this also
+    /// skips the previous one's block set, whose log is needed if that copy fails (S1).
     pub fn number_after_roots(self, own: u64, found: FoundRoots) -> Option<u64> {
         let holds_fallback = found
             .fallback
@@ -263,12 +267,12 @@ impl Rules {
             .or((holds_fallback && self.hold(Rule::SpareFallback)).then_some(own + 1))
     }
 
-    /// Whether a generation may carry out requests (S2).
+    /// Whether a generation may execute requests (S2).
     pub fn may_serve(self, first_root_is_settled: bool) -> bool {
         first_root_is_settled || !self.hold(Rule::ServeAfterRoot)
     }
 
-    /// Whether one valid root is newer than another (S3).
+    /// Whether one valid checkpoint record is newer than another (S3).
     pub fn is_newer(self, one: RootName, other: RootName) -> bool {
         let order = |root: RootName| {
             (
@@ -279,43 +283,43 @@ impl Rules {
         order(one) > order(other)
     }
 
-    /// Whether a valid block is the one that the log goes on with (S3).
+    /// Whether a valid block is the log's next one, and not a leftover in the ring (S3).
     pub fn continues_log(self, expected: LogName, found: LogName) -> bool {
         (found.generation == expected.generation || !self.hold(Rule::LogGeneration))
             && (found.number == expected.number || !self.hold(Rule::LogNumber))
     }
 
-    /// Whether a valid block shows that an `heir` has served, although no root of it is found (S9). It
-    /// has `copied` so many log blocks at most.
+    /// Whether a valid log block proves that the successor `heir` has served, although none of its
+    /// checkpoint records survives (S9). Its recovery copied at most `copied` log blocks.
     pub fn has_served(self, heir: Generation, copied: u64, found: LogName) -> bool {
         found.generation == heir && found.number >= copied && self.hold(Rule::LogShowsRoot)
     }
 
-    /// The slot of a root in its turn (S4).
+    /// The slot of a checkpoint record within its block set (S4).
     pub fn slot(self, seq: u64) -> u64 {
         if self.hold(Rule::TwoSlots) { seq % SLOTS } else { 0 }
     }
 
-    /// Whether a root may be written (S4). Its tree has records from the log blocks below `log_until`.
+    /// Whether a checkpoint record may be written (S4). Its tree reflects log blocks below `log_until`.
     pub fn may_write_root(self, pages_are_durable: bool, log_durable: u64, log_until: u64) -> bool {
         (pages_are_durable || !self.hold(Rule::RootAfterPages))
             && (log_durable >= log_until || !self.hold(Rule::RootAfterLog))
     }
 
-    /// Whether a durable root is settled, so that its zone and the log blocks that it frees may be
-    /// written (S4).
+    /// Whether a durable checkpoint is settled, so that its allocation zone and the log blocks that it
+    /// frees may be written (S4).
     pub fn is_settled(self, has_looked: bool) -> bool {
         has_looked || !self.hold(Rule::SettleAfterLook)
     }
 
-    /// Whether a look that begins now confirms an answer (S5). The answer shows records from the log
-    /// blocks below `log_until`.
+    /// Whether a leadership check that starts now can confirm a response which depends on the log blocks
+    /// below `log_until` (S5).
     pub fn look_confirms(self, log_durable: u64, log_until: u64) -> bool {
         log_durable >= log_until || !self.hold(Rule::AnswerDurable)
     }
 
-    /// Whether a look lets this generation go on (S5). `marker` is the number in the marker of the
-    /// next turn, or `None` if that block is invalid.
+    /// Whether a leadership check passes (S5). `marker` is the generation in the next block set's epoch
+    /// record, or `None` if that block is invalid.
     pub fn look_succeeds(self, own: u64, marker: Option<u64>) -> bool {
         marker.is_some_and(|marker| marker <= own) || !self.hold(Rule::LookForSuccessor)
     }
@@ -323,38 +327,37 @@ impl Rules {
 
 /// The decisions of an online growth.
 impl Rules {
-    /// Whether a growth to `wanted` may begin, if the newest root has announced `planned` (G1).
+    /// Whether a growth to `wanted` may start, if the newest checkpoint has announced `planned` (G1).
     pub fn may_announce<L: Eq>(self, planned: Option<L>, wanted: L) -> bool {
         planned.is_none_or(|planned| planned == wanted) || !self.hold(Rule::KeepPlan)
     }
 
-    /// Whether the new map and its root may follow a settled root (G1, G4).
+    /// Whether the new layout may be committed after a settled checkpoint (G1, G4).
     pub fn may_commit_growth(self, is_announced: bool, is_log_empty: bool) -> bool {
         (is_announced || !self.hold(Rule::AnnounceGrowth))
             && (is_log_empty || !self.hold(Rule::CommitEmptyLog))
     }
 }
 
-/// Turns of each seat, in a store without a fence. Seat 0 owns turns 0 and 1, and seat 1 the
-/// others.
+/// Block sets per seat, in a store without a fence. Seat 0 owns sets 0 and 1, and seat 1 the others.
 pub const SEAT_TURNS: u64 = 2;
 
-/// A valid copy of a marker, in a store without a fence.
+/// A valid copy of an epoch record, in a store without a fence.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Marker<H = u64> {
-    /// The last generation that took this turn.
+    /// The last generation that claimed this block set.
     pub number: u64,
     /// The host that has the seat, if the operator has named one.
     pub host: Option<H>,
 }
 
-/// The two copies of a marker. An invalid copy is `None`.
+/// The two copies of an epoch record. An invalid copy is `None`.
 pub type MarkerCopies<H = u64> = [Option<Marker<H>>; 2];
 
-/// The markers of all turns.
+/// The epoch records of all block sets.
 pub type Markers<H = u64> = [MarkerCopies<H>; TURNS as usize];
 
-/// The writes that make a marker durable. Each begins when the one before has completed.
+/// The order in which an epoch record's copies are written. Each write waits for the previous one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MarkerWrites {
     /// The first copy, and then the second.
@@ -367,39 +370,38 @@ pub enum MarkerWrites {
     FirstOnly,
 }
 
-/// The findings of a generation in the root slots.
+/// What recovery found in the checkpoint record slots.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FoundRoots {
-    /// The generation of the newest root.
+    /// The generation of the newest checkpoint record.
     pub newest: u64,
-    /// If that root has only one valid copy: the generation of the root that would count without
-    /// it.
+    /// If that record has only one valid copy: the generation of the next newest.
     pub fallback: Option<u64>,
 }
 
-/// How a generation with a seat goes on after it has read the roots.
+/// What recovery with a seat does after reading the checkpoint records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AfterRoots {
-    /// It copies the log of the newest root.
+    /// Copy the newest checkpoint's log.
     CopyLog,
-    /// It begins again, in the other turn of its seat.
+    /// Restart in the seat's other block set.
     OtherTurn,
-    /// It writes the newest root again, which is of its own seat, and reads the roots again.
+    /// Rewrite the newest checkpoint record, which is this seat's and lacks a copy. Then re-read them all.
     CompleteRoot,
-    /// It has a successor.
+    /// Stop, because a successor exists.
     Stop,
 }
 
 /// The decisions of a store without a fence. `seat` is 0 or 1.
 impl Rules {
-    /// The number in a marker, or `None` if it is unknown (F3).
+    /// The generation in an epoch record, or `None` if no copy is valid (F3).
     pub fn marker_number<H>(self, copies: &MarkerCopies<H>) -> Option<u64> {
         let count = if self.hold(Rule::EitherMarkerCopy) { 2 } else { 1 };
         let highest = copies[..count].iter().flatten().map(|copy| copy.number).max();
         highest.or((!self.hold(Rule::DoubtMarker)).then_some(0))
     }
 
-    /// How to replace a marker, so that a torn write leaves a valid copy (F3).
+    /// How to replace an epoch record, so that a torn write leaves a valid copy (F3).
     pub fn marker_writes<H>(self, old: &MarkerCopies<H>) -> MarkerWrites {
         if !self.hold(Rule::BothMarkerCopies) {
             MarkerWrites::FirstOnly
@@ -421,8 +423,8 @@ impl Rules {
         })
     }
 
-    /// The number of a new generation, or `None` if a marker is unknown (F1, F3). `before` is its
-    /// number so far, after [`AfterRoots::OtherTurn`].
+    /// The number for a new generation, or `None` if an epoch record has no valid copy (F1, F3). After
+    /// [`AfterRoots::OtherTurn`], `before` is the number that it abandons.
     pub fn seat_number<H>(self, seat: u64, markers: &Markers<H>, before: Option<u64>) -> Option<u64> {
         let number = |turn: u64| self.marker_number(&markers[turn as usize]);
         let next = (0..TURNS).try_fold(0, |highest, turn| Some(number(turn)?.max(highest)))? + 1;
@@ -430,25 +432,25 @@ impl Rules {
         let turn = match before {
             _ if !self.hold(Rule::OwnSeat) => next % TURNS,
             Some(before) => first + (before + 1) % SEAT_TURNS,
-            // The turn with the lower marker seldom holds the newest root.
+            // The less recently used block set rarely holds the newest checkpoint record.
             None => first + u64::from(number(first + 1) <= number(first)),
         };
         Some(next + (turn + TURNS - next % TURNS) % TURNS)
     }
 
-    /// Whether a host may read the markers from which it takes a turn (F2).
+    /// Whether a host may read the epoch records in order to claim a block set (F2).
     pub fn may_take_turn(self, own_writes_have_ended: bool) -> bool {
         own_writes_have_ended || !self.hold(Rule::WaitForOwnWrites)
     }
 
-    /// Whether a look lets this generation go on (F3).
+    /// Whether a leadership check passes (F3).
     pub fn seat_look_succeeds<H>(self, own: u64, markers: &Markers<H>) -> bool {
         (0..TURNS)
             .filter(|&turn| turn == (own + 1) % TURNS || self.hold(Rule::LookAtAll))
             .all(|turn| self.look_succeeds(own, self.marker_number(&markers[turn as usize])))
     }
 
-    /// The next step of generation `own` (F1, F4). The look began after the roots were read.
+    /// The next recovery step (F1, F4). The leadership check must have started after `found` was read.
     pub fn after_roots(self, own: u64, found: FoundRoots, look_has_succeeded: bool) -> AfterRoots {
         let (turn, newest) = (own % TURNS, found.newest % TURNS);
         let holds_fallback = found.fallback.is_some_and(|fallback| fallback % TURNS == turn);
@@ -465,17 +467,17 @@ impl Rules {
         }
     }
 
-    /// Whether the first checkpoint may begin (F5). The look began after the old log was read.
+    /// Whether the first checkpoint may start (F5). The leadership check must follow the old log's last read.
     pub fn may_begin_first_root(self, look_has_succeeded: bool) -> bool {
         look_has_succeeded || !self.hold(Rule::LookBeforeRoot)
     }
 
-    /// Whether the hand-over of a seat may read the markers (F2).
+    /// Whether a seat handover may read the epoch records (F2).
     pub fn may_hand_over(self, old_writes_have_ended: bool) -> bool {
         old_writes_have_ended || !self.hold(Rule::WaitForOldHost)
     }
 
-    /// The marker that gives a turn to this host, or `None` if the old one is unknown (F1).
+    /// The epoch record that assigns a block set to `host`. `None` if `old` has no valid copy (F1).
     pub fn handed_over<H>(self, old: &MarkerCopies<H>, host: H) -> Option<Marker<H>> {
         let number = self.marker_number(old)?;
         Some(Marker {

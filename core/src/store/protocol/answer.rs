@@ -1,4 +1,5 @@
-//! Answers. An answer is a sequence of pieces, and each piece fits into a frame.
+//! Response types and their encoding. The leader streams a response as a sequence of *pieces*, each of
+//! which fits in a frame, so neither side has to buffer all of it.
 
 use core::fmt;
 
@@ -10,7 +11,7 @@ use crate::store::limits::{KEY_BYTES_MAX, LARGE_KEY_BYTES_MAX, LARGE_LIST_LENGTH
 /// Bytes of a [`Piece::Item`] without its key and value.
 pub(in crate::store) const ITEM_HEAD_BYTES: usize = 42;
 
-/// A part of an answer.
+/// One element of a streamed response.
 ///
 /// | request | pieces |
 /// |---|---|
@@ -20,9 +21,10 @@ pub(in crate::store) const ITEM_HEAD_BYTES: usize = 42;
 /// | list of leases | `Outcome`, each `Lease`, `Done` |
 /// | revoke, compact | `Outcome` |
 /// | usage | `Outcome`, `Usage` |
+#[doc(alias = "response")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Piece<'a> {
-    /// The request was carried out.
+    /// The request was executed.
     Outcome {
         /// The revision of the store after the request.
         revision: u64,
@@ -41,28 +43,29 @@ pub enum Piece<'a> {
         /// is only a lower bound. All keys were deleted.
         more: bool,
     },
-    /// A range that salvages has left out this damaged block. If the value of the last item is not
-    /// complete, its rest is lost. Otherwise whole keys are lost.
+    /// A range with `salvage` skipped this corrupt block. If the last item's value is incomplete, its
+    /// remainder is lost. Otherwise whole keys are lost.
     Lost(BlockNo),
-    /// A watch has reported every change up to this revision. The same revision may come again.
+    /// A progress notification: the watch has reported every change up to this revision. It may repeat.
+    #[doc(alias = "progress notification")]
     Through(u64),
     /// A lease.
     Lease {
-        /// The name of the lease.
+        /// The lease id.
         id: LeaseId,
-        /// The time that each keep-alive gives.
+        /// The TTL, which each keep-alive restores.
         time_ms: u64,
-        /// The time until the lease ends.
+        /// The time until the lease expires.
         left_ms: u64,
     },
-    /// The use of space.
+    /// Space usage.
     Usage(Usage),
 }
 
 /// A version of a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Item<'a> {
-    /// Why the answer has this item.
+    /// Why the response contains this item.
     pub role: Role,
     /// The key. It is empty if it has come in [parts](crate::store::Application::key_part).
     pub key: &'a [u8],
@@ -80,7 +83,7 @@ pub struct Item<'a> {
     pub value: &'a [u8],
 }
 
-/// Why an answer has an item.
+/// Why a response contains an item.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Role {
     /// A range has found the item.
@@ -93,7 +96,7 @@ pub enum Role {
     Deleted,
 }
 
-/// The use of space in a store.
+/// A store's space usage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Usage {
     /// The oldest revision that can be read.
@@ -101,9 +104,9 @@ pub struct Usage {
     /// In format 4, the space that keys and leases need, and history only if it has a fixed size.
     /// In older formats, the pages in use, with history and fragmentation.
     pub used_bytes: u64,
-    /// Above this use, puts are refused.
+    /// The quota, above which puts are refused.
     pub used_bytes_max: u64,
-    /// Bytes of the history.
+    /// The size of the MVCC history.
     pub history_bytes: u64,
     /// Above this size, the store compacts its history by itself. It may follow the free space.
     pub history_bytes_max: u64,
@@ -111,21 +114,20 @@ pub struct Usage {
     pub request_bytes_max: u64,
 }
 
-/// Why a request has failed. If [`Piece::Outcome`] came before, the request was carried out, and
-/// only the rest of its answer is missing. Otherwise the request has changed nothing, unless the
-/// variant says so.
+/// Why a request failed. If [`Piece::Outcome`] arrived first, the request was applied, and only the rest
+/// of its response is missing. Otherwise it changed nothing, unless the variant says so.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Failure {
-    /// The volume has no store, or the leader cannot run it. The request may still be carried out
-    /// if an earlier leader has received it, or if the store has just begun to run. This is also the
-    /// answer to a mount whose session has ended, because an earlier leader has evicted it.
+    /// The volume has no store, or the leader cannot run it. The request may still be applied if an
+    /// earlier leader received it, or if the store has just started. A mount also gets this when its
+    /// session has ended, because an earlier leader evicted it.
     NoStore,
-    /// The request is invalid, or has a longer key or list than the volume allows. Or the answer has a
-    /// longer key than the [application takes](crate::store::Application::takes_long_keys).
+    /// The request is invalid, or has a longer key or list than the volume allows. Or the response has a
+    /// longer key than the [application accepts](crate::store::Application::takes_long_keys).
     Malformed,
     /// The request is longer than this many bytes.
     TooLong(u64),
-    /// The store has no room for more data.
+    /// The store is out of space.
     Full,
     /// The revision was compacted. This is the oldest one that is left.
     Compacted(u64),
@@ -133,13 +135,15 @@ pub enum Failure {
     Future(u64),
     /// The lease has ended, never existed, or belongs to another mount.
     NoSuchLease,
-    /// The server has no room for another watch.
+    /// The leader has reached its limit on watches.
     TooManyWatches,
-    /// The request needs this block, which is damaged. If an earlier leader has received the request,
-    /// it may have been carried out.
+    /// The request needs this block, which is corrupt. If an earlier leader received the request, it may
+    /// have been applied.
+    #[doc(alias = "corrupt")]
     Damaged(BlockNo),
-    /// The store needs a damaged block to go on. It only answers ranges that name a revision. The
-    /// leader tries again, so the request may still be carried out if the block becomes readable.
+    /// A corrupt block prevents recovery, or applying the log. The store serves only ranges at an
+    /// explicit revision. The leader retries, so the request may still be applied if the block becomes
+    /// readable.
     Stuck {
         /// The block, or [`NO_FREE_PAGE`](Self::NO_FREE_PAGE).
         block: BlockNo,
@@ -193,14 +197,14 @@ impl core::error::Error for Failure {}
 impl Failure {
     /// The private values do not have the version of the request's
     /// [precondition](crate::store::precondition), or have changed while one was read. No store has
-    /// revision 0, so this is no other `Future`.
+    /// revision 0, so this cannot be confused with a real `Future`.
     pub const STALE: Self = Self::Future(0);
 
-    /// The block of [`Stuck`](Self::Stuck) if nothing is damaged, but the store has no free page for a
-    /// record of its log. Block 0 is never part of a store.
+    /// The block in [`Stuck`](Self::Stuck) when nothing is corrupt, but no free page is left to apply a
+    /// log record. Block 0 is never part of a store.
     pub const NO_FREE_PAGE: BlockNo = BlockNo(0);
 
-    /// The code, which is not 0, and two numbers.
+    /// The wire form: a nonzero code and two arguments.
     pub(super) const fn to_numbers(self) -> (u8, u64, u64) {
         match self {
             Self::NoStore => (1, 0, 0),
@@ -236,7 +240,7 @@ impl Failure {
     }
 }
 
-/// A part of the next item's key. It is no [`Piece`], because only some clients get it.
+/// A part of the next item's long key. It is not a [`Piece`], because only some clients support it.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::store) struct KeyPart<'a> {
     pub(in crate::store) offset: usize,

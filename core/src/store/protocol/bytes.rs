@@ -1,4 +1,6 @@
-//! Reads and writes fields of variable length. Numbers are little-endian.
+//! Bounds-checked cursors for encoding and decoding frames, rows and blocks.
+//!
+//! Numbers are little-endian.
 
 /// Bytes that are not read yet. Each method returns `None` if the field is cut short or invalid.
 #[derive(Clone, Copy, Debug)]
@@ -33,13 +35,13 @@ impl<'a> Input<'a> {
         self.u8().filter(|&byte| byte <= 1).map(|byte| byte == 1)
     }
 
-    /// Bytes behind a length of 16 bits.
+    /// A byte string with a 16-bit length prefix.
     pub(in crate::store) fn short(&mut self) -> Option<&'a [u8]> {
         let length = self.u16()?;
         self.bytes(length.into())
     }
 
-    /// Bytes behind a length of 32 bits.
+    /// A byte string with a 32-bit length prefix.
     pub(in crate::store) fn long(&mut self) -> Option<&'a [u8]> {
         let length = self.u32()?;
         self.bytes(length.try_into().ok()?)
@@ -51,7 +53,7 @@ impl<'a> Input<'a> {
     }
 }
 
-/// A buffer that is filled from its start. It goes on counting the bytes that do not fit.
+/// An output buffer. `length` keeps counting after an overflow, so the caller learns the size needed.
 #[derive(Debug)]
 pub(in crate::store) struct Output<'a> {
     buffer: &'a mut [u8],

@@ -1,61 +1,64 @@
-//! The requests that the formats 2 to 4 of the store add.
+//! The requests added by store formats 2 to 4, and their encoding.
+//!
+//! They include *private values*: a few slots outside the key space, for the etcd gateway's users and
+//! members.
 
 use super::bytes::{Input, Output};
 use super::request::LeaseId;
 use crate::format::ids::BlockNo;
 use crate::store::limits::{ADVANCE_MAX, Format, PRIVATE_SLOTS, SERVES_LARGE};
 
-/// A request beside [`Request`](super::request::Request). A store of too old a format refuses it as
-/// [`Malformed`](super::answer::Failure::Malformed).
+/// Further requests, in addition to [`Request`](super::request::Request). A store whose format is too old
+/// rejects them as [`Malformed`](crate::store::Failure::Malformed).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Extension<'a> {
-    /// Makes a lease with an id from 1 to 2^63 - 1. The answer is `Outcome` and `Lease`. If a lease
-    /// has this id, the outcome has not `succeeded`, and nothing follows.
+    /// Grants a lease with a chosen id, from 1 to 2^63 - 1. The response is `Outcome` and `Lease`. If the
+    /// id is in use, `succeeded` is false, and nothing follows.
     Grant {
         /// The id.
         id: LeaseId,
         /// The lease ends this long after its last keep-alive.
         time_ms: u64,
     },
-    /// Lists some keys of a lease. The answer is `Outcome`, items that have only key and lease, and
-    /// `Done`, which says whether there are more.
+    /// Lists some keys of a lease. The response is `Outcome`, items with only key and lease, and `Done`,
+    /// which says whether there are more.
     KeysOf {
         /// The lease.
         lease: LeaseId,
-        /// The last key of the answer before, or nothing.
+        /// The last key of the previous response, or empty to start.
         above: &'a [u8],
     },
-    /// Raises the revision to this one, at most 2^52, and gives up all below it. The ids of new
-    /// leases rise with it. So a restored store repeats no number of its original.
+    /// Raises the revision to this one, at most 2^52, and compacts everything below. New lease ids rise
+    /// with it, so that a restored store reuses no number of its original.
     Advance(u64),
-    /// Reports on the store. The answer is `Outcome`, an item whose value is a [`StoreStatus`], and
-    /// `Usage`. A leader of a release before 0.4.0 refuses the request as malformed.
+    /// Reports the store's status. The response is `Outcome`, an item whose value is a [`StoreStatus`],
+    /// and `Usage`. Leaders before release 0.4.0 reject it as malformed.
     Status,
-    /// Reads a *private value*, which needs format 3. The answer is `Outcome`, and an item whose
-    /// `modified` is the [version](StoreStatus::private_version). A change or a lost connection in
-    /// the middle of the answer ends it as [`STALE`](super::answer::Failure::STALE).
+    /// Reads a *private value*, which lies outside the key space and needs format 3. The response is
+    /// `Outcome`, and an item whose `modified` is the [version](StoreStatus::private_version). An update
+    /// or a disconnect during the response fails it as [`STALE`](crate::store::Failure::STALE).
     GetPrivate {
         /// Below [`PRIVATE_SLOTS`].
         slot: u8,
     },
-    /// Replaces a private value, which needs format 3. No range, watch or deletion sees such a value,
-    /// and its change makes no revision. The answer is `Outcome`.
+    /// Replaces a private value, which needs format 3. Ranges, watches and deletions do not see it, and
+    /// the revision does not change. The response is `Outcome`.
     SetPrivate {
         /// Below [`PRIVATE_SLOTS`].
         slot: u8,
-        /// Any bytes. A new store has none in each slot.
+        /// Any bytes. All slots of a new store are empty.
         value: &'a [u8],
     },
-    /// Sets the *guard*, which needs format 3. A guarded store ends each call of a client from before
-    /// 0.4.0 with [`NoStore`](super::answer::Failure::NoStore). The answer is `Outcome`.
+    /// Sets whether clients older than 0.4.0 are rejected with
+    /// [`NoStore`](crate::store::Failure::NoStore). Needs format 3. The response is `Outcome`.
     Guard(bool),
     /// Lets this mount exceed the quota, so that the backup of a full store can be restored. It lasts
-    /// until the leader changes or another mount asks, and needs format 4. The answer is `Outcome`.
+    /// until the leader changes or another mount asks, and needs format 4. The response is `Outcome`.
     UseReserve,
 }
 
-/// The answer to [`Extension::Status`].
+/// The response to [`Extension::Status`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct StoreStatus {
@@ -63,12 +66,12 @@ pub struct StoreStatus {
     pub private_version: Option<u64>,
     /// See [`Extension::Guard`].
     pub is_guarded: bool,
-    /// A page that the patrol or a request has found damaged.
+    /// A page that the background scrub or a request found corrupt.
     pub damaged: Option<BlockNo>,
     /// This leader has refused the last put or grant as full, and the usage has not fallen since.
     pub is_full: bool,
-    /// Revisions that this leader has made, and dropped for lack of space within five minutes. It is
-    /// 0 before format 4.
+    /// The number of revisions that this leader dropped for lack of space within five minutes of creating
+    /// them. 0 before format 4.
     pub young_revisions_dropped: u64,
     /// The pages in use, with history and fragmentation. Firmware and releases before 0.6.0 do not say.
     pub tree_pages: Option<u32>,
@@ -92,7 +95,7 @@ impl StoreStatus {
         bytes
     }
 
-    /// Reads the value of the answer's item. A later release may add bytes to it.
+    /// Decodes the value of the response's item. Later releases may append fields.
     pub fn decode(value: &[u8]) -> Option<Self> {
         let mut input = Input(value);
         let (has_version, version) = (input.flag()?, input.u64()?);
@@ -107,16 +110,16 @@ impl StoreStatus {
     }
 }
 
-/// The bytes to put before an encoded request, so that it is carried out only at this
-/// [version](StoreStatus::private_version) of the private values. Otherwise the request fails as
-/// [`STALE`](super::answer::Failure::STALE). A watch is checked when it begins. This needs format 3.
+/// A prefix for an encoded request, which then executes only at this
+/// [version](StoreStatus::private_version) of the private values. Otherwise it fails as
+/// [`STALE`](crate::store::Failure::STALE). A watch is checked when it starts. Needs format 3.
 pub fn precondition(private_version: u64) -> [u8; 9] {
     let mut bytes = [0; _];
     Output::new(&mut bytes).u8(PRECONDITION).u64(private_version);
     bytes
 }
 
-/// The version in the [`precondition`] of a request, and the request behind it.
+/// Splits off a request's [`precondition`], if it has one.
 pub(in crate::store) fn split_precondition(bytes: &[u8]) -> (Option<u64>, &[u8]) {
     match bytes
         .strip_prefix(&[PRECONDITION])

@@ -1,7 +1,7 @@
-//! The frames of the store's stream.
+//! The frames that multiplex store requests over a client's connection to the leader.
 //!
-//! A *call* is one request with its answer. A client has several *lanes*, and one call at a time on
-//! each. The *ticket* numbers the calls of a lane.
+//! A *call* is one request with its response. A *lane* is a client's request slot, which holds one call
+//! at a time. A *ticket* is the call's sequence number within its lane.
 
 use super::answer::{Failure, ITEM_HEAD_BYTES};
 use super::bytes::{Input, Output};
@@ -14,12 +14,12 @@ pub(in crate::store) struct Outcome {
     /// The revision of the store after the request. For a watch, the revision that it reports next.
     pub(in crate::store) revision: u64,
     pub(in crate::store) succeeded: bool,
-    /// The request has made this revision.
+    /// The request changed a key, and so created this revision.
     pub(in crate::store) changed: bool,
 }
 
-/// A position in an answer. The same request and outcome always give the same pieces. So a client
-/// that shows its last mark gets the rest of its answer from any server.
+/// A position in a response. The same request and outcome always produce the same pieces, so any leader
+/// can resume from a client's last mark.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(in crate::store) struct Mark {
     pub(in crate::store) outcome: Outcome,
@@ -27,14 +27,14 @@ pub(in crate::store) struct Mark {
     pub(in crate::store) pieces: u32,
 }
 
-/// A frame of a client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::store) enum Up<'a> {
     /// Begins a call, and ends the lane's earlier one.
     Begin {
-        /// The call was sent on this stream before, and [`Down::Again`] has asked for it.
+        /// This is a resend that [`ServerFrame::Again`] asked for.
         is_again: bool,
-        /// The number of the mount's session, or 0. Only a server that has given one can read it.
+        /// The mount's session number, or 0. A nonzero one uses a frame kind that servers without
+        /// sessions lack.
         session: u64,
         ticket: u64,
         length: u32,
@@ -43,30 +43,29 @@ pub(in crate::store) enum Up<'a> {
     },
     /// Further bytes of the request.
     More { offset: u32, bytes: &'a [u8] },
-    /// Holds the answer back, or lets it go on.
+    /// Pauses (`true`) or resumes the response.
     Hold(bool),
     /// Ends the call.
     Cancel,
-    /// Says that the client may use a guarded store. An older server takes this frame for further
-    /// bytes of a request that it does not have, and ignores it.
+    /// Identifies a client of release 0.4.0 or later, which may use a guarded store. It is encoded as a
+    /// `More` frame that older servers ignore.
     Greeting,
 }
 
-/// The offset by which a frame of further bytes is a greeting.
+/// The offset that turns a `More` frame into a greeting.
 const GREETING: u32 = u32::MAX;
 
-/// Says that the client takes long keys in parts. Older servers ignore it like the greeting.
+/// Announces that the client accepts long keys in parts. Older servers ignore it, like the greeting.
 pub(in crate::store) const TAKES_LONG_KEYS: Up<'static> = Up::More {
     offset: GREETING - 1,
     bytes: &[],
 };
 
-/// A frame of the server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::store) enum Down<'a> {
-    /// The server had no room for the request, and has room now.
+    /// Asks for a resend: the server dropped the request for lack of memory, and has now reserved some.
     Again,
-    /// Pieces of the answer. The last frame has no mark.
+    /// Pieces of the response. The last frame has no mark.
     Pieces {
         ticket: u64,
         mark: Option<Mark>,
@@ -78,10 +77,10 @@ pub(in crate::store) enum Down<'a> {
 
 const MARK_BYTES: usize = 1 + Outcome::BYTES + 4;
 
-/// Bytes of [`Down::Pieces`] before its pieces.
+/// The header size of [`ServerFrame::Pieces`].
 pub(in crate::store) const PIECES_FROM: usize = 10 + MARK_BYTES;
 
-/// Bytes of a request in one frame.
+/// The most request bytes in one frame.
 pub(in crate::store) const PART_BYTES: usize = BODY_BYTES_MAX - (23 + MARK_BYTES);
 
 const _: () = assert!(

@@ -1,4 +1,6 @@
-//! The lists of a transaction, which the server reads without a copy.
+//! Zero-copy views of a transaction's encoded compares and operations.
+//!
+//! Elements are addressed by byte offset, so that the leader can resume a request between steps.
 
 use core::marker::PhantomData;
 

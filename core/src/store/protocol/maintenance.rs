@@ -1,4 +1,6 @@
-//! The requests by which firmware looks after its store, and their findings.
+//! The requests for online verify, repair and factory reset, and the findings that they report.
+//!
+//! They are meant for firmware, which cannot run the offline tools.
 
 use super::answer::{Item, Piece, Role};
 use super::extension::MAINTENANCE;
@@ -6,25 +8,25 @@ use super::request::LeaseId;
 use crate::format::ids::BlockNo;
 use crate::store::limits::{INLINE_BYTES_MAX, KEY_BYTES_MAX};
 
-/// A request that only a [`Maintained`](crate::store::Maintained) store carries out. Any other store
-/// refuses it as [`Malformed`](super::answer::Failure::Malformed).
+/// A request that only a [`Maintained`](crate::store::Maintained) store executes. Any other store rejects
+/// it as [`Malformed`](crate::store::Failure::Malformed).
 ///
-/// Any mount may send it. Other requests wait meanwhile, and the leader stays. The answer is a piece
-/// for each [`Finding`], and then [`Piece::Outcome`].
+/// Any mount may send it. Other requests wait meanwhile, and no failover occurs. The response is one
+/// piece per [`Finding`], and then [`Piece::Outcome`].
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Maintenance {
-    /// Reads the labels, the root, the map, the log and each page from the disk. It has `succeeded`
-    /// if none is damaged.
+    /// Reads the labels, checkpoint record, allocation map, log and every page from the disk. `succeeded`
+    /// means that none is corrupt.
     Verify,
-    /// Verifies, and then rewrites or gives up what is damaged. It has `succeeded` if the store is
-    /// writable again. After a loss, watches end as compacted.
+    /// Verifies, then rewrites or discards what is corrupt. `succeeded` means that the store is writable
+    /// again. After data loss, watches fail as compacted.
     Repair,
-    /// Overwrites the store with an empty one, also if it is damaged. It has `succeeded` unless a bad
-    /// block could not be overwritten. Revisions keep rising, and watches end as compacted.
+    /// Overwrites the store with an empty one, even if it is corrupt. `succeeded` is false if a bad block
+    /// could not be overwritten. Revisions keep rising, and watches fail as compacted.
     ///
-    /// If the leader dies just before its answer, the next one resets the store again.
+    /// If the leader crashes just before responding, its successor resets the store again.
     FactoryReset,
 }
 
@@ -41,34 +43,34 @@ impl Maintenance {
     }
 }
 
-/// A part of the answer to a [`Maintenance`] request. A repair reports a loss before it makes the
-/// change. A finding may come more than once.
+/// A problem reported in response to a [`Maintenance`] request. A repair reports each loss before it
+/// makes the change. A finding may repeat.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Finding<'a> {
-    /// This block is damaged or unreadable. Further findings say which keys that costs.
+    /// This block is corrupt or unreadable. Further findings name the affected keys.
     Block(BlockNo),
-    /// Keys in this range were in the damaged block. The range may also have keys that survive.
+    /// The corrupt block held keys in this range. Other keys in the range may survive.
     Keys {
         /// The start of the range.
         from: &'a [u8],
-        /// The first key behind the range, unless that has no end.
+        /// The exclusive end of the range, or `None` if it is unbounded.
         below: Option<&'a [u8]>,
     },
     /// The repair removes this key, because a part of its value is lost.
     Value(&'a [u8]),
-    /// The time of this lease is lost. It now lasts until it is revoked.
+    /// This lease's TTL is lost. It now lasts until it is revoked.
     LeaseTime(LeaseId),
     /// The repair removes the private value in this slot, because a part of it is lost.
     Private(u8),
     /// A leader cannot repair the store without this block. Use a factory reset, or `ostrakon kv repair`.
     Unrepairable(BlockNo),
-    /// The repair went on while this client was not connected, so findings may be missing.
+    /// The repair continued while this client was disconnected, so findings may be missing.
     Interrupted,
 }
 
 impl<'a> Finding<'a> {
-    /// The finding in a piece of the answer to a [`Maintenance`] request.
+    /// Decodes a piece of the response to a [`Maintenance`] request.
     pub fn of(piece: &Piece<'a>) -> Option<Self> {
         let &Piece::Item(Item {
             key,
@@ -96,7 +98,7 @@ impl<'a> Finding<'a> {
         })
     }
 
-    /// A finding travels as an item of revision 0, which no key has.
+    /// Encodes the finding as an item of revision 0, which no key has.
     pub(in crate::store) fn to_piece(self) -> Piece<'a> {
         let (version, created, key, value): (_, _, &[u8], &[u8]) = match self {
             Self::Block(block) => (1, block.0, &[], &[]),

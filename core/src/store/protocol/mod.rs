@@ -1,4 +1,5 @@
-//! The bytes between a client and the store: requests, the pieces of answers, and their frames.
+//! The wire format between the store's client and the leader: requests, responses, and the frames that
+//! carry them. The write-ahead log stores requests in the same encoding.
 
 pub(super) mod answer;
 pub(super) mod bytes;

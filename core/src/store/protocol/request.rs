@@ -1,4 +1,6 @@
-//! Requests. A client encodes a [`Request`], and the server reads it as [`Parsed`], without a copy.
+//! Request types and their encoding, both on the wire and in the write-ahead log.
+//!
+//! A client encodes a [`Request`], and the leader reads it in place as [`Parsed`].
 
 use core::cmp::Ordering;
 
@@ -11,7 +13,7 @@ use crate::store::limits::{Format, KEY_BYTES_MAX, LARGE_KEY_BYTES_MAX, SERVES_LA
 /// A request to the store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Request<'a> {
-    /// A transaction: carries out `then` if all `compares` hold, and `otherwise` if one does not.
+    /// A transaction: executes `then` if all `compares` hold, and `otherwise` if not.
     /// An operation sees the changes of the operations before it.
     Txn {
         /// The conditions.
@@ -34,30 +36,30 @@ pub struct Watch<'a> {
     pub keys: Keys<'a>,
     /// The first revision to report. 0 means the next one.
     pub from: u64,
-    /// Whether the earlier version of a key comes before each change.
+    /// Whether each change is preceded by the key's previous version.
     pub previous: bool,
 }
 
 /// A request about leases, or about the whole store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Control {
-    /// Makes a lease. It ends this many milliseconds after the last keep-alive. Time without a
-    /// server does not count. In a store of format 1, the time begins anew with each server.
+    /// Grants a lease that expires this many milliseconds after its last keep-alive. Time without a
+    /// leader does not count. In format 1, each new leader restarts the TTL.
     Grant(u64),
-    /// Begins the time of a lease anew.
+    /// Renews a lease.
     KeepAlive(LeaseId),
     /// Ends a lease, and deletes its keys.
     Revoke(LeaseId),
-    /// Lists some of the leases above this id. The answer says whether there are more.
+    /// Lists some of the leases above this id. The response says whether there are more.
     Leases(LeaseId),
-    /// Gives up the revisions below this one, and frees their space. The outcome has not
-    /// `succeeded` if the last compaction had the same revision.
+    /// Discards the MVCC history below this revision, and frees its space. `succeeded` is false if the
+    /// last compaction had the same revision.
     Compact(u64),
-    /// Reports the revision and the use of space.
+    /// Reports the revision and the space usage.
     Usage,
 }
 
-/// Names a lease. A key with a lease is deleted when the lease ends.
+/// Identifies a lease. Its keys are deleted when it expires or is revoked.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug, Default)]
 pub struct LeaseId(pub u64);
 
@@ -138,14 +140,14 @@ pub enum Op<'a> {
         value: &'a [u8],
         /// The lease.
         lease: LeaseId,
-        /// Whether the answer has the earlier version.
+        /// Whether to return the previous version.
         previous: bool,
     },
     /// Deletes keys.
     Delete {
         /// The keys.
         keys: Keys<'a>,
-        /// Whether the answer has the deleted versions.
+        /// Whether to return the deleted versions.
         previous: bool,
     },
 }
@@ -159,13 +161,13 @@ pub struct Range<'a> {
     pub revision: u64,
     /// The most keys to read. 0 means all.
     pub limit: u64,
-    /// The parts of each key that the answer has.
+    /// What to return for each key.
     pub detail: Detail,
-    /// Whether to go on behind a damaged page, and not to fail.
+    /// Whether to skip corrupt pages instead of failing.
     pub salvage: bool,
 }
 
-/// The parts of each key that an answer has.
+/// What a range returns for each key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Detail {
     /// Everything.
@@ -217,7 +219,7 @@ impl<'a> Op<'a> {
 impl Relation {
     const ALL: [Self; 4] = [Self::Equal, Self::NotEqual, Self::Less, Self::Greater];
 
-    /// Whether a field with this order to its operand has this relation.
+    /// Whether the relation holds, given the result of comparing the field with the operand.
     pub const fn holds(self, order: Ordering) -> bool {
         match self {
             Self::Equal => order.is_eq(),
@@ -366,7 +368,7 @@ pub(in crate::store) struct Txn<'a> {
 }
 
 impl<'a> Txn<'a> {
-    /// The list that is carried out.
+    /// The branch to execute.
     pub(in crate::store) const fn ops(&self, succeeded: bool) -> List<'a, Op<'a>> {
         if succeeded { self.then } else { self.otherwise }
     }
@@ -377,14 +379,14 @@ impl<'a> Txn<'a> {
     }
 }
 
-/// A request that only the server makes.
+/// A request that the leader issues to itself. Clients cannot send one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::store) enum Chore {
     /// Revokes a lease, unless it was kept alive meanwhile.
     Expire(LeaseId),
-    /// Deletes the results and the keys of a mount that is gone.
+    /// Deletes a departed mount's keys, session and saved results.
     Forget(Rid),
-    /// Only records the store's clock.
+    /// Only logs the lease clock.
     Tick,
 }
 
@@ -486,7 +488,7 @@ impl<'a> Parsed<'a> {
         })
     }
 
-    /// Reads a request without the elements of its lists, and without its precondition.
+    /// Parses a request without validating its lists, and skips its precondition.
     pub(in crate::store) fn read(bytes: &'a [u8]) -> Option<Self> {
         let mut input = Input(split_precondition(bytes).1);
         let parsed = match input.u8()? {
@@ -520,7 +522,7 @@ impl<'a> Parsed<'a> {
         input.end(parsed)
     }
 
-    /// Whether the request must not be carried out twice. It then needs a session and a kept result.
+    /// Whether the request must not be applied twice. It then needs a session and a saved result.
     pub(in crate::store) fn happens_once(&self) -> bool {
         match self {
             Self::Txn(txn) => txn.all_ops().any(|op| !matches!(op, Op::Range(_))),
@@ -533,7 +535,7 @@ impl<'a> Parsed<'a> {
         }
     }
 
-    /// The time of the lease that the request makes.
+    /// The TTL of the lease that the request grants.
     pub(in crate::store) const fn granted_ms(&self) -> Option<u64> {
         match *self {
             Self::Control(Control::Grant(time_ms)) | Self::Extension(Extension::Grant { time_ms, .. }) => {
@@ -552,7 +554,7 @@ impl<'a> Parsed<'a> {
         }
     }
 
-    /// The first key of a transaction, of which `bytes` may be only the beginning.
+    /// A transaction's first key, for read-ahead. `bytes` may be truncated.
     pub(in crate::store) fn first_key(bytes: &'a [u8]) -> Option<&'a [u8]> {
         let mut input = Input(split_precondition(bytes).1.strip_prefix(&[TXN])?);
         input.u64()?;
