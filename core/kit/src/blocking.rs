@@ -1,15 +1,19 @@
-//! A disk from a driver whose calls return when the request has ended.
+//! Adapts a blocking sector driver to the kit's `Disk` trait.
+//!
+//! Core must not block, so `submit` only records a request. `complete` executes it between two iterations
+//! of the event loop.
 
 use ostrakon_core::{DiskError, DiskOutcome, DiskRequest, Duration, Instant, IoId};
 
 use crate::sectors::{self, Action, Failures, Pending, sector_shift};
 use crate::{Clock, Disk, Error};
 
-/// A blocking driver of the shared disk.
+/// A blocking driver for the shared disk.
 ///
-/// Each call must return within `limit`, and the device must be done with the bytes by then. No
-/// cache of this controller may answer a read. Do not repeat a write whose answer was lost. Return
-/// [`DiskError::Medium`] only if the device reports a bad medium.
+/// Each call must return within `limit`, and the device must have released the buffer by then. Reads must
+/// bypass this controller's caches. Never retry a write whose completion was lost, because the peer may
+/// have written the block since. Return [`DiskError::Medium`] only for a medium error reported by the
+/// device.
 pub trait Driver {
     /// The size of a sector: 512 or 4096.
     fn sector_bytes(&self) -> u32;
@@ -17,20 +21,20 @@ pub trait Driver {
     /// The number of sectors.
     fn sectors(&self) -> u64;
 
-    /// The most blocks of 4096 bytes in one call, at least 1. Set this if a longer call could not
-    /// keep its `limit`.
+    /// Maximum number of 4096-byte blocks per call, at least 1. Override this if a larger transfer could
+    /// exceed its `limit`.
     fn blocks_max(&self) -> u32 {
         u32::MAX
     }
 
-    /// Reads whole sectors, from `sector` on. The kit has just written to `bytes`, to detect a part that
-    /// stays unfilled. So with a data cache, invalidate the buffer before the DMA as well as after it.
+    /// Reads whole sectors, starting at `sector`. The kit pre-fills `bytes` with a pattern to detect
+    /// short reads. With a data cache, invalidate the buffer both before and after the DMA.
     ///
     /// # Errors
     /// If any of them cannot be read.
     fn read(&mut self, sector: u64, bytes: &mut [u8], limit: Duration) -> Result<(), DiskError>;
 
-    /// Writes whole sectors, from `sector` on.
+    /// Writes whole sectors, starting at `sector`.
     ///
     /// # Errors
     /// If any of them cannot be written.
@@ -39,27 +43,27 @@ pub trait Driver {
     /// Makes all earlier writes durable.
     ///
     /// # Errors
-    /// If a write may be lost with the power.
+    /// If a power failure could still lose a write.
     fn flush(&mut self, limit: Duration) -> Result<(), DiskError>;
 }
 
-/// A [`Disk`] from a [`Driver`]. It carries out one request at a time.
+/// A [`Disk`] backed by a blocking [`Driver`]. It executes one request at a time.
 pub struct BlockingDisk<'a, D> {
-    /// The request waits for [`Disk::complete`], where the kit may block.
+    /// The submitted request. It is deferred to [`Disk::complete`], where the kit may block.
     pending: Option<Pending>,
     failures: Failures,
-    /// A durable write may still be in the device's cache.
+    /// A write that had to be durable has not been flushed, and may still be in the device's cache.
     owes_flush: bool,
     buffer: &'a mut [u8],
     driver: D,
 }
 
 impl<'a, D: Driver> BlockingDisk<'a, D> {
-    /// The driver gets only slices that begin at the start of `buffer`, so align that as your DMA
-    /// needs it. One block of 4096 bytes is enough, and 64 blocks make the fastest elections.
+    /// Creates the disk. Every transfer starts at the beginning of `buffer`, so align it for your DMA.
+    /// One 4096-byte block is enough, and 64 blocks give the fastest elections.
     ///
     /// # Errors
-    /// If the sectors have another size, the disk is too small for any volume, or the buffer is
+    /// If the sector size is not 512 or 4096, the disk is too small for a volume, or the buffer is
     /// smaller than a block.
     pub fn new(driver: D, buffer: &'a mut [u8]) -> Result<Self, Error> {
         sectors::check(driver.sector_bytes(), driver.sectors(), buffer)?;
@@ -72,12 +76,14 @@ impl<'a, D: Driver> BlockingDisk<'a, D> {
         })
     }
 
-    /// Carries out a request. Returns the bytes that it has moved.
+    /// Executes a request and returns the transferred bytes. The deadline is checked before each driver
+    /// call and at the end, so a late success is reported as a timeout.
     fn carry_out(&mut self, clock: &impl Clock, request: &Pending) -> Result<&[u8], DiskError> {
         let left = || request.left(clock);
         let shift = sector_shift(self.driver.sector_bytes());
         let bytes = request.part(self.buffer, self.driver.sectors() >> shift)?;
-        // The other controller can read such a write, so a loss of power must not undo it.
+        // Retry an outstanding flush first. The peer can already read the unflushed write, so a power
+        // failure must not undo it.
         if self.owes_flush {
             self.owes_flush = self.driver.flush(left()?).is_err();
         }

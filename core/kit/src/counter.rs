@@ -1,4 +1,5 @@
-//! A clock from a hardware counter that wraps.
+//! Extends a wrapping hardware counter to the 64-bit monotonic microsecond clock that the kit passes to
+//! core for timeouts and leases.
 
 use core::cell::Cell;
 
@@ -6,20 +7,20 @@ use ostrakon_core::{Duration, Instant};
 
 use crate::{Clock, Error};
 
-/// The fewest bits of a counter.
 const BITS_MIN: u32 = 16;
-/// The lowest frequency. Core's shortest times are some ticks of such a clock.
+/// Minimum counter frequency. At this rate, core's shortest intervals still span a few ticks.
 const HZ_MIN: u32 = 100;
 
-/// A [`Clock`] from a counter that counts up, wraps to zero, and goes on in sleep.
+/// A [`Clock`] backed by a counter that counts up, wraps to zero and keeps running during sleep.
 ///
-/// The kit reads the counter at least four times in each period. A step between half a period and
-/// a whole one looks like a step back. The clock has then failed for good: the board steps down, no
-/// write begins, and the kit starts nothing more. Whole periods between two readings go unnoticed.
+/// The kit reads the counter at least four times per wrap period. An advance of between half a period and
+/// a full one is indistinguishable from a backward step. The clock then fails permanently: the board
+/// steps down, no further write is issued, and the kit refuses to start again. Whole periods that pass
+/// between two readings cannot be detected.
 pub struct CounterClock<F> {
-    /// Microseconds in a tick, times 2^32. Zero after a failure.
+    /// Microseconds per tick, in 32.32 fixed point. Zero marks a failed clock.
     scale: Cell<u64>,
-    /// The ticks since the first reading, which was `first`.
+    /// Ticks elapsed since the counter read `first`.
     ticks: Cell<u64>,
     first: u64,
     bits: u32,
@@ -27,8 +28,8 @@ pub struct CounterClock<F> {
 }
 
 impl<F: Fn() -> u64> CounterClock<F> {
-    /// A clock that starts now. `read` returns the counter, which has `bits` bits and counts `hz`
-    /// times a second. For a counter that counts down, let `read` invert the bits.
+    /// Creates a clock that starts at zero. `read` returns a counter that is `bits` wide and runs at
+    /// `hz`. For a down-counter, invert the bits in `read`.
     ///
     /// # Errors
     /// If the counter has fewer than 16 or more than 64 bits, or is slower than 100 Hz.
@@ -42,7 +43,7 @@ impl<F: Fn() -> u64> CounterClock<F> {
             return Err(Error::CounterFrequency(hz));
         }
         Ok(Self {
-            // Rounded up, so that a whole second of ticks is a whole second.
+            // Round up, so that `hz` ticks convert to a full second.
             scale: Cell::new((1_000_000_u64 << 32).div_ceil(u64::from(hz))),
             ticks: Cell::new(0),
             first: read(),
@@ -51,7 +52,7 @@ impl<F: Fn() -> u64> CounterClock<F> {
         })
     }
 
-    /// The most ticks between two readings: one less than half a period.
+    /// Largest valid advance between two readings: half a period minus one tick.
     const fn step_max(&self) -> u64 {
         (1 << (self.bits - 1)) - 1
     }
@@ -67,7 +68,7 @@ impl<F: Fn() -> u64> Clock for CounterClock<F> {
         let ticks = self.ticks.get();
         let step = (self.read)().wrapping_sub(self.first).wrapping_sub(ticks) & (self.step_max() << 1 | 1);
         if step > self.step_max() {
-            // A jump forward would cut short the wait for another controller's lease.
+            // Fail rather than assume a forward jump, which would shorten the wait for a peer's lease.
             self.scale.set(0);
         }
         self.ticks.set(ticks.wrapping_add(step));
@@ -75,7 +76,7 @@ impl<F: Fn() -> u64> Clock for CounterClock<F> {
     }
 
     fn span(&self) -> Duration {
-        // 2^48 ticks take 18 hours at any frequency, and their microseconds fit in 64 bits.
+        // 2^48 ticks last at least 18 hours at any frequency, and fit in 64 bits as microseconds.
         Duration(self.microseconds(self.step_max() & ((1 << 48) - 1)))
     }
 

@@ -1,4 +1,7 @@
-//! The kit as the platform of an elector.
+//! Runs an elector, which is a voter without a network, by implementing `ElectorPlatform` for `Kit`.
+//!
+//! Each *turn* (event loop iteration) lets core act on the disk completions and board commands delivered
+//! since the last one. `mount.rs` is the equivalent for nodes with a network.
 
 use core::mem::MaybeUninit;
 use core::ops::ControlFlow;
@@ -12,12 +15,13 @@ use crate::kit::{Random, is_empty};
 use crate::{Board, Clock, Disk, Error, Kit, Order};
 
 impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
-    /// Builds an elector with a new rid in `place`. `adjust` may change its configuration, which
-    /// is [`Config::elector`] with the disk's buffer and the small checksum.
+    /// Constructs an elector in `place`, with a new random node ID (rid). `adjust` may change its
+    /// configuration, which is [`Config::elector`] with the disk's transfer size and the compact
+    /// checksum.
     ///
     /// # Errors
-    /// If the configuration does not fit the parts, or if the board gives no random bytes or has
-    /// not stepped down.
+    /// If the configuration is invalid or incompatible with the clock, disk or board, if the random
+    /// source fails, or if the board has not stepped down from an earlier leadership.
     pub fn start_elector<'a>(
         &mut self,
         place: &'a mut MaybeUninit<Elector>,
@@ -28,7 +32,7 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
         self.fit(&mut config);
         adjust(&mut config);
         let voter = config.voter.as_ref().ok_or(Error::NoVoter)?;
-        // An elector has no address, so only the parameter tells the others whom to fence.
+        // An elector has no address, so only the fence parameter identifies it for fencing.
         if voter.lease.is_none() && is_empty(&voter.fence_param) {
             return Err(Error::FenceParam);
         }
@@ -37,11 +41,11 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
         Ok(Elector::new_in(place, self.clock.now(), config, seed))
     }
 
-    /// Drives the elector until it has ended. After [`Unmounted::Superseded`], start another one.
-    /// A board that still leads at the end is told once to step down.
+    /// Runs the elector until it ends. After [`Unmounted::Superseded`], start a new one. If the board is
+    /// still leading at the end, it receives one final step-down request.
     ///
     /// # Errors
-    /// If the disk or the clock is lost. Reset the machine then.
+    /// If the disk or the clock has failed. Reset the machine.
     pub fn run_elector(&mut self, elector: &mut Elector) -> Result<Unmounted, Error> {
         loop {
             if let Some(outcome) = self.turn_elector(elector) {
@@ -52,9 +56,9 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
         }
     }
 
-    /// One turn, for a loop of your own that also calls [`ElectorPlatform::wait`]. Returns what
-    /// [`run_elector`](Self::run_elector) returns, once the elector has ended. A board that still
-    /// leads then is told once to step down.
+    /// Runs one event loop iteration, for your own loop that also calls [`ElectorPlatform::wait`]. Once
+    /// the elector has ended, returns the result of [`run_elector`](Self::run_elector), after the same
+    /// final step-down request.
     pub fn turn_elector(&mut self, elector: &mut Elector) -> Option<Result<Unmounted, Error>> {
         let how = elector.turn(self);
         let outcome = self.outcome(how)?;
@@ -62,9 +66,10 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
         Some(outcome)
     }
 
-    /// Takes the input and makes one turn, for a loop that sleeps by itself. Continues with the
-    /// longest time until the next call, which is also due after any input. Breaks with what
-    /// [`run_elector`](Self::run_elector) returns. [`Board::sleep`] is not called.
+    /// Delivers pending input and runs one event loop iteration, without calling [`Board::sleep`].
+    ///
+    /// `Continue` holds the maximum time until the next call. Call sooner if input arrives. `Break` holds
+    /// the result of [`run_elector`](Self::run_elector).
     pub fn poll_elector(&mut self, elector: &mut Elector) -> ControlFlow<Result<Unmounted, Error>, Duration> {
         self.feed_elector(elector);
         if let Some(outcome) = self.turn_elector(elector) {
@@ -74,13 +79,14 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
         ControlFlow::Continue(self.time_to_sleep(elector.next_deadline(), None))
     }
 
-    /// Notes whose heartbeat the elector hears. This comes before each sleep.
+    /// Records the live leader for duplicate fence parameter detection, and reports the followed leader
+    /// to the board. Called before each sleep.
     fn hear_leader(&mut self, elector: &Elector) {
         self.heard = elector.sees_alive().map(|leader| leader.rid).or(self.heard);
         self.board.hear(elector.follows());
     }
 
-    /// Passes all input to the elector. This comes after each sleep.
+    /// Delivers disk completions, the peer signal and board commands. Called after each sleep.
     fn feed_elector(&mut self, elector: &mut Elector) {
         let clock = &self.clock;
         self.disk

@@ -1,68 +1,70 @@
-//! The errors of all parts.
+//! The error type shared by the kit and its adapters. Constructors and run loops return fatal errors.
+//! Non-fatal ones go to `Board::warn`.
 
 use core::fmt;
 
 use ostrakon_core::ConfigError;
 
-/// Why a part cannot be made, or why an elector or a mount cannot start or go on.
+/// A setup error, a fatal runtime error, or a warning passed to [`Board::warn`](crate::Board::warn).
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Error {
-    /// Core refuses the configuration.
+    /// The configuration is invalid.
     Config(ConfigError),
-    /// `transfer_blocks` exceeds the disk's buffer, or the buffer holds no block.
+    /// `transfer_blocks` exceeds the disk buffer, or the buffer is smaller than one block.
     Buffer,
     /// An elector has no `voter` in its configuration.
     NoVoter,
     /// A mount has a `voter` in its configuration, but the kit lacks the feature `voter`.
     VoterFeature,
-    /// The fence parameter is not the board's, or an elector without a lease has none.
+    /// The configured fence parameter differs from the board's, or is all zeros where one is required.
     FenceParam,
-    /// The board gave no random bytes, or constant ones.
+    /// The board's random source failed or returned constant bytes.
     Entropy,
     /// The board has not stepped down from an earlier leadership.
     StillLeads,
-    /// The counter has this many bits.
+    /// The counter width, given here, is outside 16 to 64 bits.
     CounterBits(u32),
-    /// The counter has this frequency in Hz.
+    /// The counter frequency, given here, is below 100 Hz.
     CounterFrequency(u32),
     /// The counter may wrap unnoticed during one write or one lease.
     ClockWrapsTooSoon,
-    /// The counter went back, or was not read for half of its period.
+    /// The counter went backwards, or was not read for half of its period.
     ClockLost,
-    /// The disk has sectors of this many bytes.
+    /// The sector size, given here, is neither 512 nor 4096.
     SectorBytes(u32),
-    /// The disk does not start.
+    /// The disk failed to initialize.
     NoDisk,
-    /// The disk refuses writes.
+    /// The disk is read-only.
     ReadOnlyDisk,
-    /// A request stayed unanswered, or all requests failed, for longer than a write may take.
+    /// A timed-out request stayed outstanding, or all requests failed, for `write_time_max`.
     DiskLost,
-    /// The network interface cannot have these addresses.
+    /// The network interface's address configuration is invalid.
     Address,
-    /// The serial line has this many bits a second.
+    /// The serial line speed, given here, is below 9600 bit/s.
     LineSpeed(u32),
-    /// The network has not worked for too long.
+    /// The network has been down for longer than its configured limit.
     NetworkLost,
     /// The disk has too few sectors for any volume.
     SmallDisk,
-    /// Another controller has this board's fence parameter.
+    /// Warning: another controller has the same fence parameter as this board.
+    #[doc(alias = "duplicate")]
     Twin,
-    /// The link is [down](crate::LinkState::Down). The run goes on.
+    /// Warning: the link is [down](crate::LinkState::Down).
     LinkDown,
-    /// The serial line [echoes](crate::LinkState::Echoes). The run goes on.
+    /// Warning: the serial line [echoes](crate::LinkState::Echoes).
     LinkEchoes,
-    /// The volume does not open, and the store's calls say why. The node tries again.
+    /// Warning: the volume cannot be opened. Store calls return the cause, and the node retries.
     #[cfg(feature = "kv")]
     NoVolume,
-    /// This leader has found a block of the store damaged, unreadable or unwritable. The run goes on.
+    /// Warning: this leader found a corrupt, unreadable or unwritable store block.
     #[cfg(feature = "kv")]
     StoreDamaged,
-    /// This leader cannot serve a store that was formatted with other limits. The run goes on.
+    /// Warning: this leader cannot serve the store, which was formatted with different limits.
     #[cfg(feature = "kv")]
     StoreMismatch,
-    /// This leader cannot serve a store of this format. The run goes on.
+    /// Warning: this leader does not support the store's format version, given here.
     #[cfg(feature = "kv")]
     StoreFormat(u32),
 }

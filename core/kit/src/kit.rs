@@ -1,4 +1,7 @@
-//! The kit, and the rules that electors and mounts share.
+//! The `Kit` type, and the safety logic shared by `elector.rs` and `mount.rs`: startup validation, clock
+//! failure handling, step-down tracking and protection against self-fencing.
+//!
+//! A *rid* is a node's random ID, new at every start. A *turn* is one event loop iteration.
 
 use ostrakon_core::platform::checksum;
 #[cfg(feature = "client")]
@@ -10,27 +13,27 @@ use ostrakon_core::{
 
 use crate::{Board, Clock, Disk, Error};
 
-/// The random bytes of one start: a rid, and then a seed.
+/// Entropy for one start: 8 bytes for the rid, then a 32-byte seed.
 pub(crate) type Random = [[u8; 8]; 5];
 
-/// A controller, made of its parts. It is an [`ElectorPlatform`](ostrakon_core::ElectorPlatform).
-/// With a network it is also the `Platform` of a mount.
-// Large fields come last, because a short offset takes less code.
+/// One controller's clock, disk, board and network, combined into a platform for core. It implements
+/// [`ElectorPlatform`](ostrakon_core::ElectorPlatform), or `Platform` if it has a network.
+// Large fields come last, because small field offsets need less code.
 #[repr(C)]
 pub struct Kit<C, D, B, N = ()> {
-    /// The ballot under which the board may still do work as leader.
+    /// Set from `Leadership::Lead` until the board confirms that all its leader work has stopped.
     leads: Option<Ballot>,
-    /// The last other leader that was seen alive.
+    /// The most recent other leader seen alive. `fence_victim` uses it to detect duplicate parameters.
     pub(crate) heard: Option<Rid>,
     /// The last [`Order::Reachable`](crate::Order::Reachable).
     #[cfg(feature = "client")]
     pub(crate) is_reachable: bool,
     #[cfg(feature = "client")]
     pub(crate) debouncer: LinkDebouncer,
-    /// The last state of the link that the board was told.
+    /// The link state last reported to the board.
     #[cfg(feature = "client")]
     pub(crate) link: Option<crate::LinkState>,
-    /// The mount was told to leave, so no other must follow it.
+    /// An unmount was requested, so the `kv` engine must not remount.
     #[cfg(feature = "kv")]
     pub(crate) is_leaving: bool,
     pub(crate) clock: C,
@@ -40,7 +43,7 @@ pub struct Kit<C, D, B, N = ()> {
 }
 
 impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
-    /// Joins the parts. The network of an elector is `()`.
+    /// Creates a kit. For an elector, pass `()` as the network.
     pub const fn new(clock: C, disk: D, board: B, network: N) -> Self {
         Self {
             leads: None,
@@ -75,24 +78,25 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
         self.clock.now()
     }
 
-    /// Fills `random`, and returns the rid at its start.
+    /// Fills `random` from the board's random source, and returns the first 8 bytes as the rid.
     pub(crate) fn draw(&mut self, random: &mut Random) -> Result<Rid, Error> {
         let works = self.board.random(random.as_flattened_mut());
-        // A source that is off or stuck repeats one word. Both controllers would get the same rid.
+        // A disabled or stuck source repeats one word, which would give both controllers the same rid.
         let rid = Rid::new(u64::from_le_bytes(random[0])).filter(|_| works && random[0] != random[1]);
         rid.ok_or(Error::Entropy)
     }
 
-    /// Sets what follows from the parts.
+    /// Sets the disk's transfer size and the compact checksum.
     pub(crate) fn fit(&self, config: &mut Config) {
         config.transfer_blocks = self.disk.transfer_blocks();
         config.checksum = checksum::compact;
     }
 
-    /// Checks a configuration against the parts, and prepares the disk.
+    /// Validates `config` against the clock, disk and board, and resets the disk for a new run.
     pub(crate) fn begin(&mut self, config: &Config) -> Result<(), Error> {
         config.check().map_err(Error::Config)?;
-        // The clock is not read during a write, or in a freeze that the watchdog tolerates.
+        // The longest gap between clock readings: a blocking write, plus any stall that the lease
+        // watchdog tolerates. The counter must be able to measure it.
         let mut unread = config.write_time_max;
         if let Some(voter) = &config.voter {
             if voter.fence_param != self.board.fence_param() {
@@ -105,7 +109,7 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
         if config.transfer_blocks > self.disk.transfer_blocks() {
             return Err(Error::Buffer);
         }
-        // A new mount would confirm the fence of the old one, whose work still runs.
+        // The new run would confirm the fence of the previous one, whose leader work is still running.
         if self.leads.is_some() {
             return Err(Error::StillLeads);
         }
@@ -118,7 +122,7 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
         Ok(())
     }
 
-    /// Sleeps until `deadline`, or until the disk or the clock needs a look.
+    /// Sleeps until the earliest deadline of core, the network, the disk and the next counter reading.
     pub(crate) fn sleep(&mut self, deadline: Option<Instant>, network: Option<Instant>) {
         let time_max = self.time_to_sleep(deadline, network);
         self.board.sleep(time_max);
@@ -126,14 +130,14 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
 
     pub(crate) fn time_to_sleep(&self, deadline: Option<Instant>, network: Option<Instant>) -> Duration {
         let now = self.clock.now();
-        // Half of the span is left for a sleep that ends late.
+        // Read the counter after half of its span, which leaves the other half as margin for oversleeping.
         let reading = now + Duration(self.clock.span().0 / 2);
         let due = [deadline, network, self.disk.next_deadline(), Some(reading)];
         let due = ostrakon_core::platform::time::earliest(&due);
         due.unwrap_or(now).since(now)
     }
 
-    /// How the run ends after a turn that returned `how`. `None` if it goes on.
+    /// The run's result after a turn that returned `how`, or `None` if the run continues.
     pub(crate) fn outcome(&self, how: Option<Unmounted>) -> Option<Result<Unmounted, Error>> {
         match how {
             _ if self.clock.has_failed() => Some(Err(Error::ClockLost)),
@@ -142,8 +146,8 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
         }
     }
 
-    // Core notices a failed clock only at the start of its next turn. Until then each limit seems
-    // far away, so the next three methods check the clock themselves.
+    // Core detects a clock failure only at the start of its next turn. Until then no deadline appears to
+    // have expired, so the next three methods check the clock themselves.
 
     pub(crate) fn submit(&mut self, request: DiskRequest) {
         let now = self.clock.now();
@@ -176,7 +180,7 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
         remains
     }
 
-    /// Tells a leading board once to step down, because no turn will follow.
+    /// Sends a final step-down request if the board still leads, because no further turn will run.
     pub(crate) fn end(&mut self) {
         if let Some(ballot) = self.leads {
             let now = self.clock.now();
@@ -185,13 +189,15 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
         }
     }
 
+    /// Passes a fence request to the board, unless the board would fence itself.
     pub(crate) fn fence_victim(&mut self, request: &FenceRequest) -> Option<FenceOutcome> {
         let (victim, own) = (&request.victim, self.board.fence_param());
         if victim.fence_param != own || is_empty(&own) {
             return self.board.fence(self.clock.now(), request);
         }
-        // The victim is an earlier start of this controller, whose last write may still land. But
-        // if this controller has seen it alive, two controllers have the same parameter.
+        // The victim has our own parameter, so it is normally an earlier run of this controller. Return
+        // `Done` rather than `Drained`, because its last write may still be in flight. But if we saw it
+        // alive, it is a peer with a duplicate parameter, and the fence must fail.
         if self.heard != Some(victim.ballot.rid) {
             return Some(FenceOutcome::Done);
         }

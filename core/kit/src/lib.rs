@@ -1,23 +1,63 @@
-//! Adapters that run ostrakon in firmware. The crate is `no_std`, and allocates nothing.
+//! Runs ostrakon's leader election and key-value store in firmware. The crate is `no_std` and does not
+//! allocate.
 //!
-//! A [`Kit`] joins a [`Clock`], a [`Disk`], your [`Board`] and, for a mount, a network. It is the
-//! platform that `ostrakon-core` needs. `docs/firmware/kit.md` is the guide.
+//! `ostrakon-core` does no I/O. A [`Kit`] does it on core's behalf, using a [`Clock`], a shared [`Disk`],
+//! your [`Board`] and an optional network. For the key-value store, start with the `kv` module.
 //!
-//! | feature | adds | you give |
-//! |---|---|---|
-//! | none | [`Kit`], for an elector | a [`Board`] |
-//! | `client`, `voter`, `store` | Mounts, with core's features of these names | a network |
-//! | `kv` | `kv::Node`: the store of a pair as plain calls. See `docs/firmware/store.md` | a network |
-//! | `blocking` | `BlockingDisk` | a driver with `read`, `write` and `flush` |
-//! | `virtio` | `virtio::VirtioDisk` | a transport of `virtio-drivers` |
-//! | `counter` | `CounterClock` | a counter that wraps, and its frequency |
-//! | `tcp`, `ipv6` | `tcp::Tcp`, `tcp::SharedTcp` | a `phy::Device` of smoltcp, or your own interface |
-//! | `link` | `link::Link` | a byte stream of `embedded-io` to the other controller |
-//! | `async` | `asynch::AsyncDisk`, `Kit::run_elector_async` | an async driver, and a timer |
-//! | `async-link` | `asynch::AsyncPort`, `Kit::run_mount_async` | a byte stream of `embedded-io-async` |
-//! | `sdmmc` | `sdmmc::Sdmmc`, a driver | a `BlockDevice` of `embedded-sdmmc` |
-//! | `rand_core` | `WithRng` | a generator of `rand_core` |
-//! | `defmt` | `defmt::Format` for errors, orders, states and counters | |
+//! # Example
+//!
+//! Active/standby election over a shared disk, without a network. The disk must hold a volume formatted
+//! for 0 clients. The kit calls [`Board::follow`] to start and stop the leader's work, and
+//! [`Board::fence`] to cut off a failed leader.
+//!
+//! ```
+//! use core::mem::MaybeUninit;
+//! use ostrakon_core::Unmounted;
+//! use ostrakon_kit::{Board, Clock, Disk, Error, Kit};
+//!
+//! fn run(clock: impl Clock, disk: impl Disk, board: impl Board) -> Result<Unmounted, Error> {
+//!     let mut kit = Kit::new(clock, disk, board, ());
+//!     let mut memory = MaybeUninit::uninit(); // About 11 KiB: use a static if the stack is small.
+//!     loop {
+//!         let elector = kit.start_elector(&mut memory, |_config| {})?;
+//!         match kit.run_elector(elector)? {
+//!             Unmounted::Superseded => {} // Deposed, so rejoin as a standby.
+//!             how => return Ok(how),
+//!         }
+//!     }
+//! }
+//! ```
+//!
+//! # Terms
+//!
+//! - A *mount* is a node with a network: a voter, or a plain client that does not vote. An *elector* is a
+//!   voter without a network.
+//! - A *rid* is a node's random ID, new at every start.
+//! - A *turn* is one iteration of the event loop.
+//! - *W* is `Config::write_time_max`, the longest that a disk write may stay in flight (default 4 s).
+//!
+//! # Features
+//!
+//! No feature is enabled by default.
+//!
+//! | feature | adds | you provide | implies |
+//! |---|---|---|---|
+//! | none | [`Kit`], for an elector | a [`Board`], a [`Clock`] and a [`Disk`] | |
+//! | `client` | Mounts, as plain clients | a `Network` | |
+//! | `voter` | Mounts that take part in elections | | `client` |
+//! | `store` | Core's low-level store API, with flow control | | `client` |
+//! | `kv` | `kv::Node`: get, put and watch for a controller pair | | `voter`, `store` |
+//! | `blocking` | `BlockingDisk` | a driver with `read`, `write` and `flush` | |
+//! | `sdmmc` | `sdmmc::Sdmmc`, a disk driver | an `embedded-sdmmc` block device | `blocking` |
+//! | `virtio` | `virtio::VirtioDisk` | a `virtio-drivers` transport | |
+//! | `counter` | `CounterClock` | a wrapping counter and its frequency | |
+//! | `tcp` | `tcp::Tcp`, `tcp::SharedTcp`. Needs Rust 1.91 | a smoltcp device or interface | `client` |
+//! | `ipv6` | Connections to IPv6 addresses | | `tcp` |
+//! | `link` | `link::Link`, a serial network for a pair | an `embedded-io` byte stream | `client` |
+//! | `async` | `asynch::AsyncDisk`, `Kit::run_elector_async` | an async driver and a timer | |
+//! | `async-link` | `asynch::AsyncPort`, `Kit::run_mount_async`, and with `kv` also `kv::Handle` | an `embedded-io-async` byte stream | `async`, `link` |
+//! | `rand_core` | `WithRng` | a `rand_core` generator | |
+//! | `defmt` | Event logging, and `defmt::Format` for errors, commands, states and counters | | |
 
 #![no_std]
 
@@ -65,7 +105,7 @@ pub use rand_core;
 pub use rng::WithRng;
 pub use ticks::TickRate;
 
-/// The guide's examples are compiled with the other documentation tests.
+/// Compiles the examples in the user guides as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/firmware/kit.md")]
 struct Guide;

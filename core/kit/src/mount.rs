@@ -1,4 +1,7 @@
-//! The kit as the platform of a mount.
+//! Runs a mount, which is a node with a network, by implementing core's `Platform` for `Kit`.
+//!
+//! Also defines the `Network` trait, which `link` and `tcp` implement. A *turn* is one event loop
+//! iteration, and a *rid* is a node's random ID.
 
 use core::mem::MaybeUninit;
 use core::net::SocketAddr;
@@ -13,51 +16,58 @@ use ostrakon_core::{
 use crate::kit::Random;
 use crate::{Board, Clock, Disk, Error, Kit, LinkState, Order};
 
-/// A leader counts as unreachable once its link's recent drops add up to this.
+/// A leader counts as unreachable once its link's recent outages add up to this.
 const LINK_GRACE: Duration = Duration::from_secs(2);
 
-/// The connections of a mount, with the guarantees of `docs/firmware/porting.md#network`. No method
-/// may wait for the peer. Implement this trait if you have a TCP stack other than smoltcp.
+/// A mount's connections, as reliable, ordered byte streams. Implement this trait for a TCP stack other
+/// than smoltcp.
+///
+/// - No method may wait for the peer. Disable Nagle's algorithm.
+/// - Keep the bytes that core does not consume, and offer them again with those that follow.
+/// - Withhold a connection's input while more than 1 KiB of its output is queued, except on `ConnId::CLIENT`.
+/// - After a close request, still send the queued bytes. Core reuses the IDs of closed connections.
 pub trait Network {
-    /// A new mount begins. Drops all connections, and stops listening. `seed` is random.
+    /// Resets the network for a new mount: drops all connections and stops listening. `seed` is random.
     fn restart(&mut self, seed: u64);
 
-    /// Listens, begins to connect, or closes.
+    /// Starts or stops listening, starts connecting, or closes a connection.
     ///
     /// # Errors
     /// If it cannot listen or connect.
     fn request(&mut self, request: NetRequest) -> Result<(), Closed>;
 
-    /// The buffer of the next message, with room for
+    /// The buffer for the next outgoing message. It must hold
     /// [`MESSAGE_BYTES_MAX`](ostrakon_core::bounds::MESSAGE_BYTES_MAX) bytes.
     fn message_buffer(&mut self) -> &mut [u8];
 
     /// Queues the first `length` bytes of the message buffer.
     ///
     /// # Errors
-    /// If the connection is gone. Its end is then not reported again.
+    /// If the connection is closed. Do not report that to the sink as well.
     fn send(&mut self, conn: ConnId, length: usize) -> Result<(), Closed>;
 
-    /// Whether at most one message's worth of output waits on this connection.
+    /// Flow control: whether at most one maximum-size message (1 KiB) is queued on this connection.
+    #[doc(alias = "backpressure")]
     fn has_room(&mut self, conn: ConnId) -> bool;
 
-    /// Sends what is queued. Returns when [`receive`](Self::receive) is due if no interrupt comes.
+    /// Sends queued output. Returns when to call [`receive`](Self::receive) if no interrupt occurs.
     fn flush(&mut self, now: Instant) -> Option<Instant>;
 
     /// Passes a bounded amount of input to `sink`.
     fn receive(&mut self, now: Instant, sink: &mut impl NetSink);
 
-    /// Since when this controller has no link, if the network can tell.
+    /// When the link went down. `None` if it is up or its state is unknown.
+    #[doc(alias = "down_since")]
     fn cut_since(&self) -> Option<Instant> {
         None
     }
 
-    /// The state of the link, for [`Board::link_changed`]. `None` if the network cannot tell yet.
+    /// The link state, for [`Board::link_changed`]. `None` while it is unknown.
     fn link_state(&self) -> Option<LinkState> {
         None
     }
 
-    /// Whether the network will not work again.
+    /// Whether the network has failed permanently, which ends the run.
     fn is_lost(&self, _clock: &impl Clock) -> bool {
         false
     }
@@ -70,19 +80,20 @@ pub(crate) fn seed(random: &Random) -> [u8; SEED_BYTES] {
 }
 
 impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
-    /// Builds a mount with a new rid in `place`. With a `server_addr` it is a voter that can fence,
-    /// and otherwise a plain client. `adjust` may change the configuration. It returns the service.
+    /// Constructs a mount in `place`, with a new random node ID (rid). With a `server_addr` it is a voter
+    /// that can fence, and otherwise a plain client. `adjust` may change the configuration, and returns
+    /// the mount's service.
     ///
     /// # Errors
-    /// If the configuration does not fit the parts, or if the board gives no random bytes or has
-    /// not stepped down.
+    /// If the configuration is invalid or incompatible with the clock, disk or board, if the random
+    /// source fails, or if the board has not stepped down from an earlier leadership.
     pub fn start_mount<'a, M: Memory + Default, S: Service>(
         &mut self,
         place: &'a mut MaybeUninit<Mount<M, S>>,
         server_addr: Option<SocketAddr>,
         adjust: impl FnOnce(&mut Config) -> S,
     ) -> Result<&'a mut Mount<M, S>, Error> {
-        // A call of `prepare_mount` would copy the configuration twice.
+        // This duplicates `prepare_mount`, because calling it would copy the configuration twice.
         let mut random = Random::default();
         let rid = self.draw(&mut random)?;
         let mut config = self.mount_config(rid, server_addr);
@@ -97,9 +108,9 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
         ))
     }
 
-    /// Does all of [`start_mount`](Self::start_mount) but to build the mount, for memory that is
-    /// sized at run time. Returns the configuration and the seed of one mount, and what `adjust`
-    /// has returned.
+    /// Like [`start_mount`](Self::start_mount), but leaves constructing the mount to the caller, for
+    /// memory that is sized at run time. Returns the configuration and seed, which are valid for one
+    /// mount, and the result of `adjust`.
     ///
     /// # Errors
     /// As for `start_mount`.
@@ -133,16 +144,16 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
         {
             self.is_leaving = false;
         }
-        // The network shows its seed to peers, so it gets the rid, which is no secret.
+        // Peers can observe the network's seed, so use the public rid and not the secret seed.
         self.network.restart(u64::from_le_bytes(random[0]));
         Ok(())
     }
 
-    /// Drives the mount until it has ended. After [`Unmounted::Evicted`] or
-    /// [`Unmounted::Superseded`], start another one.
+    /// Runs the mount until it ends. After [`Unmounted::Evicted`] or [`Unmounted::Superseded`], start a
+    /// new one.
     ///
     /// # Errors
-    /// If the disk, the clock or the network is lost. Reset the machine then.
+    /// If the disk, the clock or the network has failed. Reset the machine.
     pub fn run_mount<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>) -> Result<Unmounted, Error> {
         loop {
             if let Some(outcome) = self.turn_mount(mount) {
@@ -153,9 +164,9 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
         }
     }
 
-    /// One turn, for a loop of your own that also calls [`Platform::wait`]. Returns what
-    /// [`run_mount`](Self::run_mount) returns, once the mount has ended. A board that still leads
-    /// then is told once to step down.
+    /// Runs one event loop iteration, for your own loop that also calls [`Platform::wait`]. Once the
+    /// mount has ended, returns the result of [`run_mount`](Self::run_mount). If the board is still
+    /// leading then, it receives one final step-down request.
     pub fn turn_mount<M: Memory, S: Service>(
         &mut self,
         mount: &mut Mount<M, S>,
@@ -171,9 +182,10 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
         Some(outcome)
     }
 
-    /// Takes the input and makes one turn, for a loop that sleeps by itself. Continues with the
-    /// longest time until the next call, which is also due after any input. Breaks with what
-    /// [`run_mount`](Self::run_mount) returns. [`Board::sleep`] is not called.
+    /// Delivers pending input and runs one event loop iteration, without calling [`Board::sleep`].
+    ///
+    /// `Continue` holds the maximum time until the next call. Call sooner if input arrives. `Break` holds
+    /// the result of [`run_mount`](Self::run_mount).
     pub fn poll_mount<M: Memory, S: Service>(
         &mut self,
         mount: &mut Mount<M, S>,
@@ -186,10 +198,10 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
         ControlFlow::Continue(self.time_to_sleep(mount.next_deadline(), network))
     }
 
-    /// Passes all input to the mount. This comes after each sleep.
+    /// Delivers disk completions, the peer signal, board commands and network input after each sleep.
     fn feed_mount<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>) {
         let clock = &self.clock;
-        // The disk goes first. It may block, and the other input must be fresh in the next turn.
+        // Disk first: it may block, and the other input must be fresh when the next turn runs.
         self.disk
             .complete(clock, |id, outcome| mount.handle_disk(clock.now(), id, outcome));
         if let Some(signal) = self.board.peer_signal() {
@@ -207,7 +219,7 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
                     if cfg!(feature = "voter") {
                         let is_up = self.is_reachable && self.network.cut_since().is_none();
                         let health = self.debouncer.sample(now, is_up, LINK_GRACE);
-                        // The board's own report of a loss gets no grace period.
+                        // Only a leader gets a grace period, and not if the board itself reported the outage.
                         let has_grace = self.is_reachable && mount.writes_until(now).is_some();
                         mount.set_reachable(now, health.is_reachable(has_grace));
                     }
@@ -251,7 +263,7 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Platform for Kit<C, D, B, N> {
     }
 
     fn tell(&mut self, event: Event) {
-        // Only the server of another mount has an address.
+        // The event has an address only if the leader is another node.
         if let Event::Connected {
             server,
             addr: Some(_),
@@ -275,7 +287,7 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Platform for Kit<C, D, B, N> {
     }
 
     fn send(&mut self, conn: ConnId, length: usize) -> Result<(), Closed> {
-        // With a failed clock, core may have taken a lease for valid that has ended.
+        // Drop the message: with a failed clock, core may have treated an expired lease as valid.
         if self.clock.has_failed() {
             return Ok(());
         }

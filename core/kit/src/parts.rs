@@ -1,4 +1,5 @@
-//! The traits of the parts that every kit has: board, clock and disk.
+//! The hardware abstraction that every `Kit` is built on: the `Board`, `Clock` and `Disk` traits.
+//! Firmware implements `Board`, and usually gets the other two from the kit's adapters.
 
 use ostrakon_core::{
     Ballot, DiskOutcome, DiskRequest, Duration, Event, FenceOutcome, FenceParam, FenceRequest, Instant, IoId,
@@ -7,94 +8,109 @@ use ostrakon_core::{
 
 use crate::Error;
 
-/// The things that only you can know of your controller. Only [`sleep`](Self::sleep) may wait.
-///
-/// `docs/firmware/porting.md` says what the fence and the work as leader must guarantee.
+/// Your controller's hooks for fencing, leadership, entropy, sleep and logging. Only
+/// [`sleep`](Self::sleep) may block.
 pub trait Board {
-    /// Fills `bytes` from a hardware source of random bytes. Returns `false` if the source fails.
+    /// Fills `bytes` from a hardware random number generator. Returns `false` on failure.
     ///
-    /// Leave this method out only if `WithRng` wraps the board. The default has no source, so each
-    /// start fails with [`Error::Entropy`].
+    /// Omit this method only if `WithRng` wraps the board. With the default, every start fails with
+    /// [`Error::Entropy`].
     fn random(&mut self, _bytes: &mut [u8]) -> bool {
         false
     }
 
-    /// Tells the other controllers how to fence this one. No two machines may have the same.
+    /// The value that other controllers use to fence this one, such as a slot number. It must be unique
+    /// per machine.
     fn fence_param(&self) -> FenceParam;
 
-    /// Begins to fence another controller. Returns the outcome if it is known at once. Otherwise an
-    /// [`Order::Fenced`] must follow.
+    /// Starts fencing a former leader, the *victim*. Returns the outcome if it is known immediately.
+    /// Otherwise an [`Order::Fenced`] must follow, or the candidate waits forever.
     ///
-    /// The kit itself answers for a victim that has this board's parameter, unless that is empty.
+    /// Report `Done` only once the victim can issue no more writes. Report `Drained` only if, in
+    /// addition, no write is in flight from the victim or from any leader that it fenced. On a timeout or
+    /// in doubt, report `Failed`, and core retries.
+    ///
+    /// The kit itself handles a victim with this board's own parameter, unless that is all zeros.
     fn fence(&mut self, now: Instant, request: &FenceRequest) -> Option<FenceOutcome>;
 
-    /// Starts or stops the work as leader. After stepping down, returns what is left running.
+    /// Applies the leadership state, by starting or stopping the leader's work. Called in every event
+    /// loop iteration.
+    ///
+    /// On `StepDown`, return `None` while stopping, `Remains::Nothing` once all work has stopped and all
+    /// caches are flushed, or `Remains::Something` if that is impossible. Returning `Nothing` too early
+    /// causes split brain. With a lease, the work must also stop on its own at `until`.
+    #[doc(alias = "on_leadership")]
     fn follow(&mut self, now: Instant, leadership: Leadership) -> Option<Remains>;
 
-    /// Sleeps until a device has input, but for at most `time_max`, which may be zero. The clock
-    /// must go on meanwhile. The default returns at once, so the kit polls. Under a scheduler with
-    /// ticks, use [`TickRate::wait`](crate::TickRate::wait).
+    /// Sleeps until a device has input, for at most `time_max`, which may be zero. The clock must keep
+    /// running. The default returns immediately, so the kit busy-polls. With a tick-based scheduler, use
+    /// [`TickRate::wait`](crate::TickRate::wait).
     fn sleep(&mut self, _time_max: Duration) {}
 
-    /// The next order. The kit asks after each sleep, until the answer is `None`.
+    /// Returns the next command for the kit. Polled after each sleep until it returns `None`.
+    #[doc(alias = "next_command")]
     fn next_order(&mut self, _now: Instant) -> Option<Order> {
         None
     }
 
-    /// Reads the hardware signal about the other controller, if the board has one. The kit asks after
-    /// each sleep, so let a change of the signal end the sleep.
+    /// Reads the peer's hardware liveness signal, such as a power-good pin. `None` keeps the last level.
+    /// Polled after each sleep, so a level change should end the sleep.
     fn peer_signal(&mut self) -> Option<PeerSignal> {
         None
     }
 
-    /// Sets the watchdog of a lease. See
-    /// [`ElectorPlatform::guard`](ostrakon_core::ElectorPlatform::guard).
+    /// Arms the lease watchdog. See [`ElectorPlatform::guard`](ostrakon_core::ElectorPlatform::guard).
+    #[doc(alias = "watchdog")]
     fn guard(&mut self, _now: Instant, _until: Option<Instant>) {}
 
-    /// Reports an event, for example to a log.
+    /// Receives an event, for example to log it.
+    #[doc(alias = "on_event")]
     fn tell(&mut self, _event: &Event) {}
 
-    /// Reports a mistake that does not end the run, such as [`Error::Twin`].
+    /// Receives a non-fatal error, such as [`Error::Twin`].
     fn warn(&mut self, _error: Error) {}
 
-    /// Reports before each sleep of an elector which other leader's heartbeat it hears.
+    /// Receives the other leader whose disk heartbeat this elector currently sees, before each sleep.
+    #[doc(alias = "on_heartbeat")]
     fn hear(&mut self, _leader: Option<Ballot>) {}
 
-    /// Reports each change of a mount's link. A bad state also comes to [`warn`](Self::warn).
+    /// Receives each change of a mount's link state. Faults are also passed to [`warn`](Self::warn).
     fn link_changed(&mut self, _state: LinkState) {}
 }
 
-/// The state of the cable between this controller and the others.
+/// The state of the network link between this controller and the others.
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum LinkState {
-    /// The peer of a serial link answers, or the card works.
+    /// The serial peer responds, or the network interface is up.
     Up,
-    /// The peer of a serial link does not answer, or the card does not work.
+    /// The serial peer does not respond, or the network interface is down.
     Down,
-    /// The serial line returns this controller's own frames.
+    /// The serial line loops this controller's own frames back.
+    #[doc(alias = "loopback")]
     Echoes,
 }
 
-/// An input from the board.
+/// A command or notification from the board to the kit. See [`Board::next_order`].
+#[doc(alias = "Command")]
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 #[repr(u8)]
 pub enum Order {
-    /// The fence of this victim has ended.
+    /// Fencing this victim has completed with this outcome.
     Fenced(Ballot, FenceOutcome),
-    /// Leave cleanly.
+    /// Shut down cleanly.
     Unmount,
-    /// Leave at once.
+    /// Stop immediately, without a clean shutdown.
     Force,
-    /// Whether this controller has its link and its address. See `Mount::set_reachable`. This also
-    /// holds for later mounts. An elector ignores it.
+    /// Whether this controller's link is up and it has its address. See `Mount::set_reachable`. The value
+    /// persists across remounts. An elector ignores it.
     Reachable(bool),
 }
 
-/// A monotonic clock that goes on in sleep. A function that returns an [`Instant`] is one.
+/// A monotonic clock that keeps running during sleep. Implemented for any `Fn() -> Instant`.
 pub trait Clock {
     /// The time in microseconds.
     fn now(&self) -> Instant;
@@ -104,7 +120,7 @@ pub trait Clock {
         Duration(u64::MAX)
     }
 
-    /// Whether the last reading or an earlier one has failed. Every limit then counts as passed.
+    /// Whether any reading has failed. All deadlines then count as expired.
     fn has_failed(&self) -> bool {
         self.span() == Duration::ZERO
     }
@@ -116,10 +132,18 @@ impl<F: Fn() -> Instant> Clock for F {
     }
 }
 
-/// The shared disk, with the guarantees of `docs/firmware/porting.md#disk`. Implement this trait
-/// only if the kit has no adapter for your driver.
+/// The shared disk, addressed in 4096-byte blocks. Implement this trait only if the kit has no adapter
+/// for your driver.
+///
+/// - A read must return the last completed write from any controller, so it must bypass local caches.
+/// - Complete a `durable` write only once it would survive a power failure. Never retry a write whose
+///   completion was lost.
+/// - Complete each request within its `limit`, or report `TimedOut`. No write may take effect later than
+///   `write_time_max` after it was submitted.
+/// - After a timeout, do not reuse the buffer until the device releases it.
+/// - A request succeeds or fails as a whole. Report `Medium` for bad blocks, but not for a lost device.
 pub trait Disk {
-    /// The blocks that one buffer holds, from 1 to
+    /// The capacity of one buffer in blocks, from 1 to
     /// [`TRANSFER_BLOCKS_MAX`](ostrakon_core::bounds::TRANSFER_BLOCKS_MAX).
     fn transfer_blocks(&self) -> u32;
 
@@ -128,23 +152,23 @@ pub trait Disk {
         None
     }
 
-    /// A new elector or mount begins. It reuses the ids of requests, so earlier requests must get
-    /// no answer any more.
+    /// Resets the disk for a new elector or mount. Request IDs are reused, so completions of earlier
+    /// requests must be discarded.
     fn restart(&mut self, write_time_max: Duration);
 
-    /// The buffer of the next request. `None` while no request may begin.
+    /// The buffer for the next request. `None` while no request can be submitted.
     fn buffer(&mut self) -> Option<&mut [u8]>;
 
-    /// Takes a request, and does not wait. The last buffer holds the bytes of a write.
+    /// Submits a request without blocking. A write's data is in the buffer that was returned last.
     fn submit(&mut self, now: Instant, request: DiskRequest);
 
-    /// Reports each request that has ended or timed out. This method may wait for the disk.
+    /// Calls `answer` for each request that has completed or timed out. May block on the disk.
     fn complete(&mut self, clock: &impl Clock, answer: impl FnMut(IoId, DiskOutcome<'_>));
 
-    /// When [`complete`](Self::complete) is due if no interrupt comes.
+    /// When to call [`complete`](Self::complete) if no interrupt occurs.
     fn next_deadline(&self) -> Option<Instant>;
 
-    /// Whether the disk will not work again.
+    /// Whether the disk has failed permanently, which ends the run.
     fn is_lost(&self, _clock: &impl Clock) -> bool {
         false
     }

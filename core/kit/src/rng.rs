@@ -1,4 +1,5 @@
-//! A board whose random bytes come from a generator of `rand_core`.
+//! A `Board` wrapper that implements `random` with a `rand_core` generator, and forwards every other call
+//! from the kit to the wrapped board.
 
 use ostrakon_core::{
     Ballot, Duration, Event, FenceOutcome, FenceParam, FenceRequest, Instant, Leadership, PeerSignal, Remains,
@@ -7,26 +8,26 @@ use rand_core::TryCryptoRng;
 
 use crate::{Board, Error, LinkState, Order};
 
-/// A [`Board`] that takes its random bytes from a generator. The board inside needs no
-/// [`random`](Board::random).
+/// A [`Board`] that takes its entropy from a `rand_core` generator, so the wrapped board need not
+/// implement [`random`](Board::random).
 pub struct WithRng<B, R> {
     board: B,
     rng: R,
 }
 
 impl<B: Board, R: TryCryptoRng> WithRng<B, R> {
-    /// `rng` must be a hardware source, or have a seed that such a source gave after power-on.
+    /// `rng` must be a hardware generator, or have been seeded from one since power-on.
     pub const fn new(board: B, rng: R) -> Self {
         Self { board, rng }
     }
 
-    /// The board inside.
+    /// The wrapped board.
     pub const fn inner(&mut self) -> &mut B {
         &mut self.board
     }
 }
 
-// A method that is not passed on would silently do nothing.
+// A method that is not forwarded would silently fall back to the trait's default.
 #[deny(clippy::missing_trait_methods)]
 impl<B: Board, R: TryCryptoRng> Board for WithRng<B, R> {
     fn random(&mut self, bytes: &mut [u8]) -> bool {

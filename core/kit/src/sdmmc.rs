@@ -1,4 +1,5 @@
-//! A [`Driver`] from a block device of `embedded-sdmmc`.
+//! Adapts an `embedded-sdmmc` block device, such as an SD card, to the blocking [`Driver`] trait, so that
+//! it can be the kit's shared disk.
 
 /// The version of `embedded-sdmmc` whose `BlockDevice` a card must implement.
 pub use embedded_sdmmc;
@@ -8,14 +9,15 @@ use ostrakon_core::{DiskError, Duration};
 
 use crate::{Driver, Error};
 
-/// The sectors of one command: a block of the volume.
+/// Sectors per card command: one 4 KiB volume block.
 const COMMAND_SECTORS: usize = BLOCK_BYTES / Block::LEN;
 
-/// A [`Driver`] from a [`BlockDevice`], for [`BlockingDisk::new`](crate::BlockingDisk::new). It has
-/// 4 KiB of its own to copy through.
+/// A [`Driver`] backed by a [`BlockDevice`], for [`BlockingDisk::new`](crate::BlockingDisk::new). It
+/// contains a 4 KiB bounce buffer.
 ///
-/// That trait has no flush and no time limit. So the device must have no cache, and must move one
-/// block of 4 KiB within W. The kit gives it one such block at a time, and checks the time before each.
+/// `BlockDevice` has neither flush nor timeouts. The device must therefore have no cache, and must
+/// transfer 4 KiB within `write_time_max`. The kit issues one such block at a time, and checks the
+/// deadline before each.
 pub struct Sdmmc<D> {
     sectors: u32,
     device: D,
@@ -23,10 +25,10 @@ pub struct Sdmmc<D> {
 }
 
 impl<D: BlockDevice> Sdmmc<D> {
-    /// Asks the device for its size.
+    /// Wraps the device and queries its size.
     ///
     /// # Errors
-    /// If the device does not answer.
+    /// If the device does not respond.
     pub fn new(device: D) -> Result<Self, Error> {
         Ok(Self {
             sectors: device.num_blocks().map_err(|_| Error::NoDisk)?.0,
@@ -35,22 +37,21 @@ impl<D: BlockDevice> Sdmmc<D> {
         })
     }
 
-    /// The first sector of a request. Fails if the request has a part of a sector, or lies beyond
-    /// the device.
+    /// Checks that a request covers whole sectors within the device, and returns its first sector.
     fn first(&self, sector: u64, bytes: &[u8]) -> Result<u32, DiskError> {
         let end = sector.saturating_add((bytes.len() / Block::LEN) as u64);
         let fits = bytes.len().is_multiple_of(Block::LEN) && end <= self.sectors.into();
         fits.then_some(sector as u32).ok_or(DiskError::Failed)
     }
 
-    /// Reads into the scratch. The errors of a device do not tell a bad medium from a lost card.
-    /// So sectors count as bad only if they fail twice, and other sectors can be read in between.
+    /// Reads into `scratch`. Device errors do not distinguish a bad medium from a removed card. So a
+    /// medium error is reported only if the read fails twice, and a read elsewhere succeeds in between.
     fn read_scratch(&mut self, first: u32, count: usize) -> Result<(), DiskError> {
         let mut read = |first, count| self.device.read(&mut self.scratch[..count], BlockIdx(first));
         if read(first, count).is_ok() {
             return Ok(());
         }
-        // As long as the failed read, because a card has other commands for other lengths.
+        // Probe with the same length, because cards use different commands for different lengths.
         let other = if (first as usize) < count {
             self.sectors.saturating_sub(count as u32)
         } else {

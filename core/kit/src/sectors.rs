@@ -1,4 +1,5 @@
-//! The rules that all drivers of sectors share, whether they block or await.
+//! Request handling shared by `BlockingDisk` and `AsyncDisk`: conversion from 4 KiB blocks to sectors,
+//! deadlines, short-read detection, and detection of a permanently failed disk.
 
 use ostrakon_core::bounds::{BLOCK_BYTES, SECTOR_BYTES, TRANSFER_BLOCKS_MAX};
 use ostrakon_core::platform::read_mark::ReadMark;
@@ -6,7 +7,7 @@ use ostrakon_core::{DiskError, DiskOutcome, DiskRequest, Duration, Geometry, Ins
 
 use crate::{Clock, Error};
 
-/// A block has 2 to the power of this many sectors.
+/// log2 of the number of sectors per block.
 pub(crate) const fn sector_shift(sector_bytes: u32) -> u32 {
     match sector_bytes as usize {
         SECTOR_BYTES => (BLOCK_BYTES / SECTOR_BYTES).ilog2(),
@@ -14,7 +15,7 @@ pub(crate) const fn sector_shift(sector_bytes: u32) -> u32 {
     }
 }
 
-/// Checks that a disk and a buffer can carry a volume.
+/// Validates the sector size, the disk size and the buffer size.
 pub(crate) fn check(sector_bytes: u32, sectors: u64, buffer: &[u8]) -> Result<(), Error> {
     if sector_bytes != SECTOR_BYTES as u32 && sector_bytes != BLOCK_BYTES as u32 {
         return Err(Error::SectorBytes(sector_bytes));
@@ -40,7 +41,7 @@ pub(crate) enum Action {
     Flush,
 }
 
-/// A request that has not ended.
+/// A disk request that has been submitted and has not completed.
 #[derive(Clone, Copy)]
 pub(crate) struct Pending {
     pub(crate) id: IoId,
@@ -81,8 +82,8 @@ impl Pending {
         }
     }
 
-    /// The time for the next call of the driver. A write that began after its limit could land
-    /// after a successor has taken over.
+    /// Time remaining for the next driver call, or `TimedOut`. A write issued after its deadline could
+    /// reach the disk after a successor has taken over.
     pub(crate) fn left(&self, clock: &impl Clock) -> Result<Duration, DiskError> {
         match self.deadline.since(clock.now()) {
             time if time == Duration::ZERO || clock.has_failed() => Err(DiskError::TimedOut),
@@ -90,8 +91,8 @@ impl Pending {
         }
     }
 
-    /// The part of the buffer that the request moves, which for a read gets a mark. Fails beyond the
-    /// end of the disk.
+    /// Returns the slice of `buffer` to transfer. For a read, fills it with the pattern that
+    /// `check_filled` searches for. Fails if the request exceeds the disk or the buffer.
     pub(crate) fn part<'b>(&self, buffer: &'b mut [u8], disk_blocks: u64) -> Result<&'b mut [u8], DiskError> {
         let end = self.first.saturating_add(u64::from(self.blocks));
         let bytes = buffer.get_mut(..usize::from(self.blocks) * BLOCK_BYTES);
@@ -102,7 +103,7 @@ impl Pending {
         Ok(bytes)
     }
 
-    /// Fails if the driver has not filled the whole buffer of a read.
+    /// Detects a short read: fails if any of the fill pattern is still in the buffer.
     pub(crate) fn check_filled(&self, bytes: &[u8]) -> Result<(), DiskError> {
         (!self.mark().remains_in(bytes))
             .then_some(())
@@ -122,11 +123,11 @@ impl Pending {
     }
 }
 
-/// Finds out whether all requests fail for too long.
+/// Declares the disk lost when requests keep failing for too long without a success.
 pub(crate) struct Failures {
-    /// How long all requests may fail.
+    /// How long continuous failure is tolerated.
     pub(crate) patience: Duration,
-    /// The disk is lost if a request fails at this time or later. A success puts it off for ever.
+    /// A failure at or after this time means that the disk is lost. A success resets it to `NEVER`.
     lost_at: Instant,
     pub(crate) is_lost: bool,
 }
@@ -141,7 +142,7 @@ impl Failures {
     }
 
     pub(crate) fn note(&mut self, clock: &impl Clock, error: Option<DiskError>) {
-        // A disk that reports a bad block is present.
+        // A medium error shows that the disk is still attached, so it counts as a success here.
         let has_failed = error.is_some_and(|error| error != DiskError::Medium);
         let now = if has_failed { clock.now() } else { Instant::NEVER };
         self.is_lost = has_failed && now >= self.lost_at;

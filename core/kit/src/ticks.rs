@@ -1,14 +1,16 @@
-//! The wait between two turns, under a scheduler that counts ticks.
+//! Converts the kit's sleep times to RTOS scheduler ticks, for implementations of `Board::sleep` and for
+//! the C API's `ostrakon_kit_ticks`.
 
 use ostrakon_core::Duration;
 
-/// A scheduler with 16-bit ticks takes 0xffff for "forever".
+/// Schedulers with 16-bit ticks treat 0xffff as "wait forever".
 const TICKS_MAX: u32 = 0xfffe;
 
 /// The tick rate of a scheduler, such as `configTICK_RATE_HZ` of FreeRTOS.
 ///
-/// The kit asks for a sleep of zero before each request to a blocking disk, so an added tick would
-/// delay every request. Rounding down would make the loop spin before each deadline.
+/// Conversions round up, but keep zero as zero. The kit requests a zero sleep before each blocking disk
+/// request, so adding a tick would delay every request. Rounding down would make the loop spin before
+/// each deadline.
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TickRate {
@@ -16,7 +18,7 @@ pub struct TickRate {
 }
 
 impl TickRate {
-    /// A rate of `hz` ticks a second. `None` for 0.
+    /// A rate of `hz` ticks per second. `None` for 0.
     pub const fn new(hz: u32) -> Option<Self> {
         match hz {
             0 => None,
@@ -26,14 +28,14 @@ impl TickRate {
         }
     }
 
-    /// The ticks to block for a sleep of `time_max`: 0 only for no time, and at most 65,534.
+    /// Converts `time_max` to ticks, rounded up and capped at 65,534.
     pub fn ticks(self, time_max: Duration) -> u32 {
         let time_us = u32::try_from(time_max.0).unwrap_or(u32::MAX);
         time_us.div_ceil(self.period_us).min(TICKS_MAX)
     }
 
-    /// The body of [`Board::sleep`](crate::Board::sleep). Calls `block` with at least one tick, unless
-    /// the next turn is due now. `block` may return early.
+    /// Implements [`Board::sleep`](crate::Board::sleep): calls `block` with at least one tick, unless
+    /// `time_max` is zero. `block` may return early.
     pub fn wait(self, time_max: Duration, block: impl FnOnce(u32)) {
         if let ticks @ 1.. = self.ticks(time_max) {
             block(ticks);

@@ -1,4 +1,4 @@
-//! A played appliance: two slots, a serial line between them, and a disk in memory.
+//! A simulated appliance for `main.rs`: two controller slots, a serial line and a RAM disk.
 
 use std::fs::File;
 use std::io::Read;
@@ -109,7 +109,7 @@ pub(crate) fn format(clients_max: u32) {
     *BYTES.lock().unwrap() = bytes;
 }
 
-/// Each call lets other tasks run, as a transfer by DMA does.
+/// Each transfer yields to other tasks, as a DMA transfer would.
 pub(crate) struct SharedDisk;
 
 impl AsyncDriver for SharedDisk {
@@ -138,7 +138,7 @@ impl AsyncDriver for SharedDisk {
     }
 }
 
-/// The generator of the host stands for that of a chip.
+/// Simulates a hardware random number generator with the host's.
 pub(crate) struct Trng;
 
 impl TryRng for Trng {

@@ -1,12 +1,12 @@
-//! Two controllers on Embassy's executor, beside a task that blinks. The leader loses its power,
-//! and the other controller takes over.
+//! Two controllers on Embassy's executor, alongside a blink task. The leader loses power, and the
+//! other controller takes over.
 //!
 //! ```sh
 //! cargo run -p ostrakon-kit --example embassy              # voters, with a serial line
 //! cargo run -p ostrakon-kit --example embassy -- electors  # without a line
 //! ```
 //!
-//! This file is the firmware. `hardware.rs` plays the appliance, so that the example runs on a host.
+//! This file is the firmware. `hardware.rs` simulates the appliance, so that it runs on a host.
 
 mod hardware;
 
@@ -64,7 +64,7 @@ fn now() -> Instant {
     Instant(embassy_time::Instant::now().as_micros())
 }
 
-/// A board that gives orders would also wait for its signal here.
+/// A board that sends commands to the kit would also wake up for those here.
 async fn sleep(time: Duration) {
     Timer::after_micros(time.0).await;
 }
@@ -104,14 +104,14 @@ async fn controller(slot: &'static Slot, is_elector: bool) {
             };
             println!("{}: ends with {end:?}", slot.name);
         };
-        // A real reset needs no code.
+        // Simulates a hardware reset by cancelling the firmware.
         select(slot.until_reset(), firmware).await;
     }
 }
 
 static BLINKS: AtomicU32 = AtomicU32::new(0);
 
-/// The other work of the firmware.
+/// Stands in for the firmware's other work.
 #[embassy_executor::task]
 async fn blink() {
     loop {

@@ -1,5 +1,5 @@
-//! A board as a process. Its argument is the slot, `A` or `B`. Its disk is the file `shared.img`, and
-//! its serial line the pipes `SLOT.in` and `SLOT.out`. Threads stand in for interrupt handlers.
+//! Simulates a board as a process, whose argument is the slot: `A` or `B`. The disk is `shared.img`,
+//! and the serial line is the pipes `SLOT.in` and `SLOT.out`. Threads stand in for interrupt handlers.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -72,7 +72,7 @@ pub(crate) fn kit() -> BoardKit {
     Kit::new(clock, disk, Controller::default(), link)
 }
 
-/// Unlike Embassy's function of this name, this one lets its thread sleep.
+/// Unlike Embassy's `block_on`, this parks the thread instead of spinning.
 fn block_on<T>(future: impl Future<Output = T>) -> T {
     struct Unpark(thread::Thread);
     impl Wake for Unpark {
@@ -119,13 +119,13 @@ impl AsyncDriver for SharedDisk {
             .or(Err(DiskError::Failed))
     }
 
-    /// The file keeps each write when a process is killed.
+    /// No flush is needed: writes to the file survive a killed process.
     async fn flush(&mut self, _: Duration) -> Result<(), DiskError> {
         Ok(())
     }
 }
 
-/// The person at the console is its power switch.
+/// A board with manual fencing: the operator stops the peer, and confirms on the console.
 #[derive(Default)]
 pub(crate) struct Controller {
     victim: Option<Ballot>,

@@ -1,4 +1,4 @@
-//! The settings application of `docs/firmware/store.md` with Embassy. `hardware.rs` plays the board.
+//! The settings application of `docs/firmware/store.md` on Embassy. `hardware.rs` simulates the board.
 
 mod hardware;
 

@@ -1,4 +1,7 @@
-//! A disk from a driver whose calls are awaited.
+//! Adapts an async sector driver to the kit's `Disk` trait.
+//!
+//! The event loop queues one request in `AsyncDisk`, and the `serve` future executes it. A timeout is
+//! reported to core on time, but does not cancel the driver call.
 
 use core::convert::Infallible;
 
@@ -8,12 +11,14 @@ use super::{Shared, until};
 use crate::sectors::{self, Action, Failures, Pending, sector_shift};
 use crate::{Clock, Disk, Error};
 
-/// An async driver of the shared disk.
+/// An async driver for the shared disk.
 ///
-/// The kit awaits each call to its end, also after `limit`. It drops a call only together with the
-/// disk: if the run ends with an error, or is dropped itself. Begin no write after `limit`, for
-/// example after a wait for a bus. No cache of this controller may answer a read. Do not repeat a
-/// write whose answer was lost. Return [`DiskError::Medium`] only if the device reports a bad medium.
+/// The kit awaits each call to completion, even past `limit`. It cancels a call only when it abandons the
+/// disk: if the run fails or is itself dropped.
+///
+/// Never start a write after `limit`, for example after waiting for a bus. Reads must bypass this
+/// controller's caches. Never retry a write whose completion was lost. Return [`DiskError::Medium`] only
+/// for a medium error reported by the device.
 // The futures need not be `Send`, as in `embedded-io-async`.
 #[allow(async_fn_in_trait)]
 pub trait AsyncDriver {
@@ -23,14 +28,14 @@ pub trait AsyncDriver {
     /// The number of sectors.
     fn sectors(&self) -> u64;
 
-    /// Reads whole sectors, from `sector` on. The kit has just written to `bytes`, to detect a part that
-    /// stays unfilled. So with a data cache, invalidate the buffer before the DMA as well as after it.
+    /// Reads whole sectors, starting at `sector`. The kit pre-fills `bytes` with a pattern to detect
+    /// short reads. With a data cache, invalidate the buffer both before and after the DMA.
     ///
     /// # Errors
     /// If any of them cannot be read.
     async fn read(&mut self, sector: u64, bytes: &mut [u8], limit: Duration) -> Result<(), DiskError>;
 
-    /// Writes whole sectors, from `sector` on.
+    /// Writes whole sectors, starting at `sector`.
     ///
     /// # Errors
     /// If any of them cannot be written.
@@ -39,7 +44,7 @@ pub trait AsyncDriver {
     /// Makes all earlier writes durable.
     ///
     /// # Errors
-    /// If a write may be lost with the power.
+    /// If a power failure could still lose a write.
     async fn flush(&mut self, limit: Duration) -> Result<(), DiskError>;
 }
 
@@ -47,19 +52,20 @@ pub trait AsyncDriver {
 enum Step {
     Idle,
     Queued(Pending),
-    /// The driver has the buffer.
+    /// The driver owns the buffer.
     Runs(Pending),
-    /// Core was told that the request has timed out, and the driver still has the buffer.
+    /// The driver still owns the buffer, but core no longer waits: the request timed out, or predates a
+    /// restart.
     Hangs(Pending),
     Ended(Pending, Result<usize, DiskError>),
 }
 
-/// A [`Disk`] from an [`AsyncDriver`]. It carries out one request at a time, and only within the
-/// kit's async runs.
+/// A [`Disk`] backed by an [`AsyncDriver`]. It executes one request at a time, and works only inside the
+/// kit's async run loops.
 pub struct AsyncDisk<'a, D> {
     step: Step,
     failures: Failures,
-    /// A durable write may still be in the device's cache.
+    /// A write that had to be durable has not been flushed, and may still be in the device's cache.
     owes_flush: bool,
     transfer_blocks: u32,
     buffer: Option<&'a mut [u8]>,
@@ -68,11 +74,11 @@ pub struct AsyncDisk<'a, D> {
 }
 
 impl<'a, D: AsyncDriver> AsyncDisk<'a, D> {
-    /// The driver gets only slices that begin at the start of `buffer`, so align that as your DMA
-    /// needs it. One block of 4096 bytes is enough, and 64 blocks make the fastest elections.
+    /// Creates the disk. Every transfer starts at the beginning of `buffer`, so align it for your DMA.
+    /// One 4096-byte block is enough, and 64 blocks give the fastest elections.
     ///
     /// # Errors
-    /// If the sectors have another size, the disk is too small for any volume, or the buffer is
+    /// If the sector size is not 512 or 4096, the disk is too small for a volume, or the buffer is
     /// smaller than a block.
     pub fn new(driver: D, buffer: &'a mut [u8]) -> Result<Self, Error> {
         sectors::check(driver.sector_bytes(), driver.sectors(), buffer)?;
@@ -86,12 +92,12 @@ impl<'a, D: AsyncDriver> AsyncDisk<'a, D> {
         })
     }
 
-    /// Whether the driver has a request.
+    /// Whether the driver is executing a request.
     pub(super) const fn is_busy(&self) -> bool {
         self.buffer.is_none()
     }
 
-    /// Drops a request that has not begun.
+    /// Drops a request that has not reached the driver.
     pub(super) const fn cancel(&mut self) {
         if let Step::Queued(_) = self.step {
             self.step = Step::Idle;
@@ -128,7 +134,7 @@ impl<D: AsyncDriver> Disk for AsyncDisk<'_, D> {
     fn restart(&mut self, write_time_max: Duration) {
         self.failures = Failures::new(write_time_max);
         self.step = match self.step {
-            // The request gets no answer any more, but the disk is lost if it never ends.
+            // Discard its completion, but keep tracking it: if it never completes, the disk is lost.
             Step::Runs(request) | Step::Hangs(request) => Step::Hangs(request),
             _ => Step::Idle,
         };
@@ -176,7 +182,7 @@ impl<D: AsyncDriver> Disk for AsyncDisk<'_, D> {
     }
 }
 
-/// Carries out the requests of the disk, for ever.
+/// Executes queued disk requests. Never returns.
 pub(super) async fn serve<C: Clock, D: AsyncDriver, B, N>(
     shared: &Shared<'_, '_, C, D, B, N>,
     driver: &mut D,
@@ -190,7 +196,7 @@ pub(super) async fn serve<C: Clock, D: AsyncDriver, B, N>(
     }
 }
 
-/// Returns how many bytes the request has moved.
+/// Executes one request and returns the number of bytes transferred. A late success is a timeout.
 async fn carry_out(
     driver: &mut impl AsyncDriver,
     request: &Pending,
@@ -200,7 +206,8 @@ async fn carry_out(
 ) -> Result<usize, DiskError> {
     let shift = sector_shift(driver.sector_bytes());
     let bytes = request.part(buffer, driver.sectors() >> shift)?;
-    // The other controller can read such a write, so a loss of power must not undo it.
+    // Retry an outstanding flush first. The peer can already read the unflushed write, so a power failure
+    // must not undo it.
     if *owes_flush {
         *owes_flush = driver.flush(left()?).await.is_err();
     }

@@ -1,7 +1,8 @@
 //! Runs an elector or a mount in one async task, on any executor.
 //!
-//! A run is one future with several parts: the turns, the calls of the disk's driver, and those of
-//! the serial port. So turns go on while the disk works, and no call is dropped to make a turn.
+//! A run is one future that polls up to three sub-futures: core's event loop (whose iterations are called
+//! *turns*), the disk driver and the serial port. The event loop therefore keeps running during I/O, and
+//! never has to cancel a driver call.
 
 mod disk;
 #[cfg(feature = "async-link")]
@@ -27,7 +28,7 @@ pub use port::AsyncPort;
 type Outcome = Result<Unmounted, Error>;
 type AsyncKit<'a, C, D, B, N> = Kit<C, AsyncDisk<'a, D>, B, N>;
 
-/// The state that the parts of a run share.
+/// State shared by the sub-futures of a run.
 struct Shared<'k, 'a, C, D, B, N> {
     kit: RefCell<&'k mut AsyncKit<'a, C, D, B, N>>,
     /// The disk or the port has input for the next turn.
@@ -42,12 +43,12 @@ impl<'k, 'a, C, D, B, N> Shared<'k, 'a, C, D, B, N> {
         }
     }
 
-    /// No part can await while it has the kit.
+    /// Borrows the kit for a synchronous closure, so that no borrow is held across an await.
     fn with<R>(&self, work: impl FnOnce(&mut AsyncKit<'a, C, D, B, N>) -> R) -> R {
         work(&mut self.kit.borrow_mut())
     }
 
-    /// Waits for news, or until `sleep` ends. Other tasks run meanwhile, also if `sleep` is ready.
+    /// Waits for I/O input or the end of `sleep`. Yields to other tasks even if `sleep` is already ready.
     async fn rest(&self, sleep: impl Future<Output = ()>) {
         let (mut sleep, mut is_over) = (pin!(sleep), false);
         poll_fn(|context| {
@@ -65,7 +66,7 @@ impl<'k, 'a, C, D, B, N> Shared<'k, 'a, C, D, B, N> {
 }
 
 impl<C: Clock, D: AsyncDriver, B: Board, N> Shared<'_, '_, C, D, B, N> {
-    /// Polls `turns` until it ends, and beside it the disk and the `port`.
+    /// Polls `turns` to completion, concurrently with the disk and `port`.
     async fn drive(
         &self,
         turns: impl Future<Output = Outcome>,
@@ -77,7 +78,7 @@ impl<C: Clock, D: AsyncDriver, B: Board, N> Shared<'_, '_, C, D, B, N> {
             let (mut turns, mut port) = (pin!(turns), pin!(port));
             let mut disk = pin!(disk::serve(self, &mut driver));
             poll_fn(|context| {
-                // The other parts come after the turns, and so see each request without a waker.
+                // Poll the I/O futures after `turns`, so that they see new requests without needing a waker.
                 let outcome = turns.as_mut().poll(context);
                 if outcome.is_pending() {
                     let (Poll::Pending, Poll::Pending) =
@@ -90,13 +91,13 @@ impl<C: Clock, D: AsyncDriver, B: Board, N> Shared<'_, '_, C, D, B, N> {
             })
             .await
         };
-        // A dropped call may still use the device.
+        // If a driver call was cancelled, the device may still be busy, so the driver is not reused.
         self.with(|kit| kit.disk.driver = (!kit.disk.is_busy()).then_some(driver));
         outcome
     }
 
-    /// Waits after the last turn until the driver has no request, because a write of this start must
-    /// not land among those of the next one. Also waits while `port_until` gives a time to look again.
+    /// After the last turn, waits for the in-flight disk request, so that a write from this run cannot
+    /// land during the next one. Also waits for as long as `port_until` returns a time to poll again.
     async fn wind_up(
         &self,
         sleep: &mut impl AsyncFnMut(Duration),
@@ -121,14 +122,14 @@ impl<C: Clock, D: AsyncDriver, B: Board, N> Shared<'_, '_, C, D, B, N> {
 impl<C: Clock, D: AsyncDriver, B: Board> Kit<C, AsyncDisk<'_, D>, B> {
     /// [`run_elector`](Self::run_elector) for an async task.
     ///
-    /// `sleep` replaces [`Board::sleep`]. It must end after the given time, and sooner if the board
-    /// has an order. The kit drops it when the disk answers.
+    /// `sleep` replaces [`Board::sleep`]. It must complete after the given time, or sooner if the board
+    /// has a command. The kit drops it when a disk request completes.
     ///
-    /// If you drop this future, a leading board is told once to step down, and the disk is lost. To
-    /// leave cleanly, give [`Order::Unmount`](crate::Order::Unmount).
+    /// If you drop this future, a leading board receives one final step-down request, and the disk
+    /// becomes unusable. To shut down cleanly, send [`Order::Unmount`](crate::Order::Unmount).
     ///
     /// # Errors
-    /// If the disk or the clock is lost. Reset the machine then.
+    /// If the disk or the clock has failed. Reset the machine.
     pub async fn run_elector_async(
         &mut self,
         elector: &mut Elector,
@@ -149,7 +150,7 @@ impl<C: Clock, D: AsyncDriver, B: Board> Kit<C, AsyncDisk<'_, D>, B> {
     }
 }
 
-/// Waits until `look` finds something. It sets no waker, so only a turn may change what it finds.
+/// Waits until `check` returns `Some`. It registers no waker, so only a turn may change the condition.
 async fn until<T>(mut look: impl FnMut() -> Option<T>) -> T {
     poll_fn(|_| look().map_or(Poll::Pending, Poll::Ready)).await
 }

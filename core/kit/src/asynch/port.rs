@@ -1,4 +1,7 @@
-//! The serial link on a port of `embedded-io-async`.
+//! Runs a mount whose serial link uses an `embedded-io-async` port.
+//!
+//! `Link` needs non-blocking reads and writes, so `AsyncPort` gives it two byte queues. Two futures move
+//! bytes between these queues and the real port, alongside the event loop.
 
 use core::convert::Infallible;
 use core::future::poll_fn;
@@ -15,32 +18,32 @@ use super::{AsyncDisk, AsyncDriver, Shared, until};
 use crate::link::Link;
 use crate::{Board, Clock, Error, Kit};
 
-/// The bytes of each queue: a window of frames, and the answers to one.
+/// Capacity of each queue: one window of frames, plus the acknowledgements for one.
 const QUEUE_BYTES: usize = 512;
-/// The most bytes of one call of the port.
+/// Maximum bytes per read or write on the port.
 const CALL_BYTES: usize = 64;
-/// The longest wait for the last output of a mount. The slowest line empties the queue in it.
+/// Maximum wait for a mount's final output. The slowest supported line drains a full queue in this time.
 const LINGER: Duration = Duration::from_millis(600);
-/// How often that wait looks at the port.
+/// Poll interval during that wait.
 const LINGER_STEP: Duration = Duration::from_millis(10);
 
-/// The port of a [`Link`] from the two halves of an async port. It moves bytes only within
+/// Adapts the two halves of an async serial port for a [`Link`]. It transfers data only inside
 /// [`Kit::run_mount_async`].
 ///
-/// No call of the port is dropped while the mount runs, so the calls need not be safe to cancel.
+/// No port operation is dropped while the mount runs, so the operations need not be cancel-safe.
 pub struct AsyncPort<R, W> {
     /// `None` during a run, and after a run that was dropped.
     halves: Option<(R, W)>,
     /// An error that the link has not counted yet.
     error: Option<ErrorKind>,
-    /// The port has bytes that it has not flushed.
+    /// A write or flush is in progress on the real port.
     is_sending: bool,
     incoming: Deque<u8, QUEUE_BYTES>,
     outgoing: Deque<u8, QUEUE_BYTES>,
 }
 
 impl<R: Read, W: Write> AsyncPort<R, W> {
-    /// Takes the halves that `split` of a UART gives.
+    /// Takes the receive and transmit halves, as returned by a UART's `split`.
     pub const fn new(receiver: R, sender: W) -> Self {
         Self {
             halves: Some((receiver, sender)),
@@ -52,7 +55,7 @@ impl<R: Read, W: Write> AsyncPort<R, W> {
     }
 }
 
-/// Moves bytes out of a queue. Returns their number.
+/// Returns the number of bytes dequeued.
 fn take(queue: &mut Deque<u8, QUEUE_BYTES>, bytes: &mut [u8]) -> usize {
     bytes
         .iter_mut()
@@ -60,7 +63,7 @@ fn take(queue: &mut Deque<u8, QUEUE_BYTES>, bytes: &mut [u8]) -> usize {
         .count()
 }
 
-/// Moves bytes into a queue. Returns their number.
+/// Returns the number of bytes enqueued.
 fn give(queue: &mut Deque<u8, QUEUE_BYTES>, bytes: &[u8]) -> usize {
     bytes
         .iter()
@@ -78,7 +81,7 @@ impl<R, W> ReadReady for AsyncPort<R, W> {
     }
 }
 
-/// A read or a write that is not ready fails, because it cannot wait.
+/// Reads and writes cannot block, so they fail unless the port is ready.
 impl<R, W> embedded_io::Read for AsyncPort<R, W> {
     fn read(&mut self, bytes: &mut [u8]) -> Result<usize, ErrorKind> {
         match take(&mut self.incoming, bytes) {
@@ -102,7 +105,7 @@ impl<R, W> embedded_io::Write for AsyncPort<R, W> {
         }
     }
 
-    /// The run flushes the port whenever the queue is empty.
+    /// Does nothing: the send future flushes the real port whenever the queue drains.
     fn flush(&mut self) -> Result<(), ErrorKind> {
         Ok(())
     }
@@ -130,7 +133,8 @@ impl<C: Clock, D: AsyncDriver, B: Board, R: Read, W: Write>
                 Err(error) => embedded_io::Error::kind(&error),
             };
             self.port(|port| port.error = Some(error));
-            // A port that fails at once and for good gets one try in each turn, so the task sleeps.
+            // After repeated errors, retry only once per event loop iteration. A broken port that fails
+            // immediately would otherwise keep the task spinning.
             if core::mem::replace(&mut has_failed, true) {
                 until(|| self.port(|port| port.error.is_none().then_some(()))).await;
             }
@@ -142,7 +146,7 @@ impl<C: Clock, D: AsyncDriver, B: Board, R: Read, W: Write>
         loop {
             until(|| self.port(|port| (!port.outgoing.is_empty()).then(|| port.is_sending = true))).await;
             let mut sent = Ok(());
-            // The link repeats the bytes that an error loses.
+            // The link retransmits any bytes that an error loses.
             while let length @ 1.. = self.port(|port| take(&mut port.outgoing, &mut bytes)) {
                 sent = sent.and(write(sender, &bytes[..length]).await);
             }
@@ -157,7 +161,7 @@ impl<C: Clock, D: AsyncDriver, B: Board, R: Read, W: Write>
     }
 }
 
-/// Like `write_all`, which panics if a port takes nothing.
+/// Like `write_all`, but returns an error instead of panicking if the port accepts 0 bytes.
 async fn write(sender: &mut impl Write, mut bytes: &[u8]) -> Result<(), ErrorKind> {
     while !bytes.is_empty() {
         match sender
@@ -175,11 +179,11 @@ async fn write(sender: &mut impl Write, mut bytes: &[u8]) -> Result<(), ErrorKin
 impl<C: Clock, D: AsyncDriver, B: Board, R: Read, W: Write>
     Kit<C, AsyncDisk<'_, D>, B, Link<'_, AsyncPort<R, W>>>
 {
-    /// [`run_mount`](Self::run_mount) for an async task. `sleep` and a drop of this future work as in
+    /// [`run_mount`](Self::run_mount) for an async task. `sleep` and cancellation work as in
     /// [`run_elector_async`](Kit::run_elector_async).
     ///
     /// # Errors
-    /// If the disk or the clock is lost. Reset the machine then.
+    /// If the disk or the clock has failed. Reset the machine.
     pub async fn run_mount_async<M: Memory, S: Service>(
         &mut self,
         mount: &mut Mount<M, S>,
@@ -188,7 +192,7 @@ impl<C: Clock, D: AsyncDriver, B: Board, R: Read, W: Write>
         self.run_with_link(sleep, |kit| kit.poll_mount(mount)).await
     }
 
-    /// Calls `poll` for each turn, and serves the disk and the port in between.
+    /// Calls `poll` for each event loop iteration, and drives the disk and the port in between.
     pub(crate) async fn run_with_link(
         &mut self,
         mut sleep: impl AsyncFnMut(Duration),

@@ -1,5 +1,8 @@
-//! The life of a node: it opens or formats the volume, mounts it, and remounts after an eviction.
-//! The blocking calls, the async handle and the C interface all poll this one state machine.
+//! The lifecycle of a store node: open or format the volume, mount it (join the cluster), and remount
+//! after an eviction. The blocking API, the async handle and the C API all poll this state machine.
+//!
+//! A *lane* is a request slot of core's store client. Lane `CALL` holds the current call, and each other
+//! lane holds a watch. A *turn* is one event loop iteration.
 
 use core::mem::{MaybeUninit, forget, take};
 use core::ops::ControlFlow;
@@ -20,30 +23,33 @@ use super::{Error, Options};
 use crate::kit::{Random, is_empty};
 use crate::{Board, Clock, Disk, Kit, Network, Order};
 
-/// The pause before a volume that did not open is tried again.
+/// Delay before retrying a volume that failed to open.
 const REOPEN_PAUSE: Duration = Duration::from_secs(1);
 
-/// Four connections may be there that have not shown the volume's key yet.
+/// The four extra connection slots are for peers that have not authenticated yet.
 pub(super) type StoreMount = Mount<FixedMemory<CLIENTS, { CLIENTS + 4 }>, Ends>;
 
-/// Only firmware that names such a function links the maintenance code.
+/// Selects the backend with maintenance support. It is a function pointer, so that the linker drops the
+/// maintenance code unless the firmware enables it.
 pub(super) type PickBackend = for<'a> fn(&'a mut Maintained<Areas<'static>>) -> &'a mut dyn Backend;
 
-/// Both ends of the store.
+/// The mount's service: the store client, and the store server that runs while this node leads.
 #[repr(C)]
 pub(super) struct Ends {
     maintenance: Option<PickBackend>,
     /// The leader of the last connection.
     leader: Option<Ballot>,
-    /// A new stream must stay silent until [`Ends::check_leader`] has seen where it leads.
+    /// Blocks output on a new connection until `check_leader` has run, so that a pending factory reset is
+    /// not resent to a different leader.
     is_stream_held: bool,
     client: Client<Jobs, LANES>,
     server: Maintained<Areas<'static>>,
 }
 
 impl Ends {
-    /// Only the leader that made a factory reset remembers it. A successor would repeat it, and erase
-    /// the writes that were acknowledged in between. Returns whether a held stream may now send.
+    /// Aborts an in-flight factory reset if the leader has changed. Only the leader that executed it can
+    /// deduplicate it: a successor would repeat it, and erase writes acknowledged in between. Returns
+    /// whether this released a held stream.
     fn check_leader(&mut self, leader: Ballot) -> bool {
         let call = &mut self.client.application.lanes[CALL];
         if self.leader.replace(leader) != Some(leader) && call.is_sent_reset() {
@@ -107,13 +113,13 @@ enum Phase {
     Ended(Result<Unmounted, crate::Error>),
 }
 
-/// A node without its kit.
+/// A node's state machine. The `Kit` is passed to each poll, so this type is not generic.
 #[repr(C)]
 pub struct Engine {
-    /// Always `Some`. The mount holds the memory, and gets turns only in [`Phase::Mounted`].
+    /// Always `Some`. The mount owns the store's memory, and runs only in [`Phase::Mounted`].
     mount: &'static mut Option<StoreMount>,
     polled_at: Instant,
-    /// The next opening may fence this peer, and erase an unusable disk.
+    /// Set by a reformat: the next open may fence this peer and erase an unusable disk.
     erases: Option<FenceParam>,
     options: Options,
     sizes: Sizes,
@@ -150,7 +156,8 @@ impl Engine {
     }
 
     fn build_mount(&mut self, seed: &[u8; SEED_BYTES], areas: Areas<'static>, jobs: Jobs) {
-        /// An assignment would build the mount on the stack, because it drops the old one in between.
+        /// Constructs in place. An assignment must drop the old mount first, so it would build the new
+        /// one on the stack.
         #[inline(never)]
         fn build(place: &mut Option<StoreMount>, make: impl FnOnce() -> StoreMount) {
             forget(place.replace(make()));
@@ -171,7 +178,7 @@ impl Engine {
         &mut built(self.mount).service().client.application
     }
 
-    /// The format of the store, if this node leads and cannot serve it.
+    /// The store's format version, if this node leads and does not support it.
     fn unsupported_format(&mut self) -> Option<u32> {
         let mount: &mut StoreMount = built(self.mount);
         mount
@@ -199,11 +206,12 @@ impl Engine {
         }
     }
 
-    /// Takes the input and makes one turn, as [`Kit::poll_mount`] does.
+    /// Delivers pending input and runs one turn, like [`Kit::poll_mount`].
     pub fn poll(
         &mut self,
         kit: &mut Kit<impl Clock, impl Disk, impl Board, impl Network>,
     ) -> ControlFlow<Result<Unmounted, crate::Error>, Duration> {
+        // Jobs are driven before the turn to submit new calls, and after it to act on responses.
         self.drive_jobs(kit.now());
         let turned = match self.phase {
             Phase::Ended(outcome) => return ControlFlow::Break(outcome),
@@ -220,6 +228,7 @@ impl Engine {
         }
     }
 
+    /// Applies timeouts, and starts or cancels the jobs' requests. Returns when the next turn is due.
     #[inline(never)]
     fn drive_jobs(&mut self, now: Instant) -> Instant {
         self.polled_at = now;
@@ -262,7 +271,7 @@ impl Engine {
         Ok(Duration::ZERO)
     }
 
-    /// Draws a new rid, and restarts the disk and the network. Returns a new seed.
+    /// Generates a new node ID (rid), and resets the disk and the network. Returns a new seed.
     #[inline(never)]
     fn renew(
         &mut self,
@@ -274,6 +283,7 @@ impl Engine {
         Ok(crate::mount::seed(&random))
     }
 
+    /// Replaces the mount with one that has a new node ID, and moves the jobs and the store's memory to it.
     #[inline(never)]
     fn remount(
         &mut self,
@@ -320,6 +330,7 @@ impl Engine {
         Ok(())
     }
 
+    /// Runs one step of opening or formatting the volume, and mounts it on success.
     #[inline(never)]
     fn turn_unmounted(
         &mut self,
@@ -356,6 +367,7 @@ impl Engine {
                 self.phase = Phase::Closed {
                     until: now + REOPEN_PAUSE,
                 };
+                // A pending reformat survives this failure, because the next attempt performs it.
                 if self.erases.is_none() {
                     self.abort_jobs(
                         result
@@ -384,7 +396,7 @@ impl Engine {
                 Order::Reachable(is_reachable) => kit.is_reachable = is_reachable,
             }
         }
-        // There is no connection yet, but unread input would keep the board from sleeping.
+        // There is no connection yet, but unread input would prevent the board from sleeping.
         kit.network.receive(clock.now(), built(self.mount));
     }
 
@@ -394,7 +406,7 @@ impl Engine {
             && found.reserved_blocks <= planned.reserved_blocks
     }
 
-    /// Takes the outcome of a fence.
+    /// Delivers the outcome of a fence request.
     pub fn handle_fence(&mut self, now: Instant, victim: Ballot, outcome: FenceOutcome) {
         match &mut self.phase {
             Phase::Opening(opener) => opener.handle_fence(now, victim, outcome),
@@ -402,7 +414,7 @@ impl Engine {
         }
     }
 
-    /// Begins to leave cleanly.
+    /// Starts a clean shutdown.
     pub fn unmount(&mut self) {
         match self.phase {
             Phase::Mounted => built(self.mount).unmount(self.polled_at),
@@ -410,7 +422,7 @@ impl Engine {
         }
     }
 
-    /// Hands the leadership over, if this node has it.
+    /// Gives up leadership, if this node leads.
     pub fn resign(&mut self) {
         built(self.mount).resign(self.polled_at);
     }
@@ -436,7 +448,7 @@ impl Engine {
         self.options.timeout = timeout;
     }
 
-    /// Begins a call on the lane [`CALL`]. It lasts until [`free`](Self::free).
+    /// Starts a call on lane [`CALL`], which stays occupied until [`free`](Self::free).
     pub fn begin(&mut self, call: &Call<'_>) -> Result<(), Error> {
         self.check(call)?;
         if !self.jobs().lanes[CALL].is_free() {
@@ -453,7 +465,8 @@ impl Engine {
         self.check_alive()?;
         match call {
             Call::Maintain(_) if self.options.maintenance.is_none() => Err(Error::NoMaintenance),
-            // The kit would confirm a fence of its own parameter, while the peer still runs.
+            // The kit confirms a fence of its own parameter without acting, so the real peer would keep
+            // running.
             &Call::Reformat(peer)
                 if is_empty(peer)
                     || self
@@ -490,12 +503,12 @@ impl Engine {
         self.jobs().lanes[lane].has_progress() || self.check_alive().is_err()
     }
 
-    /// Whether the application has changes to take.
+    /// Whether any watch has an event or error for the application.
     pub fn has_changes(&mut self) -> bool {
         (CALL + 1..LANES).any(|lane| self.has_progress(lane))
     }
 
-    /// Takes the next result of a lane. A zero byte follows each key and each value.
+    /// Takes a lane's next result. Keys and values are followed by a NUL byte, for the C API.
     pub fn progress(&mut self, lane: usize) -> Result<Progress<'_>, Error> {
         let alive = self.check_alive();
         match self.jobs().lanes[lane].progress()? {
@@ -504,8 +517,8 @@ impl Engine {
         }
     }
 
-    /// Passes the new results of the call to `visit`. Returns whether its condition held, once it
-    /// has ended.
+    /// Passes the current call's new results to `visit`. Once the call has finished, returns its error or
+    /// whether its condition (such as a compare) succeeded.
     pub fn collect(&mut self, visit: &mut dyn FnMut(Progress<'_>)) -> Option<Result<bool, Error>> {
         loop {
             match self.progress(CALL) {

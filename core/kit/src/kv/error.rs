@@ -1,4 +1,4 @@
-//! The errors of the store's calls.
+//! The error type of the blocking and async key-value calls. The C API maps it to `ostrakon_kv_error` codes.
 
 use core::fmt;
 
@@ -12,7 +12,7 @@ use super::{KEY_BYTES_MAX, OpenError};
 pub enum Error {
     /// The node cannot start, or has lost a device. Reset the machine.
     Kit(crate::Error),
-    /// The node has unmounted, and takes no more calls.
+    /// The node has shut down and accepts no more calls.
     Stopped(Unmounted),
     /// The disk has no usable volume, and the node may not or cannot format it. It tries again each second.
     Volume(OpenError),
@@ -34,28 +34,28 @@ pub enum Error {
     },
     /// The caller's buffer cannot hold the result.
     BufferTooSmall {
-        /// The length that would do.
+        /// The required length.
         needed: usize,
     },
     /// All declared watches are in use.
     TooManyWatches,
-    /// Too many other calls are under way.
+    /// Too many other calls are in progress.
     Busy,
     /// No leader has served the call within the timeout.
     Unavailable,
     /// The write was sent, but not acknowledged. It may or may not be applied.
     OutcomeUnknown,
-    /// A listing or a verification could not go on where it was.
+    /// A listing or verification was interrupted and cannot resume. Start it again.
     Interrupted,
-    /// The store has no room, even without its history.
+    /// The store is out of space, even after compacting its history.
     Full,
-    /// The call needs a damaged block. A write may still be applied.
+    /// The call needs a corrupt block. A write may still be applied.
     Damaged,
     /// This controller or the leader lacks [`Options::with_maintenance`](super::Options::with_maintenance).
     NoMaintenance,
     /// The `peer` of a reformat is all zeros, or this controller itself.
     PeerParam,
-    /// This controller leads, but cannot serve a store of this format.
+    /// This controller leads, but does not support the store's format version, given here.
     StoreFormat(u32),
 }
 

@@ -1,4 +1,8 @@
-//! The async calls: one task runs the node, and the other tasks of its executor share a handle.
+//! The async key-value API. One task runs the node through a `Runner`, and other tasks on the same
+//! executor make calls through a `Handle`.
+//!
+//! The engine has one request slot (*lane*) for calls, so callers queue for it with FIFO tickets. Each
+//! watch has its own lane. A *turn* is one iteration of the runner's event loop.
 
 use core::cell::{Cell, RefCell};
 use core::future::poll_fn;
@@ -18,19 +22,19 @@ use crate::asynch::{AsyncDisk, AsyncDriver, AsyncPort, OnDrop};
 use crate::link::Link;
 use crate::{Board, Clock, Kit};
 
-/// The calls that can be under way on one controller. A further one fails with [`Error::Busy`].
+/// Maximum number of concurrent calls per controller. Further calls fail with [`Error::Busy`].
 pub const WAITING_CALLS_MAX: usize = 16;
 
-/// What the runner and the handles share. Only `engine` is borrowed during the application's
-/// callbacks, so those may drop a call or a watch.
+/// State shared by the runner and the handles. Only `engine` is borrowed during application callbacks, so
+/// a callback may drop a call or a watch.
 pub(super) struct Hub {
     engine: RefCell<&'static mut Engine>,
-    /// The tickets of the calls, in order of arrival. The first one has the lane.
+    /// Tickets of the pending calls, in arrival order. The first one owns lane `CALL`.
     calls: RefCell<heapless::Vec<(u32, Waker), WAITING_CALLS_MAX>>,
     next_ticket: Cell<u32>,
     /// The tasks that wait for the results of each lane.
     readers: [Cell<Option<Waker>>; LANES],
-    /// The lanes whose call or watch was dropped.
+    /// Lanes whose call or watch was dropped. The next `with` frees them.
     abandoned: [Cell<bool>; LANES],
     runner: Cell<Option<Waker>>,
     is_turn_due: Cell<bool>,
@@ -54,7 +58,7 @@ async fn yield_now() {
     .await;
 }
 
-/// An error may come without any wait. A loop that retries at once must not starve the runner.
+/// A call can fail without ever awaiting. Yield, so that a tight retry loop cannot starve the runner.
 async fn yield_on_error<T>(result: Result<T, Error>) -> Result<T, Error> {
     if result.is_err() {
         yield_now().await;
@@ -71,7 +75,7 @@ impl Hub {
         work(&mut engine)
     }
 
-    /// Like `with`, for work after which a turn is due.
+    /// Like `with`, and also wakes the runner for a turn.
     fn change<R>(&self, work: impl FnOnce(&mut Engine) -> R) -> R {
         self.ask_for_turn();
         self.with(work)
@@ -105,6 +109,7 @@ impl Hub {
         .await;
     }
 
+    /// Ready once `ticket` is at the head of the queue.
     fn poll_ticket(&self, ticket: u32, context: &Context<'_>) -> Poll<()> {
         let mut calls = self.calls.borrow_mut();
         let Some((_, waker)) = calls.iter_mut().skip(1).find(|call| call.0 == ticket) else {
@@ -157,8 +162,8 @@ impl Hub {
 
 /// The store for async tasks. Copy it to any task on the executor of the [`Runner`].
 ///
-/// The methods are those of [`Node`]. Calls run one at a time, in order of arrival, and the timeout
-/// of each begins with its turn. A write whose future is dropped may still be applied.
+/// The methods match those of [`Node`]. Calls run one at a time in arrival order, and time spent queued
+/// does not count towards the timeout. A write whose future is dropped may still be applied.
 #[derive(Clone, Copy)]
 pub struct Handle(&'static Hub);
 
@@ -244,27 +249,28 @@ impl Handle {
         self.0.change(Engine::resign);
     }
 
-    /// Begins to leave cleanly. [`Runner::run`] returns when that is done.
+    /// Starts a clean shutdown. [`Runner::run`] returns when it completes.
     pub async fn unmount(self) {
         self.0.change(Engine::unmount);
     }
 }
 
-/// A watch of a [`Handle`].
+/// A watch created by [`Handle::watch`].
 pub struct AsyncWatch {
     hub: &'static Hub,
     lane: usize,
 }
 
 impl AsyncWatch {
-    /// Waits for the next change, and copies its key and value into `buffer`. Dropping the future
-    /// loses no change.
+    /// Waits for the next change, and copies its key and value into `buffer`. Cancel-safe: dropping the
+    /// future loses no change.
     ///
     /// # Errors
-    /// [`Error::BufferTooSmall`] takes the place of one change. [`Error::Kit`] and [`Error::Stopped`]
-    /// are final. After any other error, the watch starts over with [`Change::Reset`].
+    /// [`Error::BufferTooSmall`] consumes the change that did not fit. [`Error::Kit`] and
+    /// [`Error::Stopped`] are permanent. After any other error, the watch restarts with
+    /// [`Change::Reset`].
     pub async fn next<'a>(&mut self, buffer: &'a mut [u8]) -> Result<Change<'a>, Error> {
-        // A loop that only logs a lasting error must not starve the runner.
+        // Yield, so that a loop that only logs a persistent error cannot starve the runner.
         yield_now().await;
         self.hub.until_progress(self.lane).await;
         self.hub.change(|engine| {
@@ -327,11 +333,11 @@ impl<C, D, B, N> Node<C, D, B, N> {
 impl<C: Clock, D: AsyncDriver, B: Board, R: Read, W: Write>
     Runner<C, AsyncDisk<'_, D>, B, Link<'_, AsyncPort<R, W>>>
 {
-    /// Runs the node until it has unmounted. `sleep` and a drop of this future work as in
+    /// Runs the node until it has shut down. `sleep` and cancellation work as in
     /// [`Kit::run_elector_async`].
     ///
     /// # Errors
-    /// If the disk or the clock is lost. Reset the machine then.
+    /// If the disk or the clock has failed. Reset the machine.
     pub async fn run(mut self, mut sleep: impl AsyncFnMut(Duration)) -> Result<Unmounted, Error> {
         let hub = self.hub;
         let sleep_until_call = async |time: Duration| {

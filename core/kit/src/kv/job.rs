@@ -1,7 +1,9 @@
-//! One call or watch, as a sequence of requests on one lane of core's client.
+//! A *job* is the state machine of one key-value call or watch. `jobs::drive` runs it as a sequence of
+//! requests on one request slot (*lane*) of core's store client.
 //!
-//! The protocol cannot stop an answer at once. So a job whose queue is full cancels its request,
-//! and asks for the rest when the application has emptied the queue.
+//! Responses arrive in pieces, which the job queues for the application. The protocol cannot pause a
+//! response immediately. So when the queue fills, the job cancels its request, and requests the rest once
+//! the application has drained the queue.
 
 use core::mem::take;
 
@@ -13,13 +15,13 @@ use ostrakon_core::{Duration, Instant};
 use super::queue::{Kind, Queue};
 use super::{Change, Damage, Error, KEY_BYTES_MAX};
 
-/// The entries that one request of a listing asks for. Those that overflow the queue are sent again.
+/// Page size of a listing. Entries that overflow the queue are requested again.
 const PAGE_ENTRIES: u64 = 16;
 
-/// The pause before a request is repeated that the leader could not serve yet.
+/// Delay before retrying a request that the leader could not serve yet.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// The pause before a watch that has reported an error loads its keys again.
+/// Delay before a watch reloads its keys after reporting an error.
 const ERROR_PAUSE: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
@@ -27,31 +29,31 @@ pub(super) enum Task {
     #[default]
     None,
     Write,
-    /// The three steps after a write has found the store full. Deleted keys take space until their
-    /// history is compacted.
+    /// A write that finds the store full reads the current revision, compacts up to it, and retries once.
+    /// Deleted keys occupy space until their MVCC history is compacted.
     FindRevision,
     Compact,
     WriteAgain,
     Get,
     List,
-    /// The two phases of a watch.
+    /// A watch first lists the existing keys, and then streams the changes after that revision.
     Load,
     Follow,
     Verify,
     /// A repair or a factory reset.
     Rebuild,
-    /// A reformat only waits until the store answers.
+    /// A reformat. The engine does the work, and the job only waits for the store to respond.
     Probe,
-    /// The same, once the disk may have been erased.
+    /// A reformat that may already have erased the disk.
     ProbeErased,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 enum Stage {
-    /// The next request begins when the queue is empty.
+    /// The next request is sent once the queue is empty.
     #[default]
     Due,
-    /// The same, after a pause that begins with the next turn.
+    /// Like `Due`, after a delay that starts at the next `tick`.
     Pausing(Duration),
     Sent,
     Ended(Result<bool, Error>),
@@ -60,13 +62,13 @@ enum Stage {
 /// The next result of a call or a watch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Progress<'a> {
-    /// There is nothing before the next turn.
+    /// No result until the engine is polled again.
     Pending,
     /// An entry that a read has found, or a change that a watch reports.
     Next(Change<'a>),
-    /// Damage that a verification or a repair has found.
+    /// Corruption found by a verification or repair.
     Found(Damage<'a>),
-    /// The call has ended. The flag says whether its condition held.
+    /// The call has finished. The flag is whether its condition, such as a compare, succeeded.
     Done(bool),
 }
 
@@ -75,19 +77,20 @@ struct State {
     task: Task,
     stage: Stage,
     not_before: Instant,
-    /// Set in the first turn, and again after each entry of a listing.
+    /// Set by the first `tick`, and restarted after each entry of a listing.
     deadline: Option<Instant>,
-    /// The buffer has the subject, then the request, and then the queue. The subject is the key or
-    /// prefix of a read, or else the encoded request.
+    /// The buffer layout is subject, request, queue. The subject is a read's key or prefix. For writes
+    /// and maintenance it is the encoded request itself.
     subject_end: usize,
     request_end: usize,
     queue: Queue,
-    /// The revision that a listing reads, or the next one of a watch. 0 before the first answer.
+    /// A listing's snapshot revision, or the revision where a watch resumes. 0 before the first response.
     revision: u64,
-    /// The changes of that revision that a watch has queued.
+    /// Number of changes in `revision` that a watch has already queued.
     queued: u32,
-    /// The first items of the answer were queued before.
+    /// Number of leading response items to drop, because an earlier request delivered them.
     skip: u32,
+    /// Events without a payload, which `progress` emits in addition to the queue.
     owes_reset: bool,
     owes_synced: bool,
     owes_unlisted: bool,
@@ -166,7 +169,7 @@ impl Job {
         self.state.deadline = deadline;
     }
 
-    /// Ends the job with `error`, unless it is a write that the store may have received.
+    /// Fails the job with `error`, or with `OutcomeUnknown` if it may already have modified the store.
     pub(super) fn abort(&mut self, error: Error) {
         if self.is_under_way() {
             let is_in_doubt = match self.state.task {
@@ -177,7 +180,8 @@ impl Job {
         }
     }
 
-    /// The mount or the store has ended. The next one knows neither its requests nor its revisions.
+    /// Handles a remount, a stopped store or an unavailable revision. Requests and revisions from before
+    /// are no longer valid, so the job restarts if that is safe, and fails otherwise.
     pub(super) fn interrupt(&mut self) {
         match self.state.task {
             _ if !self.is_under_way() => {}
@@ -193,19 +197,19 @@ impl Job {
         (self.state.task, self.state.stage) = (task, Stage::Due);
     }
 
-    /// The opener of this reformat may erase the disk from now on.
+    /// Records that this reformat may erase the disk from now on.
     pub(super) const fn begin_erasure(&mut self) {
         self.go_on_with(Task::ProbeErased);
     }
 
-    /// A reformat takes as long as the disk needs. Its timeout begins when the volume is open.
+    /// Suspends a reformat's timeout until the volume is open, because the time depends on the disk.
     pub(super) const fn wait_for_volume(&mut self) {
         if matches!(self.state.task, Task::Probe | Task::ProbeErased) {
             self.state.deadline = None;
         }
     }
 
-    /// Acts on the time. Returns when to do so again.
+    /// Applies the retry delay and the timeout. Returns the next deadline.
     pub(super) fn tick(&mut self, now: Instant, timeout: Duration, is_connected: bool) -> Instant {
         if !self.is_under_way() {
             return Instant::NEVER;
@@ -213,7 +217,7 @@ impl Job {
         if let Stage::Pausing(pause) = self.state.stage {
             (self.state.stage, self.state.not_before) = (Stage::Due, now + pause);
         }
-        // Maintenance takes as long as the disk needs. Only the time without a leader counts.
+        // Maintenance time depends on the disk, so only time without a leader counts towards the timeout.
         if self.is_maintenance() && is_connected {
             self.state.deadline = None;
         }
@@ -239,6 +243,7 @@ impl Job {
         let state = &mut self.state;
         let (mut cursor, mut end) = ([0; store::KEY_BYTES_MAX], [0; KEY_BYTES_MAX]);
         let mut from: &[u8] = &[];
+        // Resume a listing at the last queued key. Copy it, because the new request overwrites the queue.
         if matches!(state.task, Task::List | Task::Load) && !state.queue.is_unused() {
             let key = state.queue.last_key(&self.buffer[state.request_end..]);
             cursor[..key.len()].copy_from_slice(key);
@@ -267,7 +272,8 @@ impl Job {
             })),
         };
         state.request_end = state.subject_end + request.as_ref().map_or(0, |request| encode(request, rest));
-        // A page begins with the last key of the previous one, which exists in the same revision.
+        // Skip what was already delivered. A page starts with the previous page's last key, which still
+        // exists because both read the same revision.
         state.skip = state.queued + u32::from(!from.is_empty());
         (state.queue, state.stage) = (Queue::default(), Stage::Sent);
         true
@@ -285,7 +291,7 @@ impl Job {
     pub(super) fn take_piece(&mut self, piece: &Piece<'_>) {
         let state = &mut self.state;
         match (piece, state.task) {
-            // The write is durable, whatever becomes of the rest of its answer.
+            // The write is durable, even if the rest of the response is lost.
             (&Piece::Outcome { succeeded, .. }, Task::Write | Task::WriteAgain | Task::Verify) => {
                 state.stage = Stage::Ended(Ok(succeeded));
             }
@@ -327,6 +333,8 @@ impl Job {
             .push(&mut self.buffer[state.request_end..], kind, key, value);
     }
 
+    /// Queues one key. If the queue is full, the job becomes `Due`, which cancels the request. An entry
+    /// too large for an empty queue means that the volume was formatted with larger limits.
     fn take_item(&mut self, item: &Item<'_>) {
         let state = &mut self.state;
         let records = &mut self.buffer[state.request_end..];
@@ -365,6 +373,7 @@ impl Job {
         }
     }
 
+    /// Handles the end of a response: advances to the next operation, schedules a retry, or finishes.
     pub(super) fn take_end(&mut self, result: Result<(), Failure>) {
         let end = match (result, self.state.task) {
             (Err(Failure::Full), Task::Write) => return self.go_on_with(Task::FindRevision),
@@ -436,7 +445,7 @@ fn encode(request: &Request<'_>, buffer: &mut [u8]) -> usize {
     length
 }
 
-/// The first key behind all keys with this prefix, if there is one.
+/// The exclusive upper bound of the keys with this prefix. `None` if the range is unbounded.
 fn prefix_end<'a>(prefix: &[u8], end: &'a mut [u8]) -> Option<&'a [u8]> {
     let last = prefix.iter().rposition(|&byte| byte != u8::MAX)?;
     end[..last].copy_from_slice(&prefix[..last]);

@@ -1,4 +1,8 @@
-//! The jobs of one board: one call at a time, and its watches. They outlive each mount.
+//! A node's table of jobs: one key-value call at a time, plus its watches. Each job occupies one request
+//! slot (*lane*) of core's store client.
+//!
+//! Validates calls, translates them into store requests, and routes responses to the jobs. The engine
+//! keeps this table across remounts.
 
 use ostrakon_core::store::{
     Application, Client, Compare, Failure, Field, Keys, Lane, Maintenance, Op, Piece, Relation, Request,
@@ -8,7 +12,7 @@ use ostrakon_core::{Duration, FenceParam, Instant};
 use super::job::{Job, Task};
 use super::{Error, KEY_BYTES_MAX, WATCHES_MAX};
 
-/// The lane of the call. Each further lane is for one watch.
+/// The lane (request slot) for calls. Each further lane holds one watch.
 pub const CALL: usize = 0;
 pub(super) const LANES: usize = 1 + WATCHES_MAX;
 
@@ -33,7 +37,7 @@ pub(super) struct Jobs {
 }
 
 impl Jobs {
-    /// Each job takes `job_bytes` of the `buffers`. The lanes that get none stay unused.
+    /// Splits `buffers` into chunks of `job_bytes`. Lanes that get no chunk stay unused.
     pub(super) fn new(buffers: &'static mut [u8], job_bytes: usize, value_bytes: usize) -> Self {
         let mut lanes: [Job; LANES] = Default::default();
         for (job, buffer) in lanes.iter_mut().zip(buffers.chunks_exact_mut(job_bytes)) {
@@ -42,7 +46,7 @@ impl Jobs {
         Self { value_bytes, lanes }
     }
 
-    /// Refuses a call that exceeds a limit.
+    /// Validates the key and value lengths.
     pub(super) fn check(&self, call: &Call<'_>) -> Result<(), Error> {
         let length = |value: Option<&[u8]>| value.map_or(0, <[u8]>::len);
         let (key, key_bytes_min, found) = match *call {
@@ -61,7 +65,7 @@ impl Jobs {
             .ok_or(Error::ValueLength { found, max })
     }
 
-    /// Begins a call that was checked.
+    /// Starts a call that has passed `check`.
     pub(super) fn begin(&mut self, call: &Call<'_>) {
         let job = &mut self.lanes[CALL];
         let (keys, condition, value) = match *call {
@@ -103,6 +107,7 @@ impl Jobs {
         Ok(lane)
     }
 
+    /// The lane's job, unless it has abandoned its request, in which case the response is dropped.
     fn awaiting(&mut self, lane: Lane) -> Option<&mut Job> {
         self.lanes
             .get_mut(usize::from(lane.0))
@@ -110,9 +115,10 @@ impl Jobs {
     }
 }
 
-/// Brings the client's lanes in line with the jobs. Returns when the next turn is due for them.
+/// Starts and cancels client requests to match the jobs. Returns when to poll again.
 ///
-/// Requests begin only if `may_send`, so that a write which never found a leader is not in doubt.
+/// Requests start only if `may_send`. A write that never reached a leader then fails with `Unavailable`
+/// rather than `OutcomeUnknown`.
 pub(super) fn drive(
     client: &mut Client<Jobs, LANES>,
     now: Instant,

@@ -1,4 +1,5 @@
-//! One declaration for the memory of a node and for the format of its volume.
+//! Static memory for a store node. One `kv::memory!` declaration determines both the buffer sizes and the
+//! volume layout, so the two always match. The C API computes the same `Sizes` at run time.
 
 use core::mem::MaybeUninit;
 
@@ -9,20 +10,21 @@ use ostrakon_core::volume::VolumePlan;
 use super::engine::{Engine, StoreMount};
 use super::{KEY_BYTES_MAX, VALUE_BYTES_MAX, WATCHES_MAX};
 
-/// The mounts that a volume has room for: the pair, and some tools.
+/// Capacity of the volume's client table: the pair, plus a few tools.
 pub(super) const CLIENTS: usize = 8;
 
-/// A compare-and-swap is the longest request. It has two keys, two values, and at most this much.
+/// Upper bound on the encoding overhead of the largest request, a compare-and-swap with two keys and two
+/// values.
 const REQUEST_OVERHEAD_BYTES: usize = 64;
 
-/// Names the type of a node's [`Memory`](crate::kv::Memory), which also decides how a blank disk is
-/// formatted.
+/// Expands to the type of a node's [`Memory`](crate::kv::Memory). The parameters also determine how a
+/// blank disk is formatted.
 ///
 /// | parameter | meaning | default |
 /// |---|---|---|
-/// | `volume_bytes` | The volume takes this much from the start of the disk: 2 MiB to 1 GiB | |
-/// | `value_bytes` | The longest value, up to 16 KiB | 256 |
-/// | `watches` | The watches that each controller can have at once, up to 4 | 1 |
+/// | `volume_bytes` | Volume size, from the start of the disk: 2 MiB to 1 GiB | |
+/// | `value_bytes` | Maximum value size, up to 16 KiB and 1/512 of the volume | 256 |
+/// | `watches` | Concurrent watches per controller, up to 4 | 1 |
 ///
 /// ```
 /// use ostrakon_kit::kv;
@@ -32,7 +34,7 @@ const REQUEST_OVERHEAD_BYTES: usize = 64;
 ///     ConstStaticCell::new(kv::Memory::EMPTY);
 /// ```
 ///
-/// Sizes that cannot work do not compile:
+/// Invalid sizes are a compile error:
 ///
 /// ```compile_fail,E0080
 /// # use ostrakon_kit::kv;
@@ -56,7 +58,7 @@ macro_rules! __kv_memory {
     };
 }
 
-/// All that follows from a declaration.
+/// The volume layout and buffer sizes derived from a declaration.
 #[derive(Clone, Copy)]
 pub struct Sizes {
     pub(super) plan: VolumePlan,
@@ -72,7 +74,7 @@ pub struct Sizes {
 }
 
 impl Sizes {
-    /// The error says which parameter is wrong.
+    /// Computes the sizes. The error names the invalid parameter.
     pub const fn new(volume_bytes: u64, value_bytes: usize, watches: usize) -> Result<Self, &'static str> {
         const VOLUME: &str = "volume_bytes must be from 2 MiB to 1 GiB, and at least 512 times value_bytes";
         if value_bytes > VALUE_BYTES_MAX {
@@ -93,7 +95,7 @@ impl Sizes {
         let Some(layout) = plan.layout() else {
             return Err(VOLUME);
         };
-        // A job has room for a read request, and behind it for any entry that the volume can hold.
+        // A job's buffer holds a read request, followed by the largest entry that the volume allows.
         let job_bytes = layout.request_bytes() + MESSAGE_BYTES_MAX;
         let pages = layout.cache_pages_min();
         let store_bytes =
@@ -104,13 +106,13 @@ impl Sizes {
             value_bytes,
             job_bytes,
             pages,
-            // The server gives three quarters of its slots to the watches of both controllers.
+            // Watches may use three quarters of the server's slots, which must cover both controllers.
             calls: if watches == 0 { CALLS_MIN } else { 3 * watches + 1 },
             bytes: store_bytes + (1 + watches) * job_bytes,
         })
     }
 
-    /// For constants, where the panic is a compile error.
+    /// Like `new`, for const contexts, where the panic becomes a compile error.
     pub const fn declared(volume_bytes: u64, value_bytes: usize, watches: usize) -> Self {
         match Self::new(volume_bytes, value_bytes, watches) {
             Ok(sizes) => sizes,
@@ -119,7 +121,7 @@ impl Sizes {
     }
 }
 
-/// The memory that is the same for each declaration. It needs no initialization.
+/// The memory whose size does not depend on the declaration. It needs no initialization.
 pub struct Fixed {
     pub(super) engine: MaybeUninit<Engine>,
     #[cfg(feature = "async-link")]
@@ -128,7 +130,7 @@ pub struct Fixed {
     pub(super) mount: MaybeUninit<Option<StoreMount>>,
 }
 
-/// The memory of a node, with the lengths that `sizes` gives.
+/// A node's memory as slices, with the lengths given by `sizes`.
 #[allow(missing_docs)]
 pub struct Parts {
     pub sizes: Sizes,
@@ -164,7 +166,7 @@ impl<
     const BYTES: usize,
 > Memory<VOLUME_BYTES, VALUE_BYTES, WATCHES, PAGES, CALLS, BYTES>
 {
-    /// Unused memory. A static with this value lies in `.bss`, and takes no flash.
+    /// The initial value. A static with this value is placed in `.bss` and uses no flash.
     #[allow(
         clippy::declare_interior_mutable_const,
         reason = "each use is meant to be a new value"

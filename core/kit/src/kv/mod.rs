@@ -1,8 +1,32 @@
-//! The key-value store of a controller pair, as plain calls. `docs/firmware/store.md` is the guide.
+//! A key-value store shared by a controller pair, with get, put, compare-and-swap and watch.
 //!
-//! Declare the [`memory!`], and give it to a [`Node`] together with your [`Kit`](crate::Kit). The
-//! node formats a blank disk, takes part in the election, and serves the store while it leads. Its
-//! calls work on the active controller and on the standby, and continue across a failover.
+//! Declare the [`memory!`], and pass it to a [`Node`] together with your [`Kit`](crate::Kit). The node
+//! formats a blank disk, takes part in the election, and serves the store while it leads. Calls work on
+//! both the active controller and the standby, and continue across a failover.
+//!
+//! ```
+//! use ostrakon_core::Duration;
+//! use ostrakon_kit::kv::{self, Node, Options, Slot};
+//! use ostrakon_kit::{Board, Clock, Disk, Kit, Network};
+//! use static_cell::ConstStaticCell;
+//!
+//! static MEMORY: ConstStaticCell<kv::memory!(volume_bytes: 4 << 20)> =
+//!     ConstStaticCell::new(kv::Memory::EMPTY);
+//!
+//! // `slot` is `Slot::First` on one controller and `Slot::Second` on the other.
+//! fn run(kit: Kit<impl Clock, impl Disk, impl Board, impl Network>, slot: Slot) -> Result<(), kv::Error> {
+//!     let mut store = Node::new(kit, MEMORY.take(), Options::serial(slot))?;
+//!     store.put(b"cfg/fan", b"auto")?;
+//!     let mut buffer = [0; 16];
+//!     assert_eq!(store.get(b"cfg/fan", &mut buffer)?, Some(&b"auto"[..]));
+//!     loop {
+//!         // The node runs only inside its methods, so keep calling it.
+//!         store.wait(Duration::from_millis(100))?;
+//!     }
+//! }
+//! ```
+//!
+//! For async tasks, enable the `async-link` feature and call `Node::split`.
 
 mod engine;
 mod error;
@@ -41,10 +65,10 @@ pub const KEY_BYTES_MAX: usize = 128;
 /// The largest `value_bytes` of a [`memory!`] declaration.
 pub const VALUE_BYTES_MAX: usize = 16 * 1024;
 
-/// The most `watches` of a [`memory!`] declaration.
+/// The largest `watches` of a [`memory!`] declaration.
 pub const WATCHES_MAX: usize = 4;
 
-/// What a watch reports. Applying each change in order keeps a copy of the watched keys.
+/// A watch event. Apply the events in order to maintain a local copy of the watched keys.
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
@@ -54,21 +78,22 @@ pub enum Change<'a> {
     Reset,
     /// A key has this value.
     Put {
-        /// The whole key, with the prefix.
+        /// The full key, including the prefix.
         key: &'a [u8],
         /// The value.
         value: &'a [u8],
     },
     /// A key was deleted.
     Delete {
-        /// The whole key, with the prefix.
+        /// The full key, including the prefix.
         key: &'a [u8],
     },
     /// The copy is complete. Live changes follow.
     Synced,
 }
 
-/// What [`Node::verify`] or [`Node::repair`] has found.
+/// Corruption found by [`Node::verify`] or [`Node::repair`].
+#[doc(alias = "corruption")]
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
@@ -84,7 +109,7 @@ pub enum Damage<'a> {
     },
     /// This key is lost.
     Key(&'a [u8]),
-    /// There is more damage than was listed: findings came too fast, concern data other than keys, or
-    /// belong to an earlier repair that was interrupted.
+    /// The list is incomplete: some findings overflowed the buffer, concern data other than keys, or
+    /// belong to an earlier, interrupted repair.
     Unlisted,
 }

@@ -1,4 +1,5 @@
-//! The blocking calls.
+//! The blocking key-value API. `Node` pairs the `Engine` state machine with a `Kit`, and each call polls
+//! the engine until its result is ready. `handle.rs` has the async equivalent.
 
 use core::ops::ControlFlow;
 
@@ -15,7 +16,7 @@ use crate::{Board, Clock, Disk, Kit, Network};
 
 /// One controller of a pair: a voter that serves the store while it leads, and a client of the store.
 ///
-/// Each call runs the node until the answer is there, and waits in [`Board::sleep`]. Between calls,
+/// Each call runs the node until the response arrives, and idles in [`Board::sleep`]. Between calls,
 /// keep the node running with [`wait`](Self::wait) or [`poll`](Self::poll). Reads are linearizable.
 /// A write that returns `Ok` is durable, and was applied exactly once. [`Error`] lists the failures.
 pub struct Node<C, D, B, N> {
@@ -25,17 +26,17 @@ pub struct Node<C, D, B, N> {
     pub(super) kit: Kit<C, D, B, N>,
 }
 
-/// Names a watch of a [`Node`]. The watch lasts until [`Node::unwatch`].
+/// Identifies a watch on a [`Node`]. The watch lasts until [`Node::unwatch`].
 #[derive(Debug)]
 #[must_use]
 pub struct Watch(usize);
 
 impl<C: Clock, D: Disk, B: Board, N: Network> Node<C, D, B, N> {
-    /// Makes a node from a `&'static mut` [`Memory`](super::Memory). This does no I/O: the node opens
-    /// the volume, or formats a blank disk, once it runs.
+    /// Creates a node in a `&'static mut` [`Memory`](super::Memory). This does no I/O: the node opens the
+    /// volume, or formats a blank disk, once it runs.
     ///
     /// # Errors
-    /// If the disk is too small, the fence parameter is all zeros, or a check of the kit fails.
+    /// If the disk is too small, the fence parameter is all zeros, or the kit's startup checks fail.
     pub fn new(kit: Kit<C, D, B, N>, memory: impl Into<Parts>, options: Options) -> Result<Self, Error> {
         Self::with_config(kit, memory, options, |_| ())
     }
@@ -61,7 +62,7 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Node<C, D, B, N> {
         {
             return Err(Error::DiskTooSmall);
         }
-        // The kit could not tell an earlier boot of this controller from its peer.
+        // Without a fence parameter, the kit cannot distinguish its own earlier boot from its peer.
         if crate::kit::is_empty(&kit.board.fence_param()) {
             return Err(crate::Error::FenceParam.into());
         }
@@ -129,14 +130,14 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Node<C, D, B, N> {
         self.call(&Call::List(prefix), &mut entries(visit)).map(drop)
     }
 
-    /// Begins to watch the keys that begin with `prefix`, without waiting. The watch reports the
-    /// existing keys, and then each [`Change`].
+    /// Starts watching the keys with this prefix, without blocking. The watch reports the existing keys,
+    /// and then each [`Change`].
     pub fn watch(&mut self, prefix: &[u8]) -> Result<Watch, Error> {
         self.engine.watch(prefix).map(Watch)
     }
 
-    /// Takes the next change that has arrived, without waiting. After an error, the watch starts over
-    /// with [`Change::Reset`].
+    /// Returns the next queued change, without blocking. After an error, the watch restarts with
+    /// [`Change::Reset`].
     pub fn next_change(&mut self, watch: &Watch) -> Result<Option<Change<'_>>, Error> {
         Ok(match self.engine.progress(watch.0)? {
             Progress::Next(change) => Some(change),
@@ -149,23 +150,23 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Node<C, D, B, N> {
         self.engine.free(watch.0);
     }
 
-    /// Reads the whole store from the disk, and returns whether it is intact. `report` gets the damage.
-    /// This needs [`Options::with_maintenance`], as do `repair` and `factory_reset`.
+    /// Reads the entire store from disk, passes any corruption to `report`, and returns whether the store
+    /// is intact. Requires [`Options::with_maintenance`], as do `repair` and `factory_reset`.
     pub fn verify(&mut self, report: impl FnMut(Damage<'_>)) -> Result<bool, Error> {
         self.call(&Call::Maintain(Maintenance::Verify), &mut damage(report))
     }
 
-    /// Drops the damaged keys, which `report` gets, and keeps the others.
+    /// Drops the corrupt keys, passes them to `report`, and keeps all others.
     ///
     /// # Errors
-    /// [`Error::Damaged`] if the store is beyond this repair.
+    /// [`Error::Damaged`] if the store cannot be repaired this way.
     pub fn repair(&mut self, report: impl FnMut(Damage<'_>)) -> Result<(), Error> {
         self.call(&Call::Maintain(Maintenance::Repair), &mut damage(report))
             .map(drop)
     }
 
-    /// Deletes all keys, and overwrites their blocks. Both controllers keep running, and a reset that
-    /// a power cut interrupts resumes by itself.
+    /// Deletes all keys and overwrites their blocks. Both controllers keep running. A reset interrupted
+    /// by a power failure resumes automatically.
     ///
     /// # Errors
     /// [`Error::Damaged`] if a block could not be overwritten. [`Error::OutcomeUnknown`] if the leader
@@ -174,8 +175,8 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Node<C, D, B, N> {
         self.write(&Call::Maintain(Maintenance::FactoryReset)).map(drop)
     }
 
-    /// After [`Error::Volume`]: fences the `peer`, erases the disk, and formats it. A volume that
-    /// opens is left as it is. The timeout begins only after the format.
+    /// Recovers from [`Error::Volume`]: fences `peer`, erases the disk and formats it. A volume that
+    /// opens successfully is left untouched. The timeout starts only after formatting.
     ///
     /// # Errors
     /// After [`Error::Volume`] or [`Error::OutcomeUnknown`], the disk may be partly or fully erased.
@@ -183,11 +184,11 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Node<C, D, B, N> {
         self.write(&Call::Reformat(&peer)).map(drop)
     }
 
-    /// Makes one turn, for a loop that sleeps by itself. Returns the longest time until the next one,
-    /// which is also due after any input or call. The time is zero while a watch has changes.
+    /// Runs one event loop iteration without sleeping. Returns the maximum time until the next poll,
+    /// which is zero while a watch has changes. Also poll after any input or call.
     ///
     /// # Errors
-    /// Only [`Error::Kit`] and [`Error::Stopped`], which are final.
+    /// Only [`Error::Kit`] and [`Error::Stopped`], which are permanent.
     pub fn poll(&mut self) -> Result<Duration, Error> {
         match self.engine.poll(&mut self.kit) {
             ControlFlow::Continue(_) if self.engine.has_changes() => Ok(Duration::ZERO),
@@ -208,7 +209,8 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Node<C, D, B, N> {
         self.engine.resign();
     }
 
-    /// Leaves cleanly, so that the other controller takes over without a fence.
+    /// Shuts down cleanly, so that the other controller takes over without fencing.
+    #[doc(alias = "shutdown")]
     pub fn unmount(&mut self) -> Result<Unmounted, Error> {
         self.engine.unmount();
         loop {

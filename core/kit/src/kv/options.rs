@@ -1,4 +1,5 @@
-//! The settings of a node.
+//! The options passed to `Node::new`: which controller of the pair this is, its address, the call
+//! timeout, and whether automatic formatting and maintenance are enabled.
 
 use core::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -7,7 +8,7 @@ use ostrakon_core::Duration;
 use super::Slot;
 use super::engine::PickBackend;
 
-/// Several times the length of a failover with the default configuration.
+/// The default call timeout: several times the default failover time.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The settings of a [`Node`](super::Node).
@@ -48,7 +49,7 @@ impl Options {
         self.server_addr
     }
 
-    /// Sets how long a call waits for an answer. The default is 60 s.
+    /// Sets how long a call waits for a response. The default is 60 s.
     pub const fn with_timeout(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
     }
@@ -63,8 +64,8 @@ impl Options {
         }
     }
 
-    /// Links the code for verification, repair and factory reset. The leader carries these out, so
-    /// use this on both controllers.
+    /// Enables verification, repair and factory reset, and links in their code. The leader executes them,
+    /// so set this on both controllers.
     pub const fn with_maintenance(self) -> Self {
         Self {
             maintenance: Some(|maintained| maintained),

@@ -1,12 +1,15 @@
-//! Reassembles the pieces of an answer into whole entries, which wait for the application.
+//! The result queue of one call or watch (`Job`). It reassembles response fragments into complete
+//! entries, and holds them until the application reads them.
+//!
+//! Records are stored back to back as: header, key, NUL, value, NUL.
 
 use super::job::Progress;
 use super::{Change, Damage};
 
-/// A record begins with its kind, the key length and the value length.
+/// The header: kind (1 byte), key length (2) and value length (4).
 const HEAD_BYTES: usize = 7;
 
-/// The head, and the zero bytes that make the key and the value C strings.
+/// The header, plus the NUL terminators that make the key and the value C strings.
 const RECORD_OVERHEAD_BYTES: usize = HEAD_BYTES + 2;
 
 #[derive(Clone, Copy)]
@@ -33,12 +36,12 @@ impl Kind {
 /// Offsets into a buffer of records. The owner passes the same buffer to each call.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Queue {
-    /// The first record that the application has not taken.
+    /// Start of the first unread record.
     next: usize,
-    /// The last complete record, and its end.
+    /// Start and end of the last complete record.
     last: usize,
     complete: usize,
-    /// Where the rest of an incomplete value goes, and its length.
+    /// Write offset and remaining length of a partially received value.
     end: usize,
     missing: usize,
 }
@@ -48,7 +51,7 @@ impl Queue {
         self.next == self.complete
     }
 
-    /// Whether the buffer has no complete record, not even one that was taken.
+    /// Whether the buffer holds no complete record, read or unread.
     pub(super) const fn is_unused(&self) -> bool {
         self.complete == 0
     }
@@ -76,7 +79,7 @@ impl Queue {
         Some(())
     }
 
-    /// Adds to the value of the record that was begun. Returns whether the record is complete.
+    /// Appends to the current record's value. Returns whether the record is now complete.
     pub(super) fn extend(&mut self, buffer: &mut [u8], bytes: &[u8]) -> bool {
         let length = bytes.len().min(self.missing);
         buffer[self.end..][..length].copy_from_slice(&bytes[..length]);
@@ -87,7 +90,7 @@ impl Queue {
         self.missing == 0
     }
 
-    /// Frees the records that were taken. Call this only between two records.
+    /// Frees the records that were read. Must not be called while a record is incomplete.
     pub(super) fn reclaim(&mut self, buffer: &mut [u8]) {
         buffer.copy_within(self.next..self.complete, 0);
         *self = Self {
@@ -101,13 +104,13 @@ impl Queue {
         key_and_value(&buffer[self.last..]).0
     }
 
-    /// Adds a whole record, if it fits.
+    /// Appends a complete record. Returns `false` if it does not fit.
     pub(super) fn push(&mut self, buffer: &mut [u8], kind: Kind, key: &[u8], value: &[u8]) -> bool {
         self.reclaim(buffer);
         self.begin(buffer, kind, key, value.len() as u32).is_some() && self.extend(buffer, value)
     }
 
-    /// Takes the next record of a queue that is not empty.
+    /// Removes the next record. The queue must not be empty.
     pub(super) fn pop<'a>(&mut self, buffer: &'a [u8]) -> Progress<'a> {
         let record = &buffer[self.next..self.complete];
         let (key, value) = key_and_value(record);

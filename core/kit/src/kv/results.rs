@@ -1,4 +1,5 @@
-//! Turns the results of a call into what the blocking and the async methods return.
+//! Adapts the engine's `Progress` stream to the callbacks and return values of the public API. Shared by
+//! the blocking `Node` and the async `Handle`.
 
 use super::job::Progress;
 use super::{Change, Damage, Error};
@@ -19,7 +20,7 @@ pub(super) fn damage(mut visit: impl FnMut(Damage<'_>)) -> impl FnMut(Progress<'
     }
 }
 
-/// The value that a get has found, in the caller's buffer.
+/// Copies the result of a get into the caller's buffer, and records its length even if it does not fit.
 pub(super) struct Value<'a> {
     buffer: &'a mut [u8],
     length: Option<usize>,

@@ -1,7 +1,8 @@
-//! One end of one connection: two streams of bytes that survive lost frames.
+//! One endpoint of a reliable, bidirectional connection over the serial link. `Link` owns two: one as
+//! client and one as server.
 //!
-//! The receiver takes bytes only in order, and says how far it has come. If that position stands
-//! still, the sender sends everything after it again.
+//! The protocol is go-back-N. The receiver accepts bytes only in order and acknowledges them
+//! cumulatively. After a timeout, the sender retransmits everything that is unacknowledged.
 
 use heapless::Vec;
 use ostrakon_core::bounds::MESSAGE_BYTES_MAX;
@@ -11,21 +12,20 @@ use ostrakon_core::{Closed, ConnId, Duration, Instant};
 
 use super::frame::{Frame, Kind, PAYLOAD_BYTES_MAX, Role, Wire};
 
-/// The most bytes that are sent and not acknowledged.
+/// The send window: the maximum number of unacknowledged bytes in flight.
 pub(super) const WINDOW_BYTES: usize = 4 * PAYLOAD_BYTES_MAX;
-/// Room for a whole message, and for the frame that completes it.
+/// Holds a maximum-size message, plus the rest of the frame that completes it.
 const INCOMING_BYTES: usize = MESSAGE_BYTES_MAX + PAYLOAD_BYTES_MAX;
-/// As `docs/firmware/porting.md#the-store` asks.
+/// The store's flow control requires a 4 KiB output buffer per connection.
 const OUTGOING_BYTES: usize = 4 * MESSAGE_BYTES_MAX;
 
-/// A quiet connection sends a frame this often. A peer that has restarted answers with a reset.
+/// Keep-alive interval of an idle connection. A peer that has restarted responds with a reset.
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 /// A closed connection drops its output if the peer has acknowledged nothing for this long.
 const LINGER: Duration = Duration::from_secs(3);
-/// How often core is asked again about a connection that it cannot accept yet.
+/// Retry interval for an incoming connection that core cannot accept yet.
 const ACCEPT_INTERVAL: Duration = Duration::from_millis(5);
 
-/// The buffers of a channel.
 pub(super) struct Buffers {
     /// The input that core has not consumed.
     incoming: Vec<u8, INCOMING_BYTES>,
@@ -45,10 +45,10 @@ enum State {
     Idle,
     /// The client waits for the server's first frame.
     Connecting(ConnId),
-    /// The server waits until core accepts.
+    /// The server waits for core to accept the connection.
     Arrived,
     Open(ConnId),
-    /// Core has closed the connection, and its output is still sent.
+    /// Core has closed the connection, and the remaining output is draining.
     Closing,
 }
 
@@ -57,26 +57,25 @@ pub(super) struct Channel<'a> {
     state: State,
     /// The number of this connection, or of the last one.
     number: u32,
-    /// The connection that begins when the closed one has ended, and its number.
+    /// A connection and its number, deferred until the closing one has drained.
     next: Option<(ConnId, u32)>,
-    /// The position of the first byte of the output.
+    /// Stream offset of the first byte in `outgoing`.
     acknowledged: u16,
-    /// How many bytes of the output were sent in this try.
+    /// Bytes of `outgoing` in flight. A retransmission resets this to 0.
     sent: usize,
-    /// The position of the next byte of the input.
+    /// Stream offset of the next expected input byte.
     received: u16,
-    /// The peer waits for a frame.
+    /// A frame must be sent even without payload, as an acknowledgement or for the handshake.
     owes_frame: bool,
-    /// The peer must hear that this connection is gone.
+    /// The connection number for which a reset must be sent.
     owes_reset: Option<u32>,
     /// The number in the last reset that was sent.
     last_reset: u32,
     sent_at: Instant,
     /// When the peer last acknowledged something, or the output began.
     progress_at: Instant,
-    /// When the bytes under way count as lost.
+    /// When the retransmission timer expires.
     repeat_at: Option<Instant>,
-    /// How long an acknowledgement may take.
     patience: Duration,
     pub(super) repeats: u32,
     buffers: &'a mut Buffers,
@@ -108,13 +107,13 @@ impl<'a> Channel<'a> {
         self.state == State::Open(conn) || self.state == State::Connecting(conn)
     }
 
-    /// Whether this end sends frames with this number. The peer's end of the same role never does,
-    /// because each client counts from a random start.
+    /// Whether this endpoint sends frames with this number, for echo detection. The peer's endpoint of
+    /// the same role does not, because each client counts from a random start.
     pub(super) const fn sends(&self, number: u32) -> bool {
         number == self.number || number == self.last_reset
     }
 
-    /// Whether the frame belongs to a connection of this channel, and so shows that the peer hears.
+    /// Whether this is data on the current connection, which shows that the peer receives our frames.
     pub(super) fn is_answered_by(&self, frame: &Frame<'_>) -> bool {
         frame.kind == Kind::Data && frame.number == self.number && self.state != State::Idle
     }
@@ -130,8 +129,8 @@ impl<'a> Channel<'a> {
         self.buffers.outgoing.clear();
     }
 
-    /// Begins a connection. The peer takes that as the end of the last one, so the output of a
-    /// closed connection goes first.
+    /// Opens a connection. The peer drops the previous one when it sees the new one, so a closing
+    /// connection must drain first.
     pub(super) fn connect(&mut self, conn: ConnId, number: u32) {
         self.next = (self.state == State::Closing).then_some((conn, number));
         if self.next.is_none() {
@@ -139,7 +138,7 @@ impl<'a> Channel<'a> {
         }
     }
 
-    /// Ends this connection, if the channel has it, when its output has arrived.
+    /// Closes `conn` if it belongs to this channel. An open connection drains its output first.
     pub(super) fn close(&mut self, conn: ConnId) {
         self.next.take_if(|(next, _)| *next == conn);
         if self.state == State::Open(conn) {
@@ -149,20 +148,20 @@ impl<'a> Channel<'a> {
         }
     }
 
-    /// Drops everything of the last mount.
+    /// Drops all connections, because the node is restarting.
     pub(super) fn restart(&mut self) {
         self.next = None;
         self.abort();
     }
 
-    /// Ends the connection at once. Core is not told.
+    /// Resets the connection immediately, without notifying core.
     fn abort(&mut self) {
         if core::mem::replace(&mut self.state, State::Idle) != State::Idle {
             self.owes_reset = Some(self.number);
         }
     }
 
-    /// Turns away a connection that core has not accepted yet.
+    /// Rejects a connection that core has not accepted yet.
     pub(super) fn turn_away(&mut self) {
         if self.state == State::Arrived {
             self.abort();
@@ -174,17 +173,17 @@ impl<'a> Channel<'a> {
         queued.map_err(|_| Closed).inspect_err(|_| self.abort())
     }
 
-    /// Takes a frame of the other end.
+    /// Handles a frame from the peer.
     pub(super) fn take(&mut self, now: Instant, frame: &Frame<'_>, listens: bool, sink: &mut impl NetSink) {
         let is_known = frame.number == self.number && self.state != State::Idle;
         match frame.kind {
             Kind::Reset if is_known => self.end(now, sink),
             Kind::Reset => {}
             Kind::Data if is_known => self.take_data(now, frame, sink),
-            // The answer to the first request was lost.
+            // A duplicate open: our response was lost, so send another.
             Kind::Open if is_known => self.owes_frame = true,
             Kind::Open if self.role == Role::Server && frame.number != self.number => {
-                // A client has one connection, so it has given the last one up.
+                // A client has only one connection, so it has abandoned the previous one.
                 self.end(now, sink);
                 self.begin(State::Arrived, frame.number);
                 if !listens {
@@ -195,7 +194,7 @@ impl<'a> Channel<'a> {
         }
     }
 
-    /// The peer has dropped the connection.
+    /// The peer has dropped the connection. Delivers the remaining input, and then reports the close.
     fn end(&mut self, now: Instant, sink: &mut impl NetSink) {
         if let State::Open(conn) | State::Connecting(conn) = self.state {
             self.buffers.outgoing.clear();
@@ -218,10 +217,11 @@ impl<'a> Channel<'a> {
             self.progress_at = now;
             self.repeat_at = (self.sent > 0).then(|| now + self.patience);
         }
-        // A repeated frame may begin with known bytes. A frame after a gap seems far too old.
+        // Skip the bytes of a retransmission that we already have. For a frame after a gap, the
+        // subtraction wraps to a large value, so the entire payload is skipped.
         let known = usize::from(self.received.wrapping_sub(frame.position));
         let new = frame.payload.get(known..).unwrap_or_default();
-        // Core reads no more after a close, and the peer must not wait for that.
+        // Core does not read after a close, so acknowledge and discard rather than stall the peer.
         if self.state == State::Closing || incoming.extend_from_slice(new).is_ok() {
             self.received = self.received.wrapping_add(new.len() as u16);
         }
@@ -229,7 +229,7 @@ impl<'a> Channel<'a> {
         self.offer(now, sink);
     }
 
-    /// Offers core a connection that has arrived, and the input that it has not consumed.
+    /// Delivers a pending connection and any unconsumed input to core.
     pub(super) fn offer(&mut self, now: Instant, sink: &mut impl NetSink) {
         if self.state == State::Arrived && sink.may_accept(now) {
             match sink.accept(now) {
@@ -238,8 +238,8 @@ impl<'a> Channel<'a> {
             }
         }
         let State::Open(conn) = self.state else { return };
-        // A server gets no input while its output is backed up. A client always does, because both
-        // ends would otherwise wait for each other.
+        // Backpressure: a server gets no input while its output is backed up. A client always does, or
+        // the two ends could deadlock.
         while !self.buffers.incoming.is_empty() && (conn == ConnId::CLIENT || !self.is_backed_up()) {
             let incoming = &mut self.buffers.incoming;
             match sink.bytes(now, conn, incoming).min(incoming.len()) {
@@ -249,7 +249,7 @@ impl<'a> Channel<'a> {
         }
     }
 
-    /// The next frame to send.
+    /// Applies the timers and returns the next frame, if one is due. A pending reset goes first.
     pub(super) fn next_frame(&mut self, now: Instant) -> Option<Wire> {
         let is_sent = self.buffers.outgoing.is_empty();
         if self.repeat_at.is_none() {
@@ -307,7 +307,7 @@ impl<'a> Channel<'a> {
         }
     }
 
-    /// When there is work again, after [`next_frame`](Self::next_frame) has returned `None`.
+    /// The next timer. Valid after [`next_frame`](Self::next_frame) has returned `None`.
     pub(super) fn next_deadline(&self, now: Instant) -> Option<Instant> {
         match self.state {
             State::Idle => None,

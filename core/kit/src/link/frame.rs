@@ -1,23 +1,27 @@
-//! The bytes on the line. `docs/firmware/kit.md#the-bytes-on-the-line` describes them.
+//! The serial link's wire format. Frames are COBS-encoded, with a zero byte at each end.
+//!
+//! A decoded frame has one byte for the version (bits 4 to 7), kind (1 to 3) and sender role (0), then
+//! the connection number (4 bytes), stream offset (2), acknowledged offset (2), payload (0 to 64) and a
+//! CRC-32C of all that (4). Integers are little-endian.
 
 use heapless::Vec;
 use ostrakon_core::platform::checksum;
 
-/// The most bytes of a connection in one frame. It is small, because a wrong bit costs the frame.
+/// Kept small, because a single bit error loses the entire frame.
 pub(super) const PAYLOAD_BYTES_MAX: usize = 64;
 const HEAD_BYTES: usize = 9;
 const CHECKSUM_BYTES: usize = 4;
 const PLAIN_BYTES_MAX: usize = HEAD_BYTES + PAYLOAD_BYTES_MAX + CHECKSUM_BYTES;
-/// The longest frame on the line, with a zero at each end.
+/// Maximum encoded frame size, including both delimiters.
 pub(super) const WIRE_BYTES_MAX: usize = cobs::max_encoding_length(PLAIN_BYTES_MAX) + 2;
 
-/// The upper half of the first byte. Frames of another version count as damaged.
+/// The high nibble of the first byte. Frames of another version count as corrupt.
 const VERSION: u8 = 1;
 
-/// A frame as it is on the line, or a part of one.
+/// An encoded frame, or part of one.
 pub(super) type Wire = Vec<u8, WIRE_BYTES_MAX>;
 
-/// The end of a connection that a controller has.
+/// A controller's role in a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Role {
     Client = 0,
@@ -38,17 +42,17 @@ pub(super) enum Kind {
 pub(super) struct Frame<'a> {
     pub(super) kind: Kind,
     pub(super) from: Role,
-    /// The number that the client gave the connection.
+    /// The connection number, chosen by the client.
     pub(super) number: u32,
-    /// The position of the payload in the sender's stream.
+    /// Offset of the payload in the sender's stream.
     pub(super) position: u16,
-    /// The position up to which the sender has received the other stream.
+    /// Cumulative acknowledgement: the offset of the next byte that the sender expects.
     pub(super) received: u16,
     pub(super) payload: &'a [u8],
 }
 
 impl<'a> Frame<'a> {
-    /// The zero at the start ends any noise that came before the frame.
+    /// The leading zero separates the frame from any preceding line noise.
     pub(super) fn encode(&self) -> Wire {
         let mut plain = [0; PLAIN_BYTES_MAX];
         plain[0] = VERSION << 4 | (self.kind as u8) << 1 | self.from as u8;
@@ -65,7 +69,7 @@ impl<'a> Frame<'a> {
         wire
     }
 
-    /// Decodes the bytes between two zeros in place. `None` if they are damaged.
+    /// Decodes the bytes between two delimiters in place. `None` if they are corrupt.
     pub(super) fn decode(wire: &'a mut [u8]) -> Option<Self> {
         let length = cobs::decode_in_place(wire).ok()?;
         let (plain, sum) = wire.get(..length)?.split_last_chunk::<CHECKSUM_BYTES>()?;

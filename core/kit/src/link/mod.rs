@@ -1,8 +1,8 @@
-//! A network of two controllers from one byte stream, such as a UART.
+//! A point-to-point network for two controllers over one byte stream, such as a UART.
 //!
-//! The link repeats what the line loses or damages, and closes its connections when the peer
-//! restarts. Each controller can be the client of the other, so the link has two channels. It
-//! ignores addresses, because every connection leads to the peer.
+//! The link retransmits lost or corrupt frames, and closes its connections when the peer restarts. Either
+//! controller can be the other's client, so it multiplexes two channels. It ignores addresses, because
+//! every connection goes to the peer.
 
 mod channel;
 mod frame;
@@ -21,21 +21,21 @@ use channel::{Buffers, Channel, WINDOW_BYTES};
 use frame::{Frame, PAYLOAD_BYTES_MAX, Role, WIRE_BYTES_MAX, Wire};
 use watch::Watch;
 
-/// The slowest line. On a slower one, a handshake comes too close to core's time-outs.
+/// Minimum line speed. On a slower line, a handshake comes too close to core's timeouts.
 pub const BITS_PER_SECOND_MIN: u32 = 9_600;
-/// A byte on the line, with its start bit and its stop bit.
+/// Includes the start bit and the stop bit.
 const BITS_PER_BYTE: u32 = 10;
 
-/// How long the peer may take to answer a frame, besides the time on the line.
+/// Allowance for the peer to process a frame, on top of the transmission time.
 const ANSWER_TIME: Duration = Duration::from_millis(30);
-/// The bytes that may be on the line before an acknowledgement: a window, and a frame of the peer.
+/// Bytes that may cross the line before an acknowledgement arrives: one window, plus one peer frame.
 const ROUND_TRIP_BYTES: usize = (WINDOW_BYTES / PAYLOAD_BYTES_MAX + 1) * WIRE_BYTES_MAX;
-/// A port that takes nothing, or has failed, is asked again after the time of this many bytes.
+/// Initial retry delay for a full or failing port, in byte times.
 const RETRY_BYTES: u64 = 4;
-/// That time doubles up to this one while the trouble lasts, so that the board sleeps.
+/// The retry delay doubles up to this limit, so that the board can sleep.
 const RETRY_TIME_MAX: Duration = Duration::from_millis(8);
 
-/// The reads of one turn, and the bytes of one read. Noise must not keep the loop from the disk.
+/// Limits the input per event loop iteration, so that line noise cannot starve disk I/O.
 const READS_PER_TURN: usize = 256;
 const READ_BYTES: usize = 32;
 
@@ -46,55 +46,56 @@ pub struct LinkMemory {
 }
 
 impl LinkMemory {
-    /// Unused memory, for a static.
+    /// The initial value for a static.
     pub const EMPTY: Self = Self {
         buffers: [Buffers::EMPTY; 2],
         message: [0; MESSAGE_BYTES_MAX],
     };
 }
 
-/// The counters of a link. Each number wraps.
+/// Link statistics. All counters wrap.
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
 pub struct Counters {
-    /// The frames of the peer that arrived whole.
+    /// Intact frames received from the peer.
     pub good_frames: u32,
-    /// The frames that had wrong or missing bytes, or another version.
+    /// Frames that were corrupt, truncated or of another protocol version.
     pub damaged_frames: u32,
-    /// How often frames were sent again, because they were lost or the peer had no room.
+    /// Retransmissions, caused by frame loss or a full receive buffer at the peer.
+    #[doc(alias = "retransmissions")]
     pub repeats: u32,
-    /// The errors of the port, such as overruns.
+    /// Port errors, such as overruns.
     pub port_errors: u32,
-    /// The frames of this controller that the line has returned.
+    /// This controller's own frames that the line looped back.
     pub echoed_frames: u32,
 }
 
-/// A [`Network`] from a byte stream to the other controller. A byte that arrives must end
+/// A [`Network`] over a byte stream to the other controller. A received byte must wake
 /// [`Board::sleep`](crate::Board::sleep).
 ///
-/// The link reads and writes only if the port is ready. It calls `flush` after it has written, and
-/// a turn waits for that call.
+/// The link reads and writes only when the port is ready. After writing it calls the port's `flush`,
+/// which blocks the event loop until it returns.
 pub struct Link<'a, P> {
     port: P,
-    /// The channel of this controller's client, and that of its server.
+    /// The client and server channels, indexed by `Role`.
     channels: [Channel<'a>; 2],
     message: &'a mut [u8],
     listens: bool,
-    /// The number of the last connection. It starts at random, so that it differs after a restart.
+    /// The latest outgoing connection number. It starts at random, so that it differs after a restart.
     number: u32,
-    /// The bytes since the last zero. `None` if they are too many for a frame.
+    /// Bytes received since the last zero delimiter. `None` while discarding an oversized frame.
     incoming: Option<Wire>,
-    /// The part of a frame that the port has not taken yet.
+    /// The part of the current frame that the port has not accepted yet.
     outgoing: Wire,
-    /// When to read the bytes that the last turn may have left.
+    /// When to read again, if the last read hit its limit or failed.
     read_at: Option<Instant>,
-    /// Whether the server's channel sends next. The channels take turns.
+    /// Round-robin state: whether the server channel was the last one polled for a frame.
     servers_turn: bool,
-    /// Whether the port needs `flush`, and whether it has taken bytes since the last one.
+    /// Whether the port needs `flush` at all, and whether it holds unflushed bytes.
     flushes: bool,
     owes_flush: bool,
-    /// The wait before a port in trouble is asked again.
+    /// The current backoff for a full or failing port.
     retry: Duration,
     byte_time: Duration,
     watch: Watch,
@@ -102,10 +103,10 @@ pub struct Link<'a, P> {
 }
 
 impl<'a, P: Read + ReadReady + Write + WriteReady> Link<'a, P> {
-    /// Takes a port that you have set up. Its speed decides how soon lost frames are repeated.
+    /// Creates a link on a configured port. The line speed determines the retransmission timeout.
     ///
-    /// Each turn that has written waits for the port's `flush`. If that can hang while the cable is
-    /// out, as with flow control, use [`without_flush`](Self::without_flush).
+    /// The event loop waits for the port's `flush` after writing. If that can hang while the cable is
+    /// unplugged, as with flow control, use [`without_flush`](Self::without_flush).
     ///
     /// # Errors
     /// If the line is slower than [`BITS_PER_SECOND_MIN`].
@@ -138,8 +139,8 @@ impl<'a, P: Read + ReadReady + Write + WriteReady> Link<'a, P> {
         })
     }
 
-    /// Makes a link that never calls `flush`. Use it for a port that sends by itself, if its
-    /// `flush` can wait for long, for example because of flow control.
+    /// Disables calls to `flush`. Use this if the port transmits without it and its `flush` can block for
+    /// long, for example because of flow control.
     #[must_use]
     pub const fn without_flush(mut self) -> Self {
         self.flushes = false;
@@ -151,7 +152,7 @@ impl<'a, P: Read + ReadReady + Write + WriteReady> Link<'a, P> {
         &mut self.port
     }
 
-    /// The counters. Many damaged frames and no good ones mean that the two speeds differ.
+    /// The link statistics. Many corrupt frames and no good ones indicate a baud rate mismatch.
     pub const fn counters(&self) -> Counters {
         let [client, server] = &self.channels;
         Counters {
@@ -164,6 +165,8 @@ impl<'a, P: Read + ReadReady + Write + WriteReady> Link<'a, P> {
         self.channels.iter_mut().find(|channel| channel.bears(conn))
     }
 
+    /// Accumulates a frame. At the zero delimiter, decodes it, updates the link state, and passes it to
+    /// the channel with the opposite role.
     fn take_byte(&mut self, now: Instant, byte: u8, sink: &mut impl NetSink) {
         if byte != 0 {
             self.incoming.take_if(|wire| wire.push(byte).is_err());
@@ -191,13 +194,13 @@ impl<'a, P: Read + ReadReady + Write + WriteReady> Link<'a, P> {
                 self.watch.note_answer(now);
             }
         }
-        // A peer with the same seed looks like an echo, so its frames are not dropped.
+        // Deliver apparent echoes too: a peer that drew the same seed is indistinguishable from one.
         if !is_probe {
             self.channels[to as usize].take(now, &frame, self.listens, sink);
         }
     }
 
-    /// Reads for one turn, without waiting. Returns when to read again if no interrupt comes.
+    /// Reads a bounded amount without blocking. Returns when to read again if no interrupt occurs.
     fn read(&mut self, now: Instant, sink: &mut impl NetSink) -> Option<Instant> {
         let mut bytes = [0; READ_BYTES];
         for _ in 0..READS_PER_TURN {
@@ -219,7 +222,7 @@ impl<'a, P: Read + ReadReady + Write + WriteReady> Link<'a, P> {
         Some(now)
     }
 
-    /// Writes without waiting. Returns whether the port took anything.
+    /// Writes without blocking. Returns whether the port accepted any bytes.
     fn write(&mut self) -> bool {
         let ready = self.port.write_ready();
         let written = ready.and_then(|ready| {
@@ -240,9 +243,9 @@ impl<'a, P: Read + ReadReady + Write + WriteReady> Link<'a, P> {
         length > 0
     }
 
-    /// Writes frames while the port takes them. Returns whether it has taken all.
+    /// Writes frames while the port accepts them. Returns whether all were written.
     fn write_frames(&mut self, now: Instant) -> bool {
-        // This ends, because each channel has at most a window to send.
+        // The loop terminates, because each channel has at most one window to send.
         loop {
             if self.outgoing.is_empty() {
                 let Some(wire) = self.next_frame(now) else {
@@ -290,7 +293,7 @@ impl<P: Read + ReadReady + Write + WriteReady> Network for Link<'_, P> {
                 self.channels[Role::Server as usize].turn_away();
             }
             NetRequest::Connect(conn, _) => {
-                // A server that never had a connection remembers the number 0.
+                // Skip 0, which an unused server channel would mistake for its previous connection.
                 self.number = self.number.wrapping_add(1).max(1);
                 self.channels[Role::Client as usize].connect(conn, self.number);
             }
@@ -316,7 +319,7 @@ impl<P: Read + ReadReady + Write + WriteReady> Network for Link<'_, P> {
     fn flush(&mut self, now: Instant) -> Option<Instant> {
         let more = self.read_at;
         let is_written = self.write_frames(now);
-        // Also after a part of a frame: a full port may make room only in its flush.
+        // Flush even after a partial frame, because a full port may drain only in `flush`.
         if self.owes_flush {
             self.owes_flush = self.port.flush().is_err();
             if self.owes_flush {

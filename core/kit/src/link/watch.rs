@@ -1,25 +1,25 @@
-//! Finds out whether the peer hears this controller, and answers.
+//! Monitors whether the serial link is up, down or looped back. `Link` reports the result to the board.
 //!
-//! A quiet link sends a *probe*: an empty frame of a connection that does not exist. A peer of any
-//! release answers it with a reset.
+//! An idle link sends *probes*: empty data frames for a nonexistent connection. A peer of any release
+//! responds with a reset, which shows that both directions work.
 
 use ostrakon_core::{Duration, Instant};
 
 use super::frame::{Frame, Kind, Role, Wire};
 use crate::LinkState;
 
-/// Longer than the pause of a quiet connection, so a link with a connection sends no probes.
+/// Longer than a connection's keep-alive interval, so a connected link sends no probes.
 const PROBE_INTERVAL: Duration = Duration::from_millis(600);
-/// The link is down after this many intervals without an answer. They outlast the default W, for
-/// which the peer may wait for its disk.
+/// The link is down after this many intervals without a response. Together they exceed the default
+/// `write_time_max` (4 s), for which the peer may block on its disk.
 const INTERVALS_MAX: u8 = 7;
 
 pub(super) struct Watch {
-    /// The number in the probes.
+    /// The connection number used in probes.
     number: u32,
     pub(super) probe_at: Instant,
     owes_probe: bool,
-    /// The intervals since the last answer. A stall of this controller counts as one.
+    /// Intervals since the last response. A local stall of any length counts as one.
     unanswered: u8,
     /// The line counts as echoing until this time.
     echoes_until: Instant,
@@ -36,12 +36,12 @@ impl Watch {
         state: None,
     };
 
-    /// Takes a number that is far from those of the connections, which count from `first`.
+    /// Picks a probe number far from the real connection numbers, which count up from `first`.
     pub(super) const fn restart(&mut self, first: u32) {
         self.number = first ^ 1 << 31;
     }
 
-    /// Whether the frame is a probe of this controller, or the answer to one.
+    /// Whether the frame is one of our probes or a response to one.
     pub(super) const fn owns(&self, frame: &Frame<'_>) -> bool {
         frame.number == self.number
     }
@@ -58,7 +58,7 @@ impl Watch {
         self.state = Some(LinkState::Echoes);
     }
 
-    /// Counts an interval that has ended. Call this after the input was read.
+    /// If an interval has elapsed, counts it and schedules a probe. Call this after reading the input.
     pub(super) fn poll(&mut self, now: Instant) {
         if now < self.probe_at {
             return;

@@ -1,4 +1,8 @@
-//! Core's connections as TCP sockets. The sockets lie in a set that others may share.
+//! Maps core's connections onto a fixed pool of smoltcp sockets, for `Tcp` and `SharedTcp`. The socket
+//! set may also hold the firmware's own sockets.
+//!
+//! smoltcp has no accept backlog: a listening socket becomes the connection. So several sockets listen at
+//! once, and closing sockets are reclaimed when the pool runs out.
 
 use core::mem::MaybeUninit;
 use core::net::{IpAddr, SocketAddr};
@@ -14,22 +18,21 @@ use smoltcp::wire::{IpAddress, IpEndpoint};
 /// Number of sockets that listen. Each accepts one connection.
 const LISTENERS: usize = 6;
 
-/// Buffer sizes of a socket. Both have room for more than one message.
+/// Socket buffer sizes. Each holds more than one message.
 const INCOMING_BYTES: usize = 2 * MESSAGE_BYTES_MAX;
 const OUTGOING_BYTES: usize = 4 * MESSAGE_BYTES_MAX;
 
 /// Longest wait for a peer after a connection was closed.
 const LINGER: smoltcp::time::Duration = smoltcp::time::Duration::from_secs(3);
 
-/// How long a peer may take to complete a connection. Strangers could otherwise occupy every socket
-/// that listens.
+/// TCP handshake timeout. Without it, half-open connections could occupy every listening socket.
 const HANDSHAKE: smoltcp::time::Duration = smoltcp::time::Duration::from_secs(1);
 
-/// First port for outgoing connections, and number of ports.
+/// The ephemeral port range: its start and its size.
 const PORTS_FROM: u16 = 49_152;
 const PORTS: u16 = 16_384;
 
-/// How often core is asked again about a connection that it cannot accept yet.
+/// Retry interval for an incoming connection that core cannot accept yet.
 const ACCEPT_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The memory of `SOCKETS` sockets, about 6.5 KiB each.
@@ -38,7 +41,7 @@ const ACCEPT_INTERVAL: Duration = Duration::from_millis(5);
 /// plain client needs 2.
 pub struct TcpMemory<const SOCKETS: usize> {
     pub(super) buffers: Buffers<SOCKETS>,
-    // Uninitialized, so that a static takes no room in the program's file.
+    // Uninitialized, so that a static is placed in `.bss`.
     pub(super) storage: MaybeUninit<[SocketStorage<'static>; SOCKETS]>,
 }
 
@@ -49,7 +52,7 @@ pub(super) struct Buffers<const SOCKETS: usize> {
 }
 
 impl<const SOCKETS: usize> TcpMemory<SOCKETS> {
-    /// Unused memory, for a static.
+    /// The initial value for a static.
     pub const EMPTY: Self = Self {
         buffers: Buffers {
             sockets: [([0; INCOMING_BYTES], [0; OUTGOING_BYTES]); SOCKETS],
@@ -60,7 +63,6 @@ impl<const SOCKETS: usize> TcpMemory<SOCKETS> {
     };
 }
 
-/// Purpose of a socket.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Use {
     Free,
@@ -71,18 +73,18 @@ enum Use {
     Lingering,
 }
 
-/// The cost of taking a socket for another use, from the least to the most.
+/// What is lost by reclaiming a socket, cheapest first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Loss {
     Nothing,
-    /// The end of a closed connection whose output has arrived.
+    /// Only the TCP teardown of a closed connection whose output was delivered.
     Waiting,
     Listener,
-    /// The last output of a closed connection.
+    /// Undelivered output of a closed connection.
     Output,
 }
 
-/// The parts of a socket that can change when a frame arrives.
+/// The socket state that a received frame can change. `SharedTcp` compares it to detect activity.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Sight {
     state: State,
@@ -98,16 +100,16 @@ impl Sight {
     };
 }
 
-/// Which sockets of a set are core's, and what each is for.
+/// The sockets that belong to ostrakon, and the role of each.
 pub(super) struct Table<'a, const SOCKETS: usize> {
     handles: [SocketHandle; SOCKETS],
     uses: [Use; SOCKETS],
     pub(super) message: &'a mut [u8],
-    /// The input of a socket in one piece, because the socket keeps it in a ring.
+    /// A contiguous copy of a socket's input, which smoltcp keeps in a ring buffer.
     scratch: &'a mut [u8],
     listen: Option<SocketAddr>,
     next_port: u16,
-    /// When to look again at a connection that the last turn has left.
+    /// When to retry a connection that core could not accept yet.
     pub(super) due: Option<Instant>,
 }
 
@@ -141,12 +143,12 @@ impl<'a, const SOCKETS: usize> Table<'a, SOCKETS> {
     }
 }
 
-/// Whether more output than one message waits.
+/// Whether more than one maximum-size message is queued for sending.
 fn is_backed_up(socket: &Socket<'_>) -> bool {
     socket.send_queue() > MESSAGE_BYTES_MAX
 }
 
-/// A table, together with the set of its sockets.
+/// A `SocketTable`, borrowed together with the set that holds its sockets.
 pub(super) struct Connections<'r, 'a, const SOCKETS: usize> {
     table: &'r mut Table<'a, SOCKETS>,
     sockets: &'r mut SocketSet<'a>,
@@ -157,7 +159,7 @@ impl<'a, const SOCKETS: usize> Connections<'_, 'a, SOCKETS> {
         self.sockets.get_mut(self.table.handles[index])
     }
 
-    /// The cost of taking this socket for another use. `None` if it must not be taken.
+    /// The cost of reclaiming this socket. `None` if it is in use.
     fn loss(&self, index: usize) -> Option<Loss> {
         let state = self.sockets.get::<Socket<'_>>(self.table.handles[index]).state();
         match (self.table.uses[index], state) {
@@ -169,7 +171,7 @@ impl<'a, const SOCKETS: usize> Connections<'_, 'a, SOCKETS> {
         }
     }
 
-    /// Frees the socket with the least loss, if that is at most `loss_max`.
+    /// Aborts the cheapest socket and returns its index, unless that costs more than `cost_max`.
     fn free(&mut self, loss_max: Loss) -> Option<usize> {
         let losses = (0..SOCKETS).filter_map(|index| Some((self.loss(index)?, index)));
         let (_, index) = losses.min().filter(|&(loss, _)| loss <= loss_max)?;
@@ -219,7 +221,7 @@ impl<'a, const SOCKETS: usize> Connections<'_, 'a, SOCKETS> {
         match socket.state() {
             State::Listen | State::SynReceived => {}
             State::Closed => self.table.uses[index] = Use::Free,
-            // The connection waits in this socket.
+            // Leave the established connection pending until core can accept it.
             _ if !sink.may_accept(now) => {
                 socket.set_timeout(None);
                 self.table.due = self.table.due.or(Some(now + ACCEPT_INTERVAL));
@@ -251,8 +253,8 @@ impl<'a, const SOCKETS: usize> Connections<'_, 'a, SOCKETS> {
     fn look_open(&mut self, now: Instant, index: usize, conn: ConnId, sink: &mut impl NetSink) {
         let socket = self.sockets.get_mut::<Socket<'_>>(self.table.handles[index]);
         let scratch = &mut *self.table.scratch;
-        // A server gets no input while its output is backed up. A client always does, because both
-        // ends would otherwise wait for each other.
+        // Backpressure: a server gets no input while its output is backed up. A client always does, or
+        // the two ends could deadlock.
         while socket.can_recv() && (conn == ConnId::CLIENT || !is_backed_up(socket)) {
             let Ok(offered) = socket.peek_slice(scratch) else {
                 break;
@@ -270,8 +272,8 @@ impl<'a, const SOCKETS: usize> Connections<'_, 'a, SOCKETS> {
         }
     }
 
-    /// Replaces each socket that has accepted a connection by another one that listens. Returns
-    /// whether any socket listens.
+    /// Replenishes the listening sockets, and returns whether there are any. Undelivered output is
+    /// sacrificed only to get the first one.
     fn keep_listening(&mut self) -> bool {
         let Some(addr) = self.table.listen else {
             return false;
@@ -331,8 +333,8 @@ impl<'a, const SOCKETS: usize> Connections<'_, 'a, SOCKETS> {
         Ok(())
     }
 
-    /// Drops the message if the connection is closed, which core will hear. Fails if the peer has
-    /// read nothing for too long.
+    /// Queues a message. Drops it if the connection is closed, which `receive` reports to core. Aborts
+    /// the connection and fails if the send buffer is full.
     pub(super) fn send(&mut self, conn: ConnId, length: usize) -> Result<(), Closed> {
         let Some(index) = self.find(conn) else {
             return Ok(());
@@ -349,11 +351,11 @@ impl<'a, const SOCKETS: usize> Connections<'_, 'a, SOCKETS> {
         Err(Closed)
     }
 
-    /// Whether a connection can take a frame of a stream. Room comes back with an acknowledgement
-    /// of the peer, and so with an interrupt.
+    /// Whether the connection can accept another frame of a store stream. Space is freed by a TCP
+    /// acknowledgement, which raises an interrupt, so no timer is needed.
     ///
-    /// The limit is the one above which input waits. So a stream cannot keep the peer's messages
-    /// unread, and half of the buffer stays free for short messages.
+    /// The threshold is the same as for input backpressure. A stream therefore cannot starve the peer's
+    /// messages, and half of the buffer stays free for short messages.
     pub(super) fn has_room(&mut self, conn: ConnId) -> bool {
         self.find(conn).is_some_and(|index| {
             let socket = self.socket(index);
@@ -372,7 +374,7 @@ impl<'a, const SOCKETS: usize> Connections<'_, 'a, SOCKETS> {
         })
     }
 
-    /// Passes the news and the input of all sockets to `sink`.
+    /// Delivers all sockets' connection events and input to `sink`.
     pub(super) fn receive(&mut self, now: Instant, sink: &mut impl NetSink) {
         self.table.due = None;
         for index in 0..SOCKETS {

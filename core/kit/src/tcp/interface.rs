@@ -1,4 +1,5 @@
-//! An Ethernet interface with a fixed IPv4 address.
+//! Builds a smoltcp Ethernet interface with a static IPv4 address, for `Tcp::new`. It validates the
+//! addresses first, because smoltcp panics on invalid ones.
 
 use core::net::Ipv4Addr;
 
@@ -14,18 +15,18 @@ use crate::Error;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Ethernet {
-    /// The address of the card.
+    /// The NIC's MAC address.
     pub mac: [u8; 6],
-    /// The address of this controller.
+    /// This controller's IP address.
     pub ip: Ipv4Addr,
     /// The length of the network prefix.
     pub prefix: u8,
-    /// The gateway to other networks.
+    /// The default gateway.
     pub gateway: Option<Ipv4Addr>,
 }
 
 impl Ethernet {
-    /// These addresses.
+    /// Creates the configuration. [`interface`](Self::interface) validates it.
     pub const fn new(mac: [u8; 6], ip: Ipv4Addr, prefix: u8, gateway: Option<Ipv4Addr>) -> Self {
         Self {
             mac,
@@ -35,11 +36,10 @@ impl Ethernet {
         }
     }
 
-    /// Makes the interface for [`Tcp::new`](super::Tcp::new). `seed` must be random.
+    /// Builds the interface for [`Tcp::new`](super::Tcp::new). `seed` must be random.
     ///
     /// # Errors
-    /// If the device is not for Ethernet, an address is not unicast, or the prefix exceeds 32.
-    /// smoltcp would panic then.
+    /// If the device is not Ethernet, an address is not unicast, or the prefix exceeds 32.
     pub fn interface(&self, device: &mut impl Device, now: Instant, seed: u64) -> Result<Interface, Error> {
         let mac = EthernetAddress(self.mac);
         let is_unicast = |ip: Ipv4Addr| IpAddress::Ipv4(ip).is_unicast();

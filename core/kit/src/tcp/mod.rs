@@ -1,5 +1,5 @@
-//! Networks of smoltcp, in static memory. [`Tcp`] owns the card and the interface. [`SharedTcp`]
-//! adds sockets to those of your firmware.
+//! The kit's [`Network`] on smoltcp, in static memory. [`Tcp`] owns the NIC and the interface.
+//! [`SharedTcp`] adds its sockets to a stack that your firmware already runs.
 
 mod connections;
 mod interface;
@@ -8,7 +8,7 @@ mod shared;
 use log::{info, warn};
 use ostrakon_core::platform::net::{Closed, ConnId, NetRequest, NetSink};
 use ostrakon_core::platform::time::{Duration, Instant, earliest};
-/// The version of smoltcp whose `Device` a card must implement.
+/// The version of smoltcp whose `Device` a NIC driver must implement.
 pub use smoltcp;
 use smoltcp::iface::{Interface, PollIngressSingleResult, PollResult, SocketSet, SocketStorage};
 use smoltcp::phy::Device;
@@ -19,28 +19,26 @@ pub use connections::TcpMemory;
 pub use interface::Ethernet;
 pub use shared::{SharedTcp, Stack};
 
-/// Frames that are taken in one turn, and that each socket sends. A flood must not keep the loop
-/// from the disk.
+/// Limits the frames received, and those sent per socket, in one poll, so that a flood cannot starve disk
+/// I/O.
 const FRAMES_PER_TURN: usize = 32;
 
-/// How often a card is asked again that takes no frame. Without a carrier, no interrupt may come.
+/// Retry interval while the NIC accepts no frames. Without a carrier, it may never interrupt.
 const FULL_CARD_INTERVAL: Duration = Duration::from_millis(2);
 
-/// A [`Network`] from any [`Device`] of smoltcp. A frame that arrives must end
-/// [`Board::sleep`](crate::Board::sleep).
+/// A [`Network`] on any smoltcp [`Device`]. A received frame must wake [`Board::sleep`](crate::Board::sleep).
 pub struct Tcp<D, const SOCKETS: usize> {
     device: D,
     interface: Interface,
     sockets: SocketSet<'static>,
     table: Table<'static, SOCKETS>,
-    /// When to take the frames that the last turn has left.
+    /// When to receive again, if the last poll hit its frame limit.
     due: Option<Instant>,
     works: Option<fn(&mut D) -> bool>,
-    /// The last answer of `works`.
+    /// The last result of `link_check`.
     state: Option<LinkState>,
-    /// When the card stopped working.
     cut_since: Option<Instant>,
-    /// The network is lost after the card has not worked for this long.
+    /// How long the link may stay down before the network counts as lost.
     cut_max: Duration,
 }
 
@@ -53,7 +51,7 @@ const fn link_state(works: bool) -> LinkState {
 }
 
 impl<D: Device, const SOCKETS: usize> Tcp<D, SOCKETS> {
-    /// Takes a device and its interface. [`Ethernet::interface`] makes the usual one.
+    /// Creates the network from a device and its interface. See [`Ethernet::interface`].
     pub fn new(device: D, interface: Interface, memory: &'static mut TcpMemory<SOCKETS>) -> Self {
         let storage = memory.storage.write([SocketStorage::EMPTY; SOCKETS]);
         let mut sockets = SocketSet::new(&mut storage[..]);
@@ -70,9 +68,10 @@ impl<D: Device, const SOCKETS: usize> Tcp<D, SOCKETS> {
         }
     }
 
-    /// Lets the mount end with [`NetworkLost`](crate::Error::NetworkLost) if `works` says `false`
-    /// for `cut_max`, for example because the cable is out. A leader hands over before that, if
-    /// another voter has a link.
+    /// Enables link monitoring. The mount ends with [`NetworkLost`](crate::Error::NetworkLost) if `works`
+    /// keeps returning `false` for `cut_max`, for example because the cable is unplugged. A leader hands
+    /// over earlier if another voter has a link.
+    #[doc(alias = "monitor_link")]
     pub fn watch(&mut self, works: fn(&mut D) -> bool, cut_max: Duration) {
         (self.works, self.cut_max) = (Some(works), cut_max);
     }
@@ -100,8 +99,8 @@ impl<D: Device, const SOCKETS: usize> Tcp<D, SOCKETS> {
         self.cut_since = (!works).then(|| self.cut_since.unwrap_or(now));
     }
 
-    /// Returns whether smoltcp has sent all that the card takes. Each call of smoltcp sends at most
-    /// one frame of each socket.
+    /// Returns whether smoltcp has sent everything that the NIC accepts. Each `poll_egress` sends at most
+    /// one frame per socket.
     fn send_frames(&mut self, now: Instant) -> bool {
         let mut send = || {
             self.interface
@@ -142,7 +141,7 @@ impl<D: Device, const SOCKETS: usize> Network for Tcp<D, SOCKETS> {
         let is_sent = self.send_frames(now);
         let due = self.interface.poll_at(time(now), &self.sockets);
         let due = match due.map(|due| Instant(due.total_micros().max(0) as u64)) {
-            // smoltcp has more to send, and cannot.
+            // smoltcp has more to send, but the NIC is full.
             Some(due) if due <= now && is_sent => Some(now + FULL_CARD_INTERVAL),
             due => due,
         };

@@ -1,4 +1,5 @@
-//! A network on an interface that the firmware owns and polls.
+//! The kit's `Network` on a smoltcp interface that the firmware owns and also uses itself. The kit
+//! borrows the stack for each operation through the `Stack` trait.
 
 use core::cell::RefCell;
 
@@ -10,10 +11,10 @@ use super::connections::{Sight, Table};
 use super::{FULL_CARD_INTERVAL, TcpMemory, link_state};
 use crate::{LinkState, Network};
 
-/// Your firmware's smoltcp: its card, its interface, and its sockets with buffers that live for
-/// `'a`. No method may wait.
+/// Your firmware's smoltcp stack: the NIC, the interface, and a socket set whose buffers live for `'a`.
+/// No method may block.
 ///
-/// A `&mut` and a `&RefCell` of a stack are stacks too. For a mutex, lock it in each method.
+/// Also implemented for `&mut S` and `&RefCell<S>`. With a mutex, lock it in each method.
 pub trait Stack<'a> {
     /// Calls `Interface::poll` with your own clock, and returns `Interface::poll_delay`. You may
     /// serve your own sockets in between. The kit calls this before and after each sleep.
@@ -22,7 +23,7 @@ pub trait Stack<'a> {
     /// Lends the interface and the sockets to `work`.
     fn lend<R>(&mut self, work: impl FnOnce(&mut Interface, &mut SocketSet<'a>) -> R) -> R;
 
-    /// Whether the card has a carrier, as its PHY says.
+    /// Whether the PHY reports a carrier.
     fn has_carrier(&mut self) -> bool;
 }
 
@@ -54,26 +55,25 @@ impl<'a, S: Stack<'a>> Stack<'a> for &RefCell<S> {
     }
 }
 
-/// A [`Network`] on your firmware's [`Stack`]. It touches only its own sockets, and never the
-/// addresses. A frame that arrives must end [`Board::sleep`](crate::Board::sleep).
+/// A [`Network`] on your firmware's [`Stack`]. It touches only its own sockets, and never changes the
+/// addresses. A received frame must wake [`Board::sleep`](crate::Board::sleep).
 ///
-/// The link is down while the card has no carrier, or the interface has no address. A leader then
-/// hands over.
+/// The link is down while the NIC has no carrier or the interface has no address. A leader then hands over.
 pub struct SharedTcp<'a, S, const SOCKETS: usize> {
     stack: S,
     table: Table<'a, SOCKETS>,
-    /// The sockets after core has last taken their input.
+    /// The socket states at the end of the last `receive`.
     seen: [Sight; SOCKETS],
     state: Option<LinkState>,
     cut_since: Option<Instant>,
 }
 
 impl<'a, S: Stack<'a>, const SOCKETS: usize> SharedTcp<'a, S, SOCKETS> {
-    /// Adds `SOCKETS` sockets to the set of the stack. They stay there, so keep this network for
-    /// all later mounts.
+    /// Adds `SOCKETS` sockets to the stack's socket set. They are never removed, so reuse this network
+    /// for all later mounts.
     ///
     /// # Panics
-    /// smoltcp panics if the set has no room for them.
+    /// If the socket set cannot hold them.
     pub fn new(mut stack: S, memory: &'a mut TcpMemory<SOCKETS>) -> Self {
         Self {
             table: stack.lend(|_, sockets| Table::new(sockets, &mut memory.buffers)),
@@ -127,11 +127,12 @@ impl<'a, S: Stack<'a>, const SOCKETS: usize> Network for SharedTcp<'a, S, SOCKET
     fn flush(&mut self, now: Instant) -> Option<Instant> {
         let before = self.stack.lend(|_, sockets| self.table.of(sockets).sight());
         let delay = self.stack.poll().map(|delay| match delay.total_micros() {
-            // A whole poll leaves frames behind only if the card takes none.
+            // Work remains after a full poll only if the NIC accepts no frames.
             0 => FULL_CARD_INTERVAL,
             micros => Duration(micros),
         });
-        // A poll also takes frames from the card, and no interrupt will come for those.
+        // Polling also receives frames, and those raise no further interrupt. So run again at once if any
+        // socket has changed.
         let after = self.stack.lend(|_, sockets| self.table.of(sockets).sight());
         let has_news = after != before || after != self.seen;
         earliest(&[

@@ -1,4 +1,5 @@
-//! Lends buffers to the virtio driver, and takes them back.
+//! A safe wrapper around the non-blocking calls of the virtio-blk driver, for `requests.rs`. It tracks
+//! which DMA buffers the device owns, so that none is accessed during a transfer.
 
 #![allow(unsafe_code, reason = "the driver's calls that do not block are unsafe")]
 
@@ -16,16 +17,16 @@ use crate::Error;
 
 const SECTORS_IN_BLOCK: u64 = (BLOCK_BYTES / SECTOR_BYTES) as u64;
 
-/// The memory of one request of up to `BLOCKS` blocks. The device reads and writes it.
+/// DMA memory for one request of up to `BLOCKS` blocks.
 #[repr(C, align(512))]
 pub struct RequestMemory<const BLOCKS: usize> {
     blocks: [[u8; BLOCK_BYTES]; BLOCKS],
-    // Uninitialized, so that a static takes no room in the program's file.
+    // Uninitialized, so that a static is placed in `.bss`.
     head: MaybeUninit<(BlkReq, BlkResp)>,
 }
 
 impl<const BLOCKS: usize> RequestMemory<BLOCKS> {
-    /// Unused memory, for a static.
+    /// The initial value for a static.
     pub const EMPTY: Self = Self {
         blocks: [[0; BLOCK_BYTES]; BLOCKS],
         head: MaybeUninit::uninit(),
@@ -35,7 +36,7 @@ impl<const BLOCKS: usize> RequestMemory<BLOCKS> {
 struct Slot {
     buffer: &'static mut [u8],
     head: &'static mut (BlkReq, BlkResp),
-    /// The driver's token, while the device has this slot.
+    /// The driver's token and the transfer, while the device owns this slot.
     lent: Option<(u16, Transfer)>,
 }
 
@@ -101,7 +102,7 @@ impl<H: Hal, T: Transport> Device for Virtio<H, T> {
         assert!(slot.lent.is_none(), "the device has returned the buffer");
         let ((header, response), bytes) = (&mut *slot.head, &mut slot.buffer[..transfer.bytes]);
         let token = if transfer.is_read {
-            // SAFETY: the memory is static, and `lent` keeps everybody from it until `next_ended`.
+            // SAFETY: the memory is static, and `in_flight` prevents access until `next_completed`.
             unsafe { self.driver.read_blocks_nb(sector, header, bytes, response) }
         } else {
             // SAFETY: as for reading.
@@ -112,7 +113,7 @@ impl<H: Hal, T: Transport> Device for Virtio<H, T> {
     }
 
     fn next_ended(&mut self) -> Option<(usize, bool)> {
-        // Acknowledged first, so that a request that ends later interrupts again.
+        // Acknowledge first, so that a later completion raises a new interrupt.
         self.driver.ack_interrupt();
         let token = self.driver.peek_used()?;
         // An unknown token blocks the queue. The requests then time out, and the disk is lost.

@@ -1,4 +1,5 @@
-//! A disk from a virtio-blk device of `virtio-drivers`.
+//! The kit's [`Disk`] on a virtio-blk device, using `virtio-drivers`. Requests are interrupt-driven, and
+//! several can be in flight at once.
 
 mod device;
 mod plain;
@@ -18,18 +19,18 @@ use device::Virtio;
 pub use plain::Plain;
 use requests::Requests;
 
-/// The most requests under way. The driver's queue has 16 descriptors, and a request takes three.
+/// Maximum number of requests in flight. The virtqueue has 16 descriptors, and a request uses three.
 pub const REQUESTS_MAX: usize = 5;
 
-/// A [`Disk`] from a virtio-blk device. It never blocks, and the device's interrupt must end
+/// A [`Disk`] backed by a virtio-blk device. It never blocks. The device's interrupt must wake
 /// [`Board::sleep`](crate::Board::sleep).
 pub struct VirtioDisk<H: Hal, T: Transport>(Requests<Virtio<H, T>>);
 
 impl<H: Hal, T: Transport> VirtioDisk<H, T> {
-    /// Starts the device. Each element of `memory` allows one request, up to [`REQUESTS_MAX`].
+    /// Initializes the device. Each element of `memory` allows one in-flight request, up to [`REQUESTS_MAX`].
     ///
     /// # Errors
-    /// If the device is no disk, does not start or refuses writes, or if `memory` holds no block.
+    /// If the device is not a block device, fails to initialize or is read-only, or if `memory` is empty.
     pub fn new<const BLOCKS: usize>(
         transport: Plain<T>,
         memory: &'static mut [RequestMemory<BLOCKS>],

@@ -1,18 +1,19 @@
-//! A virtio transport without the features that would break core's rules or need a heap.
+//! A virtio transport wrapper that masks feature bits during negotiation. `VirtioDisk` requires it,
+//! because it relies on write-through behaviour and has no heap.
 
 use virtio_drivers::transport::{DeviceStatus, DeviceType, InterruptStatus, Transport};
 use virtio_drivers::{PhysAddr, Result};
 use zerocopy::{FromBytes, Immutable, IntoBytes};
 
-/// VIRTIO_BLK_F_FLUSH. If a driver does not accept it, the device must not cache writes (virtio
-/// 1.2, 5.2.6.2). So every completed write is durable, as core needs it, and no flush is necessary.
+/// VIRTIO_BLK_F_FLUSH. If the driver does not negotiate it, the device must not cache writes (virtio 1.2,
+/// 5.2.6.2). Every completed write is then durable without a flush, as core requires.
 const BLOCK_FLUSH: u64 = 1 << 9;
 
 /// VIRTIO_F_INDIRECT_DESC needs a heap. Without VIRTIO_F_EVENT_IDX, each completion interrupts.
 const RING_EXTRAS: u64 = 1 << 28 | 1 << 29;
 
-/// A transport that hides some features of its device. A disk then has no write cache, and no
-/// driver needs a heap.
+/// A transport that masks optional virtio features, so that a disk is write-through and no driver needs a
+/// heap.
 pub struct Plain<T> {
     transport: T,
 }

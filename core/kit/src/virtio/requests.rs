@@ -1,13 +1,14 @@
-//! Core's requests on a device with a queue: time limits, bad blocks, and a disk that is lost.
+//! Tracks core's in-flight requests for `VirtioDisk`: enforces timeouts, classifies read errors, and
+//! detects a permanently failed disk. The `Device` trait separates this logic from the virtio driver.
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::{DiskError, DiskOutcome, DiskRequest, Duration, Instant, IoId};
 
 use super::REQUESTS_MAX;
 
-/// A virtio disk has one error for a bad block and for a disk that is gone. The disk counts as
-/// present for this long after a successful read. This is much less than any W, so a disk that is
-/// gone never makes a block count as empty.
+/// virtio reports the same error for a bad block and a detached disk. A failed read counts as a medium
+/// error only within this time of a successful read. That is far below any `write_time_max`, so a
+/// detached disk never causes core to treat a block as empty.
 const PRESENT_TIME: Duration = Duration::from_millis(100);
 
 /// A read or a write that lies within the device and within a buffer.
@@ -18,31 +19,31 @@ pub(super) struct Transfer {
     pub(super) bytes: usize,
 }
 
-/// A device with one buffer in each slot. Its writes are durable when they end.
+/// A device with one buffer per request slot. Its writes are durable on completion.
 pub(super) trait Device {
     fn blocks(&self) -> u64;
     fn slots(&self) -> usize;
     fn transfer_blocks(&self) -> u32;
-    /// The buffer of a slot that the device does not have.
+    /// The buffer of a slot that is not in flight.
     fn buffer(&mut self, slot: usize) -> &mut [u8];
-    /// Returns whether the device took the request.
+    /// Returns whether the device accepted the request.
     fn begin(&mut self, slot: usize, transfer: Transfer) -> bool;
-    /// A slot whose request has ended, and whether it succeeded.
+    /// The next slot whose request has completed, and whether it succeeded.
     fn next_ended(&mut self) -> Option<(usize, bool)>;
 }
 
 #[derive(Clone, Copy)]
 enum Slot {
     Free,
-    /// The device has nothing to do, or did not take the request.
+    /// Finished without I/O, and not yet reported: a flush, or a rejected request.
     Answered(IoId, Result<(), DiskError>),
-    /// The device has the buffer. Without an id, nobody waits for the answer any more.
+    /// The device owns the buffer. The ID is `None` once a timeout or restart has abandoned the request.
     Lent(Option<IoId>, Transfer, Instant),
 }
 
 pub(super) struct Requests<D> {
     slots: [Slot; REQUESTS_MAX],
-    /// How long a disk may stay silent after a limit, or fail all requests.
+    /// How long a request may hang past its deadline, or all requests may fail, before the disk is lost.
     patience: Duration,
     /// The first and the last failure since the last success.
     failing: Option<(Instant, Instant)>,
@@ -79,8 +80,8 @@ impl<D: Device> Requests<D> {
         }
     }
 
-    /// The slot of the next request. There is none while the device has a write that nobody waits
-    /// for. A clean stop must not overtake that write, because nobody fences after a clean stop.
+    /// The slot for the next request. `None` while an abandoned write is in flight: the record of a clean
+    /// stop must not overtake that write, because no successor fences after a clean stop.
     fn free(&self) -> Option<usize> {
         let slots = &self.slots[..self.device.slots()];
         let hangs = |slot: &Slot| matches!(slot, Slot::Lent(None, transfer, _) if !transfer.is_read);
@@ -121,7 +122,7 @@ impl<D: Device> Requests<D> {
         };
     }
 
-    /// Reports all completions, and then all time-outs.
+    /// Reports all completions, and then all timeouts.
     pub(super) fn complete(&mut self, now: Instant, mut answer: impl FnMut(IoId, DiskOutcome<'_>)) {
         while let Some((slot, succeeded)) = self.device.next_ended() {
             let since = self.failing.map_or(now, |(since, _)| since);
