@@ -1,4 +1,5 @@
-//! Warns if cargo builds the static library without `tools/archive.rs`.
+//! Warns if the static library is built without `tools/archive.rs`, which hides the Rust runtime symbols
+//! that would otherwise override those of the C program.
 
 use std::env::var_os;
 

@@ -1,12 +1,12 @@
-/* Two controllers that share one disk: here two processes that share one file. One of them is active at a time.
+/* Active/standby controllers on a shared disk, simulated by two processes that share a file.
  *
  *   two_controllers format shared.img
  *   two_controllers run shared.img 127.0.0.1:7001
  *   two_controllers run shared.img 127.0.0.1:7002
  *
- * Kill the one that says ACTIVE: the other one fences it, and says ACTIVE. Type `leave` to leave cleanly.
+ * Kill the one that prints ACTIVE: the other fences it and takes over. Type `leave` for a clean shutdown.
  *
- * Everything that a port brings is in `platform` at the end. core/examples/two_controllers.rs does the same in Rust.
+ * `platform`, near the end, lists the callbacks of a port. core/examples/two_controllers.rs is the Rust version.
  */
 #define _GNU_SOURCE
 #include "ostrakon.h"
@@ -27,13 +27,13 @@
 
 enum {
     CLIENTS = 8,
-    /* The connections of the server, and the one of the client. */
+    /* The leader's incoming connections, plus one outgoing connection. */
     CONNS = OSTRAKON_CONNS(CLIENTS) + 1,
     /* Blocks of the shared file. */
     DISK_BLOCKS = 1024,
-    /* How often a victim, a draining cache and a full listener are looked at. */
+    /* Poll interval while a fence, a cache drain or an accept is pending. */
     LOOK_MS = 5,
-    /* How long the pretended write-back cache of an active controller needs to drain. */
+    /* Time to drain the active controller's simulated write-back cache. */
     DRAIN_MS = 400
 };
 
@@ -47,7 +47,7 @@ struct conn {
 static uint64_t memory[OSTRAKON_MOUNT_BYTES(CLIENTS) / sizeof(uint64_t) + 1];
 static struct conn conns[CONNS];
 static int disk, listener = -1, console = STDIN_FILENO;
-/* One disk request at a time: it is carried out in the next `wait_for`. */
+/* One disk request at a time, executed by the next `wait_for`. */
 static int asked;
 static ostrakon_disk_request request;
 static uint8_t block[OSTRAKON_BLOCK_BYTES];
@@ -67,7 +67,7 @@ static void must(const char *what, int works) {
     exit(1);
 }
 
-/* NOTHING is the other answer to a question. Everything else is a mistake of this program. */
+/* Returns 1 for success and 0 for NOTHING. Any other result is a bug in this program. */
 static int yes(ostrakon_error error) {
     if (error == OSTRAKON_ERROR_NONE || error == OSTRAKON_ERROR_NOTHING) return error == OSTRAKON_ERROR_NONE;
     fprintf(stderr, "two_controllers: %s\n", ostrakon_error_text(error));
@@ -87,7 +87,7 @@ static uint64_t now(void *context) {
     return (uint64_t)time.tv_sec * 1000000u + (uint64_t)time.tv_nsec / 1000u;
 }
 
-/* ---- disk: a product opens its device past every cache (O_DIRECT); here all processes share one ---- */
+/* ---- disk: a product must bypass all caches (O_DIRECT); here the processes share one page cache ---- */
 
 static uint8_t *disk_buffer(void *context) {
     (void)context;
@@ -113,7 +113,7 @@ static void disk_carry_out(ostrakon_mount *mount) {
                              reads && works ? block : NULL, reads && works ? sizeof block : 0));
 }
 
-/* ---- network: the name of a connection is its place in `conns` ---- */
+/* ---- network: a connection's ID (`name`) is its index in `conns` ---- */
 
 static struct conn *conn_of(uint32_t name) {
     return &conns[name == OSTRAKON_CONN_CLIENT ? CONNS - 1 : name];
@@ -221,9 +221,9 @@ static void conn_ready(ostrakon_mount *mount, struct conn *conn) {
     memmove(conn->input, conn->input + consumed, conn->length);
 }
 
-/* ---- fence: both controllers are processes of this machine: a fence is a kill, and waits until the process is gone ---- */
+/* ---- fence: both controllers are local processes, so kill the victim and wait until it has exited ---- */
 
-/* When a process was started, 0 if it is not there: its id alone passes on to another one. */
+/* A process's start time, or 0 if it has exited. The pid alone could have been reused. */
 static unsigned long long start_of(int pid) {
     char path[32], stat[1024], *rest, state = 'X';
     unsigned long long started = 0;
@@ -235,7 +235,7 @@ static unsigned long long start_of(int pid) {
     length = fread(stat, 1, sizeof stat - 1, file);
     fclose(file);
     stat[length] = 0;
-    /* The name of the program may hold anything. Behind it come the state, 18 numbers, and the start. */
+    /* The program name may contain anything. After it come the state, 18 numbers and the start time. */
     rest = strrchr(stat, ')');
     if (rest == NULL || sscanf(rest, ") %c%*[^\n]", &state) != 1 || state == 'Z' || state == 'X') return 0;
     for (int field = 0; field < 20 && rest != NULL; field++) rest = strchr(rest + 1, ' ');
@@ -245,7 +245,7 @@ static unsigned long long start_of(int pid) {
 static uint32_t fence(void *context, const ostrakon_fence_request *asks) {
     char param[OSTRAKON_FENCE_PARAM_BYTES + 1] = {0};
     (void)context;
-    if (victim.pid != 0) return OSTRAKON_FENCE_OUTCOME_FAILED; /* it is asked again */
+    if (victim.pid != 0) return OSTRAKON_FENCE_OUTCOME_FAILED; /* core retries */
     memcpy(param, asks->fence_param, OSTRAKON_FENCE_PARAM_BYTES);
     if (sscanf(param, "%d.%llu", &victim.pid, &victim.started) != 2 || victim.pid <= 1) {
         victim.pid = 0;
@@ -268,7 +268,7 @@ static void fence_go_on(ostrakon_mount *mount) {
     yes(ostrakon_handle_fence(mount, now(NULL), victim.ballot, OSTRAKON_FENCE_OUTCOME_DRAINED));
 }
 
-/* ---- what has come in ---- */
+/* ---- input ---- */
 
 static void console_ready(ostrakon_mount *mount) {
     char line[64];
@@ -295,7 +295,7 @@ static void wait_for(void *context, ostrakon_mount *mount, uint64_t deadline_us)
     if ((victim.pid != 0 || drained_at != 0 || (listener >= 0 && !accepts)) && timeout_ms > LOOK_MS)
         timeout_ms = LOOK_MS;
     for (i = 0; i < CONNS; i++) {
-        fds[i].fd = conns[i].fd; /* poll leaves out what is -1 */
+        fds[i].fd = conns[i].fd; /* poll ignores -1 */
         fds[i].events = conns[i].connecting ? POLLOUT : POLLIN;
     }
     fds[CONNS].fd = accepts ? listener : -1;
@@ -314,9 +314,9 @@ static void wait_for(void *context, ostrakon_mount *mount, uint64_t deadline_us)
     if (victim.pid != 0) fence_go_on(mount);
 }
 
-/* ---- what the mount tells ---- */
+/* ---- leadership and events ---- */
 
-/* An appliance begins and ends its service here. It answers NOTHING only when its cache is empty. */
+/* An appliance starts and stops its service here. It returns NOTHING only once its cache has drained. */
 static uint32_t follow(void *context, const ostrakon_leadership *leadership) {
     static int active;
     const int leads = leadership->kind == OSTRAKON_LEADERSHIP_KIND_LEAD;
@@ -352,13 +352,13 @@ static const ostrakon_platform platform = {
     .disk = disk_begin,
 };
 
-/* Mounts once, and says how that ended. */
+/* Runs one mount to its end, and returns the reason. */
 static ostrakon_detail run(const ostrakon_address *address) {
     ostrakon_config config;
     ostrakon_mount *mount;
     ostrakon_detail how;
     for (int i = 0; i < CONNS; i++) conns[i].fd = -1;
-    asked = 0; /* a request of an earlier mount */
+    asked = 0; /* drop any request from an earlier mount */
     yes(ostrakon_config_default(&config));
     random_bytes(&config.rid, sizeof config.rid);
     random_bytes(config.seed, sizeof config.seed);
@@ -377,7 +377,7 @@ static uint32_t write_block(void *context, uint64_t at, const uint8_t *bytes) {
            fdatasync(disk) != 0;
 }
 
-/* Lays a volume out on a new file: one vote elects a leader. */
+/* Formats a new file as a volume with a quorum of one vote. */
 static void format(void) {
     ostrakon_new_volume volume = {.device_blocks = DISK_BLOCKS, .clients_max = CLIENTS, .quorum_count = 1};
     random_bytes(volume.id, sizeof volume.id);
@@ -386,7 +386,7 @@ static void format(void) {
     yes(ostrakon_format(&volume, block, NULL, write_block));
 }
 
-/* A bug of ostrakon was found: a firmware resets the machine here, which makes the other controller take over. */
+/* Called on a bug in ostrakon. Firmware would reset the machine, so that the other controller takes over. */
 void ostrakon_platform_panic(const uint8_t *file, size_t length, uint32_t line) {
     fprintf(stderr, "two_controllers: panic at %.*s:%" PRIu32 "\n", (int)length, (const char *)file, line);
     abort();
@@ -412,7 +412,7 @@ int main(int argc, char **argv) {
         format();
         return 0;
     }
-    /* The server evicted this mount, or it lost its leadership uncleanly: a new mount begins, with a new rid. */
+    /* After an eviction or an unclean loss of leadership, rejoin with a new node ID (rid). */
     do how = run(&address);
     while (how == OSTRAKON_DETAIL_WAS_EVICTED || how == OSTRAKON_DETAIL_WAS_SUPERSEDED);
     return 0;

@@ -1,4 +1,5 @@
-//! Tests whether a disk meets the assumptions of the election.
+//! `ostrakon_test_disk`: runs core's disk conformance test through a blocking C callback. The test writes
+//! through one device handle and reads through another, to find stale caches and late completions.
 
 use core::ffi::c_void;
 
@@ -22,16 +23,16 @@ pub enum ostrakon_side {
     There = 1,
 }
 
-/// A test of a disk.
+/// Parameters of `ostrakon_test_disk`.
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct ostrakon_disk_test {
-    /// Handed to both functions; may be null.
+    /// Passed to both callbacks; may be null.
     pub context: *mut c_void,
     /// The clock, as in `ostrakon_platform`.
     pub now: Option<unsafe extern "C" fn(context: *mut c_void) -> u64>,
-    /// Carries out a request on this `ostrakon_side`, waits until it ends, and returns an
-    /// `ostrakon_disk_outcome`. `buffer` holds the bytes of a write, and receives those of a read.
+    /// Executes a request synchronously on this `ostrakon_side`, and returns an `ostrakon_disk_outcome`.
+    /// `buffer` holds the data to write, or receives the data read.
     pub carry_out: Option<
         unsafe extern "C" fn(
             context: *mut c_void,
@@ -44,11 +45,11 @@ pub struct ostrakon_disk_test {
     pub buffer: *mut u8,
     /// The first block of `transfer_blocks` blocks that the test overwrites.
     pub first_block: u64,
-    /// The longest time that a request may take.
+    /// Timeout of each request.
     pub limit_us: u64,
     /// Use a new number for each test, so that blocks left by an earlier test cannot pass this one.
     pub seed: u64,
-    /// Blocks that one request may span, 1 to 128.
+    /// Maximum blocks per request, 1 to 128.
     pub transfer_blocks: u32,
     /// 0.
     pub reserved: u32,
@@ -60,18 +61,19 @@ pub struct ostrakon_disk_test {
 pub struct ostrakon_disk_violation {
     /// Which side saw it: an `ostrakon_side`.
     pub side: u32,
-    /// DISK_STALE: 1 if the other side had written. This points to a cache that two hosts do not
-    /// share.
+    /// DISK_STALE: 1 if the other side wrote the block, which suggests a cache that the hosts do not share.
     pub written_by_other: u32,
     /// DISK_STALE: the block.
     pub block: u64,
-    /// DISK_LATE: how long it took.
+    /// DISK_LATE: the request's latency.
     pub took_us: u64,
 }
 
-/// Tests whether a disk meets the assumptions of the election. Returns NONE if it does. Else it
-/// returns DISK_FAILED, DISK_LATE or DISK_STALE, and says more in `*found`, which may be null.
-/// docs/firmware/porting.md says what no test can find.
+/// Tests whether a disk meets the election's assumptions. Returns NONE if it does. Otherwise returns
+/// DISK_FAILED, DISK_LATE or DISK_STALE, with details in `*found`, which may be null.
+///
+/// The test cannot verify durability across a power failure, or that no write takes effect after
+/// `write_time_max_us`.
 ///
 /// # Safety
 /// `test` is null or points to an `ostrakon_disk_test`, whose functions take its context; `found`
@@ -126,10 +128,10 @@ unsafe fn run(test: &ostrakon_disk_test) -> Outcome<Result<(), Violation>> {
             DiskRequest::Write { .. } | DiskRequest::Flush { .. } => None,
         };
         if read.is_some() {
-            // A driver that reads nothing must not be judged by the bytes of the last write.
+            // Otherwise a driver that reads nothing would pass with the data left by the last write.
             buffer.fill(0);
         }
-        // SAFETY: the caller guarantees the pointers. The buffer has room for every request.
+        // SAFETY: the caller guarantees the pointers. The buffer is large enough for every request.
         let outcome = unsafe { carry_out(test.context, name(side), &request.into(), buffer.as_mut_ptr()) };
         let outcome = match (disk_outcome(outcome)?, read) {
             (DiskOutcome::Done, Some(bytes)) => DiskOutcome::Read(&buffer[..bytes]),

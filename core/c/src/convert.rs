@@ -1,4 +1,5 @@
-//! Checks the values that come from C, and converts the values that go to C.
+//! Helpers for all entry points: validates pointers and values from C, and converts between the C
+//! structures in `types.rs` and core's types.
 
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
 use core::{ptr, slice};
@@ -42,7 +43,7 @@ pub(crate) unsafe fn put<T>(to: *mut T, value: T) -> Outcome {
     Ok(())
 }
 
-/// Copies a structure of functions, if none of those at the offsets `needed` is null.
+/// Copies a callback table, after checking that the function pointers at the offsets `needed` are not null.
 ///
 /// # Safety
 /// `functions` is null or points to a `T`. Only the fields at `needed` may be invalid, by being
@@ -87,7 +88,7 @@ pub(crate) unsafe fn bytes_mut<'a>(bytes: *mut u8, length: usize) -> Outcome<&'a
     }
 }
 
-/// Borrows the first `least` bytes of a buffer from C, and zeroes them.
+/// Borrows the first `needed` bytes of a buffer from C, and zeroes them.
 ///
 /// # Safety
 /// `buffer` is null or valid for reading and writing `length` bytes during the call.
@@ -99,7 +100,7 @@ pub(crate) unsafe fn buffer<'a>(buffer: *mut u8, length: usize, least: usize) ->
         return Err(ostrakon_error::BufferTooSmall);
     }
     // Uninitialized memory is not a valid `[u8]`, so zero it first.
-    // SAFETY: not null, as long as `least`, and valid as the caller promises.
+    // SAFETY: not null, at least `needed` bytes long, and valid as the caller promises.
     unsafe {
         buffer.write_bytes(0, least);
         Ok(slice::from_raw_parts_mut(buffer, least))
@@ -182,9 +183,9 @@ pub(crate) const ANY_RID: Rid = Rid::new(1).unwrap();
 pub(crate) const NO_PARAM: FenceParam = FenceParam([0; _]);
 
 impl ostrakon_config {
-    /// The defaults. The rid, the address and the seed are placeholders that a start refuses.
+    /// The defaults, with the timeouts of `config`. The rid, address and seed are invalid placeholders.
     ///
-    /// Call this in a constant. A `Config` at run time would link its checksum table of 16 KiB.
+    /// Call this in a const context. Building a `Config` at run time would link its 16 KiB checksum table.
     pub(crate) const fn with_times_of(config: &Config) -> Self {
         let voter = VoterConfig::fencing(NOWHERE, NO_PARAM);
         Self {

@@ -1,18 +1,19 @@
-//! Hardware signals about the other board of a pair.
+//! C entry points for hardware failure detection in a controller pair. A liveness signal from the peer
+//! speeds up failover and can reduce heartbeat writes. Safety never depends on it.
 
 use ostrakon_core::{Instant, PeerSignal};
 
 use crate::convert::{Outcome, flag};
 use crate::{elector, memory, ostrakon_elector, ostrakon_error, ostrakon_mount};
 
-/// What a power-good pin or a heartbeat wire says about the other board. See docs/firmware/failover.md.
+/// The peer's state according to a power-good pin or heartbeat wire. Safety never depends on it.
 #[repr(u32)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum ostrakon_peer_signal {
     /// There is no signal. This is the default.
     Unknown = 0,
-    /// The peer runs.
+    /// The peer is running.
     Alive = 1,
     /// The peer has failed. After ALIVE, this starts a failover at once. A leader that still responds
     /// on the disk is not fenced.

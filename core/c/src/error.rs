@@ -1,13 +1,14 @@
-//! Error codes, and their texts.
+//! The C API's base error codes, and `ostrakon_error_text`. The kit adds codes from 100 and the key-value
+//! calls from 200, each in its own `error.rs`.
 
 use core::ffi::c_char;
 
-/// Outcome of a call. All values except NONE, NOTHING, NOT_NOW and DISK_... report a mistake of the
-/// caller. The call has then changed nothing.
+/// The result of a call. All values except NONE, NOTHING, NOT_NOW and DISK_... indicate a caller error,
+/// and the call had no effect.
 #[repr(i32)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ostrakon_error {
-    /// Done.
+    /// Success.
     None = 0,
     /// The call has nothing to return. This is not an error.
     Nothing = 1,
@@ -19,7 +20,7 @@ pub enum ostrakon_error {
     MemoryTooSmall = 4,
     /// No mount was started in this memory, or it was moved or released.
     NotAMount = 5,
-    /// A mount lives in this memory: release it first.
+    /// This memory already holds a mount: release it first.
     AlreadyStarted = 6,
     /// The mount was called from one of its own callbacks.
     Reentered = 7,
@@ -40,7 +41,7 @@ pub enum ostrakon_error {
     ConfigFence = 14,
     /// `clients` must be at least 1 for a voter, and 0 for a plain client.
     ConfigClients = 15,
-    /// A buffer is smaller than the call asks for.
+    /// A buffer is too small.
     BufferTooSmall = 16,
     /// A value is out of range, such as an unknown enumerator.
     UnknownValue = 17,
@@ -48,7 +49,7 @@ pub enum ostrakon_error {
     ReservedCommand = 18,
     /// The body is longer than `OSTRAKON_REQUEST_BYTES`.
     BodyTooLong = 19,
-    /// Too many requests are under way, or the mount is leaving.
+    /// Too many requests are in flight, or the mount is shutting down.
     NotNow = 20,
     /// The device is too small for the volume, or `quorum_count` or `clients_max` is out of range.
     VolumeGeometry = 21,
@@ -63,7 +64,7 @@ pub enum ostrakon_error {
     PlatformFunction = 25,
     /// `ostrakon_test_disk` and `ostrakon_format`: a request failed.
     DiskFailed = 26,
-    /// `ostrakon_test_disk`: a request was answered after its limit.
+    /// `ostrakon_test_disk`: a request completed after its deadline.
     DiskLate = 27,
     /// `ostrakon_test_disk`: a read did not return what was written last.
     DiskStale = 28,
@@ -106,7 +107,7 @@ impl ostrakon_error {
     }
 }
 
-/// The text of an `ostrakon_error`, as a static C string. Any value is allowed.
+/// Returns the message for an error code, as a static C string. Accepts any value.
 #[unsafe(no_mangle)]
 pub extern "C" fn ostrakon_error_text(error: i32) -> *const c_char {
     #[cfg(feature = "kit")]

@@ -1,4 +1,7 @@
-//! The events of a mount, as flat structures for C.
+//! Flattens core's `Event` enum into the `ostrakon_event` structure that the `tell` callback receives.
+//!
+//! A *mount* is a node, the *server* is the leader, and a *ballot* is a term plus its candidate's node ID
+//! (*rid*). A former leader is *silenced* once it is known to issue no more writes.
 
 use ostrakon_core::SuperError;
 use ostrakon_core::format::ids::Ballot;
@@ -7,149 +10,148 @@ use ostrakon_core::platform::event::{DiskTrouble, Event, Fault, GaveUp, Silenced
 
 use crate::{ostrakon_address, ostrakon_ballot};
 
-/// The kind of an event. The names in the text are fields of `ostrakon_event`.
+/// The kind of an event. Names in backticks are fields of `ostrakon_event`.
 #[repr(u32)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ostrakon_event_kind {
-    /// The super block was read; the mount knows its volume.
+    /// The mount has read the volume's superblock.
     Started = 0,
-    /// A server answered: `ballot` at `address` (family 0: this mount's own server). The mount is
-    /// in the table, durably.
+    /// Connected to the leader `ballot` at `address` (family 0 if this mount leads). The mount is durably
+    /// recorded in the client table.
     Connected = 1,
-    /// The connection to the server `ballot` is gone.
+    /// The connection to the leader `ballot` was lost.
     Disconnected = 2,
-    /// The server has enough voters already: this mount stays a plain client.
+    /// The volume already has enough voters, so this mount stays a plain client.
     PlainClient = 3,
-    /// No server can be reached. This mount has `count` of the `needed` votes.
+    /// No leader is reachable. This mount has `count` of the `needed` votes.
     Asking = 4,
     /// This mount won the votes for `ballot`.
     Elected = 5,
-    /// `ballot` is sealed: every reading of the region shows it from now on.
+    /// `ballot` is sealed: every later read of the quorum region will see it.
     Sealed = 6,
-    /// This mount gave up `ballot` before it served. `detail` says why, and may refer to `other`.
+    /// This mount abandoned `ballot` before serving. `detail` gives the reason, and may refer to `other`.
     GaveUp = 7,
     /// The predecessor `ballot` is being fenced, for the `count`th time.
     Fencing = 8,
-    /// The predecessor `ballot` is silent; `detail` says how that is known.
+    /// The predecessor `ballot` will issue no more writes. `detail` says how that is known.
     Silenced = 9,
     /// The fence of the predecessor `ballot` was refused or not confirmed, `count` times so far.
     FenceFailed = 10,
-    /// The server of `ballot` listens at `address`, which is published.
+    /// This mount serves as leader under `ballot`, and has published its `address`.
     Serving = 11,
-    /// Every client known from before has returned or was evicted; `count` are mounted.
+    /// All previously known clients have reconnected or been evicted. `count` are mounted.
     Recovered = 12,
     /// `other` takes over from this mount's `ballot`.
     Superseded = 13,
-    /// The server of `ballot` stopped; `count` is 1 if that is recorded and nobody needs to fence
-    /// it.
+    /// This mount stopped serving under `ballot`. `count` is 1 if it recorded a clean stop, so that it
+    /// need not be fenced.
     StoppedServing = 14,
-    /// The client `rid` did not return in time.
+    /// The client `rid` was evicted because it did not reconnect in time.
     ClientEvicted = 15,
     /// This mount was evicted and ends; a new one needs a new rid.
     Evicted = 16,
-    /// This mount begins to leave.
+    /// This mount has started to shut down.
     Unmounting = 17,
-    /// Leaving needs a server, but there are only `count` of the `needed` votes to elect one.
+    /// A clean shutdown needs a leader, but only `count` of the `needed` votes are available.
     WaitingForQuorum = 18,
     /// This mount has ended; `detail` says how. The last event.
     Unmounted = 19,
-    /// `request` was answered. `count` is its status, 0 for success. `length` bytes of the answer
-    /// were kept.
+    /// The response to `request` has arrived. `count` is its status, 0 for success. `ostrakon_answer`
+    /// returns its `length` bytes.
     Answered = 20,
     /// A fault that may need an operator: see `detail`.
     Fault = 21,
     /// `count` is one of `OSTRAKON_NEWS_*`, or 0 if this version of the header has no name for the
     /// event.
     Other = 22,
-    /// A voter's place has become free, and this mount has changed from plain client to voter.
+    /// A voter slot became free, and this mount was promoted from plain client to voter.
     VoterAfterAll = 23,
 }
 
-/// The detail of an event. Each text begins with the kind of event that it belongs to.
+/// The detail of an event. Each description starts with the event kind that it applies to.
 #[repr(u32)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ostrakon_detail {
-    /// Nothing to add.
+    /// No detail.
     None = 0,
     /// GAVE_UP: not enough votes in time.
     TooFewVotes = 1,
     /// GAVE_UP: the ballot `other` is higher, or is already taking over.
     Higher = 2,
-    /// GAVE_UP: a successor has already silenced the ballot.
+    /// GAVE_UP: a successor has already recorded this ballot as unable to write.
     Overtaken = 3,
-    /// GAVE_UP: the predecessor `other` could not be silenced.
+    /// GAVE_UP: the predecessor `other` could not be fenced.
     FenceRefused = 4,
-    /// GAVE_UP: the predecessor `other` promises no lease and this host cannot fence.
+    /// GAVE_UP: the predecessor `other` has no lease, and this host cannot fence.
     CannotFence = 5,
-    /// GAVE_UP: a server was reached.
+    /// GAVE_UP: a leader became reachable.
     ServerReached = 6,
-    /// GAVE_UP: told to leave.
+    /// GAVE_UP: an unmount was requested.
     ToldToLeave = 7,
     /// GAVE_UP: the server could not start.
     ServerFailed = 8,
-    /// SILENCED: the predecessor's own block says that it gave the ballot up.
+    /// SILENCED: the predecessor recorded on disk that it abandoned its ballot.
     Void = 9,
     /// SILENCED: the predecessor stopped cleanly.
     Stopped = 10,
     /// SILENCED: the predecessor's fence was confirmed.
     Fenced = 11,
-    /// SILENCED: the predecessor's lease ran out. FAULT: this mount's right to act ran out.
+    /// SILENCED: the predecessor's lease expired. FAULT: this mount's own lease expired.
     LeaseRanOut = 12,
-    /// UNMOUNTED: the server answered the farewell.
+    /// UNMOUNTED: clean shutdown, acknowledged by the leader.
     Farewell = 13,
-    /// UNMOUNTED: the unmount barrier in the super block released the mount.
+    /// UNMOUNTED: clean shutdown, confirmed by the unmount barrier in the superblock.
     Barrier = 14,
-    /// UNMOUNTED: no server ever admitted the mount.
+    /// UNMOUNTED: no leader ever admitted the mount.
     NeverMounted = 15,
-    /// UNMOUNTED: the mount gave up waiting. The next server evicts its record, or silences its
-    /// ballot.
+    /// UNMOUNTED: the shutdown timed out. The next leader evicts the mount's client record, or ensures
+    /// that its ballot can no longer write.
     LeftRecord = 16,
-    /// UNMOUNTED: the mount was told to end at once.
+    /// UNMOUNTED: the mount was stopped by force.
     Forced = 17,
     /// UNMOUNTED: the mount was evicted.
     WasEvicted = 18,
-    /// FAULT: the super block cannot be read or is invalid in both copies. `count` is one of
-    /// `OSTRAKON_SUPER_*`.
+    /// FAULT: both superblock copies are unreadable or invalid. `count` is one of `OSTRAKON_SUPER_*`.
     SuperDamaged = 19,
     /// FAULT: a disk request failed; `block` says where, `count` is 1 for a write.
     Disk = 20,
-    /// FAULT: `block` of the quorum region is damaged. Later writes repair it.
+    /// FAULT: `block` of the quorum region is corrupt. Later writes repair it.
     DamagedBlock = 21,
     /// FAULT: a log entry in `block` has an impossibly high term, and is ignored.
     AbsurdTerm = 22,
-    /// FAULT: the election log has no room; fences must be confirmed first.
+    /// FAULT: the election log is full until pending fences are confirmed.
     LogFull = 23,
-    /// FAULT: too many leftover entries to begin another candidacy.
+    /// FAULT: the election log has too many leftover entries for another candidacy.
     LogAlmostFull = 24,
     /// FAULT: `count` voters are active, more than the volume admits: this one abstains.
     TooManyVoters = 25,
     /// FAULT: both copies of `block` of the client table are invalid.
     TableDamaged = 26,
-    /// FAULT: the volume has room for `needed` clients, but this mount has memory only for `count`.
+    /// FAULT: the volume is formatted for `needed` clients, but this mount has memory for only `count`.
     TableTooLarge = 27,
     /// FAULT: the server cannot listen at `address`.
     CannotListen = 28,
-    /// FAULT: the server refused the greeting; `count` says why.
+    /// FAULT: the leader rejected the handshake. `count` is the status code.
     Refused = 29,
     /// FAULT: `count` is one of `OSTRAKON_FAULT_*`, or 0 if this version of the header has no name
     /// for the fault.
     OtherFault = 30,
-    /// UNMOUNTED: the mount led, and could neither stop cleanly nor declare its ballot void. Mount
-    /// anew with a new rid.
+    /// UNMOUNTED: the mount was leader, and could neither stop cleanly nor void its ballot. Start a new
+    /// mount with a new rid.
     WasSuperseded = 31,
-    /// FAULT: the server knows the volume's key, but its versions or features do not match this
-    /// build's. `count` is its oldest wire version, and `needed` its newest.
+    /// FAULT: the leader is authenticated, but its protocol versions or features are incompatible.
+    /// `count` is its oldest wire version, and `needed` its newest.
     ServerSpeaks = 32,
     /// FAULT: like SERVER_SPEAKS, for a client of this server.
     PeerSpeaks = 33,
-    /// FAULT: the peer at `address` has not shown that it knows the volume's key.
+    /// FAULT: the peer at `address` failed to authenticate with the volume key.
     Unproven = 34,
     /// SILENCED: the log says that an earlier candidate has fenced the predecessor.
     FencedBefore = 35,
-    /// UNMOUNTED: `follow` answered SOMETHING, or did not answer in time. The next leader has this
-    /// machine fenced, or waits for the end of its lease.
+    /// UNMOUNTED: `follow` returned SOMETHING, or did not confirm the step-down in time. The next leader
+    /// fences this machine, or waits for its lease to expire.
     NotSteppedDown = 36,
-    /// FAULT: a peer that knows the volume's key claimed to be the client `rid`, and was refused.
+    /// FAULT: an authenticated peer claimed to be the client `rid`, and was rejected.
     Impostor = 37,
     /// FAULT: the volume was formatted for 0 clients, so only electors can use it. This mount ends.
     VolumeForElectors = 38,
@@ -157,56 +159,56 @@ pub enum ostrakon_detail {
     VolumeForMounts = 39,
 }
 
-/// The `count` of SUPER_DAMAGED: a read has failed, so the disk may well hold a good volume.
+/// The `count` of SUPER_DAMAGED: a read failed, so the volume may still be intact.
 pub const OSTRAKON_SUPER_UNREADABLE: u32 = 1;
 
 /// The `count` of SUPER_DAMAGED: the disk is readable, and is blank, foreign or corrupt.
 pub const OSTRAKON_SUPER_INVALID: u32 = 2;
 
-/// The `count` of OTHER_FAULT: the platform's clock has gone back, perhaps because a 32-bit counter
-/// has wrapped. The mount or elector steps down and ends.
+/// The `count` of OTHER_FAULT: the clock went backwards, perhaps because a 32-bit counter wrapped. The
+/// mount or elector steps down and ends.
 pub const OSTRAKON_FAULT_CLOCK_WENT_BACK: u32 = 1;
 
 /// The `count` of OTHER_FAULT: another machine or an earlier start has written under this rid. The
 /// mount or elector steps down and ends.
 pub const OSTRAKON_FAULT_RID_IN_USE: u32 = 2;
 
-/// The `count` of OTHER_FAULT: reads of the disk take more than a second. `OSTRAKON_NEWS_DISK_RETURNED`
-/// ends this fault and the next two.
+/// The `count` of OTHER_FAULT: disk reads take more than a second. `OSTRAKON_NEWS_DISK_RETURNED` clears
+/// this fault and the next two.
 pub const OSTRAKON_FAULT_DISK_SLOW: u32 = 3;
 
-/// The `count` of OTHER_FAULT: reads of the disk get no answer in time.
+/// The `count` of OTHER_FAULT: disk reads time out.
 pub const OSTRAKON_FAULT_DISK_HANGS: u32 = 4;
 
-/// The `count` of OTHER_FAULT: reads of the disk fail, or find no super block.
+/// The `count` of OTHER_FAULT: disk reads fail, or find no superblock.
 pub const OSTRAKON_FAULT_DISK_FAILS: u32 = 5;
 
-/// The `count` of OTHER_FAULT: the disk lacks what the server `ballot` has written, so it is a
-/// copy. This voter does not lead until `OSTRAKON_NEWS_DISK_SHARED`.
+/// The `count` of OTHER_FAULT: writes of the leader `ballot` are not visible, so this disk is a clone and
+/// not shared. This voter does not lead until `OSTRAKON_NEWS_DISK_SHARED`.
 pub const OSTRAKON_FAULT_DISK_NOT_SHARED: u32 = 6;
 
-/// The `count` of OTHER_FAULT: this library cannot lead the store, whose format is `needed`. The store
-/// stays off, and the mount hands over to any voter that is ready.
+/// The `count` of OTHER_FAULT: this library cannot serve store format `needed`. The store stays offline,
+/// and the mount hands over to any voter that is ready.
 pub const OSTRAKON_FAULT_STORE_FORMAT: u32 = 7;
 
-/// The `count` of OTHER: the disk works again.
+/// The `count` of OTHER: the disk has recovered.
 pub const OSTRAKON_NEWS_DISK_RETURNED: u32 = 1;
 
 /// The `count` of OTHER: this voter has now seen a write of the leader.
 pub const OSTRAKON_NEWS_DISK_SHARED: u32 = 2;
 
-/// The `count` of OTHER: this leader is not reachable, and resigns for a voter that is.
+/// The `count` of OTHER: this leader is unreachable, and resigns in favour of a reachable voter.
 pub const OSTRAKON_NEWS_HANDING_OVER: u32 = 3;
 
-/// The `count` of OTHER: the other voters could replace this leader. `length` of them could lead,
-/// and `needed` votes elect.
+/// The `count` of OTHER: failover is possible. `length` standbys could lead, and the quorum is `needed`
+/// votes.
 pub const OSTRAKON_NEWS_SPARES_SUFFICE: u32 = 4;
 
-/// The `count` of OTHER: the voters that this leader knows of could not replace it. The fields are
-/// those of `OSTRAKON_NEWS_SPARES_SUFFICE`.
+/// The `count` of OTHER: the known standbys could not replace this leader. The fields are as for
+/// `OSTRAKON_NEWS_SPARES_SUFFICE`.
 pub const OSTRAKON_NEWS_SPARES_LACK: u32 = 5;
 
-/// An event of a mount. Fields that a kind does not name are 0.
+/// An event from a mount or elector. Fields that its kind does not use are 0.
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct ostrakon_event {
@@ -224,13 +226,13 @@ pub struct ostrakon_event {
     pub rid: u64,
     /// A block of the device.
     pub block: u64,
-    /// The number of a request.
+    /// A request ID from `ostrakon_submit`.
     pub request: u64,
     /// A number, whose meaning depends on `kind` and `detail`.
     pub count: u32,
     /// A second number, usually the value that `count` must reach.
     pub needed: u32,
-    /// Bytes of an answer, or the number of spares.
+    /// The length of a response, or the number of standbys.
     pub length: u32,
     /// 0.
     pub reserved: u32,

@@ -1,4 +1,5 @@
-//! The texts of events, for a log.
+//! Static descriptions of events, so that a C program can log what its `tell` callback receives. The
+//! tables are indexed by the enumerators in `event.rs`.
 
 use core::ffi::{CStr, c_char};
 
@@ -81,11 +82,11 @@ const DETAIL_TEXTS: [&CStr; 40] = [
 const _: () = assert!(KIND_TEXTS.len() == ostrakon_event_kind::VoterAfterAll as usize + 1);
 const _: () = assert!(DETAIL_TEXTS.len() == ostrakon_detail::VolumeForMounts as usize + 1);
 
-/// The texts of an event's kind and detail, as static C strings. Any values are allowed. Some
-/// events differ only in their `count`, so prefer `ostrakon_event_describe`.
+/// Returns descriptions of an event kind and detail, as static C strings. Accepts any values. Some events
+/// differ only in `count`, so prefer `ostrakon_event_describe`.
 ///
 /// # Safety
-/// `kind_text` and `detail_text` are null or lead to a `const char *`.
+/// `kind_text` and `detail_text` are null or point to a `const char *`.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ostrakon_event_text(
     kind: u32,
@@ -104,7 +105,7 @@ pub unsafe extern "C" fn ostrakon_event_text(
     }
 }
 
-/// These three tables are indexed by `count`, from 1 on.
+/// This table and the next two are indexed by `count - 1`.
 const NEWS_TEXTS: [&CStr; OSTRAKON_NEWS_SPARES_LACK as usize] = [
     c"the disk works again",
     c"the disk is shared with the leader",
@@ -128,18 +129,18 @@ const SUPER_TEXTS: [&CStr; OSTRAKON_SUPER_INVALID as usize] = [
     c"the disk has no valid super block",
 ];
 
-/// The texts of an event, as static C strings. `*detail_text` is empty if there is nothing to add.
+/// Describes an event with two static C strings. `*detail_text` is empty if there is no detail.
 ///
 /// # Safety
-/// `event` is null or valid; `kind_text` and `detail_text` are null or lead to a `const char *`.
+/// `event` is null or valid; `kind_text` and `detail_text` are null or point to a `const char *`.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ostrakon_event_describe(
     event: *const ostrakon_event,
     kind_text: *mut *const c_char,
     detail_text: *mut *const c_char,
 ) {
-    // SAFETY: the caller guarantees the pointer. The enumerations are read as numbers, which C may
-    // have set to anything.
+    // SAFETY: the caller guarantees the pointer. The enums are read as integers, because C may have
+    // stored any value.
     let (kind, detail, count): (u32, u32, u32) = check_pointer(event).map_or((u32::MAX, 0, 0), |()| unsafe {
         (
             *(&raw const (*event).kind).cast(),

@@ -1,4 +1,7 @@
-//! The checks before every call, and the head of the caller's memory that they use.
+//! Validates the opaque handles (mount, elector, kit) that C passes to the entry points.
+//!
+//! Each object lives in caller-provided memory, behind a header with a magic number and a reentrancy
+//! flag. These detect uninitialized, moved, released or mistyped handles, and calls from callbacks.
 
 use core::ptr;
 
@@ -7,11 +10,11 @@ use crate::{OSTRAKON_MOUNT_ALIGN, OSTRAKON_MOUNT_CLIENT_BYTES, ostrakon_error};
 
 /// An opaque type of the interface: a mount, an elector or a kit.
 pub(crate) trait Opaque {
-    /// The part that is borrowed by one call at a time.
+    /// The object's state, which one call at a time may borrow.
     type Body;
-    /// From 0 to [`KIND_MAX`]. Tells the types apart, because a cast in C can confuse them.
+    /// A type tag from 0 to [`KIND_MAX`], to detect a wrong cast in C.
     const KIND: u64;
-    /// Bytes of its memory, without the slots of clients.
+    /// The required memory, excluding the per-client slots.
     const BASE_BYTES: usize;
 
     fn has_ended(body: &Self::Body) -> bool;
@@ -22,11 +25,11 @@ const KIND_MAX: u64 = 2;
 /// "ostrakon" in ASCII. It is mixed with the address, so that moved memory is detected.
 const MAGIC: u64 = 0x6e6f_6b61_7274_736f;
 
-/// The beginning of the caller's memory.
+/// The header and body at the start of the caller's memory.
 #[repr(C)]
 pub(crate) struct Inside<T: Opaque> {
     magic: u64,
-    /// A call is under way.
+    /// Nonzero while a call is in progress.
     entered: u32,
     /// Number of clients that the memory was sized for.
     clients: u32,
@@ -52,12 +55,12 @@ fn place<T: Opaque>(memory: *mut T) -> Outcome<*mut Inside<T>> {
     Ok(memory.cast())
 }
 
-/// The [`Opaque::KIND`] that was started here and not released. Otherwise a larger number.
+/// The [`Opaque::KIND`] of the live object at this address, or a larger number if there is none.
 ///
 /// # Safety
 /// `inside` is aligned and valid for reading its first eight bytes, whatever they are.
 unsafe fn kind<T: Opaque>(inside: *mut Inside<T>) -> u64 {
-    // Volatile: memory that C never wrote may hold anything, and is read as it is.
+    // A volatile read, because C may pass uninitialized memory.
     // SAFETY: `magic` is the first field, readable as the caller promises.
     unsafe { ptr::read_volatile(inside.cast::<u64>()) ^ magic(inside) }
 }
@@ -94,19 +97,18 @@ pub(crate) unsafe fn start<T: Opaque, E: From<ostrakon_error>>(
     Ok(())
 }
 
-/// Guards a call: hands the body to `act` if there is one here and no other call is under way.
+/// Calls `act` on the body, if the handle is valid and no other call is in progress.
 ///
 /// # Safety
-/// `memory` is null, or valid for reading eight bytes. If something was started there, its memory
-/// is still the one that was given to it, and no other thread calls at the same time.
+/// `memory` is null, or valid for reading eight bytes. If an object was started there, all its memory is
+/// still valid, and no other thread is using it.
 pub(crate) unsafe fn enter_body<T: Opaque, R>(
     memory: *mut T,
     act: impl FnOnce(&mut T::Body) -> R,
 ) -> Outcome<R> {
     let inside = place(memory)?;
-    // SAFETY: the magic is checked before anything else is touched; then the fields are what
-    // `start` made. A callback that calls back finds `entered` set and touches nothing more, so the
-    // borrow of the body is exclusive.
+    // SAFETY: the magic is checked first, and shows that `start` initialized the fields. A reentrant call
+    // finds `entered` set and returns, so the borrow of the body is exclusive.
     unsafe {
         if kind(inside) != T::KIND {
             return Err(ostrakon_error::NotAMount);
@@ -122,7 +124,7 @@ pub(crate) unsafe fn enter_body<T: Opaque, R>(
     }
 }
 
-/// Wipes the memory of a body that has ended, and gives it back to the caller.
+/// Zeroes an object that has ended, so that the caller can reuse its memory.
 ///
 /// # Safety
 /// As for [`enter_body`].
@@ -152,10 +154,10 @@ pub(crate) unsafe fn discard<T: Opaque>(memory: *mut T) -> Outcome {
 }
 
 /// # Safety
-/// The memory holds a body, and no call is under way.
+/// The memory holds a body, and no call is in progress.
 unsafe fn wipe<T: Opaque>(memory: *mut T) {
-    // Destructors would miss the volume's key, and the copies that moves leave behind. A body owns
-    // nothing outside this memory. The magic is wiped first.
+    // Zero everything, starting with the magic. Destructors would miss the volume key and the copies that
+    // moves leave behind. Nothing leaks, because a body owns nothing outside this memory.
     // SAFETY: `start` has checked that the memory has these bytes.
     unsafe {
         let clients = (*memory.cast::<Inside<T>>()).clients as usize;

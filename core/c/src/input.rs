@@ -1,4 +1,5 @@
-//! The calls by which a platform passes input to a mount.
+//! The `ostrakon_handle_...` entry points, through which a C platform delivers disk, network and fence
+//! completions to a mount (a node). Also the client side of service requests.
 
 use ostrakon_core::format::wire::Command;
 use ostrakon_core::platform::disk::{DiskError, DiskOutcome, IoId};
@@ -42,8 +43,8 @@ pub(crate) unsafe fn disk_answer<'a>(
     }
 }
 
-/// A disk request ended with `outcome`, an `ostrakon_disk_outcome`. After a successful read,
-/// `bytes` holds the whole range. Otherwise it is null.
+/// Completes a disk request with an `ostrakon_disk_outcome`. After a successful read, `bytes` holds all
+/// requested blocks. Otherwise it is null.
 ///
 /// # Safety
 /// `mount` is null or comes from `ostrakon_start`; `bytes` is null or points to `length` bytes.
@@ -65,8 +66,8 @@ pub unsafe extern "C" fn ostrakon_handle_disk(
     }
 }
 
-/// Whether a connection that waits to be accepted may come in now. NOTHING: leave it in the
-/// system's queue, and ask again after any input, and after some milliseconds.
+/// Checks whether the mount can accept a connection now. On NOTHING, leave it in the listen backlog, and
+/// check again after any input or a few milliseconds.
 ///
 /// # Safety
 /// `mount` is null or comes from `ostrakon_start`.
@@ -81,7 +82,7 @@ pub unsafe extern "C" fn ostrakon_may_accept(mount: *mut ostrakon_mount, now_us:
     }
 }
 
-/// A connection came in; its name is put into `*conn`. NOTHING: no room, close it.
+/// Reports an accepted connection, and stores its ID in `*conn`. On NOTHING no slot is free: close it.
 ///
 /// # Safety
 /// `mount` is null or comes from `ostrakon_start`; `conn` is null or points to a `uint32_t`.
@@ -105,7 +106,7 @@ pub unsafe extern "C" fn ostrakon_handle_accept(
     }
 }
 
-/// A requested connection is established.
+/// Reports that a requested connection is established.
 ///
 /// # Safety
 /// `mount` is null or comes from `ostrakon_start`.
@@ -124,7 +125,7 @@ pub unsafe extern "C" fn ostrakon_handle_connected(
     }
 }
 
-/// A connection is gone, or could not be made; its name is free again.
+/// Reports that a connection has closed or failed to connect. Its ID may then be reused.
 ///
 /// # Safety
 /// `mount` is null or comes from `ostrakon_start`.
@@ -143,10 +144,11 @@ pub unsafe extern "C" fn ostrakon_handle_closed(
     }
 }
 
-/// Bytes that came in on a connection, from the first one not yet consumed. The mount consumes
-/// `*consumed` of them, and may change those. Offer at least `OSTRAKON_MESSAGE_BYTES` if that much
-/// has come in. Offer nothing while more than `OSTRAKON_MESSAGE_BYTES` wait to be sent on this
-/// connection.
+/// Delivers received bytes, starting at the first unconsumed one. The mount consumes `*consumed` bytes,
+/// and may modify them. Pass at least `OSTRAKON_MESSAGE_BYTES` if that much is available.
+///
+/// For backpressure, withhold input while more than `OSTRAKON_MESSAGE_BYTES` of output is queued on this
+/// connection, except on `OSTRAKON_CONN_CLIENT`.
 ///
 /// # Safety
 /// `mount` is null or comes from `ostrakon_start`; `bytes` is null or points to `length` bytes;
@@ -181,14 +183,13 @@ pub(crate) fn fence_outcome(outcome: u32) -> Outcome<FenceOutcome> {
     }
 }
 
-/// Converts the answer of `fence`. An unknown value counts as FAILED.
+/// Converts the `fence` callback's result. PENDING becomes `None`, and an unknown value FAILED.
 pub(crate) fn fence_answer(outcome: u32) -> Option<FenceOutcome> {
     let is_known = outcome != ostrakon_fence_outcome::Pending as u32;
     is_known.then(|| fence_outcome(outcome).unwrap_or(FenceOutcome::Failed))
 }
 
-/// Takes the outcome of a fence for which `fence` returned PENDING. `outcome` is any other
-/// `ostrakon_fence_outcome`.
+/// Completes a fence for which `fence` returned PENDING. `outcome` is any other `ostrakon_fence_outcome`.
 ///
 /// # Safety
 /// `mount` is null or comes from `ostrakon_start`.
@@ -208,9 +209,9 @@ pub unsafe extern "C" fn ostrakon_handle_fence(
     }
 }
 
-/// Sends a request to the server's service; the event ANSWERED with `*request` follows, across any
-/// number of fail-overs. Returns NOT_NOW while too many requests are under way or when the mount is
-/// leaving.
+/// Sends a request to the leader's service, and stores its ID in `*request`. An ANSWERED event follows,
+/// even across failovers. Returns NOT_NOW if too many requests are in flight or the mount is shutting
+/// down.
 ///
 /// # Safety
 /// `mount` is null or comes from `ostrakon_start`; `body` is null or points to `length` bytes;
@@ -244,8 +245,7 @@ pub unsafe extern "C" fn ostrakon_submit(
     }
 }
 
-/// Copies the body of the answer that the event ANSWERED announced, and puts its length into
-/// `*copied`.
+/// Copies the response body after an ANSWERED event, and stores its length in `*copied`.
 ///
 /// # Safety
 /// `mount` is null or comes from `ostrakon_start`; `body` is null or points to `length` bytes;

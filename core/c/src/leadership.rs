@@ -1,4 +1,5 @@
-//! The leadership that `follow` receives, and the calls that choose who leads.
+//! The leadership state passed to the C `follow` callback, which starts and stops the leader's work. Also
+//! the entry points that influence who leads: resignation, election priority and reachability.
 
 use ostrakon_core::{Eagerness, Instant, Leadership, Remains};
 
@@ -11,17 +12,16 @@ use crate::{ostrakon_ballot, ostrakon_error, ostrakon_mount};
 #[repr(u32)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ostrakon_leadership_kind {
-    /// This machine does not lead. Something of an earlier leadership may be left only if the mount
-    /// has ended as FORCED or NOT_STEPPED_DOWN. Then reset the machine.
+    /// This machine is not the leader. Earlier leader work can still be running only if the mount ended
+    /// as FORCED or NOT_STEPPED_DOWN. In that case, reset the machine.
     None = 0,
     /// Act as leader under `ballot`.
     Lead = 1,
-    /// Stop everything that runs because this machine leads, and say by `by_us` that nothing is
-    /// left.
+    /// Stop all leader work, and return NOTHING from `follow` by `by_us`.
     StepDown = 2,
 }
 
-/// Tells this machine whether to lead. Start and stop services by this state, never by an event.
+/// The leadership state. Start and stop services based on this state, never on events.
 #[repr(C)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ostrakon_leadership {
@@ -31,10 +31,10 @@ pub struct ostrakon_leadership {
     pub reserved: u32,
     /// The leader's ballot. Its term only grows, so it can serve as a fencing token.
     pub ballot: ostrakon_ballot,
-    /// The end of the right to act, unless a later turn extends it. Everything that runs because
-    /// this machine leads must stop by itself by then. Without a lease this is `UINT64_MAX`.
+    /// Lease expiry, which later calls may extend. All leader work must stop on its own by then.
+    /// `UINT64_MAX` without a lease.
     pub until_us: u64,
-    /// STEP_DOWN: when the answer is due.
+    /// STEP_DOWN: the deadline for completing it.
     pub by_us: u64,
 }
 
@@ -56,22 +56,21 @@ impl From<Leadership> for ostrakon_leadership {
     }
 }
 
-/// The answer to STEP_DOWN: what is left of the leadership on this machine.
+/// The result of `follow` for STEP_DOWN: whether any leader work is left on this machine.
 #[repr(u32)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ostrakon_remains {
-    /// Not known yet: `follow` is asked again in the next turn.
+    /// Still stopping. `follow` is called again in the next turn.
     Unknown = 0,
-    /// No process, no mounted file system, no address, and no write that is still to reach the
-    /// device.
+    /// Everything has stopped: no process, mounted file system, address or pending write is left.
     Nothing = 1,
-    /// Something that cannot be stopped. The mount ends: UNMOUNTED with NOT_STEPPED_DOWN. The same
-    /// happens if there is no answer two seconds after `by_us`. The next leader has this machine
-    /// fenced, or waits for the end of its lease.
+    /// Something cannot be stopped. The mount ends with NOT_STEPPED_DOWN, as it does if the result is
+    /// still UNKNOWN two seconds after `by_us`. The next leader fences this machine, or waits for its
+    /// lease to expire.
     Something = 2,
 }
 
-/// Converts the answer of `follow`. An unknown value counts as UNKNOWN.
+/// Converts the `follow` callback's result. An invalid value counts as UNKNOWN.
 pub(crate) const fn read_remains(remains: u32) -> Option<Remains> {
     match remains {
         nothing if nothing == ostrakon_remains::Nothing as u32 => Some(Remains::Nothing),
@@ -80,7 +79,7 @@ pub(crate) const fn read_remains(remains: u32) -> Option<Remains> {
     }
 }
 
-/// Stops leading, cleanly, and leaves the next election to others for a while; the mount goes on.
+/// Gives up leadership cleanly, and refrains from candidacy for a while. The mount keeps running.
 /// STEP_DOWN follows if this machine leads.
 ///
 /// # Safety
@@ -96,14 +95,15 @@ pub unsafe extern "C" fn ostrakon_resign(mount: *mut ostrakon_mount, now_us: u64
     }
 }
 
-/// How soon a voter becomes a candidate when there is no leader. A voter always votes for others.
+/// Election priority: how soon a voter becomes a candidate when there is no leader. It still votes for
+/// others.
 #[repr(u32)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ostrakon_eagerness {
-    /// After the usual time.
+    /// After the default delay.
     Usual = 0,
-    /// At once, if the leader has stopped cleanly. For the host to which a leader hands over. This
-    /// also ends the pause of a voter that has resigned.
+    /// Immediately, if the leader stopped cleanly. Use it on a switchover target. It also cancels the
+    /// hold-off after a resignation.
     Invited = 1,
     /// Only if no other voter has become a candidate for 2 s.
     Reluctant = 2,
@@ -155,9 +155,9 @@ pub unsafe extern "C" fn ostrakon_set_useful_alone(mount: *mut ostrakon_mount, u
     }
 }
 
-/// Sets whether this voter has its link and its address. The default is 1. With 0, a leader resigns
-/// as soon as a reachable voter can take over, and stays otherwise. Another voter leads only if no
-/// reachable one does.
+/// Sets whether this voter's link is up and it has its address. The default is 1. With 0, a leader
+/// resigns as soon as a reachable voter can take over, and a standby leads only if no reachable voter
+/// does.
 ///
 /// # Safety
 /// `mount` is null or comes from `ostrakon_start`.

@@ -1,30 +1,25 @@
-//! The C interface of ostrakon's core: one opaque mount in the caller's memory, and a structure of
-//! functions that a port provides.
+//! ostrakon's C API. It keeps all state in caller-provided memory, and never allocates.
 //!
-//! The header `include/ostrakon.h` is generated from this crate and compared in a test. The
-//! functions of a port mirror [`ostrakon_core::Platform`], and the others [`ostrakon_core::Mount`].
-//! Nothing allocates or keeps a global state.
+//! `include/ostrakon.h` is generated from this crate, and begins with the recommended calls. There are
+//! three levels:
+//!
+//! | calls | purpose | features |
+//! |---|---|---|
+//! | `ostrakon_kv_...` | A key-value store for a controller pair | `kit`, `store` |
+//! | `ostrakon_kit_...` | Leader election on a counter, a blocking disk and an optional serial port | `kit` |
+//! | all others | Your own I/O, as with [`ostrakon_core::Mount`] and [`ostrakon_core::Platform`] | `store` for `ostrakon_store_...` |
+//!
+//! A *mount* is a node with a network, and an *elector* is a voter without one. The *server* is the
+//! leader. A *rid* is a node's random ID. A *turn* is one event loop iteration. *W* is
+//! `write_time_max_us`.
 //!
 //! Misuse returns an [`ostrakon_error`] where it can be detected:
 //!
 //! - null or misaligned pointers, short buffers and unknown enumerators;
 //! - memory that holds no mount, or a mount that was moved or released;
-//! - a call from a callback.
+//! - a reentrant call from a callback.
 //!
-//! The caller must avoid pointers to too little memory, and calls from two threads at once.
-//!
-//! - `error`: error codes. `types`, `convert`: the structures of the interface, and their checks.
-//! - `guard`: the checks in front of every call. `memory`: a mount in the caller's memory.
-//! - `elector`: the same interface for the election alone.
-//! - `platform`: the functions of a port, and the loop that calls them. `leadership`, `event`: what
-//!   they are told. `event_text`: its texts.
-//! - `lifecycle`: from the configuration to the end. `input`: what came in. `status`: what a mount
-//!   knows.
-//! - `service`: callbacks of a service. `volume`: laying a volume out. `conformance`: testing a
-//!   disk.
-//! - `kit`: a ready platform from a counter, a blocking disk and a serial port, with the feature of
-//!   that name.
-//! - `store`: the client of the key-value store, with the feature of that name.
+//! Pointers to undersized memory and concurrent calls from two threads cannot be detected.
 
 #![no_std]
 #![allow(unsafe_code, reason = "C passes raw pointers")]
@@ -93,25 +88,25 @@ pub const OSTRAKON_VERSION_MINOR: u32 = 7;
 /// See `OSTRAKON_VERSION_MAJOR`.
 pub const OSTRAKON_VERSION_PATCH: u32 = 0;
 
-/// Bytes of a block: the unit of every read and write.
+/// Block size in bytes: the unit of all disk I/O.
 pub const OSTRAKON_BLOCK_BYTES: usize = 4096;
 
-/// Bytes of the longest message.
+/// Maximum size of a network message.
 pub const OSTRAKON_MESSAGE_BYTES: usize = 1024;
 /// Length of the proof that `entrust` receives.
 pub const OSTRAKON_PROOF_BYTES: usize = 24;
 
-/// Bytes of the parameter by which others fence a voter.
+/// Size of the fence parameter, which identifies a voter to those that fence it.
 pub const OSTRAKON_FENCE_PARAM_BYTES: usize = 40;
 
-/// Name of the client's connection. Those of the server are named from 0 to below `OSTRAKON_CONNS`.
-/// A name is used again after its connection was closed.
+/// ID of this node's outgoing connection to the leader. Incoming connections have IDs from 0 to
+/// `OSTRAKON_CONNS(clients) - 1`. An ID is reused after its connection closes.
 pub const OSTRAKON_CONN_CLIENT: u32 = 0xffff_fffe;
 
-/// First command that belongs to services.
+/// Lowest command number available to an `ostrakon_service`.
 pub const OSTRAKON_COMMAND_SERVICE: u16 = 0x100;
 
-/// Longest body of a request.
+/// Maximum size of a service request's body.
 pub const OSTRAKON_REQUEST_BYTES: usize = 48;
 
 const fn number(text: &str) -> u32 {

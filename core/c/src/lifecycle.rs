@@ -1,4 +1,5 @@
-//! From the configuration to the end of a mount.
+//! C entry points that configure, start, stop and release a mount, which is one node on a volume.
+//! `platform.rs` runs it in between.
 
 use ostrakon_core::{Config, Instant};
 
@@ -8,7 +9,7 @@ use crate::memory::{self, enter};
 use crate::service::Callbacks;
 use crate::{ostrakon_address, ostrakon_ballot, ostrakon_config, ostrakon_error, ostrakon_mount};
 
-/// Fills `config` with default times, as a plain client without a rid.
+/// Fills `config` with the defaults for a plain client. The rid and the seed are left unset.
 ///
 /// # Safety
 /// `config` is null or points to an `ostrakon_config`.
@@ -51,8 +52,8 @@ pub unsafe extern "C" fn ostrakon_start(
     start().err().unwrap_or(ostrakon_error::None)
 }
 
-/// Leaves cleanly: the event UNMOUNTED ends the mount. Can be called at any time. A leader is told
-/// to step down first, and serves until that was answered.
+/// Starts a clean shutdown, which ends with the UNMOUNTED event. May be called at any time. A leader
+/// first receives STEP_DOWN, and keeps serving until `follow` confirms it.
 ///
 /// # Safety
 /// `mount` is null or comes from `ostrakon_start`.
@@ -67,9 +68,8 @@ pub unsafe extern "C" fn ostrakon_unmount(mount: *mut ostrakon_mount, now_us: u6
     }
 }
 
-/// Leaves at once: every connection is closed and the device dropped. A leader is fenced by the
-/// next one. No STEP_DOWN follows. Before you start another mount, stop everything that runs
-/// because this machine led, or reset the machine.
+/// Stops immediately: closes all connections and stops using the device. A leader receives no STEP_DOWN,
+/// and its successor fences it. Before starting another mount, stop all leader work or reset the machine.
 ///
 /// # Safety
 /// As for `ostrakon_unmount`.
@@ -84,7 +84,7 @@ pub unsafe extern "C" fn ostrakon_force(mount: *mut ostrakon_mount) -> ostrakon_
     }
 }
 
-/// Wipes the memory of a mount, and gives it back. Returns NOT_ENDED if the mount has not ended.
+/// Zeroes a mount's memory, which you may then reuse. Returns NOT_ENDED if it is still running.
 ///
 /// # Safety
 /// As for `ostrakon_unmount`.
@@ -94,8 +94,8 @@ pub unsafe extern "C" fn ostrakon_release(mount: *mut ostrakon_mount) -> ostrako
     unsafe { guard::release(mount) }
 }
 
-/// The server that this mount is connected to. Returns NOTHING if there is none. The address has
-/// family 0 for the mount's own server.
+/// Returns the leader that this mount is connected to, or NOTHING. The address has family 0 if this mount
+/// is the leader.
 ///
 /// # Safety
 /// As for `ostrakon_unmount`; `server` is null or points to an `ostrakon_ballot`, and `address` to

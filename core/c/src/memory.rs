@@ -1,4 +1,6 @@
-//! The layout of a mount in the caller's memory.
+//! Lays out and constructs a mount (a node) in caller-provided memory: the guard header, the body, the
+//! client slots, and then the connection slots. Compile-time assertions check the sizes that the C header
+//! publishes.
 
 use core::mem::MaybeUninit;
 use core::slice;
@@ -19,38 +21,38 @@ use crate::store::{Ends, ends};
 #[cfg(not(feature = "store"))]
 use {Callbacks as Ends, core::convert::identity as ends};
 
-/// Extra slots for unauthenticated connections. Further connections wait for their turn.
+/// Extra slots for unauthenticated connections. Further connections wait to be accepted.
 const STRANGERS: usize = 4;
 
-/// Connections of a server beyond one for each client. See `OSTRAKON_CONNS`.
+/// Connections that a leader has in addition to one per client. See `OSTRAKON_CONNS`.
 pub const OSTRAKON_SPARE_CONNS: u32 = 3;
 
-// The last slot is for the client of the same mount, whose connection no platform sees.
+// The last slot is for the leader's internal connection to itself, which the platform never sees.
 const _: () = assert!(OSTRAKON_SPARE_CONNS as usize == STRANGERS - 1);
 
 /// Alignment of a mount's memory.
 pub const OSTRAKON_MOUNT_ALIGN: usize = 8;
 
-/// Bytes that the client of the store adds to a mount.
+/// Bytes that the store client adds to a mount.
 #[cfg(feature = "store")]
 pub const OSTRAKON_MOUNT_STORE_BYTES: usize = 768;
 
-/// A library without the feature `store` has no client of the store.
+/// Without the `store` feature there is no store client.
 #[cfg(not(feature = "store"))]
 pub const OSTRAKON_MOUNT_STORE_BYTES: usize = 0;
 
-/// Bytes of a mount without clients where pointers have 64 bits. See `OSTRAKON_MOUNT_BYTES`.
+/// Size of a mount without clients, on 64-bit targets. See `OSTRAKON_MOUNT_BYTES`.
 #[cfg(target_pointer_width = "64")]
 pub const OSTRAKON_MOUNT_BASE_BYTES: usize = 16448 + OSTRAKON_MOUNT_STORE_BYTES;
 
-/// Bytes of a mount without clients where pointers are shorter. See `OSTRAKON_MOUNT_BYTES`.
+/// Size of a mount without clients, on smaller targets. See `OSTRAKON_MOUNT_BYTES`.
 #[cfg(not(target_pointer_width = "64"))]
 pub const OSTRAKON_MOUNT_BASE_BYTES: usize = 16192 + OSTRAKON_MOUNT_STORE_BYTES;
 
 /// Bytes that each client of the volume adds.
 pub const OSTRAKON_MOUNT_CLIENT_BYTES: usize = 512;
 
-/// A mount in the caller's memory. The type is opaque.
+/// An opaque handle to a mount: one node on a volume. Unrelated to file system mounts.
 pub struct ostrakon_mount {
     _inside: [u8; 0],
 }
@@ -65,10 +67,10 @@ impl Opaque for ostrakon_mount {
     }
 }
 
-/// The part that is borrowed by one call at a time.
+/// A mount's state, which one call at a time may borrow.
 pub(crate) struct Body {
     pub(crate) mount: Mount<Slots, Ends>,
-    /// The message that `send` is given.
+    /// The outgoing message buffer, passed to `send`.
     pub(crate) message: [u8; MESSAGE_BYTES_MAX],
     /// Bytes of one disk buffer.
     pub(crate) transfer_bytes: usize,
@@ -77,7 +79,7 @@ pub(crate) struct Body {
     pub(crate) is_reachable: bool,
 }
 
-/// The slots behind a mount, in the same memory.
+/// The slot arrays that follow the body in the caller's memory.
 pub(crate) struct Slots {
     clients: *mut ClientSlot,
     conns: *mut ConnSlot,
@@ -112,7 +114,7 @@ const _: () = assert!(
     OSTRAKON_MOUNT_BASE_BYTES - (CLIENTS_OFFSET + STRANGERS * size_of::<ConnSlot>()) < 512,
     "and wastes next to nothing"
 );
-/// The memory of a small target for a mount with eight clients and a buffer of one block.
+/// RAM budget on small targets, for a mount with eight clients and a one-block disk buffer.
 const SMALL_RAM_BYTES: usize = 24 * 1024;
 const _: () = assert!(
     size_of::<usize>() == 8
@@ -138,7 +140,7 @@ pub(crate) fn checksum(bytes: &[u8]) -> u32 {
     }
 }
 
-/// Begins a mount in the caller's memory.
+/// Constructs a mount in the caller's memory.
 ///
 /// # Safety
 /// `memory` is null or valid for reading and writing `bytes` bytes for as long as the mount lives.
@@ -195,7 +197,7 @@ pub(crate) unsafe fn start<E: From<ostrakon_error>>(
     unsafe { guard::start(memory, bytes, clients, build) }
 }
 
-/// The kit is a second caller. With a copy in each caller, the compiler builds the mount on the stack.
+/// With the kit there are two callers. Inlining into both makes the compiler build the mount on the stack.
 #[cfg_attr(feature = "kit", inline(never))]
 #[cfg_attr(not(feature = "kit"), inline(always))]
 fn build_mount(

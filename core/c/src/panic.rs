@@ -1,11 +1,11 @@
-//! The panic handler of a static library for firmware.
+//! The static library's panic handler. It forwards the source location to `ostrakon_platform_panic`,
+//! which the firmware defines.
 
 use core::panic::PanicInfo;
 
 unsafe extern "C" {
-    /// Defined by the platform: a bug of ostrakon was found at `line` of `file` (`length` bytes, no
-    /// zero at the end). The function must not return. Reset the machine, so that the others can
-    /// take over.
+    /// Reports an ostrakon bug at `line` of `file` (`length` bytes, not NUL-terminated). Must not return:
+    /// reset the machine, so that another node can take over.
     fn ostrakon_platform_panic(file: *const u8, length: usize, line: u32);
 }
 

@@ -1,4 +1,5 @@
-//! The functions that a port in C provides, and the loop that calls them.
+//! Adapts a table of C callbacks (`ostrakon_platform`) to core's `Platform` trait, and runs the event
+//! loop of a mount (a node). A *turn* is one iteration of that loop.
 
 use core::ffi::c_void;
 use core::mem::offset_of;
@@ -21,54 +22,52 @@ use crate::{
     ostrakon_fence_request, ostrakon_leadership, ostrakon_mount, ostrakon_net_request,
 };
 
-/// The functions that a port provides. Only `wait` may block or call the mount. A call from any
-/// other function returns REENTERED. No function may leave by `longjmp` or an exception.
+/// The callbacks that a port provides. Only `wait` may block or call into the mount: from any other
+/// callback, calls return REENTERED. No callback may exit by `longjmp` or an exception.
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct ostrakon_platform {
-    /// Handed to every function; may be null.
+    /// Passed to every callback; may be null.
     pub context: *mut c_void,
-    /// Microseconds of one monotonic clock that goes on while the machine is suspended.
+    /// Returns monotonic microseconds. The clock must keep running during suspend.
     pub now: unsafe extern "C" fn(context: *mut c_void) -> u64,
-    /// Waits until something comes in, or until `deadline_us`; `UINT64_MAX` is for ever. Then hands
-    /// the mount everything that has come in, by `ostrakon_handle_...`. Limit the amount if a peer
-    /// can flood you. Null is allowed for `ostrakon_turn`.
+    /// Blocks until input arrives or until `deadline_us` (`UINT64_MAX` for none). Then delivers all input
+    /// with `ostrakon_handle_...`. Limit the amount if a peer can flood you. May be null with
+    /// `ostrakon_turn`.
     pub wait:
         Option<unsafe extern "C" fn(context: *mut c_void, mount: *mut ostrakon_mount, deadline_us: u64)>,
-    /// Starts or stops acting as leader. Returns an `ostrakon_remains`, which says what is left of
-    /// the leadership. Called in each turn.
+    /// Applies the leadership state, by starting or stopping the leader's work. Returns an
+    /// `ostrakon_remains`. Called in every turn.
     pub follow: unsafe extern "C" fn(context: *mut c_void, leadership: *const ostrakon_leadership) -> u32,
-    /// Receives the time until which this mount may write as leader: 0 while it may not,
-    /// `UINT64_MAX` without a lease. Use it for a watchdog that resets a frozen machine. After
-    /// 0, keep the last time for as long as anything of the leadership still runs. May be null.
+    /// Arms a watchdog that resets a frozen leader. Receives the time until which this mount may write as
+    /// leader: 0 if it may not, `UINT64_MAX` without a lease. After 0, keep the previous deadline until
+    /// all leader work has stopped. May be null.
     pub guard: Option<unsafe extern "C" fn(context: *mut c_void, until_us: u64)>,
     /// Receives an event. UNMOUNTED is the last one.
     pub tell: unsafe extern "C" fn(context: *mut c_void, event: *const ostrakon_event),
-    /// Listens, begins to connect, or closes. Returns 0, or 1 if listening or connecting failed at
-    /// once.
+    /// Executes a network request. Returns 0, or 1 if listening or connecting failed immediately.
     pub net: unsafe extern "C" fn(context: *mut c_void, request: *const ostrakon_net_request) -> u32,
-    /// Sends a message of at most `OSTRAKON_MESSAGE_BYTES` bytes, or copies it to be sent. Returns
-    /// 0, or 1 if the connection is gone.
+    /// Sends or queues a copy of a message of at most `OSTRAKON_MESSAGE_BYTES`. Returns 0, or 1 if the
+    /// connection is closed.
     pub send: unsafe extern "C" fn(context: *mut c_void, conn: u32, message: *const u8, length: usize) -> u32,
-    /// Entrusts the `OSTRAKON_PROOF_BYTES` bytes of `proof` to a helper that outlives this program.
-    /// The helper sends them on `conn` when the program has died for any reason, and never before.
-    /// May be null: other voters then notice the death some seconds later.
+    /// Passes a death notice of `OSTRAKON_PROOF_BYTES` to a helper that outlives this program. The helper
+    /// must send it on `conn` once the program has died for any reason, and never before. May be null:
+    /// other voters then detect the failure a few seconds later.
     pub entrust: Option<unsafe extern "C" fn(context: *mut c_void, conn: u32, proof: *const u8)>,
-    /// Begins to fence a victim, and returns an `ostrakon_fence_outcome`. After PENDING, you must
-    /// call `ostrakon_handle_fence`, with FAILED if the fence takes too long. Otherwise the
-    /// candidate waits for ever.
+    /// Starts fencing a former leader, and returns an `ostrakon_fence_outcome`. After PENDING you must
+    /// call `ostrakon_handle_fence`, with FAILED on a timeout, or the candidate waits forever.
     pub fence: unsafe extern "C" fn(context: *mut c_void, request: *const ostrakon_fence_request) -> u32,
-    /// The buffer of the next disk request: `transfer_blocks` blocks that were initialized once, as
-    /// static memory is. Null while every buffer is in use. Called in each turn, even if no request
-    /// follows.
+    /// Returns the buffer for the next disk request, or null if all are in use. It holds
+    /// `transfer_blocks` blocks and must be initialized, as static memory is. Called in every turn, even
+    /// if no request follows.
     pub disk_buffer: unsafe extern "C" fn(context: *mut c_void) -> *mut u8,
-    /// Begins a disk request with the buffer that `disk_buffer` gave out last. The buffer holds the
-    /// bytes of a write. It is free again when `ostrakon_handle_disk` has taken the outcome. After
-    /// TIMED_OUT it is free only when the device has returned it.
+    /// Submits a disk request on the buffer that `disk_buffer` returned last, which holds a write's data.
+    /// The buffer is free again after `ostrakon_handle_disk`, or after TIMED_OUT only once the device has
+    /// released it.
     pub disk: unsafe extern "C" fn(context: *mut c_void, request: *const ostrakon_disk_request),
 }
 
-/// The required functions.
+/// Offsets of the callbacks that must not be null.
 const NEEDED: [usize; 8] = [
     offset_of!(ostrakon_platform, now),
     offset_of!(ostrakon_platform, follow),
@@ -127,12 +126,12 @@ impl ostrakon_platform {
     }
 }
 
-/// Adapts an `ostrakon_platform` to core. Its calls are safe because they follow the contract of
-/// that structure.
+/// Adapts an `ostrakon_platform` to core. Calling the callbacks is sound because the C caller guarantees
+/// that structure's contract.
 struct Port<'a> {
     platform: &'a ostrakon_platform,
     message: &'a mut [u8],
-    /// The functions that an elector has too.
+    /// The callbacks shared with electors.
     shared: elector::Port<'a>,
     #[cfg(feature = "store")]
     user: Option<crate::ostrakon_store_user>,
@@ -147,7 +146,7 @@ impl Platform for Port<'_> {
         self.shared.now()
     }
 
-    /// Never called: `ostrakon_run` waits between two turns, when C may call the mount.
+    /// Never called: `ostrakon_run` waits between turns, while the mount is not borrowed.
     fn wait<M: Memory, S: Service>(&mut self, _mount: &mut Mount<M, S>, _deadline: Option<Instant>) {}
 
     fn follow(&mut self, leadership: Leadership) -> Option<Remains> {
@@ -163,7 +162,7 @@ impl Platform for Port<'_> {
     }
 
     fn net(&mut self, request: NetRequest) -> Result<(), Closed> {
-        // SAFETY: see `Port`.
+        // SAFETY: see `PlatformAdapter`.
         done(unsafe { (self.platform.net)(self.platform.context, &request.into()) })
     }
 
@@ -173,11 +172,11 @@ impl Platform for Port<'_> {
 
     fn send(&mut self, conn: ConnId, length: usize) -> Result<(), Closed> {
         let message = &self.message[..length];
-        // SAFETY: see `Port`.
+        // SAFETY: see `PlatformAdapter`.
         done(unsafe { (self.platform.send)(self.platform.context, conn.0, message.as_ptr(), message.len()) })
     }
 
-    /// Without a user of the store, there is no frame to send.
+    /// Before `ostrakon_store_attach`, there are no store frames to send.
     #[cfg(feature = "store")]
     fn has_room(&mut self, conn: ConnId) -> bool {
         // SAFETY: the function takes this context.
@@ -187,7 +186,7 @@ impl Platform for Port<'_> {
 
     fn entrust(&mut self, conn: ConnId, proof: &ProofOfDeath) {
         if let Some(entrust) = self.platform.entrust {
-            // SAFETY: see `Port`.
+            // SAFETY: see `PlatformAdapter`.
             unsafe { entrust(self.platform.context, conn.0, proof.0.as_ptr()) }
         }
     }
@@ -205,8 +204,8 @@ impl Platform for Port<'_> {
     }
 }
 
-/// Runs a mount until it has ended. Unless `how` is null, it receives the `detail` of the event
-/// UNMOUNTED. Call `ostrakon_release` afterwards.
+/// Runs a mount until it ends. `*how`, if not null, receives the UNMOUNTED event's `detail`. Call
+/// `ostrakon_release` afterwards.
 ///
 /// # Safety
 /// `mount` is null or comes from `ostrakon_start`; `platform` is null or points to an
@@ -226,7 +225,7 @@ pub unsafe extern "C" fn ostrakon_run(
         // The first turn is due at once.
         let mut deadline = 0;
         loop {
-            // SAFETY: the caller guarantees the pointers. No other call is under way while C waits.
+            // SAFETY: the caller guarantees the pointers. The mount is not borrowed during `wait`.
             let ended = unsafe {
                 wait(platform.context, mount, deadline);
                 platform.turn(mount, &mut deadline)?
@@ -242,10 +241,11 @@ pub unsafe extern "C" fn ostrakon_run(
     run().err().unwrap_or(ostrakon_error::None)
 }
 
-/// Runs one turn, for a platform that has its own main loop. Pass all input to the mount first. The
-/// turn handles time-outs, and calls the platform's functions for all work that is due. The next
-/// turn is due at `*deadline_us`, or when something comes in; `UINT64_MAX` is never. NOTHING: the
-/// mount has ended.
+/// Runs one event loop iteration, for a platform with its own main loop. Deliver all input first. This
+/// handles timeouts, and invokes the callbacks for all pending work.
+///
+/// Call it again at `*deadline_us` (`UINT64_MAX` for none), or when input arrives. Returns NOTHING once
+/// the mount has ended.
 ///
 /// # Safety
 /// `mount` is null or comes from `ostrakon_start`; `platform` is null or points to an

@@ -1,4 +1,5 @@
-//! Callbacks of a service: what a server does for its clients beyond electing.
+//! Adapts C callbacks to core's `Service` trait. A service is an application-defined request handler that
+//! runs on the leader. Clients call it with `ostrakon_submit`.
 
 use core::ffi::c_void;
 
@@ -9,38 +10,40 @@ use ostrakon_core::server::service::{Reply, Request, Service};
 use crate::convert::Outcome;
 use crate::{ostrakon_ballot, ostrakon_error};
 
-/// A request that reached the server.
+/// A service request, as received by the leader.
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct ostrakon_request {
-    /// The client that asks.
+    /// The client's node ID (rid).
     pub client: u64,
-    /// Number of the request in its session.
+    /// The request's ID within its session.
     pub id: u64,
-    /// The ballot under which this server acts: its term is the fencing token.
+    /// This leader's ballot. Its term is the fencing token.
     pub server: ostrakon_ballot,
     /// The body of the request. It is valid only during the callback.
     pub body: *const u8,
-    /// Bytes of the body.
+    /// Length of `body`.
     pub length: usize,
-    /// The command, from `OSTRAKON_COMMAND_SERVICE`.
+    /// The command number, at least `OSTRAKON_COMMAND_SERVICE`.
     pub command: u16,
     /// 0.
     pub reserved: [u8; 6],
 }
 
-/// A service. All callbacks must be there; none may call the mount back (REENTERED).
+/// A request handler that runs on the leader. All callbacks are required, and none may call into the
+/// mount (REENTERED).
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct ostrakon_service {
-    /// Handed to every callback.
+    /// Passed to every callback.
     pub context: *mut c_void,
-    /// This mount leads and has recovered its table; the service may begin.
+    /// This mount leads and has recovered the client table, so the service may start.
     pub started: Option<unsafe extern "C" fn(context: *mut c_void, server: ostrakon_ballot)>,
     /// This mount has stopped leading. The service must stop all its work.
     pub stopped: Option<unsafe extern "C" fn(context: *mut c_void)>,
-    /// Executes a request: writes up to `room` bytes of the answer and says how many in `*length`.
-    /// Returns 0 for done, 1 for an error of the service (in the body), 2 for an unknown command.
+    /// Executes a request. Writes a response of at most `room` bytes to `answer`, and its size to
+    /// `*length`. Returns 0 for success, 1 for a service error (described in the response), or 2 for an
+    /// unknown command.
     pub handle: Option<
         unsafe extern "C" fn(
             context: *mut c_void,
@@ -50,14 +53,14 @@ pub struct ostrakon_service {
             length: *mut usize,
         ) -> u32,
     >,
-    /// A client left or was evicted: what it held is free.
+    /// A client has unmounted or been evicted. Release its resources.
     pub client_gone: Option<unsafe extern "C" fn(context: *mut c_void, client: u64)>,
 }
 
 /// The service of a mount: C's callbacks, or none.
 pub(crate) struct Callbacks(Option<Complete>);
 
-/// A service with all of its callbacks.
+/// An `ostrakon_service` whose callbacks are known not to be null.
 struct Complete {
     context: *mut c_void,
     started: unsafe extern "C" fn(*mut c_void, ostrakon_ballot),
@@ -102,7 +105,7 @@ impl Callbacks {
 impl Service for Callbacks {
     fn started(&mut self, server: Ballot) {
         if let Some(service) = &self.0 {
-            // SAFETY: `read` was promised callbacks that take this context.
+            // SAFETY: the caller of `read` guarantees that the callbacks take this context.
             unsafe { (service.started)(service.context, server.into()) }
         }
     }
@@ -131,7 +134,7 @@ impl Service for Callbacks {
         let (bytes, room) = (answer.as_mut_ptr(), answer.len());
         // SAFETY: as in `started`; the request and the buffers live for the call.
         let status = unsafe { (service.handle)(service.context, &asked, bytes, room, &mut length) };
-        // A length above `room` is a mistake of the service, and is reported as its error.
+        // A length above `capacity` is a bug in the service, and is reported as a service error.
         let status = match status {
             0 if length <= room => Status::Ok,
             0 | 1 => Status::ServiceError,

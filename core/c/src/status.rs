@@ -1,4 +1,5 @@
-//! What a mount knows at one moment.
+//! `ostrakon_read_status`: a read-only snapshot of a node's leadership, its leader and its volume.
+//! Electors use the same structures.
 
 use ostrakon_core::SuperView;
 use ostrakon_core::format::ids::Ballot;
@@ -8,17 +9,17 @@ use crate::convert::put;
 use crate::memory::enter;
 use crate::{ostrakon_ballot, ostrakon_error, ostrakon_leadership, ostrakon_mount};
 
-/// The newest reading of the super block. All fields are 0 before the event STARTED.
+/// The most recently read superblock. All fields are 0 before the STARTED event.
 #[repr(C)]
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct ostrakon_volume {
     /// Identity of the volume.
     pub id: [u8; 16],
-    /// The leader that the volume names. It may have died since.
+    /// The leader recorded on disk. It may have failed since.
     pub leader: ostrakon_ballot,
-    /// Clients that the volume has room for.
+    /// Capacity of the client table.
     pub clients_max: u32,
-    /// Votes that elect a leader.
+    /// Votes needed to elect a leader.
     pub quorum_count: u32,
 }
 
@@ -41,11 +42,11 @@ pub struct ostrakon_status {
     pub leadership: ostrakon_leadership,
     /// The value that `guard` would receive now.
     pub writes_until_us: u64,
-    /// The server that this mount is connected to, or the leader that this elector hears, or none.
+    /// The leader that this mount is connected to, or whose heartbeat this elector sees. All 0 if none.
     pub follows: ostrakon_ballot,
     /// The volume.
     pub volume: ostrakon_volume,
-    /// Clients that are mounted at this mount's server; 0 without a server.
+    /// Number of mounted clients if this mount is the leader, and otherwise 0.
     pub clients_mounted: u32,
     /// 1 once the mount has ended.
     pub ended: u32,
@@ -55,7 +56,7 @@ pub(crate) fn or_none(ballot: Option<Ballot>) -> ostrakon_ballot {
     ballot.map(Into::into).unwrap_or_default()
 }
 
-/// Fills `*status`. Changes nothing, so no turn is due afterwards.
+/// Fills `*status`. Has no side effects, so no turn is needed afterwards.
 ///
 /// # Safety
 /// `mount` is null or comes from `ostrakon_start`; `status` is null or points to an

@@ -1,15 +1,16 @@
-//! The structures of the interface. Values from C are plain integers, so that they can be checked.
+//! The C API's plain data types: the configuration, and disk, network and fence requests. Values from C
+//! are integers rather than enums, so that they can be validated. A *mount* is one node.
 
 use crate::{OSTRAKON_FENCE_PARAM_BYTES, ostrakon_service};
 
-/// One candidacy: ordered by term, then rid. Both 0 where there is none. The term is the fencing
-/// token.
+/// Identifies one candidacy or leadership. Ordered by term, then rid. All 0 means none. The term is the
+/// fencing token.
 #[repr(C)]
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct ostrakon_ballot {
-    /// Number of the election.
+    /// The election number.
     pub term: u64,
-    /// The mount that was elected.
+    /// The candidate's node ID.
     pub rid: u64,
 }
 
@@ -29,57 +30,53 @@ pub struct ostrakon_address {
     pub reserved: u8,
 }
 
-/// The choices of a platform for one mount. Fill it with `ostrakon_config_default` first. Times are
-/// microseconds.
+/// The configuration of one mount. Initialize it with `ostrakon_config_default`. Times are in microseconds.
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct ostrakon_config {
     /// `sizeof(ostrakon_config)`.
     pub size: u32,
-    /// Blocks that one disk request may span, 1 to 128. A disk buffer has room for as many.
+    /// Maximum blocks per disk request, 1 to 128. Each disk buffer must hold this many.
     pub transfer_blocks: u32,
-    /// Identity of this mount: random, not 0, never used before.
+    /// This mount's node ID: random, nonzero and never reused.
     pub rid: u64,
-    /// 32 bytes of the platform's entropy, not all 0, never used before: the keys of every
-    /// connection come from them.
+    /// 32 random bytes, not all 0 and never reused. All session keys are derived from them.
     pub seed: [u8; 32],
-    /// This machine; 0 if it has no identity.
+    /// This machine's ID, or 0 if it has none.
     pub host: u64,
-    /// This boot of the machine; all 0 if it has no identity.
+    /// The ID of this boot, or all 0 if it has none.
     pub boot: [u8; 16],
-    /// W: the longest time that a write of a living process may take.
+    /// W: the longest that a write from a live process may stay in flight.
     pub write_time_max_us: u64,
-    /// The failure-detection time, which the heartbeat and the doorbell follow. See
-    /// docs/firmware/failover.md.
+    /// The failure-detection time, which also sets the heartbeat and disk polling intervals. A leader
+    /// that stalls for half of it may be fenced.
     pub silence_max_us: u64,
-    /// A client that is known and does not return within this time is evicted.
+    /// A known client is evicted if it does not reconnect within this time.
     pub recovery_time_us: u64,
-    /// After this time without an answer, a mount that leaves ends, and its record stays. If it
-    /// cannot stop leading within the same time plus W, its ballot stays, too. 0 waits for ever.
+    /// Timeout of a clean shutdown, or 0 for none. After it the mount ends, and its client record stays.
+    /// If it cannot stop leading within this time plus W, its ballot stays too.
     pub unmount_time_max_us: u64,
-    /// How long the platform of a leader that resigns or leaves has to step down. A deposed leader
-    /// has 2 s plus W.
+    /// Time allowed for stepping down after a resignation or unmount. A deposed leader has 2 s plus W.
     pub step_down_time_us: u64,
-    /// A voter: how long one look gives the right to act; 0 promises no lease.
+    /// Voters: the leader's lease duration, counted from each renewing disk read. 0 for no lease.
     pub lease_us: u64,
-    /// A voter under a lease: the longest time until the watchdog resets a frozen leader. 0 if
-    /// there is none.
+    /// Voters with a lease: the watchdog's worst-case time to reset a frozen leader. 0 without one.
     pub linger_us: u64,
-    /// A voter: how long a predecessor's fence may take. After that, another voter may try.
+    /// Voters: the timeout for fencing a predecessor, after which another voter may try.
     pub fence_time_max_us: u64,
-    /// A voter: largest rate error of a host's clock, in parts per million.
+    /// Voters: the maximum clock drift of any host, in parts per million.
     pub clock_error_ppm: u32,
     /// 1 for a voter, 0 for a plain client.
     pub voter: u8,
-    /// A voter: 1 if this platform can fence others.
+    /// Voters: 1 if this platform can fence others.
     pub can_fence: u8,
     /// 0.
     pub reserved: [u8; 2],
-    /// A voter: where it listens when it serves.
+    /// Voters: the address to listen on as leader.
     pub server_addr: ostrakon_address,
-    /// A voter: what others need to fence it.
+    /// Voters: the value that others use to fence this machine.
     pub fence_param: [u8; OSTRAKON_FENCE_PARAM_BYTES],
-    /// A service of the server beyond electing, or null. The struct is copied, its context is not.
+    /// The request handler to run as leader, or null. The struct is copied, but its context is not.
     pub service: *const ostrakon_service,
 }
 
@@ -95,17 +92,17 @@ pub enum ostrakon_disk_kind {
     Flush = 2,
 }
 
-/// A disk request. It must be answered by `ostrakon_handle_disk` within `limit_us`.
+/// A disk request. Complete it with `ostrakon_handle_disk` within `limit_us`.
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct ostrakon_disk_request {
     /// The kind of the request.
     pub kind: ostrakon_disk_kind,
-    /// Names the request until it is answered.
+    /// Identifies the request until it completes.
     pub id: u32,
     /// First block.
     pub first_block: u64,
-    /// Microseconds within which it must be answered.
+    /// The timeout.
     pub limit_us: u64,
     /// Blocks, 1 to `transfer_blocks`.
     pub count: u32,
@@ -119,12 +116,11 @@ pub struct ostrakon_disk_request {
 pub enum ostrakon_disk_outcome {
     /// The request succeeded.
     Done = 0,
-    /// The device itself says that the medium is bad there.
+    /// The device reported a medium error.
     Medium = 1,
-    /// No answer within the limit. A write may still land, up to `write_time_max_us` after it was
-    /// given out.
+    /// The request timed out. A write may still take effect, up to `write_time_max_us` after submission.
     TimedOut = 2,
-    /// Anything else.
+    /// Any other error.
     Failed = 3,
 }
 
@@ -136,11 +132,10 @@ pub enum ostrakon_net_kind {
     Listen = 0,
     /// Close the listener.
     Unlisten = 1,
-    /// Open connection `conn` to `address`. Answered by `ostrakon_handle_connected` or
+    /// Open connection `conn` to `address`. Report the result with `ostrakon_handle_connected` or
     /// `ostrakon_handle_closed`.
     Connect = 2,
-    /// Close connection `conn` at once, without an answer. Bytes already passed to `send` should
-    /// still go out.
+    /// Close connection `conn` now, and report nothing. Bytes already passed to `send` should still be sent.
     Close = 3,
 }
 
@@ -156,18 +151,18 @@ pub struct ostrakon_net_request {
     pub address: ostrakon_address,
 }
 
-/// A mount to be fenced: it must issue no write any more. `ostrakon_fence_outcome` says what may
-/// still be under way.
+/// A request to fence a node, the victim, so that it can issue no more writes. The
+/// `ostrakon_fence_outcome` says whether earlier writes may still be in flight.
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct ostrakon_fence_request {
     /// The victim's ballot.
     pub victim: ostrakon_ballot,
-    /// The machine it runs on.
+    /// The victim's machine ID.
     pub host: u64,
-    /// The boot of that machine.
+    /// The victim's boot ID.
     pub boot: [u8; 16],
-    /// Where it listens, or would.
+    /// The victim's `server_addr`.
     pub address: ostrakon_address,
     /// The fencing parameter that the victim published.
     pub fence_param: [u8; OSTRAKON_FENCE_PARAM_BYTES],
@@ -181,13 +176,12 @@ pub struct ostrakon_fence_request {
 #[repr(u32)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ostrakon_fence_outcome {
-    /// Not known yet: `ostrakon_handle_fence` takes the outcome.
+    /// In progress. Report the outcome later with `ostrakon_handle_fence`.
     Pending = 0,
-    /// The victim is silent for good. The storage may still carry out its last write, within W.
+    /// The victim can never write again. The storage may still apply an in-flight write within W.
     Done = 1,
     /// The fence was refused or not confirmed, so the victim may still write.
     Failed = 2,
-    /// Like DONE, and no write of the victim is under way any more. The same must hold for the
-    /// leaders that the victim had fenced.
+    /// Like DONE, and no write is in flight from the victim or from any leader that it fenced.
     Drained = 3,
 }

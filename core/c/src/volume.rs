@@ -1,4 +1,5 @@
-//! Laying out a volume from C.
+//! `ostrakon_format`: writes a new volume through a C callback. It takes no lock and does not check that
+//! the disk is blank. The `ostrakon_kv_...` calls do their own formatting.
 
 use core::ffi::c_void;
 
@@ -10,19 +11,19 @@ use crate::convert::{Outcome, buffer};
 use crate::memory::checksum;
 use crate::{OSTRAKON_BLOCK_BYTES, ostrakon_error};
 
-/// A volume to be laid out.
+/// Parameters of `ostrakon_format`.
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct ostrakon_new_volume {
-    /// Identity of the volume: random bytes.
+    /// The volume ID: random bytes.
     pub id: [u8; 16],
-    /// Secret of the volume: random bytes.
+    /// The secret key that authenticates nodes: random bytes.
     pub key: [u8; 32],
-    /// Blocks of the device.
+    /// Device size in blocks.
     pub device_blocks: u64,
-    /// Clients to make room for. With 0, the volume is for electors.
+    /// Capacity of the client table. With 0, the volume is for electors.
     pub clients_max: u32,
-    /// Votes that elect a leader, from 1 to 16.
+    /// Votes needed to elect a leader, from 1 to 16.
     pub quorum_count: u16,
     /// 0.
     pub reserved: u16,

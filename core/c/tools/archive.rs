@@ -1,8 +1,8 @@
 //! Builds `libostrakon_c.a`. CMake runs this program, and so do builds without CMake.
 //!
-//! Cargo's static library also exports Rust's own `memcpy`, `sqrt`, `__aeabi_dmul` and hundreds more,
-//! which a linker would take in place of those of a C program. So this program links the routines
-//! that ostrakon needs into one object, and makes every name local that lacks the prefix `ostrakon_`.
+//! Cargo's static library also exports Rust's `memcpy`, `sqrt`, `__aeabi_dmul` and hundreds more, which
+//! would override those of the C program. So this tool partially links the library into one object, and
+//! localizes every symbol without the `ostrakon_` prefix.
 //!
 //! It uses only `std`, so that `rustc` alone can build it.
 
@@ -103,16 +103,16 @@ fn build(options: &Options) -> Outcome {
     if has("target_vendor=\"apple\"") || has("windows") || has("target_family=\"wasm\"") {
         eprintln!("warning: the target has no ELF files, so the archive also exports Rust's own routines");
     } else {
-        // The C library of bare Arm has no such note. GNU ld warns if only some objects have it.
+        // Bare-metal Arm C libraries lack `.note.GNU-stack`, and GNU ld warns if only some objects have it.
         let drops_stack_note = has("target_arch=\"arm\"") && has("target_os=\"none\"");
         let hidden = hide_foreign_names(&archive, &work, drops_stack_note)?;
-        // A link line may still name cargo's file. Cargo keeps another copy for its next build.
+        // Replace cargo's output too, in case a build links it directly. Cargo keeps its own copy.
         fs::rename(hidden, &archive).map_err(at(&archive))?;
     }
     write_if_changed(&options.output, &fs::read(&archive).map_err(at(&archive))?)
 }
 
-/// Returns an archive in `work` with one object, which exports only the names of the interface.
+/// Creates an archive in `work` with a single object that exports only the API's symbols.
 fn hide_foreign_names(archive: &Path, work: &Path, drops_stack_note: bool) -> Outcome<PathBuf> {
     let (object, hidden) = (work.join("ostrakon.o"), work.join("libostrakon_c.a"));
     let mut link = tool("LD", "rust-lld", "ld.lld")?;
@@ -135,7 +135,7 @@ fn hide_foreign_names(archive: &Path, work: &Path, drops_stack_note: bool) -> Ou
     Ok(hidden)
 }
 
-/// An archive of one object. Its index is empty: objcopy fills it. rustup has no `ar`.
+/// Builds a one-member `ar` archive, because rustup ships no `ar`. objcopy fills in the empty index.
 fn archive_of(object: &[u8]) -> Vec<u8> {
     let mut archive = b"!<arch>\n".to_vec();
     for (name, bytes) in [("/", &[0; 4][..]), ("ostrakon.o/", object)] {
@@ -147,8 +147,8 @@ fn archive_of(object: &[u8]) -> Vec<u8> {
     archive
 }
 
-/// Finds the first of these tools: the one in `OSTRAKON_NAME`, Rust's own, LLVM's in `PATH`, the one in
-/// `NAME`, and the host's. `name` is `LD` or `OBJCOPY`.
+/// Locates a tool, where `name` is `LD` or `OBJCOPY`. The search order is `$OSTRAKON_<name>`, Rust's
+/// bundled tool, LLVM's in `PATH`, `$<name>`, and the host's.
 fn tool(name: &str, of_rust: &str, of_llvm: &str) -> Outcome<Command> {
     let libraries = PathBuf::from(ask_rustc("target-libdir", &[])?.trim());
     let file = |folder: PathBuf, name: &str| folder.join(format!("{name}{}", env::consts::EXE_SUFFIX));
@@ -159,14 +159,14 @@ fn tool(name: &str, of_rust: &str, of_llvm: &str) -> Outcome<Command> {
         .into_iter()
         .chain(in_search)
         .find(|file| file.is_file());
-    // The variable of a cross build may hold flags too.
+    // In a cross build, the variable may also contain flags.
     let usual = env::var(name).unwrap_or_default();
     let usual = usual.split(" -").next().filter(|usual| !usual.is_empty());
     let usual = usual.map_or_else(|| name.to_lowercase(), |usual| usual.trim().to_owned());
     let chosen = variable_or(&format!("OSTRAKON_{name}"), found.unwrap_or(usual.into()));
     let mut command = Command::new(&chosen);
     if chosen == path {
-        // Rust's tools need its LLVM, which only rustc finds by itself.
+        // Rust's bundled tools need its LLVM shared library, which only rustc finds on its own.
         let root = PathBuf::from(ask_rustc("sysroot", &[])?.trim());
         let (list, folder) = match env::consts::OS {
             "windows" => ("PATH", "bin"),
@@ -196,12 +196,12 @@ fn run(command: &mut Command) -> Outcome {
     }
 }
 
-/// A file that keeps its time causes no new link.
+/// Leaves an unchanged file's timestamp alone, to avoid a relink.
 fn write_if_changed(path: &Path, bytes: &[u8]) -> Outcome {
     if fs::read(path).is_ok_and(|found| found == bytes) {
         return Ok(());
     }
-    // The old file may be a hard link to a file of cargo.
+    // The old file may be a hard link to one of cargo's files.
     let _ = fs::remove_file(path);
     fs::write(path, bytes).map_err(at(path))
 }

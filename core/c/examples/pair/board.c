@@ -1,7 +1,7 @@
-/* The start-up code and the drivers of QEMU's board mps2-an386.
+/* Startup code and drivers for QEMU's mps2-an386 board.
  *
- * The board has no disk and no source of random bytes, so QEMU's semihosting gives it files of the
- * host. No interrupt handler runs: a pending interrupt only ends a sleep. */
+ * The board has no disk and no random number generator, so it uses host files through semihosting.
+ * No interrupt handler runs: a pending interrupt only wakes the CPU. */
 
 #include "board.h"
 
@@ -18,7 +18,7 @@ typedef volatile struct { uint32_t data, state, control, interrupt, divisor; } u
 enum { TIMER_ON = 1, TIMER_INTERRUPT_ON = 8 };
 enum { UART_SEND_FULL = 1, UART_RECEIVED = 2 };
 enum { UART_ON = 3, UART_RECEIVE_INTERRUPT_ON = 8 };
-/* The console has received, the line has received, and the alarm. */
+/* Wake-up interrupts: console receive, link receive and the alarm timer. */
 enum { WAKERS = 1 << 0 | 1 << 2 | 1 << 9 };
 
 enum { HOST_OPEN = 1, HOST_WRITE = 5, HOST_READ = 6, HOST_SEEK = 10, HOST_LENGTH = 12 };
@@ -47,13 +47,13 @@ void board_halt(int status) {
 }
 
 void board_sleep(uint64_t time_max_us) {
-    /* The power switch needs a look each second. */
+    /* Wake at least once per second, to poll the power switch. */
     const uint32_t time_us = time_max_us < 1000000 ? (uint32_t)time_max_us : 1000000;
     ALARM->control = 0;
     ALARM->interrupt = 1;
     CONSOLE->interrupt = LINE->interrupt = UART_RECEIVED;
     INTERRUPTS_CLEAR = WAKERS;
-    /* A byte that comes after this look is pending, and so ends the sleep. */
+    /* A byte that arrives after this check leaves an interrupt pending, which ends the sleep. */
     if (time_us == 0 || (CONSOLE->state | LINE->state) & UART_RECEIVED) return;
     ALARM->reload = time_us * (TIMER_HZ / 1000000);
     ALARM->control = TIMER_ON | TIMER_INTERRUPT_ON;
@@ -72,7 +72,7 @@ uint64_t disk_sectors(void) {
     return bytes < 0 ? 0 : (uintptr_t)bytes / SECTOR_BYTES;
 }
 
-/* The host cannot be interrupted, so this driver has no use for a limit. A real one must keep it. */
+/* Semihosting calls cannot be interrupted, so this driver ignores the timeout. A real one must not. */
 static uint32_t transfer(uintptr_t call, uint64_t sector, const uint8_t *bytes, size_t length) {
     const int is_done = ask_host(HOST_SEEK, disk, (uintptr_t)sector * SECTOR_BYTES, 0) == 0 &&
                         ask_host(call, disk, (uintptr_t)bytes, length) == 0;
@@ -87,10 +87,10 @@ uint32_t disk_write(void *context, uint64_t sector, const uint8_t *bytes, size_t
     return transfer(HOST_WRITE, sector, bytes, length);
 }
 
-/* The host's file keeps each write when an emulated board loses its power. */
+/* No flush is needed: the host file survives an emulated power failure. */
 uint32_t disk_flush(void *context, uint64_t limit_us) { return OSTRAKON_DISK_OUTCOME_DONE; }
 
-/* QEMU keeps further bytes back. A real port needs a queue, which an interrupt handler fills. */
+/* QEMU holds back further bytes. A real port needs a receive queue, filled by an interrupt handler. */
 int32_t uart_read(void *context, uint8_t *bytes, size_t length) {
     size_t count = 0;
     while (count < length && LINE->state & UART_RECEIVED) bytes[count++] = (uint8_t)LINE->data;
@@ -110,7 +110,7 @@ void console_put(char letter) {
 
 int console_get(void) { return CONSOLE->state & UART_RECEIVED ? (uint8_t)CONSOLE->data : -1; }
 
-/* The example has no C library, and gcc calls these two for structures. */
+/* The example has no C library, but gcc emits calls to these two for struct operations. */
 void *memset(void *to, int byte, size_t length) {
     while (length--) ((volatile uint8_t *)to)[length] = (uint8_t)byte;
     return to;

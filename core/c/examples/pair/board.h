@@ -7,7 +7,7 @@
 
 #define TIMER_HZ 25000000u
 
-/* 'A' or 'B': the place of this controller in the chassis. */
+/* 'A' or 'B': this controller's chassis slot. */
 uint8_t board_slot(void);
 /* Sleeps until there is input, but for at most this time. */
 void board_sleep(uint64_t time_max_us);
@@ -26,18 +26,18 @@ uint32_t disk_flush(void *context, uint64_t limit_us);
 int32_t uart_read(void *context, uint8_t *bytes, size_t length);
 int32_t uart_write(void *context, const uint8_t *bytes, size_t length);
 
-/* The port of the console. console_get returns -1 if no key waits. console.c has all that follows. */
+/* The console UART. console_get returns -1 if there is no input. The rest is in console.c. */
 void console_put(char letter);
 int console_get(void);
 
-/* The person at the console is the power switch, and answers with y. */
+/* Manual fencing: the operator powers the peer off, and confirms with y. */
 void power_switch_off(uint8_t slot);
-/* An ostrakon_fence_outcome: PENDING until the answer comes, and FAILED after 30 s. */
+/* An ostrakon_fence_outcome: PENDING until the operator confirms, or FAILED after 30 s. */
 uint32_t power_switch_outcome(void);
 /* Whether q was typed since the last call. */
 int stop_button(void);
 
-/* Two lamps, which write each change to the console. A term of 0 turns a lamp off. */
+/* Two simulated status LEDs, which log each change. A term of 0 turns one off. */
 void show_active(uint64_t term);
 void show_standby(uint64_t term);
 void log_text(const char *text);

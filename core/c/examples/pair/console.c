@@ -1,4 +1,4 @@
-/* The console of the examples: their log, their lamps, their commands and their power switch. */
+/* The examples' console: logging, status LEDs, commands and manual fencing. */
 
 #include "board.h"
 

@@ -9,7 +9,7 @@ static uint64_t memory[OSTRAKON_KIT_MOUNT_BYTES(8) / 8];
 static uint64_t memory[OSTRAKON_KIT_ELECTOR_BYTES / 8];
 #endif
 static uint8_t disk_buffer[16 * OSTRAKON_BLOCK_BYTES];
-static ostrakon_ballot victim; /* Its rid is 0 while no fence is under way. */
+static ostrakon_ballot victim; /* Its rid is 0 while no fence is pending. */
 
 static uint32_t fence(void *context, uint64_t now_us, const ostrakon_fence_request *request) {
     victim = request->victim;
@@ -17,7 +17,7 @@ static uint32_t fence(void *context, uint64_t now_us, const ostrakon_fence_reque
     return OSTRAKON_FENCE_OUTCOME_PENDING;
 }
 
-/* An appliance starts and stops its work here. It answers UNKNOWN for as long as work is left. */
+/* An appliance starts and stops its work here. It returns UNKNOWN until all work has stopped. */
 static uint32_t follow(void *context, uint64_t now_us, const ostrakon_leadership *leadership) {
     show_active(leadership->kind == OSTRAKON_LEADERSHIP_KIND_LEAD ? leadership->ballot.term : 0);
     return OSTRAKON_REMAINS_NOTHING;

@@ -1,5 +1,5 @@
-/* The drivers of a board that is a Linux process. The disk is the file shared.img. The environment
- * has SLOT, A or B, and the PORT to listen at. */
+/* Drivers that simulate a board as a Linux process. The disk is the file shared.img. The environment
+ * provides SLOT (A or B) and the PORT to listen on. */
 
 #include <fcntl.h>
 #include <poll.h>
@@ -54,7 +54,7 @@ uint32_t disk_write(void *context, uint64_t sector, const uint8_t *bytes, size_t
     return outcome(pwrite(disk, bytes, length, (off_t)sector * 512), length);
 }
 
-/* The file keeps each write when a process is killed. */
+/* No flush is needed: writes to the file survive a killed process. */
 uint32_t disk_flush(void *context, uint64_t limit_us) { return OSTRAKON_DISK_OUTCOME_DONE; }
 
 void console_put(char letter) {

@@ -22,7 +22,7 @@ static uint32_t fence(void *context, uint64_t now_us, const ostrakon_fence_reque
     return OSTRAKON_FENCE_OUTCOME_PENDING;
 }
 
-/* Each call waits here, so a fence can end while a put waits for the failover. */
+/* Blocking calls idle here, so a fence can complete while a put waits for the failover. */
 static void idle(void *context, uint64_t time_max_us) {
     const uint32_t outcome = power_switch_outcome();
     if (outcome == OSTRAKON_FENCE_OUTCOME_PENDING) board_sleep(time_max_us);

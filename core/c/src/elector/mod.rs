@@ -1,6 +1,7 @@
-//! The election alone, for hosts without a network. Each function mirrors the one of a mount.
+//! C entry points for an elector: a voter that uses only the shared disk. Each mirrors the function for a
+//! mount, which is a node with a network.
 //!
-//! No function here calls a mount. So a linker leaves out the network and the cryptography.
+//! Nothing here references the mount code, so the linker can drop networking and cryptography.
 
 mod platform;
 
@@ -58,7 +59,7 @@ pub(crate) unsafe fn enter(
     outcome.flatten().err().unwrap_or(ostrakon_error::None)
 }
 
-/// Fills `config` with the default times of an elector that can fence, without a rid and a seed.
+/// Fills `config` with the defaults for an elector that can fence. The rid and the seed are left unset.
 ///
 /// # Safety
 /// `config` is null or points to an `ostrakon_config`.

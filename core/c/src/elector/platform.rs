@@ -1,4 +1,6 @@
-//! The functions that a port without a network provides, and the loop that calls them.
+//! Adapts a table of C callbacks to core's `ElectorPlatform` trait, and runs the event loop of an elector
+//! (a voter without a network). A *turn* is one iteration. Mounts reuse this adapter for their
+//! non-network callbacks.
 
 use core::ffi::c_void;
 use core::mem::offset_of;
@@ -18,16 +20,16 @@ use crate::{
     ostrakon_fence_request, ostrakon_leadership,
 };
 
-/// The functions that a port without a network provides. Each has the contract of the function with
-/// its name in `ostrakon_platform`. Answers go to `ostrakon_elector_handle_...`.
+/// The callbacks of a port without a network. Each has the same contract as in `ostrakon_platform`.
+/// Deliver completions with `ostrakon_elector_handle_...`.
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct ostrakon_elector_platform {
-    /// Handed to every function; may be null.
+    /// Passed to every callback; may be null.
     pub context: *mut c_void,
     /// Reads the clock.
     pub now: unsafe extern "C" fn(context: *mut c_void) -> u64,
-    /// Waits for answers, and hands them over. Null is allowed for `ostrakon_elector_turn`.
+    /// Waits for completions and delivers them. May be null with `ostrakon_elector_turn`.
     pub wait:
         Option<unsafe extern "C" fn(context: *mut c_void, elector: *mut ostrakon_elector, deadline_us: u64)>,
     /// Starts or stops acting as leader.
@@ -36,15 +38,15 @@ pub struct ostrakon_elector_platform {
     pub guard: Option<unsafe extern "C" fn(context: *mut c_void, until_us: u64)>,
     /// Receives an event.
     pub tell: unsafe extern "C" fn(context: *mut c_void, event: *const ostrakon_event),
-    /// Begins to fence a victim.
+    /// Starts fencing a former leader.
     pub fence: unsafe extern "C" fn(context: *mut c_void, request: *const ostrakon_fence_request) -> u32,
-    /// The buffer of the next disk request.
+    /// Returns the buffer for the next disk request.
     pub disk_buffer: unsafe extern "C" fn(context: *mut c_void) -> *mut u8,
-    /// Begins a disk request.
+    /// Submits a disk request.
     pub disk: unsafe extern "C" fn(context: *mut c_void, request: *const ostrakon_disk_request),
 }
 
-/// The required functions.
+/// Offsets of the callbacks that must not be null.
 const REQUIRED: [usize; 6] = [
     offset_of!(ostrakon_elector_platform, now),
     offset_of!(ostrakon_elector_platform, follow),
@@ -79,8 +81,8 @@ impl ostrakon_elector_platform {
     }
 }
 
-/// Adapts an `ostrakon_elector_platform` to core. Its calls are safe because they follow the
-/// contract of that structure.
+/// Adapts an `ostrakon_elector_platform` to core. Calling the callbacks is sound because the C caller
+/// guarantees that structure's contract.
 pub(crate) struct Port<'a> {
     pub(crate) platform: &'a ostrakon_elector_platform,
     pub(crate) transfer_bytes: usize,
@@ -88,39 +90,39 @@ pub(crate) struct Port<'a> {
 
 impl ElectorPlatform for Port<'_> {
     fn now(&self) -> Instant {
-        // SAFETY: see `Port`.
+        // SAFETY: see `ElectorAdapter`.
         Instant(unsafe { (self.platform.now)(self.platform.context) })
     }
 
-    /// Never called: `ostrakon_elector_run` waits between two turns, when C may call the elector.
+    /// Never called: `ostrakon_elector_run` waits between turns, while the elector is not borrowed.
     fn wait(&mut self, _elector: &mut Elector, _deadline: Option<Instant>) {}
 
     fn follow(&mut self, leadership: Leadership) -> Option<Remains> {
         let leadership = ostrakon_leadership::from(leadership);
-        // SAFETY: see `Port`.
+        // SAFETY: see `ElectorAdapter`.
         read_remains(unsafe { (self.platform.follow)(self.platform.context, &leadership) })
     }
 
     fn guard(&mut self, until: Option<Instant>) {
         if let Some(guard) = self.platform.guard {
-            // SAFETY: see `Port`.
+            // SAFETY: see `ElectorAdapter`.
             unsafe { guard(self.platform.context, until.map_or(0, |until| until.0)) }
         }
     }
 
     fn tell(&mut self, event: Event) {
-        // SAFETY: see `Port`.
+        // SAFETY: see `ElectorAdapter`.
         unsafe { (self.platform.tell)(self.platform.context, &(&event).into()) }
     }
 
     fn fence(&mut self, request: &FenceRequest) -> Option<FenceOutcome> {
-        // SAFETY: see `Port`.
+        // SAFETY: see `ElectorAdapter`.
         fence_answer(unsafe { (self.platform.fence)(self.platform.context, &request.into()) })
     }
 
     fn disk_buffer(&mut self) -> Option<&mut [u8]> {
-        // SAFETY: see `Port`. A buffer that is not null is this long, initialized, and used only by
-        // core until `disk`.
+        // SAFETY: see `ElectorAdapter`. A non-null buffer has this length, is initialized, and is used
+        // only by core until `disk`.
         unsafe {
             let buffer = (self.platform.disk_buffer)(self.platform.context);
             (!buffer.is_null()).then(|| slice::from_raw_parts_mut(buffer, self.transfer_bytes))
@@ -128,7 +130,7 @@ impl ElectorPlatform for Port<'_> {
     }
 
     fn disk(&mut self, request: DiskRequest) {
-        // SAFETY: see `Port`.
+        // SAFETY: see `ElectorAdapter`.
         unsafe { (self.platform.disk)(self.platform.context, &request.into()) }
     }
 }
@@ -143,7 +145,7 @@ pub unsafe extern "C" fn ostrakon_elector_run(
     platform: *const ostrakon_elector_platform,
     how: *mut ostrakon_detail,
 ) -> ostrakon_error {
-    // SAFETY: the caller guarantees the pointers. No other call is under way while C waits.
+    // SAFETY: the caller guarantees the pointers. The elector is not borrowed during `wait`.
     let run = || unsafe {
         let platform = read_functions(platform, &REQUIRED)?;
         let wait = platform.wait.ok_or(ostrakon_error::PlatformFunction)?;

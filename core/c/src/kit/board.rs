@@ -1,4 +1,5 @@
-//! The functions of a board in C, as the kit's clock, disk and board.
+//! Adapts the C callbacks in `ostrakon_board` to the Rust kit's `Clock`, `Driver` and `Board` traits.
+//! Every kit constructor in the C API starts from this structure.
 
 use core::ffi::c_void;
 use core::mem::offset_of;
@@ -20,26 +21,26 @@ use crate::{
     ostrakon_fence_request, ostrakon_leadership,
 };
 
-/// The drivers and the functions that a kit needs. The kit copies this structure.
+/// The drivers and callbacks that a kit needs. The kit copies this structure.
 ///
-/// Only `sleep` and the disk's functions may wait. Only `sleep` may call the kit, its elector or its
-/// mount. No function may leave by `longjmp` or an exception.
+/// Only `sleep` and the disk callbacks may block. Only `sleep` may call into the kit, its elector or its
+/// mount. No callback may exit by `longjmp` or an exception.
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct ostrakon_board {
-    /// Handed to every function; may be null.
+    /// Passed to every callback; may be null.
     pub context: *mut c_void,
-    /// Reads a counter that counts up, wraps to 0, and goes on in sleep. Invert the bits of a counter
-    /// that counts down.
+    /// Reads a counter that counts up, wraps to 0 and keeps running during sleep. For a down-counter,
+    /// invert the bits.
     pub counter: unsafe extern "C" fn(context: *mut c_void) -> u64,
-    /// The counter's bits, from 16 to 64.
+    /// Counter width, from 16 to 64.
     pub counter_bits: u32,
-    /// The counter's ticks in a second, at least 100.
+    /// Counter frequency, at least 100.
     pub counter_hz: u32,
-    /// Reads whole sectors, from `sector` on. Returns an `ostrakon_disk_outcome` within `limit_us`.
-    /// Any other value counts as FAILED. No cache of this controller may answer. The kit has just
-    /// written to `bytes`, to detect a part that stays unfilled. So with a data cache, invalidate the
-    /// buffer before the DMA as well as after it.
+    /// Reads whole sectors, starting at `sector`, bypassing this controller's caches. Must return an
+    /// `ostrakon_disk_outcome` within `limit_us`. Any other value counts as FAILED. The kit pre-fills
+    /// `bytes` to detect short reads, so with a data cache, invalidate the buffer both before and after
+    /// the DMA.
     pub disk_read: unsafe extern "C" fn(
         context: *mut c_void,
         sector: u64,
@@ -47,8 +48,8 @@ pub struct ostrakon_board {
         length: usize,
         limit_us: u64,
     ) -> u32,
-    /// Writes whole sectors, and returns as `disk_read` does. The device must be done with the bytes
-    /// by then. Do not repeat a write whose answer was lost.
+    /// Writes whole sectors, and returns like `disk_read`. The device must have released the buffer by
+    /// then. Never retry a write whose completion was lost.
     pub disk_write: unsafe extern "C" fn(
         context: *mut c_void,
         sector: u64,
@@ -58,45 +59,45 @@ pub struct ostrakon_board {
     ) -> u32,
     /// Makes all earlier writes durable, and returns as `disk_read` does.
     pub disk_flush: unsafe extern "C" fn(context: *mut c_void, limit_us: u64) -> u32,
-    /// The number of the disk's sectors.
+    /// Disk size in sectors.
     pub sectors: u64,
     /// The size of a sector: 512 or 4096.
     pub sector_bytes: u32,
     /// 0.
     pub reserved: u32,
-    /// The memory of all disk requests, which belongs to the kit from now on. Each request begins at
-    /// its start, so align it as your DMA needs it.
+    /// The buffer for all disk I/O, owned by the kit from now on. Every transfer starts at its beginning,
+    /// so align it for your DMA.
     pub disk_buffer: *mut u8,
-    /// The buffer needs at least `OSTRAKON_BLOCK_BYTES`. 64 blocks make the fastest elections.
+    /// At least `OSTRAKON_BLOCK_BYTES`. 64 blocks give the fastest elections.
     pub disk_buffer_bytes: usize,
-    /// Fills `bytes` from a hardware source of random bytes. Returns 0, or 1 if the source fails.
+    /// Fills `bytes` from a hardware random number generator. Returns 0, or 1 on failure.
     pub random: unsafe extern "C" fn(context: *mut c_void, bytes: *mut u8, length: usize) -> u32,
-    /// Tells the other controllers how to fence this one. No two machines may have the same.
+    /// The value that other controllers use to fence this one. It must be unique per machine.
     pub fence_param: [u8; OSTRAKON_FENCE_PARAM_BYTES],
-    /// Begins to fence another controller, and returns an `ostrakon_fence_outcome`. After PENDING,
-    /// you must call `ostrakon_kit_handle_fence`, with FAILED if the fence takes too long.
+    /// Starts fencing another controller, and returns an `ostrakon_fence_outcome`. After PENDING you must
+    /// call `ostrakon_kit_handle_fence`, with FAILED on a timeout.
     pub fence: unsafe extern "C" fn(
         context: *mut c_void,
         now_us: u64,
         request: *const ostrakon_fence_request,
     ) -> u32,
-    /// Starts or stops the work as leader, and returns an `ostrakon_remains`. Called in each turn.
+    /// Starts or stops the leader's work, and returns an `ostrakon_remains`. Called in every turn.
     pub follow: unsafe extern "C" fn(
         context: *mut c_void,
         now_us: u64,
         leadership: *const ostrakon_leadership,
     ) -> u32,
-    /// For `ostrakon_kit_run`: sleeps until there is input, but for at most `time_max_us`, which may
-    /// be 0. May be null: the kit then polls.
+    /// Sleeps until there is input, for at most `time_max_us`, which may be 0. Used by `ostrakon_kit_run`
+    /// and `ostrakon_kv_...`. If null, the kit busy-polls.
     pub sleep: Option<unsafe extern "C" fn(context: *mut c_void, time_max_us: u64)>,
-    /// Sets the watchdog of a lease, as `guard` of `ostrakon_platform` does. May be null.
+    /// Arms the lease watchdog, like `guard` in `ostrakon_platform`. May be null.
     pub guard: Option<unsafe extern "C" fn(context: *mut c_void, now_us: u64, until_us: u64)>,
     /// Receives an event. May be null.
     pub tell: Option<unsafe extern "C" fn(context: *mut c_void, event: *const ostrakon_event)>,
-    /// Receives an `ostrakon_kit_error` that does not end the run. May be null.
+    /// Receives a non-fatal `ostrakon_kit_error`. May be null.
     pub warn: Option<unsafe extern "C" fn(context: *mut c_void, error: i32)>,
-    /// Says in each turn of an elector which other leader's heartbeat it hears. The ballot is all 0
-    /// if there is none. May be null.
+    /// Electors: receives, in every turn, the other leader whose disk heartbeat is visible. The ballot is
+    /// all 0 if there is none. May be null.
     pub hear: Option<unsafe extern "C" fn(context: *mut c_void, leader: ostrakon_ballot)>,
 }
 
@@ -110,12 +111,12 @@ const REQUIRED: [usize; 7] = [
     offset_of!(ostrakon_board, follow),
 ];
 
-/// A kit with the parts of a board in C.
+/// A kit whose disk and board are C callbacks.
 pub(super) type BoardKit<C, N> = Kit<C, BlockingDisk<'static, DiskCalls>, BoardCalls, N>;
 
 impl ostrakon_board {
     /// # Safety
-    /// `board` is null or valid, but for null functions.
+    /// `board` is null or valid, except that its callbacks may be null.
     pub(super) unsafe fn read(board: *const Self) -> Outcome<Self> {
         // SAFETY: the caller guarantees the pointer.
         let board = unsafe { read_functions(board, &REQUIRED) }?;
@@ -124,10 +125,10 @@ impl ostrakon_board {
             .ok_or(crate::ostrakon_error::UnknownValue)
     }
 
-    /// Joins the parts. `link` is told of changes of the network.
+    /// Builds the Rust kit. Link state changes go to the `changed` callback of `link`.
     ///
     /// # Safety
-    /// The functions and the buffer are as this structure says, for ever.
+    /// The callbacks and the buffer must satisfy this structure's contract forever.
     pub(super) unsafe fn kit<N>(
         self,
         network: N,
@@ -165,8 +166,8 @@ impl ostrakon_board {
     }
 }
 
-/// The disk of an `ostrakon_board`. Its calls are safe because they follow the contract of that
-/// structure.
+/// The disk callbacks of an `ostrakon_board`. Calling them is sound because the C caller guarantees that
+/// structure's contract.
 pub(super) struct DiskCalls {
     context: *mut c_void,
     read: unsafe extern "C" fn(*mut c_void, u64, *mut u8, usize, u64) -> u32,
@@ -209,8 +210,8 @@ impl Driver for DiskCalls {
     }
 }
 
-/// The rest of an `ostrakon_board`. Its calls are safe because they follow the contract of that
-/// structure.
+/// The other callbacks of an `ostrakon_board`. Calling them is sound because the C caller guarantees that
+/// structure's contract.
 pub(super) struct BoardCalls {
     pub(super) board: ostrakon_board,
     link_changed: Option<(
@@ -218,7 +219,7 @@ pub(super) struct BoardCalls {
         *mut c_void,
     )>,
     pub(super) peer_signal: Option<PeerSignal>,
-    /// For the next turn. A whole `Order` would not fit into `OSTRAKON_KIT_BASE_BYTES`.
+    /// A pending `Order::Reachable`. Storing a full `Order` would exceed `OSTRAKON_KIT_BASE_BYTES`.
     pub(super) reachable: Option<bool>,
 }
 

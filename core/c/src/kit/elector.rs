@@ -1,4 +1,5 @@
-//! The kit of an elector.
+//! The C kit variant that runs an elector: a voter without a network. The elector is stored after the kit
+//! as a regular handle, so the `ostrakon_elector_...` calls also work on it.
 
 use core::ffi::c_void;
 
@@ -37,7 +38,7 @@ impl<C: Clock> Controller for ElectorKit<C> {
     unsafe fn start(&mut self, config: &ostrakon_config) -> KitOutcome {
         let wanted = completed(config, &self.kit.board().board).read_elector()?;
         let build = |body: *mut ElectorBody| -> KitOutcome {
-            // SAFETY: `guard::start` passes the place of a body. Both of its fields are written.
+            // SAFETY: `guard::start` passes valid memory for a body. Both of its fields are written.
             unsafe {
                 (&raw mut (*body).transfer_bytes).write(OSTRAKON_BLOCK_BYTES);
                 self.kit
@@ -80,8 +81,8 @@ impl<C: Clock> Controller for ElectorKit<C> {
     }
 }
 
-/// Makes the kit of an elector in `bytes` bytes of `memory`, and sets `*kit` to the same address.
-/// The memory has `OSTRAKON_KIT_ELECTOR_BYTES` bytes, and must not move.
+/// Initializes a kit for an elector in `memory`, and sets `*kit` to the same address. The memory needs
+/// `OSTRAKON_KIT_ELECTOR_BYTES`, and must not move. Call `ostrakon_kit_start` next.
 ///
 /// # Safety
 /// `memory` is null or points to `bytes` bytes; `board` and `kit` are null or valid pointers.
@@ -105,8 +106,8 @@ pub unsafe extern "C" fn ostrakon_kit_init_elector(
     code(make())
 }
 
-/// The kit's elector, for calls such as `ostrakon_elector_resign`. Its address stays the same at
-/// each start. Leave its turns and its disk to the kit.
+/// Returns the kit's elector, for calls such as `ostrakon_elector_resign`. Its address is stable across
+/// restarts. Only the kit may run its turns and complete its disk requests.
 ///
 /// # Safety
 /// `kit` is null or comes from `ostrakon_kit_init_...`; `elector` is null or valid.

@@ -1,4 +1,5 @@
-//! The codes of the kit's errors, and their texts.
+//! Error codes and messages for the `ostrakon_kit_...` calls, and their mapping from the Rust kit's
+//! errors. Codes start at 100, so that they share one integer with `ostrakon_error`.
 
 use core::ffi::CStr;
 
@@ -6,15 +7,15 @@ use ::ostrakon_kit::Error;
 
 use crate::ostrakon_error;
 
-/// The calls `ostrakon_kit_...` return an `ostrakon_error`, or one of these. `ostrakon_error_text`
-/// has the texts of both.
+/// The `ostrakon_kit_...` calls return an `ostrakon_error` or one of these. `ostrakon_error_text`
+/// describes both.
 #[repr(i32)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum ostrakon_kit_error {
     /// An error that this version of the header has no name for.
     Other = 100,
-    /// A required function of the board or of the link is null.
+    /// A required board or link callback is null.
     Function = 101,
     /// `counter_bits` is not from 16 to 64.
     CounterBits = 102,
@@ -28,25 +29,25 @@ pub enum ostrakon_kit_error {
     SmallDisk = 106,
     /// `bits_per_second` is below 9600.
     LineSpeed = 107,
-    /// The fence parameter is all 0, or the configuration has another one than the board.
+    /// The fence parameter is all 0, or differs between the configuration and the board.
     FenceParam = 108,
-    /// The board's `random` has failed, or has given constant bytes.
+    /// The board's `random` failed or returned constant bytes.
     Entropy = 109,
     /// The board has not stepped down from an earlier leadership.
     StillLeads = 110,
     /// `ostrakon_kit_start` has not succeeded yet.
     NotStarted = 111,
-    /// The call is for another kind of kit: that of an elector, of a mount, or of `ostrakon_kv_start_...`.
+    /// The call does not apply to this kind of kit (elector, mount or key-value node).
     WrongKind = 112,
-    /// The counter went back, or was not read for half of its period.
+    /// The counter went backwards, or was not read for half of its period.
     ClockLost = 113,
-    /// All disk requests have failed for longer than a write may take.
+    /// All disk requests have failed for `write_time_max_us`.
     DiskLost = 114,
     /// A warning: another controller has this board's fence parameter.
     Twin = 115,
-    /// A warning: the other controller does not answer on the link.
+    /// A warning: the other controller does not respond on the link.
     LinkDown = 116,
-    /// A warning: the link returns this controller's own bytes.
+    /// A warning: the link loops this controller's own bytes back.
     LinkEchoes = 117,
     /// The memory is smaller than `OSTRAKON_KIT_ELECTOR_BYTES` or `OSTRAKON_KIT_MOUNT_BYTES`.
     MemoryTooSmall = 118,
@@ -87,7 +88,7 @@ impl ostrakon_kit_error {
     }
 }
 
-/// An `ostrakon_error` or an `ostrakon_kit_error`.
+/// An `ostrakon_error`, `ostrakon_kit_error` or `ostrakon_kv_error`.
 #[derive(Clone, Copy)]
 pub(super) struct Code(pub(super) i32);
 
@@ -100,7 +101,7 @@ pub(super) fn code(outcome: KitOutcome) -> i32 {
 impl From<ostrakon_error> for Code {
     fn from(error: ostrakon_error) -> Self {
         match error {
-            // The texts of these four do not fit a kit.
+            // The messages of these four would mislead a kit user.
             ostrakon_error::MemoryTooSmall => ostrakon_kit_error::MemoryTooSmall.into(),
             ostrakon_error::BufferTooSmall => ostrakon_kit_error::DiskBuffer.into(),
             ostrakon_error::AlreadyStarted => ostrakon_kit_error::InUse.into(),
@@ -143,7 +144,7 @@ impl From<Error> for Code {
             Error::StoreMismatch => return crate::ostrakon_kv_error::VolumeMismatch.into(),
             #[cfg(feature = "store")]
             Error::StoreFormat(_) => return crate::ostrakon_kv_error::StoreFormat.into(),
-            // The others belong to parts that C does not have, or an earlier check finds them.
+            // The rest come from adapters that C does not expose, or are caught by earlier validation.
             _ => Kit::Other,
         })
     }

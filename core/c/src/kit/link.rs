@@ -1,4 +1,5 @@
-//! A serial port in C, as the port of the kit's link.
+//! Adapts the C serial port callbacks in `ostrakon_link` to the `embedded-io` traits that the Rust kit's
+//! `Link` uses. Also exposes the link's state and statistics to C.
 
 use core::ffi::c_void;
 use core::mem::offset_of;
@@ -9,20 +10,19 @@ use ::ostrakon_kit::link::embedded_io::{ErrorKind, ErrorType, Read, ReadReady, W
 
 use crate::convert::{Outcome, read_functions};
 
-/// The serial port that leads to the other controller. The kit copies this structure. No function
-/// may call the kit.
+/// The serial port to the other controller. The kit copies this structure. No callback may call into the kit.
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct ostrakon_link {
-    /// Handed to every function; may be null.
+    /// Passed to every callback; may be null.
     pub context: *mut c_void,
-    /// Takes at most `length` bytes that have arrived, without waiting. Returns their number, which
-    /// may be 0. A negative number reports an error, such as an overrun.
+    /// Reads up to `length` bytes without blocking. Returns the count, which may be 0, or a negative
+    /// number on an error such as an overrun.
     pub read: unsafe extern "C" fn(context: *mut c_void, bytes: *mut u8, length: usize) -> i32,
-    /// Sends or queues at most `length` bytes, without waiting. Returns as `read` does.
+    /// Sends or queues up to `length` bytes without blocking. Returns like `read`.
     pub write: unsafe extern "C" fn(context: *mut c_void, bytes: *const u8, length: usize) -> i32,
-    /// Begins to send what `write` has queued, without waiting until it is sent. Returns 0, or a
-    /// negative number after an error. May be null if the port sends by itself.
+    /// Starts transmitting what `write` has queued, without blocking. Returns 0, or a negative number on
+    /// an error. May be null if the port needs no flush.
     pub flush: Option<unsafe extern "C" fn(context: *mut c_void) -> i32>,
     /// Receives each change of the link's state. May be null.
     pub changed: Option<unsafe extern "C" fn(context: *mut c_void, state: ostrakon_link_state)>,
@@ -37,11 +37,11 @@ pub struct ostrakon_link {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum ostrakon_link_state {
-    /// The other controller answers.
+    /// The other controller responds.
     Up = 0,
-    /// The other controller does not answer.
+    /// The other controller does not respond.
     Down = 1,
-    /// The line returns this controller's own bytes.
+    /// The line loops this controller's own bytes back.
     Echoes = 2,
 }
 
@@ -55,20 +55,19 @@ impl From<LinkState> for ostrakon_link_state {
     }
 }
 
-/// The counters of a link. Each number wraps. Many damaged frames and no good ones mean that the two
-/// speeds differ.
+/// Link statistics. All counters wrap. Many corrupt frames and no good ones indicate a baud rate mismatch.
 #[repr(C)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ostrakon_link_counters {
-    /// The frames that arrived whole.
+    /// Intact frames received.
     pub good_frames: u32,
-    /// The frames that had wrong or missing bytes.
+    /// Corrupt or truncated frames.
     pub damaged_frames: u32,
-    /// The frames of this controller that came back.
+    /// This controller's own frames that the line looped back.
     pub echoed_frames: u32,
-    /// How often frames were sent again.
+    /// Retransmissions.
     pub repeats: u32,
-    /// The errors that the port has reported.
+    /// Errors reported by the port.
     pub port_errors: u32,
 }
 
@@ -86,7 +85,7 @@ impl From<Counters> for ostrakon_link_counters {
 
 impl ostrakon_link {
     /// # Safety
-    /// `link` is null or valid, but for null functions.
+    /// `link` is null or valid, except that its callbacks may be null.
     pub(super) unsafe fn read(link: *const Self) -> Outcome<Self> {
         // SAFETY: the caller guarantees the pointer.
         let link = unsafe { read_functions(link, &[offset_of!(Self, read), offset_of!(Self, write)]) }?;
@@ -96,11 +95,11 @@ impl ostrakon_link {
     }
 }
 
-/// The port of an `ostrakon_link`. Its calls are safe because they follow the contract of that
-/// structure. They never wait, so the port is always ready, and may move 0 bytes.
+/// The callbacks of an `ostrakon_link`. Calling them is sound because the C caller guarantees that
+/// structure's contract. They never block, so the port is always ready but may transfer 0 bytes.
 pub(super) struct PortCalls(pub(super) ostrakon_link);
 
-/// The bytes that a call has moved. It cannot have moved more than `length`.
+/// Converts a callback's result to a byte count. A negative value or one above `length` is an error.
 fn moved(result: i32, length: usize) -> Result<usize, ErrorKind> {
     let count = usize::try_from(result).ok().filter(|&count| count <= length);
     count.ok_or(ErrorKind::Other)

@@ -1,12 +1,9 @@
-//! The kit of `ostrakon-kit` for C: a counter that wraps, a blocking disk and a serial link.
+//! C bindings for [`Kit`](::ostrakon_kit::Kit): a ready-made platform built from a wrapping counter, a
+//! blocking disk and a serial link. A *turn* is one iteration of its event loop.
 //!
-//! This module only translates. The rules are those of [`Kit`](::ostrakon_kit::Kit).
-//!
-//! - `board`, `link`: the functions of the firmware, as the kit's traits.
-//! - `elector`, `mount`: the two kinds of kit. Only its own `init` names each, so that a linker
-//!   leaves out the other.
-//! - `kv`: a third kind, which serves the store and has plain calls for it.
-//! - `error`: the codes of the kit's errors.
+//! A kit runs an `elector` (no network), a `mount` (serial link) or a `kv` node (key-value store), each
+//! behind the `Controller` trait. Only its constructor references each kind, so the linker drops the
+//! unused ones. `board` and `link` adapt the firmware's callbacks.
 
 mod board;
 mod elector;
@@ -36,7 +33,7 @@ pub use kv::*;
 pub use link::{ostrakon_link, ostrakon_link_counters, ostrakon_link_state};
 pub use mount::*;
 
-/// Bytes of a kit, without its elector, its mount and its link.
+/// Size of a kit, excluding its elector, mount and link.
 pub const OSTRAKON_KIT_BASE_BYTES: usize = 512;
 
 /// A kit with its elector or its mount, in the caller's memory. The type is opaque. A kit lives
@@ -55,14 +52,14 @@ impl Opaque for ostrakon_kit {
     }
 }
 
-/// The result of a turn: how the run has ended, or else the longest sleep.
+/// The result of a turn: the run's final result, or the maximum time to sleep.
 type Polled = ControlFlow<Result<Unmounted, ::ostrakon_kit::Error>, Duration>;
 
-/// The calls that differ between the kit of an elector and that of a mount.
+/// The operations that differ between elector, mount and key-value kits.
 trait Controller {
     fn now(&self) -> Instant;
     fn board(&mut self) -> &mut board::BoardCalls;
-    /// Replaces the last elector or mount.
+    /// Starts a new elector or mount, replacing the previous one.
     ///
     /// # Safety
     /// `service` of `config` is null or valid.
@@ -97,14 +94,14 @@ enum Stage {
 
 pub(crate) struct KitBody {
     stage: Stage,
-    /// The controller lies behind this body, in the same memory.
+    /// Stored after this body, in the same caller-provided memory.
     controller: &'static mut dyn Controller,
     context: *mut c_void,
     sleep: Option<unsafe extern "C" fn(context: *mut c_void, time_max_us: u64)>,
 }
 
 impl KitBody {
-    /// One turn. Returns how the run has ended, or else the longest sleep.
+    /// Runs one turn. Once the run has ended, every call returns the same result.
     fn turn(&mut self) -> KitOutcome<ControlFlow<Unmounted, Duration>> {
         let outcome = match self.stage {
             Stage::NotStarted => Err(ostrakon_kit_error::NotStarted.into()),
@@ -125,12 +122,12 @@ impl KitBody {
 /// Where the controller begins in a kit's memory.
 const CONTROLLER_OFFSET: usize = size_of::<Inside<ostrakon_kit>>();
 
-/// Makes a kit. `make` gets the address at `END`, where the memory of the elector or the mount
-/// begins. `needed` is the size of the whole.
+/// Constructs a kit that needs `needed` bytes in total. `make` receives the address at offset `END`,
+/// where the elector or mount is stored.
 ///
 /// # Safety
-/// `memory` is null or valid for reading and writing `bytes` bytes for ever, and `kit` is null or
-/// valid. `needed` exceeds `END` by the size of an elector or a mount.
+/// `memory` is null or valid for reading and writing `bytes` bytes forever, and `kit` is null or valid.
+/// `needed` exceeds `END` by the size of an elector or a mount.
 unsafe fn init<const END: usize, C: Controller + 'static>(
     (memory, bytes): (*mut c_void, usize),
     needed: usize,
@@ -154,7 +151,7 @@ unsafe fn init<const END: usize, C: Controller + 'static>(
             let rest = memory.byte_add(END);
             let controller = memory.byte_add(CONTROLLER_OFFSET).cast::<C>();
             controller.write(make(rest)?);
-            // An elector or a mount from before a warm restart must not count as alive.
+            // Clear the magic, so that an elector or mount from before a warm restart is not seen as live.
             rest.cast::<u64>().write_volatile(0);
             body.write(KitBody {
                 stage: Stage::NotStarted,
@@ -179,8 +176,8 @@ unsafe fn enter<R>(kit: *mut ostrakon_kit, act: impl FnOnce(&mut KitBody) -> Kit
     unsafe { enter_body(kit, act) }?
 }
 
-/// Fills the fields of a configuration that the kit chooses, so that the usual checks accept it.
-/// The kit itself refuses a fence parameter that is not the board's.
+/// Fills in placeholders for the fields that the kit chooses, so that validation passes. The fence
+/// parameter defaults to the board's. The kit rejects any other later.
 fn completed(config: &ostrakon_config, board: &ostrakon_board) -> ostrakon_config {
     let has_param = config.fence_param != [0; _];
     ostrakon_config {
@@ -196,7 +193,7 @@ fn completed(config: &ostrakon_config, board: &ostrakon_board) -> ostrakon_confi
     }
 }
 
-/// Replaces the kit's `config` with `wanted`, but for the kit's own choices.
+/// Overwrites `config` with `wanted`, but keeps the rid and transfer size that the kit chose.
 fn adjust(config: &mut Config, wanted: Config) {
     *config = Config {
         rid: config.rid,
@@ -208,8 +205,8 @@ fn adjust(config: &mut Config, wanted: Config) {
 /// Starts the kit's elector or mount, with a new rid. Call it again after a run has ended as
 /// WAS_EVICTED or WAS_SUPERSEDED. Returns IN_USE during a run.
 ///
-/// The kit ignores `rid`, `seed` and `transfer_blocks` of `config`. Leave `fence_param` all 0,
-/// because the board has it.
+/// The kit ignores `rid`, `seed` and `transfer_blocks` in `config`. Leave `fence_param` all 0: it is
+/// taken from the board.
 ///
 /// # Safety
 /// `kit` is null or comes from `ostrakon_kit_init_...`; `config` is null or valid.
@@ -239,12 +236,12 @@ unsafe fn put_end(how: *mut ostrakon_detail, ended: Unmounted) -> KitOutcome {
     Ok(unsafe { put(how, ended.into()) }?)
 }
 
-/// Runs one turn, for firmware that has its own loop or task. The turn never sleeps, but waits for
-/// at most one disk request. The next turn is due after `*sleep_us`, when the link receives a byte,
-/// or after any other call to the kit, its elector or its mount.
+/// Runs one event loop iteration, for firmware with its own loop or task. It never sleeps, but may block
+/// for one disk request. Call it again after `*sleep_us`, when the link receives a byte, or after any
+/// other call to the kit, its elector or its mount.
 ///
-/// NOTHING: the run has ended. Unless `how` is null, it then receives the `detail` of the event
-/// UNMOUNTED. After DISK_LOST or CLOCK_LOST, reset the machine. Each later turn returns the same.
+/// Returns NOTHING once the run has ended. `*how`, if not null, then receives the UNMOUNTED event's
+/// `detail`. After DISK_LOST or CLOCK_LOST, reset the machine. Later turns return the same result.
 ///
 /// # Safety
 /// `kit` is null or comes from `ostrakon_kit_init_...`; the other pointers are null or valid.
@@ -265,14 +262,14 @@ pub unsafe extern "C" fn ostrakon_kit_turn(
     code(turn())
 }
 
-/// Runs turns until the run has ended, and calls the board's `sleep` between them. Returns 0 where
+/// Runs the event loop until the run ends, and idles in the board's `sleep`. Returns 0 where
 /// `ostrakon_kit_turn` returns NOTHING.
 ///
 /// # Safety
 /// `kit` is null or comes from `ostrakon_kit_init_...`; `how` is null or valid.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ostrakon_kit_run(kit: *mut ostrakon_kit, how: *mut ostrakon_detail) -> i32 {
-    // SAFETY: the caller guarantees the pointers. No other call is under way while C sleeps.
+    // SAFETY: the caller guarantees the pointers. The kit is not borrowed during `sleep`.
     let run = || unsafe {
         loop {
             match enter(kit, |body| Ok((body.turn()?, body.sleep, body.context)))? {
@@ -285,7 +282,7 @@ pub unsafe extern "C" fn ostrakon_kit_run(kit: *mut ostrakon_kit, how: *mut ostr
     code(run())
 }
 
-/// Takes the outcome of a fence for which the board's `fence` has returned PENDING.
+/// Completes a fence for which the board's `fence` returned PENDING.
 ///
 /// # Safety
 /// `kit` is null or comes from `ostrakon_kit_init_...`.
@@ -301,7 +298,7 @@ pub unsafe extern "C" fn ostrakon_kit_handle_fence(
     code(unsafe { enter(kit, handle) })
 }
 
-/// Leaves cleanly, so that the others need no fence. Go on with the turns until the run has ended.
+/// Starts a clean shutdown, so that no fencing is needed. Keep running turns until the run ends.
 ///
 /// # Safety
 /// `kit` is null or comes from `ostrakon_kit_init_...`.
@@ -336,8 +333,8 @@ pub unsafe extern "C" fn ostrakon_kit_set_peer_signal(kit: *mut ostrakon_kit, le
     code(unsafe { enter(kit, set) })
 }
 
-/// The scheduler ticks to block for a sleep of `time_max_us`, at most 65,534. Do not block for 0, and do
-/// not add a tick, which would delay every disk request. Returns 0 if `tick_hz` is 0.
+/// Converts a sleep time to scheduler ticks, rounded up and capped at 65,534. Do not block for a result
+/// of 0, and do not add a tick, which would delay every disk request. Returns 0 if `tick_hz` is 0.
 #[unsafe(no_mangle)]
 pub extern "C" fn ostrakon_kit_ticks(time_max_us: u64, tick_hz: u32) -> u32 {
     TickRate::new(tick_hz).map_or(0, |rate| rate.ticks(Duration(time_max_us)))

@@ -1,4 +1,5 @@
-//! The kit of a mount, whose network is the serial link.
+//! The C kit variant that runs a mount (a node with a network) over the serial link. The mount is stored
+//! after the kit as a regular handle, so calls such as `ostrakon_resign` also work on it.
 
 use core::ffi::c_void;
 
@@ -60,7 +61,7 @@ impl<C: Clock> Controller for MountKit<C> {
         // SAFETY: the kit owns this memory.
         unsafe {
             enter_body(self.mount, |body| {
-                // The kit sets this in each turn, and would undo `ostrakon_set_reachable`.
+                // The kit sets reachability on every poll, and would otherwise undo `ostrakon_set_reachable`.
                 self.kit.board().reachable = Some(body.is_reachable);
                 self.kit.poll_mount(&mut body.mount)
             })
@@ -87,11 +88,11 @@ impl<C: Clock> Controller for MountKit<C> {
     }
 }
 
-/// Makes the kit of a mount in `bytes` bytes of `memory`, and sets `*kit` to the same address. The
-/// memory has `OSTRAKON_KIT_MOUNT_BYTES(clients)` bytes, and must not move. `clients` is as for
-/// `ostrakon_start`.
+/// Initializes a kit for a mount in `memory`, and sets `*kit` to the same address. The memory needs
+/// `OSTRAKON_KIT_MOUNT_BYTES(clients)`, and must not move. `clients` is as for `ostrakon_start`. Call
+/// `ostrakon_kit_start` next.
 ///
-/// The link joins exactly two controllers, so format their volume with a `quorum_count` of 1.
+/// The link connects exactly two controllers, so format their volume with a `quorum_count` of 1.
 ///
 /// # Safety
 /// `memory` is null or points to `bytes` bytes; `board`, `link` and `kit` are null or valid pointers.
@@ -125,7 +126,7 @@ pub unsafe extern "C" fn ostrakon_kit_init_mount(
     code(make())
 }
 
-/// Checks during the build that the controller and the link's buffers do not overlap.
+/// Asserts at compile time that the controller and the link's buffers do not overlap.
 const fn before_the_buffers<T>(controller: T) -> T {
     const {
         assert!(super::CONTROLLER_OFFSET + size_of::<T>() <= BUFFERS_OFFSET);
@@ -134,8 +135,8 @@ const fn before_the_buffers<T>(controller: T) -> T {
     controller
 }
 
-/// The kit's mount, for calls such as `ostrakon_resign` and those of the store. Its address stays the
-/// same at each start. Leave its turns, its disk and its connections to the kit.
+/// Returns the kit's mount, for calls such as `ostrakon_resign` and `ostrakon_store_...`. Its address is
+/// stable across restarts. Only the kit may run its turns and deliver its disk and network input.
 ///
 /// # Safety
 /// `kit` is null or comes from `ostrakon_kit_init_...`; `mount` is null or valid.
@@ -150,7 +151,7 @@ pub unsafe extern "C" fn ostrakon_kit_mount(kit: *mut ostrakon_kit, mount: *mut 
     })
 }
 
-/// Reads the counters of the link of a mount's kit.
+/// Reads the serial link's statistics. Returns WRONG_KIND if the kit has no serial link.
 ///
 /// # Safety
 /// `kit` is null or comes from `ostrakon_kit_init_...`; `counters` is null or valid.

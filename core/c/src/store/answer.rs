@@ -1,15 +1,17 @@
-//! The pieces of an answer, and its end.
+//! Converts store responses for the callbacks in `ostrakon_store_user`. A response is streamed as
+//! *pieces*, such as one key-value item each, followed by a completion status.
 
 use core::ptr;
 
 use ostrakon_core::store::{Failure, Item, Piece, Role};
 
-/// The kind of a piece. A transaction gets OUTCOME, and then for each operation its items and DONE.
-/// A watch gets items, and THROUGH. A request about a lease gets OUTCOME, and LEASE if it lives.
+/// The kind of a response piece. A transaction yields OUTCOME, and then each operation's items and DONE.
+/// A watch yields items and THROUGH. A lease request yields OUTCOME, and LEASE if the lease is still
+/// live.
 #[repr(u32)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ostrakon_store_piece_kind {
-    /// The request was carried out. The store is at `revision`. `flag` is 1 if all compares held.
+    /// The request was executed, and the store is at `revision`. `flag` is 1 if all compares succeeded.
     Outcome = 0,
     /// An item that a get has found.
     Found = 1,
@@ -19,17 +21,17 @@ pub enum ostrakon_store_piece_kind {
     Put = 3,
     /// An item that a watch reports as deleted.
     Deleted = 4,
-    /// `value` has the next bytes of the last item's value.
+    /// `value` continues the previous item's value.
     Value = 5,
-    /// The end of an operation on `number` keys. `flag` is 1 if a limit has cut it short.
+    /// The end of an operation on `number` keys. `flag` is 1 if a limit truncated the result.
     Done = 6,
     /// A watch has reported every change up to `revision`.
     Through = 7,
-    /// `lease` ends in `number` milliseconds.
+    /// `lease` expires in `number` milliseconds.
     Lease = 8,
 }
 
-/// A part of an answer. Fields that its kind does not use are 0.
+/// One piece of a streamed response. Fields that its kind does not use are 0.
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct ostrakon_store_piece {
@@ -37,9 +39,9 @@ pub struct ostrakon_store_piece {
     pub kind: ostrakon_store_piece_kind,
     /// See the kind.
     pub flag: u32,
-    /// For an item, the revision that made this version. Otherwise see the kind.
+    /// For an item, its modification revision. Otherwise see the kind.
     pub revision: u64,
-    /// For an item, the length of its whole value. Otherwise see the kind.
+    /// For an item, the total length of its value. Otherwise see the kind.
     pub number: u64,
     /// The revision that created the key. For a lock, this is the fencing token.
     pub created: u64,
@@ -49,11 +51,11 @@ pub struct ostrakon_store_piece {
     pub lease: u64,
     /// The key.
     pub key: *const u8,
-    /// Bytes of `key`.
+    /// Length of `key`.
     pub key_length: usize,
-    /// The beginning of an item's value. Pieces of the kind VALUE bring the rest.
+    /// The start of an item's value. VALUE pieces carry the rest.
     pub value: *const u8,
-    /// Bytes of `value`.
+    /// Length of `value`.
     pub value_length: usize,
 }
 
@@ -115,39 +117,38 @@ impl ostrakon_store_piece {
     }
 }
 
-/// How a request has ended. If the piece OUTCOME came before a failure, the request was carried
-/// out. Otherwise a failed request has changed nothing, unless the value says so.
+/// A request's completion status. If OUTCOME preceded a failure, the request was executed. Otherwise a
+/// failed request had no effect, unless noted below.
 #[repr(u32)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ostrakon_store_end {
-    /// The answer is complete.
+    /// The response is complete.
     Complete = 0,
-    /// The volume has no store, or the leader cannot run it. The request may still have been
-    /// carried out.
+    /// The volume has no store, or the leader cannot serve it. The request may still have been executed.
     NoStore = 1,
-    /// The request breaks a fixed limit, or is invalid.
+    /// The request is invalid or exceeds a fixed limit.
     Malformed = 2,
     /// The request is longer than `number` bytes.
     TooLong = 3,
-    /// The store has no room for more data.
+    /// The store is out of space.
     Full = 4,
     /// The revision was compacted. `number` is the oldest one that is left.
     Compacted = 5,
     /// The revision does not exist yet. `number` is the newest one.
     Future = 6,
-    /// The lease has ended, never existed, or belongs to another mount.
+    /// The lease has expired or been revoked, never existed, or belongs to another mount.
     NoSuchLease = 7,
-    /// The server has no room for another watch.
+    /// The leader has reached its limit on watches.
     TooManyWatches = 8,
-    /// The request needs block `number`, which is damaged.
+    /// The request needs block `number`, which is corrupt.
     Damaged = 9,
-    /// The store needs the damaged block `number` to go on. The request may still be carried out if
-    /// the block becomes readable.
+    /// The store is stalled on the corrupt block `number`. The request may still be executed if the block
+    /// becomes readable.
     Stuck = 10,
 }
 
 impl ostrakon_store_end {
-    /// The end, and its number.
+    /// The `end` and `number` arguments of the `ended` callback.
     pub(super) const fn of(result: Result<(), Failure>) -> (Self, u64) {
         match result {
             Ok(()) => (Self::Complete, 0),

@@ -1,4 +1,7 @@
-//! The client of the store. `request` encodes requests, and `answer` converts their answers.
+//! The `ostrakon_store_...` calls: the low-level, asynchronous store client, with transactions and
+//! leases. `request` encodes requests, and `response` converts responses for the C callbacks.
+//!
+//! A *lane* is a slot for one outstanding request. A response arrives as a sequence of *pieces*.
 
 mod answer;
 mod request;
@@ -15,23 +18,24 @@ use crate::{ostrakon_error, ostrakon_mount};
 pub use answer::*;
 pub use request::*;
 
-/// Requests to the store that a mount can have under way. Each takes a lane, counted from 0.
+/// Maximum number of outstanding store requests per mount. Each occupies a lane (request slot), numbered
+/// from 0.
 pub const OSTRAKON_STORE_LANES: usize = 8;
 
-/// The functions that a user of the store provides. All are required. None may call the mount: note
-/// what to do, and do it in `wait`.
+/// The application's store callbacks. All are required. None may call into the mount: defer such work to
+/// `wait`.
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct ostrakon_store_user {
-    /// Handed to every function; may be null.
+    /// Passed to every callback; may be null.
     pub context: *mut c_void,
-    /// Takes the next piece of an answer. The piece and its bytes are valid only during the call.
+    /// Receives the next piece of a response. The piece and its data are valid only during the call.
     pub piece: unsafe extern "C" fn(context: *mut c_void, lane: u32, piece: *const ostrakon_store_piece),
-    /// The answer is complete, or the request has failed. The lane is free again. `end` says what
-    /// `number` means.
+    /// Reports that a request has completed or failed, which frees its lane. The meaning of `number`
+    /// depends on `end`.
     pub ended: unsafe extern "C" fn(context: *mut c_void, lane: u32, end: ostrakon_store_end, number: u64),
-    /// Returns 1 if `send` can take a long message on `conn` now, and a few short ones after it.
-    /// Otherwise returns 0. Then a turn is due when there is room again.
+    /// Flow control: returns 1 if `send` can accept one large message and a few short ones on `conn`.
+    /// Otherwise returns 0, and you must run a turn once space is available.
     pub has_room: unsafe extern "C" fn(context: *mut c_void, conn: u32) -> u32,
 }
 
@@ -41,16 +45,16 @@ const NEEDED: [usize; 3] = [
     offset_of!(ostrakon_store_user, has_room),
 ];
 
-/// The service of a mount, with the client of the store.
+/// The mount's service, combined with the store client.
 pub(crate) type Ends = WithStreams<Callbacks, (), Client<Requests, OSTRAKON_STORE_LANES>>;
 
-/// The user, and the requests in the user's memory.
+/// The application's callbacks, and each lane's encoded request in the application's memory.
 pub(crate) struct Requests {
     pub(crate) user: Option<ostrakon_store_user>,
     lanes: [*const [u8]; OSTRAKON_STORE_LANES],
 }
 
-/// Adds a client without a user to this service.
+/// Adds a store client to `service`. It has no callbacks until `ostrakon_store_attach`.
 pub(crate) const fn ends(service: Callbacks) -> Ends {
     let none: &[u8] = &[];
     WithStreams {
@@ -93,8 +97,8 @@ fn read_lane(lane: u32) -> Outcome<Lane> {
         .ok_or(ostrakon_error::UnknownValue)
 }
 
-/// Copies the functions of `user` into the mount. Call it before the first request. Returns
-/// PLATFORM_FUNCTION if a function is null.
+/// Registers a copy of the store callbacks. Call it before the first request. Returns PLATFORM_FUNCTION
+/// if a callback is null.
 ///
 /// # Safety
 /// `mount` is null or comes from `ostrakon_start`; `user` is null or points to an
@@ -113,11 +117,11 @@ pub unsafe extern "C" fn ostrakon_store_attach(
     }
 }
 
-/// Sends an encoded request on a free lane. The store carries it out once, across any number of
-/// fail-overs. A turn is due at once. Returns NOT_NOW if the lane is busy, and PLATFORM_FUNCTION
-/// without `ostrakon_store_attach`.
+/// Sends an encoded request on a free lane. The store executes it exactly once, even across failovers.
+/// Run a turn right afterwards. Returns NOT_NOW if the lane is busy, and PLATFORM_FUNCTION before
+/// `ostrakon_store_attach`.
 ///
-/// If the mount ends first, `ended` is not called, and the request may have been carried out.
+/// If the mount ends first, `ended` is not called, and the request may or may not have been executed.
 ///
 /// # Safety
 /// `mount` is null or comes from `ostrakon_start`; `request` is null or points to `length` bytes.
@@ -145,8 +149,8 @@ pub unsafe extern "C" fn ostrakon_store_begin(
     }
 }
 
-/// Frees a lane at once, without a call of `ended`. This is how a watch ends. Any other request may
-/// still be carried out. A turn is due at once.
+/// Frees a lane immediately, without calling `ended`. Use it to end a watch. Any other request may still
+/// be executed. Run a turn right afterwards.
 ///
 /// # Safety
 /// `mount` is null or comes from `ostrakon_start`.
@@ -161,7 +165,8 @@ pub unsafe extern "C" fn ostrakon_store_cancel(mount: *mut ostrakon_mount, lane:
     }
 }
 
-/// The lease that ends when this mount leaves or is evicted. A lock is a key with this lease.
+/// Returns the lease that expires when this mount shuts down or is evicted. A key with this lease can
+/// serve as a lock.
 ///
 /// # Safety
 /// `mount` is null or comes from `ostrakon_start`; `lease` is null or points to a `uint64_t`.

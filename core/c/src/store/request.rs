@@ -1,4 +1,5 @@
-//! Requests as structures of C, and their encoding.
+//! C structures for store transactions, watches and lease requests, and the `ostrakon_store_encode_...`
+//! calls that serialize them for `ostrakon_store_begin`.
 
 use ostrakon_core::store::{
     Compare, Control, Detail, Field, Keys, LeaseId, Op, Range, Relation, Request, Watch,
@@ -7,10 +8,10 @@ use ostrakon_core::store::{
 use crate::convert::{Outcome, buffer, bytes, check_pointer, put};
 use crate::ostrakon_error;
 
-/// The most compares of a transaction, and the most operations in each of its two lists.
+/// Maximum number of compares in a transaction, and of operations in each of its two branches.
 pub const OSTRAKON_STORE_LIST_LENGTH: usize = 8;
 
-/// Which keys a set has. Keys are ordered by their bytes.
+/// How `key` selects a set of keys. Keys sort in byte order.
 #[repr(u32)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ostrakon_store_keys_kind {
@@ -18,7 +19,7 @@ pub enum ostrakon_store_keys_kind {
     One = 0,
     /// The keys that begin with `key`.
     Prefix = 1,
-    /// The keys from `key` on.
+    /// All keys greater than or equal to `key`.
     From = 2,
 }
 
@@ -28,13 +29,13 @@ pub enum ostrakon_store_keys_kind {
 pub struct ostrakon_store_keys {
     /// At most 512 bytes.
     pub key: *const u8,
-    /// Bytes of `key`.
+    /// Length of `key`.
     pub length: usize,
     /// An `ostrakon_store_keys_kind`.
     pub kind: u32,
 }
 
-/// The field of a key that a compare looks at. Each number of a missing key counts as 0.
+/// The field that a compare tests. For a missing key, all numeric fields are 0.
 #[repr(u32)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ostrakon_store_field {
@@ -46,7 +47,7 @@ pub enum ostrakon_store_field {
     Modified = 2,
     /// The lease.
     Lease = 3,
-    /// The value. The compare does not hold for a missing key.
+    /// The value. The compare fails for a missing key.
     Value = 4,
 }
 
@@ -78,7 +79,7 @@ pub struct ostrakon_store_compare {
     pub number: u64,
     /// The operand of VALUE.
     pub value: *const u8,
-    /// Bytes of `value`.
+    /// Length of `value`.
     pub value_length: usize,
 }
 
@@ -86,7 +87,7 @@ pub struct ostrakon_store_compare {
 #[repr(u32)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ostrakon_store_op_kind {
-    /// Reads keys, in their order.
+    /// Reads keys in ascending order.
     Get = 0,
     /// Sets the value and the lease of one key.
     Put = 1,
@@ -94,7 +95,7 @@ pub enum ostrakon_store_op_kind {
     Delete = 2,
     /// Like GET, without the values.
     Keys = 3,
-    /// Like GET, without the items. The piece DONE has their number.
+    /// Like GET, but returns only the count, in the DONE piece.
     Count = 4,
 }
 
@@ -106,21 +107,21 @@ pub struct ostrakon_store_op {
     pub keys: ostrakon_store_keys,
     /// An `ostrakon_store_op_kind`.
     pub kind: u32,
-    /// PUT and DELETE: 1 if the answer shall have the earlier versions.
+    /// PUT and DELETE: 1 to return the previous versions.
     pub previous: u32,
     /// GET: the revision to read, or 0 for the newest.
     pub revision: u64,
-    /// GET: the most keys to read, or 0 for all.
+    /// GET: the maximum number of keys, or 0 for all.
     pub limit: u64,
     /// PUT: the lease, or 0.
     pub lease: u64,
     /// PUT: the value.
     pub value: *const u8,
-    /// Bytes of `value`.
+    /// Length of `value`.
     pub value_length: usize,
 }
 
-/// A transaction. It carries out `then` if all compares hold, and `otherwise` if one does not.
+/// A transaction. It executes `then` if all compares succeed, and `otherwise` if any fails.
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct ostrakon_store_txn {
@@ -138,23 +139,23 @@ pub struct ostrakon_store_txn {
     pub otherwise_count: usize,
 }
 
-/// A request about a lease, or about the whole store. Each takes one number.
+/// A lease or compaction request. Each takes one numeric argument.
 #[repr(u32)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ostrakon_store_control {
-    /// Makes a lease that ends this many milliseconds after the last KEEP_ALIVE.
+    /// Grants a lease with this TTL in milliseconds.
     Grant = 0,
-    /// Begins the time of this lease anew.
+    /// Renews this lease.
     KeepAlive = 1,
-    /// Ends this lease, and deletes its keys.
+    /// Revokes this lease and deletes its keys.
     Revoke = 2,
-    /// Gives up the revisions below this one.
+    /// Discards the history before this revision.
     Compact = 3,
-    /// Lists some of the leases above this id. The piece DONE says whether there are more.
+    /// Lists one page of the leases above this ID. The DONE piece says whether there are more.
     Leases = 4,
 }
 
-/// The choice for an enumerator. `choices` has the order of the enumeration.
+/// Maps a C enumerator to an element of `choices`, which must be in the enum's order.
 fn choose<T: Copy>(enumerator: u32, choices: &[T]) -> Outcome<T> {
     let choice = usize::try_from(enumerator).ok().and_then(|at| choices.get(at));
     choice.copied().ok_or(ostrakon_error::UnknownValue)
@@ -229,7 +230,7 @@ impl ostrakon_store_op {
     }
 }
 
-/// Converts a list of C into the beginning of `room`.
+/// Converts a C array into the start of `storage`.
 ///
 /// # Safety
 /// `list` is null or points to `count` elements.
@@ -259,8 +260,8 @@ unsafe fn encode(request: &Request<'_>, to: *mut u8, room: usize, length: *mut u
     encoded.map(drop).map_err(|_| ostrakon_error::BufferTooSmall)
 }
 
-/// Writes the request for an `ostrakon_store_control` into `buffer`, and sets `*length`. After
-/// BUFFER_TOO_SMALL, `*length` is the room that is needed.
+/// Encodes an `ostrakon_store_control` request into `buffer`, whose capacity is `room`, and sets
+/// `*length`. On BUFFER_TOO_SMALL, `*length` is the required size.
 ///
 /// # Safety
 /// `buffer` is null or points to `room` bytes; `length` is null or points to a `size_t`.
@@ -292,9 +293,9 @@ pub unsafe extern "C" fn ostrakon_store_encode_control(
     write().err().unwrap_or(ostrakon_error::None)
 }
 
-/// Like `ostrakon_store_encode_control`, for a watch. The watch reports each change of `keys` from
-/// revision `from` on; 0 means the next one. With `previous` 1, the earlier version of a key comes
-/// before each change.
+/// Like `ostrakon_store_encode_control`, for a watch. It reports each change to `keys`, starting at
+/// revision `from`, or at the next one for 0. If `previous` is 1, the key's previous version precedes
+/// each change.
 ///
 /// # Safety
 /// `keys` is null or points to valid keys, whose bytes lie outside `buffer`.

@@ -1,4 +1,5 @@
-//! Reads, writes and watches.
+//! C entry points for key-value reads, writes, watches and node control. Each validates its arguments and
+//! forwards to the Rust kit's `Engine`. Reads and writes block until they finish.
 
 use core::ffi::{c_char, c_void};
 use core::ops::ControlFlow;
@@ -13,17 +14,16 @@ use crate::kit::error::{KitOutcome, code};
 use crate::kit::{KitBody, enter};
 use crate::{ostrakon_error, ostrakon_kit, ostrakon_kv_error};
 
-/// The longest key or prefix, without its terminating zero.
+/// Maximum length of a key or prefix, excluding the terminating NUL.
 pub const OSTRAKON_KV_KEY_BYTES: usize = 128;
 
 const _: () = assert!(OSTRAKON_KV_KEY_BYTES == KEY_BYTES_MAX);
 
-/// A key and its value. A zero byte follows each, so text can be used as a C string. The value is not
-/// aligned.
+/// A key and its value. Both are NUL-terminated, so text can be used as a C string. The value is not aligned.
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct ostrakon_kv_entry {
-    /// The whole key, with the prefix.
+    /// The full key, including the prefix.
     pub key: *const c_char,
     /// Its length. A key that was not written from C may contain zero bytes.
     pub key_length: usize,
@@ -45,12 +45,12 @@ impl ostrakon_kv_entry {
     }
 }
 
-/// What a watch reports. Applying each change in order keeps a copy of the watched keys.
+/// A watch event. Apply the events in order to maintain a local copy of the watched keys.
 #[repr(u32)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum ostrakon_kv_change {
-    /// No change waits.
+    /// No change is pending.
     None = 0,
     /// Discard the copy: a PUT for each existing key follows, and then SYNCED. This comes first, and
     /// again whenever the watch cannot resume, as after a factory reset.
@@ -63,12 +63,14 @@ pub enum ostrakon_kv_change {
     Synced = 4,
 }
 
+/// Borrows a key. An overlong one is cut at `KEY_BYTES_MAX + 1` bytes, which the engine rejects.
+///
 /// # Safety
 /// `text` is null or a C string.
 unsafe fn string<'a>(text: *const c_char) -> Outcome<&'a [u8]> {
     check_pointer(text)?;
-    // A call of `CStr::from_ptr` would need `strlen` from a C library.
-    // SAFETY: no byte behind the terminating zero is read.
+    // `CStr::from_ptr` would need `strlen` from a C library.
+    // SAFETY: no byte after the terminating NUL is read.
     unsafe {
         let length = (0..=KEY_BYTES_MAX)
             .take_while(|&at| text.add(at).read() != 0)
@@ -93,11 +95,11 @@ fn engine_with_watch(body: &mut KitBody, watch: u32) -> KitOutcome<&mut Engine> 
     require(engine.is_watch(watch as usize), ostrakon_kv_error::NoSuchWatch).map(|()| engine)
 }
 
-/// Reads the value of a key into `capacity` bytes at `value`, or returns NOT_FOUND. `*length` receives
-/// its length, also with BUFFER_TOO_SMALL.
+/// Reads a key's value into the `capacity` bytes at `value`, or returns NOT_FOUND. `*length` receives the
+/// value's length, even on BUFFER_TOO_SMALL.
 ///
-/// Like each read and write, this makes turns until the answer is there, also across a failover, and
-/// waits in the board's `sleep`.
+/// Like all reads and writes, this runs the event loop until the response arrives, even across a
+/// failover, and idles in the board's `sleep`.
 ///
 /// # Safety
 /// `kit` is null or comes from `ostrakon_kv_start_...`; the other pointers are null or valid.
@@ -228,8 +230,8 @@ pub unsafe extern "C" fn ostrakon_kv_list(
     code(call())
 }
 
-/// Begins to watch the keys that begin with `prefix`, without waiting, and sets `*watch`. The watch
-/// reports the existing keys, and then each change.
+/// Starts watching the keys with this prefix, without blocking, and sets `*watch`. The watch reports the
+/// existing keys, and then each change.
 ///
 /// # Safety
 /// `kit` is null or comes from `ostrakon_kv_start_...`; the other pointers are null or valid.
@@ -248,8 +250,8 @@ pub unsafe extern "C" fn ostrakon_kv_watch(
     code(call())
 }
 
-/// Takes the next change that has arrived, without waiting. The pointers in `*entry` are valid until
-/// the next call to the kit. After an error `*change` is NONE, and the watch starts over with RESET.
+/// Returns the next queued change, without blocking. The pointers in `*entry` are valid until the next
+/// call to the kit. After an error `*change` is NONE, and the watch restarts with RESET.
 ///
 /// # Safety
 /// `kit` is null or comes from `ostrakon_kv_start_...`; the other pointers are null or valid.
@@ -295,8 +297,9 @@ pub unsafe extern "C" fn ostrakon_kv_unwatch(kit: *mut ostrakon_kit, watch: u32)
     })
 }
 
-/// Keeps the node running between calls: makes one turn, and then calls the board's `sleep` for at most
-/// `time_max_us`, or for 0 while a watch has changes. Each error of the node is final: reset the machine.
+/// Keeps the node running between calls. Runs one event loop iteration, and then calls the board's
+/// `sleep` for at most `time_max_us`, or for 0 while a watch has changes. Node errors are permanent:
+/// reset the machine.
 ///
 /// # Safety
 /// `kit` is null or comes from `ostrakon_kv_start_...`.
@@ -320,7 +323,7 @@ pub unsafe extern "C" fn ostrakon_kv_wait(kit: *mut ostrakon_kit, time_max_us: u
     code(call())
 }
 
-/// Sets how long later calls wait for an answer. The default is 60 s.
+/// Sets the timeout of later calls. The default is 60 s.
 ///
 /// # Safety
 /// `kit` is null or comes from `ostrakon_kv_start_...`.
@@ -344,8 +347,8 @@ pub unsafe extern "C" fn ostrakon_kv_resign(kit: *mut ostrakon_kit) -> i32 {
     code(unsafe { enter(kit, |body| engine(body).map(Engine::resign)) })
 }
 
-/// Says with 1 or 0 whether this controller has its carrier and its address. A leader without them hands
-/// over to a controller that has them.
+/// Sets whether this controller has a carrier and an address (1 or 0). A leader without them hands over
+/// to a controller that has them.
 ///
 /// # Safety
 /// `kit` is null or comes from `ostrakon_kv_start_...`.

@@ -1,4 +1,5 @@
-//! The codes of a node's errors, and their texts.
+//! Error codes and messages for the `ostrakon_kv_...` calls, and their mapping from the Rust kit's
+//! `kv::Error`. Codes start at 200, above those of the kit.
 
 use core::ffi::CStr;
 
@@ -7,15 +8,15 @@ use ::ostrakon_kit::kv::{Error, OpenError};
 use crate::kit::error::Code;
 use crate::ostrakon_kit_error;
 
-/// The calls `ostrakon_kv_...` return 0, an error of the kit, or one of these. `ostrakon_error_text`
-/// has all texts. A failed write has changed nothing, unless its error says otherwise.
+/// The `ostrakon_kv_...` calls return 0, a kit error or one of these. `ostrakon_error_text` describes
+/// them all. A failed write has no effect, unless its error says otherwise.
 #[repr(i32)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum ostrakon_kv_error {
     /// The key does not exist.
     NotFound = 200,
-    /// `ostrakon_kv_compare_and_swap`: the key has another value.
+    /// `ostrakon_kv_compare_and_swap`: the key does not have the expected value.
     Mismatch = 201,
     /// The key is empty, or the key or prefix exceeds `OSTRAKON_KV_KEY_BYTES`.
     KeyLength = 202,
@@ -25,23 +26,23 @@ pub enum ostrakon_kv_error {
     BufferTooSmall = 204,
     /// All declared watches are in use.
     TooManyWatches = 205,
-    /// The number is not that of a watch.
+    /// The watch ID is invalid.
     NoSuchWatch = 206,
-    /// The call comes from the board's `sleep`, during another call.
+    /// The call was made from the board's `sleep` while another call was in progress.
     Busy = 207,
     /// No leader has served the call within the timeout.
     Unavailable = 208,
     /// The write was sent, but not acknowledged. It may or may not be applied.
     OutcomeUnknown = 209,
-    /// A listing or a verification could not go on where it was.
+    /// A listing or verification was interrupted and cannot resume. Start it again.
     Interrupted = 210,
-    /// The store has no room, even without its history.
+    /// The store is out of space, even after compacting its history.
     Full = 211,
-    /// The call needs a damaged block. A write may still be applied. Also a warning.
+    /// The call needs a corrupt block. A write may still be applied. Also passed to `warn`.
     Damaged = 212,
     /// This controller or the leader has not enabled maintenance.
     NoMaintenance = 213,
-    /// The node has unmounted.
+    /// The node has shut down.
     Stopped = 214,
     /// The memory does not come from `OSTRAKON_KV_MEMORY`, or is for another network.
     Memory = 215,
@@ -51,19 +52,19 @@ pub enum ostrakon_kv_error {
     TcpFunction = 217,
     /// The disk is smaller than the declared `volume_bytes`.
     DiskTooSmall = 218,
-    /// The volume was formatted with limits that do not fit the memory. Also a warning.
+    /// The volume was formatted with limits that do not fit the memory. Also passed to `warn`.
     VolumeMismatch = 219,
-    /// A warning: the volume does not open, and calls say why. The node tries again each second.
+    /// A warning: the volume cannot be opened. Calls return the cause, and the node retries every second.
     NoVolume = 220,
     /// The disk has data that is not a volume.
     DiskForeign = 221,
-    /// Both copies of the volume's super block are damaged.
+    /// Both superblock copies are corrupt.
     DiskCorrupt = 222,
-    /// A read has failed or has not filled its buffer, so the content of the disk is unknown.
+    /// A read failed or was short, so the disk's contents are unknown.
     DiskUnreadable = 223,
-    /// A write of the format has failed, or was not read back.
+    /// During formatting, a write failed or could not be read back.
     DiskUnwritable = 224,
-    /// The format has to fence the other controller, and cannot.
+    /// Formatting requires fencing the other controller, and that failed.
     FenceFailed = 225,
     /// The `peer` of a reformat is all zeros, or this controller itself.
     PeerParam = 226,
@@ -71,7 +72,7 @@ pub enum ostrakon_kv_error {
     DiskVersion = 227,
     /// The disk is blank or its format is unfinished, and `ostrakon_kv_forbid_formatting` was called.
     DiskBlank = 228,
-    /// The store has format 4, which firmware cannot lead. Also a warning.
+    /// The store has format 4, which firmware cannot serve. Also passed to `warn`.
     StoreFormat = 229,
 }
 

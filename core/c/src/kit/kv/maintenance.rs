@@ -1,4 +1,5 @@
-//! The care of the volume: verification, repair, factory reset and reformat.
+//! C entry points for store maintenance. The leader executes verification, repair and factory reset. A
+//! reformat runs locally, for a volume that cannot be opened.
 
 use core::ffi::{c_char, c_void};
 use core::ptr;
@@ -21,19 +22,19 @@ use crate::{ostrakon_error, ostrakon_kit, ostrakon_kv_error};
 pub enum ostrakon_kv_damage_kind {
     /// `block` is corrupt or unreadable.
     Block = 0,
-    /// The keys from `key` on, and below `below`, are lost.
+    /// The keys from `key` (inclusive) to `below` (exclusive) are lost.
     Keys = 1,
     /// `key` is lost.
     Key = 2,
-    /// There is more damage than was listed: findings came too fast, or concern data other than keys.
+    /// The list is incomplete: some findings overflowed the buffer, or concern data other than keys.
     Unlisted = 3,
 }
 
-/// A finding of a verification or a repair. Fields that its kind does not name are 0.
+/// Corruption found by a verification or repair. Fields that its kind does not use are 0.
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct ostrakon_kv_damage {
-    /// What is damaged.
+    /// What is corrupt.
     pub kind: ostrakon_kv_damage_kind,
     /// A disk block of 4096 bytes.
     pub block: u64,
@@ -85,8 +86,9 @@ unsafe fn maintain(
         .ok_or(ostrakon_kv_error::Damaged.into())
 }
 
-/// Links the code for verification, repair and factory reset. The leader carries these out, so call
-/// this on both controllers, right after the start. Once the volume is open, it returns NO_MAINTENANCE.
+/// Enables verification, repair and factory reset, and links in their code. The leader executes them, so
+/// call this on both controllers, right after starting. Once the volume is open it is too late, and the
+/// call returns NO_MAINTENANCE.
 ///
 /// # Safety
 /// `kit` is null or comes from `ostrakon_kv_start_...`.
@@ -107,8 +109,8 @@ pub unsafe extern "C" fn ostrakon_kv_forbid_formatting(kit: *mut ostrakon_kit) -
     code(unsafe { enter(kit, |body| engine(body).map(Engine::forbid_formatting)) })
 }
 
-/// Reads the whole store from the disk. Returns 0 if it is intact, and DAMAGED after it has reported
-/// the damage.
+/// Reads the entire store from disk. Returns 0 if it is intact. Otherwise passes the corruption to
+/// `report` and returns DAMAGED.
 ///
 /// # Safety
 /// `kit` is null or comes from `ostrakon_kv_start_...`; the other pointers are null or valid.
@@ -122,8 +124,8 @@ pub unsafe extern "C" fn ostrakon_kv_verify(
     code(unsafe { maintain(kit, Maintenance::Verify, report, context) })
 }
 
-/// Drops the damaged keys, which it reports, and keeps the others. Returns DAMAGED if the store is
-/// beyond this repair.
+/// Drops the corrupt keys, passes them to `report`, and keeps all others. Returns DAMAGED if the store
+/// cannot be repaired this way.
 ///
 /// # Safety
 /// `kit` is null or comes from `ostrakon_kv_start_...`; the other pointers are null or valid.
@@ -137,8 +139,8 @@ pub unsafe extern "C" fn ostrakon_kv_repair(
     code(unsafe { maintain(kit, Maintenance::Repair, report, context) })
 }
 
-/// Deletes all keys, and overwrites their blocks. Both controllers keep running, and a reset that a
-/// power cut interrupts resumes by itself. Returns DAMAGED if a block could not be overwritten.
+/// Deletes all keys and overwrites their blocks. Both controllers keep running. A reset interrupted by a
+/// power failure resumes automatically. Returns DAMAGED if a block could not be overwritten.
 ///
 /// # Safety
 /// `kit` is null or comes from `ostrakon_kv_start_...`.
@@ -148,9 +150,9 @@ pub unsafe extern "C" fn ostrakon_kv_factory_reset(kit: *mut ostrakon_kit) -> i3
     code(unsafe { maintain(kit, Maintenance::FactoryReset, None, ptr::null_mut()) })
 }
 
-/// After DISK_FOREIGN or DISK_CORRUPT: fences the other controller, erases the disk, and formats it.
-/// After DISK_BLANK it only formats. A volume that opens is left as it is.
-/// `peer` has the first `length` bytes of the other `fence_param`.
+/// Recovers from DISK_FOREIGN or DISK_CORRUPT: fences the other controller, erases the disk and formats
+/// it. After DISK_BLANK it only formats. A volume that opens successfully is left untouched. `peer` is
+/// the other controller's `fence_param`, zero-padded after `length` bytes.
 ///
 /// # Safety
 /// `kit` is null or comes from `ostrakon_kv_start_...`; the other pointers are null or valid.

@@ -1,8 +1,8 @@
-//! The store of a controller pair as plain calls: [`kv`](::ostrakon_kit::kv) for C.
+//! The `ostrakon_kv_...` calls: C bindings for the controller pair's key-value store,
+//! [`kv`](::ostrakon_kit::kv).
 //!
-//! - `start`: lays a node out in the caller's memory. `tcp`: its network on the caller's sockets.
-//! - `calls`: reads, writes and watches. `maintenance`: the care of the volume.
-//! - `error`: the codes of the node's errors.
+//! `start` constructs a node, `tcp` adapts the caller's sockets, and `calls` and `maintenance` hold the
+//! operations. This file has the blocking loop that they share.
 
 mod calls;
 mod error;
@@ -27,7 +27,7 @@ fn engine(body: &mut KitBody) -> KitOutcome<&mut Engine> {
     Ok(body.controller.engine().ok_or(ostrakon_kit_error::WrongKind)?)
 }
 
-/// Makes turns until a call has ended. Returns whether its condition held.
+/// Runs the event loop until `call` finishes. Returns whether its condition, such as a compare, succeeded.
 ///
 /// # Safety
 /// `kit` is null or comes from `ostrakon_kv_start_...`.
@@ -37,7 +37,7 @@ unsafe fn run(
     visit: &mut dyn FnMut(Progress<'_>),
 ) -> KitOutcome<bool> {
     let mut turn = |body: &mut KitBody| {
-        // The end of the run also ends the call, which then reports it.
+        // Ignore the end of the run here: it also fails the call, so `collect` reports it.
         let time = body
             .turn()
             .ok()

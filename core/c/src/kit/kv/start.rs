@@ -1,4 +1,5 @@
-//! Lays a node out in the caller's memory.
+//! `ostrakon_kv_start_...`: partitions the memory declared by `OSTRAKON_KV_MEMORY`, and constructs a
+//! key-value node in it. The size constants here feed that macro, which is in `cbindgen.toml`.
 
 use core::ffi::c_void;
 use core::slice;
@@ -21,28 +22,29 @@ use crate::{
     ostrakon_link, ostrakon_link_counters, ostrakon_tcp,
 };
 
-/// A part of `OSTRAKON_KV_BYTES`: the kit and the mount, where pointers have 64 bits.
+/// Part of `OSTRAKON_KV_BYTES`: the kit and the mount, on 64-bit targets.
 #[cfg(target_pointer_width = "64")]
 pub const OSTRAKON_KV_BASE_BYTES: usize = 35328;
 
-/// A part of `OSTRAKON_KV_BYTES`: the kit and the mount, where pointers are shorter.
+/// Part of `OSTRAKON_KV_BYTES`: the kit and the mount, on smaller targets.
 #[cfg(not(target_pointer_width = "64"))]
 pub const OSTRAKON_KV_BASE_BYTES: usize = 33792;
 
-/// A part of `OSTRAKON_KV_BYTES`: one page of the cache.
+/// Part of `OSTRAKON_KV_BYTES`: one cache page.
 pub const OSTRAKON_KV_PAGE_BYTES: usize = 4128;
 
-/// A part of `OSTRAKON_KV_BYTES`: one request at the server.
+/// Part of `OSTRAKON_KV_BYTES`: one request slot on the leader.
 pub const OSTRAKON_KV_CALL_BYTES: usize = 2112;
 
 /// The `network` of `OSTRAKON_KV_MEMORY` for a serial link.
 pub const OSTRAKON_KV_SERIAL: usize = 11520;
 
-/// The controller ends here. Then come [`Fixed`], the network, the frames, the calls and the bytes.
+/// End of the controller. It is followed by [`Fixed`], the network buffers, the cache frames, the request
+/// slots and the byte buffers.
 const FIXED_OFFSET: usize = 1280 + LARGE_STORE_BYTES / 8;
 
-/// Cargo may turn on core's feature `store-large` for another crate of the same build. The store is
-/// then larger than the header says, and a start with too little memory is refused.
+/// Cargo's feature unification may enable core's `store-large`. The store is then larger than the header
+/// says, and starting with too little memory fails.
 const LARGE_STORE_BYTES: usize = if ostrakon_core::store::tools::SERVES_LARGE {
     4096
 } else {
@@ -68,18 +70,18 @@ pub struct ostrakon_kv_memory {
     pub start: *mut c_void,
     /// At least `OSTRAKON_KV_BYTES` of the fields below.
     pub bytes: usize,
-    /// The volume takes this much from the start of the disk: 2 MiB to 1 GiB.
+    /// Volume size, from the start of the disk: 2 MiB to 1 GiB.
     pub volume_bytes: u64,
-    /// The longest value: up to 16 KiB, and a 512th of the volume.
+    /// Maximum value size: up to 16 KiB, and at most 1/512 of the volume.
     pub value_bytes: usize,
-    /// The watches that each controller can have at once, up to 4.
+    /// Concurrent watches per controller, up to 4.
     pub watches: usize,
     /// `OSTRAKON_KV_SERIAL`, or `OSTRAKON_KV_TCP(connections)`.
     pub network: usize,
 }
 
 impl ostrakon_kv_memory {
-    /// `None` unless the memory holds all parts.
+    /// `None` if the parameters are invalid or the memory is too small.
     fn sizes(&self) -> Option<Sizes> {
         let sizes = Sizes::new(self.volume_bytes, self.value_bytes, self.watches).ok()?;
         let slots = sizes.pages * size_of::<Frame>() + sizes.calls * size_of::<CallSlot>();
@@ -88,7 +90,7 @@ impl ostrakon_kv_memory {
     }
 
     /// # Safety
-    /// `sizes` are this memory's. It is aligned, unused, and valid for ever.
+    /// `sizes` comes from `self.sizes()`. The memory is aligned, unused and valid forever.
     unsafe fn parts(&self, sizes: Sizes) -> Parts {
         // SAFETY: the parts follow one another within the memory, aligned as the assertions above
         // say. `Fixed` has only `MaybeUninit` fields.
@@ -105,11 +107,13 @@ impl ostrakon_kv_memory {
     }
 }
 
+/// Bump-allocates and initializes `count` values at `next`.
+///
 /// # Safety
-/// `next` is aligned, and has unused room for `count` values for ever.
+/// `next` is aligned, and points to unused memory for `count` values that stays valid forever.
 unsafe fn carve<T>(next: &mut *mut c_void, count: usize, value: impl Fn() -> T) -> &'static mut [T] {
     let first = next.cast::<T>();
-    // SAFETY: the caller guarantees the room.
+    // SAFETY: the caller guarantees the memory.
     unsafe {
         (0..count).for_each(|index| first.add(index).write(value()));
         *next = first.add(count).cast();
@@ -176,7 +180,7 @@ impl<C: Clock, N: NodeNetwork> Controller for NodeKit<C, N> {
     }
 }
 
-/// The configuration of a voter. It can fence, unless it has chosen a lease alone.
+/// Turns `config`, or the default, into a voter's configuration. Without a lease, fencing is forced on.
 ///
 /// # Safety
 /// `config` is null or valid.
@@ -196,7 +200,7 @@ unsafe fn voter_config(config: *const ostrakon_config, board: &ostrakon_board) -
     })
 }
 
-/// `network` gets the address and the size of its memory.
+/// Constructs and starts the node. `network` receives the address and size of the network's memory.
 ///
 /// # Safety
 /// The pointers are null or valid.
@@ -223,7 +227,7 @@ unsafe fn start<N: NodeNetwork>(
             config.server_addr = ostrakon_address::from(options.server_addr());
         }
         let wanted = config.read()?;
-        // `init` clears the word behind the controller, so that word is no part of `Fixed`.
+        // `init` zeroes the 8 bytes at `END`, so they must not overlap `Fixed`.
         const END: usize = FIXED_OFFSET - OSTRAKON_MOUNT_ALIGN;
         init::<END, _>((memory.start, memory.bytes), memory.bytes, &board, kit, |_| {
             let network = network(memory.start.byte_add(BASE_BYTES), memory.network)?;
@@ -244,12 +248,12 @@ unsafe fn start<N: NodeNetwork>(
 }
 
 /// Starts one controller of a pair with a serial link, and sets `*kit`. This does no I/O: the node
-/// opens the volume, or formats a blank disk, once it runs. It remounts by itself after an eviction.
+/// opens the volume, or formats a blank disk, once it runs. It rejoins automatically after an eviction.
 ///
-/// `slot` is 1 on one controller and 2 on the other. `config` is null for the default times, or comes
-/// from `ostrakon_config_default`. Its `voter` and `service` are ignored.
+/// `slot` is 1 on one controller and 2 on the other. `config` is null for the default timeouts, or is
+/// initialized by `ostrakon_config_default`. Its `voter` and `service` are ignored.
 ///
-/// The kit takes the calls `ostrakon_kv_...`, and `ostrakon_kit_turn`, `_run`, `_handle_fence`,
+/// This kit supports all `ostrakon_kv_...` calls, and `ostrakon_kit_turn`, `_run`, `_handle_fence`,
 /// `_unmount`, `_now`, `_set_peer_signal` and `_link_counters`.
 ///
 /// # Safety

@@ -1,4 +1,6 @@
-//! The non-blocking sockets of a TCP stack in C, as the kit's network.
+//! Implements the kit's `Network` on non-blocking C socket callbacks, for `ostrakon_kv_start_tcp`. It
+//! adds per-connection buffering, backpressure and a lingering close. A *turn* is one event loop
+//! iteration.
 
 use core::ffi::c_void;
 use core::mem::offset_of;
@@ -12,46 +14,46 @@ use crate::convert::{check_pointer, read_functions};
 use crate::kit::error::KitOutcome;
 use crate::{ostrakon_address, ostrakon_kv_error};
 
-/// Bytes that each connection takes. See `OSTRAKON_KV_TCP`.
+/// Memory per connection. See `OSTRAKON_KV_TCP`.
 pub const OSTRAKON_TCP_CONNECTION_BYTES: usize = 5184;
 
-/// The fewest connections: the client's, the peer's, and one of the peer's previous boot.
+/// One outgoing connection, one from the peer, and a stale one from the peer's previous boot.
 const CONNECTIONS_MIN: usize = 3;
 
-/// A frame of a stream behind a full message, and room for short messages.
+/// Holds a maximum-size message and a store frame, with space left for short messages.
 const OUTGOING_BYTES: usize = 4 * MESSAGE_BYTES_MAX;
-/// The reads of one connection in one turn. A flood must not keep the loop from the disk.
+/// Limits the reads per connection and turn, so that a flood cannot starve disk I/O.
 const READS_PER_TURN: usize = 8;
-/// How soon a socket is asked again that is connecting, or has not taken all output.
+/// Poll interval for a socket that is connecting or has unsent output.
 const RETRY: Duration = Duration::from_millis(5);
 /// How long a closed connection may take to pass its last output to the stack.
 const LINGER: Duration = Duration::from_secs(3);
 
-/// The sockets of your TCP stack, such as lwIP. The kit copies this structure, and does all
-/// buffering and flow control. No function may wait, or call the kit.
+/// Socket callbacks for your TCP stack, such as lwIP. The kit copies this structure, and does all
+/// buffering and flow control. No callback may block or call into the kit.
 ///
-/// A socket is any number from 0 on. Turn Nagle's algorithm off on each. Incoming bytes and
-/// connections must end the board's `sleep`.
+/// A socket is any non-negative number. Disable Nagle's algorithm on each. Incoming data and connections
+/// must wake the board's `sleep`.
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct ostrakon_tcp {
-    /// Handed to every function; may be null.
+    /// Passed to every callback; may be null.
     pub context: *mut c_void,
-    /// Returns a socket that listens at `address`, or -1. Allow the reuse of the address.
+    /// Returns a socket that listens on `address`, or -1. Enable address reuse (SO_REUSEADDR).
     pub listen: unsafe extern "C" fn(context: *mut c_void, address: *const ostrakon_address) -> i32,
-    /// Returns the socket of a connection that waits at `listener`, or -1 if there is none.
+    /// Accepts a pending connection and returns its socket, or -1 if there is none.
     pub accept: unsafe extern "C" fn(context: *mut c_void, listener: i32) -> i32,
     /// Begins to connect. Returns the socket, or -1.
     pub connect: unsafe extern "C" fn(context: *mut c_void, address: *const ostrakon_address) -> i32,
-    /// Returns 1 if a socket of `connect` is connected, 0 while it tries, and -1 if it has failed.
+    /// Polls a socket from `connect`. Returns 1 if connected, 0 while in progress, or -1 on failure.
     pub is_connected: unsafe extern "C" fn(context: *mut c_void, socket: i32) -> i32,
-    /// Takes at most `length` received bytes. Returns their number, 0 if there are none yet, or -1 if
-    /// the connection has ended.
+    /// Reads up to `length` bytes. Returns the count, 0 if none are available, or -1 if the connection
+    /// has closed.
     pub read: unsafe extern "C" fn(context: *mut c_void, socket: i32, bytes: *mut u8, length: usize) -> i32,
     /// Sends or queues at most `length` bytes. Returns as `read` does.
     pub write:
         unsafe extern "C" fn(context: *mut c_void, socket: i32, bytes: *const u8, length: usize) -> i32,
-    /// Frees a socket, and still sends what it has queued. Called once for each socket.
+    /// Closes a socket. Queued data must still be sent. Called once per socket.
     pub close: unsafe extern "C" fn(context: *mut c_void, socket: i32),
 }
 
@@ -71,11 +73,11 @@ enum Use {
     Free = 0,
     Connecting(ConnId),
     Open(ConnId),
-    /// Core has closed the connection. Its output is sent until this time, which the next flush sets.
+    /// Closed by core, and draining its output until this deadline, which the next `flush` sets.
     Lingering(Option<Instant>),
 }
 
-/// All zeros are a free connection.
+/// All-zero memory is a valid, free connection.
 struct Connection {
     used: Use,
     socket: i32,
@@ -102,7 +104,8 @@ impl Connection {
         (self.incoming_bytes, self.outgoing_bytes, self.has_failed) = (0, 0, false);
     }
 
-    /// The bytes that a call has moved. It cannot have moved more than `length`.
+    /// Converts a callback's result to a byte count. A negative value or one above `length` fails the
+    /// connection.
     fn moved(&mut self, result: i32, length: usize) -> usize {
         let count = usize::try_from(result).ok().filter(|&count| count <= length);
         self.has_failed |= count.is_none();
@@ -120,9 +123,9 @@ impl Connection {
         }
     }
 
-    /// Reads once, and offers the input. Returns whether any byte has moved.
+    /// Reads once and delivers the buffered input. Returns whether any bytes were read or consumed.
     fn read(&mut self, tcp: &ostrakon_tcp, now: Instant, conn: ConnId, sink: &mut impl NetSink) -> bool {
-        // A client always takes input, because both ends would otherwise wait for each other.
+        // Backpressure applies only to the server side, or the two ends could deadlock.
         if conn != ConnId::CLIENT && self.is_backed_up() {
             return false;
         }
@@ -145,21 +148,22 @@ impl Connection {
     }
 }
 
-/// The network of an `ostrakon_tcp`. Its calls are safe because they follow the contract of that
-/// structure.
+/// The network on an `ostrakon_tcp`. Calling the callbacks is sound because the C caller guarantees that
+/// structure's contract.
 pub(super) struct Sockets {
     tcp: ostrakon_tcp,
     listener: Option<i32>,
-    /// When to look at the input that the last turn may have left.
+    /// When to poll again for input that the last turn may have left unread.
     due: Instant,
     message: &'static mut [u8],
-    /// The first one is the client's, so that strangers cannot keep it from its leader.
+    /// Index 0 is reserved for the connection to the leader, so that incoming ones cannot crowd it out.
     connections: &'static mut [Connection],
 }
 
 impl Sockets {
     /// # Safety
-    /// `tcp` is null or valid, but for null functions. `memory` is aligned, and has `bytes` bytes for ever.
+    /// `tcp` is null or valid, except that its callbacks may be null. `memory` is aligned, and valid for
+    /// `bytes` bytes forever.
     pub(super) unsafe fn new(
         tcp: *const ostrakon_tcp,
         memory: *mut c_void,
@@ -193,7 +197,7 @@ impl Sockets {
         }
     }
 
-    /// Accepts while there is room. Further connections wait in the stack's backlog.
+    /// Accepts connections while slots are free. The rest wait in the stack's backlog.
     fn accept(&mut self, now: Instant, sink: &mut impl NetSink) {
         let Some(listener) = self.listener else { return };
         for connection in self.connections[1..].iter_mut().filter(|it| it.used == Use::Free) {
@@ -276,7 +280,7 @@ impl Network for Sockets {
     fn flush(&mut self, now: Instant) -> Option<Instant> {
         let mut due = self.due;
         for connection in self.connections.iter_mut() {
-            // A turn is also due if this write makes room, or fails.
+            // Check before writing: a turn is also needed if the write drains the buffer or fails.
             if connection.outgoing_bytes > 0 || matches!(connection.used, Use::Connecting(_)) {
                 due = due.min(now + RETRY);
             }
@@ -287,7 +291,7 @@ impl Network for Sockets {
                     || now >= *until.get_or_insert(now + LINGER))
             {
                 connection.close(&self.tcp);
-                // A connection in the backlog may have waited for this place.
+                // A connection in the backlog may be waiting for this slot.
                 due = now;
             }
         }
