@@ -1,5 +1,5 @@
-//! Two controllers that share one disk, and have no network: here two processes that share one
-//! file. One of them is active at a time.
+//! Active/standby controllers with a shared disk and no network (*electors*), simulated by two
+//! processes that share a file.
 //!
 //! ```sh
 //! cargo run -p ostrakon-core --example no_network -- format pair.img
@@ -7,8 +7,8 @@
 //! cargo run -p ostrakon-core --example no_network -- run pair.img
 //! ```
 //!
-//! Kill or stop the one that says `ACTIVE`: the other one fences it, and says `ACTIVE`. Type
-//! `leave` to leave cleanly. `common` has the clock, the disk and the board.
+//! Kill or stop the one that prints `ACTIVE`: the other fences it and takes over. Type `leave` for a
+//! clean shutdown. `common` has the clock, the disk and the board.
 
 #![forbid(unsafe_code)]
 
@@ -25,7 +25,7 @@ fn run(path: &str) -> Result<()> {
         let elector = kit.start_elector(&mut place, |_| {})?;
         match kit.run_elector(elector)? {
             Unmounted::Farewell => return Ok(()),
-            // The leadership did not end cleanly. Start again with a new rid.
+            // Leadership ended uncleanly, so rejoin with a new node ID.
             Unmounted::Superseded => {}
             how => return Err(format!("the elector has ended: {how:?}").into()),
         }

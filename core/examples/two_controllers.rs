@@ -1,5 +1,5 @@
-//! Two controllers that share one disk: here two processes that share one file. One of them is
-//! active at a time.
+//! Active/standby controllers with a shared disk and TCP, simulated by two processes that share a
+//! file. Each runs a `Mount`, which is one node of the cluster.
 //!
 //! ```sh
 //! cargo run -p ostrakon-core --example two_controllers -- format shared.img
@@ -7,8 +7,8 @@
 //! cargo run -p ostrakon-core --example two_controllers -- run shared.img 127.0.0.1:7002
 //! ```
 //!
-//! Kill the one that says `ACTIVE`: the other one fences it, and says `ACTIVE`. Type `leave` to
-//! leave cleanly.
+//! Kill the one that prints `ACTIVE`: the other fences it and takes over. Type `leave` for a clean
+//! shutdown.
 //!
 //! `common` has the clock, the disk and the board, and `common/sockets.rs` has the network.
 
@@ -24,7 +24,7 @@ use std::net::SocketAddr;
 use common::Result;
 use ostrakon_core::{FixedMemory, Mount, NoService, Unmounted};
 
-/// Clients that the volume has room for.
+/// Capacity of the volume's client table.
 const CLIENTS: usize = 8;
 
 fn run(path: &str, addr: SocketAddr) -> Result<()> {
@@ -32,7 +32,7 @@ fn run(path: &str, addr: SocketAddr) -> Result<()> {
     let mut place = MaybeUninit::<Mount<FixedMemory<CLIENTS, { CLIENTS + 16 }>, _>>::uninit();
     loop {
         let mount = kit.start_mount(&mut place, Some(addr), |_| NoService)?;
-        // After an eviction or an unclean end of leadership, mount again with a new rid.
+        // After an eviction or an unclean loss of leadership, rejoin with a new node ID.
         if !matches!(kit.run_mount(mount)?, Unmounted::Evicted | Unmounted::Superseded) {
             return Ok(());
         }

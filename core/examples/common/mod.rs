@@ -1,4 +1,4 @@
-//! What both examples use: a file as the disk, and a process as the board. `kill` is the fence.
+//! Simulated hardware for both examples: a file is the disk, a process is the board, and `kill` fences.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read};
@@ -21,10 +21,10 @@ const DISK_BLOCKS: u64 = 1024;
 /// With this many blocks, one request reads the whole quorum region.
 const TRANSFER_BLOCKS: usize = 64;
 
-/// Joins the parts of one controller.
+/// Builds the kit for one controller.
 pub(crate) fn kit<N>(path: &str, network: N) -> Result<Kit<impl Clock, impl Disk, impl Board, N>> {
     let started = std::time::Instant::now();
-    // This clock stands still while the machine is suspended. A real port must use CLOCK_BOOTTIME.
+    // This clock stops during suspend. A real port must use CLOCK_BOOTTIME.
     let clock = move || Instant(started.elapsed().as_micros() as u64);
     let file = SharedFile(OpenOptions::new().read(true).write(true).open(path)?);
     let disk = BlockingDisk::new(file, vec![0; TRANSFER_BLOCKS * BLOCK_BYTES].leak())?;
@@ -45,7 +45,7 @@ pub(crate) fn kit<N>(path: &str, network: N) -> Result<Kit<impl Clock, impl Disk
     Ok(Kit::new(clock, disk, board, network))
 }
 
-/// Lays a volume out on a new file. One vote elects a leader.
+/// Formats a new file as a volume with a quorum of one vote.
 pub(crate) fn format(path: &str, clients: u32) -> Result<()> {
     let file = OpenOptions::new().write(true).create_new(true).open(path)?;
     file.set_len(DISK_BLOCKS * BLOCK_BYTES as u64)?;
@@ -88,12 +88,12 @@ impl Driver for SharedFile {
     }
 }
 
-/// The board. Its threads send their orders to one channel.
+/// The board. Its console and fence threads send commands for the kit through one channel.
 struct Process {
     param: FenceParam,
     orders: Receiver<Order>,
     reporter: Sender<Order>,
-    /// The order that has ended the last sleep.
+    /// The command that ended the last sleep, until the kit fetches it.
     first: Option<Order>,
     active: bool,
 }
@@ -140,7 +140,7 @@ impl Board for Process {
     }
 }
 
-/// Tells the others how to fence this process: by its id and its start time.
+/// This process's fence parameter: its pid and start time.
 fn own_fence_param() -> io::Result<FenceParam> {
     let pid = std::process::id().to_string();
     let text = format!("{pid}.{}", start_of(&pid).ok_or(io::ErrorKind::NotFound)?);
@@ -153,7 +153,7 @@ fn own_fence_param() -> io::Result<FenceParam> {
 pub(crate) fn kill(param: FenceParam) -> FenceOutcome {
     let text = String::from_utf8_lossy(&param.0);
     let Some((pid, started)) = text.trim_end_matches('\0').split_once('.') else {
-        // This victim did not say how to fence it.
+        // The victim published no usable fence parameter.
         return FenceOutcome::Failed;
     };
     while start_of(pid).is_some_and(|found| found == started) {
@@ -163,7 +163,7 @@ pub(crate) fn kill(param: FenceParam) -> FenceOutcome {
     FenceOutcome::Drained
 }
 
-/// The start time of a living process. It tells this process from a later one with the same pid.
+/// A live process's start time, which guards against pid reuse.
 fn start_of(pid: &str) -> Option<String> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let (_, fields) = stat.rsplit_once(") ")?;

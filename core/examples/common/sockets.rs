@@ -1,5 +1,5 @@
-//! The kit's trait `Network` on the sockets of an operating system. Firmware with smoltcp or a
-//! serial line needs nothing like this.
+//! Implements the kit's `Network` trait on `std` sockets, for the examples. Firmware with smoltcp or a
+//! serial line uses the kit's own adapters instead.
 
 use std::collections::HashMap;
 use std::io::{self, ErrorKind, Read, Write};
@@ -18,7 +18,7 @@ const CONNECT_TIME_MAX: std::time::Duration = std::time::Duration::from_secs(1);
 #[derive(Default)]
 pub(crate) struct Sockets {
     listener: Option<TcpListener>,
-    /// A thread makes the client's connection.
+    /// The outgoing connection, while a thread runs the blocking connect.
     connecting: Option<(ConnId, Receiver<io::Result<TcpStream>>)>,
     /// Each connection, with the input that core has not consumed.
     conns: HashMap<ConnId, (TcpStream, Vec<u8>)>,
