@@ -1,4 +1,5 @@
-//! Linker arguments of the image, which has its own memory layout.
+//! Passes the linker arguments for the bare-metal x86_64 image, which is not relocatable and takes its
+//! memory layout from `link.ld`.
 
 fn main() {
     let folder = std::env::var("CARGO_MANIFEST_DIR").expect("cargo names the package's folder");

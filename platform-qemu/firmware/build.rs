@@ -1,4 +1,5 @@
-//! Linker arguments: the board's memory, and the layout of `riscv-rt`, which has the start-up code.
+//! Passes the linker scripts for the RISC-V firmware: `memory.x` has the board's memory map, and `link.x`
+//! comes from `riscv-rt`, which provides the startup code.
 
 fn main() {
     let folder = std::env::var("CARGO_MANIFEST_DIR").expect("cargo names the package's folder");

@@ -1,4 +1,5 @@
-//! Parses the kernel's command line, which has `key=value` words.
+//! Parses the image's settings at boot, from `key=value` arguments on the kernel command line. They
+//! configure the node, or select the format or disk test mode.
 
 use core::fmt;
 use core::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
@@ -14,12 +15,12 @@ use crate::log::Level;
 /// Longest name of a node, in bytes.
 pub(crate) const NAME_BYTES: usize = 16;
 
-/// How earlier leaders are silenced.
+/// How a former leader is stopped from writing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum FenceMode {
     /// By a request on the control line.
     Line,
-    /// By the read lease, which does not cover every failure.
+    /// By waiting for its lease to expire, which does not cover every failure.
     Lease(Duration),
 }
 
@@ -36,31 +37,30 @@ pub(crate) struct Settings {
     /// `host=HEX`: identity of this machine, the same after each boot. Without it, an earlier boot
     /// counts as another machine.
     pub(crate) host: HostId,
-    /// `ip=ADDRESS/PREFIX`, `gateway=ADDRESS` and `network-cut-ms=`. QEMU's own gateway also leads
-    /// to the loopback network of its host. So guests and processes of that host use the same
-    /// addresses for one another.
+    /// `ip=ADDRESS/PREFIX`, `gateway=ADDRESS` and `network-cut-ms=`. QEMU's gateway also routes to the
+    /// host's loopback network, so guests and host processes use the same addresses for each other.
     pub(crate) place: Place,
     /// `log=error|warn|info|debug|trace`.
     pub(crate) level: Level,
-    /// `io-timeout-ms=`: W.
+    /// `io-timeout-ms=`: the longest that a write may stay in flight.
     pub(crate) write_time_max: Duration,
-    /// `silence-ms=`.
+    /// `silence-ms=`: the failure-detection time.
     pub(crate) silence_max: Duration,
-    /// `recovery-ms=`.
+    /// `recovery-ms=`: how long a client has to reconnect before it is evicted.
     pub(crate) recovery_time: Duration,
     /// `fence-timeout-ms=`.
     pub(crate) fence_time_max: Duration,
     /// `watchdog-ms=`: with a lease, QEMU's watchdog resets this machine if the main loop stops for
     /// this long.
     pub(crate) watchdog: Option<Duration>,
-    /// `conformance=BLOCK`: runs core's test of a disk instead of a mount. The test overwrites the
-    /// blocks of one request, from this block on. The same disk must be attached twice.
+    /// `conformance=BLOCK`: runs the disk conformance test instead of a node. It overwrites
+    /// `TRANSFER_BLOCKS` blocks, starting at this one. The same disk must be attached twice.
     pub(crate) conformance: Option<BlockNo>,
-    /// `format=VOTES`: overwrites the disk with a new volume instead of a mount.
+    /// `format=VOTES`: formats a blank disk with this quorum instead of running a node.
     pub(crate) format: Option<u16>,
 }
 
-/// A word that is not valid.
+/// An invalid command line argument.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BadWord<'a> {
     word: &'a str,
@@ -102,7 +102,7 @@ impl Settings {
     /// Parses the command line.
     ///
     /// # Errors
-    /// The first invalid word. Words without `=`, or with a dot in the key, belong to the loader
+    /// The first invalid argument. Arguments without `=`, or with a dot in the key, belong to the loader
     /// and are ignored.
     pub(crate) fn parse(line: &str) -> Result<Self, BadWord<'_>> {
         let mut settings = Self::default();

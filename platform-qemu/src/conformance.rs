@@ -1,5 +1,5 @@
-//! Runs core's conformance test of a disk. The same disk is attached to two slots, each with its
-//! own driver.
+//! The `conformance=` boot mode: runs core's disk conformance test. The same disk is attached to two
+//! virtio slots, so that the test can write through one driver and read through the other.
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::ids::BlockNo;
@@ -16,7 +16,7 @@ use crate::{REQUESTS, TRANSFER_BLOCKS, missing, report};
 
 static SCRATCH: ConstStaticCell<[u8; TRANSFER_BLOCKS * BLOCK_BYTES]> = ConstStaticCell::new([0; _]);
 
-/// Runs the test on the blocks from `first` on, and overwrites them. `seed` must be random.
+/// Runs the test, which overwrites blocks starting at `first`. `seed` must be random.
 ///
 /// # Errors
 /// If there are not two disks.
@@ -51,8 +51,7 @@ pub(crate) fn run(
             }
             None => {}
         }
-        // The test returns the bytes before it says which driver must write them, so they need
-        // their own buffer.
+        // `poll_disk` fills the buffer before we know which driver to use, hence the scratch copy.
         if let Some((side, request)) = test.poll_disk(clock.now(), scratch) {
             let disk = &mut sides[usize::from(side == Side::There)];
             let Some(buffer) = disk.buffer() else {

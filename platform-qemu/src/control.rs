@@ -1,10 +1,10 @@
-//! The control line, which is the second serial port. An appliance would have a reset line and a
-//! service processor there.
+//! The control line: a line-based text protocol on the second serial port, polled by `host`. It stands in
+//! for an appliance's service processor and reset line.
 //!
-//! It carries lines of text. Outgoing: `hello RID NAME`, `event WORDS`, `fence TERM RID ADDRESS
-//! ATTEMPT`. Incoming: `done TERM RID`, `failed TERM RID`, `unmount` and `force`, and `panic` and
-//! `hang` to see what the other nodes do then. The orders for the store are `put KEY VALUE`,
-//! `get KEY`, `watch PREFIX`, `lock KEY` and `unlock KEY`.
+//! - Output: `hello RID NAME` (RID is the node ID), `event ...` and `fence TERM RID ADDRESS ATTEMPT`.
+//! - Input: the fence results `done TERM RID` and `failed TERM RID`, `unmount` and `force`, and `panic`
+//!   and `hang` for fault injection.
+//! - Store input: `put KEY VALUE`, `get KEY`, `watch PREFIX`, `lock KEY` and `unlock KEY`.
 
 use core::fmt::{self, Write};
 
@@ -27,31 +27,31 @@ const SENT: u8 = 1 << 5;
 const WHEN_RECEIVED: u8 = 1;
 const WHEN_SENT: u8 = 1 << 1;
 
-/// Size of the port's hardware queue.
+/// Size of the UART's transmit FIFO.
 const FIFO_BYTES: usize = 16;
 
-/// Size of the output queue. If it is full, whole lines are dropped, because nobody reads them.
+/// Size of the output queue. If the other end stops reading and it fills, entire lines are dropped.
 const QUEUE_BYTES: usize = 4096;
 
 /// Longest line in each direction.
 const LINE_BYTES: usize = 160;
 
-/// A message from the other end.
+/// A command received on the control line.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Order {
-    /// The victim of a fence request is silent for good.
+    /// The fence succeeded: the victim can never write again.
     Done(Ballot),
     /// The fence failed, or its result is unknown.
     Failed(Ballot),
-    /// Leave cleanly.
+    /// Shut down cleanly.
     Unmount,
-    /// Leave at once.
+    /// Stop immediately.
     Force,
     /// Panic.
     Panic,
-    /// Hang for good, like firmware that is stuck.
+    /// Hang forever, to simulate stuck firmware.
     Hang,
-    /// Use the store.
+    /// Run a store operation.
     Store(Job),
 }
 
@@ -68,8 +68,7 @@ impl Control {
     /// Initialises the port.
     pub(crate) fn start() -> Self {
         INTERRUPTS.write8(0);
-        // 115200 baud, 8 bits, no parity. Clears and enables the queues, and connects the
-        // interrupt.
+        // 115200 baud, 8 bits, no parity. Clear and enable the FIFOs, and enable the interrupt output.
         LINE.write8(0x80);
         PORT.write8(1);
         INTERRUPTS.write8(0);
@@ -114,7 +113,7 @@ impl Control {
         INTERRUPTS.write8(WHEN_RECEIVED | when_sent);
     }
 
-    /// Waits until everything was sent, but for at most `attempts` looks at the port.
+    /// Busy-waits until the output queue is empty, for at most `attempts` polls.
     pub(crate) fn drain(&mut self, attempts: u32) {
         for _ in 0..attempts {
             if self.outgoing.is_empty() {
@@ -124,9 +123,9 @@ impl Control {
         }
     }
 
-    /// The next valid message.
+    /// The next valid command. Invalid lines are logged and skipped.
     pub(crate) fn next_order(&mut self) -> Option<Order> {
-        // The port interrupts again only after this register was read.
+        // Reading this address (IIR) rearms the port's interrupt.
         FIFO.read8();
         while STATUS.read8() & RECEIVED != 0 {
             let byte = PORT.read8();

@@ -1,4 +1,5 @@
-//! Requests fences on the control line, and waits for their answers.
+//! Fencing for the image's `Board`: sends each request to the power switch on the serial control line,
+//! and tracks it until a result arrives or it times out.
 
 use heapless::Vec;
 use ostrakon_core::bounds::LOG_ENTRIES_MAX;
@@ -9,7 +10,7 @@ use ostrakon_core::platform::time::{Duration, Instant};
 use crate::control::Control;
 use crate::log::{info, warning};
 
-/// Largest number of fences that wait for an answer, one for each entry of the election log.
+/// Maximum number of pending fences: one per election log entry.
 const PENDING_MAX: usize = LOG_ENTRIES_MAX;
 
 struct Pending {
@@ -17,7 +18,7 @@ struct Pending {
     deadline: Instant,
 }
 
-/// Fences on the control line.
+/// The pending fence requests.
 pub(crate) struct Fencer {
     host: HostId,
     boot: BootId,
@@ -67,7 +68,7 @@ impl Fencer {
         None
     }
 
-    /// Takes an answer of the control line. Returns whether this fence was requested.
+    /// Removes a fence whose result has arrived. Returns whether it was pending.
     pub(crate) fn take_answer(&mut self, victim: Ballot) -> bool {
         let asked = self.pending.iter().position(|pending| pending.victim == victim);
         if asked.is_none() {
@@ -76,7 +77,7 @@ impl Fencer {
         asked.map(|index| self.pending.swap_remove(index)).is_some()
     }
 
-    /// The next victim whose fence has failed, because no answer came in time.
+    /// Removes a fence that has timed out, and returns its victim.
     pub(crate) fn next_late(&mut self, now: Instant) -> Option<Ballot> {
         let late = self.pending.iter().position(|pending| now >= pending.deadline)?;
         Some(self.pending.swap_remove(late).victim)

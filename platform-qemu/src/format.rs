@@ -1,4 +1,5 @@
-//! Lays a new volume out on the disk, as an appliance does in the factory.
+//! The `format=` boot mode: writes a new volume to a blank disk, as an appliance would in the factory.
+//! The image then exits without joining the cluster.
 
 use ostrakon_core::bounds::{BLOCK_BYTES, SECTOR_BYTES};
 use ostrakon_core::platform::checksum;
@@ -12,12 +13,11 @@ use crate::{host, missing, store};
 
 const SECTORS: u64 = (BLOCK_BYTES / SECTOR_BYTES) as u64;
 
-/// Lays a volume out on which `quorum_count` votes elect a leader. The volume has a store if the
-/// disk has room for one.
+/// Formats a volume with a quorum of `quorum_count` votes, and with a store if the disk is large enough.
 ///
 /// # Errors
 /// If the disk is missing, too small or not empty, or if a write fails.
-// Not inlined, so that its blocks are not on the stack of a mount.
+// Not inlined, so that its block buffers do not use stack when the image runs a node.
 #[inline(never)]
 pub(crate) fn run(slot: Option<Slot>, quorum_count: u16, entropy: &mut Entropy) -> Result<Exit, Exit> {
     let disk = slot.and_then(|slot| VirtIOBlk::<IdentityMapped, _>::new(slot).ok());
@@ -25,7 +25,7 @@ pub(crate) fn run(slot: Option<Slot>, quorum_count: u16, entropy: &mut Entropy) 
     disk.disable_interrupts();
     let geometry = Geometry::plan(disk.capacity() / SECTORS, host::CLIENTS as u32);
     let geometry = geometry.map_err(|_| missing("disk with room for a volume"))?;
-    // A volume may be in use. Its leader would go on beside the leader of the new one.
+    // Require a blank disk. The leader of an existing volume would keep running alongside the new one.
     let mut block = [0; BLOCK_BYTES];
     for at in 0..geometry.region.0 {
         let read = disk.read_blocks((at * SECTORS) as usize, &mut block);

@@ -1,18 +1,15 @@
-//! ostrakon as a bare x86_64 image. It uses the same core as all platforms, without an operating
-//! system, `std` or a heap.
+//! An ostrakon node as a bare-metal x86_64 image, without an operating system, `std` or a heap. QEMU's
+//! `microvm` boots it through PVH.
 //!
-//! QEMU's `microvm` boots it by PVH.
-//!
-//! - [`machine`]: processor and board.
-//! - [`control`], [`fence`]: the control line, and fencing with it.
+//! - [`machine`]: CPU and board support.
+//! - [`control`], [`fence`]: the serial control line, and fencing through it.
 //! - [`command_line`]: the settings.
-//! - [`host`]: the kit's trait `Board`, and the loop around the mount.
-//! - [`store`]: the key-value store, and its client.
-//! - [`conformance`]: core's test of the disk, in place of a mount.
-//! - [`format`]: a new volume, in place of a mount.
-//! - [`log`]: messages for people.
+//! - [`host`]: the kit's `Board` trait, and the node's event loop.
+//! - [`store`]: the key-value store and its client.
+//! - [`conformance`], [`format`]: boot modes that test or format the disk instead of running a node.
+//! - [`log`]: the human-readable log.
 //!
-//! Only code that touches the machine is `unsafe`, and each place gives its reason.
+//! Only code that touches the hardware is `unsafe`.
 
 #![no_std]
 #![no_main]
@@ -90,7 +87,7 @@ fn run(clock: Clock, line: &str) -> Result<Exit, Exit> {
         store::BYTES / 1024,
         boot::STACK_BYTES / 1024
     );
-    // SAFETY: the slots of the board, mapped for good, and looked at here only, once.
+    // SAFETY: these are the board's virtio slots. They stay mapped, and are scanned only here, once.
     let mut devices = unsafe { Devices::find(SLOTS_AT, SLOT_BYTES, SLOTS) };
     let entropy = devices.rng.take().and_then(Entropy::start);
     let mut entropy = entropy.ok_or_else(|| missing("source of entropy"))?;
@@ -106,8 +103,8 @@ fn run(clock: Clock, line: &str) -> Result<Exit, Exit> {
     host::run(machine, &settings, |config| adjust(config, &settings, boot))
 }
 
-/// Starts the devices of a mount.
-// Not inlined, so that the parts are not on the stack of the mount.
+/// Initializes the devices and builds the kit.
+// Not inlined, so that its temporaries do not stay on the stack while the node runs.
 #[inline(never)]
 fn assemble(
     clock: Clock,
@@ -163,14 +160,14 @@ fn adjust(config: &mut Config, settings: &Settings, boot: BootId) {
     config.write_time_max = settings.write_time_max;
     config.silence_max = settings.silence_max;
     config.recovery_time = settings.recovery_time;
-    // The store needs the speed, and this machine has room for the table.
+    // The store needs the faster checksum, and this machine has enough memory for its table.
     config.checksum = checksum::portable;
     if let Some(voter) = &mut config.voter {
         (voter.can_fence, voter.lease) = match settings.fence {
             FenceMode::Line => (true, None),
             FenceMode::Lease(time) => (false, Some(time)),
         };
-        // Others must also wait for the watchdog's time-out.
+        // A successor must wait for the watchdog timeout in addition to the lease.
         voter.linger = settings.watchdog.unwrap_or(Duration::ZERO);
         voter.fence_time_max = settings.fence_time_max;
     }

@@ -1,4 +1,5 @@
-//! The network card as a smoltcp device. Its frames are static buffers, which are lent to the card.
+//! A virtio-net NIC as a smoltcp device, for the kit's TCP network. Frames live in static buffers, which
+//! the device owns from submission until completion.
 
 use log::warn;
 use smoltcp::phy::{Device, DeviceCapabilities, Medium, RxToken, TxToken};
@@ -23,10 +24,10 @@ static OUTGOING: TakeOnce<[Frame; FRAMES]> = TakeOnce::new();
 
 type Raw = VirtIONetRaw<IdentityMapped, Slot, FRAMES>;
 
-/// For each frame that the device has, the driver's token.
+/// The driver's token for each receive buffer that the device owns.
 type Lent = [Option<u16>; FRAMES];
 
-/// The same for outgoing frames, with the length that was sent.
+/// The token and frame length for each transmit buffer that the device owns.
 type LentParts = [Option<(u16, usize)>; FRAMES];
 
 /// The network card.
@@ -40,7 +41,7 @@ pub struct Card {
 }
 
 impl Card {
-    /// Starts the device. `None` if it does not work.
+    /// Initializes the device and posts all receive buffers. `None` on failure.
     pub fn start((transport, cable): (Slot, Cable)) -> Option<Self> {
         let mut raw = Raw::new(transport).ok()?;
         raw.enable_interrupts();
@@ -61,21 +62,21 @@ impl Card {
         self.raw.mac_address()
     }
 
-    /// Whether the cable is plugged in, and the device has returned a frame to send.
+    /// Whether the link is up and a transmit buffer is free.
     pub fn works(&mut self) -> bool {
         self.take_back_sent();
         self.cable.is_plugged_in() && self.outgoing_lent.iter().any(Option::is_none)
     }
 
     fn lend(&mut self, index: usize) {
-        // SAFETY: the frame is static, and nobody touches it before `receive` takes it back.
+        // SAFETY: the buffer is static, and is not accessed until `next_received` reclaims it.
         match unsafe { self.raw.receive_begin(&mut self.incoming[index].0) } {
             Ok(token) => self.incoming_lent[index] = Some(token),
             Err(error) => warn!("net: the queue takes no frame to receive into: {error:?}"),
         }
     }
 
-    /// The next received frame, and the position of its content.
+    /// The next received frame: its buffer index, and its range after the virtio header.
     fn next_received(&mut self) -> Option<(usize, core::ops::Range<usize>)> {
         loop {
             let token = self.raw.poll_receive()?;
@@ -100,7 +101,7 @@ impl Card {
                 return;
             };
             self.outgoing_lent[index] = None;
-            // SAFETY: the very bytes that this token was given for.
+            // SAFETY: these are the bytes that were submitted with this token.
             if let Err(error) = unsafe {
                 self.raw
                     .transmit_complete(token, &self.outgoing[index].0[..length])
@@ -119,7 +120,7 @@ impl Card {
             return;
         };
         fill(&mut frame[header..header + length]);
-        // SAFETY: the frame is static, and nobody touches it before `take_back_sent` takes it back.
+        // SAFETY: the buffer is static, and is not accessed until `reclaim_sent` reclaims it.
         match unsafe { self.raw.transmit_begin(&frame[..header + length]) } {
             Ok(token) => self.outgoing_lent[index] = Some((token, header + length)),
             Err(error) => warn!("net: the queue takes no frame: {error:?}"),
@@ -132,15 +133,13 @@ impl Device for Card {
     type TxToken<'a> = ToSend<'a>;
 
     fn receive(&mut self, _now: Instant) -> Option<(Received, ToSend<'_>)> {
-        // Acknowledged first, so that a frame that arrives later interrupts again.
+        // Acknowledge first, so that a later frame raises a new interrupt.
         self.raw.ack_interrupt();
         self.take_back_sent();
-        // A received frame may need an answer at once. So none is taken while there is no free
-        // frame to send.
+        // A received frame may need an immediate reply, so receive only if a transmit buffer is free.
         self.outgoing_lent.iter().position(Option::is_none)?;
         let (index, content) = self.next_received()?;
-        // The content is copied. Otherwise the answer could not borrow the card while the frame is
-        // in use.
+        // Copy the frame, because the transmit token borrows the NIC mutably while it is in use.
         let mut received = Received {
             bytes: [0; FRAME_BYTES],
             length: content.len(),

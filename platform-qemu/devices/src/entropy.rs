@@ -1,4 +1,5 @@
-//! Random bytes.
+//! A polled virtio-rng device. The bare-metal programs use it to implement `Board::random`, and to
+//! generate boot IDs, volume keys and seeds.
 
 use virtio_drivers::device::rng::VirtIORng;
 
@@ -8,7 +9,7 @@ use crate::{IdentityMapped, Slot};
 pub struct Entropy(VirtIORng<IdentityMapped, Slot>);
 
 impl Entropy {
-    /// Starts the device. `None` if it does not work.
+    /// Initializes the device. `None` on failure.
     pub fn start(slot: Slot) -> Option<Self> {
         let mut rng = VirtIORng::new(slot).ok()?;
         rng.disable_interrupts();
@@ -23,12 +24,12 @@ impl Entropy {
                 _ => return false,
             }
         }
-        // Nobody else would end an interrupt of this device.
+        // No other code acknowledges this device's interrupts.
         self.0.ack_interrupt();
         true
     }
 
-    /// Some random bytes. `None` if the device returns none.
+    /// Returns an array of random bytes. `None` if the device fails.
     pub fn draw<const BYTES: usize>(&mut self) -> Option<[u8; BYTES]> {
         let mut bytes = [0; BYTES];
         self.fill(&mut bytes).then_some(bytes)

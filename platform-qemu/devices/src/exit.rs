@@ -1,4 +1,5 @@
-//! Exit codes of bare programs, passed on by QEMU's process.
+//! Exit codes of the bare-metal programs. They become QEMU's exit status, so that a launcher or test can
+//! see why a node stopped.
 
 use ostrakon_core::Unmounted;
 use ostrakon_kit::Error;
@@ -8,23 +9,23 @@ use ostrakon_kit::Error;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum Exit {
-    /// The mount left cleanly.
+    /// Success: the node shut down cleanly, or a format or disk test finished.
     Left = 1,
-    /// The mount left by force, or left its record behind.
+    /// The node stopped without completing a clean shutdown.
     NotClean = 2,
     /// The command line is wrong.
     CommandLine = 3,
     /// A required device is missing.
     NoDevice = 4,
-    /// The disk does not answer any more.
+    /// The disk has failed permanently.
     DiskLost = 5,
-    /// The network card does not work any more.
+    /// The network has been down for too long.
     NetworkLost = 6,
     /// A panic.
     Panic = 7,
-    /// An exception of the processor.
+    /// A CPU exception.
     Fault = 8,
-    /// The disk breaks an assumption of core's rules.
+    /// The disk failed the conformance test.
     NotConforming = 9,
 }
 
@@ -40,8 +41,8 @@ impl From<Error> for Exit {
 }
 
 impl Exit {
-    /// The code after a mount or an elector has ended in this way. `None` if others went on without
-    /// it: the machine then resets, and takes part again with a new rid.
+    /// The exit code for a node that ended this way. `None` if it was evicted or superseded: the machine
+    /// should then reset, and rejoin with a new node ID.
     pub const fn after(how: Unmounted) -> Option<Self> {
         match how {
             Unmounted::Evicted | Unmounted::Superseded => None,

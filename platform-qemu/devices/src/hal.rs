@@ -1,4 +1,5 @@
-//! Memory that devices and the program share. Physical and virtual addresses are equal.
+//! The `Hal` that `virtio-drivers` needs for DMA. Memory is identity-mapped, so buffers need no
+//! translation, and virtqueue pages come from a static bump allocator.
 
 use core::cell::UnsafeCell;
 use core::ptr::NonNull;

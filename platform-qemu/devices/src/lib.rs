@@ -1,14 +1,13 @@
-//! Common devices of ostrakon's bare programs: virtio devices in memory-mapped slots, as the parts
-//! of the kit.
+//! virtio-mmio devices for `ostrakon-kit`, shared by the bare-metal x86_64 image and the RISC-V example
+//! firmware.
 //!
 //! The code needs no operating system, and does not depend on a processor or board. The program's
 //! memory must lie below 4 GiB, with equal physical and virtual addresses.
 //!
-//! - [`Devices`]: the devices in the slots.
-//! - [`IdentityMapped`]: memory that devices share with the program.
+//! - [`Devices`]: device discovery.
+//! - [`IdentityMapped`]: DMA memory.
 //! - [`Entropy`]: random bytes.
-//! - `Card`, `Place`: a network card for smoltcp, and its addresses. They need the feature
-//!   `network`.
+//! - `Nic`, `NetConfig`: a smoltcp network device and its addresses, with the `network` feature.
 //! - [`Exit`]: exit codes.
 //! - [`TakeOnce`]: statics that can be taken once.
 

@@ -1,5 +1,5 @@
-//! Statics that can be taken once. They provide large memory without a heap, and without a copy on
-//! the stack.
+//! A static cell that hands out one `&'static mut`. The bare-metal programs use it for large buffers,
+//! which would overflow the stack and have no heap to live in.
 
 use core::cell::UnsafeCell;
 use core::mem::MaybeUninit;

@@ -1,4 +1,5 @@
-//! The place of a node in its network.
+//! A bare-metal node's static IP configuration, and the construction of the kit's TCP network from that
+//! configuration and a NIC.
 
 use core::net::Ipv4Addr;
 
@@ -17,7 +18,7 @@ pub struct Place {
     pub prefix: u8,
     /// Gateway to other networks.
     pub gateway: Ipv4Addr,
-    /// The network counts as lost after the card has not worked for this long.
+    /// How long the link may stay down before the network counts as lost.
     pub cut_max: Duration,
 }
 
@@ -30,11 +31,11 @@ impl Place {
         cut_max: Duration::from_secs(20),
     };
 
-    /// The kit's network on a card. `seed` must be random.
+    /// Builds the kit's network on `nic`, with link monitoring. `seed` must be random.
     ///
     /// # Errors
     /// If an address is wrong.
-    // Not inlined, so that its temporary values are not on the stack of a mount.
+    // Not inlined, so that its temporaries do not stay on the stack while the node runs.
     #[inline(never)]
     pub fn network<const SOCKETS: usize>(
         &self,

@@ -1,4 +1,5 @@
-//! Finds the virtio devices in a board's memory-mapped slots.
+//! Device discovery at boot: scans a board's virtio-mmio slots for the disks, the NIC and the random
+//! number generator.
 
 use core::ptr::NonNull;
 
@@ -6,7 +7,7 @@ use ostrakon_kit::virtio::Plain;
 use virtio_drivers::transport::mmio::{MmioTransport, VirtIOHeader};
 use virtio_drivers::transport::{DeviceType, Transport};
 
-/// The word of a network card's slot whose upper half is its status.
+/// Offset of the 32-bit virtio-net configuration word whose upper half is the status.
 const NET_STATUS: usize = 0x104;
 /// VIRTIO_NET_S_LINK_UP, in the upper half of the word.
 const LINK_UP: u32 = 1 << 16;
@@ -28,8 +29,8 @@ pub struct Devices {
 }
 
 impl Devices {
-    /// Searches all slots. If there are several devices of a kind, the last one counts, because
-    /// QEMU fills the slots from the end.
+    /// Scans all slots. If several devices have the same type, the last one wins, because QEMU fills the
+    /// slots from the end.
     ///
     /// # Safety
     /// `count` virtio-mmio slots of `bytes` bytes must lie at `first`. They must stay mapped, and
@@ -54,14 +55,13 @@ impl Devices {
     }
 }
 
-/// The cable of a network card. The card's driver reads its state only once, at the start.
+/// The address of a NIC's link status. It is read directly, because the driver reads it only at startup.
 pub struct Cable(usize);
 
 impl Cable {
-    /// Whether the cable is plugged in.
+    /// Whether the link is up.
     pub fn is_plugged_in(&self) -> bool {
-        // SAFETY: a word of the slot of a network card, which may be read at any time, and is never
-        // written.
+        // SAFETY: this is a read-only NIC configuration word, which may be read at any time.
         let word = unsafe { (self.0 as *const u32).read_volatile() };
         word & LINK_UP != 0
     }

@@ -1,4 +1,4 @@
-//! QEMU's `virt` board with one core: clock, sleep, devices and exit.
+//! Board support for QEMU's single-core RISC-V `virt` machine: clock, sleep, devices and exit.
 //!
 //! No interrupt handler ever runs. A pending interrupt only ends a sleep, and the loop then checks
 //! every device.
@@ -13,17 +13,16 @@ use ostrakon_kit::Error;
 use crate::line::say;
 use crate::uart::Uart;
 
-/// A device that ends QEMU with a status, or resets the machine.
+/// QEMU's test finisher device, which exits with a status or resets the machine.
 const FINISHER: usize = 0x10_0000;
 const FINISHER_FAIL: u32 = 0x3333;
 const FINISHER_RESET: u32 = 0x7777;
 
 /// The timer interrupt becomes pending when the clock reaches this register's value.
 const TIMER: usize = 0x200_4000;
-/// Ticks of the counter in a second.
 pub(crate) const COUNTER_HZ: u32 = 10_000_000;
 
-/// Registers of the interrupt controller: priorities, enabled sources, and the pending source.
+/// Interrupt controller (PLIC) registers: priorities, enable bits and claim/complete.
 const INTERRUPTS: usize = 0xc00_0000;
 const INTERRUPTS_ENABLED: usize = INTERRUPTS + 0x2000;
 const INTERRUPT_DUE: usize = INTERRUPTS + 0x20_0004;
@@ -38,14 +37,14 @@ const SLOTS: usize = 8;
 /// The serial port of the control line.
 pub(crate) const CONTROL: Uart = Uart(0x1000_0000);
 
-/// The configuration of PCI device 1: its ids, its command, and the address of its first region.
+/// Configuration space of PCI device 1: the ID, command and BAR 0 registers.
 const PCI_IDS: usize = 0x3000_0000 + (1 << 15);
 const PCI_COMMAND: usize = PCI_IDS + 4;
 const PCI_REGION: usize = PCI_IDS + 0x10;
-/// The device and the vendor of QEMU's `pci-serial`.
+/// The device and vendor IDs of QEMU's `pci-serial`.
 const PCI_SERIAL: u32 = 0x0002_1b36;
 const PCI_PORTS_ON: u16 = 1;
-/// Where the ports of PCI lie in memory, and a free port.
+/// The memory window for PCI I/O ports, and the port assigned to the UART.
 const PCI_PORTS: usize = 0x300_0000;
 const PCI_PORT: u32 = 0x1000;
 
@@ -60,8 +59,7 @@ pub(crate) fn write<T>(register: usize, value: T) {
     unsafe { (register as *mut T).write_volatile(value) }
 }
 
-/// The lower half of the machine timer. It wraps after seven minutes, as the counter of a small
-/// processor does.
+/// The low 32 bits of the machine timer. It wraps after seven minutes, like a microcontroller's counter.
 pub(crate) fn counter() -> u64 {
     riscv::register::time::read() as u64
 }
@@ -70,7 +68,7 @@ pub(crate) fn counter() -> u64 {
 pub(crate) fn sleep(time_max: Duration) {
     let counts = time_max.0.saturating_mul(u64::from(COUNTER_HZ / 1_000_000));
     let counts = riscv::register::time::read64().saturating_add(counts);
-    // This order keeps the timer from being too early between the two writes.
+    // Set the high half to its maximum first, so that no intermediate value fires the timer early.
     write(TIMER + 4, u32::MAX);
     write(TIMER, counts as u32);
     write(TIMER + 4, (counts >> 32) as u32);
@@ -98,7 +96,7 @@ pub unsafe fn command_line(at: usize) -> Result<&'static str, Exit> {
     Ok(line.unwrap_or_default())
 }
 
-/// Starts the control line, and enables all interrupts, so that these end a sleep. Call it once.
+/// Initializes the control line, enables wake-up interrupts and discovers the devices. Call it once.
 pub fn start() -> Devices {
     CONTROL.start();
     for source in SOURCES {
@@ -111,7 +109,7 @@ pub fn start() -> Devices {
         riscv::register::mie::set_mtimer();
         riscv::register::mie::set_mext();
     }
-    // SAFETY: the slots of the board, and nobody else looks at them.
+    // SAFETY: these are the board's virtio slots, and no other code accesses them.
     unsafe { Devices::find(SLOTS_AT, SLOT_BYTES, SLOTS) }
 }
 
@@ -135,7 +133,7 @@ fn end(how: Exit) -> ! {
     finish(how.status() << 16 | FINISHER_FAIL)
 }
 
-/// Ends QEMU or resets the board, after a mount or an elector has ended in this way.
+/// Exits QEMU with the node's result, or resets the board if the node should rejoin.
 pub fn end_as(outcome: Result<Unmounted, Exit>) -> ! {
     match outcome.map_or_else(Some, Exit::after) {
         Some(exit) => end(exit),

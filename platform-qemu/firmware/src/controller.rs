@@ -1,4 +1,5 @@
-//! The kit's trait `Board` on this machine, and the kit's parts.
+//! Implements the kit's `Board` trait for the RISC-V board, and assembles the `Kit` for all three example
+//! programs. Fence requests and events go to the serial control line.
 
 use core::net::SocketAddr;
 
@@ -13,18 +14,18 @@ use static_cell::ConstStaticCell;
 use crate::board;
 use crate::line::{Line, say};
 
-/// Memory is short: one request of one block.
+/// A single one-block request, to save RAM.
 static REQUESTS: ConstStaticCell<[RequestMemory<1>; 1]> = ConstStaticCell::new([RequestMemory::EMPTY]);
 
-/// How the other controllers tell this one from themselves.
+/// How this controller is identified for fencing.
 pub enum Identity {
-    /// By the name of its plug, which is its fence parameter.
+    /// By the name of its power switch outlet, which is its fence parameter.
     Plug(FenceParam),
     /// By the address at which it serves. A plain client has none.
     Address(Option<SocketAddr>),
 }
 
-/// One controller, and what it has reported on the control line.
+/// The `Board`. It remembers the last reported leadership, so that it reports only changes.
 pub struct Controller {
     entropy: Entropy,
     line: Line,
@@ -34,7 +35,7 @@ pub struct Controller {
 }
 
 impl Controller {
-    /// Makes the kit. A fence without an answer for `fence_time_max` has failed.
+    /// Builds the kit. Fence requests time out after `fence_time_max`.
     ///
     /// # Errors
     /// If the disk is missing or does not work.
@@ -57,7 +58,7 @@ impl Controller {
         Ok(Kit::new(clock, disk, controller, network))
     }
 
-    /// Takes the last line from the control line that was no order for the kit. It has up to 80 bytes.
+    /// Takes the latest control line input that was not a kit command. It has up to 80 bytes.
     pub fn take_command<'a>(&mut self, buffer: &'a mut [u8]) -> Option<&'a [u8]> {
         self.line.take_command(buffer)
     }
@@ -85,8 +86,8 @@ impl Board for Controller {
         (!asked).then_some(FenceOutcome::Failed)
     }
 
-    /// An appliance starts and stops its work here. This example only reports both moments.
-    /// Return `None` for as long as work or a cached write is left.
+    /// An appliance starts and stops its work here, and returns `None` until all work has stopped and all
+    /// writes are flushed. This example only reports the transitions.
     fn follow(&mut self, _now: Instant, leadership: Leadership) -> Option<Remains> {
         match leadership {
             Leadership::Lead { ballot, .. } if !self.leads => {
@@ -107,7 +108,7 @@ impl Board for Controller {
         self.line.next_order(now)
     }
 
-    /// QEMU's serial port never waits. A real one needs a queue, or the heartbeat comes late.
+    /// QEMU's serial port never blocks. A real one needs a queue, or logging would delay the heartbeat.
     fn tell(&mut self, event: &Event) {
         crate::line::tell(event);
     }

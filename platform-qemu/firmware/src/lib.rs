@@ -4,8 +4,8 @@
 //! without one, and `bin/settings` keeps settings in the store.
 //!
 //! - [`board`]: clock, sleep, command line and exit.
-//! - [`controller`]: the port, which is the kit's trait `Board`.
-//! - [`line`](mod@line): the messages on the control line, and fencing with them.
+//! - [`controller`]: the implementation of the kit's `Board` trait.
+//! - [`line`](mod@line): the serial control line, which carries events, commands and fence requests.
 //! - [`uart`]: the serial ports.
 
 #![no_std]

@@ -1,6 +1,7 @@
-//! The control line. It carries text, which `docs/firmware/bare-images.md` describes. In an
-//! appliance, a service processor is at the other end. Here it is a power switch, which fences
-//! other mounts.
+//! The control line: a line-based text protocol on a serial port. `Controller` sends events and fence
+//! requests on it, and receives fence results and commands.
+//!
+//! In an appliance, the other end is a service processor. Here it is a simulated power switch.
 
 use core::fmt::{self, Write};
 
@@ -15,15 +16,15 @@ use crate::board::CONTROL;
 /// Longest incoming line.
 const LINE_BYTES: usize = 80;
 
-/// Largest number of fences that wait for an answer. Further ones fail, and core repeats them.
+/// Maximum number of pending fence requests. Further ones fail, and core retries them.
 const FENCES: usize = 4;
 
-/// The input of the control line, and the fences that wait for it.
+/// The control line's input buffer and pending fence requests.
 pub(crate) struct Line {
     bytes: [u8; LINE_BYTES],
     /// Length of the incoming line so far. It can exceed the buffer if the line is too long.
     length: usize,
-    /// The last line that is for the application, and its length.
+    /// The latest application command, and its length.
     command: Option<([u8; LINE_BYTES], usize)>,
     fences: [Option<(Ballot, Instant)>; FENCES],
     fence_time_max: Duration,
@@ -47,7 +48,7 @@ pub fn say(words: fmt::Arguments<'_>) {
 }
 
 impl Line {
-    /// A fence without an answer for `fence_time_max` has failed.
+    /// Fence requests time out after `fence_time_max`.
     pub(crate) const fn new(fence_time_max: Duration) -> Self {
         Self {
             bytes: [0; LINE_BYTES],
@@ -59,7 +60,7 @@ impl Line {
         }
     }
 
-    /// Requests a fence. `false` if too many others wait for their answer.
+    /// Sends a fence request. `false` if too many are pending.
     pub(crate) fn ask_for_fence(&mut self, now: Instant, request: &FenceRequest) -> bool {
         let (victim, addr) = (request.victim.ballot, request.victim.addr);
         let same = self
@@ -91,7 +92,7 @@ impl Line {
         due.unwrap_or(Instant::NEVER).since(self.read_at)
     }
 
-    /// The next valid message, or a fence that has timed out.
+    /// The next command for the kit: one read from the line, or the failure of a timed-out fence.
     pub(crate) fn next_order(&mut self, now: Instant) -> Option<Order> {
         self.read_at = now;
         while let Some(byte) = CONTROL.receive() {
@@ -130,8 +131,8 @@ impl Line {
         let outcome = match words.next()? {
             "unmount" => return Some(Order::Unmount),
             "force" => return Some(Order::Force),
-            // The victim's QEMU has ended, and with it all its writes. With a real power switch the
-            // storage may still hold a write. Then this must be `FenceOutcome::Done`.
+            // The victim's QEMU has exited, so no write is in flight. With a real power switch the
+            // storage may still hold one, and this must be `FenceOutcome::Done`.
             "done" => FenceOutcome::Drained,
             "failed" => FenceOutcome::Failed,
             _ => {
@@ -142,7 +143,7 @@ impl Line {
         let term = Term(words.next()?.parse().ok()?);
         let rid = Rid::new(u64::from_str_radix(words.next()?, 16).ok()?)?;
         let victim = Ballot { term, rid };
-        // An answer only counts for a fence that was requested.
+        // Ignore a result unless its fence is pending.
         let asked = self
             .fences
             .iter_mut()

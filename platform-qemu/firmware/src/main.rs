@@ -1,9 +1,8 @@
 //! An example of ostrakon in the firmware of a small RISC-V board: QEMU's `virt` with one 32-bit
 //! core (riscv32imac).
 //!
-//! The board is a voter. It serves when it is elected, and otherwise it is a client of the server.
-//! Its network is a card, or else a serial line to one other board.
-//! `cargo xtask firmware` runs both.
+//! The board is a voter: it serves when elected, and is otherwise a client of the leader. It uses TCP if
+//! it has a NIC, or else a serial link to one other board. `cargo xtask firmware` runs both.
 
 #![no_std]
 #![no_main]
@@ -24,7 +23,7 @@ use static_cell::{ConstStaticCell, StaticCell};
 
 use settings::Settings;
 
-/// Room for eight clients, and for four connections that have not shown the key yet.
+/// The node, sized for eight clients and four unauthenticated connections.
 static MOUNT: StaticCell<Mount<FixedMemory<8, 12>, NoService>> = StaticCell::new();
 /// TCP sockets: one for each connection, some that listen, and some that linger.
 static SOCKETS: ConstStaticCell<TcpMemory<24>> = ConstStaticCell::new(TcpMemory::EMPTY);
@@ -37,7 +36,7 @@ fn main(_hart: usize, device_tree: usize) -> ! {
     board::end_as(words.and_then(Settings::parse).and_then(start))
 }
 
-/// Takes the devices, and chooses the network.
+/// Initializes the devices, selects the network and runs the node.
 fn start(settings: Settings) -> Result<Unmounted, Exit> {
     let mut devices = board::start();
     let mut entropy = devices
@@ -56,7 +55,7 @@ fn start(settings: Settings) -> Result<Unmounted, Exit> {
     }
 }
 
-/// Drives a mount until it has ended, or until a device is lost.
+/// Runs the node until it stops or a device fails.
 fn run(
     settings: &Settings,
     devices: Devices,

@@ -1,5 +1,5 @@
-//! The settings of the board: `key=value` words of the command line, which QEMU puts into the
-//! device tree.
+//! Parses the RISC-V voter's configuration for `main.rs`, from the `key=value` arguments on the kernel
+//! command line.
 
 use core::net::SocketAddr;
 
@@ -17,17 +17,17 @@ pub(crate) struct Settings {
     write_time_max: Duration,
     silence_max: Duration,
     recovery_time: Duration,
-    /// `fence-timeout-ms=`: a fence without confirmation for this long has failed.
+    /// `fence-timeout-ms=`: the timeout of a fence request.
     pub(crate) fence_time_max: Duration,
     /// `network-cut-ms=`, and the addresses of QEMU's user network.
     pub(crate) place: Place,
 }
 
 impl Settings {
-    /// Reads the words of the command line.
+    /// Parses the command line.
     ///
     /// # Errors
-    /// If a word is wrong.
+    /// If an argument is unknown or invalid.
     pub(crate) fn parse(words: &'static str) -> Result<Self, Exit> {
         let mut settings = Self {
             name: "",
@@ -60,7 +60,7 @@ impl Settings {
         Some(())
     }
 
-    /// Puts the times into core's configuration.
+    /// Copies the timeouts into core's configuration.
     pub(crate) fn adjust(&self, config: &mut Config) {
         config.write_time_max = self.write_time_max;
         config.silence_max = self.silence_max;

@@ -1,10 +1,11 @@
-//! The serial ports of the board, which are 16550s.
+//! A polled driver for the board's 16550 UARTs. One is the control line. The other carries the kit's
+//! serial link, through the `embedded-io` traits.
 
 use core::convert::Infallible;
 
 use crate::board::{read, write};
 
-/// The registers. Each has one byte.
+/// Offsets of the 8-bit registers: IER, FCR, LCR and LSR.
 const INTERRUPTS: usize = 1;
 const QUEUE: usize = 2;
 const LINE: usize = 3;
@@ -12,17 +13,17 @@ const STATUS: usize = 5;
 
 const RECEIVED: u8 = 1;
 const ROOM_TO_SEND: u8 = 1 << 5;
-/// Enables the queues. The port interrupts after 14 bytes, or after a pause.
+/// Enables the FIFOs. The port interrupts after 14 bytes, or when the line goes idle.
 const QUEUES_ON: u8 = 0xc1;
-/// While this bit is set, the first two registers hold the divisor of the speed.
+/// DLAB: while it is set, the first two registers hold the baud rate divisor.
 const DIVISOR_ACCESS: u8 = 0x80;
 const EIGHT_BITS: u8 = 3;
 
 /// The speed of both ports.
 pub const BITS_PER_SECOND: u32 = 115_200;
 
-/// A serial port. Its queue has 16 bytes, and QEMU keeps further ones back. A real port loses them
-/// if a turn of the main loop takes longer, so a product takes them in an interrupt handler.
+/// A UART with a 16-byte FIFO. QEMU holds back further bytes, but real hardware overruns if the main loop
+/// is slow, so a product should receive in an interrupt handler.
 #[derive(Clone, Copy)]
 pub struct Uart(pub(crate) usize);
 
@@ -52,7 +53,7 @@ impl Uart {
         self.has(RECEIVED).then(|| read(self.0))
     }
 
-    /// Sends a byte, as soon as there is room.
+    /// Busy-waits for the transmitter, and sends a byte.
     pub(crate) fn send(self, byte: u8) {
         while !self.has(ROOM_TO_SEND) {}
         write(self.0, byte);

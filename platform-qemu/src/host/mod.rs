@@ -1,5 +1,5 @@
-//! One mount, and the kit's trait `Board` on this machine. The processor halts while there is
-//! nothing to do.
+//! Runs the image's node (`Mount`): its static memory, its event loop, and the kit's `Board` trait on top
+//! of the control line and the watchdog. The CPU halts while idle.
 
 mod words;
 
@@ -28,23 +28,21 @@ use crate::store::{self, Ends, Job};
 
 /// Largest number of clients. An appliance has few.
 pub(crate) const CLIENTS: usize = 64;
-/// Connections of the clients and of the node's own mount, and some that have not shown the key
-/// yet.
+/// Connection slots: one per client, including this node, plus some for unauthenticated peers.
 const CONNS: usize = CLIENTS + ostrakon_core::bounds::UNAUTHENTICATED_MAX;
 
 /// TCP sockets: one for each client, and some that listen, or linger after they were closed.
 const SOCKETS: usize = CLIENTS + 8;
 
-/// How often to check the control line before the end, so that its last messages are sent.
+/// How many times to poll the control line for its final output before an exit or reset.
 const LAST_WORDS_ATTEMPTS: u32 = 100_000;
 
-/// Memory of the sockets.
 pub(crate) static SOCKET_ROOM: ConstStaticCell<TcpMemory<SOCKETS>> = ConstStaticCell::new(TcpMemory::EMPTY);
 static CLIENT_SLOTS: TakeOnce<[ClientSlot; CLIENTS]> = TakeOnce::new();
 static CONN_SLOTS: TakeOnce<[ConnSlot; CONNS]> = TakeOnce::new();
 static MOUNT: StaticCell<Mount<StaticMemory, Ends>> = StaticCell::new();
 
-/// Static memory of a server.
+/// The client and connection slots that this node needs as leader.
 struct StaticMemory {
     clients: &'static mut [ClientSlot; CLIENTS],
     conns: &'static mut [ConnSlot; CONNS],
@@ -65,8 +63,7 @@ impl Memory for StaticMemory {
     }
 }
 
-/// Static memory that core needs here: for its mount and for the slots of its server. The store
-/// is counted in [`store::BYTES`].
+/// Core's static memory: the mount and its slots. The store is counted in [`store::BYTES`].
 pub(crate) const CORE_BYTES: usize = size_of::<Mount<StaticMemory, Ends>>() - size_of::<Ends>()
     + size_of::<[ClientSlot; CLIENTS]>()
     + size_of::<[ConnSlot; CONNS]>();
@@ -74,7 +71,7 @@ pub(crate) const CORE_BYTES: usize = size_of::<Mount<StaticMemory, Ends>>() - si
 /// The platform of the mount.
 pub(crate) type Machine = Kit<Clock, Disk, Host, Tcp<Card, SOCKETS>>;
 
-/// The devices and lines of this machine that the kit has no adapter for.
+/// The `Board`: the devices for which the kit has no adapter.
 pub(crate) struct Host {
     pub(crate) clock: Clock,
     pub(crate) entropy: Entropy,
@@ -82,11 +79,11 @@ pub(crate) struct Host {
     pub(crate) fencer: Fencer,
     /// Resets this machine if the main loop hangs.
     pub(crate) watchdog: Option<Watchdog>,
-    /// Orders for the store. The kit cannot begin them, because it does not know the service.
+    /// Store commands, queued for `run` because a `Board` has no access to the store client.
     pub(crate) jobs: Deque<Job, { store::LANES }>,
 }
 
-/// Drives a mount until it has ended, or until a device is lost.
+/// Runs the node until it stops or a device fails.
 pub(crate) fn run(
     kit: &mut Machine,
     settings: &Settings,
@@ -137,7 +134,7 @@ impl Board for Host {
         self.entropy.fill(bytes)
     }
 
-    /// The power switch knows a machine by its address.
+    /// Empty, because the power switch identifies a machine by its address.
     fn fence_param(&self) -> FenceParam {
         FenceParam::default()
     }
@@ -161,8 +158,8 @@ impl Board for Host {
             meal,
         ];
         interrupts::sleep_until(&self.clock, earliest(&due));
-        // No decision is pending between two rounds, so the watchdog may be fed even without the
-        // right to lead. A round that hangs does not get here.
+        // No decision is pending between loop iterations, so feeding the watchdog is safe even without a
+        // valid lease. An iteration that hangs never gets here.
         if let Some(watchdog) = &mut self.watchdog {
             watchdog.turn(self.clock.now());
         }
@@ -173,7 +170,7 @@ impl Board for Host {
         while let Some(order) = self.control.next_order() {
             debug!("control: {}", Debug(&order));
             let (victim, outcome) = match order {
-                // The victim's process has ended, and with it all its writes.
+                // The victim's process has exited, so none of its writes is in flight.
                 Order::Done(victim) => (victim, FenceOutcome::Drained),
                 Order::Failed(victim) => (victim, FenceOutcome::Failed),
                 Order::Unmount => return Some(KitOrder::Unmount),

@@ -1,4 +1,5 @@
-//! Events in words: for people on the log, for programs on the control line.
+//! Formats the events that the `Board` receives from core: as sentences for the log, and as
+//! machine-readable lines for the control line.
 
 use core::fmt::{self, Display};
 
@@ -7,7 +8,7 @@ use ostrakon_core::platform::event::Event;
 use crate::control::Control;
 use crate::log::{Debug, info, warning};
 
-/// Shows each field after a blank.
+/// Displays each field with a leading space.
 struct Fields<'a>(&'a [&'a dyn Display]);
 
 impl Display for Fields<'_> {
@@ -89,7 +90,7 @@ pub(super) fn tell(event: &Event, control: &mut Control) {
             warning!("fault: {}", Debug(fault));
             control.say(format_args!("event error {fault:?}"));
         }
-        // Core may have an event that this image has no words for.
+        // Other events are only logged, in their debug form.
         other => info!("{}", Debug(other)),
     }
 }

@@ -1,11 +1,11 @@
-//! Writes the log as defmt frames. The host decodes them with the image's symbols.
+//! The log backend with the `defmt` feature: writes defmt frames to QEMU's debug port. The host decodes
+//! them with the image's symbols.
 
 use spin::Mutex;
 
 use super::{DEBUG_PORT, microseconds};
 
-/// Encodes defmt's output into frames. Interrupt handlers do not log, so nobody has to wait for
-/// this lock.
+/// Interrupt handlers do not log, so this lock is never contended.
 static ENCODER: Mutex<defmt::Encoder> = Mutex::new(defmt::Encoder::new());
 
 fn send(bytes: &[u8]) {
@@ -23,7 +23,7 @@ fn with_encoder(act: impl FnOnce(&mut defmt::Encoder)) {
 #[defmt::global_logger]
 struct DebugPort;
 
-// SAFETY: one processor, and no interrupt handler logs: nobody can come between `acquire` and
+// SAFETY: there is one CPU and no interrupt handler logs, so nothing intervenes between `acquire` and
 // `release`.
 unsafe impl defmt::Logger for DebugPort {
     fn acquire() {

@@ -1,9 +1,8 @@
-//! The log for people, on the debug port. It has lines of text, or defmt frames with the feature
-//! `defmt`.
+//! The image's logging macros, which write to QEMU's debug port: text lines, or defmt frames with the
+//! `defmt` feature.
 //!
-//! Every argument of a message is shown by `Display`. [`Debug`] and [`Hex`] convert other forms.
-//! With defmt, the texts of messages stay in the symbols on the host. The image formats only the
-//! arguments, because core's types do not support defmt.
+//! Arguments are formatted with `Display`, for which [`Debug`] and [`Hex`] are adapters. With defmt, the
+//! format strings stay in the ELF file on the host, and the image formats only the arguments.
 
 #[cfg(feature = "defmt")]
 mod frames;
@@ -27,9 +26,9 @@ const DEBUG_PORT: Port = Port(0xe9);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[repr(u8)]
 pub(crate) enum Level {
-    /// An error that ends the image.
+    /// A fatal error.
     Error = 1,
-    /// A problem that may pass.
+    /// A problem that may be transient.
     Warn = 2,
     /// An event.
     Info = 3,
@@ -70,13 +69,13 @@ pub(crate) fn set_level(level: Level) {
     let _ = ::log::set_logger(&Drivers);
 }
 
-/// Sets the clock for the times of messages.
+/// Sets the clock for timestamps.
 pub(crate) fn set_clock(clock: Clock) {
     CLOCK.call_once(|| clock);
 }
 
-/// Logs messages of the drivers, which use the crate `log`. Those of virtio-drivers are logged only
-/// from level `Warn` on.
+/// Forwards the drivers' messages from the `log` crate. For third-party crates, only warnings and errors
+/// are kept.
 struct Drivers;
 
 impl ::log::Log for Drivers {

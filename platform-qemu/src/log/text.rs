@@ -1,4 +1,5 @@
-//! Writes the log as lines of text: `seconds level message`.
+//! The log backend without the `defmt` feature: writes each message to QEMU's debug port, as a text line
+//! of the form `seconds level message`.
 
 use core::fmt::{self, Write};
 

@@ -1,16 +1,14 @@
-//! The way from the PVH entry point to Rust. The processor starts in 32 bits without paging, and
-//! Rust runs in long mode.
+//! Boot code: takes the CPU from the PVH entry point, in 32-bit mode without paging, to long mode.
 //!
-//! This code zeroes `.bss` and maps the first 4 GiB with 2 MiB pages, each to its own physical
-//! address. The highest GiB has the devices, and is not cached. Then the code calls `kernel_main`
-//! on the boot stack.
+//! It zeroes `.bss` and identity-maps the first 4 GiB with 2 MiB pages. The top GiB holds the devices and
+//! is uncached. It then calls `kernel_main` on the boot stack.
 
 use core::arch::global_asm;
 
 /// Size of the stack. Only interrupts use another one.
 pub(crate) const STACK_BYTES: usize = 64 * 1024;
 
-/// Fill byte of the unused stack, with which its use is measured.
+/// The stack's fill pattern, for measuring its high-water mark.
 pub(crate) const STACK_PAINT: u8 = 0x5a;
 
 global_asm!(
@@ -130,16 +128,15 @@ boot_long:
 unsafe extern "C" {
     /// The lowest byte of the boot stack.
     static boot_stack: u8;
-    /// The segment table. Its last two words are reserved for the task state.
+    /// The GDT. Its last two entries are reserved for the TSS descriptor.
     pub(super) static mut boot_gdt: [u64; 5];
 }
 
-/// The most stack that was used so far, in bytes.
+/// The stack's high-water mark, in bytes.
 pub(crate) fn stack_used() -> usize {
     let stack = &raw const boot_stack;
     let untouched = (0..STACK_BYTES)
-        // SAFETY: the stack is that long, and reading what lies below the stack pointer disturbs
-        // nobody.
+        // SAFETY: the offset is within the stack, and reading below the stack pointer has no side effects.
         .take_while(|&at| unsafe { stack.add(at).read_volatile() } == STACK_PAINT)
         .count();
     STACK_BYTES - untouched

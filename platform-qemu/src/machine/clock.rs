@@ -1,23 +1,22 @@
-//! Time from the processor's time stamp counter. It is calibrated once against the local timer,
-//! which has a constant rate under QEMU.
+//! The image's monotonic clock, from the CPU's time stamp counter (TSC). It is calibrated at boot against
+//! the local APIC timer, which has a fixed rate under QEMU.
 
 use ostrakon_core::platform::time::{Duration, Instant};
 
 use super::interrupts;
 
-/// Ticks of the local timer in a second. QEMU uses this rate with every accelerator.
+/// The APIC timer's frequency, which is the same with every QEMU accelerator.
 const LOCAL_HZ: u64 = 1_000_000_000;
 
-/// Shortest calibration, in ticks of the local timer: 10 ms.
+/// Minimum calibration window, in APIC timer ticks: 10 ms.
 const WINDOW_TICKS: u64 = LOCAL_HZ / 100;
 
-/// Number of readings at each end. The fastest one counts, because the emulator may be interrupted
-/// during the others.
+/// Samples at each end of the window. The fastest is used, because the emulator may be preempted during
+/// the others.
 const READINGS: usize = 8;
 
-/// Largest error of a calibration. The readings at both ends must take less than this part of the
-/// measured time: 100 parts per million, a fifth of what core allows. A longer calibration makes
-/// their share smaller.
+/// The window must be this many times longer than its two samples took. That bounds the calibration error
+/// to 100 ppm, a fifth of the drift that core allows.
 const READINGS_PART: u64 = 10_000;
 
 /// Longest sleep. It keeps the timer's 32 bits from overflowing.
@@ -27,16 +26,16 @@ const SLEEP_MAX: Duration = Duration::from_secs(2);
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
     start: u64,
-    /// Microseconds in a tick of the counter, times 2^32.
+    /// Microseconds per TSC tick, in 32.32 fixed point.
     us_per_tick: u64,
 }
 
-/// One reading of both counters.
+/// One sample of the TSC and the APIC timer.
 #[derive(Clone, Copy)]
 struct Reading {
     counter: u64,
     local: u32,
-    /// Duration of the reading, in ticks of the counter.
+    /// How long sampling took, in TSC ticks.
     took: u64,
 }
 
@@ -46,9 +45,8 @@ fn counter() -> u64 {
 }
 
 impl Clock {
-    /// Measures for 10 ms, or for longer if the emulator is often interrupted.
-    ///
-    /// An interruption in the middle does no harm, because both counters go on.
+    /// Calibrates for 10 ms, or longer if the emulator is often preempted. Preemption between samples is
+    /// harmless, because both counters keep running.
     pub(crate) fn calibrate() -> Self {
         let start = counter();
         let hz = loop {
@@ -70,12 +68,12 @@ impl Clock {
         Instant(((u128::from(ticks) * u128::from(self.us_per_tick)) >> 32) as u64)
     }
 
-    /// Ticks of the counter in a millisecond.
+    /// TSC ticks per millisecond.
     pub(crate) const fn counter_per_ms(&self) -> u64 {
         (1_000 << 32) / self.us_per_tick
     }
 
-    /// Ticks of the local timer for a wait of at most [`SLEEP_MAX`].
+    /// Converts `wait`, capped at [`SLEEP_MAX`], to APIC timer ticks.
     pub(super) fn timer_ticks(&self, wait: Duration) -> u32 {
         let ticks = wait.min(SLEEP_MAX).0.saturating_mul(LOCAL_HZ / 1_000_000);
         u32::try_from(ticks).unwrap_or(u32::MAX)
@@ -88,8 +86,7 @@ impl ostrakon_kit::Clock for Clock {
     }
 }
 
-/// Ticks of the time stamp counter in a second. `None` if the local timer has run out before the
-/// result was precise enough.
+/// Measures the TSC frequency. `None` if the APIC timer expires before the result is precise enough.
 fn measure() -> Option<u64> {
     let begin = quickest();
     loop {
@@ -106,7 +103,7 @@ fn measure() -> Option<u64> {
     }
 }
 
-/// The fastest of a few readings. Its two counters were read almost at once.
+/// The fastest of several samples, in which the two counters were read closest together.
 fn quickest() -> Reading {
     let mut best = read();
     for _ in 1..READINGS {

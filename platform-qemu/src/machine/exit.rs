@@ -1,4 +1,5 @@
-//! Ends the image. QEMU's `isa-debug-exit` turns a code into the exit status `(code << 1) | 1`.
+//! Exit, reset and the panic handler. The image exits through QEMU's `isa-debug-exit` device, which turns
+//! a code into the process status `(code << 1) | 1`.
 
 use core::panic::PanicInfo;
 use core::sync::atomic::{AtomicBool, Ordering};
@@ -11,17 +12,16 @@ use crate::log::error;
 
 const DEBUG_EXIT: Port = Port(0x501);
 
-/// Ends the image.
+/// Exits QEMU.
 pub(crate) fn exit(how: Exit) -> ! {
     DEBUG_EXIT.write32(u32::from(how as u8));
-    // If the device is missing, the machine only stops.
+    // Without the device, just halt.
     loop {
         interrupts::halt_for_good();
     }
 }
 
-/// Resets the machine, as after power-on. The processor does this after an exception that it cannot
-/// report.
+/// Resets the machine with a triple fault.
 pub(crate) fn reset() -> ! {
     interrupts::forget_handlers_and_fault();
     // Never reached.

@@ -1,9 +1,8 @@
-//! Exceptions and interrupts.
+//! IDT and APIC setup, exception handlers, and the main loop's sleep.
 //!
-//! Interrupts are enabled only while the processor halts in [`sleep_until`]. Their handlers only
-//! acknowledge, because an interrupt only has to end the halt. All lines are edge-triggered. An
-//! interrupt that comes at another time waits in the controller, and ends the next halt at once. So
-//! no wake-up is lost, and handlers share no data with the main loop.
+//! Interrupts are enabled only while the CPU halts in [`sleep_until`], and their handlers only
+//! acknowledge them. All lines are edge-triggered. An interrupt at any other time stays pending and ends
+//! the next halt immediately. So no wake-up is lost, and handlers share no data with the main loop.
 
 use core::arch::{asm, naked_asm};
 
@@ -34,8 +33,8 @@ const TIMER_VECTOR: u8 = 32;
 const DEVICE_VECTOR: u8 = 33;
 const SPURIOUS_VECTOR: u8 = 255;
 
-/// Lines of the I/O controller that are enabled: the second serial port and the virtio slots. The
-/// slots have higher lines on a board with ACPI.
+/// The enabled I/O APIC lines: the second serial port and the virtio slots, which use the higher lines on
+/// a board with ACPI.
 const LINES: [u8; 17] = [3, 5, 6, 7, 8, 9, 10, 11, 12, 16, 17, 18, 19, 20, 21, 22, 23];
 
 const CODE_SEGMENT: u16 = 0x08;
@@ -84,7 +83,7 @@ impl Gate {
     }
 }
 
-/// The 64-bit task state. It only names the interrupt stack.
+/// The 64-bit task state segment (TSS). It is needed only to specify the interrupt stack.
 #[repr(C, packed(4))]
 struct TaskState {
     reserved: u32,
@@ -108,7 +107,7 @@ static GATES: TakeOnce<[Gate; 256]> = TakeOnce::new();
 static TASK: TakeOnce<TaskState> = TakeOnce::new();
 static STACK: TakeOnce<[Stack; 1]> = TakeOnce::new();
 
-/// Content of the interrupt stack, written by the processor and the stubs.
+/// The exception stack frame, pushed by the CPU and the entry stubs.
 #[repr(C)]
 struct Frame {
     vector: u64,
@@ -148,7 +147,7 @@ extern "C" fn coded<const VECTOR: u8>() {
                vector = const VECTOR, fault = sym fault)
 }
 
-/// Handler of the timer and the devices. It acknowledges, so that the next interrupt can come.
+/// Handler for the timer and the devices. It only signals end of interrupt.
 #[unsafe(naked)]
 extern "C" fn interrupt() {
     naked_asm!("push rax", "mov eax, {end}", "mov dword ptr [rax], 0", "pop rax", "iretq",
@@ -183,8 +182,7 @@ fn apic(register: usize) -> Register {
     unsafe { Register::at(LOCAL_APIC + register) }
 }
 
-/// Installs the exception handlers, disables the old interrupt controllers, and enables our lines
-/// in the new one.
+/// Installs the handlers, masks the legacy PICs, and configures the local and I/O APICs.
 pub(crate) fn start() {
     load_task();
     let gates = GATES.fill(gates);
@@ -195,7 +193,7 @@ pub(crate) fn start() {
     // SAFETY: the table is static, and has a handler for every vector that can occur.
     unsafe { asm!("lidt [{}]", in(reg) &raw const pointer, options(readonly, nostack, preserves_flags)) };
 
-    // Masks all lines of the old controllers.
+    // Mask all lines of both 8259 PICs.
     Port(0x21).write8(0xff);
     Port(0xa1).write8(0xff);
     apic(APIC_TASK_PRIORITY).write(0);
@@ -232,8 +230,7 @@ fn load_task() {
     let base = &raw mut *task as u64;
     let limit = size_of::<TaskState>() as u64 - 1;
     let low = limit | (base & 0xff_ffff) << 16 | 0x89 << 40 | (base >> 24 & 0xff) << 56;
-    // SAFETY: the segment table reserves these two words for the task state. The processor has not
-    // read them yet.
+    // SAFETY: the GDT reserves these two entries for the TSS, and the CPU has not read them yet.
     unsafe {
         (&raw mut boot_gdt[3]).write_volatile(low);
         (&raw mut boot_gdt[4]).write_volatile(base >> 32);
@@ -241,12 +238,12 @@ fn load_task() {
     }
 }
 
-/// Ticks left of the local timer since [`timer_start`].
+/// Ticks remaining on the APIC timer.
 pub(super) fn timer_left() -> u32 {
     apic(APIC_TIMER_CURRENT).read()
 }
 
-/// Starts the local timer, which counts down and interrupts once, at 0. With 0 ticks it is off.
+/// Starts the one-shot APIC timer. 0 ticks turns it off.
 pub(super) fn timer_start(ticks: u32) {
     apic(APIC_TIMER_INITIAL).write(ticks);
 }
@@ -266,15 +263,15 @@ pub(crate) fn sleep_until(clock: &Clock, deadline: Option<Instant>) {
     timer_start(0);
 }
 
-/// Causes an exception without any handler, after which the processor resets itself.
+/// Resets the CPU by raising an exception with an empty IDT.
 pub(super) fn forget_handlers_and_fault() {
     let nothing = TablePointer { limit: 0, base: 0 };
     // SAFETY: nothing of this image runs after it.
     unsafe { asm!("lidt [{}]", "int3", in(reg) &raw const nothing, options(readonly, nostack)) };
 }
 
-/// Stops the processor.
+/// Halts the CPU with interrupts disabled.
 pub(crate) fn halt_for_good() {
-    // SAFETY: with interrupts shut out nothing runs after this.
+    // SAFETY: interrupts are disabled, so nothing runs after this.
     unsafe { asm!("cli", "hlt", options(nomem, nostack)) };
 }

@@ -1,4 +1,5 @@
-//! Device registers in memory.
+//! Volatile access to memory-mapped registers, for the APIC, PCI and watchdog drivers. Creating a
+//! `Register` is unsafe, and using it is then safe.
 
 /// A register at a fixed address. It has 32 bits unless a method says otherwise.
 #[derive(Clone, Copy, Debug)]

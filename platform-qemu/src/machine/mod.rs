@@ -1,8 +1,8 @@
-//! The machine. Only this module knows the processor and the board.
+//! CPU and board support for QEMU's x86_64 `microvm`, on which the rest of the image runs.
 //!
 //! - [`boot`]: from the entry point to Rust.
 //! - [`port`], [`mmio`]: device registers.
-//! - [`interrupts`]: exceptions end the image. Interrupts only end a
+//! - [`interrupts`]: exceptions are fatal. Interrupts only wake the CPU from
 //!   [`sleep`](interrupts::sleep_until).
 //! - [`pci`], [`watchdog`]: reset the machine if the main loop hangs.
 //! - [`clock`]: microseconds since boot, from the time stamp counter.

@@ -1,10 +1,10 @@
-//! A minimal PCI driver: finds a device on bus 0, and maps its registers into memory.
+//! Minimal PCI support for the watchdog: finds a device on bus 0, and assigns its BAR 0.
 //!
 //! QEMU's `microvm` has a PCI bus only with `pcie=on`, and no firmware that assigns addresses.
 
 use super::mmio::Register;
 
-/// Configuration space of bus 0, in memory.
+/// The memory-mapped configuration space (ECAM) of bus 0.
 const CONFIGURATION: usize = 0xe000_0000;
 /// Number of devices on a bus, and size of the configuration space of each function. A device has
 /// eight functions.
@@ -12,13 +12,13 @@ const DEVICES: usize = 32;
 const FUNCTION_BYTES: usize = 4096;
 const FUNCTIONS: usize = 8;
 
-/// Memory range for registers of devices, and size of each device's part.
+/// Base of the MMIO window for BARs, and the size allotted to each device.
 const WINDOW: usize = 0xc000_0000;
 const WINDOW_BYTES: usize = 0x1_0000;
 
 const COMMAND: usize = 0x04;
 const BAR_0: usize = 0x10;
-/// Flag: the device answers at its memory addresses.
+/// Command register bit that enables memory decoding.
 const MEMORY_SPACE: u16 = 1 << 1;
 
 /// Vendor and device id.
@@ -53,7 +53,7 @@ impl Function {
         unsafe { Register::at(CONFIGURATION + self.device * FUNCTIONS * FUNCTION_BYTES + at) }
     }
 
-    /// Maps the device's first range of registers, and returns its address.
+    /// Assigns and enables BAR 0, and returns its address.
     pub(crate) fn map(self) -> usize {
         let at = WINDOW + self.device * WINDOW_BYTES;
         self.configuration(BAR_0).write(at as u32);

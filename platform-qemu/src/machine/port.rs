@@ -1,4 +1,5 @@
-//! I/O ports.
+//! x86 port I/O (`in` and `out`), for the serial control line, the debug log, the legacy interrupt
+//! controllers and QEMU's exit device.
 
 use core::arch::asm;
 
@@ -7,7 +8,7 @@ use core::arch::asm;
 pub(crate) struct Port(pub(crate) u16);
 
 impl Port {
-    /// The port with a number that is higher by `by`.
+    /// The port at offset `by` from this one.
     pub(crate) const fn offset(self, by: u16) -> Self {
         Self(self.0 + by)
     }

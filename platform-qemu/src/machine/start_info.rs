@@ -1,4 +1,5 @@
-//! Reads `hvm_start_info`, which the loader passes by the PVH boot protocol.
+//! Extracts the kernel command line for `kernel_main` from `hvm_start_info`, the structure that the
+//! loader passes under the PVH boot protocol.
 
 use core::ffi::{CStr, c_char};
 

@@ -1,4 +1,4 @@
-//! QEMU's watchdog, an Intel 6300ESB. It resets the machine unless it is fed in time.
+//! Driver for QEMU's Intel 6300ESB watchdog. With lease fencing, it resets a machine whose main loop hangs.
 //!
 //! The watchdog has two stages, each with a timer. Only the end of the second stage resets the
 //! machine. Feeding starts the first stage again.
@@ -35,7 +35,7 @@ const TICK_PERIODS: u64 = 1 << 15;
 /// Largest number of ticks of a stage.
 const TICKS_MAX: u64 = (1 << 20) - 1;
 
-/// How often the watchdog is fed within its time-out, so that some feedings may be late.
+/// Feeds per timeout period, so that some may be late.
 const MEALS: u64 = 4;
 
 /// A running watchdog. Only a reset stops it. If the image ends in another way, the machine is
@@ -65,14 +65,14 @@ impl Watchdog {
         Some(watchdog)
     }
 
-    /// Feeds the watchdog if that is due.
+    /// Feeds the watchdog if its feed interval has elapsed.
     pub(crate) fn turn(&mut self, now: Instant) {
         if now >= self.next_deadline() {
             self.feed(now);
         }
     }
 
-    /// When the next [`turn`](Self::turn) is due.
+    /// When the next feed is due.
     pub(crate) fn next_deadline(&self) -> Instant {
         self.fed_at + Duration(self.timeout.0 / MEALS)
     }

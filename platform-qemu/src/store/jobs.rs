@@ -1,4 +1,7 @@
-//! The application of the store's client. It turns orders into requests, and answers into lines.
+//! Turns store commands from the control line (*jobs*) into requests for core's store client, and the
+//! responses into text lines. Each job occupies one of the client's request slots (*lanes*).
+//!
+//! A lock is a key attached to this node's lease. A waiter watches the key, and retries when it is deleted.
 
 use core::fmt::{self, Display, Write};
 
@@ -11,29 +14,29 @@ use ostrakon_core::store::{
 
 use crate::log::warning;
 
-/// Jobs that can be under way.
+/// Maximum number of concurrent jobs.
 pub(crate) const LANES: usize = 4;
 
 /// The longest key or value on the control line.
 const WORD_BYTES: usize = 40;
 
-/// Room for the longest request. That is a lock, which has its key twice.
+/// Size of the largest request: a lock, which contains its key twice.
 const REQUEST_BYTES: usize = 2 * WORD_BYTES + 48;
 
-/// Room for a report: a key, a value, a verb and a revision.
+/// One output line: a verb, a key, a revision and a value.
 type Report = String<{ 2 * WORD_BYTES + 32 }>;
 
-/// Reports of one turn. A frame has about 20 items at most.
+/// Output lines per event loop iteration. A response frame has at most about 20 items.
 const REPORTS_MAX: usize = 24;
 
-/// An order for the store.
+/// A store command.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Job {
     key: Vec<u8, WORD_BYTES>,
     step: Step,
 }
 
-/// The request that a job is at.
+/// A job's current request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Step {
     Put(Vec<u8, WORD_BYTES>),
@@ -42,13 +45,13 @@ enum Step {
         is_announced: bool,
     },
     Lock,
-    /// Another mount holds the lock. Watches the key from this revision on, until it is deleted.
+    /// The lock is held. Watches the key, starting at this revision, until it is deleted.
     AwaitLock(u64),
     Unlock,
 }
 
 impl Job {
-    /// Reads the words of an order that follow its verb.
+    /// Parses a command from its verb and arguments.
     pub(crate) fn parse<'a>(verb: &str, words: &mut impl Iterator<Item = &'a str>) -> Option<Self> {
         let mut word = || Vec::from_slice(words.next()?.as_bytes()).ok();
         let key = word()?;
@@ -68,7 +71,7 @@ impl Job {
         Word(&self.key)
     }
 
-    /// Writes the request of this step, and returns its length. `lease` is that of this mount.
+    /// Encodes the current request and returns its length. `lease` is this node's lease.
     fn encode(&self, lease: LeaseId, buffer: &mut [u8]) -> Result<usize, usize> {
         let (key, previous) = (&self.key[..], false);
         let keys = Keys::One(key);
@@ -108,13 +111,13 @@ impl Job {
 /// A job on its lane.
 struct Running {
     job: Job,
-    /// The step that replaces the lane's request. Only [`begin_due`] can reach the client.
+    /// The next request. It is deferred to [`begin_due`], because callbacks cannot access the client.
     next: Option<Step>,
     request: [u8; REQUEST_BYTES],
     length: usize,
 }
 
-/// The jobs under way, and their reports.
+/// The active jobs and their pending output.
 pub(crate) struct Jobs {
     lease: LeaseId,
     lanes: [Option<Running>; LANES],
@@ -122,7 +125,7 @@ pub(crate) struct Jobs {
 }
 
 impl Jobs {
-    /// No jobs yet, for the mount `rid`.
+    /// An empty table for the node `rid`.
     pub(super) const fn new(rid: Rid) -> Self {
         Self {
             lease: LeaseId::of_mount(rid),
@@ -161,7 +164,7 @@ pub(super) fn begin_due(client: &mut Client<Jobs, LANES>) -> bool {
             running.job.step = step;
             let encoded = running.job.encode(*lease, &mut running.request);
             running.length = encoded.expect("the request of every job fits");
-            // A watch for a lock does not end by itself.
+            // Cancel first: the watch on a held lock never ends on its own.
             client.cancel(lane);
             client.begin(lane);
             has_begun = true;
@@ -208,7 +211,7 @@ impl Application for Jobs {
             return;
         };
         match (&job.step, result) {
-            // The deletion may be among the revisions that are gone.
+            // The deletion may have been compacted away, so try the lock again.
             (Step::AwaitLock(_), Err(Failure::Compacted(_))) => *next = Some(Step::Lock),
             (_, Err(failure)) => {
                 self.reports.add("failed", &job.key, format_args!("{failure:?}"));
@@ -222,13 +225,13 @@ impl Application for Jobs {
     }
 }
 
-/// Lines that wait for the control line.
+/// Output queued for the control line.
 struct Reports(Deque<Report, REPORTS_MAX>);
 
 impl Reports {
     fn add(&mut self, verb: &str, key: &[u8], rest: impl Display) {
         let mut report = Report::new();
-        // Only the text of a failure can be too long, and its beginning is enough.
+        // Only an error message can overflow, and truncating it is acceptable.
         let _ = write!(report, "{verb} {} {rest}", Word(key));
         if let Err(report) = self.0.push_back(report) {
             warning!("store: no room to report: {}", report);
@@ -246,7 +249,7 @@ impl Reports {
     }
 }
 
-/// Shows the beginning of a key or a value as one word. Other hosts may have put any bytes.
+/// Displays a key or value, truncated, as one printable token. Other hosts may store arbitrary bytes.
 struct Word<'a>(&'a [u8]);
 
 impl Display for Word<'_> {

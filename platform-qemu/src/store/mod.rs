@@ -1,4 +1,5 @@
-//! Core's store in static memory, and a client that the control line drives.
+//! The image's key-value store, on core's low-level API: a server in static memory, and a client driven
+//! by control line commands. The event loop in `host` polls both.
 
 mod jobs;
 mod sizes;
@@ -18,7 +19,7 @@ use jobs::Jobs;
 pub(crate) use jobs::{Job, LANES};
 use sizes::{CALLS, LOG_BLOCKS, MAP_BYTES, PAGES, REQUEST_BYTES, STORE_BLOCKS_MAX};
 
-/// The service of the mount: both ends of the store.
+/// The mount's service: the store's server and client.
 pub(crate) type Ends = WithStreams<NoService, Store<Areas<'static>>, Client<Jobs, LANES>>;
 
 /// The store's memory outside the mount.
@@ -63,7 +64,7 @@ pub(crate) fn take_areas() -> Areas<'static> {
     }
 }
 
-/// Both ends of the store for the mount `rid`.
+/// Creates the store's server and client for the node `rid`.
 pub(crate) fn ends(areas: Areas<'static>, rid: Rid) -> Ends {
     WithStreams {
         service: NoService,
@@ -73,7 +74,7 @@ pub(crate) fn ends(areas: Areas<'static>, rid: Rid) -> Ends {
     }
 }
 
-/// Lays out a store that fits into this image's memory, and into `blocks` blocks.
+/// Plans a store layout that fits both this image's memory and `blocks` disk blocks.
 ///
 /// # Errors
 /// The number of blocks needed, if there are fewer.
@@ -83,8 +84,8 @@ pub(crate) fn plan(blocks: u64) -> Result<Layout, u64> {
     Ok(layout)
 }
 
-/// Begins the `ordered` jobs, and reports the news of both ends. Call it after each turn of the
-/// mount. Returns whether the next turn is due at once.
+/// Logs server notices, starts `new_jobs`, and writes client results to the control line. Call it after
+/// each event loop iteration. Returns whether the loop must run again immediately.
 pub(crate) fn turn(ends: &mut Ends, ordered: impl Iterator<Item = Job>, control: &mut Control) -> bool {
     while let Some(notice) = ends.backend.poll_notice() {
         match notice {

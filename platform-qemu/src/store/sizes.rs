@@ -1,4 +1,5 @@
-//! The sizes of the store's memory. `tests/store` includes this file, and fills such a store.
+//! Sizes of the image's static store buffers. `tests/store` includes this file, to fill a store with
+//! exactly these limits.
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::store::CACHE_PAGES_MIN;
@@ -13,5 +14,5 @@ pub(crate) const REQUEST_BYTES: usize = 8 * 1024;
 /// The largest store that this image formats: 64 MiB.
 pub(crate) const STORE_BLOCKS_MAX: u64 = (64 << 20) / BLOCK_BYTES as u64;
 
-/// Room for both maps of a store with [`STORE_BLOCKS_MAX`] blocks.
+/// Memory for both page maps of a store with [`STORE_BLOCKS_MAX`] blocks.
 pub(crate) const MAP_BYTES: usize = 12 * 1024;

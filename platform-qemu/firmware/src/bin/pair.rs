@@ -12,7 +12,7 @@ use ostrakon_firmware::controller::{Controller, Identity};
 use ostrakon_firmware::{board, line};
 use static_cell::StaticCell;
 
-/// A fence has failed if the power switch does not answer for this long.
+/// Timeout for the power switch to confirm a fence.
 const FENCE_TIME_MAX: Duration = Duration::from_secs(10);
 
 static ELECTOR: StaticCell<Elector> = StaticCell::new();

@@ -1,4 +1,5 @@
-//! The start-up code and the console of the settings application. The command line is `A` or `B`.
+//! Startup code and console for the settings application in `main.rs`. The kernel command line gives the
+//! controller's slot: `A` or `B`.
 
 use ostrakon_core::{Duration, FenceParam, Unmounted};
 use ostrakon_devices::{Disk, Entropy, Exit};
@@ -10,7 +11,7 @@ use ostrakon_kit::kv::{Error, Slot};
 use ostrakon_kit::link::{Link, LinkMemory};
 use static_cell::ConstStaticCell;
 
-/// A fence has failed if the power switch does not answer for this long.
+/// Timeout for the power switch to confirm a fence.
 const FENCE_TIME_MAX: Duration = Duration::from_secs(10);
 
 static LINK: ConstStaticCell<LinkMemory> = ConstStaticCell::new(LinkMemory::EMPTY);
