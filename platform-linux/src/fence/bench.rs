@@ -1,4 +1,5 @@
-//! Common parts of the fence tests.
+//! Fixtures shared by the fence unit tests: a host to fence (the *victim*), and the configuration of the
+//! host that fences it.
 
 use std::path::Path;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use ostrakon_core::format::{FenceParam, LogEntry};
 use super::{FenceAgent, Means};
 use crate::runtime::RuntimeDir;
 
-/// A victim with this address and published parameter. The parameter may be one that mounts refuse.
+/// A victim with this address and published fence parameter, which is not validated.
 pub(super) fn victim(addr: &str, param: &str) -> LogEntry {
     let mut fence_param = FenceParam::default();
     fence_param.0[..param.len()].copy_from_slice(param.as_bytes());
@@ -27,7 +28,7 @@ pub(super) fn victim(addr: &str, param: &str) -> LogEntry {
     }
 }
 
-/// The means of the host at 10.0.0.1.
+/// The fence configuration of the host at 10.0.0.1.
 pub(super) fn means(agents: &[&str], runtime: &Path) -> Means {
     let own = LogEntry {
         host: HostId(3),

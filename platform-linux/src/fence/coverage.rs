@@ -1,9 +1,10 @@
-//! The failures of a leader that each way of silencing covers. `--help` and the event at the start
-//! of a mount are made from this table.
+//! Which leader failures each fencing method survives without split brain. The table only informs the
+//! operator: it generates the `--help` text and a startup event.
 
 use std::fmt;
 
-/// How a leader is silenced, if all voters have chosen the same.
+/// A combination of fencing methods. All voters are assumed to use the same one.
+#[doc(alias = "fencing method")]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Silencing {
     /// By fence agents.
@@ -27,17 +28,16 @@ pub enum Failure {
     SeveredNetwork,
     /// The leader's path to the disk is cut.
     SeveredDisk,
-    /// The kernel or the disk holds a write back, and carries it out when others believe that it is
-    /// over.
+    /// The kernel or the disk delays a write, and applies it after other hosts assume that it has completed.
     HeldWrite,
-    /// The process freezes, and goes on later.
+    /// The process freezes, and resumes later.
     FrozenProcess,
-    /// The whole host freezes, and goes on later.
+    /// The whole host freezes, and resumes later.
     FrozenHost,
     /// The host is a virtual machine that is paused, migrated or restored.
     PausedMachine,
-    /// The host is a virtual machine that is started a second time. The first instance does not
-    /// write to the volume, for example because it is paused. It goes on after the second was elected.
+    /// The host is a virtual machine that is started twice. The first instance does not write to the
+    /// volume, for example because it is paused, and resumes after the second was elected.
     PausedTwin,
     /// A fence agent confirms, but the leader is not off.
     LyingAgent,
@@ -67,7 +67,7 @@ pub const FAILURES: [Failure; 9] = [
     Failure::LyingAgent,
 ];
 
-/// No way of silencing, as a base for combinations.
+/// No fencing method; the base for `COMBINATIONS`.
 const NONE: Silencing = Silencing {
     agent: false,
     kill: false,
@@ -125,8 +125,8 @@ impl Silencing {
             };
         }
         if self.scsi {
-            // The device itself refuses late writes, and no agent is needed. It knows initiators,
-            // and not hosts.
+            // The device itself rejects late writes, so no agent is needed. But it identifies initiators,
+            // not hosts.
             return Survives::If(
                 "each host and each copy of a virtual machine has its own initiator name, no saved memory is \
                  restored, and all disks of the service are named. The storage must keep keys through a restart \
@@ -161,7 +161,7 @@ impl Silencing {
                 ),
                 (false, _) => Survives::No,
             },
-            // No host switches itself off, and the old instance seems dead.
+            // A host never powers itself off, and the first instance looks like a dead earlier boot.
             Failure::PausedTwin => Survives::No,
             Failure::LyingAgent => match self.agent {
                 true => Survives::No,
@@ -192,7 +192,7 @@ impl fmt::Display for Row {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut told = Vec::new();
         for (index, &(_, survives)) in self.0.iter().enumerate() {
-            // All failures with the same result stand together, at the place of the first.
+            // Group the failures by result, in order of first occurrence.
             if self.0[..index].iter().any(|&(_, before)| before == survives) {
                 continue;
             }
@@ -208,7 +208,7 @@ impl fmt::Display for Row {
 }
 
 impl Failure {
-    /// Name for people.
+    /// Human-readable name.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Crash => "a crash",
@@ -251,7 +251,7 @@ const PROGRAMS: &str = "\nWhen a program is killed, the kernel still writes its 
     nothing if another program, such as wdctl, opens it after all processes of ostrakon were killed. \
     scsi stops these writes too, but ends no program: a barred host may still answer with old data.";
 
-/// What the table takes for granted.
+/// The assumptions behind the table.
 const LIMITS: &str = "\nNobody is fenced after a clean stop. The stop waits for writes that the kernel holds back, but it \
     cannot see all of them: docs/clean-stop.md lists the exceptions. With scsi, the same holds when a host registers \
     again. A watchdog must reset the host even if the kernel is frozen, which softdog does not. \

@@ -1,10 +1,12 @@
-//! What the keys of fence agents mean: which are one parameter, and which select a machine.
+//! Classifies the parameter names (keys) of fence agents: aliases, secrets, tuning options, and those
+//! that select a machine. Used to merge parameters, and to detect when two hosts would share one power
+//! outlet.
 
 use std::collections::BTreeMap;
 
 use super::params::Pairs;
 
-/// Old names of parameters, and their new names. An agent takes the one that it reads last.
+/// Deprecated parameter names and their replacements. Given both, an agent uses the last that it reads.
 const ALIASES: [(&str, &str); 12] = [
     ("cmd_prompt", "command_prompt"),
     ("debug", "debug_file"),
@@ -20,7 +22,7 @@ const ALIASES: [(&str, &str); 12] = [
     ("sudo", "use_sudo"),
 ];
 
-/// Two parameters for one thing. An agent that gets both prefers the first.
+/// Different parameters for the same setting. An agent that gets both prefers the first.
 const RIVALS: [(&str, &str); 4] = [
     ("password_script", "password"),
     ("snmp_priv_passwd_script", "snmp_priv_passwd"),
@@ -31,7 +33,7 @@ const RIVALS: [(&str, &str); 4] = [
 /// Keys that name a machine by themselves.
 const NAMES: [&str; 6] = ["ip", "plug", "nodename", "uuid", "systems_uri", "target"];
 
-/// The one name of a parameter, under each of its aliases and spellings.
+/// Maps every alias and spelling of a parameter to one name.
 pub(super) fn canonical(key: &str) -> String {
     let key = spelling(key);
     let alias = ALIASES.iter().find(|(old, _)| *old == key);
@@ -64,7 +66,7 @@ pub(super) fn is_secret(key: &str) -> bool {
     words.iter().any(|word| key.contains(word)) && !key.ends_with("script")
 }
 
-/// Whether a canonical key says how an agent works, and neither where nor as whom.
+/// Whether a canonical key only tunes the agent, as opposed to selecting a machine or logging in.
 pub(super) fn is_tuning(key: &str) -> bool {
     let starts = [
         "action", "method", "delay", "retr", "verbose", "quiet", "debug", "ssl", "ssh", "lanplus", "cipher",
@@ -85,12 +87,12 @@ fn is_login(key: &str) -> bool {
     is_secret(key) || keys.contains(&key)
 }
 
-/// The parameters that say what is switched off. An unknown parameter may do so.
+/// The parameters that select the machine to power off. Unknown parameters are assumed to do so.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Target(BTreeMap<String, String>);
 
 impl Target {
-    /// The first value of each parameter counts.
+    /// If a parameter is repeated, its first value wins.
     pub(super) fn of<'a>(pairs: impl IntoIterator<Item = &'a (String, String)>) -> Self {
         let mut selecting = BTreeMap::new();
         for (key, value) in pairs {
@@ -100,7 +102,7 @@ impl Target {
         Self(selecting)
     }
 
-    /// Whether both would switch off one machine. A plug may be a list of outlets.
+    /// Whether both would power off the same machine. A plug may be a list of outlets.
     pub(super) fn overlaps(&self, other: &Self) -> bool {
         let share = |one: &str, other: &str| one.split(',').any(|plug| other.split(',').any(|it| it == plug));
         let mut both = self.0.iter().zip(other.0.values());

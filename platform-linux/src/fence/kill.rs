@@ -1,9 +1,9 @@
-//! Kills the process of a mount on this host, for demonstrations, for tests, and for several mounts
-//! on one machine.
+//! `ostrakon fence-kill`: fences a node on this host by killing its process. For demonstrations, tests,
+//! and several nodes on one machine.
 //!
-//! The program that the mount runs as leader dies with it. When the mount's process is gone, its
-//! supervisor kills the program. The supervisor gets a moment for that, and is thawed if it is
-//! frozen. Then it is killed too. The victim counts as gone when both are gone.
+//! Once the node is dead, its supervisor process kills the service. The supervisor is sent SIGCONT in
+//! case it is stopped, gets a grace period, and is then killed too. The fence succeeds when both are
+//! gone.
 
 use std::fmt;
 use std::io;
@@ -16,10 +16,10 @@ use rustix::process::{Pid, PidfdFlags, Signal};
 use crate::runtime::{Found, Holder, RuntimeDir};
 use crate::sys::child::wait_for_end;
 
-/// How often the victim's lock is tried after its process has ended.
+/// Poll interval for the victim's lock after its process has exited.
 const LOCK_INTERVAL: Duration = Duration::from_millis(1);
 
-/// How long a supervisor may take to end its program after its mount is gone.
+/// Grace period in which a supervisor kills its service after the node has died.
 const SUPERVISOR_TIME: Duration = Duration::from_millis(300);
 
 /// Result of a kill.
@@ -38,12 +38,12 @@ pub enum KillError {
     Unknown {
         /// The victim.
         rid: Rid,
-        /// Folders that are not trusted, and why.
+        /// Runtime directories that are not trusted, and why.
         distrusted: Vec<String>,
     },
     /// The victim runs in another pid namespace.
     OtherNamespace(Rid),
-    /// The system refused.
+    /// A system call failed.
     Os {
         /// The victim's process.
         pid: i32,
@@ -88,8 +88,9 @@ impl fmt::Display for KillError {
 
 impl std::error::Error for KillError {}
 
-/// State of a mount on this host, from any of these runtime directories. Without a volume, looks at
-/// all of them.
+/// Looks up whether the local node `rid` is alive, in any of these runtime directories. If `volume` is
+/// `None`, searches all volumes.
+#[doc(alias = "lookup")]
 pub fn look(dirs: &[RuntimeDir], volume: Option<VolumeId>, rid: Rid) -> Found {
     dirs.iter()
         .map(|dir| volume.map_or_else(|| dir.look_everywhere(rid), |volume| dir.look(volume, rid)))
@@ -129,8 +130,8 @@ pub fn kill(
     }
 }
 
-/// Sends the signal to the holder, and waits until it has ended or the deadline has passed. `false`
-/// if the holder was gone before.
+/// Kills the lock holder, and waits until it exits or the deadline passes. Returns `false` if it was
+/// already gone.
 fn kill_holder(rid: Rid, holder: &Holder, deadline: Instant) -> Result<bool, KillError> {
     let pid = holder.pid;
     let os = |errno: Errno| KillError::Os {
@@ -148,7 +149,7 @@ fn kill_holder(rid: Rid, holder: &Holder, deadline: Instant) -> Result<bool, Kil
         Err(Errno::SRCH) => return Ok(false),
         Err(errno) => return Err(os(errno)),
     };
-    // Another process may have got the pid before it was opened.
+    // The pid may have been reused before the pidfd was opened.
     if !holder.is_there() {
         return Ok(false);
     }

@@ -1,8 +1,8 @@
-//! What a host knows of a victim by itself.
+//! Lets the `Fencer` confirm, without an agent, that a former leader (the *victim*) on this host is dead.
 //!
-//! Any mount can claim in its record that it ran here. So only a lock file proves that a victim was
-//! a process of this host. An earlier boot must also be silent on the device, because the same
-//! virtual machine may run a second time elsewhere.
+//! Any node can claim in its log entry that it ran here, so only a lock file proves it. A victim from an
+//! earlier boot must also be seen not to write, because a clone of this virtual machine may run
+//! elsewhere. W is the longest time that a write can stay in flight.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
@@ -23,16 +23,16 @@ use crate::sys::inspect;
 /// How often the device is checked for writes of the victim.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Knowledge about a victim.
+/// What this host can determine locally about a victim.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Known {
     /// A process of this boot. Its last thread and its last I/O are gone.
     Dead,
     /// A process of this boot that still lives.
     Alive,
-    /// By its record, the victim ran on this machine before the last boot.
+    /// According to its log entry, the victim ran on this machine before the last reboot.
     EarlierBoot,
-    /// Nothing is known. The victim runs elsewhere, or where this process cannot look.
+    /// The victim runs on another host, or its lock file is not visible to this process.
     Nothing,
 }
 
@@ -64,9 +64,9 @@ pub(super) fn is_here(ip: IpAddr, own: IpAddr) -> bool {
     ip == own || from.is_ok_and(|from| from.ip() == ip)
 }
 
-/// Waits until an earlier boot of this machine has stayed silent. It must leave the doorbell
-/// unanswered for longer than a live leader would, and then W must pass. This host rang the
-/// doorbell when it asked for votes.
+/// Verifies that a victim from an earlier boot no longer writes, by watching the quorum region for as
+/// long as a live leader may take to answer the doorbell, plus W. This host already rang the doorbell
+/// when it asked for votes.
 ///
 /// # Errors
 /// If the region cannot be read. Also if the victim writes, or wrote during an earlier call. It
@@ -98,8 +98,9 @@ pub(super) fn await_silence(means: &Means, victim: &LogEntry) -> Result<(), Stri
     Ok(())
 }
 
-/// Proves that nothing is left of a victim that died on this host. Runs its --on-deposed command if
-/// that is due. Waits for W even if the time for agents is over, because no agent is asked.
+/// Verifies that a victim that died on this host left nothing running or in flight. Runs its --on-deposed
+/// command if that is still due. Waits the full W regardless of the agent timeout, as no agent is
+/// involved.
 ///
 /// # Errors
 /// What is left, and what to do.
@@ -130,7 +131,7 @@ pub(super) fn prove_gone(means: &Means, victim: &LogEntry) -> Result<(), String>
     remains::prove(&footprint, Occasion::DeadMount).map_err(|left| left.of_dead_mount(rid))
 }
 
-/// The readable blocks of the region. A block that the victim wrote has the number of that write.
+/// The readable blocks of the quorum region by index, with the write number if the victim wrote the block.
 type Writes = BTreeMap<usize, Option<WriteNr>>;
 
 /// Whether the victim wrote between two reads. An error if that is not known.
@@ -144,7 +145,7 @@ fn has_written(first: &Writes, now: &Writes) -> Result<bool, String> {
     Ok(is_sure)
 }
 
-/// Reads the region. Like a collect, it may leave out a few blocks.
+/// Reads the quorum region. Like the election, it tolerates up to `LEFT_OUT_MAX` unreadable blocks.
 fn read_writes(volume: &Volume, rid: Rid) -> Result<Writes, String> {
     let write = |(block, state): (usize, &RegionState)| match state {
         RegionState::Damaged(Damage::Unreadable(_)) => None,

@@ -1,14 +1,16 @@
-//! Fencing: makes sure that no write of a victim can reach the device any more.
+//! Fencing: ensures that no write of a former leader, the *victim*, can still reach the device.
+//! Core requests this before a new leader serves (R7). The event loop in `host` hands the request to a
+//! [`Fencer`].
 //!
-//! - `known`: what this host knows by itself: a dead process, or a silent earlier boot.
-//! - [`FenceAgent`]: a ClusterLabs fence agent, or a script of the operator.
-//! - [`FenceMap`]: the operator's parameters for each victim.
-//! - `Chain`: the agents in their order, each with its section of the map.
-//! - [`Fencer`]: carries out requests in threads.
-//! - [`coverage`]: the failures that each way of silencing covers.
+//! - `local_victim`: victims that ran on this host, as a process or in an earlier boot.
+//! - [`FenceAgent`]: a ClusterLabs fence agent, or an operator's script.
+//! - [`FenceMap`]: the operator's agent parameters for each victim.
+//! - `Chain`: the ordered list of agents, each with its section of the map.
+//! - [`Fencer`]: executes fence requests in threads.
+//! - [`coverage`]: which failures each fencing method covers.
 //! - [`Reservation`]: persistent reservations. The disks accept writes from registrants only.
-//! - [`Trial`]: asks the agents for the status of this host when a mount starts.
-//! - [`kill`]: our own agent, which kills a process of this host.
+//! - [`Trial`]: a startup self-test that queries this host's power status.
+//! - [`kill`]: the built-in agent, which kills a local process.
 
 mod agent;
 #[cfg(test)]

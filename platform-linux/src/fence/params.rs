@@ -1,7 +1,8 @@
-//! The parameters of a fence agent, and who may set them.
+//! Validates fence agent parameters, and builds an agent's stdin or a script's environment.
 //!
-//! The operator says how a host is switched off: the address, user and password of a power switch
-//! or a BMC. The victim may only name its plug, in plain characters, because agents run as root.
+//! The operator supplies the address and credentials of the power switch or BMC. The host to be fenced
+//! (the *victim*) may only publish its *plug*, the outlet or machine name. That is restricted to harmless
+//! characters, because agents run as root.
 
 use std::fmt::Write;
 
@@ -21,7 +22,7 @@ const PLUG_KEYS: [&str; 3] = ["plug", "port", "nodename"];
 /// The default action. The operator may choose `reboot`.
 const OFF: &str = "off";
 
-/// The method of a reboot in which the agent checks that the victim is off.
+/// The reboot method in which the agent verifies that the victim is off.
 const OFF_THEN_ON: &str = "onoff";
 
 /// Checks a parameter before it is published.
@@ -46,8 +47,7 @@ pub fn fence_param(text: &str) -> Result<FenceParam, String> {
     Ok(param)
 }
 
-/// The bytes that a mount published as its parameter, without the zeros at the end. They may be
-/// anything.
+/// The fence parameter that a node published, without trailing zeros. The bytes are untrusted.
 pub fn published(param: &FenceParam) -> &[u8] {
     let end = param.0.iter().rposition(|&byte| byte != 0);
     &param.0[..end.map_or(0, |last| last + 1)]
@@ -107,7 +107,7 @@ pub(super) fn pair(text: &str) -> Result<(String, String), String> {
     let found = text
         .split_once('=')
         .filter(|(key, value)| !key.is_empty() && !format!("{key}{value}").chars().any(char::is_control));
-    // The word may be part of a password with a blank.
+    // Do not echo the text: it may be part of a password that contains a space.
     let (spelled, value) = found.ok_or("found a word without key, expected key=value")?;
     let key = &*keys::spelling(spelled);
     // With another action, exit code 0 would not mean that the victim is off.
@@ -117,8 +117,8 @@ pub(super) fn pair(text: &str) -> Result<(String, String), String> {
             "{text:?}: exit code 0 would then not mean that the victim is off; expected action=off, action=reboot, or nothing"
         ));
     }
-    // A power cycle is confirmed when it begins. A missing virtual machine may run elsewhere.
-    // A machine in Azure reaches its disks without its network.
+    // None of these proves a fence: a power cycle is confirmed as soon as it starts, a missing virtual
+    // machine may run elsewhere, and an Azure machine reaches its disks without its network.
     if (key == "method" && value != OFF_THEN_ON) || ["missing_as_off", "network_fencing"].contains(&key) {
         return Err(format!(
             "{text:?}: exit code 0 would then not mean that the victim is off; leave it out"
@@ -133,8 +133,8 @@ pub(super) fn pair(text: &str) -> Result<(String, String), String> {
     Ok(pair_of(if asks { key } else { spelled }, value))
 }
 
-/// Parses a pair for every victim. It must not name a plug: the agent would switch off that plug
-/// for any victim.
+/// Parses a pair that applies to all victims. It must not name a plug, or every fence would power off
+/// that plug.
 pub(super) fn pair_for_all(text: &str) -> Result<(String, String), String> {
     let (key, value) = pair(text)?;
     if is_plug(&key) {
@@ -161,7 +161,7 @@ pub(super) fn plug(victim: &LogEntry) -> Pairs {
     PLUG_KEYS.map(|key| pair_of(key, &address)).into()
 }
 
-/// Adds the victim's plug, unless the operator has named it. An agent could prefer a second name.
+/// Adds the victim's plug unless the operator has set one: the agent might prefer ours under an alias.
 pub(super) fn add_plug(pairs: &mut Pairs, victim: &LogEntry) {
     if !pairs.iter().any(|(key, _)| is_plug(key)) {
         let mut more = plug(victim);

@@ -1,4 +1,4 @@
-//! A trial of the fence agents when a mount starts: each is asked for the status of this host.
+//! Startup self-test of the fence agents: each is asked for the power status of this host.
 //!
 //! Other hosts use the same map. If an agent fails here, they cannot fence this host. If it says
 //! that this host is off, they would switch off the wrong host.
@@ -8,11 +8,12 @@ use std::sync::{Arc, mpsc};
 use super::{HostStatus, Means, Power};
 use crate::complain::complain;
 
-/// A trial under way, in a thread of its own.
+/// A fence agent self-test that runs in its own thread.
+#[doc(alias = "self-test")]
 pub struct Trial(mpsc::Receiver<String>);
 
 impl Trial {
-    /// Starts the trial. Calls `wake` if something is wrong.
+    /// Starts the test. Calls `wake` if it finds a problem.
     pub fn start(means: Means, wake: Arc<dyn Fn() + Send + Sync>) -> Self {
         let (send, trial) = mpsc::channel();
         let body = move || {
@@ -45,7 +46,7 @@ pub(super) fn find_trouble(means: &Means) -> Option<String> {
         )),
         Power::Failed(why) => Some(why),
     };
-    // `Means::missing_line` tells of a missing line.
+    // A missing map line is reported separately, by `Means::missing_line`.
     let answers = means.chain().status_of(means.volume, &means.own, means.time_max);
     let troubles = Vec::from_iter(answers.into_iter().filter_map(trouble));
     (!troubles.is_empty()).then(|| troubles.join("; "))

@@ -1,4 +1,5 @@
-//! Asks an agent to switch a host off or on, or for its status.
+//! The fence agent actions that ostrakon uses: power off, power on and status. The agent `Chain` builds
+//! an `AgentCall` for each agent and host; this file handles the quirks of individual agents.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +15,7 @@ use crate::sys::child::Output;
 /// Exit code of the action `status` for a host that is off.
 const OFF: i32 = 2;
 
-/// What an agent says about a host.
+/// A host's power status, as reported by an agent.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Power {
     On,
@@ -59,13 +60,14 @@ impl Call {
         match (agent.kind(), agent.metadata()) {
             (Kind::Sbd, _) => self.fence_by_sbd(limit),
             (_, Some(_)) => self.run(&[("action", "off")], limit),
-            // This agent may know no other action than the one that the operator has chosen.
+            // Without metadata, the operator's action may be the only one that the agent supports.
             (_, None) => self.run(&[], limit),
         }
     }
 
-    /// `fence_sbd` calls a host off as soon as its slot has a message, also one of an interrupted or
-    /// failed try. Only a message of this try counts, and a cycle always sends one.
+    /// `fence_sbd` reports a host as off whenever its slot holds a message, even one from an interrupted
+    /// or failed attempt. Only a message from this attempt proves a fence, so fall back to a power cycle,
+    /// which always sends one.
     fn fence_by_sbd(&self, limit: Duration) -> Result<Output, AgentError> {
         let begun = Instant::now();
         // With its default, the agent would interrupt itself after 30 s.
@@ -89,7 +91,8 @@ impl Call {
         keys::value(&self.pairs, "action") == Some("reboot")
     }
 
-    /// Whether [`fence`](Self::fence) leaves the second half of a reboot to do.
+    /// Whether a reboot is configured but [`fence`](Self::fence) only powers off, so the caller must
+    /// power on.
     pub(in crate::fence) fn is_half_a_reboot(&self) -> bool {
         self.reboots()
             && matches!(self.agent.kind(), Kind::Power | Kind::Dummy)
@@ -121,12 +124,12 @@ impl Call {
         }
     }
 
-    /// Runs the agent. The pairs of `own` replace those of the operator.
+    /// Runs the agent. `overrides` replaces the operator's parameters of the same name.
     fn run(&self, own: &[(&str, &str)], limit: Duration) -> Result<Output, AgentError> {
         let mut pairs = self.pairs.clone();
         pairs.retain(|pair| own.iter().all(|(key, _)| *key != keys::canonical(&pair.0)));
         pairs.splice(..0, own.iter().map(|(key, value)| pair_of(key, value)));
-        // This agent needs the sender of the message. A plug is meant for another agent.
+        // fence_kdump needs the address that will send the crash message. The plug is for another agent.
         let has_plug = keys::value(&pairs, "plug").is_some();
         if self.agent.kind() == Kind::Kdump && has_plug && keys::value(&pairs, "nodename").is_none() {
             pairs.push(pair_of("nodename", &self.host.addr.ip().to_string()));

@@ -1,5 +1,8 @@
-//! Remembers the tries that an agent has not finished. An agent may give its order first, and then
-//! wait for the effect. The next try finds the order, and says "already off" while the victim runs.
+//! Guards against a false "already off" after an interrupted fence attempt.
+//!
+//! Some agents issue the power-off command and then wait for it to take effect. If that wait is cut
+//! short, a retry sees the pending command and reports success while the host still runs.
+//! `AgentCall::fence` rejects that answer until the first attempt would have finished.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -9,19 +12,19 @@ use std::time::{Duration, Instant};
 use super::AgentError;
 use crate::sys::child::Output;
 
-/// The time of an agent that does not tell its own. It may call `fence_sbd`.
+/// Assumed duration of an agent whose metadata gives none. It is long, as the agent may wrap `fence_sbd`.
 const UNKNOWN_NEED: Duration = Duration::from_secs(180);
 
 /// Exit codes of `timeout`, and of a shell whose command got SIGKILL or SIGTERM.
 const CUT_SHORT: [i32; 3] = [124, 128 + 9, 128 + 15];
 
-/// For each victim, when its last interrupted try would have ended.
+/// For each victim, when its last interrupted attempt would have finished.
 #[derive(Default, Debug)]
 pub(super) struct Interrupted(Mutex<BTreeMap<IpAddr, Instant>>);
 
 impl Interrupted {
-    /// Takes note of the result of a try. For a confirmation that comes too early, returns the time
-    /// until it counts.
+    /// Records the result of an attempt that may take up to `need`. If it is a premature "already off",
+    /// returns the time until that answer can be trusted.
     pub(super) fn judge(
         &self,
         victim: IpAddr,
@@ -53,7 +56,7 @@ fn says_already_off(output: &Output) -> bool {
 fn is_interruption(error: &AgentError) -> bool {
     match error {
         AgentError::TimedOut { .. } => true,
-        // The library of ClusterLabs has a time limit of its own for the commands that it runs.
+        // The ClusterLabs library has its own timeout for the commands that it runs.
         AgentError::Refused { status, stderr, .. } => {
             status.code().is_none_or(|code| CUT_SHORT.contains(&code)) || stderr.contains("timed out")
         }

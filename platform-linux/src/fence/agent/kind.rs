@@ -1,5 +1,5 @@
-//! What the success of each agent of the package fence-agents means. The table follows the sources
-//! of version 4.12.
+//! Classifies fence agents by what their success proves, so that `FenceAgent` can reject those that do
+//! not stop a host's writes. The table is based on the sources of fence-agents 4.12.
 
 use super::metadata::Metadata;
 
@@ -14,9 +14,9 @@ pub(super) enum Kind {
     Sbd,
     /// Waits for a message from the victim's crash kernel.
     Kdump,
-    /// Switches nothing. It is for trials.
+    /// Does nothing; for testing.
     Dummy,
-    /// Its success does not mean that the victim is silent, for this reason.
+    /// Success does not prove that the victim has stopped writing, for the given reason.
     NoFence(&'static str),
 }
 
@@ -26,7 +26,7 @@ const KEYS: Kind = Kind::NoFence(
 const PING: Kind = Kind::NoFence("it takes the result of a test of the network for a fence");
 const NOVA: Kind = Kind::NoFence("it only tells OpenStack that a host is down");
 
-/// The beginning of a name, a parameter that shows this agent under another name, and its kind.
+/// Known agents: name prefix after `fence_`, a parameter that identifies the agent if renamed, and kind.
 const KNOWN: [(&str, Option<&str>, Kind); 16] = [
     (
         "ack_manual",

@@ -1,4 +1,5 @@
-//! What a ClusterLabs agent says about itself with the action `metadata`.
+//! Parses the XML that a ClusterLabs fence agent prints for the `metadata` action. `FenceAgent` uses it
+//! to learn the agent's actions, parameter names and defaults.
 
 use roxmltree::{Document, Node};
 
@@ -9,7 +10,7 @@ pub(super) struct Metadata {
     pub(super) name: String,
     parameters: Vec<Parameter>,
     actions: Vec<String>,
-    /// Whether each host must be let in with the action `on` when it starts.
+    /// Whether the agent needs unfencing: each host must run the `on` action when it starts.
     pub(super) needs_on: bool,
 }
 
@@ -24,7 +25,7 @@ struct Parameter {
 impl Metadata {
     /// `None` if this is no metadata, or if it lists no action.
     pub(super) fn parse(output: &str) -> Option<Self> {
-        // Libraries of agents print warnings first.
+        // An agent's libraries may print warnings before the XML.
         let xml = &output[output.find("<resource-agent")?..];
         let document = Document::parse(xml).ok()?;
         let all = |tag: &'static str| document.descendants().filter(move |node| node.has_tag_name(tag));

@@ -1,5 +1,6 @@
-//! Runs a ClusterLabs fence agent, or a script of the operator. An agent reads `key=value` lines
-//! from stdin, a script reads its environment. Exit code 0 means that the victim is off.
+//! Runs one ClusterLabs fence agent or operator's script on behalf of the agent `Chain`. An agent reads
+//! `key=value` lines from stdin, and a script reads its environment. Exit code 0 means that the host to
+//! be fenced (the *victim*) is off.
 
 mod actions;
 mod interrupted;
@@ -32,10 +33,10 @@ pub(crate) use actions::Power;
 /// The names of ClusterLabs agents begin with this.
 const PREFIX: &str = "fence_";
 
-/// Longest time for the action `metadata`.
+/// Timeout of the `metadata` action.
 const METADATA_TIME_MAX: Duration = Duration::from_secs(15);
 
-/// An agent imports the library of ClusterLabs within this many bytes.
+/// How much of an agent's file is searched for the import of the ClusterLabs library.
 const HEAD_BYTES: u64 = 8192;
 
 /// Programs that run the rest of their command line as it is.
@@ -61,7 +62,7 @@ enum Input {
     Environment,
 }
 
-/// What the runs of an agent have shown. That does not make it another agent.
+/// State cached from earlier runs of an agent. Ignored when agents are compared.
 #[derive(Default, Debug)]
 struct Learned {
     metadata: OnceLock<Option<Metadata>>,
@@ -76,7 +77,7 @@ impl PartialEq for Learned {
 
 impl Eq for Learned {}
 
-/// What a confirmation of an agent says about the victim.
+/// What an agent's success guarantees about the victim.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Reach {
     /// The victim is off.
@@ -226,8 +227,8 @@ impl FenceAgent {
         self.section() != self.name()
     }
 
-    /// Whether the agent follows the interface of ClusterLabs. Another one may take every action
-    /// for `off`, so it is run only to fence.
+    /// Whether the agent implements the ClusterLabs interface. Any other program might treat every action
+    /// as `off`, so it is never asked for metadata or status.
     fn is_standard(&self) -> bool {
         let uses_library = |path: PathBuf| {
             let mut head = Vec::new();
@@ -244,7 +245,7 @@ impl FenceAgent {
             }
     }
 
-    /// Asks the agent at the first call.
+    /// The agent's metadata. The first call runs the agent, and so blocks.
     fn metadata(&self) -> Option<&Metadata> {
         let cell = &self.learned.metadata;
         if cell.get().is_none() && self.is_standard() {
@@ -279,8 +280,8 @@ impl FenceAgent {
         }
     }
 
-    /// Checks that the program exists, and that its success means that a victim is silent. Asks a
-    /// ClusterLabs agent for its metadata.
+    /// Checks that the program exists, and that its success means that the victim can no longer write.
+    /// Queries the metadata of a ClusterLabs agent.
     pub fn check(&self) -> Result<(), String> {
         if self.is_own() || find(&self.program).is_some() {
             return self.check_kind();
@@ -342,15 +343,15 @@ impl FenceAgent {
     }
 }
 
-/// Removes the values of the parameters from an agent's message. Agents repeat a parameter that
-/// they do not know, and that may be the password of another agent.
+/// Redacts parameter values from an agent's message. Agents echo unknown parameters, which may include
+/// another agent's password.
 fn without_values(mut said: String, input: &str) -> String {
     for line in input.lines() {
         if let Some((key, _)) = line.split_once('=') {
             said = said.replace(&printable(line.as_bytes()), &format!("{key}=..."));
         }
     }
-    // The agents of ClusterLabs warn of each parameter that ostrakon adds.
+    // ClusterLabs agents warn about every parameter that ostrakon adds.
     let lines = said
         .split(" / ")
         .filter(|line| !line.contains("unknown option 'ostrakon_"));

@@ -1,4 +1,5 @@
-//! Joins the parameters of the map and of the command line for one agent.
+//! Merges one fence agent's parameters from the fence map and the command line. From the result, the
+//! agent `Chain` learns which machine the agent would power off, and how long that may take.
 
 use std::time::Duration;
 
@@ -8,21 +9,21 @@ use crate::fence::keys::{self, Target};
 use crate::fence::map::Told;
 use crate::fence::params::Pairs;
 
-/// Seconds that `fence_sbd` waits with the usual `msgwait` for multipath. Its metadata cannot tell.
+/// Seconds that `fence_sbd` waits with the usual multipath `msgwait`, which is not in its metadata.
 const SBD_SECONDS: u64 = 120;
 
 /// Seconds that `fence_ovh` always sleeps.
 const OVH_SECONDS: u64 = 150;
 
-/// Longest time in a parameter that is believed, in seconds.
+/// Cap on the durations read from parameters, in seconds.
 const SECONDS_MAX: u64 = 3600;
 
-/// With each of these values, an agent takes a flag for given.
+/// An agent treats a flag as set with any of these values, even the negative ones.
 const FLAG_VALUES: [&str; 8] = ["1", "yes", "on", "true", "0", "no", "off", "false"];
 
 impl FenceAgent {
-    /// The operator's parameters. The victim's line wins against `*`, and `*` against the command
-    /// line, under every alias.
+    /// Merges the operator's parameters, resolving aliases. The victim's map line overrides the `*` line,
+    /// which overrides the command line.
     ///
     /// # Errors
     /// If one of the three has two values for one parameter, or a parameter does not suit the agent.
@@ -62,7 +63,7 @@ impl FenceAgent {
         Ok(pairs)
     }
 
-    /// The one name of a parameter. Scripts know no aliases.
+    /// The canonical name of a parameter. Scripts have no aliases.
     fn key(&self, key: &str) -> String {
         if self.input == Input::Environment {
             return keys::spelling(key);
@@ -82,7 +83,7 @@ impl FenceAgent {
         }
     }
 
-    /// Writes pairs so that an agent with metadata reads what the operator means.
+    /// Rewrites keys to the agent's own spelling, and quotes values that it would alter. Needs metadata.
     pub(super) fn spell(&self, pairs: &mut Pairs) {
         let Some(metadata) = self.metadata() else { return };
         for (key, value) in pairs {
@@ -102,7 +103,7 @@ impl FenceAgent {
         !self.is_kill() && !self.metadata().is_some_and(|metadata| metadata.lacks(key))
     }
 
-    /// The keys of a device or a login that have another value on the command line than in the map.
+    /// The device and login keys whose command-line value the map overrides with a different one.
     pub(in crate::fence) fn overridden<'a>(&'a self, told: &'a Told) -> impl Iterator<Item = &'a str> {
         let differs = |(key, value): &&(String, String)| {
             let mapped = told.pairs().find(|pair| self.compete(&pair.0, key));
@@ -114,8 +115,8 @@ impl FenceAgent {
             .map(|(key, _)| key.as_str())
     }
 
-    /// What the agent switches off with these pairs. `None` if its metadata does not tell, or if
-    /// the victim's plug is missing.
+    /// The machine that the agent would power off. `None` without metadata, or if `pairs` lacks the plug
+    /// (for a BMC, the address).
     pub(in crate::fence) fn target(&self, pairs: &Pairs) -> Option<Target> {
         let is_bmc = kind::ignores_plug(self.metadata()?);
         let counts = |key: &str| self.reads(key) && !(is_bmc && self.key(key) == "plug");
@@ -124,7 +125,7 @@ impl FenceAgent {
         Some(Target::of(pairs.iter().filter(|(key, _)| counts(key))))
     }
 
-    /// How long the agent may wait until a victim is off, if it tells.
+    /// How long the agent may take to power off a victim, if its metadata allows an estimate.
     pub(in crate::fence) fn time_needed(&self, pairs: &Pairs) -> Option<Duration> {
         let metadata = self.metadata()?;
         let parse = |text: &str| text.parse().ok().map(|seconds: u64| seconds.min(SECONDS_MAX));
@@ -142,7 +143,7 @@ impl FenceAgent {
                 .or_else(|| seconds("timeout"))?,
         };
         let pauses: u64 = ["delay", "power_wait"].into_iter().filter_map(seconds).sum();
-        // Agents count only the pauses between their requests.
+        // Add 50 %, because agents count only the sleeps between their requests towards the timeout.
         Some(Duration::from_secs(wait + wait.div_ceil(2) + pauses))
     }
 }

@@ -1,4 +1,5 @@
-//! Finds mistakes in the agents and their map before the first fence. Asks no fence device.
+//! Preflight validation of the fence agents and the fence map, so that mistakes surface before the first
+//! failover. It reads agent metadata, but contacts no fence device.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,7 +15,7 @@ pub(crate) struct Doubt {
 }
 
 impl Chain<'_> {
-    /// Checks that each section has an agent, and that each agent gets clear parameters.
+    /// Checks that each map section is used by an agent, and that each agent's parameters are unambiguous.
     ///
     /// # Errors
     /// The first mistake, and what to do.
@@ -158,7 +159,7 @@ impl Chain<'_> {
         })
     }
 
-    /// Two kinds of agents seldom talk to one device.
+    /// Warns if different agents get the same address or secret, since they rarely share a device.
     fn shared_device(&self, sections: &Sections, section: &Section) -> Option<Doubt> {
         section.every_told().find_map(|(line, told)| {
             let mut keys = told.pairs().map(|(key, _)| keys::canonical(key));

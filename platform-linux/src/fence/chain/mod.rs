@@ -1,4 +1,6 @@
-//! The fence agents of a host in their order, each with its section of the fence map.
+//! A host's ordered list of fence agents, each with its section of the fence map. The `Fencer` tries them
+//! in turn until one confirms that the former leader (the *victim*) is off. An agent is skipped if its
+//! parameters are ambiguous, or would power off this host.
 
 mod examine;
 mod status;
@@ -18,7 +20,7 @@ use super::{FenceAgent, FenceMap};
 
 pub(crate) use status::{HostStatus, host_at};
 
-/// Time for all agents together, unless they say that they need more.
+/// Default total fence timeout, and the minimum estimate for one agent.
 pub(crate) const TIME_DEFAULT: Duration = Duration::from_secs(30);
 
 /// Agents and their map. Each method reads the map again.
@@ -42,7 +44,7 @@ impl<'a> Chain<'a> {
         Self { agents, map }
     }
 
-    /// Whether an agent would be asked to fence `victim`. Asks no fence device.
+    /// Checks that at least one agent is configured to fence `victim`. Contacts no fence device.
     ///
     /// # Errors
     /// Why each agent would not, and what to do.
@@ -78,8 +80,9 @@ impl<'a> Chain<'a> {
         Some(line_to_add(Some(map), lacking.name(), host.addr.ip()))
     }
 
-    /// Asks the agents one after the other, and returns the call that was confirmed. They share
-    /// `time_max` by their needs.
+    /// Runs the agents in order, and returns the first call that succeeds. Each gets a share of what
+    /// remains of `time_max` in proportion to its estimated duration, so a hung agent cannot starve the
+    /// later ones.
     pub(super) fn fence(
         &self,
         volume: VolumeId,
@@ -93,6 +96,7 @@ impl<'a> Chain<'a> {
         failures.extend(claim.refused.iter().map(|part| {
             format!("ignored {part:?}, which the victim published: a host may publish only its plug")
         }));
+        // Resolve all parameters first, so that only usable agents get a share of the time.
         let mut calls = Vec::new();
         for agent in self.agents.iter().cloned() {
             match self.aim(&sections, &agent, parties) {
@@ -132,7 +136,7 @@ impl<'a> Chain<'a> {
             .map_or_else(|| Ok(Sections::without_map()), FenceMap::read)
     }
 
-    /// The time for one agent. It is never zero.
+    /// The estimated duration of one agent. Never zero, because `fence` divides by the sum.
     fn need(agent: &FenceAgent, pairs: &Pairs) -> Duration {
         agent.time_needed(pairs).unwrap_or_default().max(TIME_DEFAULT)
     }
@@ -161,8 +165,9 @@ impl<'a> Chain<'a> {
         })
     }
 
-    /// An agent's parameters. If agents share lines, and the command line contradicts these, it is
-    /// not known whose device they name. A guess could switch off the wrong machine.
+    /// An agent's merged parameters. Fails if its command line contradicts a map section that it shares
+    /// with another agent: it is then unclear whose device the section names, and a guess could power off
+    /// the wrong machine.
     fn pairs(&self, sections: &Sections, agent: &FenceAgent, told: &Told) -> Result<Pairs, String> {
         let shares =
             |other: &&FenceAgent| *other != agent && sections.of(other).name() == sections.of(agent).name();

@@ -1,4 +1,5 @@
-//! Asks the agents whether hosts are on. That tests addresses, passwords and plugs.
+//! Queries hosts' power status through the fence agents. Preflight checks and the startup self-test use
+//! this to verify addresses, passwords and plugs without fencing anything.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
@@ -11,7 +12,7 @@ use crate::fence::agent::Call;
 use crate::fence::map::{Line, Sections, Told, Who};
 use crate::fence::{FenceAgent, Power, fence_param};
 
-/// After this many time-outs, an agent is not asked for further hosts.
+/// After this many timeouts, an agent is skipped for the remaining hosts.
 const TIME_OUTS_MAX: usize = 2;
 
 /// What one agent says about one host.
@@ -23,7 +24,7 @@ pub(crate) struct HostStatus {
     pub(crate) power: Power,
 }
 
-/// A host of which only the server address and the published plug are known.
+/// A placeholder log entry for a host of which only the address and published plug are known.
 pub(crate) fn host_at(addr: SocketAddr, fence_param: FenceParam) -> LogEntry {
     LogEntry {
         ballot: Ballot {
@@ -40,7 +41,7 @@ pub(crate) fn host_at(addr: SocketAddr, fence_param: FenceParam) -> LogEntry {
 }
 
 impl Chain<'_> {
-    /// Asks each agent that has parameters for `host`. Each has `limit`.
+    /// Queries each agent that has parameters for `host`. `limit` is the timeout per call.
     pub(crate) fn status_of(&self, volume: VolumeId, host: &LogEntry, limit: Duration) -> Vec<HostStatus> {
         let Ok(sections) = self.sections() else {
             return Vec::new();
@@ -56,8 +57,8 @@ impl Chain<'_> {
         self.agents.iter().filter_map(ask).collect()
     }
 
-    /// Asks each agent for each host of the map. Each call has `limit`. The calls follow one
-    /// another, because many power switches allow one login at a time.
+    /// Queries each agent about each host in the map, with `limit` per call. The calls are sequential,
+    /// because many power switches allow only one login at a time.
     ///
     /// # Errors
     /// If the map cannot be read.
@@ -69,7 +70,7 @@ impl Chain<'_> {
         for agent in self.agents {
             let section = sections.of(agent);
             let mut lines = Vec::from_iter(section.lines.iter().map(|line| (line, Ok(section.told(line)))));
-            // This section may have forgotten a host of another one.
+            // Include hosts that only other sections list, so that an omission is reported.
             for &line in &everywhere {
                 if lines
                     .iter()

@@ -1,4 +1,8 @@
-//! Carries out fence requests in threads, and answers each of them.
+//! Executes core's fence requests in threads, so that the event loop never blocks.
+//!
+//! All methods that apply to the former leader (the *victim*) run in parallel. The first success
+//! completes the request, which fails only when all have failed. W is the longest time that a write can
+//! stay in flight.
 
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
@@ -25,34 +29,35 @@ use crate::runtime::{Note, RuntimeDir};
 /// How often a victim on this host is checked.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Time for switching a victim on again, beyond that of a fence. Nobody waits for it.
+/// Extra time, on top of the fence timeout, to power a victim on again. The failover does not wait for it.
 const SWITCH_ON_TIME: Duration = Duration::from_secs(120);
 
-/// The ways of this host to fence, and its own identity.
+/// This node's fencing configuration and identity.
+#[doc(alias = "fence configuration")]
 #[derive(Clone, Debug)]
 pub struct Means {
     /// Fence agents, tried in this order until one confirms.
     pub agents: Vec<FenceAgent>,
-    /// This host's registrations at the disks, if a reservation bars victims.
+    /// This host's disk registrations, if it fences by persistent reservation.
     pub reservation: Option<Arc<Reservation>>,
     /// The operator's parameters for each victim.
     pub map: Option<FenceMap>,
-    /// Longest time for all agents together.
+    /// Total timeout for all agents.
     pub time_max: Duration,
-    /// W: how long a write of a dead process may still be under way in the kernel or the device.
+    /// W: how long a dead process's write may stay in flight in the kernel or the device.
     pub write_time_max: Duration,
-    /// The log entry of this mount.
+    /// This node's election log entry.
     pub own: LogEntry,
     /// The device.
     pub device: PathBuf,
     /// The volume.
     pub volume: VolumeId,
-    /// Folder of the locks of this host's mounts.
+    /// The directory with the lock files of this host's nodes.
     pub runtime: RuntimeDir,
-    /// The command of --on-deposed. If a mount of this host was killed, this undoes what its
-    /// --on-elected command and its program did.
+    /// The --on-deposed command. After a local node was killed, it undoes the effects of that node's
+    /// --on-elected command and service.
     pub on_deposed: Option<String>,
-    /// The disks that a killed mount of this host may have written to.
+    /// The disks that a killed local node may have written to.
     pub disks: Disks,
 }
 
@@ -74,16 +79,17 @@ impl Means {
     }
 }
 
-/// Why a victim is known to be silent.
+/// The evidence that a victim is fenced.
+#[doc(alias = "fence evidence")]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum How {
     /// The victim ran on an earlier boot of this host, and did not write to the device any more.
     EarlierBoot,
     /// The victim was a process of this host, and has been dead for longer than W.
     DeadProcess,
-    /// This agent has confirmed. The storage may still carry out a last write within W.
+    /// This agent has confirmed. The storage may still apply a last write within W.
     Agent(String),
-    /// `ostrakon fence-kill` has confirmed. No write of any earlier leader is under way any more.
+    /// `ostrakon fence-kill` has confirmed. No earlier leader has a write in flight.
     Killed(String),
     /// The volume and the data disks refuse writes of the victim's host.
     Barred,
@@ -108,15 +114,15 @@ impl std::fmt::Display for How {
 pub struct FenceReport {
     /// The victim.
     pub victim: Ballot,
-    /// Why the victim is known to be silent. `None` if it is not.
+    /// How the victim was fenced. `None` if the fence failed.
     pub how: Option<How>,
     /// Descriptions of what failed.
     pub failures: Vec<String>,
 }
 
 impl FenceReport {
-    /// The answer for core. `Drained` must also cover the leaders that the victim has fenced. A
-    /// dead process and an earlier boot have been silent for W, so those writes are over too.
+    /// The result to pass to core. `Drained` must also cover the leaders that the victim itself fenced. A
+    /// dead process or an earlier boot has been quiesced for W, so those writes have completed too.
     pub const fn outcome(&self) -> FenceOutcome {
         match self.how {
             Some(How::Agent(_) | How::Barred | How::Operator) => FenceOutcome::Done,
@@ -126,15 +132,15 @@ impl FenceReport {
     }
 }
 
-/// A way to silence a victim, or to learn that it is silent.
+/// Fences a victim, or verifies that it no longer writes. Blocks.
 type Way = fn(&Means, &LogEntry) -> Tried;
 
-/// The result of one way.
+/// The result of one fence method.
 struct Tried {
     how: Option<How>,
     /// Messages: a step that failed, or a parameter that was left out.
     failures: Vec<String>,
-    /// Switches the victim on again, after the answer.
+    /// The call that powers the victim on again, once the result has been reported.
     restart: Option<Call>,
 }
 
@@ -156,7 +162,7 @@ impl Tried {
     }
 }
 
-/// The result of one way, with the request that it belongs to.
+/// A method's result. `serial` distinguishes it from late results of an earlier request for this victim.
 struct Answer {
     victim: Ballot,
     serial: u64,
@@ -169,7 +175,7 @@ struct Running {
     failures: Vec<String>,
 }
 
-/// Carries out fence requests in threads. A victim has at most three threads, and the log limits
+/// Executes fence requests in threads. A victim has at most three threads, and the election log bounds
 /// the number of victims.
 pub struct Fencer {
     means: Arc<Means>,
@@ -181,7 +187,7 @@ pub struct Fencer {
 }
 
 impl Fencer {
-    /// Any thread calls `wake` when [`next_report`](Self::next_report) may have something.
+    /// `wake` is called, from any thread, when [`next_report`](Self::next_report) may have a result.
     pub fn new(means: Means, wake: Arc<dyn Fn() + Send + Sync>) -> Self {
         let (answers_by_threads, answers) = mpsc::channel();
         Self {
@@ -194,7 +200,7 @@ impl Fencer {
         }
     }
 
-    /// Starts a fence. If the victim is being fenced already, both requests get one answer.
+    /// Starts a fence. If one is already in progress for this victim, both requests share one report.
     pub fn start(&mut self, request: &FenceRequest) {
         let victim = request.victim;
         if self.running.contains_key(&victim.ballot) {
@@ -220,8 +226,8 @@ impl Fencer {
         }
     }
 
-    /// The ways to try at once. A dead process or an earlier boot ran on this host, so no agent is
-    /// asked: it would switch this host off.
+    /// The methods to run in parallel. No power agent runs for a dead local process or an earlier boot,
+    /// because it would power off this host.
     fn ways(&self, victim: &LogEntry) -> Vec<Way> {
         let asks = !self.means.agents.is_empty();
         let left_writes = self
@@ -234,7 +240,7 @@ impl Fencer {
             {
                 vec![watch]
             }
-            // This agent kills processes, so it knows at once. Otherwise the answer takes W.
+            // The kill agent confirms a dead process immediately, whereas `await_exit` takes W.
             Known::Dead if self.means.agents.iter().any(FenceAgent::is_kill) => vec![watch, ask_agents],
             Known::Dead => vec![watch],
             Known::EarlierBoot if self.means.reservation.is_some() => vec![bar],
@@ -272,7 +278,8 @@ impl Fencer {
         );
         let means = Arc::clone(&self.means);
         let body = move || {
-            // Core waits for every answer. A program that links this crate may survive a panic.
+            // Core waits for every result, so report one even after a panic: a program that links this
+            // crate may unwind.
             let tried = std::panic::catch_unwind(AssertUnwindSafe(|| way(&means, &victim)));
             let mut tried = tried.unwrap_or_else(|_| Tried::failed("the fence has panicked"));
             let restart = tried.restart.take();
@@ -299,13 +306,13 @@ impl Fencer {
         }
     }
 
-    /// Waits for all threads, so that the end of this process leaves no reboot half done.
+    /// Waits for all threads, so that exiting does not leave a victim off in the middle of its reboot.
     pub(crate) fn finish(self) {
         drop(self.answers_by_threads);
         self.answers.iter().for_each(drop);
     }
 
-    /// Why this mount has to register again, if it has.
+    /// If this node has lost its disk registration and must register again, the reason.
     pub fn lost_registration(&self) -> Option<&str> {
         self.means.reservation.as_ref()?.lost()
     }
@@ -315,7 +322,7 @@ impl Fencer {
         self.means.reservation.as_ref()?.next_forgotten()
     }
 
-    /// Takes note of a failed request to the volume. It may show that a registration is lost.
+    /// Records a failed volume request. A reservation conflict (`EBADE`) may mean a lost registration.
     pub fn note_disk_error(&self, error: IoError) {
         if let (IoError::Os(Errno::BADE), Some(reservation)) = (error, &self.means.reservation) {
             reservation.note_conflict();
@@ -355,8 +362,7 @@ impl Fencer {
     }
 }
 
-/// Waits until the victim, a process of this host, is gone, and then for W, until its writes are
-/// over.
+/// Waits until the victim, a local process, has exited and its writes have drained (at least W).
 fn watch(means: &Means, victim: &LogEntry) -> Tried {
     let deadline = Instant::now() + means.time_max;
     while known::look(means, victim) != Known::Dead {
@@ -374,7 +380,7 @@ fn watch(means: &Means, victim: &LogEntry) -> Tried {
     }
 }
 
-/// Waits until an earlier boot of this host is known to be silent.
+/// Waits until an earlier boot of this host is known not to write.
 fn outwait(means: &Means, victim: &LogEntry) -> Tried {
     match known::await_silence(means, victim) {
         Ok(()) => Tried::done(How::EarlierBoot),
@@ -426,8 +432,8 @@ fn ask_agents(means: &Means, victim: &LogEntry) -> Tried {
     }
 }
 
-/// Whether all fences of the last W were kills. Otherwise the victim may have been waiting for the
-/// last write of its own victim. All voters have the same agents.
+/// Whether every fence within the last W was a kill. If not, the victim may have died while a write of
+/// its own victim was still in flight. Relies on all voters having the same agents.
 fn only_kills(means: &Means) -> bool {
     means.agents.iter().all(FenceAgent::is_kill)
         && !means

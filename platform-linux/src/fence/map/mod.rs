@@ -1,10 +1,11 @@
-//! The operator's map from victims to parameters of fence agents.
+//! The `--fence-map` file, in which the agent `Chain` finds the parameters for each host to be fenced
+//! (the *victim*).
 //!
 //! Each line is a victim, followed by `key=value` pairs, separated by white space. A value may be in
 //! quotes, and a word that begins with `#` starts a comment. The victim is a server address
 //! (`10.0.0.7` or `10.0.0.7:7000`), a rid, or `param:` and the text that the victim published with
-//! `--fence-param`. The addresses of one host are separated by commas. The line of a rid counts, or
-//! else the first line that matches. Two hosts cannot have the same plug.
+//! `--fence-param`. The addresses of one host are separated by commas. A rid line takes precedence;
+//! otherwise the first match wins. Two hosts cannot have the same plug.
 //!
 //! A line such as `[fence_apc]` begins a *section*. That agent reads only its section. Agents
 //! without a section read the lines before the first one.
@@ -47,8 +48,7 @@ pub(super) struct Told {
     pub(super) common: Pairs,
 }
 
-/// A map file. It is read again for each fence, so that the operator can correct it between two
-/// tries.
+/// A fence map file. It is reread for each fence, so that the operator can correct it between attempts.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FenceMap(PathBuf);
 
@@ -60,9 +60,9 @@ pub(super) struct Section {
     name: Option<String>,
     /// The number of its first line, if it has one.
     pub(super) begins: Option<usize>,
-    /// The pairs of all lines `*`, if there is one.
+    /// The pairs of all `*` lines, if there are any.
     common: Option<Pairs>,
-    /// The number of the first line `*`.
+    /// The number of the first `*` line.
     common_line: Option<usize>,
     pub(super) lines: Vec<Line>,
 }
@@ -90,7 +90,7 @@ impl FenceMap {
         self.parse(0o022)
     }
 
-    /// Puts the name of the file before a message.
+    /// Prefixes a message with the file name.
     pub(super) fn named(&self, what: impl fmt::Display) -> String {
         format!("{}: {what}", self.0.display())
     }
@@ -228,8 +228,8 @@ impl Section {
         if let Some(own) = matching.min_by_key(|line| !matches!(line.who, Who::Rid(_))) {
             return Some(self.told(own));
         }
-        // If other hosts have lines, this one was forgotten. An agent that needs no plug would then
-        // switch off another host.
+        // If other hosts have lines, this host was probably forgotten. With only the `*` parameters, an
+        // agent that needs no plug would power off the wrong host.
         let guesses = self.lines.is_empty() || !Claim::of(published(&victim.fence_param)).text.is_empty();
         (guesses && self.common.is_some()).then(|| self.told_without_line())
     }
@@ -248,7 +248,7 @@ impl Section {
         }
     }
 
-    /// The parameters for a victim without a line, and for each line, with their place in the file.
+    /// The `*` parameters, and then those of each host line, each with its line number.
     pub(super) fn every_told(&self) -> impl Iterator<Item = (Option<usize>, Told)> {
         let lines = self.lines.iter().map(|line| (Some(line.number), self.told(line)));
         [(self.common_line, self.told_without_line())]
@@ -256,7 +256,7 @@ impl Section {
             .chain(lines)
     }
 
-    /// The numbers of two lines that have one target for different hosts.
+    /// The numbers of two lines that give different hosts the same target.
     pub(super) fn collision(&self, target_of: impl Fn(&Told) -> Option<Target>) -> Option<(usize, usize)> {
         let aimed =
             Vec::from_iter((self.lines.iter()).filter_map(|line| Some((line, target_of(&self.told(line))?))));

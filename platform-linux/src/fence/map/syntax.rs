@@ -1,4 +1,5 @@
-//! Parses one line of the fence map. No message repeats a value, because it may be a password.
+//! Parses one line of the fence map, whose format the parent module describes. Error messages avoid
+//! echoing values, which may be passwords.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -98,8 +99,8 @@ pub(super) fn add(pairs: &mut Pairs, (key, value): (String, String)) -> Result<(
     Ok(())
 }
 
-/// The value at the start of `text`, and the rest. Quotes count only around a whole value, so that
-/// a password without blanks needs none.
+/// Splits off the value at the start of `text`. Quotes are special only around a whole value, so a
+/// password without spaces needs no quoting.
 fn value<'a>(key: &str, text: &'a str) -> Result<(String, &'a str), String> {
     let is_secret = keys::is_secret(&keys::canonical(key));
     if let Some(&(open, close)) = QUOTES.iter().find(|(open, _)| text.starts_with(*open)) {
@@ -191,7 +192,7 @@ impl Who {
         }
     }
 
-    /// Whether a later line would never count for one of its victims.
+    /// Whether this selector would match first for one of the hosts of a later line.
     pub(super) fn hides(&self, later: &Self) -> bool {
         self.any_two(later, covers).unwrap_or(self == later)
     }

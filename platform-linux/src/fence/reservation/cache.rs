@@ -1,7 +1,8 @@
-//! Makes sure that the kernel knows the write cache of a SCSI disk.
+//! Ensures that the kernel flushes a reserved SCSI disk's write cache. Runs for each path after it is
+//! registered, and in the periodic registration check.
 //!
-//! A reserved disk may refuse to describe its cache to a host without a key. If that host scans the
-//! disk, as at each boot, its kernel assumes that there is no cache. `fsync` then flushes nothing.
+//! A reserved disk may reject MODE SENSE from an unregistered host. If that host scans the disk, as it
+//! does at boot, its kernel assumes write-through, and `fsync` flushes nothing.
 
 use std::fs::File;
 use std::io;
@@ -25,7 +26,7 @@ pub(super) type Answer = Result<Option<bool>, Refusal>;
 pub(super) struct Cache {
     /// Whether the cache was on when the path was registered.
     was_on: AtomicBool,
-    /// Only this form is sent again, because each command that fails delays a clean stop.
+    /// The MODE SENSE form that worked. Only it is used again, as each failed command delays a clean stop.
     answered: OnceLock<Option<ModeSense>>,
 }
 
@@ -42,11 +43,11 @@ impl Cache {
         Ok(())
     }
 
-    /// Also works for a path that this mount has not registered. A path that the kernel removes and
-    /// finds again may keep its key.
+    /// Whether the cache is on, but some layer does not flush it. Also works for a path that this node
+    /// has not registered: a path that the kernel removes and rediscovers may keep its key.
     pub(super) fn is_unflushed(&self, path: &BlockDevice, ask: impl Fn(ModeSense) -> Answer) -> bool {
         let is_on = |answer: Option<bool>| answer.unwrap_or_else(|| !skips_flushes(path));
-        // A scan tells the path of a cache, but not the devices on top.
+        // A rescan updates the path's cache mode, but not that of the devices stacked on it.
         path.with_all_above()
             .iter()
             .any(|layer| skips_flushes(layer) && takes_writes(layer))
@@ -63,7 +64,7 @@ impl Cache {
     }
 }
 
-/// The short form comes first, because a standby path of LIO answers no other.
+/// Tries both MODE SENSE forms. The 6-byte form is first, as LIO's standby paths support no other.
 fn first_answer(ask: impl Fn(ModeSense) -> Answer) -> Result<Option<(ModeSense, bool)>, Refusal> {
     let mut result = Ok(None);
     for form in [ModeSense::Six, ModeSense::Ten] {
@@ -79,7 +80,7 @@ fn first_answer(ask: impl Fn(ModeSense) -> Answer) -> Result<Option<(ModeSense, 
 /// `has_cache` is the answer of the disk, if it has given one. Returns whether there is a cache.
 fn refresh_layers(path: &BlockDevice, has_cache: Option<bool>) -> Result<bool, String> {
     if has_cache.is_none() && skips_flushes(path) {
-        // The kernel has other ways to ask. If it finds no cache either, nothing shows one.
+        // A rescan tries other ways to detect a cache. If it finds none either, assume that there is none.
         refresh(path).map_err(|error| {
             format!(
                 "{} does not describe its write cache, and a scan failed ({error}); expected a writable /sys. See \

@@ -1,5 +1,5 @@
-//! Encodes the commands of SCSI-3 persistent reservations (SPC-4, 6.15 and 6.16), and decodes their
-//! answers. Also asks for the write cache.
+//! Encodes SCSI-3 persistent reservation commands (SPC-4, 6.15 and 6.16) and MODE SENSE for the write
+//! cache, and decodes their responses. Does no I/O: `path` sends the commands.
 
 /// Only registrants may write, and everybody may read. The reservation ends when its holder's
 /// registration is removed. If the holder is preempted, the preemptor becomes the holder.
@@ -22,7 +22,7 @@ const MODE_SENSE: u8 = 0x5a;
 const NO_BLOCK_DESCRIPTORS: u8 = 8;
 const CACHING_PAGE: u8 = 8;
 
-/// Room for the header, a block descriptor, and the caching page.
+/// Buffer size for the header, a block descriptor, and the caching page.
 pub(super) const CACHE_ANSWER_BYTES: u8 = 64;
 
 /// The two forms of MODE SENSE, by their length. Both ask for the current values of the caching page.
@@ -43,14 +43,13 @@ pub(super) enum Ask {
 /// PERSISTENT RESERVE OUT.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Tell {
-    /// Registers this key, whatever key this path had. `keep` asks the device to keep it after a
-    /// loss of power.
+    /// Registers this key, replacing any that the path had. `keep` sets APTPL (persist through power loss).
     RegisterIgnoringExisting { key: u64, keep: bool },
-    /// Replaces the key of this path by itself. The answer is a conflict if the path does not have
-    /// this key. So this command never makes a registration.
+    /// Replaces the path's key with itself, which conflicts unless the path has this key. This verifies a
+    /// registration without ever creating one.
     Confirm { key: u64, keep: bool },
-    /// Removes the registration of this path. The answer is a conflict if the path does not have
-    /// this key. So a late command cannot remove the key of a later mount.
+    /// Removes the path's registration. Conflicts unless the path has this key, so a delayed command
+    /// cannot remove a newer key.
     Unregister { key: u64, keep: bool },
     /// Makes the reservation.
     Reserve { key: u64 },
@@ -61,7 +60,7 @@ pub(super) enum Tell {
 }
 
 impl Ask {
-    /// Encodes the command, for an answer of at most `room` bytes.
+    /// Encodes the command, for a response of at most `allocation_length` bytes.
     pub(super) const fn bytes(self, room: u16) -> [u8; COMMAND_BYTES] {
         let [high, low] = room.to_be_bytes();
         [RESERVE_IN, self as u8, 0, 0, 0, 0, 0, high, low, 0]
@@ -101,7 +100,7 @@ pub(super) fn keys(answer: &[u8]) -> Option<Vec<u64>> {
         .then(|| keys.iter().map(|&key| u64::from_be_bytes(key)).collect())
 }
 
-/// A reservation.
+/// A reservation, and its holder's key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Held {
     pub(super) key: u64,

@@ -1,4 +1,9 @@
-//! The disks that a reservation covers, and what must hold on this host before a mount registers.
+//! The logical units that persistent reservations must cover, and the checks that a node runs before it
+//! registers its key there.
+//!
+//! Registering lets the whole host write again, even if it was fenced (*barred*). So no filesystem, dirty
+//! cache or in-flight write of an earlier run may be left. A *note* is a marker file in the runtime
+//! directory.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -15,7 +20,7 @@ use crate::remains::{self, Disks, Footprint, Left, Occasion, OpenDevice, Units};
 use crate::runtime::RuntimeDir;
 use crate::sys::devices::{self, Device};
 
-/// The kind of note that names the volume of a unit.
+/// The kind of note that records which volume a unit belongs to.
 const OWNER_NOTE: &str = "disk";
 
 /// The logical units below the volume and the data disks.
@@ -43,8 +48,8 @@ impl Covered {
         Ok(Self { devices, units })
     }
 
-    /// Describes a unit that may forget a fence when the storage restarts. `limit` is the time-out
-    /// of each command.
+    /// Describes a unit that may forget a fence when the storage restarts. `limit` is the per-command
+    /// timeout.
     ///
     /// # Errors
     /// If a unit does not answer, or has no suitable reservations.
@@ -63,17 +68,17 @@ impl Covered {
     /// Checks that no write can wait at a target for longer than `limit`, as far as this host knows.
     ///
     /// # Errors
-    /// The disk with longer time-outs, and what to do.
+    /// Names the disk whose timeouts are too long, and the remedy.
     pub fn check_stalls(&self, limit: Duration) -> Result<(), String> {
         let mut paths = self.units.iter().flat_map(|unit| &unit.paths);
         paths.try_for_each(|path| stall::check(path, limit))
     }
 
-    /// Notes that the units belong to this volume, until this host boots again. A path has one
-    /// registration. So a mount of another volume would let a barred service write again.
+    /// Binds the units to this volume until the next reboot. A path has only one registration, so a node
+    /// of another volume would let a fenced service write again.
     ///
     /// # Errors
-    /// If a unit belongs to another volume, or an error of the system.
+    /// If a unit belongs to another volume, or on an I/O error.
     pub fn assign(&self, runtime: &RuntimeDir, volume: VolumeId) -> Result<(), String> {
         for unit in &self.units {
             let note = runtime.disk_note(OWNER_NOTE, key::hash(&unit.id));
@@ -88,7 +93,7 @@ impl Covered {
         Ok(())
     }
 
-    /// What [`assign`](Self::assign) would refuse. Notes nothing.
+    /// A dry run of [`assign`](Self::assign).
     pub(crate) fn foresee_assignment(&self, runtime: &RuntimeDir, volume: VolumeId) -> Result<(), String> {
         self.units.iter().try_for_each(|unit| {
             let note = runtime.disk_note_path(OWNER_NOTE, key::hash(&unit.id));
@@ -96,20 +101,21 @@ impl Covered {
         })
     }
 
-    /// A user of the units that would keep a new mount from registering.
+    /// A local user of the units that would prevent a node from registering.
     pub(crate) fn user(&self) -> Option<Left> {
         self.with_footprint(false, Duration::ZERO, |footprint| {
             remains::user_of_units(&footprint)
         })
     }
 
-    /// Describes what could still write to the units if this host registered now. Call this when no
-    /// process of an earlier mount is left.
+    /// Describes any leftover that could write to the units if this host registered now. Call this once
+    /// all processes of earlier runs have exited.
     ///
-    /// If this host is barred, the disks refuse what is left in the kernel's caches, and the kernel
-    /// drops it. A write that has failed may still reach a disk within `write_time_max`.
+    /// While this host is fenced, the disks reject the kernel's dirty pages, and the kernel drops them. A
+    /// failed write may still reach a disk within `write_time_max`.
     ///
-    /// If this mount `has_claim`, nothing else can have the volume open exclusively.
+    /// `has_claim` means that this node has the volume open exclusively, so nothing else can.
+    #[doc(alias = "leftovers")]
     pub fn remains(&self, has_claim: bool, write_time_max: Duration) -> Option<String> {
         let left = self.prove_free(has_claim, None, write_time_max).err()?;
         Some(left.to_string())
@@ -165,7 +171,7 @@ fn check_owner(unit: &Layout, note: &Path, owner: &Path, volume: VolumeId) -> Re
     ))
 }
 
-/// The units, without the volume if this mount has claimed it.
+/// The units, without the volume if this node has it open exclusively.
 struct Unclaimed<'a> {
     covered: &'a Covered,
     has_claim: bool,

@@ -1,4 +1,5 @@
-//! Logical units with reservations, for tests.
+//! An in-memory SCSI logical unit with persistent reservations, for unit tests. It can fail, hang or
+//! delay commands per path, and can imitate the quirks of Linux's LIO target.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -33,8 +34,8 @@ pub(crate) struct State {
     pub(crate) down: BTreeSet<u8>,
     /// Paths on which all commands hang.
     pub(crate) silent: BTreeSet<u8>,
-    /// Whether the disk acts as Linux's LIO does. That has one flag for all paths of a host. A new
-    /// registration sets it, and the removal of any registration clears it.
+    /// Imitates LIO, which has one write-permission flag for all paths of a host. A new registration sets
+    /// it, and removing any registration clears it.
     pub(crate) is_lio: bool,
     /// The hosts whose flag is clear. A host has the paths with the same tens digit.
     pub(crate) cleared: BTreeSet<u8>,
@@ -42,9 +43,9 @@ pub(crate) struct State {
     pub(super) aborted: BTreeSet<u64>,
     /// How often the reservation has ended.
     pub(crate) releases: usize,
-    /// Paths that go down after so many more changes. Such a path keeps the next change.
+    /// Paths that go down after this many more changes, holding back the next one.
     pub(super) stalls_after: BTreeMap<u8, usize>,
-    /// The change that each stalled path has kept.
+    /// The command that each stalled path is holding back.
     late: BTreeMap<u8, Tell>,
     pause: Option<Pause>,
 }
@@ -69,7 +70,7 @@ impl State {
         self.holder.is_none_or(holds) || self.keys.contains_key(&path) && !is_cleared
     }
 
-    /// Returns whether the path fails at this command, and keeps it.
+    /// Returns whether the path stalls at this command, which is then saved for late delivery.
     fn holds_back(&mut self, path: u8, tell: Tell) -> bool {
         let Some(left) = self.stalls_after.remove(&path) else {
             return false;
@@ -83,7 +84,7 @@ impl State {
         left == 0
     }
 
-    /// Carries out the command that this path has kept.
+    /// Executes the command that this path has held back.
     pub(super) fn deliver_late(&mut self, path: u8) {
         if let Some(tell) = self.late.remove(&path) {
             // The sender no longer waits for the answer.

@@ -1,4 +1,4 @@
-//! Sends SCSI commands (`SG_IO`) and NVMe commands to a block device, and returns its answers.
+//! Passthrough ioctls that send reservation commands to a SCSI (`SG_IO`) or NVMe block device.
 //!
 //! This needs `unsafe`. rustix cannot check that the number of an ioctl and the type of its
 //! argument belong together, and these arguments also point to buffers.
@@ -20,7 +20,7 @@ const FROM_DEVICE: i32 = -3;
 const SENSE_BYTES: usize = 64;
 const ILLEGAL_REQUEST: u8 = 5;
 const UNIT_ATTENTION: u8 = 6;
-/// An additional sense code. A target that starts or stops may answer so for a while.
+/// An additional sense code, which a target may return while it starts or stops.
 const UNIT_NOT_SUPPORTED: u8 = 0x25;
 
 /// `struct sg_io_hdr` of scsi/sg.h.
@@ -134,7 +134,7 @@ pub(super) struct NvmeCommand {
     pub(super) is_admin: bool,
     pub(super) opcode: u8,
     pub(super) namespace: u32,
-    /// The command's words 10 and 11.
+    /// Command dwords 10 and 11.
     pub(super) words: [u32; 2],
 }
 
@@ -183,7 +183,7 @@ unsafe impl Ioctl for NvmeRequest {
     }
 }
 
-/// Sends an NVMe command. Its operation code says whether `data` is sent, or gets the answer.
+/// Sends an NVMe command. The opcode determines whether `data` is sent, or receives the response.
 pub(super) fn nvme(
     device: &File,
     command: NvmeCommand,

@@ -1,16 +1,17 @@
-//! What other hosts must know of a mount: its key, and its set of disks.
+//! Derives a node's persistent reservation key, and the fingerprint of its set of disks. Other hosts get
+//! both from the node's election log entry when they fence it, so all must compute them identically.
 
 use std::collections::BTreeSet;
 
 use ostrakon_core::format::{FenceParam, LogEntry};
 
-/// The key of a mount. The upper half names its host, and the lower half is from its rid.
+/// A reservation key. The upper half identifies the host, and the lower half comes from the node's rid.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Key(pub(super) u64);
 
 impl Key {
-    /// The address counts too, because cloned machines may share a machine id. The highest bit is
-    /// set, because 0 is no key.
+    /// The host hash includes the address, because cloned machines may share a machine id. The top bit is
+    /// set, because 0 is not a valid key.
     pub(super) fn of(mount: &LogEntry) -> Self {
         let host = hash(&format!("{:x} {}", mount.host.0, mount.addr.ip()));
         Self(1 << 63 | host << 32 | mount.ballot.rid.value() & u64::from(u32::MAX))
@@ -26,7 +27,7 @@ impl Key {
     }
 }
 
-/// The fence parameter of a mount that is registered at the units with these world-wide names.
+/// The fence parameter to publish: a fingerprint of the logical units with these WWNs.
 pub(super) fn param<'a>(ids: impl Iterator<Item = &'a str>) -> FenceParam {
     let ids = Vec::from_iter(BTreeSet::from_iter(ids));
     let text = format!("scsi-{}-{:016x}", ids.len(), hash(&ids.join("\n")));

@@ -1,4 +1,4 @@
-//! Finds the logical units below a block device, and the paths to each of them.
+//! Walks sysfs to find the logical units below a block device, and the paths on which a node must register.
 //!
 //! A *logical unit* is a whole disk of the storage: a SCSI LUN or an NVMe namespace. A reservation
 //! always covers a whole unit.
@@ -30,8 +30,8 @@ pub(super) struct Layout {
 
 /// The units below these devices, in the order of the devices.
 ///
-/// Two names of one unit may give two entries. World-wide names do not join them, because some
-/// targets give one name to different disks. To bar a host twice does no harm.
+/// A unit with two device names may appear twice. Entries are not merged by WWN, because some targets
+/// give different disks the same WWN. Preempting a host twice is harmless.
 pub(super) fn below(devices: &[PathBuf]) -> Result<Vec<Layout>, String> {
     let mut units = Vec::new();
     for path in devices {
@@ -99,8 +99,8 @@ impl Layout {
         self.top.uppermost()
     }
 
-    /// Refuses a unit on which a barred host could still erase blocks. The target tgt (vendor IET)
-    /// checks no reservation for WRITE SAME and UNMAP, so the kernel must not send them.
+    /// Rejects a unit on which a fenced host could still erase blocks. The tgt target (vendor IET)
+    /// ignores reservations for WRITE SAME and UNMAP, so the kernel must not send them.
     pub(super) fn check_erasing(&self) -> Result<(), String> {
         for path in self.paths.iter().filter(|path| path.says("device/vendor", "IET")) {
             let allows = |limit| !path.says(&format!("queue/{limit}"), "0");

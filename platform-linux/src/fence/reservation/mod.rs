@@ -1,28 +1,29 @@
-//! Persistent reservations as a fence. The disks accept writes from registrants only.
+//! Fencing by SCSI or NVMe persistent reservations. A voter registers at startup, and the `Fencer` *bars*
+//! a former leader (the *victim*) by preempting its key. A *unit* is a LUN or namespace, a *mount* is one
+//! node incarnation with its own key, and W is the longest time that a write can stay in flight.
 //!
-//! Each voter registers a key on each of its paths to the volume and to the data disks. Each disk
-//! has a reservation of the type *write exclusive, registrants only*: registrants may write, and
-//! everybody may read. To fence a victim, a host removes all keys but its own from every disk.
+//! Each voter registers its key on every path to the volume and the data disks. Each disk has a *write
+//! exclusive, registrants only* reservation: registrants may write, and anyone may read.
 //!
-//! The victim's key alone is not enough, because no host can tell whose another key is. It may be the
-//! victim's: from an earlier address or machine id, from other software, or restored by the storage.
-//! So a fence bars third voters too, and they mount again.
+//! A fence removes all keys but the fencing host's from every disk. Removing only the victim's key is not
+//! enough, since any other key might also be the victim's: from an earlier address or machine id, from
+//! other software, or restored by the storage. So a fence also bars uninvolved voters, which then
+//! remount.
 //!
-//! A disk knows paths from hosts, and not processes. A new registration lets everything on its host
-//! write again. These rules follow from that:
+//! A registration belongs to a host's path, not to a process, so it lets everything on that host write
+//! again. Hence these rules:
 //!
-//! - A mount registers once, before it takes part in an election. It never registers a path later,
-//!   because it may have been barred a moment before. If a path has no registration, the mount
-//!   leaves, and a new mount registers.
-//! - A mount registers only when nothing is left of earlier mounts of its host ([`Covered`]).
-//! - A mount does not register while an earlier registration of its host may still arrive.
-//!   It knows only the registrations since the last boot.
-//! - A mount removes the keys of earlier mounts of its host. So a path that was down at its start
-//!   cannot write with one of those.
-//! - A mount publishes its set of disks. It fences only victims that have the same set.
+//! - A mount registers once, before it joins an election. It never registers a path later, because it may
+//!   just have been barred. If a path lacks a registration, the mount ends, and a new one registers.
+//! - A mount registers only when earlier mounts of its host have no leftovers ([`Covered`]).
+//! - A mount does not register while an earlier registration from its host may be in flight. Only
+//!   registrations since the last boot are tracked.
+//! - A mount removes the keys of its host's earlier mounts, so that a path that was down at startup
+//!   cannot write with one of them.
+//! - A mount publishes its set of disks, and fences only victims with the same set.
 //!
-//! The reservation must not end while a fenced host may still be frozen. So its holder and the last
-//! voters that leave keep their keys. So does a mount that has tried to fence.
+//! The reservation must not be released while a fenced host may still be frozen. So the holder, the last
+//! voters to leave, and any mount that has tried to fence keep their keys.
 //!
 //! This module does not run `sg_persist`, so a fence needs no other program and parses no text. It
 //! does not use the kernel's `IOC_PR_*` calls: they cannot read keys, and through multipath they
@@ -65,18 +66,18 @@ use crate::untrusted::printable;
 /// How often a mount checks its registrations.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
-/// How a victim was barred.
+/// The outcome of preempting a victim's key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Barred {
-    /// Nobody was barred. The victim has no registration, but has the machine id of this host. So it
-    /// may write with the key of this mount.
+    /// Not fenced: the victim has no registration but has this host's machine id, so it may be able to
+    /// write under our key.
     OwnHost,
     /// The victim had no registration.
     Unregistered,
     /// The victim's registrations are gone.
     Removed,
-    /// The disks removed the victim's registrations and aborted its commands, so the fence does not
-    /// wait for them. A program still waits W.
+    /// The disks also aborted the victim's commands, so the fence need not wait for them. The service
+    /// still starts only after W.
     Aborted,
 }
 
@@ -104,8 +105,8 @@ pub struct Reservation {
 }
 
 impl Reservation {
-    /// Registers a mount at all disks, and makes the reservations that are missing. Call this only
-    /// when [`Covered::remains`] has found nothing.
+    /// Registers at all disks, and creates any missing reservation. Call this only after
+    /// [`Covered::remains`] has found no leftovers.
     ///
     /// # Errors
     /// The reason why a disk was refused, and what to do.
@@ -177,20 +178,20 @@ impl Reservation {
         })
     }
 
-    /// Bars a victim, and then all other hosts. After a failure, they may be barred from some disks.
+    /// Preempts the victim, and then all other hosts. On failure, they may be barred from only some disks.
     pub(super) fn bar(&self, victim: &LogEntry) -> Result<Barred, String> {
         self.mismatch(victim).map_or(Ok(()), Err)?;
         let key = Key::of(victim);
         if key == self.key {
             return Err("the victim has the key of this mount: start this mount again".to_owned());
         }
-        // The victim comes first, so that a host that cannot reach a disk leaves third voters alone.
+        // The victim first, so that a host that cannot reach a disk fails before it bars uninvolved voters.
         let all = self.on_each_unit(|unit| unit.bar(key))?;
         self.victims.add(victim);
         if victim.host == self.host && all.iter().all(|&each| each == Barred::Unregistered) {
             return Ok(Barred::OwnHost);
         }
-        // A write under way with one of these keys may land within W, which assumption A4 allows.
+        // An in-flight write under one of these keys may land within W, which assumption A4 allows.
         self.on_each_unit(Unit::bar_all_others)?;
         let same = all.first().filter(|&first| all.iter().all(|each| each == first));
         Ok(same.copied().unwrap_or(Barred::Removed))
@@ -206,11 +207,11 @@ impl Reservation {
         self.units.iter().for_each(Unit::leave);
     }
 
-    /// Checks the registrations in a thread, for as long as they are used. Calls `wake` when
-    /// [`lost`](Self::lost) has an answer, or a fence was forgotten.
+    /// Starts a thread that monitors the registrations until `self` is dropped. It calls `wake` when
+    /// [`lost`](Self::lost) becomes `Some`, or a disk has forgotten a fence.
     ///
     /// # Errors
-    /// If the system grants no thread.
+    /// If the thread cannot be spawned.
     pub fn watch(self: &Arc<Self>, wake: Arc<dyn Fn() + Send + Sync>) -> std::io::Result<()> {
         let watched = Arc::downgrade(self);
         let body = move || {
@@ -230,7 +231,7 @@ impl Reservation {
         thread.spawn(body).map(drop)
     }
 
-    /// Why this mount must make room for a new one, which registers again.
+    /// If the node must remount in order to register again, the reason.
     pub fn lost(&self) -> Option<&str> {
         self.lost.get().map(String::as_str)
     }
@@ -240,7 +241,7 @@ impl Reservation {
         self.victims.next_report()
     }
 
-    /// Tells that the volume has refused a write. A disk may do so although it shows the keys.
+    /// Records a reservation conflict on a write. A disk may reject writes although it still lists our key.
     pub(super) fn note_conflict(&self) {
         self.has_conflict.store(true, Ordering::Relaxed);
     }
@@ -260,9 +261,9 @@ impl Reservation {
         found.or_else(|| self.has_conflict.load(Ordering::Relaxed).then(refused))
     }
 
-    /// Takes note of paths that have come or gone. Describes a change of the units themselves.
+    /// Updates each unit's list of paths. Returns a message if the set of units itself has changed.
     fn follow_layout(&self) -> Option<String> {
-        // A name may vanish with its last path.
+        // A device node may vanish with its last path.
         let now = layout::below(&self.covered.devices).ok()?;
         let tops = |units: &[Layout]| Vec::from_iter(units.iter().map(|unit| unit.top.clone()));
         if tops(&now) != tops(&self.covered.units) {

@@ -1,10 +1,8 @@
-//! Reservations of an NVMe namespace (NVMe Base Specification 2.0, 7.2 to 7.5).
+//! Implements `UnitPath` with NVMe reservations (NVMe Base Specification 2.0, 7.2 to 7.5).
 //!
-//! A namespace knows a host by its host identifier, on all paths. So NVMe's own multipath device
-//! counts as one path here.
-//!
-//! The type of the reservation is *write exclusive, all registrants*. It lets the same hosts write
-//! as *registrants only*. With that type, Linux's own target ignores a preempt by the holder.
+//! A registration belongs to a host identifier on all paths, so a native multipath device counts as one
+//! path. The reservation type is *write exclusive, all registrants*. It admits the same writers as
+//! *registrants only*, under which Linux's NVMe target ignores a preempt by the holder.
 
 use super::command::{Capabilities, Held, NO_SINGLE_HOLDER, Tell, WRITE_EXCLUSIVE_REGISTRANTS_ONLY};
 use super::generic::{self, NvmeCommand};
@@ -30,14 +28,14 @@ const RESERVE: u32 = 0;
 const PREEMPT: u32 = 1;
 const PREEMPT_AND_ABORT: u32 = 2;
 
-/// A format of reports. A controller accepts only the one that fits its host identifiers.
+/// A Reservation Report format. A controller accepts only the one that matches its host identifier size.
 #[derive(Clone, Copy)]
 struct Format {
-    /// The command's word that asks for this format.
+    /// The value of command dword 11 that selects this format.
     word: u32,
     /// Size of the header, and of the entry of each registrant.
     entry_bytes: usize,
-    /// The place of the key in an entry.
+    /// Byte offset of the key in an entry.
     key_at: usize,
 }
 
@@ -55,10 +53,10 @@ const SHORT: Format = Format {
     key_at: 16,
 };
 
-/// Entries that a report has room for, with its header.
+/// Capacity of the report buffer in entries, including the header.
 const REPORT_ENTRIES: usize = 256;
 
-/// The answer to `IDENTIFY`, and the place of the capabilities of reservations in it.
+/// Size of the `IDENTIFY` data, and the offset of the reservation capabilities in it.
 const IDENTITY_BYTES: usize = 4096;
 const CAPABILITIES_AT: usize = 31;
 

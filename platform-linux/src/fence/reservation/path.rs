@@ -1,4 +1,5 @@
-//! One path from this host to a logical unit.
+//! `UnitPath`, through which a `Unit` sends persistent reservation commands over one path to a logical
+//! unit, and its SCSI implementation. `nvme` has the other one.
 
 use std::fmt;
 use std::fs::File;
@@ -19,8 +20,7 @@ use crate::sys::devices;
 /// Size of the buffer for answers. It holds the keys of a thousand paths.
 const ANSWER_BYTES: u16 = 8 + 8 * 1024;
 
-/// How often a command is repeated after unit attentions. Each reports one event since the last
-/// command.
+/// Maximum attempts for a command that gets unit attentions. Each reports one pending event.
 const TRIES_MAX: usize = 8;
 
 /// LIO keeps this part of a disk's world-wide name when only its vendor is changed.
@@ -54,7 +54,7 @@ impl fmt::Display for Refusal {
     }
 }
 
-/// A path that takes the commands of reservations. Each command may hang for minutes.
+/// A path that accepts reservation commands. Each command may hang for minutes.
 pub(super) trait UnitPath: fmt::Debug + Send + Sync {
     /// The kernel's name of the path.
     fn name(&self) -> String;
@@ -64,7 +64,8 @@ pub(super) trait UnitPath: fmt::Debug + Send + Sync {
     fn held(&self) -> Result<Option<Held>, Refusal>;
     fn capabilities(&self) -> Result<Capabilities, Refusal>;
     fn tell(&self, tell: Tell) -> Result<(), Refusal>;
-    /// Makes the kernel flush a write cache that the reservation has hidden. This needs a key.
+    /// Makes the kernel flush a write cache that it failed to detect while unregistered. Call after
+    /// registering.
     fn enable_flushes(&self) -> Result<(), String> {
         Ok(())
     }
@@ -79,7 +80,7 @@ pub(super) trait UnitPath: fmt::Debug + Send + Sync {
     }
 }
 
-/// The path through this device. `limit` is the time-out of each command.
+/// The path through this device. `limit` is the per-command timeout.
 pub(super) fn at(device: &BlockDevice, protocol: Protocol, limit: Duration) -> Arc<dyn UnitPath> {
     let node = Node {
         device: device.clone(),
@@ -125,7 +126,7 @@ struct Scsi {
 }
 
 impl Scsi {
-    /// A blocked path would keep a command until its session returns.
+    /// The device, unless the path is not running: a blocked path would queue a command until it reconnects.
     fn running(&self) -> Result<&File, Refusal> {
         match self.node.device.text("device/state") {
             Some(state) if state != "running" => Err(Refusal::Other(format!("the path is {state}"))),

@@ -1,5 +1,6 @@
-//! A random search for a fence that does not last. Three hosts with two paths each mount, fence and
-//! leave. Hosts are paused between commands, paths fail, and commands arrive after their time-out.
+//! Randomized test that a host fenced by reservation stays unable to write. Three hosts with two paths
+//! each register, fence and leave. Hosts are paused between commands, paths fail, and commands arrive
+//! after their timeout.
 //!
 //! `OSTRAKON_RESERVATION_RUNS` sets the number of runs. A seed fixes the steps, but not which path
 //! answers first. So a seed that has failed may need several tries.
@@ -87,7 +88,7 @@ impl Cluster {
             ),
             3 => disk.deliver_late(path),
             _ => {
-                // A path that answers again has no earlier command under way.
+                // A path that responds again has no earlier command in flight.
                 disk.deliver_late(path);
                 disk.down.remove(&path);
             }
@@ -101,7 +102,7 @@ impl Cluster {
         self.check();
     }
 
-    /// One step of a host. It may be paused while the other hosts go on.
+    /// One step of a host, which may be paused in the middle while the others continue.
     fn step_with_pause(self: &Arc<Self>, rng: &mut Rng) {
         let (host, commands) = (rng.usize(..HOSTS), rng.usize(..COMMANDS_BEFORE_PAUSE_MAX));
         let (cluster, mut forked) = (Arc::clone(self), rng.fork());

@@ -1,16 +1,16 @@
-//! Checks that a stalled write of NVMe over Fabrics ends within W.
+//! Checks that a stalled NVMe over Fabrics write ends within `--io-timeout-ms`, which fencing relies on.
 //!
-//! A target may check the reservation when a command arrives, and take its data much later. A
-//! preempt need not abort that write. So only the end of the connection limits its time.
+//! A target may check the reservation when a command arrives, and receive its data much later. A preempt
+//! need not abort that write, so only the connection's timeouts bound it.
 
 use std::time::Duration;
 
 use crate::sys::block_device::BlockDevice;
 
-/// A timer of Linux may be late by one part in this many.
+/// A Linux timer may fire late by one part in this many.
 const TIMER_ERROR_PARTS: u32 = 8;
 
-/// Time for the target to carry out the write once it has the data.
+/// Allowance for the target to apply the write once it has the data.
 const WRITE_TIME: Duration = Duration::from_secs(2);
 
 /// Refuses a disk on which a write may stall for longer than `limit`.
@@ -40,8 +40,8 @@ pub(crate) fn check(disk: &BlockDevice, limit: Duration) -> Result<(), String> {
     ))
 }
 
-/// The host gives a connection up when a command times out. The target then needs up to two
-/// keep-alive periods to notice the silence.
+/// The longest stall: the host drops the connection when a command times out, and the target needs up to
+/// two keep-alive periods to notice.
 fn stall_time(path: &BlockDevice) -> Option<Duration> {
     let read = |file| path.text(file)?.parse::<u32>().ok().map(u64::from);
     let keep_alive = Duration::from_secs(read("device/kato").filter(|&seconds| seconds > 0)?);

@@ -1,5 +1,7 @@
-//! A note of the path on which a registration was not confirmed. That registration may still
-//! arrive, and a fence of a later mount would not remove its key. The note lasts until the next boot.
+//! Tracks a persistent reservation REGISTER command that was sent but never acknowledged.
+//!
+//! It may still reach the disk after this host is fenced, and undo the fence. So `Unit` does not register
+//! again until that path responds. The marker is in the runtime directory, and lasts until reboot.
 
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
@@ -8,19 +10,19 @@ use super::key;
 use super::path::Refusal;
 use crate::runtime::RuntimeDir;
 
-/// The note of one logical unit: a symbolic link to the name of the path.
+/// The marker of one logical unit: a symbolic link whose target is the name of the path.
 #[derive(Debug)]
 pub(super) struct Unanswered(PathBuf);
 
 impl Unanswered {
-    /// The note of the unit with this world-wide name.
+    /// The marker of the unit with this WWN.
     pub(super) fn of(runtime: &RuntimeDir, id: &str) -> Result<Self, String> {
         let note = runtime.disk_note("registering", key::hash(id));
         note.map(Self).map_err(|error| error.to_string())
     }
 
-    /// Removes the note if its path answers again. That path has then delivered or dropped its
-    /// earlier commands. Otherwise this host must not register.
+    /// Removes the marker if its path responds again, and so has delivered or dropped its earlier
+    /// commands. On error, this host must not register.
     pub(super) fn settle(&self, answering: &[String]) -> Result<(), String> {
         let path = match std::fs::read_link(&self.0) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
@@ -39,7 +41,7 @@ impl Unanswered {
         std::fs::remove_file(&self.0).map_err(|error| self.describe(&error))
     }
 
-    /// Sends a registration. The note is made first, because this process may be killed.
+    /// Runs `register`. The marker is created first, in case this process is killed, and stays on failure.
     pub(super) fn during(
         &self,
         path: &str,

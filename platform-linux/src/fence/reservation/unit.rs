@@ -1,4 +1,7 @@
-//! The registration of one mount at one logical unit, on all its paths.
+//! Persistent reservation protocol for one logical unit: registers this node's key on every path,
+//! preempts (*bars*) other keys, and detects a lost registration. `Reservation` has one `Unit` per disk,
+//! and its module states the safety rules. A *mount* is one node incarnation, with its own key. LIO is
+//! Linux's SCSI target, which needs several workarounds.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, mpsc};
@@ -11,21 +14,20 @@ use super::unanswered::Unanswered;
 use super::{Barred, Volatile};
 use crate::complain::complain;
 
-/// A path gets no further question while it has this many users. So a path that hangs holds few
-/// threads.
+/// A path with more references than this is skipped, which bounds the threads stuck on a hung path.
 const USERS_MAX: usize = 4;
 
 type Path = Arc<dyn UnitPath>;
 
-/// A mount does only one of these, whichever comes first. A fence can make it the holder at any
-/// later moment, and the reservation would then end with its keys.
+/// A mount either fences or unregisters, never both. A delayed preempt can make it the holder at any
+/// time, and unregistering the holder would release the reservation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum KeyUse {
     Fence,
     Unregister,
 }
 
-/// A disk that removes a key either finishes or aborts the commands under way with that key.
+/// What a disk does with the in-flight commands of a preempted key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Commands {
     Finish,
@@ -45,7 +47,7 @@ pub(super) struct Unit {
     victims_commands: Commands,
     /// Whether the unit can keep reservations through a loss of power.
     persists: bool,
-    /// For each path to LIO: how many registrations this mount had when the path last confirmed its own.
+    /// For each LIO path: how many registrations had our key when that path was last confirmed.
     confirmed: Arc<Mutex<BTreeMap<String, usize>>>,
 }
 
@@ -67,8 +69,8 @@ impl Unit {
         found
     }
 
-    /// Registers on each path that answers, and makes the reservation if there is none. Also tests
-    /// everything that a fence will need. No other function makes a registration.
+    /// Registers on each responsive path, and creates the reservation if there is none. Also tests every
+    /// command that a fence will need. Registrations are never created after this.
     pub(super) fn take(
         name: String,
         paths: Vec<Path>,
@@ -115,7 +117,7 @@ impl Unit {
                 other.scope_and_type, other.key
             ));
         }
-        // A registration that has failed may still arrive, even after a fence. So the mount ends.
+        // A failed registration may still arrive, even after a fence, so any failure is fatal to the mount.
         let able = paths.iter().try_for_each(|path| self.register(&**path, self.key));
         let able = able
             .and_then(|()| self.reserve(first))
@@ -123,7 +125,7 @@ impl Unit {
             .and_then(|()| self.remove_earlier_keys(&paths));
         // Even a reservation that this mount has just made stays. Others may have fenced with it.
         able.inspect_err(|_| self.leave())?;
-        // After a failure the keys stay, because the operator needs them for a scan by hand.
+        // On failure the keys stay, because the operator needs them for a manual rescan.
         paths.iter().try_for_each(|path| path.enable_flushes())
     }
 
@@ -146,7 +148,7 @@ impl Unit {
         }
     }
 
-    /// Preempts a key that does not exist. A device that supports this answers with a conflict.
+    /// Probes for PREEMPT AND ABORT, or else PREEMPT, with a nonexistent key. A conflict shows support.
     fn try_out(&mut self, path: &dyn UnitPath) -> Result<(), String> {
         let nobody = Key(crate::entropy::rid().value());
         let (key, victim) = (self.key.0, nobody.0);
@@ -164,11 +166,12 @@ impl Unit {
         }
     }
 
-    /// A path that is down keeps the key of an earlier mount of this host. When it returns, this
-    /// host could write through it, and a fence of this mount would not stop that.
+    /// Preempts this host's earlier keys. A path that is down keeps its old key, and once it returns,
+    /// this host could write through it even after its current key is preempted.
     ///
-    /// Linux's target LIO refuses a host's writes and preempts once any registration of this host
-    /// is removed. Only a new registration ends that. An earlier mount may have left this state.
+    /// Once any registration of a host is removed, LIO rejects that host's writes and preempts until it
+    /// registers afresh. So all paths are renewed after each removal, and also at the start, since an
+    /// earlier mount may have left that state.
     fn remove_earlier_keys(&self, paths: &[Path]) -> Result<(), String> {
         let first = &*paths[0];
         let mut earlier = keys(first)?;
@@ -193,15 +196,15 @@ impl Unit {
         self.register(path, self.key)
     }
 
-    /// Removes every key but that of this mount. It aborts no commands, because a disk may drop them
-    /// without an answer. A third voter would then hang until its kernel gives up.
+    /// Removes every key but ours. Aborts no commands: a disk may drop them without a response, and an
+    /// uninvolved voter would then hang until its kernel times out.
     pub(super) fn bar_all_others(&self) -> Result<(), String> {
         let path = self.fencing_path()?;
         let holder = held(&*path)?.map(|held| Key(held.key));
         let mut others = keys(&*path)?;
         others.retain(|&key| key != self.key);
-        // The holder comes first. If this host loses an old key, LIO refuses its preempts unless it holds
-        // the reservation.
+        // Preempt the holder first. Once one of our own old keys is removed, LIO rejects our preempts
+        // unless we hold the reservation.
         others.sort_by_key(|&key| (Some(key) != holder, key));
         others.dedup();
         others
@@ -216,7 +219,7 @@ impl Unit {
         match held(&*path)? {
             Some(held) if is_ours(&held) => Ok(barred),
             Some(held) => Err(format!("somebody else reserved the device: {held:?}")),
-            // The victim could still write until now.
+            // Without a reservation the victim could write until now, so do not report `Aborted`.
             None => self.reserve(&*path).map(|()| Barred::Removed),
         }
     }
@@ -253,7 +256,7 @@ impl Unit {
         }
     }
 
-    /// Describes a path that answers but has no registration or no flushes, or a reservation that is gone.
+    /// Describes a lost reservation, or a responsive path that is unregistered or not being flushed.
     pub(super) fn loss(&self) -> Option<String> {
         let (check, name) = (self.path_check(), self.name.clone());
         let ask = move |path: &dyn UnitPath| match check(path).and_then(|()| path.held()) {
@@ -271,10 +274,11 @@ impl Unit {
         self.ask_all(ask).find_map(|(_, loss)| loss)
     }
 
-    /// A question that ends with a conflict if a path has no registration.
+    /// Returns a check that fails with a conflict if a path has no registration.
     ///
-    /// LIO empties and rewrites its file of keys at each confirmation. A power cut at that moment
-    /// loses all keys. So a path to LIO confirms only if it is new, or if this mount's keys have changed.
+    /// LIO truncates and rewrites its key file on every `Confirm`, and a power cut at that moment loses
+    /// all keys. So a LIO path is confirmed only if it is new, or the number of our registrations has
+    /// changed.
     fn path_check(&self) -> impl Fn(&dyn UnitPath) -> Result<(), Refusal> + Clone + use<> {
         let (confirm, Key(own), confirmed) = (self.confirmation(), self.key, Arc::clone(&self.confirmed));
         move |path| {
@@ -292,7 +296,7 @@ impl Unit {
         }
     }
 
-    /// Follows the kernel's list of paths. A new path is not registered.
+    /// Updates the list of paths from the kernel's. New paths are deliberately not registered.
     pub(super) fn set_paths(&self, mut listed: Vec<Path>) {
         let mut paths = self.paths();
         for path in &mut listed {
@@ -331,7 +335,7 @@ impl Unit {
         *self.key_use.get_or_init(|| wanted) == wanted
     }
 
-    /// Sets the key of a path. `keep` counts for all hosts, here and in a removal.
+    /// Sets a path's key. The APTPL bit (`keep`) applies to all hosts' keys, here and in `unregister`.
     fn register(&self, path: &dyn UnitPath, Key(key): Key) -> Result<(), String> {
         let keep = self.persists;
         let tell = || path.tell(Tell::RegisterIgnoringExisting { key, keep });
@@ -395,10 +399,10 @@ impl Unit {
     }
 }
 
-/// Asks all paths at once, so that a path that hangs delays no other. Yields the answers that
-/// come in time. The question must be harmless if it arrives late.
+/// Queries all paths in parallel, so that a hung path delays no other, and yields the responses that
+/// arrive within `limit`. The query must be harmless if it reaches the disk late.
 ///
-/// At the limit of tasks, the paths are asked in turn. A check must not pass because nobody has asked.
+/// If no thread can be spawned, the path is queried inline: a check must not pass because it never ran.
 fn ask_all<T: Send + 'static, F>(
     paths: &[Path],
     limit: Duration,

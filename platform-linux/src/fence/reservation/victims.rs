@@ -1,5 +1,6 @@
-//! Repeats the fences that a disk has forgotten. A target that has lost power may start with older
-//! keys.
+//! Remembers the nodes that this process has fenced by reservation (its *victims*). A target that loses
+//! power may restart with an older set of keys. `Reservation` therefore checks periodically whether a
+//! victim's key is back, preempts it again, and warns the operator.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -10,8 +11,8 @@ use ostrakon_core::format::LogEntry;
 use super::key::Key;
 use super::unit::Unit;
 
-/// The mounts that this process has barred. No host registers their keys again. All mounts of the
-/// process share this list, because an outage of the target may end a mount.
+/// The nodes that this process has fenced. No host ever registers their keys again. The list survives
+/// remounts, because the target's outage may itself cause one.
 #[derive(Clone, Debug, Default)]
 pub struct Victims(Arc<Mutex<State>>);
 
@@ -27,9 +28,9 @@ impl Victims {
         self.state().addresses.insert(Key::of(victim), victim.addr);
     }
 
-    /// Bars each victim whose key is back on this unit, and reports that.
+    /// Preempts each victim whose key has reappeared on this unit, and queues a report.
     pub(super) fn bar_again(&self, unit: &Unit) {
-        // Before the keys are read, so that a fence in between does not look forgotten.
+        // Snapshot before reading the keys, so that a concurrent fence is not mistaken for a forgotten one.
         let victims = self.state().addresses.clone();
         if victims.is_empty() {
             return;
