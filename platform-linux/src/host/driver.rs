@@ -1,5 +1,8 @@
-//! The loop of a host: waits for input, passes all of it to the mount, polls the mount once, and
-//! carries out its requests.
+//! A node's event loop. Each iteration, or *turn*, waits for input, passes all of it to core's state
+//! machine (the *mount*), polls that once, and executes its requests.
+//!
+//! The loop must never block, because a stalled leader is deposed and fenced. W is the longest time that
+//! a write can stay in flight.
 
 use std::fmt;
 use std::io;
@@ -36,7 +39,7 @@ use crate::runtime::{MountLock, Note};
 use crate::sys::{kernel, memory_lock};
 use crate::{clock, entropy, machine};
 
-/// Pause before a failed sign of life is sent again.
+/// Delay before a failed heartbeat is retried.
 const BEAT_RETRY: Duration = Duration::from_millis(10);
 
 /// Options of a host.
@@ -45,25 +48,25 @@ pub struct HostOptions {
     pub config: Config,
     /// The device, open for reading and writing.
     pub device: DeviceFile,
-    /// The lock by which other mounts of this host know that this one lives. It is released when
-    /// the last disk request has ended, even if that outlives the host. A plain client needs none,
-    /// because it writes nothing. Without a lock, no program runs.
+    /// The lock that shows other nodes on this host that this one is alive. It is released when the last
+    /// disk request completes, even if that outlives the `Host`. A plain client writes nothing, and needs
+    /// none. Without a lock, no program runs.
     pub lock: Option<MountLock>,
     /// An exclusive open of the device. It is closed together with the lock.
     pub claim: Option<DeviceFile>,
     /// Memory for the clients, if this mount is a voter.
     pub memory: HeapMemory,
-    /// The ways in which a voter fences.
+    /// A voter's fencing configuration.
     pub means: Option<Means>,
-    /// Orders from other threads.
+    /// Commands from other threads.
     pub orders: Orders,
     /// A program to run while this mount leads.
     pub program: Option<ProgramOptions>,
-    /// Ends this process before it acts after its lease, if the mount has a lease.
+    /// Aborts this process before it acts on an expired lease, if leadership is leased.
     pub guard: Option<Guard>,
-    /// Commands that run when something happens to this mount.
+    /// Shell commands that run on election, step-down and connection.
     pub hooks: HookCommands,
-    /// A function that the loop calls regularly, as a sign of life.
+    /// A liveness callback, for example for the service manager's watchdog.
     pub heartbeat: Option<Heartbeat>,
 }
 
@@ -98,7 +101,7 @@ impl HostOptions {
     }
 }
 
-/// A sign of life: the interval, and the function to call.
+/// A liveness callback and its interval. If it returns `false`, it is retried shortly.
 pub type Heartbeat = (Duration, Box<dyn FnMut() -> bool>);
 
 /// Why a host could not start.
@@ -124,7 +127,7 @@ impl<S: Service> Host<S> {
     /// Creates a host. It does nothing before [`run`](Self::run).
     ///
     /// # Errors
-    /// An error of the system, if it grants no threads or no event queue.
+    /// If a thread or the event queue cannot be created.
     pub fn start(options: HostOptions, mut service: S) -> Result<Self, StartError> {
         let HostOptions {
             mut config,
@@ -147,7 +150,7 @@ impl<S: Service> Host<S> {
             let _ = waker.wake();
         });
         orders.set_wake(Arc::clone(&wake));
-        // The volume was read before it was given to this host, so its super block is valid.
+        // The caller has already read a valid superblock, so report `Started` without waiting for core.
         let mut news = vec![HostEvent::Mount(Event::Started)];
         if device.caching() == Caching::PageCache {
             news.push(HostEvent::Notice(Notice::PageCache(device.path().to_owned())));
@@ -156,8 +159,8 @@ impl<S: Service> Host<S> {
         let hooked = means.as_ref().filter(|means| means.on_deposed.is_some());
         let hooked = hooked.map(|means| means.runtime.hooked(means.volume, means.own.ballot.rid));
         let write_time_max = config.write_time_max;
-        // The program has its own time to stop. Its last write has W, and so has that of
-        // --on-deposed. The rest is for hooks, and for the end of killed processes.
+        // Extend the step-down time by the program's stop timeout, plus W each for the last write of the
+        // program and of --on-deposed. The base time covers hooks and the exit of killed processes.
         let stop_time = program.as_ref().map(ProgramOptions::stop_time);
         let writers = u64::from(program.is_some()) + u64::from(hooks.deposed.is_some());
         let more = stop_time.unwrap_or(Duration::ZERO) + write_time_max.times(writers);
@@ -237,12 +240,12 @@ impl<S: Service> Host<S> {
         })
     }
 
-    /// For a plain client in another program. It gives no signs of life.
+    /// Lets another program's event loop drive this plain client. The heartbeat is dropped.
     pub(crate) fn into_guest(self) -> Guest<S> {
         Guest::new(self.mount, self.system)
     }
 
-    /// Lets a mirror carry out the disk requests of this mount.
+    /// Routes this mount's disk requests through the replication layer.
     pub(crate) fn use_mirror(&mut self, options: MirrorOptions) -> io::Result<()> {
         let (registry, wake) = (self.system.poll.registry().try_clone()?, &self.system.wake);
         self.system.mirror = Some(Mirrored::start(options, registry, LINK, wake)?);
@@ -254,28 +257,28 @@ impl<S: Service> Host<S> {
         self.mount.skip_seat_wait();
     }
 
-    /// Whether a write of this mount may still land, when the mount has ended.
+    /// After the mount has ended: whether one of its writes may still reach the disk.
     pub(crate) fn may_write_late(&self) -> bool {
         self.system.pool.may_write_late()
     }
 
-    /// Completes the options of the program.
+    /// Sets the program's process settings, which `ProgramOptions` does not carry.
     pub(crate) fn set_process(&mut self, process: ProcessSettings) {
         if let Some(runner) = &mut self.system.duties.runner {
             runner.set_process(process);
         }
     }
 
-    /// Runs the mount until it has ended, and returns how. `tell` must not block: the mount stands
-    /// still meanwhile, and a leader that stands still is deposed.
+    /// Runs the mount until it ends, and returns how it ended. `on_event` must not block: that stalls the
+    /// loop, and a stalled leader is deposed.
     ///
     /// # Errors
-    /// An error of the system, if waiting for events fails. The host cannot go on then.
+    /// If polling for events fails, which is fatal.
     pub fn run(&mut self, tell: impl FnMut(HostEvent)) -> io::Result<Unmounted> {
         self.run_steered(&mut (), tell)
     }
 
-    /// Like [`run`](Self::run), and `steer` has a turn after each turn of the mount.
+    /// Like [`run`](Self::run), but also calls `steer` in every loop iteration, after the mount.
     ///
     /// # Errors
     /// As [`run`](Self::run).
@@ -319,13 +322,13 @@ impl<S: Service> Host<S> {
     }
 }
 
-/// The system during one run.
+/// Implements core's `Platform` on top of a borrowed `System`.
 pub(super) struct Driver<'a> {
     system: &'a mut System,
     /// The events of this turn.
     told: Vec<HostEvent>,
     events: &'a mut Events,
-    /// The sign of life, and when the next one is due.
+    /// The heartbeat, and when it is next due.
     heartbeat: Option<(&'a mut Heartbeat, Instant)>,
     /// The error, if waiting for events has failed.
     failed: Option<io::Error>,
@@ -355,7 +358,7 @@ impl Platform for Driver<'_> {
         remains
     }
 
-    /// After the right has ended, the guard keeps the old deadline until all duties have ended.
+    /// Once the lease has ended, the guard keeps the old deadline until the hooks and the program are gone.
     fn guard(&mut self, until: Option<Instant>) {
         let system = &mut *self.system;
         let Some(guard) = &system.guard else { return };
@@ -385,7 +388,7 @@ impl Platform for Driver<'_> {
             _ => false,
         };
         self.tell_once(HostEvent::Mount(event));
-        // Core lets this host lead when the last write of the fenced leader is over.
+        // Core delays leadership until the fenced leader's last write has drained. Report that delay.
         if settles && self.system.duties.has_duties() {
             let notice = Notice::Settling(self.system.longest_write_time);
             self.tell_once(HostEvent::Notice(notice));
@@ -397,8 +400,8 @@ impl Platform for Driver<'_> {
             self.system.ended,
             Some(Unmounted::Forced | Unmounted::NotSteppedDown)
         ) {
-            // This process is about to end. The reporter then sends the proof of death on the open
-            // connections, and the next leader comes sooner.
+            // This process is about to exit. Leave the connections open, so that the reporter process can
+            // send the proof of death on them, which speeds up the failover.
             return Ok(());
         }
         let begun = self.system.net.request(request);
@@ -430,7 +433,7 @@ impl Platform for Driver<'_> {
     fn fence(&mut self, request: &FenceRequest) -> Option<FenceOutcome> {
         match &mut self.system.fencer {
             Some(fencer) => fencer.start(request),
-            // Core requests fences only for voters, and every voter has means.
+            // Core requests fences only from voters, and every voter has a fencer.
             None => unreachable!("a plain client asked to fence {}", request.victim.ballot),
         }
         None
@@ -461,8 +464,8 @@ impl<'a> Driver<'a> {
         }
     }
 
-    /// Gives the mount and then `steer` a turn. Returns when the next one is due, or how the mount
-    /// has ended.
+    /// Runs one iteration: the mount, its events, `steer`, and then the mirror. Returns the next
+    /// deadline, or how the mount has ended.
     pub(super) fn turn<S: Service>(
         &mut self,
         mount: &mut Mount<HeapMemory, S>,
@@ -491,12 +494,12 @@ impl<'a> Driver<'a> {
     fn beat(&mut self) {
         let now = clock::now();
         if let Some(((interval, beat), at)) = self.heartbeat.as_mut().filter(|(_, at)| now >= *at) {
-            // Any user can fill the queue of the service manager.
+            // Retry soon: any local user can fill the service manager's queue.
             *at = now + if beat() { *interval } else { BEAT_RETRY };
         }
     }
 
-    /// Gives `steer` its turn, and returns when the next one is due.
+    /// Runs `steer`, applies its decisions, and returns its next deadline.
     fn steer<S: Service>(
         &mut self,
         steer: &mut impl Steer<S>,
@@ -520,6 +523,7 @@ impl<'a> Driver<'a> {
         steering.next_turn
     }
 
+    /// Queues an event. `Started` comes from both the host and core, and is reported only once.
     fn tell_once(&mut self, event: HostEvent) {
         let started = event == HostEvent::Mount(Event::Started);
         if !started || !std::mem::replace(&mut self.system.started_told, true) {

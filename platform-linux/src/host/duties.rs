@@ -1,5 +1,8 @@
-//! What this host runs while it leads, in order: the --on-elected command, the program, and the
-//! --on-deposed command.
+//! Sequences what a leader runs: the --on-elected hook, the program, and after that the --on-deposed hook.
+//!
+//! The event loop calls `step` with core's current `Leadership`. On a step-down, core learns whether
+//! anything may still be running (`Remains`). If so, there is no clean stop, and the successor must
+//! fence.
 
 use ostrakon_core::format::ids::Ballot;
 use ostrakon_core::mount::{Leadership, Remains};
@@ -9,7 +12,7 @@ use super::{Course, HookReport, Hooks, Notice, Occasion};
 use crate::program::{End, Ending, OnExit, Runner, RunnerEvent};
 use crate::sys::room::Room;
 
-/// The ending of a program that could not start, or has failed a check.
+/// The exit status reported for a program that could not start, or failed a check.
 const NO_OWN_ENDING: Ending = Ending::Code(1);
 
 /// The current step.
@@ -17,7 +20,7 @@ const NO_OWN_ENDING: Ending = Ending::Code(1);
 enum Stage {
     /// Nothing runs.
     Idle,
-    /// The --on-elected command runs, or the note for --on-deposed is written.
+    /// The --on-elected hook is running, or the marker that --on-deposed is due is being written.
     Elected(Ballot),
     /// The program runs, if there is one.
     Leads(Ballot),
@@ -30,15 +33,15 @@ pub(super) struct Duties {
     hooks: Hooks,
     pub(super) runner: Option<Runner>,
     stage: Stage,
-    /// Kept from the beginning of a stop until its end.
+    /// While a stop is in progress, enlarges a full stdout or stderr so that logging cannot block the stop.
     room: Option<Room>,
-    /// Whether the duties run while this host leads.
+    /// Whether to run, keep or stop the service while this host leads.
     pub(super) course: Course,
-    /// Whether effects of the last leadership are left.
+    /// Whether the last leadership has leftovers.
     remains: Remains,
     /// Nothing more is started under this ballot, because something failed or has ended.
     over: Option<Ballot>,
-    /// Whether something is left that may act for ever.
+    /// Whether a leftover may stay active indefinitely. Never reset.
     left_behind: bool,
     /// How the program failed, if this host leaves for that reason.
     ending: Option<Ending>,
@@ -51,12 +54,12 @@ pub(super) enum Wants {
     Leave,
 }
 
-/// News for the mount and its operator.
+/// The output of one `step`: events to report, and requests to core.
 #[derive(Default)]
 pub(super) struct Told {
     pub(super) notices: Vec<Notice>,
     pub(super) wants: Option<Wants>,
-    /// Remains of a leadership that has ended.
+    /// The response to a step-down, once everything has stopped.
     pub(super) remains: Option<Remains>,
 }
 
@@ -130,8 +133,9 @@ impl Duties {
             _ => self.room.take().or_else(Room::keep),
         };
         if let (Stage::Idle, Leadership::StepDown { until, .. }) = (self.stage, leadership) {
-            // When a lease runs out, the program is killed in time. That is no clean stop, but the
-            // next look may give the right back.
+            // A program that was killed at lease expiry did not stop cleanly. But reporting that would
+            // end the mount, and the next lease renewal may still succeed. So hold it back while the
+            // lease is expired.
             let only_killed = self.remains == Remains::Something && !self.left_behind;
             told.remains = (!only_killed || now < until).then_some(self.remains);
         }
@@ -179,7 +183,8 @@ impl Duties {
         }
     }
 
-    /// Starts the next step if it is due. Returns whether that step was reached.
+    /// Moves to the next stage if possible, and returns whether it did. A running hook is never
+    /// interrupted, and --on-deposed starts only after the program is gone.
     fn go_on(&mut self, now: Instant, leadership: Leadership) -> bool {
         let may_run = match self.course {
             Course::Run => true,
@@ -245,7 +250,7 @@ impl Duties {
         self.hooks.begin(Occasion::Connected, server);
     }
 
-    /// Kills the program, because the mount is forced out.
+    /// Kills the program, for a forced unmount.
     pub(super) fn kill(&mut self, now: Instant) {
         if let Some(runner) = &mut self.runner {
             runner.stop(now, now);

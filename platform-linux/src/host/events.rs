@@ -1,4 +1,5 @@
-//! Events of a host: those of core, and those of the platform.
+//! The events that a node's event loop reports: core's, and those of the Linux platform. The `report`
+//! module turns them into log lines and metrics.
 
 use std::path::PathBuf;
 
@@ -40,33 +41,33 @@ pub enum Notice {
     DeviceInUse(String),
     /// In a power cut, a disk may lose data that other hosts have read (assumption A2).
     VolatileCache(String),
-    /// A warning of the examination of this host, with its remedy.
+    /// A warning from this host's preflight checks, with its remedy.
     SetUp(String),
     /// The fence map does not say how to fence this host. The text names the line to add.
     NotInMap(String),
     /// A fence agent fails for this host or says that it is off, or the leader reserves other
     /// disks. The text says why.
     NotFenceable(String),
-    /// A disk does not accept writes of this host on some path. The mount leaves, and a new one
-    /// registers. The text says why.
+    /// A path to a disk has lost its reservation key, so the node remounts and registers again. The text
+    /// says why.
     Unregistered(String),
-    /// A disk has the key of a barred host again. The text says whether a new fence has succeeded.
+    /// A fenced host's reservation key has reappeared. The text says whether fencing it again succeeded.
     FenceForgotten(String),
-    /// A disk request failed. Reported once for each kind of failure in a row.
+    /// A disk request failed. Consecutive identical errors are reported once.
     DiskError {
         /// The request.
         request: DiskRequest,
-        /// The system's error.
+        /// The error message.
         words: String,
     },
     /// The listener could not be made. The text is the system's error.
     CannotListen(String),
-    /// The way in which this mount is silenced when it has led, and the failures that it covers.
+    /// How this node would be fenced as leader, and which failures that covers.
     Silencing(Silencing),
-    /// A fence request was answered.
+    /// A fence request has completed.
     Fence(FenceReport),
-    /// This host leads, but starts nothing for this time: the storage may still carry out a last
-    /// write of a fenced leader.
+    /// This host is elected, but waits this long before it starts anything: the storage may still apply a
+    /// fenced leader's last write.
     Settling(Duration),
     /// A command of --on-elected, --on-deposed or --on-connected has ended.
     Hook(HookReport),
@@ -74,7 +75,7 @@ pub enum Notice {
     Program(RunnerEvent),
     /// The service has failed on this host, for this reason.
     ServiceFailed(String),
-    /// This host may run the service again, or may not for this reason.
+    /// Why this host may not run the service, or `None` if it may again.
     Eligibility(Option<String>),
     /// The longest `io-timeout` of all voters has changed. A [`Steer`](super::Steer) that reports this
     /// makes its host wait that long after a fence.
@@ -86,8 +87,7 @@ pub enum Notice {
     },
     /// The mount with this rid runs on the host with this name.
     Host(Rid, String),
-    /// This host has examined itself, and could not take over for these reasons. Empty if it could
-    /// again.
+    /// The reasons why this host could not take over, from its self-check. Empty once it has recovered.
     Fitness(Vec<String>),
     /// The names of the hosts that could take over if the leader died now.
     Successors(Vec<String>),
@@ -101,12 +101,12 @@ pub enum Notice {
     Waiting(Waiting),
     /// The store uses threads, because the system has refused io_uring. The text is its error.
     IoUringRefused(String),
-    /// A part of this host does not work for this reason, or works again.
+    /// Why a component of this host has failed, or `None` if it has recovered.
     Impaired(Part, Option<String>),
-    /// The use of the store that this host runs. `None` when it has stopped.
+    /// The space usage of the store that this host runs. `None` when it has stopped.
     StoreFill(Option<Fill>),
-    /// For lack of space, the store has dropped so many more revisions younger than five minutes.
+    /// For lack of space, the store has dropped this many more revisions younger than five minutes.
     HistoryDropped(u64),
-    /// Whether the store has two copies, if its volume has a witness.
+    /// The replication status, in replicated mode.
     Copies(Copies),
 }

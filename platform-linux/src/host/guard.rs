@@ -1,14 +1,15 @@
-//! The guard of a lease: a thread that ends this process before it acts after its lease.
+//! Self-fencing under a lease: a thread that aborts this process before it can act on an expired lease. A
+//! *round* is one event loop iteration, and W is the longest time that a write may stay in flight.
 //!
-//! - A round of the loop must end within the lease that held when the round began. If a round takes
-//!   longer, the guard aborts the process, because the next write would be too late.
-//! - If the kernel still has a write of the leader after W, the guard aborts the process. Others
-//!   believe that the write is over (A3), and only a watchdog's reset can stop it.
-//! - The guard feeds the watchdog, if there is one. It does so while this host does not act as
-//!   leader, or acts within its lease. Otherwise the watchdog resets the host. The longest time
-//!   until that is the *linger*, for which other hosts wait too.
+//! - A round must finish within the lease that was valid when it began. Otherwise the guard aborts,
+//!   because the round's next write would be too late.
+//! - If a leader's write is still in flight after W, the guard aborts. Other hosts assume that it has
+//!   completed (A3), and only a watchdog reset can stop it.
+//! - The guard feeds the watchdog, if any, while this host is not acting as leader or is within its
+//!   lease. Otherwise the watchdog resets the host within its *linger* time, which other hosts also wait
+//!   out.
 //!
-//! A loop that waits for input decides nothing, so it may wait for any time.
+//! Between rounds the loop makes no decisions, so it may sleep for any length of time.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -31,25 +32,25 @@ const LOOK_INTERVAL_MAX: Duration = Duration::from_millis(50);
 /// Marks a time that is not set.
 const NONE: u64 = 0;
 
-/// The guard of a mount under a lease. Later mounts of this process use it too.
+/// Enforces a leader's lease. It is reused when the process remounts.
 #[derive(Clone)]
 pub struct Guard {
     shared: Arc<Shared>,
 }
 
 struct Shared {
-    /// End of the lease while this host acts as leader, or something that it ran may still act.
+    /// Lease expiry, set while this host acts as leader or anything that it started may still run.
     acting_until: AtomicU64,
     /// The same time, as it was when the current round of the loop began.
     round_until: AtomicU64,
     /// W.
     write_time_max: Duration,
-    /// Writes of the leader that are under way, by number, and when each must be over.
+    /// The leader's in-flight writes by number, with their deadlines.
     writes: Mutex<BTreeMap<u64, Instant>>,
     watchdog: Option<Mutex<Watchdog>>,
 }
 
-/// A write of the leader that is under way: in a queue, in a thread or in the kernel.
+/// Tracks one in-flight write of the leader until dropped: in a queue, in a thread or in the kernel.
 pub struct Writing {
     shared: Arc<Shared>,
     number: u64,
@@ -65,7 +66,7 @@ impl Guard {
     /// Starts the thread.
     ///
     /// # Errors
-    /// An error of the system, if it grants no thread.
+    /// If the thread cannot be spawned.
     pub fn start(lease: Duration, write_time_max: Duration, watchdog: Option<Watchdog>) -> io::Result<Self> {
         Self::start_with(lease, write_time_max, watchdog, |why| complain::abort(why))
     }
@@ -105,8 +106,8 @@ impl Guard {
         started.map(|_| guard)
     }
 
-    /// Stops the watchdog, unless this host acts as leader, or a program or write of its leadership
-    /// is left. This host cannot begin to act while the result is kept.
+    /// Disarms the watchdog, unless this host acts as leader or has a program or write left over. With a
+    /// watchdog, it cannot start acting while the returned lock is held.
     pub fn release_watchdog(&self) -> impl Sized {
         let mut watchdog = self.shared.watchdog();
         if let (Some(watchdog), true) = (&mut watchdog, self.is_quiet()) {
@@ -118,8 +119,7 @@ impl Guard {
     /// Call this when the loop begins a round.
     pub fn begin_round(&self) {
         let until = self.shared.acting_until.load(Ordering::SeqCst);
-        // Without a right, the round issues no write that could be late. It only stops what still
-        // runs.
+        // Without a valid lease, the round issues no write that could be late. It only stops the service.
         let has_right = clock::now() < Instant(until);
         let until = if has_right { until } else { Instant::NEVER.0 };
         self.shared.round_until.store(until, Ordering::SeqCst);
@@ -130,8 +130,7 @@ impl Guard {
         self.shared.round_until.store(NONE, Ordering::SeqCst);
     }
 
-    /// Sets until when this host may act as leader. `None` if it does not, and nothing that it ran
-    /// is left.
+    /// Sets the lease expiry. `None` means that this host does not lead, and has nothing left running.
     pub fn acting(&self, until: Option<Instant>) {
         // Locked until the return, so that nobody stops the watchdog in between.
         let mut watchdog = self.shared.watchdog();
@@ -151,14 +150,14 @@ impl Guard {
         self.shared.acting_until.load(Ordering::SeqCst) == NONE && self.shared.writes().is_empty()
     }
 
-    /// Keep this value while a write is under way. `None` if this host does not act as leader.
+    /// Registers a write; hold the result while it is in flight. `None` if this host is not acting as leader.
     pub fn writing(&self) -> Option<Writing> {
         if self.shared.acting_until.load(Ordering::SeqCst) == NONE {
             return None;
         }
         let mut writes = self.shared.writes();
         let number = writes.last_key_value().map_or(0, |(last, _)| last + 1);
-        // The loop may have stalled since its decision. Other hosts do not wait longer for that.
+        // Count W from the lease expiry at the latest: other hosts do not allow for a stall of this loop.
         let decided_by = match self.shared.round_until.load(Ordering::SeqCst) {
             NONE => clock::now(),
             until => clock::now().min(Instant(until)),
@@ -189,7 +188,7 @@ impl Shared {
         self.writes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether the kernel has a write of the leader that should be over.
+    /// Whether a write of the leader is past its deadline.
     fn has_hung(&self, now: Instant) -> bool {
         self.writes().values().any(|&until| now >= until)
     }

@@ -1,4 +1,5 @@
-//! A plain client in another program, which takes its turns. Its priority and memory stay as they are.
+//! A non-voting client that another program's event loop drives, such as the etcd gateway's. Unlike
+//! `Host::run`, it neither raises the thread's priority nor locks memory.
 
 use std::io;
 use std::os::fd::{AsRawFd, RawFd};
@@ -12,7 +13,7 @@ use super::driver::Driver;
 use super::system::{EVENTS_MAX, System};
 use super::{HeapMemory, Steer};
 
-/// Only a plain client may be a guest. A leader that waits for the other program would be fenced.
+/// Only a plain client may be embedded: a leader that the other program stalls would be fenced.
 pub(crate) struct Guest<S> {
     mount: Mount<HeapMemory, S>,
     system: System,
@@ -34,7 +35,7 @@ impl<S: Service> Guest<S> {
         self.system.take_events(&mut self.events, wait)
     }
 
-    /// Returns the time until the next turn, or `None` if the mount has ended.
+    /// Runs one loop iteration. Returns the time until the next, or `None` once unmounted.
     pub(crate) fn turn(&mut self, steer: &mut impl Steer<S>) -> Option<Duration> {
         self.system.take_input(&mut self.mount);
         let turn = Driver::new(&mut self.system, &mut self.events).turn(&mut self.mount, steer, drop);
@@ -42,7 +43,7 @@ impl<S: Service> Guest<S> {
     }
 }
 
-/// It is readable when input has come.
+/// The descriptor becomes readable when there is input.
 impl<S> AsRawFd for Guest<S> {
     fn as_raw_fd(&self) -> RawFd {
         self.system.poll.as_raw_fd()

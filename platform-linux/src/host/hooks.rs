@@ -1,6 +1,8 @@
-//! Hooks: commands that run when something happens to a mount.
+//! Runs the --on-elected, --on-deposed and --on-connected shell commands for `LeaderTasks`.
 //!
-//! A separate thread runs them one after the other, in the order of the events.
+//! The first two share one thread, so they run in event order. --on-connected has its own thread, so that
+//! it cannot delay a step-down. A marker file records that --on-deposed is due, in case this process
+//! dies.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -30,6 +32,7 @@ pub struct HookCommands {
 }
 
 /// An event that runs a hook.
+#[doc(alias = "hook kind")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Occasion {
     /// See [`HookCommands::elected`].
@@ -74,8 +77,7 @@ pub(super) fn environment(config: &Config, means: &Option<Means>) -> Vec<(&'stat
 
 struct Job {
     occasion: Occasion,
-    /// `None` for an election with only a deposed hook. The job then only notes that this hook is
-    /// due.
+    /// `None` for an election with only a deposed hook. The job then only writes the marker file.
     command: Option<String>,
     environment: Vec<(&'static str, String)>,
 }
@@ -84,7 +86,7 @@ struct Job {
 #[derive(Default)]
 struct Begun {
     added: Added,
-    /// The reason if a disk was in use before. An unmount would write old data to it.
+    /// Set if a disk was already in use. The deposed hook is then skipped: an unmount would write stale data.
     in_use: Option<String>,
 }
 
@@ -106,7 +108,7 @@ impl Hooks {
     /// counts as failed if a failed connection to a disk may still deliver a write.
     ///
     /// # Errors
-    /// An error of the system, if it grants no thread.
+    /// If a thread cannot be spawned.
     pub fn start(
         commands: HookCommands,
         environment: Vec<(&'static str, String)>,
@@ -195,7 +197,8 @@ impl Hooks {
     }
 }
 
-/// Runs a hook, and notes what a later mount of this host must undo if this process is killed.
+/// Runs a hook, and records what a later node on this host must undo if this process is killed. The
+/// deposed hook runs as part of the check for leftovers. Returns the error, if any.
 fn run_noted(
     job: Job,
     hooked: Option<&Path>,

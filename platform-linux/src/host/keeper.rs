@@ -1,4 +1,4 @@
-//! The *keeper*: a second process that has the watchdog open.
+//! The *keeper*: a helper process, started by `Watchdog`, that holds the watchdog device open.
 //!
 //! Any program that opens a watchdog feeds it, and may stop it. `wdctl` does both. The kernel lets
 //! nobody open a watchdog that is open already. So if ostrakon dies while a reset is due, the
@@ -16,8 +16,8 @@ use std::process::{Child, Command, Stdio};
 
 use ostrakon_core::platform::time::Duration;
 
-/// The keeper is a shell, so that a kill of all processes named ostrakon misses it. Its input ends
-/// when ostrakon does. Its output is the watchdog, to which it writes nothing.
+/// The keeper is a shell, so that killing all processes named ostrakon misses it. Its stdin reaches EOF
+/// when ostrakon exits. Its stdout is the watchdog, to which it writes nothing.
 const SCRIPT: &str = r#"trap '' HUP INT QUIT TERM
 read -r nothing
 read -r note <"$NOTE"

@@ -1,12 +1,12 @@
-//! Memory of a server. Its size is known when the server starts.
+//! Heap storage for the leader's client and connection slots, since core itself does not allocate. The
+//! size is fixed, and the memory is allocated only when the node first leads.
 
 use ostrakon_core::bounds::UNAUTHENTICATED_MAX;
 use ostrakon_core::server::{ClientSlot, ConnSlot, Memory};
 use rustix::process::{Resource, getrlimit};
 
-/// The most unauthenticated connections at once. Fewer if this process may not open eight times as
-/// many files. Under a flood, each is closed after a second. One host cannot easily open so many in
-/// a second.
+/// Maximum number of unauthenticated connections, further limited to an eighth of the file limit. Under a
+/// flood each is closed after a second, and one host cannot easily open this many per second.
 const UNAUTHENTICATED_ROOM: usize = 2_048;
 
 fn unauthenticated() -> usize {
@@ -54,7 +54,7 @@ impl Memory for HeapMemory {
     }
 }
 
-/// `None` if the system refuses the memory. An ordinary allocation would end the process.
+/// Allocates a vector, or returns `None` when out of memory, where a normal allocation would abort.
 pub(super) fn try_filled<T>(length: usize, value: impl FnMut() -> T) -> Option<Vec<T>> {
     let mut items: Vec<T> = Vec::new();
     items.try_reserve_exact(length).ok()?;

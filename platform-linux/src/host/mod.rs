@@ -1,18 +1,19 @@
-//! The host: a loop that polls a mount and carries out its requests.
+//! The event loop of a node. Core's state machine, the *mount*, does no I/O: this module feeds it the
+//! time and completions, and executes its disk, network and fence requests.
 //!
-//! - [`Host`]: the loop. It drives core's `Mount` through the trait `Platform`.
-//! - `guest`: a plain client in another program.
-//! - `system`: the disk, network, fences and duties that the loop serves.
-//! - `mirror`: the devices and the link of a volume with two copies.
-//! - [`Steer`]: decides whether a host that leads runs its duties.
-//! - [`Orders`]: orders of other threads, such as those for signals.
-//! - [`HostEvent`]: events of the host.
-//! - [`Part`]: what can fail while the host lives.
-//! - [`Hooks`]: commands that run when something happens to the mount.
-//! - `duties`: what this host runs while it leads.
-//! - [`Guard`], [`Watchdog`]: end this process or reset this host before it acts after its lease.
-//! - [`HeapMemory`]: memory for the clients of a server.
-//! - [`with_store`]: the key-value store of a server, and its memory.
+//! - [`Host`]: the loop. It drives core's `Mount` through the `Platform` trait.
+//! - `embedded`: a plain client that another program's event loop drives.
+//! - `system`: the loop's I/O resources and state.
+//! - `mirror`: the devices and the replication link in replicated mode.
+//! - [`Steer`]: an extension of the loop, which decides whether a leader runs its service.
+//! - [`Orders`]: commands from other threads, such as the signal handler.
+//! - [`HostEvent`]: the events that the loop reports.
+//! - [`Part`]: components that can fail while the host stays up.
+//! - [`Hooks`]: shell commands that run on election, step-down and connection.
+//! - `leader_tasks`: sequences the hooks and the service.
+//! - [`Guard`], [`Watchdog`]: abort this process or reset this host before it acts on an expired lease.
+//! - [`HeapMemory`]: memory for a leader's clients.
+//! - [`with_store`]: the leader's key-value store, and its memory.
 
 mod driver;
 mod duties;

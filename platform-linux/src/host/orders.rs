@@ -1,9 +1,11 @@
-//! Orders of other threads to a mount. They also apply to the mounts that follow an evicted one.
+//! Commands (*orders*) from other threads, such as the signal handler, to a node's event loop: unmount,
+//! or forward a signal. They stay in effect when the node remounts after an eviction.
 
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex};
 
-/// An order to a mount.
+/// A command to the event loop, in order of increasing urgency.
+#[doc(alias = "command")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Order {
     /// Stay mounted.
@@ -16,7 +18,8 @@ pub enum Order {
 
 type Wake = Arc<dyn Fn() + Send + Sync>;
 
-/// The current order, shared by threads. It can only be raised.
+/// A handle through which other threads command the event loop. The command can only escalate.
+#[doc(alias = "commands")]
 #[derive(Clone, Default)]
 pub struct Orders {
     standing: Arc<AtomicU8>,
@@ -25,13 +28,14 @@ pub struct Orders {
 }
 
 impl Orders {
-    /// Raises the order, and wakes the loop.
+    /// Escalates to this command, and wakes the loop.
     pub fn give(&self, order: Order) {
         self.standing.fetch_max(order as u8, Ordering::SeqCst);
         self.wake_up();
     }
 
-    /// The current order.
+    /// The command in effect.
+    #[doc(alias = "current")]
     pub fn standing(&self) -> Order {
         match self.standing.load(Ordering::SeqCst) {
             0 => Order::Stay,
@@ -59,7 +63,7 @@ impl Orders {
         *self.slot() = Some(wake);
     }
 
-    /// Makes the loop take a turn.
+    /// Wakes the event loop.
     pub(crate) fn wake_up(&self) {
         if let Some(wake) = self.slot().as_ref() {
             wake();

@@ -1,8 +1,10 @@
-//! The parts of a host that can fail while the host lives.
+//! Health data that a voter publishes in events, metrics and `status`: which components (*parts*) have
+//! failed, the state of replication, and the store's space usage.
 
 use serde::{Deserialize, Serialize};
 
-/// A part that a voter needs in order to serve.
+/// A component that a voter needs in order to serve.
+#[doc(alias = "component")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
@@ -11,27 +13,27 @@ pub enum Part {
     Link,
     /// The server's address.
     Address,
-    /// The way to the addresses of `--must-reach`.
+    /// The route to the `--must-reach` addresses.
     Route,
     /// The device of the volume.
     Disk,
-    /// The proof that this host has the leader's disk, and not a copy.
+    /// The proof that this host sees the leader's disk, and not a clone.
     SharedDisk,
-    /// Free room in the store.
+    /// Free space in the store.
     Room,
-    /// The copy of the store that this host keeps.
+    /// This host's replica of the store.
     Copy,
-    /// The witness of two copies.
+    /// The witness disk, in replicated mode.
     Witness,
     /// The memory and the blocks that this host needs to open the store.
     Store,
-    /// A part that only a later release knows.
+    /// A component that only a later release knows.
     #[serde(other)]
     Other,
 }
 
 impl Part {
-    /// The parts that this release watches.
+    /// The components that this release monitors.
     pub(crate) const WATCHED: [Self; 9] = [
         Self::Link,
         Self::Address,
@@ -65,40 +67,42 @@ impl Part {
         }
     }
 
-    /// Whether only a volume with two copies has this part.
+    /// Whether this component exists only in replicated mode.
     pub(crate) const fn is_of_mirror(self) -> bool {
         matches!(self, Self::Copy | Self::Witness)
     }
 }
 
-/// Whether the copy of a host counts.
+/// The state of a host's replica.
+#[doc(alias = "replica state")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum CopyStanding {
-    /// It is the only current copy.
+    /// Standalone: it is the only up-to-date replica.
     Alone,
-    /// It was current when its host last heard the other one.
+    /// It was in sync at the last contact with the peer, which may have gone standalone since.
     Paired,
-    /// It does not count.
+    /// Out of date.
     #[serde(other)]
     Behind,
 }
 
-/// What one host knows about the copies of the store.
+/// The replication status, as one host sees it.
+#[doc(alias = "replicas")]
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct Copies {
-    /// 2 while both copies are current, and else 1.
+    /// 2 while both replicas are in sync, otherwise 1.
     pub count: u8,
-    /// That of the own copy. `None` while it cannot be used.
+    /// The state of the local replica. `None` while it is unusable.
     pub standing: Option<CopyStanding>,
-    /// How far a sweep is, if one runs.
+    /// The progress of a running resync.
     pub swept_percent: Option<u8>,
-    /// Damaged blocks that this mount has replaced from the other copy.
+    /// Corrupt blocks that this node has repaired from the other replica.
     pub healed_blocks: u64,
-    /// The cause of the count, and its remedy.
+    /// The reason for `count`, and the remedy if the store is degraded.
     pub message: String,
     /// Why this host cannot lead now.
     pub obstacle: Option<String>,
@@ -112,7 +116,7 @@ impl Copies {
         are stopped. Stop both voters, export one replica, and run `ostrakon mirror promote` on the other: see \
         docs/two-copies.md#split-brain";
 
-    /// The same without the steps that are too small for a line in the log.
+    /// A copy with rounded counters, for deciding whether a change is worth a log line.
     pub(crate) fn coarse(&self) -> Self {
         Self {
             swept_percent: self.swept_percent.map(|percent| percent / 50),
@@ -132,21 +136,22 @@ impl std::fmt::Display for Copies {
     }
 }
 
-/// How full the store is.
+/// The store's space usage.
+#[doc(alias = "usage")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct Fill {
     /// Bytes that count against the quota.
     pub used_bytes: u64,
-    /// Above this use, puts are refused.
+    /// Above this usage, puts are rejected.
     pub used_bytes_max: u64,
-    /// Whether the store has refused a put, and has not been given room since.
+    /// Whether the store has rejected a put, and has gained no free space since.
     pub is_full: bool,
 }
 
 impl Fill {
-    /// From this use on, the operator is warned.
+    /// The usage at which the operator is warned.
     pub(crate) const WARNING_PERCENT: u64 = 80;
 
     pub(crate) const fn new(used_bytes: u64, used_bytes_max: u64) -> Self {

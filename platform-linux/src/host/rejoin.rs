@@ -1,18 +1,18 @@
-//! Limits how long a mount stays after it has lost a registration.
+//! Tells the event loop when to force the unmount of a node that has lost its reservation key.
 //!
-//! The last quorum of voters waits before it leaves, so that it can still vote. But a barred voter
-//! can vote only after it has mounted again.
+//! In a normal unmount, the last quorum of voters stays so that it can still vote. But a voter without a
+//! key cannot write its vote until it has remounted and registered again, so it must not wait.
 
 use ostrakon_core::platform::event::Event;
 use ostrakon_core::platform::time::{Duration, Instant};
 
-/// How long such a mount waits for the answer to its farewell, which frees its voter's place.
+/// How long to wait for the leader to acknowledge the leave request, which frees this voter's slot.
 const FAREWELL_TIME: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct Rejoin {
     lost_at: Option<Instant>,
-    /// A leader gets the time to stop cleanly, because that spares a fence.
+    /// A leader gets time to stop cleanly, because that avoids a fence.
     is_elected: bool,
 }
 
@@ -32,7 +32,7 @@ impl Rejoin {
         is_new
     }
 
-    /// When the mount leaves by force.
+    /// When to force the unmount.
     pub(super) fn deadline(&self) -> Option<Instant> {
         self.lost_at
             .filter(|_| !self.is_elected)

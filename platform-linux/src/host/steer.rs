@@ -1,23 +1,26 @@
-//! Code that has a turn in the loop of a host, beside the mount.
+//! The extension point of a node's event loop. A [`Steer`] sees the events, and runs once per loop
+//! iteration (*turn*) with access to core's `Mount`. Service placement, health monitoring and operator
+//! commands are built on it.
 
 use ostrakon_core::mount::Mount;
 use ostrakon_core::platform::time::{Instant, earliest};
 
 use super::{HeapMemory, HostEvent, Notice};
 
-/// Whether a host that leads runs its hooks and its program.
+/// Whether a leader runs its hooks and its program.
+#[doc(alias = "service policy")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Course {
-    /// Starts them, and acts when they fail.
+    /// Starts them, and handles their failures.
     #[default]
     Run,
     /// Leaves a program that runs alone, and starts nothing.
     Keep,
-    /// Stops them, and goes on leading.
+    /// Stops them, but remains the leader.
     Stop,
 }
 
-/// The result of a turn.
+/// What a [`Steer`] has decided in one loop iteration.
 #[derive(Debug, Default)]
 pub struct Steering {
     /// Applies until the next turn.
@@ -28,17 +31,20 @@ pub struct Steering {
     pub next_turn: Option<Instant>,
 }
 
-/// Sends requests through a mount, and decides on the [`Course`]. No method may block.
+/// An event loop extension, which can send requests through the mount and chooses the [`Course`]. No
+/// method may block.
+#[doc(alias = "extension")]
 pub trait Steer<S> {
-    /// Hears an event. Returns whether the event concerns nobody else.
+    /// Handles an event. Returns `true` to consume it, so that it is not reported.
+    #[doc(alias = "handle_event")]
     fn hear(&mut self, event: &HostEvent) -> bool;
 
-    /// Takes a turn, after the events of the mount's turn. `acts` says whether a hook, the program
-    /// or anything that they have left may run on this host.
+    /// Runs once per loop iteration, after the mount's events. `acts` is true if a hook, the program or
+    /// one of their leftovers may be running on this host.
     fn turn(&mut self, now: Instant, mount: &mut Mount<HeapMemory, S>, acts: bool) -> Steering;
 }
 
-/// A host that always runs its duties while it leads.
+/// No extension: a leader always runs its hooks and its program.
 impl<S> Steer<S> for () {
     fn hear(&mut self, _event: &HostEvent) -> bool {
         false
@@ -49,7 +55,7 @@ impl<S> Steer<S> for () {
     }
 }
 
-/// Two that steer one mount, if they are there. The second one decides on the course.
+/// Combines two optional extensions. The second chooses the `Course`.
 pub(crate) struct Both<'a, A, B>(pub(crate) Option<&'a mut A>, pub(crate) Option<&'a mut B>);
 
 impl<S, A: Steer<S>, B: Steer<S>> Steer<S> for Both<'_, A, B> {

@@ -1,4 +1,5 @@
-//! The store on a host that leads: its memory, and its notices.
+//! Attaches core's key-value store to a node's event loop: sizes and allocates its page cache and buffers
+//! while the node leads, and reports its events.
 
 use memmap2::{Advice, MmapMut};
 use ostrakon_core::bounds::BLOCK_BYTES;
@@ -13,14 +14,14 @@ use ostrakon_core::store::{
 use super::memory::try_filled;
 use super::{HeapMemory, HostEvent, Notice, Steer, Steering};
 
-/// Holds the pages that change in two checkpoints.
+/// Large enough for the dirty pages of two checkpoints.
 const AUTOMATIC_CACHE_BYTES_MIN: u64 = 30 << 20;
-/// An automatic cache gets this fraction of the store, and at most as much of the host's memory.
+/// An automatic cache gets 1/32 of the store or of the host's memory, whichever is smaller.
 const AUTOMATIC_CACHE_SHARE: u64 = 32;
 
 const LOG_BYTES: usize = 1 << 20;
 const REQUESTS_BYTES_MIN: usize = 4 << 20;
-/// Other requests still find this much memory beside the longest one.
+/// Memory left for other requests while the largest possible one is buffered.
 const REQUESTS_SPARE_BYTES: usize = 2 << 20;
 const CALLS: usize = 2_048;
 
@@ -30,8 +31,8 @@ const PARALLEL: Parallel = Parallel {
     write_blocks: 96,
 };
 
-/// The most disk requests of the store at once. The last five are two writes of the log, a look, a
-/// flush and a read of the patrol.
+/// The store's maximum of in-flight disk requests. The extra five are two log writes, a leadership check,
+/// a flush and a scrub read.
 pub(super) const DISK_REQUESTS_MAX: usize = PARALLEL.reads + PARALLEL.writes + 5;
 
 /// A service, and the store beside it.
@@ -140,7 +141,8 @@ impl StoreMemory for StoreHeap {
     }
 }
 
-/// Reports the notices of the store, and leaves everything else to another [`Steer`].
+/// Reports the store's events, and delegates everything else to another [`Steer`].
+#[doc(alias = "store events")]
 #[derive(Debug)]
 pub struct StoreNews<'a, T> {
     other: &'a mut T,

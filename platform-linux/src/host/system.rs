@@ -1,4 +1,8 @@
-//! The disk, network, fences and duties of a host. Passes their input to the mount.
+//! The event loop's I/O resources and state: disk, network, mirror, fencer, hooks and program.
+//!
+//! `System` waits for their completions, and delivers them to core's state machine (the *mount*).
+//! `Driver` handles the other direction, core's requests. W is the longest time that a write can stay in
+//! flight.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -36,18 +40,17 @@ pub(super) const EVENTS_MAX: usize = 1024;
 /// connection. Without this limit, a flood could keep the mount from checking the time.
 const BATCHES_MAX: usize = 8;
 
-/// How long a mount that is forced out waits for the end of its killed program. After that the
-/// supervisor goes on alone.
+/// How long a forced unmount waits for the killed program to exit. After that, the supervisor process
+/// continues alone.
 const KILLED_TIME: Duration = Duration::from_secs(1);
 
-/// How long a voter that cannot lead waits for a leader to say farewell to.
+/// How long a voter whose replica cannot lead waits for a leader to accept its leave request.
 const FAREWELL_TIME: Duration = Duration::from_secs(3);
 
-/// A wait of this length or longer counts as rest. Nothing urgent is going on then, and spare
-/// buffers are freed.
+/// A wait of at least this length counts as idle, and spare buffers are freed before it.
 const REST_MIN: Duration = Duration::from_millis(250);
 
-/// The longest wait. It keeps distant deadlines from overflowing the system's time-out.
+/// The longest wait. It keeps distant deadlines from overflowing the poll timeout.
 const WAIT_MAX: Duration = Duration::from_secs(3600);
 
 /// The device of a mount, with the lock that is held while any thread may use the device.
@@ -87,14 +90,14 @@ impl BlockIo for LockedDevice {
     }
 }
 
-/// Carries out the requests of the mount.
+/// Everything that the event loop owns apart from the mount.
 pub(super) struct System {
     pub(super) poll: Poll,
     pub(super) net: Net,
     pub(super) pool: Pool,
-    /// Takes the place of the pool, for a voter with a copy.
+    /// Replaces `pool` for a voter with a replica.
     pub(super) mirror: Option<Mirrored>,
-    /// Since when that voter has wanted to leave, without a server and without a way to lead.
+    /// Since when that voter has been trying to leave while it has no leader and cannot lead itself.
     pub(super) alone_since: Option<Instant>,
     pub(super) wake: Wake,
     pub(super) message: Box<[u8]>,
@@ -107,12 +110,12 @@ pub(super) struct System {
     pub(super) write_time_max: Duration,
     /// The longest W of all voters, as far as this host knows.
     pub(super) longest_write_time: Duration,
-    /// The storage may still have a write of the leader that was fenced last.
+    /// The most recently fenced leader may still have a write in flight.
     pub(super) settles: bool,
     pub(super) device_is_gone: bool,
     pub(super) rejoin: Rejoin,
     pub(super) guard: Option<Guard>,
-    /// When the right to write ends. The loop checks it at that time.
+    /// When the lease expires. The loop wakes up at that time.
     pub(super) right_until: Option<Instant>,
     /// Until when the mount waits for a program that was killed by force.
     pub(super) killed_by: Instant,
@@ -162,7 +165,7 @@ impl System {
             mount.resign(now);
         }
         if self.device_is_gone && !self.duties.acts() {
-            // The kernel may make the device anew, at the same path. This mount has the old one.
+            // The kernel may recreate the device at the same path, but our descriptor refers to the old one.
             mount.force();
         }
         if self.rejoins_at().is_some_and(|at| at <= now) {
@@ -201,7 +204,7 @@ impl System {
         self.obeyed = order;
     }
 
-    /// When this mount makes room for one that registers again.
+    /// After a lost reservation key: when to force the unmount, so that the node can register again.
     fn rejoins_at(&self) -> Option<Instant> {
         let may_end = self.obeyed == Order::Stay && !self.duties.acts() && self.ended.is_none();
         self.rejoin.deadline().filter(|_| may_end)
@@ -239,7 +242,7 @@ impl System {
             self.last_disk_error = words;
             self.pool.release(completed);
         }
-        // A stop begins with a read, so this comes before its first write.
+        // A clean stop begins with a read, so this takes effect before its first write.
         if mount.is_stopping() {
             self.pool.forbid_writes_while_hung();
         }
@@ -261,7 +264,7 @@ impl System {
         while let Some(report) = self.fencer.as_mut().and_then(Fencer::next_report) {
             let now = clock::now();
             let outcome = match report.how {
-                // These two have waited only for the W of this mount.
+                // These waited only for our own W, so let core wait for the longest W of all voters.
                 Some(How::DeadProcess | How::EarlierBoot)
                     if self.longest_write_time > self.write_time_max =>
                 {
@@ -275,8 +278,8 @@ impl System {
         }
     }
 
-    /// Passes signals and the leadership on to the duties. Returns what is left of a leadership
-    /// that has ended.
+    /// Forwards signals and the leadership state to `LeaderTasks`. Once a step-down is complete, returns
+    /// whether it has leftovers.
     pub(super) fn follow(&mut self, now: Instant, leadership: Leadership) -> Option<Remains> {
         for signal in self.orders.take_signals() {
             self.duties.signal(signal);
@@ -295,8 +298,8 @@ impl System {
     /// How the mount has ended, once it may be dropped.
     pub(super) fn ended(&self, mount_has_ended: bool) -> Option<Unmounted> {
         let how = self.ended?;
-        // A mount that is forced out does not wait for a device that hangs. Its lock is released
-        // after its last I/O.
+        // A forced unmount waits briefly for the killed program, but not for a hung device. The lock is
+        // released after the last I/O.
         if !self.duties.is_program_gone() && clock::now() < self.killed_by {
             return None;
         }
@@ -308,8 +311,8 @@ impl System {
             how,
             Unmounted::Farewell | Unmounted::Barrier | Unmounted::NeverMounted
         );
-        // A leader that was barred can leave cleanly, while its write still hangs. The lock keeps
-        // this host from registering again until that write has ended.
+        // A leader that lost its reservation key can leave cleanly while one of its writes still hangs.
+        // The lock must then stay, so that this host does not register again before that write ends.
         let is_silent = self.pool.stuck() == 0;
         if let Some(lock) = self.device.lock.as_ref().filter(|_| over && clean && is_silent) {
             lock.remove();
@@ -317,8 +320,8 @@ impl System {
         over.then_some(how)
     }
 
-    /// Begins the disk requests and sends the messages of the last turn. Returns the time until the
-    /// mount or the system has something to do.
+    /// Submits the disk requests and sends the messages of this iteration. Returns how long the loop may
+    /// sleep.
     pub(super) fn begin_wait(&mut self, deadline: Option<Instant>) -> Duration {
         self.pool.begin(clock::now(), self.poll.registry(), DISK);
         let mirror = self
@@ -328,14 +331,14 @@ impl System {
         self.net.flush();
         let wait = self.next_wait(earliest(&[deadline, mirror]));
         if wait >= REST_MIN && !self.pool.is_busy(clock::now()) {
-            // Each turn asks for a buffer. A mount with only network traffic would map one each time.
+            // Keep an unused buffer: every iteration asks for one, and would otherwise map a new one.
             self.buffer.take_if(|buffer| buffer.is_used);
             self.pool.rest();
         }
         wait
     }
 
-    /// Passes all that has come to the mount.
+    /// Delivers all pending input to the mount.
     pub(super) fn take_input<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>) {
         self.take_orders(mount);
         self.take_disk(mount);

@@ -1,4 +1,5 @@
-//! Reports what a mount waits for, after some time, and again after longer and longer pauses.
+//! Explains to the operator why a node is stuck. The event loop feeds in core's events. When one cause
+//! has lasted 10 s it is reported, and then repeated with exponential backoff.
 
 use std::mem::{Discriminant, discriminant};
 use std::net::SocketAddr;
@@ -10,7 +11,7 @@ use ostrakon_core::superblock::{SuperError, SuperView};
 
 use super::Occasion;
 
-/// Time before the first report. A normal fail-over takes less.
+/// Delay of the first report. A normal failover takes less.
 const FIRST: Duration = Duration::from_secs(10);
 
 /// The longest pause between two reports.
@@ -21,7 +22,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(600);
 pub enum Wait {
     /// The device does not answer, or returns errors.
     Device(String),
-    /// No copy of the super block can be read.
+    /// No copy of the superblock can be read.
     SuperBlock,
     /// This host would lead, but an earlier leader may be alive.
     Fence {
@@ -37,14 +38,14 @@ pub enum Wait {
         /// Votes that elect a leader.
         needed: u16,
     },
-    /// The device names a server that does not answer.
+    /// The superblock names a leader that does not respond.
     Server {
         /// Ballot of the server.
         server: Ballot,
         /// Address of the server.
         addr: SocketAddr,
     },
-    /// No server exists, and this mount is a plain client.
+    /// There is no leader, and this node is a plain client, so it needs a voter to start.
     Voter,
     /// This mount is leaving, and the last voters must leave together.
     Others,
@@ -82,7 +83,7 @@ pub(super) struct Waits {
     fence: Option<(Ballot, u32)>,
     /// Whether this mount was elected, and has neither served nor given up since.
     stands: bool,
-    /// Whether the super block could not be read, and nothing that needs it has happened since.
+    /// Whether the superblock was invalid, and no later event has shown it to be readable.
     super_lost: bool,
     told: Option<Told>,
 }
@@ -94,7 +95,7 @@ struct Told {
 }
 
 impl Waits {
-    /// Learns from an event of the mount.
+    /// Updates the known causes from an event of core.
     pub(super) fn heard(&mut self, event: &Event) {
         match *event {
             Event::Asking { votes, needed } | Event::WaitingForQuorum { votes, needed } => {
@@ -130,7 +131,7 @@ impl Waits {
         let kind = discriminant(&wait);
         let told = match &mut self.told {
             Some(told) if told.kind == kind => told,
-            // A new reason starts with the first pause again.
+            // A new cause resets the backoff.
             told => told.insert(Told {
                 kind,
                 since: now,

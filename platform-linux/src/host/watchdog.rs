@@ -1,8 +1,8 @@
-//! A hardware watchdog. It resets the host unless this process writes to it regularly.
+//! The hardware watchdog, which resets the host unless the lease `Guard` feeds it regularly.
 //!
-//! If a leader ends and leaves something behind, only the reset ends that. The next process on this
-//! host must not feed the watchdog then. So a *note* says whether a reset is due ([`ResetNote`]).
-//! A [`Keeper`] keeps other programs from the watchdog until then.
+//! If a leader dies with leftovers, only the reset stops them, so the next process on this host must not
+//! feed the watchdog. A marker file, the *note* ([`ResetNote`]), records whether a reset is due. Until
+//! then, a [`Keeper`] process prevents other programs from opening the device.
 //!
 //! A container may lose the note, or get a new boot id. So a watchdog that runs already is fed only
 //! if a note of this boot says that no reset is due.
@@ -23,14 +23,14 @@ use crate::runtime::RuntimeDir;
 use crate::sys::kernel;
 use crate::sys::root::Root;
 
-/// How often the watchdog is fed within its time-out, so that some feedings may be late.
+/// Several feedings per timeout, so that some may be late.
 const MEALS: u64 = 4;
 
-/// Feedings after the end of the lease. Each may come just before the reset. The guard makes one if
-/// it stalls between its check and its write. The kernel makes one when the watchdog is closed.
+/// Possible feedings after the lease has expired, each perhaps just before the reset: one if the guard
+/// stalls between its check and its write, and one by the kernel when the device is closed.
 const LATE_FEEDINGS_MAX: u64 = 2;
 
-/// `WDIOF_MAGICCLOSE`: the watchdog goes on when its process ends, unless that process stopped it.
+/// `WDIOF_MAGICCLOSE`: the watchdog keeps running after its process exits, unless it was disarmed.
 const GOES_ON: u32 = 0x100;
 
 /// `WDIOF_ALARMONLY`: the watchdog does not reset the host.
@@ -39,17 +39,17 @@ const ONLY_WARNS: u32 = 0x400;
 /// Major number of `/dev/watchdog`, which is the same device as `/dev/watchdog0`.
 const MISC_MAJOR: u32 = 10;
 
-/// Unless this is 0, the kernel may stop a watchdog at the begin of a reboot, which may then hang.
+/// Unless this is 0, the kernel may stop the watchdog at the start of a reboot, which may then hang.
 const STOP_ON_REBOOT: &str = "/sys/module/watchdog/parameters/stop_on_reboot";
 
-/// Watchdogs that reset the host at their first time-out, by their identity in sysfs. Others may only
-/// raise an interrupt then, and count once more. `iTCO_wdt` does so, and the kernel does not tell.
+/// The sysfs identities of watchdogs known to reset at their first timeout. Others, such as `iTCO_wdt`,
+/// may only raise an interrupt and count down again, which the kernel does not reveal.
 const COUNT_ONCE: [&str; 2] = ["i6300ESB timer", "Software Watchdog"];
 
 /// A watchdog may be late by one part in this many. QEMU's i6300ESB was late by 1 %.
 const CLOCK_ERROR_PARTS: u64 = 8;
 
-/// Longest time-out that is tried if a watchdog refuses shorter ones, in seconds.
+/// The longest timeout to try if a watchdog rejects shorter ones, in seconds.
 const TRIED_SECONDS_MAX: i32 = 60;
 
 /// Why a watchdog cannot be used.
@@ -57,7 +57,7 @@ const TRIED_SECONDS_MAX: i32 = 60;
 pub enum WatchdogError {
     /// The device cannot be opened.
     Open(PathBuf, io::Error),
-    /// The device is no watchdog, or does not tell its time-out.
+    /// The device is not a watchdog, or does not report its timeout.
     NotAWatchdog(PathBuf, io::Error),
     /// The watchdog would not reset the host after the end of this process.
     Harmless(PathBuf),
@@ -65,23 +65,22 @@ pub enum WatchdogError {
     StopsOnReboot(PathBuf, String),
     /// The process that keeps the watchdog open cannot be started.
     Keeper(io::Error),
-    /// An earlier leader of this host left something behind, which only a reset ends. The path is
-    /// that of the note.
+    /// An earlier leader on this host has leftovers that only a reset stops. The path is the marker file's.
     ResetDue(PathBuf),
-    /// The watchdog may run, and no note says why.
+    /// The watchdog may already be running, and no marker file explains why.
     Unexplained {
         /// The file in sysfs that has the watchdog's state.
         state: PathBuf,
         /// Its content.
         found: String,
     },
-    /// The note cannot be written.
+    /// The marker file cannot be written.
     Note(io::Error),
-    /// The watchdog's shortest time-out is longer than the lease.
+    /// The watchdog's shortest timeout is longer than the lease.
     TooSlow {
         /// The device.
         path: PathBuf,
-        /// The watchdog's time-out.
+        /// The watchdog's timeout.
         timeout: Duration,
         /// The lease.
         lease: Duration,
@@ -153,11 +152,10 @@ pub struct Watchdog {
 }
 
 impl Watchdog {
-    /// Starts the watchdog with the longest time-out that fits into the lease.
+    /// Starts the watchdog with the longest timeout that fits into the lease.
     ///
     /// # Errors
-    /// If there is no watchdog, if its time-out is too long, if a reboot stops it, or if a reset
-    /// may be due.
+    /// If there is no watchdog, its timeout is too long, a reboot would stop it, or a reset may be due.
     pub fn start(
         path: &Path,
         runtime: &RuntimeDir,
@@ -178,18 +176,18 @@ impl Watchdog {
         }
         // In whole seconds. 0 would mean "for ever", or be an error.
         let wanted = i32::try_from(lease.0 / 1_000_000).unwrap_or(i32::MAX).max(1);
-        // Tries longer time-outs too, so that a refusal can name the shortest lease that works.
+        // Try longer timeouts too, so that the error can name the shortest lease that works.
         let set = (wanted..=wanted.max(TRIED_SECONDS_MAX))
             .find_map(|seconds| kernel::set_watchdog_timeout(&device, seconds).ok());
-        // A watchdog with a fixed time-out may be fast enough.
+        // A watchdog with a fixed timeout may be fast enough.
         let seconds = set.map_or_else(|| kernel::watchdog_timeout(&device), Ok);
         let seconds = seconds.map_err(|error| WatchdogError::NotAWatchdog(path.to_owned(), error))?;
         let timeout = Duration::from_secs(u64::try_from(seconds).unwrap_or(0));
         Self::with(path, (device, note), timeout, lease, now)
     }
 
-    /// What [`start`](Self::start) would refuse, as far as sysfs tells. Does not open the watchdog,
-    /// because that starts or feeds it. `runtime` is `None` if a mount is known to have it.
+    /// A dry run of [`start`](Self::start), based on sysfs. Does not open the watchdog, because that
+    /// starts or feeds it. `runtime` is `None` if a running node is known to own the watchdog.
     pub(crate) fn foresee(
         path: &Path,
         root: &Root,
@@ -282,7 +280,7 @@ impl Watchdog {
         self.reset_time.times(1 + LATE_FEEDINGS_MAX)
     }
 
-    /// Notes whether this host acts as leader. If this process then ends, a reset is due.
+    /// Records whether this host acts as leader, in which case a reset is due if this process dies.
     pub(super) fn acts(&mut self, acts: bool) {
         self.note.set(acts);
     }
@@ -357,7 +355,8 @@ impl ResetNote {
         })
     }
 
-    /// The next user of the watchdog may keep its note elsewhere. This note must not count then.
+    /// Empties the note of a stopped watchdog. Its next user may keep a note elsewhere, making this one
+    /// stale.
     fn clear_if_stopped(&self) {
         if self
             .state
@@ -371,7 +370,7 @@ impl ResetNote {
     fn set(&mut self, is_due: bool) {
         if self.is_due != is_due {
             self.is_due = is_due;
-            // Replaces bytes of a file in memory, which needs no space.
+            // Overwrites bytes of an in-memory file, so it cannot run out of space.
             let written = self
                 .file
                 .write_all_at(if is_due { DUE } else { NOT_DUE }.as_bytes(), 0);
@@ -407,7 +406,7 @@ fn number(found: &fs::Metadata) -> Option<u32> {
         })
 }
 
-/// The folder of a watchdog in sysfs. `None` for a file or another kind of device.
+/// A watchdog's sysfs directory. `None` for a file or another kind of device.
 fn settings(root: &Root, watchdog: &Path) -> Option<PathBuf> {
     let found = fs::metadata(watchdog).ok()?;
     let (number, device) = (number(&found)?, found.rdev());
@@ -416,7 +415,7 @@ fn settings(root: &Root, watchdog: &Path) -> Option<PathBuf> {
     (!is_other).then(|| root.path(format!("/sys/class/watchdog/watchdog{number}")))
 }
 
-/// Longest time from a feeding until the reset, for the watchdog with this folder in sysfs.
+/// Longest time from a feeding until the reset, for the watchdog with this sysfs directory.
 fn reset_time(settings: &Path, timeout: Duration) -> Duration {
     let counts_once = COUNT_ONCE.contains(&read_setting(&settings.join("identity")).as_str());
     let counted = timeout.times(if counts_once { 1 } else { 2 });

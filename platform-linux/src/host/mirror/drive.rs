@@ -1,4 +1,7 @@
-//! One device of a mirror. A thread opens it and watches its path, because both may hang.
+//! Executes the mirror's I/O on one device: the local replica (`Device::Copy`) or the witness.
+//!
+//! Opening the device may hang, so a helper thread does that. The thread also notices when the path is
+//! deleted or replaced, reopens the device after a failure, and extends a replica for online growth.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -34,11 +37,11 @@ enum News {
     Opened(DeviceFile),
     Refused(String),
     Vanished,
-    /// The blocks that a replica has now.
+    /// The replica's new size in blocks.
     Extended(Result<u64, String>),
 }
 
-/// The ring holds this file, and so its hold, until the last request has ended.
+/// io_uring keeps this file open, and therefore locked, until the last request has completed.
 struct Held(DeviceFile);
 
 impl BlockIo for Held {
@@ -62,20 +65,20 @@ pub(super) struct Drive {
     pub(super) path: PathBuf,
     pool: Option<Pool>,
     news: Receiver<News>,
-    /// Orders the thread to open the device again, after this pause.
+    /// Asks the thread to reopen the device after this delay.
     reopen: Sender<Duration>,
     wake: Wake,
     write_time_max: Duration,
-    /// Transfers for a closed device.
+    /// Requests submitted while the device was closed, which `take_input` fails.
     refused: Vec<IoId>,
     /// The last error, until the device has been opened again.
     pub(super) error: Option<String>,
-    /// The blocks that the thread should give a replica, or 0. And why it cannot.
+    /// The size in blocks to which the thread should extend the replica, or 0.
     missing_extent: Arc<AtomicU64>,
     pub(super) extension_error: Option<String>,
 }
 
-/// What tells a file from its successor at the same path.
+/// Distinguishes a file from a replacement at the same path.
 fn identity(found: &Stat) -> (u64, u64) {
     match FileType::from_raw_mode(found.st_mode) {
         FileType::BlockDevice => (found.st_rdev, 0),
@@ -160,7 +163,8 @@ impl Drive {
         })
     }
 
-    /// A write that has failed may land for W (A3). One that hangs keeps the hold of a copy.
+    /// Closes the device, and schedules its reopening. After a failed replica write that waits for
+    /// `write_time_max`, as the write may still land (A3). A hung write keeps the replica locked.
     pub(super) fn close(&mut self) {
         if let Some(pool) = self.pool.take() {
             let may_land = self.device == Device::Copy && pool.has_failed_write();
@@ -217,7 +221,7 @@ impl Drive {
             mirror.handle_transfer(now, self.device, completed.id(), completed.outcome());
             pool.release(completed);
         }
-        // The kernel may have made the device anew. The mirror itself closes a copy.
+        // Reopen a failed witness, which the kernel may have recreated. The mirror itself closes a replica.
         if has_failed && self.device == Device::Witness {
             self.vanish(now, mirror);
         }

@@ -1,7 +1,8 @@
-//! The device of a plain client on a volume with two copies. Such a client reads only the super block.
+//! A read-only stand-in for the disk of a plain client in replicated mode. Such a client reads only the
+//! superblock, to find the leader.
 //!
-//! Any device may be lost, replaced or out of date. So each read opens the witness and the copies of
-//! this host anew, each in a thread, and the newest state counts.
+//! Any device may be lost, replaced or out of date. So each read reopens the witness and this host's
+//! replicas, each in its own thread, and returns the newest superblock.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -16,16 +17,16 @@ use crate::disk::{Access, BlockIo, DeviceFile, IoError};
 use crate::offline::{checksum, mirror, witness};
 use crate::runtime::RuntimeDir;
 
-/// When one device has answered, the others get this long. Their later answers count in the next read.
+/// Once one device has responded, how long to wait for the others. Later results serve the next read.
 const PATIENCE: Duration = Duration::from_millis(10);
 
-/// No device has answered after this time.
+/// How long to wait for the first valid response.
 const HANG_TIME: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 struct Source {
     is_busy: bool,
-    /// The last valid block, by the copy of the super block.
+    /// The result of the last read of each superblock copy, if it was valid.
     found: [Option<(SuperBlock, Vec<u8>)>; 2],
 }
 
@@ -43,7 +44,7 @@ impl Sources {
 
 pub(in crate::host) struct Finder {
     volume: VolumeId,
-    /// The witness comes last, and so wins among equals.
+    /// The witness comes last, and so wins ties.
     paths: Vec<PathBuf>,
     sources: Arc<Sources>,
 }

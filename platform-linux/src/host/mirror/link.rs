@@ -1,5 +1,7 @@
-//! The TCP connection between the two mirrors. Seat 2 connects, and seat 1 keeps the first
-//! connection that proves the key.
+//! The non-blocking TCP replication link, which carries the `Mirror`'s messages between the two hosts.
+//!
+//! Each host has a fixed *seat* number. Seat 2 connects, and seat 1 keeps the first connection that
+//! authenticates with the volume key.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read, Write};
@@ -18,11 +20,11 @@ use crate::net::port;
 
 const BACKLOG: i32 = 16;
 
-/// Connections whose handshake runs. A further one replaces the oldest.
+/// Maximum number of handshakes in progress. A new connection evicts the oldest.
 const CANDIDATES_MAX: usize = 16;
 const HANDSHAKE_TIME: Duration = Duration::from_secs(1);
 
-/// The size of one read, and the most reads of one connection in one turn.
+/// The read buffer size, and the maximum reads per event loop iteration.
 const READ_BYTES: usize = 256 << 10;
 const READS_MAX: usize = 4;
 
@@ -37,7 +39,7 @@ struct Connection {
     input: Vec<u8>,
     filled: usize,
     output: Vec<u8>,
-    /// An authentic frame has arrived since the mirror was last told.
+    /// An authenticated frame has arrived since activity was last reported to the mirror.
     has_received: bool,
 }
 
@@ -101,7 +103,7 @@ pub(super) struct Link {
     listener: TcpListener,
     candidates: VecDeque<Connection>,
     open: Option<Connection>,
-    /// Whether a socket may have input, and whether its peer may have closed it behind that input.
+    /// Whether a socket may have input, and whether EOF may follow that input.
     is_ready: bool,
     is_ending: bool,
     /// The open connection has failed, and the mirror does not know yet.
@@ -151,8 +153,8 @@ impl Link {
         }
     }
 
-    /// Ends all connections that have proved another key. A voter that starts without the witness learns
-    /// only later of a rekey on the other host.
+    /// Switches to a new volume key, and drops all connections that used the old one. A voter that starts
+    /// without the witness learns only later of a rekey on the other host.
     pub(super) fn use_key(&mut self, key: VolumeKey) {
         if std::mem::replace(&mut self.settings.state.key, key) != key {
             self.candidates.clear();
@@ -199,7 +201,7 @@ impl Link {
                 mirror.handle_message(now, message);
             }
             if !has_more {
-                // No further event tells of an end that has come with this input.
+                // Polling is edge-triggered: an EOF that came with this input raises no further event.
                 self.is_ready = is_ending;
                 return Ok(());
             }

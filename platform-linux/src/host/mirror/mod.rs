@@ -1,10 +1,12 @@
-//! The platform of a [`Mirror`]: its two devices, and its link to the other host.
+//! I/O for replicated mode. [`Mirror`] is the replication state machine, and does none itself. The event
+//! loop sends core's disk requests here, and this module executes the mirror's outputs on the local
+//! replica (`copy`), the witness disk and the link to the peer.
 //!
-//! - `drive`: one device.
-//! - `undo`: the undo file of the replica.
-//! - `link`: the connection.
-//! - `words`: what the operator is told.
-//! - `finder`: the device of a plain client.
+//! - `drive`: the replica or the witness device.
+//! - `undo`: the replica's undo file.
+//! - `link`: the TCP connection to the peer.
+//! - `diagnostics`: status messages for the operator.
+//! - `finder`: how a plain client reads the superblock.
 
 mod drive;
 mod finder;
@@ -39,11 +41,11 @@ use crate::{clock, entropy};
 
 pub(super) type Wake = Arc<dyn Fn() + Send + Sync>;
 
-/// What the mirror and the vitals of a voter tell each other. It outlives their mounts.
+/// State shared between a voter's mirror and its health monitor. It survives remounts.
 #[derive(Debug, Default)]
 pub(crate) struct Liaison {
     pub(crate) is_cut_off: AtomicBool,
-    /// The blocks that a growth needs, and those that both replicas have for it.
+    /// The replica size in blocks that an online growth needs, and the size that both replicas have.
     pub(crate) ordered_extent: AtomicU64,
     pub(crate) shared_extent: AtomicU64,
     condition: Mutex<Condition>,
@@ -58,14 +60,14 @@ impl Liaison {
     }
 }
 
-/// The options of a voter with a copy.
+/// The options of a voter with a replica.
 pub(crate) struct MirrorOptions {
     pub(crate) settings: Settings,
     pub(crate) copy: PathBuf,
     pub(crate) witness: PathBuf,
-    /// The first blocks of either.
+    /// The first blocks of the replica or the witness.
     pub(crate) front: Vec<u8>,
-    /// For tests: see [`DeviceFile::set_stall`]. The first one is for the copy.
+    /// For tests: see [`DeviceFile::set_stall`]. The first is for the replica, the second for the witness.
     pub(crate) stall_files: [Option<PathBuf>; 2],
     /// For benchmarks: see [`DeviceFile::set_delay`].
     pub(crate) io_delay: std::time::Duration,
@@ -80,7 +82,7 @@ pub(super) struct Mirrored {
     link: Link,
     words: Words,
     liaison: Arc<Liaison>,
-    /// The mount has got an answer since its last turn.
+    /// A completion has reached the mount since it last ran, so the loop must not sleep.
     has_answered: bool,
 }
 
@@ -133,7 +135,7 @@ impl Mirrored {
         })
     }
 
-    /// `buffer` begins with the bytes of a write.
+    /// Passes a disk request to the mirror. For a write, `buffer` starts with the data.
     pub(super) fn submit(&mut self, request: DiskRequest, buffer: &[u8]) {
         let blocks = match request {
             DiskRequest::Write { count, .. } => count as usize,
@@ -151,7 +153,7 @@ impl Mirrored {
         self.mirror.handle_notice(clock::now(), notice);
     }
 
-    /// Passes all that has come to the mirror, and its answers to the mount.
+    /// Delivers pending input to the mirror and its completions to the mount, and publishes its health.
     pub(super) fn take_input<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>) {
         let now = clock::now();
         if let Some(view) = mount.super_view() {
@@ -185,7 +187,7 @@ impl Mirrored {
         }
     }
 
-    /// Follows each turn of the mount.
+    /// Runs the mirror and executes its outputs. Call this after each run of the mount.
     pub(super) fn turn<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>) {
         let now = clock::now();
         self.mirror
@@ -214,7 +216,7 @@ impl Mirrored {
         }
     }
 
-    /// Whether this host cannot lead, so that nobody could say farewell to it if no other host does.
+    /// Whether this host cannot lead. It then needs another leader in order to leave cleanly.
     pub(super) fn cannot_lead(&self) -> bool {
         self.mirror.report(clock::now()).obstacle.is_some()
     }
@@ -229,7 +231,8 @@ impl Mirrored {
         self.mirror.is_needed_by_peer(clock::now())
     }
 
-    /// Sends first, so that both disks work at the same time. Returns when the next turn is due.
+    /// Starts queued I/O, sending first so that both hosts' disks work in parallel. Returns the next
+    /// deadline.
     pub(super) fn begin_wait(&mut self, registry: &Registry, token: Token) -> Instant {
         let now = clock::now();
         self.link.flush();

@@ -1,4 +1,5 @@
-//! Carries out the mirror's transfers to the undo file.
+//! Executes the mirror's I/O on the undo file. That file saves the old content of the blocks that a
+//! resync overwrites, so that the replica can still be promoted if the resync never finishes (C12).
 
 use std::io;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! The report of a mirror in words, with cause and remedy.
+//! Turns the mirror's status `Report` into operator messages with cause and remedy, and suppresses
+//! transient faults. `MirrorDriver` passes the result to the voter's health monitor.
 
 use std::collections::BTreeMap;
 
@@ -12,12 +13,12 @@ use super::drive::Drive;
 use crate::host::{Copies, Part};
 use crate::untrusted::shell_word;
 
-/// Trouble is told when it has lasted for this long. A witness counts as slow for 3 s after one slow
-/// request, so that needs longer.
+/// How long a fault must last to be reported. A slow witness needs longer, because a single slow request
+/// marks it as slow for 3 s.
 const LASTING_TIME: Duration = Duration::from_secs(2);
 const LASTING_SLOW_TIME: Duration = Duration::from_secs(6);
 
-/// What the other parts of a voter know of its mirror.
+/// The replication status, and the failed components.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Condition {
     /// `None` until the mirror has had time to find out.
@@ -25,7 +26,7 @@ pub(crate) struct Condition {
     pub(crate) impaired: BTreeMap<Part, String>,
 }
 
-/// Leaves out trouble that passes.
+/// Debounces faults, and detects changes in the report.
 #[derive(Debug)]
 pub(super) struct Words {
     started_at: Instant,
