@@ -1,4 +1,5 @@
-//! A member's part in the annex: keeps its profile, and obeys standby orders.
+//! Maintains the `Profile` that a service host (`Member`) sends to the leader with each report. Also
+//! executes the `ostrakon standby` commands that the leader relays, and acknowledges them in the profile.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +30,7 @@ impl AnnexClient {
         }
     }
 
-    /// Takes a new edition.
+    /// Handles a new snapshot: reports the names of new hosts, and starts a pending standby command.
     pub(super) fn read(&mut self, edition: &Edition, own: MountId, notices: &mut Vec<Notice>) {
         let hosts = &edition.bulletin.hosts;
         let new = hosts.iter().filter(|(id, _)| !self.named.contains(id));

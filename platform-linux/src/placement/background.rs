@@ -1,4 +1,5 @@
-//! Work that may block, beside the loop of a host.
+//! Runs blocking jobs, such as file writes and self-checks, outside the event loop, which must never
+//! block. The loop is woken when a job finishes, and polls for its result.
 
 use std::sync::Mutex;
 use std::sync::mpsc::{self, Receiver, TryRecvError};
@@ -23,7 +24,7 @@ impl<T: Send + 'static> Background<T> {
         self.result.is_some()
     }
 
-    /// Does nothing while another job runs, or if the system grants no thread.
+    /// Starts a job. Does nothing while another one is pending, or if no thread can be spawned.
     pub(super) fn begin(&mut self, job: impl FnOnce() -> T + Send + 'static) {
         if self.is_busy() {
             return;

@@ -1,5 +1,8 @@
-//! The server's side: takes messages, and hands out the bulletin. Both are JSON, and travel in
-//! [pieces](super::pieces).
+//! The leader's side of service placement. It collects each host's report and the operator's commands,
+//! and publishes them as the *bulletin*: the service status of the cluster, as JSON sent in chunks.
+//!
+//! As core's `Service`, it also dispatches requests for the voter roster, the client connection table and
+//! the longest I/O timeout. All state is in memory, and each new leader rebuilds it from reports.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,18 +25,19 @@ pub(super) const COMMANDS: Commands = Commands {
     get: Command(Command::SERVICE.0 + 1),
 };
 
-/// A host that has not asked for this long is left out of the bulletin.
+/// A host that has not polled for this long is dropped from the bulletin.
 const ABSENT_TIME: Duration = Duration::from_secs(3);
 
 /// The last request of a host.
 #[derive(Debug)]
 struct Heard {
     at: Instant,
-    /// The edition that the host has fetched whole.
+    /// The bulletin version that the host has fetched completely.
     edition: u64,
 }
 
-/// The bulletin of a server.
+/// Runs on the leader: collects the hosts' reports, and publishes the service status ([`Bulletin`]).
+#[doc(alias = "placement server")]
 #[derive(Debug, Default)]
 pub struct Board {
     /// `None` for a service without addresses.
@@ -42,7 +46,7 @@ pub struct Board {
     bulletin: Bulletin,
     annex: Annex,
     register: Register,
-    /// The bulletin and its annex as JSON.
+    /// The `ServiceSnapshot` as JSON.
     published: Published,
     heard: BTreeMap<MountId, Heard>,
     inbox: Inbox,
@@ -63,7 +67,7 @@ impl Board {
         &mut self.register
     }
 
-    /// The host to hand over to, once every host knows that it is this one.
+    /// The switchover target, once every host has fetched the bulletin that names it.
     pub(super) fn known_heir(&self) -> Option<&str> {
         let all_know = self
             .heard
@@ -73,7 +77,7 @@ impl Board {
         Some(&self.bulletin.hosts.get(&heir)?.node)
     }
 
-    /// `None` if the piece is not the next one, or the message is invalid.
+    /// Receives a chunk of a message. `None` if it is out of sequence, or the message is invalid.
     fn put(&mut self, now: Instant, from: MountId, body: &[u8]) -> Option<()> {
         let Arrival::Message(message) = self.inbox.put(from, body)? else {
             return Some(());
@@ -106,7 +110,8 @@ impl Board {
         match message {
             Message::Report(report) => {
                 let theirs = report.directives;
-                // This server knows the directives of its own term, and there is no later term.
+                // Adopt newer directives only from earlier terms: we issued this term's, and no later
+                // term exists.
                 if theirs.version > directives.version && theirs.version.0 < self.term {
                     *directives = theirs;
                 }
@@ -141,7 +146,7 @@ impl Board {
         }
     }
 
-    /// Makes a new edition if the bulletin has changed.
+    /// Drops stale targets, profiles and commands, and publishes a new version if anything has changed.
     fn publish(&mut self) {
         let Bulletin {
             leader,
@@ -251,7 +256,7 @@ mod tests {
         board.take(NOW, id, Message::Report(report));
     }
 
-    /// The host says that it has the whole present edition.
+    /// The host acknowledges the whole current version.
     fn confirm(board: &mut Board, now: Instant, id: MountId) {
         let body = [
             &board.published.edition.to_le_bytes()[..],

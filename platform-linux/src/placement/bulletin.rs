@@ -1,4 +1,6 @@
-//! What the hosts of a service tell one another, and what follows from it.
+//! The *bulletin*: the cluster-wide service status, which the leader (the *server*) builds from each
+//! host's report, and which every host polls. This file has its JSON types, and the rules that derive
+//! from it the switchover target (the *heir*) and each host's election priority.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -6,13 +8,13 @@ use std::fmt;
 use ostrakon_core::mount::Eagerness;
 use serde::{Deserialize, Serialize};
 
-/// The rid of a host's mount.
+/// A node's rid: its random id, which is new at every mount.
 pub type MountId = u64;
 
-/// The term of the server that took a directive, and a counter. A later directive has a higher one.
+/// Orders directives: the term of the leader that accepted one, and a counter.
 pub type Version = (u64, u64);
 
-/// The operator's orders for all hosts. Each host keeps a copy, and the newest one counts.
+/// The operator's cluster-wide settings. Each host keeps a copy, and the newest version wins.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Directives {
     pub(super) version: Version,
@@ -22,14 +24,14 @@ pub struct Directives {
     pub cleaned: Version,
 }
 
-/// Whether a host has its directives on its disk. It obeys them in any case.
+/// Whether a host has persisted its directives. It applies them either way.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Saving {
     /// The directives outlast a restart.
     #[default]
     Done,
-    /// The write is under way.
+    /// The write is in progress.
     Pending,
     /// The write has failed, and is tried again.
     Failed,
@@ -73,7 +75,7 @@ pub enum Activity {
 pub struct HostReport {
     /// The name of the host.
     pub node: String,
-    /// The place of the host among the preferred nodes. The best is 0.
+    /// The host's position in the list of preferred nodes. The best is 0.
     pub rank: usize,
     /// `None` if the host may run the service.
     pub obstacle: Option<Obstacle>,
@@ -92,9 +94,9 @@ pub struct HostReport {
     pub since_ms: u64,
     /// The supervisor of the service, for `nsenter`.
     pub pid: Option<u32>,
-    /// Failures that are not forgotten yet.
+    /// The number of failures that have not yet expired or been cleaned up.
     pub failures: u32,
-    /// The reason of the last of them.
+    /// The reason for the most recent failure.
     pub last_failure: Option<String>,
     /// This host's copy of the directives.
     pub directives: Directives,
@@ -116,16 +118,17 @@ pub enum Message {
     Cleanup,
 }
 
-/// The state of all hosts, as the server knows it.
+/// The service status of all hosts, as the leader knows it.
+#[doc(alias = "service status")]
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Bulletin {
-    /// The host of the server.
+    /// The leader's id.
     pub leader: MountId,
     /// The newest directives.
     pub directives: Directives,
     /// The host to which the operator moves the service.
     pub target: Option<MountId>,
-    /// The hosts that the server hears.
+    /// The hosts that have contacted the leader recently.
     pub hosts: BTreeMap<MountId, HostReport>,
 }
 
@@ -158,13 +161,14 @@ impl Bulletin {
         eligible.min_by_key(|(_, host)| host.rank).map(|(&id, _)| id)
     }
 
-    /// Whether another host could take over now. False while a host has mounted the data by hand,
-    /// because a new leader starts the service before it hears of that.
+    /// Whether another host could take over now. False while a host has the data mounted manually,
+    /// because a new leader would start the service before it learns of that.
     pub fn has_successor(&self) -> bool {
         self.best_other().is_some() && self.mounted_by_hand().is_none()
     }
 
     /// The host to which the leader should hand over now.
+    #[doc(alias = "switchover target")]
     pub fn heir(&self) -> Option<MountId> {
         let must_go = self.leading().is_some_and(|leader| leader.obstacle.is_some());
         let heir = self.target.or(self.best_other().filter(|_| must_go));

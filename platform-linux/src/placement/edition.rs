@@ -1,7 +1,8 @@
-//! The bulletin with its annex.
+//! `ServiceSnapshot`, the document that the leader publishes about a service: the `Bulletin` (each host's
+//! service status), plus host profiles and pending standby commands.
 //!
-//! The annex travels as further fields of the same JSON objects. A host or a server of release
-//! 0.1.0 ignores them, so any part may be missing.
+//! These extras are additional fields in the same JSON objects. Release 0.1.0 ignores them, so any of
+//! them may be missing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Bulletin, HostReport, MountId};
 
-/// What a host says of itself, beside its [`HostReport`].
+/// A host's settings and health, sent along with its [`HostReport`].
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Profile {
@@ -18,19 +19,19 @@ pub(crate) struct Profile {
     /// The host's `fence-param`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(crate) plug: String,
-    /// Whether the host has yet to find out if it could succeed the present leader.
+    /// Whether the host's self-check under the current leader is still pending.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) examines: bool,
     /// The first reason why the host could not take over.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) unfit: Option<String>,
-    /// Whether that reason would spoil a move too, which needs no fence.
+    /// Whether that reason also prevents a planned switchover, which needs no fence.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) cannot_run: bool,
-    /// The first part of the host that does not work, also while it leads.
+    /// The host's first component failure. Unlike `unfit`, a leader reports it too.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) impaired: Option<String>,
-    /// The number of the last order that the host has carried out, and the result.
+    /// The number and result of the last `StandbyCommand` that the host has executed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) obeyed: Option<(u64, Result<(), String>)>,
 }
@@ -38,13 +39,13 @@ pub(crate) struct Profile {
 /// Begins or ends the standby of a host.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct StandbyOrder {
-    /// Random, so that a command knows the answer to its own order.
+    /// Random, so that the sender can recognize its own acknowledgement.
     pub(crate) number: u64,
     pub(crate) host: MountId,
     pub(crate) on: bool,
 }
 
-/// A message that concerns the annex. A `Report` is also a valid [`Message`](super::Message).
+/// A message with fields that 0.1.0 lacks. A `Report` also parses as a [`Message`](super::Message).
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum AnnexMessage {
     Report {
@@ -59,14 +60,14 @@ pub(super) enum AnnexMessage {
 #[serde(default)]
 pub(crate) struct Annex {
     pub(crate) profiles: BTreeMap<MountId, Profile>,
-    /// The orders that their hosts have not carried out yet.
+    /// The standby commands that their hosts have not acknowledged yet.
     pub(crate) orders: BTreeMap<MountId, StandbyOrder>,
     /// The number of voters that run no service.
     #[serde(rename = "witnesses")]
     pub(crate) mere_voters: usize,
 }
 
-/// Everything that a server publishes.
+/// Everything that the leader publishes about the service.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize)]
 pub(crate) struct Edition {
     #[serde(flatten)]

@@ -1,5 +1,6 @@
-//! A client's side of the [`Board`](super::Board): sends messages and fetches the bulletin or the
-//! roster, one piece at a time.
+//! The client side of the protocol in `chunks`. Sends JSON messages to the leader's
+//! [`Board`](super::Board), and polls it for one document: the bulletin (service status) or the roster
+//! (voter health). At most one request is in flight.
 
 use ostrakon_core::format::wire::{RequestId, Status};
 use ostrakon_core::mount::Mount;
@@ -24,14 +25,14 @@ pub(super) struct Exchange {
     commands: Commands,
     /// Whether the server has said that it does not know the commands.
     is_unknown: bool,
-    /// Pause between two questions for a new bulletin.
+    /// The poll interval.
     interval: Duration,
     request: Request,
     next_at: Instant,
     /// The message that is being sent, and how many of its bytes the server has.
     outgoing: Option<(Vec<u8>, usize)>,
     edition: u64,
-    /// The part of this edition that has arrived.
+    /// The part of this version that has arrived.
     incoming: Vec<u8>,
 }
 
@@ -54,7 +55,7 @@ impl Exchange {
         }
     }
 
-    /// Returns whether the event is the answer to a request of this exchange.
+    /// Returns whether the event is the response to our request, and records it if so.
     pub(super) fn hear(&mut self, event: &HostEvent) -> bool {
         let HostEvent::Mount(Event::Answered { id, status, .. }) = *event else {
             return false;
@@ -74,7 +75,7 @@ impl Exchange {
         (self.is_unknown, self.next_at) = (false, Instant(0));
     }
 
-    /// Takes the answer that has come. Returns the bulletin if the answer completes a new one.
+    /// Processes a pending response. Returns the service snapshot if a new one is complete.
     pub(super) fn receive<S: Service>(
         &mut self,
         now: Instant,
@@ -83,7 +84,7 @@ impl Exchange {
         Edition::parse(&self.receive_text(now, mount)?)
     }
 
-    /// Takes the answer that has come. Returns the text if the answer completes a new one.
+    /// Processes a pending response. Returns the document if a new one is complete.
     pub(super) fn receive_text<S: Service>(
         &mut self,
         now: Instant,
@@ -100,7 +101,7 @@ impl Exchange {
                 self.outgoing.take_if(|(message, sent)| *sent >= message.len());
             }
             (None, Status::Ok) => return self.take_piece(now, mount.answer(id)),
-            // A new server lacks the first pieces.
+            // Start over: a new leader lacks the earlier chunks.
             (Some((_, sent)), _) => (*sent, self.next_at) = (0, now + self.interval),
             (None, _) => self.next_at = now + self.interval,
         }
@@ -119,8 +120,7 @@ impl Exchange {
             self.incoming.clear();
         }
         self.incoming.extend(piece);
-        // Also after the last piece, because the next question tells the server that it has
-        // arrived.
+        // Poll again at once, even after the last chunk: the next request acknowledges it.
         self.next_at = now;
         (self.incoming.len() == total).then(|| self.incoming.clone())
     }
@@ -130,14 +130,14 @@ impl Exchange {
         self.request == Request::None && self.outgoing.is_none()
     }
 
-    /// Begins to send a message. The next bulletin is from after its arrival.
+    /// Starts to send a message. The next document is fetched after the leader has received it.
     pub(super) fn post(&mut self, message: &impl serde::Serialize) {
         let text = serde_json::to_vec(message).expect("a message has only text and numbers");
         (self.outgoing, self.next_at) = (Some((text, 0)), Instant(0));
         self.incoming.clear();
     }
 
-    /// Sends the next request if it is due. Returns when the mount needs its next turn.
+    /// Sends the next request if it is due. Returns when the event loop must next run.
     pub(super) fn send<S: Service>(
         &mut self,
         now: Instant,
@@ -160,7 +160,7 @@ impl Exchange {
                 &[&self.edition.to_le_bytes()[..], &half(self.incoming.len())].concat(),
             ),
         };
-        // A mount that leaves takes no requests.
+        // `submit` fails while the node is unmounting.
         self.request = Request::Sent(id?);
         Some(now)
     }

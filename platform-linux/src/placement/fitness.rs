@@ -1,7 +1,7 @@
-//! A host that does not lead examines from time to time whether it could take over.
+//! Schedules a follower's periodic self-check: could it take over from the current leader? The health
+//! monitor drives it, and publishes the result. The checks block, so they run in background threads.
 //!
-//! No election heeds the result. An unfit host still tries, because the examination may be wrong
-//! or out of date.
+//! The result never bars a host from an election, because it may be wrong or out of date.
 
 use std::fmt;
 use std::panic::RefUnwindSafe;
@@ -13,7 +13,7 @@ use super::MountId;
 use super::background::Background;
 use crate::host::Orders;
 
-/// An examination of the host that takes longer waits for a disk or a filesystem.
+/// A host check that takes longer is assumed to hang on a disk or a filesystem.
 const HANGS_AFTER: Duration = Duration::from_secs(30);
 
 /// A reason is cut to this many characters for other hosts. The host's own log has all of it.
@@ -40,14 +40,14 @@ impl From<String> for Reason {
     }
 }
 
-/// How much an examination covers.
+/// What a self-check covers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Scope {
     /// A test write to the volume, for a host that only votes.
     Vote,
-    /// That, and the files, users and disks of this host.
+    /// The test write, and this host's files, users and disks.
     Host,
-    /// Those, and the fence of the leader. Each time, an agent logs in at its device.
+    /// Also whether the leader can be fenced. Runs less often, as each agent logs in to its device.
     HostAndFence,
 }
 
@@ -70,18 +70,18 @@ impl fmt::Debug for Examination {
     }
 }
 
-/// The examinations of one scope.
+/// A repeating check of one scope.
 #[derive(Debug)]
 struct Series {
     scope: Scope,
     running: Background<((MountId, Scope), Vec<Reason>)>,
-    /// When the last examination began. `None` if the next one is due at once.
+    /// When the last check began. `None` if the next one is due at once.
     began: Option<Instant>,
     found: Option<Vec<Reason>>,
 }
 
 impl Series {
-    /// Returns whether an earlier result has changed.
+    /// Collects a result, and starts the next check if due. Returns whether an earlier result has changed.
     fn turn(&mut self, now: Instant, leader: MountId, examination: &Examination) -> bool {
         let result = self.running.take().filter(|(of, _)| *of == (leader, self.scope));
         let before = result.and_then(|(_, found)| self.found.replace(found));
@@ -100,7 +100,7 @@ pub(super) struct Fitness {
     leader: Option<MountId>,
     host: Series,
     fence: Series,
-    /// The last time at which no examination of the host was under way.
+    /// The last time at which no host check was in progress.
     idle_at: Instant,
 }
 
@@ -121,7 +121,7 @@ impl Fitness {
         }
     }
 
-    /// Whether the last examination has found a fault that is not about the fence.
+    /// Whether the last check found a fault unrelated to fencing.
     pub(super) fn has_own_fault(&self) -> bool {
         self.host.found.as_ref().is_some_and(|found| !found.is_empty())
     }
@@ -131,7 +131,7 @@ impl Fitness {
         Some(self.host.found.as_ref()?.iter().find(|reason| reason.blocks_vote))
     }
 
-    /// Forgets all results, and examines again.
+    /// Makes the next `poll` discard all results and check again.
     pub(super) fn forget(&mut self) {
         self.leader = None;
     }

@@ -1,4 +1,8 @@
-//! A host that may run the service: reports its state, and acts on the bulletin.
+//! The placement logic on each host that may run the service. It extends the event loop.
+//!
+//! It reports this host's state to the leader, and polls the *bulletin*, the service status of all hosts.
+//! From that it decides whether to run the service (the `Course`), whether to resign in favour of another
+//! host (the *heir*), and how soon to become a candidate.
 
 use std::io;
 
@@ -25,7 +29,7 @@ use crate::host::{Course, HeapMemory, HostEvent, Notice, Orders, Steer, Steering
 use crate::program::service::Service;
 use crate::program::{Condition, RunnerEvent};
 
-/// Pause between two questions for a new bulletin.
+/// How often the bulletin is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A reason in a report is cut to this many characters.
@@ -46,7 +50,7 @@ pub struct Policy {
     pub failure_time: Duration,
 }
 
-/// The part of one host in the placement. It outlives the mounts of that host.
+/// One host's role in service placement. It survives remounts.
 #[derive(Debug)]
 pub struct Member {
     policy: Policy,
@@ -57,7 +61,7 @@ pub struct Member {
     own: HostReport,
     pub(super) annex: AnnexClient,
     network: Network,
-    /// Only for a member that runs without [`Vitals`](super::Vitals).
+    /// Only for a member that runs without a `HealthMonitor`.
     successors: SuccessorWatch,
     /// Set by `ostrakon cleanup`, which repeats the self-check.
     pub(super) wants_recheck: bool,
@@ -65,9 +69,9 @@ pub struct Member {
     best_standby: Option<MountId>,
     /// The state of the program. Hooks run before and after it.
     program: Activity,
-    /// Whether the start of an OCF agent is under way, and cannot be interrupted.
+    /// Whether an OCF agent's `start` is in progress, which cannot be interrupted.
     agent_starts: bool,
-    /// The last report to the present server.
+    /// The last report sent to the current leader.
     posted: Option<(HostReport, Profile)>,
     pub(super) edition: Option<Edition>,
     /// The time of this host's last failure, or of a later start on any host.
@@ -75,10 +79,10 @@ pub struct Member {
 }
 
 impl Member {
-    /// `orders` belongs to the mounts of this host.
+    /// Starts monitoring this host. `orders` is used to wake its event loop.
     ///
     /// # Errors
-    /// An error of the system, if it grants no thread or socket.
+    /// If a thread or socket cannot be created.
     pub fn new(policy: Policy, service: &Service, state: StateDir, orders: Orders) -> io::Result<Self> {
         let network = Network::watch_floating(service.addresses.clone(), orders.clone())?;
         Self::with_network(policy, service, state, orders, network, Profile::default())
@@ -179,8 +183,8 @@ impl Member {
         })
     }
 
-    /// An operator may touch the data of a service that is idle. So hooks count as its start or its
-    /// stop.
+    /// Updates the reported activity. Running hooks count as starting or stopping, because an operator
+    /// may touch the data of a service that is reported as idle.
     fn note_activity(&mut self, acts: bool, is_wanted: bool) {
         let is_idle = |activity: &Activity| matches!(activity, Activity::Idle | Activity::Settling);
         if acts && is_idle(&self.own.activity) {
@@ -204,7 +208,7 @@ impl Member {
         if version > self.own.directives.version && version.0 <= term {
             self.surroundings.set_directives(bulletin.directives);
         }
-        // The server has left this host out, because it was away.
+        // Report again if the leader has dropped this host as absent.
         self.posted.take_if(|_| !bulletin.hosts.contains_key(&id));
         self.best_standby = ClusterView::new(0, None, Some(&edition)).heir();
         (self.edition, self.has_asked_to_move) = (Some(edition), false);
@@ -240,8 +244,9 @@ impl Member {
         is_mounted && self.own.pid.is_none()
     }
 
+    /// Recomputes whether this host is eligible to run the service, and reports a change.
     fn look_for_obstacle(&mut self, now: Instant, notices: &mut Vec<Notice>) {
-        // Starts that fail slowly must reach the limit too.
+        // Failures do not expire during a start, or starts that fail slowly would never reach the limit.
         let leader = self.bulletin().and_then(Bulletin::leading);
         if leader
             .into_iter()
@@ -272,7 +277,7 @@ impl Member {
 
     /// Resigns if another host should run the service.
     fn hand_over(&self, now: Instant, mount: &mut Mount<HeapMemory, WithStore<Board>>) -> Option<Notice> {
-        // Without a link, this host may not hear of any other.
+        // Without a link, this host may know of no other host, so it resigns without a target.
         let is_cut_off = matches!(self.own.obstacle, Some(Obstacle::NoLink(_)));
         let heir = mount
             .service()
@@ -300,7 +305,7 @@ impl Member {
             .then(|| self.exchange.post(&Message::Move(target.id)))
     }
 
-    /// The first half of a turn: acts on the bulletin.
+    /// The first half of a loop iteration: acts on the bulletin.
     pub(super) fn steer(
         &mut self,
         now: Instant,
@@ -344,7 +349,7 @@ impl Member {
         }
     }
 
-    /// The second half. Returns when the next turn is due.
+    /// The second half: sends this host's report. Returns the next deadline.
     pub(super) fn send_report(&mut self, now: Instant, mount: &mut VoterMount) -> Option<Instant> {
         self.annex.collect_result();
         self.post();

@@ -1,24 +1,25 @@
-//! Decides on which host a service runs. The election decides who *may* run it.
+//! Service placement and host health. The election decides who *may* run a service; this module
+//! influences who *should*. It affects only availability, and cannot cause split brain.
 //!
-//! Each host reports its state to the server. The server collects the reports in one *bulletin*,
-//! which every host fetches. Each host then decides for itself: whether to run the service, whether
-//! to hand it over, and how eagerly to become a candidate. Nothing here can cause two leaders.
+//! Each host reports to the leader, which publishes two documents: the *bulletin* (service status of all
+//! hosts) and the *roster* (health of all voters). Each host polls them, and decides for itself whether
+//! to run the service, whether to hand it over, and how soon to become a candidate.
 //!
 //! - `view`: decides who can take over, and why not. `successors` reports its changes.
-//! - `bulletin`: the reports, and the rules that follow from them.
-//! - `edition`, `annex`: the bulletin's later fields, and a member's part in them.
-//! - `fitness`: a follower's self-check.
-//! - `vitals`: the parts of any voter's host that do not work, and what follows from that.
-//! - `roster`: all voters and their vitals, also without a service.
+//! - `bulletin`: the service status, and the rules derived from it.
+//! - `snapshot`, `profile`: fields added to the bulletin after 0.1.0, and how a host maintains its own.
+//! - `self_check`: a follower's periodic check that it could take over.
+//! - `health`: monitors a voter's components, and reacts to their failures.
+//! - `roster`: all voters and their health, with or without a service.
 //! - `write_times`: the longest `io-timeout` of all voters.
-//! - [`Board`]: the server's side.
-//! - `exchange`, `pieces`: carry messages to the board, and the bulletin and the roster back.
+//! - [`Board`]: the leader's side.
+//! - `exchange`, `chunks`: the transport for reports, the bulletin and the roster.
 //! - [`Member`]: a host that may run the service.
-//! - [`Visitor`]: a command of the operator.
-//! - `clients`: resets the connections that clients had with the last host.
+//! - [`Visitor`]: an operator command.
+//! - `clients`: resets clients' TCP connections after a failover.
 //! - `network`: monitors a host's links, address and routes.
-//! - `surroundings`: the mount table and the files of a host.
-//! - [`StateDir`]: what a host remembers after a reboot.
+//! - `local_monitor`: monitors a host's mount table and standby flag.
+//! - [`StateDir`]: state that survives a reboot.
 
 mod annex;
 mod background;

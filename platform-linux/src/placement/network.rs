@@ -1,5 +1,6 @@
-//! Monitors this voter's address, its link, its routes and the links of its floating IPs.
-//! A thread does this, because each of these calls may block.
+//! Monitors this voter's address, its link, its `--must-reach` routes and the links of its floating IPs.
+//! A thread samples and debounces them, because the system calls may block. The health monitor and
+//! `Member` read the latest `NetworkState`.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -19,7 +20,7 @@ use crate::sys::address::HostAddress;
 use crate::sys::echo::Echo;
 use crate::sys::netlink::{self, Link};
 
-/// Pause between two looks. A change of a link or an address is noticed at once.
+/// The sampling interval. Link and address changes wake the thread at once.
 const LOOK_INTERVAL: Timespec = Timespec {
     tv_sec: 0,
     tv_nsec: 200_000_000,
@@ -27,7 +28,7 @@ const LOOK_INTERVAL: Timespec = Timespec {
 
 const PING_INTERVAL: Duration = Duration::from_millis(390);
 
-/// An address does not answer when this many pings in a row are open.
+/// An address counts as unreachable after this many consecutive unanswered pings.
 const OPEN_PINGS_MAX: u32 = 3;
 
 /// The longest time that one sample accounts for. After a longer gap, this host itself was paused.
@@ -36,7 +37,7 @@ const STEP_MAX: Duration = Duration::from_millis(500);
 /// The time for the other hosts to report that their links flap too.
 const REPORT_TIME: Duration = Duration::from_secs(1);
 
-/// What a host needs of its network.
+/// What to monitor.
 #[derive(Clone, Debug)]
 pub(crate) struct Needs {
     pub(crate) own: IpAddr,

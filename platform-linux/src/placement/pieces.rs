@@ -1,12 +1,13 @@
-//! The server's side of texts that travel in pieces, because core keeps only short requests and
-//! answers. All numbers are little-endian.
+//! The leader's side of a protocol that transfers JSON in chunks, because core supports only short
+//! requests and responses. Hosts *put* their reports, and *get* the published service status or roster.
+//! `exchange` is the client side. All numbers are little-endian.
 //!
-//! | command | request | answer |
+//! | command | request | response |
 //! |---|---|---|
-//! | put | offset (2 bytes), total length (2), a piece of the message | nothing |
-//! | get | edition (8), offset (2) | edition (8), total length (2), a piece of the text |
+//! | put | offset (2 bytes), total length (2), a chunk of the message | nothing |
+//! | get | version (8), offset (2) | version (8), total length (2), a chunk of the document |
 //!
-//! If the edition is not the present one, the piece is the first of the present edition.
+//! A get for an outdated version returns the first chunk of the current one.
 
 use std::collections::BTreeMap;
 
@@ -16,24 +17,24 @@ use ostrakon_core::format::wire::Command;
 use super::MountId;
 use crate::entropy;
 
-/// Longest piece in a request to put, and in an answer to get.
+/// The largest chunk in a put request, and in a get response.
 pub(super) const PUT_PIECE_BYTES: usize = REQUEST_KEPT_BYTES - 4;
 const GET_PIECE_BYTES: usize = REQUEST_KEPT_BYTES - 10;
 
 /// Longest message.
 pub(super) const MESSAGE_BYTES_MAX: usize = 1_800;
 
-/// The most hosts in a text, and the most senders of unfinished messages.
+/// The most hosts in a document, and the most senders with an incomplete message.
 pub(super) const HOSTS_MAX: usize = 32;
 
-/// The two commands of one kind of text.
+/// The command codes for one kind of document.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Commands {
     pub(super) put: Command,
     pub(super) get: Command,
 }
 
-/// Joins the pieces of each sender's message.
+/// Reassembles each sender's message from its chunks.
 #[derive(Debug, Default)]
 pub(super) struct Inbox(pub(super) BTreeMap<MountId, Vec<u8>>);
 
@@ -43,7 +44,7 @@ pub(super) enum Arrival {
 }
 
 impl Inbox {
-    /// `None` if the piece is not the next one.
+    /// Adds a chunk. `None` if it is malformed or out of sequence.
     pub(super) fn put(&mut self, from: MountId, body: &[u8]) -> Option<Arrival> {
         let (&[a, b, c, d], piece) = body.split_first_chunk()?;
         let [offset, total] = [[a, b], [c, d]].map(|bytes| usize::from(u16::from_le_bytes(bytes)));
@@ -63,15 +64,14 @@ impl Inbox {
     }
 }
 
-/// The text that a server hands out.
+/// The document that the leader serves.
 #[derive(Debug, Default)]
 pub(super) struct Published {
     pub(super) text: Vec<u8>,
-    /// Changes with the text. Each server begins with a random number.
+    /// Changes with the text. Each leader starts at a random number.
     pub(super) edition: u64,
 }
 
-/// A request to get.
 pub(super) struct Question {
     edition: u64,
     offset: usize,
@@ -95,7 +95,7 @@ impl Published {
         }
     }
 
-    /// Makes a new edition if the content has changed.
+    /// Publishes a new version if the content has changed.
     pub(super) fn set(&mut self, content: &impl serde::Serialize) {
         let text = serde_json::to_vec(content).expect("the content has only text and numbers");
         if text != self.text {
@@ -103,7 +103,7 @@ impl Published {
         }
     }
 
-    /// The edition that the asker has fetched whole, if it has.
+    /// The version that the client has fetched completely, if its request shows that.
     pub(super) fn confirmed_by(&self, question: &Question) -> Option<u64> {
         (question.offset == self.text.len()).then_some(question.edition)
     }

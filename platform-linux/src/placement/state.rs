@@ -1,5 +1,6 @@
-//! What a host remembers of a service after a reboot: its standby, the directives, the
-//! `io-timeout` of the other hosts, and whether its disk is a copy.
+//! Placement state that survives a reboot, one small file each: the standby flag, the operator's
+//! directives (such as maintenance), the other hosts' longest `io-timeout`, and whether this host's disk
+//! is a clone of the shared one. All methods block.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -12,12 +13,12 @@ use crate::sys::inspect;
 
 const COPIED_DISK: &str = "copied-disk";
 
-/// The folder of one service on one host.
+/// The state directory of one service on one host.
 #[derive(Clone, Debug)]
 pub struct StateDir(PathBuf);
 
 impl StateDir {
-    /// The folder is below `$OSTRAKON_STATE_DIR`. The default is `/var/lib` for root, and
+    /// The directory is under `$OSTRAKON_STATE_DIR`, which defaults to `/var/lib` for root, and to
     /// `~/.local/state` for other users.
     pub fn of(volume: VolumeId, node: &str) -> Self {
         Self(
@@ -30,7 +31,7 @@ impl StateDir {
     /// A broken filesystem counts as standby, because another host may be repairing the data.
     pub(super) fn is_on_standby(&self) -> bool {
         use io::ErrorKind::{NotADirectory, NotFound, PermissionDenied};
-        // A user may have no home folder, and so no state.
+        // A user may have no home directory, and so no state.
         !inspect::metadata(self.0.join("standby"))
             .is_err_and(|error| matches!(error.kind(), NotFound | NotADirectory | PermissionDenied))
     }
@@ -38,7 +39,7 @@ impl StateDir {
     /// Begins or ends the standby of this host.
     ///
     /// # Errors
-    /// An error of the system, with the path.
+    /// An I/O error, with the path.
     pub fn set_standby(&self, on: bool) -> io::Result<()> {
         match (on, self.is_on_standby()) {
             (true, _) => self.write("standby", b""),
@@ -47,7 +48,7 @@ impl StateDir {
         }
     }
 
-    /// Without a valid file there are no directives, until another host tells them.
+    /// The saved directives. Without a valid file, the defaults apply until the leader sends newer ones.
     pub(super) fn directives(&self) -> Directives {
         let text = inspect::read(self.0.join("directives")).unwrap_or_default();
         serde_json::from_slice(&text).unwrap_or_default()
@@ -85,7 +86,7 @@ impl StateDir {
         removed.map_err(|error| named(&self.0, &error))
     }
 
-    /// Replaces a file in one durable step.
+    /// Replaces a file atomically and durably.
     fn write(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
         let write = || {
             fs::create_dir_all(&self.0)?;

@@ -1,4 +1,5 @@
-//! Emits the `successors` event, from which the gauge of that name is derived.
+//! Emits the `successors` event whenever the set of hosts that could take over changes. `ClusterView`
+//! computes that set, and the gauge of the same name is derived from the event.
 
 use ostrakon_core::format::ids::Ballot;
 use ostrakon_core::platform::time::{Duration, Instant};

@@ -1,5 +1,5 @@
-//! Watches the mount table and the standby of this host, and keeps the
-//! directives in a file. A thread does this, because each of these calls may block.
+//! A thread that does the blocking file access for `Member`. It watches for manual mounts of the
+//! service's filesystems and for this host's standby flag, and persists the operator's directives.
 
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::{io, thread};
@@ -12,7 +12,7 @@ use crate::host::Orders;
 use crate::program::service::{Filesystem, Service};
 use crate::sys::mount_table::MountWatch;
 
-/// How often the files are looked at. A change of a mount is noticed at once.
+/// The poll interval for files. Mount table changes wake the thread at once.
 const LOOK_INTERVAL: Timespec = Timespec {
     tv_sec: 0,
     tv_nsec: 250_000_000,

@@ -1,5 +1,6 @@
-//! An operator's command. It joins the cluster as a plain client, polls the roster and the bulletin
-//! over one connection, and leaves when it is done.
+//! The event loop side of an operator command such as `status` or `move`. The command joins the cluster
+//! as a plain client, and polls the leader's *roster* (voter health) and *bulletin* (service status). A
+//! callback sees each update, and decides to send a message, wait, or finish and unmount.
 
 use ostrakon_core::format::ids::Ballot;
 use ostrakon_core::mount::Mount;
@@ -21,7 +22,7 @@ pub(super) const SLOW_LEADER_TIME: Duration = Duration::from_secs(10);
 /// The next step of a command, after a bulletin.
 #[derive(Debug)]
 pub enum Progress<T> {
-    /// Sends a message. The next bulletin is from after its arrival.
+    /// Sends a message. The next bulletin is fetched after the leader has received it.
     Send(Message),
     /// Waits for another bulletin.
     Wait,
@@ -29,11 +30,12 @@ pub enum Progress<T> {
     Done(T),
 }
 
-/// Shows each new bulletin to a function, until that is done.
+/// An operator command: passes each new service status to a callback, until that returns a result.
+#[doc(alias = "admin client")]
 pub struct Visitor<F, T> {
     decide: F,
     poller: Poller,
-    /// `None` if the time is over.
+    /// The callback's result. `None` after a timeout.
     pub result: Option<T>,
 }
 
@@ -67,7 +69,7 @@ pub(crate) enum Subject {
     Voters,
     /// Both, from a leader that runs the service.
     Service,
-    /// The same without the roster.
+    /// Only the bulletin.
     Bulletin,
 }
 
@@ -98,11 +100,11 @@ pub(super) struct Poller {
     /// Whether the reply has changed since the command last saw it.
     has_news: bool,
     reply: Option<LeaderReply>,
-    /// When the visit ends without a result. Never, once the mount leaves.
+    /// When the command times out. `NEVER` once it is unmounting.
     until: Instant,
-    /// Since when a leader that has admitted the visit owes a reply.
+    /// Since when we have been connected to the leader and waiting for its reply.
     owed_since: Option<Instant>,
-    /// How long the visit may take after the first complete reply.
+    /// How long the command may take after the first complete reply.
     patience: Option<Duration>,
 }
 
@@ -137,8 +139,8 @@ impl Poller {
         self.roster.hear(event) || self.bulletin.hear(event)
     }
 
-    /// The last reply. One that ran out of time must not pass for that of an old release, or of a
-    /// leader without the service.
+    /// The last reply, unless a timeout left it incomplete: it would then look like one from an old
+    /// release, or from a leader without the service.
     pub(super) fn into_reply(self) -> Option<LeaderReply> {
         self.reply.filter(|reply| match &reply.roster {
             None => self.roster.is_unknown(),
@@ -148,7 +150,7 @@ impl Poller {
         })
     }
 
-    /// The end of the visit, which a reply that is still owed postpones.
+    /// The command's deadline, extended while a reply is outstanding.
     fn deadline(&mut self, now: Instant, is_complete: bool) -> Instant {
         let is_owed = self.reply.as_ref().is_some_and(|reply| {
             let leader = reply.roster.as_ref().and_then(Roster::leading);
@@ -161,7 +163,7 @@ impl Poller {
             .map_or(self.until, |since| self.until.max(since + SLOW_LEADER_TIME))
     }
 
-    /// Takes the responses, and returns whether the reply is complete.
+    /// Processes responses, and returns whether the reply is complete.
     fn receive(&mut self, now: Instant, mount: &Mount<HeapMemory, NoService>) -> Option<bool> {
         let text = self.roster.receive_text(now, mount);
         let roster = text.and_then(|text| serde_json::from_slice::<Roster>(&text).ok());
@@ -180,7 +182,7 @@ impl Poller {
         let reply = self.reply.as_mut()?;
         self.has_news |= roster.is_some() || edition.is_some();
         reply.roster = roster.or(reply.roster.take());
-        // A new leader first has to hear from its own host.
+        // Ignore a new leader's bulletin until it contains the leader's own report.
         let edition = edition.filter(|edition| edition.bulletin.leading().is_some());
         reply.edition = edition.or(reply.edition.take());
         let is_free = self.roster.is_free() && self.bulletin.is_free();
@@ -206,7 +208,7 @@ impl Poller {
         })
     }
 
-    /// Shows each new view to `decide`.
+    /// Runs one loop iteration, and passes a changed view to `decide`.
     pub(super) fn turn<T>(
         &mut self,
         now: Instant,

@@ -1,5 +1,5 @@
-//! Tells each voter the longest `io-timeout` of all voters. A successor waits that long after a
-//! fence, because the device does not show the time of its victim.
+//! Distributes the longest `io-timeout` (*write time*) of all voters through the leader. A successor
+//! waits that long after a fence, because the disk does not record the fenced leader's own timeout.
 //!
 //! A request of [`WRITE_TIME`] has a hash of the voter's address and its time. The answer has the
 //! longest time. All three have 8 bytes, little-endian, and times are in microseconds.
@@ -19,7 +19,7 @@ use crate::complain::complain;
 use crate::host::{HeapMemory, HostEvent, Notice, Orders, Steer, Steering, WithStore};
 use crate::machine;
 
-/// Far from the first commands, because the server may be a firmware with a service of its own.
+/// Far from the first command codes, which a firmware leader may use for its own service.
 pub(super) const WRITE_TIME: Command = Command(0xf10e);
 
 /// A voter asks again after this time, to learn of voters that came later.
@@ -31,13 +31,13 @@ const VOTERS_MAX: usize = 64;
 /// No `io-timeout` is longer.
 const TIME_MAX: Duration = Duration::from_secs(86_400);
 
-/// The server's side.
+/// The leader's table of all voters' timeouts.
 #[derive(Debug, Default)]
 pub(super) struct Register {
     /// The server's own time, or that of a predecessor for which it still waits.
     own: Duration,
-    /// By address: the mount if it only votes, and the time. The time of a voter that has gone
-    /// stays, because that voter may return unheard.
+    /// By address hash: the node's id if it runs no service, and its timeout. A departed voter's timeout
+    /// is kept, because it may come back without reaching this leader.
     voters: BTreeMap<[u8; 8], (Option<MountId>, Duration)>,
 }
 
@@ -64,7 +64,7 @@ impl Register {
         self.voters.values().filter(|(id, _)| id.is_some()).count()
     }
 
-    /// This mount runs the service, or is gone.
+    /// Stops counting this node as a voter without a service: it has one, or has left.
     pub(super) fn note_no_mere_voter(&mut self, mount: MountId) {
         for (id, _) in self.voters.values_mut() {
             id.take_if(|id| *id == mount);
@@ -76,14 +76,14 @@ fn decode(bytes: &[u8]) -> Option<Duration> {
     Some(Duration(u64::from_le_bytes(bytes.try_into().ok()?))).filter(|&time| time <= TIME_MAX)
 }
 
-/// A voter's side. It outlives the mounts of its host.
+/// A voter's side. It survives remounts.
 #[derive(Debug)]
 pub(crate) struct WriteTimes {
     address: u64,
     own: Duration,
-    /// The longest time of all voters, if it is longer than the own one.
+    /// The longest timeout of all voters, if it exceeds ours.
     longer: Option<Duration>,
-    /// The values of `longer` that were last reported, and last given to the file.
+    /// The values of `longer` that were last reported, and last saved.
     told: Option<Duration>,
     saved: Option<Duration>,
     state: StateDir,
@@ -155,7 +155,7 @@ impl Steer<WithStore<Board>> for WriteTimes {
         let settles = mount.settling_time(now) > self.own;
         let answer = self.answered.take().and_then(|id| decode(mount.answer(id)));
         let serves = matches!(mount.connected_to(), Some((_, None)));
-        // A server that stops empties its register before its own connection ends.
+        // A stopping leader clears its table before its connection to itself ends.
         let knows_voters = serves && mount.service().service.bulletin().leader == mount.rid().value();
         let register = mount.service().service.register();
         // If this server dies in its wait for a predecessor, the next one must wait too.

@@ -1,11 +1,11 @@
-//! Ends the TCP connections that clients had with the last host of the service. A client that waits
-//! for an answer sends nothing, so it would never learn that this host has died.
+//! Resets clients' TCP connections to a floating IP after a failover. A client that waits for a response
+//! sends nothing, so it would never notice that the old host has died.
 //!
-//! The host of the service notes the connections of its addresses. The other hosts copy that table
-//! from its server. The next host *tickles* each connection, which ends in a reset.
+//! The active host records these connections, and the other hosts replicate its table. The next host
+//! sends each client a *tickle ACK*; the client's reply then triggers a reset.
 //!
-//! A request of [`NEXT_CLIENT`] is the number of the last change that the host has (8 bytes). The
-//! answer is the next change, or nothing.
+//! A [`NEXT_CLIENT`] request holds the number of the last change received (8 bytes). The response is the
+//! next change, or empty.
 
 mod table;
 
@@ -31,14 +31,14 @@ use table::Table;
 
 pub(super) const NEXT_CLIENT: Command = Command(Command::SERVICE.0 + 8);
 
-/// Pause between two looks at the connections, and between two questions that bring no change.
+/// The interval of connection scans, and of polls that return no change.
 const INTERVAL: Duration = Duration::from_millis(250);
 
-/// The looks after a start at which connections are tickled. A packet may be lost, or a router may
-/// still send to the last host. Linux answers only one tickle in 500 ms.
+/// The scans after a takeover at which tickles are sent. They are repeated because a packet may be lost,
+/// or a router may still forward to the old host. Linux answers only one tickle per 500 ms.
 const TICKLES: [u64; 4] = [0, 3, 10, 40];
 
-/// What the loop, the server and the thread have in common.
+/// State shared by the event loop and the scanning thread.
 #[derive(Debug)]
 pub(super) struct Known {
     /// The loop only tries this lock, so that it never waits for the thread.
@@ -46,11 +46,11 @@ pub(super) struct Known {
     runs_here: AtomicBool,
 }
 
-/// This host's knowledge of the clients. Its thread runs until all handles are dropped.
+/// Tracks and replicates the service's connections. Its thread runs until all handles are dropped.
 #[derive(Debug)]
 pub(super) struct Clients {
     known: Arc<Known>,
-    /// The request under way, and its status once it was answered.
+    /// The request in flight, and its status once the response has arrived.
     request: Option<(RequestId, Option<Status>)>,
     seen: u64,
     next_at: Instant,
@@ -86,7 +86,7 @@ impl Clients {
         Arc::clone(&self.known)
     }
 
-    /// Returns whether the event is the answer to a request of this value.
+    /// Returns whether the event is the response to our request, and records it if so.
     pub(super) fn hear(&mut self, event: &HostEvent) -> bool {
         match (event, &mut self.request) {
             (HostEvent::Mount(Event::Answered { id, status, .. }), Some((sent, answer))) if id == sent => {
@@ -99,7 +99,7 @@ impl Clients {
         false
     }
 
-    /// Takes the answer that has come. This must happen before the mount gets any new request.
+    /// Processes a pending response. Call this before any new request is submitted to the mount.
     pub(super) fn receive<S: Service>(&mut self, now: Instant, mount: &Mount<HeapMemory, S>) {
         let Some((id, Some(status))) = self.request else {
             return;
@@ -114,7 +114,7 @@ impl Clients {
         }
     }
 
-    /// Asks another host's server for a change, if that is due. Returns the time of the next turn.
+    /// On a follower, polls the leader for the next change if that is due. Returns the next deadline.
     pub(super) fn send<S: Service>(
         &mut self,
         now: Instant,
@@ -152,7 +152,7 @@ impl Known {
     }
 }
 
-/// One stay of the service on this host.
+/// State for one period in which the service runs on this host.
 #[derive(Default)]
 struct Stay {
     /// The connections of earlier hosts.

@@ -1,8 +1,8 @@
-//! A bounded table of connections, which another host copies one change at a time.
+//! A bounded table of the service's TCP connections. Standbys replicate it one change at a time, so that
+//! they can reset these connections after a failover.
 //!
-//! A change is its number (8 bytes), its slot (2), and both ends of the connection. An end is a port
-//! (2) and an address (4 or 16). Numbers are little-endian. The end of a connection is no change: its
-//! slot is only used again.
+//! A change is its number (8 bytes), its slot (2), and both endpoints, each a port (2) and an address (4
+//! or 16). Numbers are little-endian. Closing a connection is not a change: its slot is simply reused.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -13,7 +13,7 @@ use crate::sys::tcp::Connection;
 /// The most connections in a table.
 const SLOTS: u16 = 16_384;
 
-/// The most changes of one update. Each costs the server a request of each host.
+/// The most changes per update. Each costs the leader one request per host.
 const CHANGES_PER_UPDATE: usize = 64;
 
 #[derive(Debug)]
@@ -21,7 +21,8 @@ pub(super) struct Table {
     /// Each connection, with the number of its change.
     slots: BTreeMap<u16, (u64, Connection)>,
     changes: BTreeMap<u64, u16>,
-    /// The number of the last change. Tables begin far apart.
+    /// The number of the last change. It starts at a random value, so different tables' numbers are far
+    /// apart.
     latest: u64,
 }
 
@@ -49,7 +50,7 @@ impl Table {
         }
     }
 
-    /// The next change after this one. A number of another table gets the first.
+    /// Encodes the change after `seen`. If that number is from another table, starts from the beginning.
     pub(super) fn change_after(&self, seen: u64) -> Option<Vec<u8>> {
         let next = if seen > self.latest { 0 } else { seen + 1 };
         let (number, slot) = self.changes.range(next..).next()?;
@@ -66,7 +67,7 @@ impl Table {
         )
     }
 
-    /// Takes a change of another table, and returns its number there.
+    /// Applies a change from another host's table, and returns its number in that table.
     pub(super) fn take(&mut self, change: &[u8]) -> Option<u64> {
         let (&number, rest) = change.split_first_chunk()?;
         let (&slot, ends) = rest.split_first_chunk()?;

@@ -1,4 +1,6 @@
-//! The server's side of the roster.
+//! The leader's side of the *roster*, the list of reachable voters and their health. `Board` forwards the
+//! requests. It collects the voters' reports, drops voters that stop polling, and relays the operator's
+//! switchover and growth commands.
 
 use std::collections::BTreeMap;
 
@@ -9,13 +11,13 @@ use super::{Message, Roster};
 use crate::placement::pieces::{Arrival, Commands, HOSTS_MAX, Inbox, Published, Question};
 use crate::placement::{ClusterView, MountId};
 
-/// Far from the first commands, because the server may be a firmware with a service of its own.
+/// Far from the first command codes, which a firmware leader may use for its own service.
 pub(in crate::placement) const COMMANDS: Commands = Commands {
     put: Command(0xf10f),
     get: Command(0xf110),
 };
 
-/// A voter that has not asked for this long is left out.
+/// A voter that has not polled for this long is dropped.
 const ABSENT_TIME: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
@@ -23,11 +25,11 @@ pub(in crate::placement) struct Desk {
     roster: Roster,
     inbox: Inbox,
     published: Published,
-    /// When each voter has last asked, and the edition that it has fetched whole.
+    /// When each voter last polled, and the version that it has fetched completely.
     heard: BTreeMap<MountId, (Instant, Option<u64>)>,
     /// The target for which the leader has resigned.
     obeyed: Option<MountId>,
-    /// The command whose growth order stands.
+    /// The client that sent the current growth command, which is withdrawn when that client leaves.
     grower: Option<MountId>,
 }
 
@@ -42,7 +44,7 @@ impl Desk {
         desk
     }
 
-    /// The voter to hand over to, once it knows that. Each order gives it once.
+    /// The switchover target's name, once it has fetched the roster that names it. Returned only once.
     pub(in crate::placement) fn take_heir(&mut self) -> Option<String> {
         let target = self.roster.target?;
         let knows = self.heard.get(&target)?.1 == Some(self.published.edition);
@@ -50,7 +52,7 @@ impl Desk {
         (self.obeyed.replace(target) != Some(target)).then(|| self.roster.name_of(heir))
     }
 
-    /// `None` if the piece or its message is invalid.
+    /// Receives a chunk of a message. `None` if either is invalid.
     pub(in crate::placement) fn put(&mut self, now: Instant, from: MountId, body: &[u8]) -> Option<()> {
         if let Arrival::Message(text) = self.inbox.put(from, body)? {
             self.take(now, from, serde_json::from_slice(&text).ok()?);
@@ -63,7 +65,7 @@ impl Desk {
         match message {
             Message::Voter(voter) if voters.len() < HOSTS_MAX || voters.contains_key(&from) => {
                 let voter = *voter;
-                // A voter that has started again is here before its old mount is found absent.
+                // A restarted voter reports before its old entry expires, so replace entries by address.
                 voters.retain(|&id, old| old.addr != voter.addr || id == self.roster.leader);
                 voters.insert(from, voter);
                 self.heard.insert(from, (now, None));
@@ -106,7 +108,7 @@ impl Desk {
         let view = ClusterView::new(0, Some(&self.roster), None);
         let target = view.standbys().find(|host| Some(host.id) == self.roster.target);
         let target = target.filter(|&host| !view.host_blocker(host).is_some_and(|it| it.blocks_move()));
-        // A service moves through the bulletin.
+        // With a service, switchovers use the service status (`Bulletin`) instead.
         self.roster.target = target.filter(|_| !view.has_service()).map(|host| host.id);
         self.published.set(&self.roster);
     }

@@ -1,5 +1,6 @@
-//! The messages of an online growth. The command posts one order after the other, and each voter
-//! that could lead answers in its entry. Sizes count the blocks of the whole device or replica.
+//! The messages of an online `ostrakon grow`. It posts one step at a time to the leader's roster (its
+//! list of voters), and each voter that could lead responds in its own entry. Sizes are in blocks of the
+//! whole device or replica.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,12 +8,12 @@ use crate::offline::format::StoreOptions;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct GrowthOrder {
-    /// Random.
+    /// A random id, which the responses repeat.
     pub(crate) id: u64,
     pub(crate) step: GrowthStep,
 }
 
-/// Only the last two change anything.
+/// Only `Allocate` and `Commit` change anything.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum GrowthStep {
     Measure,

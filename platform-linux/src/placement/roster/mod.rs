@@ -1,10 +1,10 @@
-//! The *roster*: each voter that the leader hears, and what is wrong with it. Every voter takes
-//! part, with or without a service. A leader before release 0.4.0 keeps no roster.
+//! The *roster*: the leader's list of reachable voters and their faults. Every voter reports to it, with
+//! or without a service. A leader before release 0.4.0 keeps no roster.
 //!
-//! - `desk`: the server's side.
-//! - `visit`, `switchover`: a command's connection to the leader, and a move through it.
-//! - `growth`: the orders and answers of an online growth.
-//! - `rival`: finds a leader that the disk of this host does not know.
+//! - `server`: the leader's side.
+//! - `admin`, `switchover`: an operator command's connection to the leader, and a planned leader change.
+//! - `growth`: the commands and responses of an online growth.
+//! - `rival`: detects a running leader that this host's disk does not show.
 
 mod desk;
 mod growth;
@@ -41,37 +41,37 @@ pub(crate) enum Role {
     OnlyVotes,
 }
 
-/// What a voter says of itself.
+/// A voter's report about itself.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Voter {
     pub(crate) node: String,
     pub(crate) addr: SocketAddr,
     pub(crate) role: Role,
-    /// Each part that does not work, with cause and remedy.
+    /// Each failed component, with cause and remedy.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) impaired: BTreeMap<Part, String>,
-    /// Why this voter could not take over, by the examination of its set-up.
+    /// Why this voter could not take over, according to its self-check.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) unfit: Option<String>,
-    /// Whether that reason would spoil a hand-over too, which needs no fence.
+    /// Whether that reason also prevents a planned switchover, which needs no fence.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) cannot_lead: bool,
-    /// Whether this voter has yet to find out if it could take over.
+    /// Whether this voter's self-check is still pending.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) examines: bool,
-    /// `None` unless this voter's store serves.
+    /// Space usage, if this voter serves the store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) store: Option<Fill>,
-    /// `None` on a volume with one disk.
+    /// Replication status, in replicated mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) copies: Option<Copies>,
-    /// `false` before release 0.6.0.
+    /// Whether this voter supports online growth. `false` before release 0.6.0.
     #[serde(default)]
     pub(crate) grows: bool,
     /// This voter has led the store, and found format 4. Only a voter that `grows` can lead that.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_large_store: bool,
-    /// The answer to the growth order with this id.
+    /// The response to the growth command with this id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) growth: Option<(u64, GrowthAnswer)>,
 }

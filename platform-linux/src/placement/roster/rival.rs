@@ -1,7 +1,8 @@
-//! Finds a leader that this host's disk does not know, because that disk is an old copy.
+//! Detects that this host's disk is an outdated clone, by finding a running leader (the *rival*) that the
+//! disk does not show.
 //!
-//! Each election changes the volume's key. So a host with a copy from an earlier term cannot talk to
-//! the real leader, and would take it for dead.
+//! Each election changes the volume key. A host with a clone from an earlier term therefore cannot
+//! authenticate to the real leader, and would consider it dead.
 
 use std::io::Read;
 use std::net::{SocketAddr, TcpStream};
@@ -20,10 +21,10 @@ use crate::offline::{Region, Volume};
 const CONNECT_TIME: Duration = Duration::from_millis(300);
 const CHALLENGE_TIME: Duration = Duration::from_millis(700);
 
-/// Within this time, a leader on the same disk names itself there, or stops.
+/// Within this time, a leader that shares our disk updates the superblock, or stops.
 const SHOW_TIME: Duration = Duration::from_millis(1_500);
 
-/// Whether a running server sends its challenge. Only a leader listens, and a frozen one is silent.
+/// Whether a handshake challenge arrives from `addr`. Only a leader listens, and a frozen one sends none.
 pub(crate) fn greets(addr: SocketAddr) -> bool {
     let greeting = TcpStream::connect_timeout(&addr, CONNECT_TIME).and_then(|mut stream| {
         stream.set_read_timeout(Some(CHALLENGE_TIME))?;
@@ -32,7 +33,7 @@ pub(crate) fn greets(addr: SocketAddr) -> bool {
     greeting.is_ok()
 }
 
-/// The addresses of the seats, or else that of the last leader.
+/// The addresses of the hosts that hold the leader seats, or else that of the last leader.
 fn suspects(volume: &Volume) -> Vec<SocketAddr> {
     let Ok(Some(tenants)) = Seats::tenants(volume) else {
         let log = || Region::read(volume).live_entries(Mark::NONE);
@@ -46,8 +47,8 @@ fn suspects(volume: &Volume) -> Vec<SocketAddr> {
     holders.collect()
 }
 
-/// The address of such a leader. Anybody could send a challenge, so this is no proof, and a later
-/// write of the leader refutes it. Blocks for up to some seconds.
+/// The rival's address, if there is one. This is no proof, since anyone could send a challenge: seeing a
+/// later write of that leader refutes it. Blocks for up to a few seconds.
 pub(crate) fn rival(device: &Path, own: Option<SocketAddr>) -> Option<SocketAddr> {
     let mut volume = Volume::open(device, Access::Read).ok()?;
     let (seq, named) = (

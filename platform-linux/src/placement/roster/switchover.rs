@@ -1,4 +1,5 @@
-//! Moves the leadership, and with it the service if there is one.
+//! The operator's side of a planned switchover, as in `ostrakon move`. It asks the leader to hand over,
+//! and polls until the target leads and its service, if any, is ready.
 
 use std::net::SocketAddr;
 use std::path::Path;

@@ -1,4 +1,6 @@
-//! Runs a command's visit to the cluster of a device.
+//! A blocking client for operator commands such as `status`, `move` and `grow`. Each call is one session:
+//! it mounts the volume as a plain client, polls the leader for the cluster's state until a condition
+//! holds or time runs out, and unmounts.
 
 use std::cell::Cell;
 use std::path::Path;
@@ -17,20 +19,20 @@ use crate::offline::{Table, Volume};
 use crate::placement::visitor::{Poller, SLOW_LEADER_TIME};
 use crate::placement::{ClusterView, LeaderReply, MountId, Progress, StandbyOrder, Subject};
 
-/// A leader that has not answered after this time counts as silent.
+/// A leader that has not responded after this time counts as unresponsive.
 const ANSWER_TIME: Duration = Duration::from_millis(1_500);
 
-/// Right after an election, the server has not heard every voter yet.
+/// The time for all voters to report to a newly elected leader.
 pub(crate) const ARRIVAL_TIME: Duration = Duration::from_secs(1);
 
 const LEAVE_TIME: Duration = Duration::from_secs(1);
 
-/// What is known of a leader that has not admitted a visit.
+/// Why the leader did not admit this client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) enum Silence {
     #[default]
     Unexplained,
-    /// The leader lives, and has no room for another client.
+    /// The leader is alive, but its client table is full.
     TableFull,
     /// The peer at its address has not proved that it knows the volume's key.
     Unproven,
@@ -41,16 +43,16 @@ impl Silence {
         "its client table is full. End a client, or format a volume with a higher --clients-max";
 }
 
-/// Visits the cluster of one device. Each method blocks.
+/// Queries and commands the cluster on one device. Each session blocks.
 #[derive(Debug)]
 pub(crate) struct Caller<'a> {
     pub(crate) device: &'a Path,
     pub(crate) subject: Subject,
-    /// End a visit early.
+    /// Lets another thread end a session early.
     pub(crate) orders: Orders,
     /// How long to wait for a leader.
     pub(crate) wait: Duration,
-    /// Explains the last visit that has returned `None`.
+    /// Why the last session got no reply.
     pub(crate) silence: Cell<Silence>,
 }
 
@@ -73,12 +75,12 @@ impl<'a> Caller<'a> {
         }
     }
 
-    /// `None` if no leader answers.
+    /// Fetches the cluster's state once. `None` if no leader responds.
     pub(crate) fn look(&self) -> Result<Option<LeaderReply>, String> {
         self.look_until(ARRIVAL_TIME, |_| true)
     }
 
-    /// The first roster for which the condition holds, or the last one within `patience`.
+    /// The first roster for which the condition holds, or the last one before `timeout`.
     pub(crate) fn look_until(
         &self,
         patience: Duration,
@@ -103,8 +105,8 @@ impl<'a> Caller<'a> {
         Ok(self.visit(None, patience, decide)?.0)
     }
 
-    /// Sends the order, and shows each new view to `decide`. Returns the last reply, and the result
-    /// unless `patience` ran out or a signal came.
+    /// Sends the command, and passes each new view to `decide`. Returns the last reply, and the result
+    /// unless `timeout` expired or a signal arrived.
     pub(crate) fn visit<T>(
         &self,
         order: Option<StandbyOrder>,
@@ -118,7 +120,7 @@ impl<'a> Caller<'a> {
         )
     }
 
-    /// Posts the order. Returns the first later roster for which the condition holds, or the last one.
+    /// Posts the command. Returns the first later roster for which the condition holds, or the last one.
     pub(crate) fn order_growth(
         &self,
         order: GrowthOrder,
@@ -174,14 +176,15 @@ struct Visit<'a, T> {
     poller: Poller,
     decide: &'a mut dyn FnMut(&ClusterView<'_>) -> Progress<T>,
     result: Option<T>,
-    /// `None` until a leader has admitted the visit.
+    /// `None` until a leader has admitted this client.
     shares_disk: Option<Option<bool>>,
 }
 
-/// A leader answers a client only when its record is durable, and the client's rid is new.
+/// Whether our disk shows our client record, which proves that it is the leader's disk: the leader admits
+/// a client only after the record is durable, and our rid is newer than any clone.
 fn has_record(device: &Path, own: MountId) -> Option<bool> {
     let volume = Volume::open(device, Access::Read).ok()?;
-    // A witness may lag. The voters check it by their cards.
+    // A witness may lag, so it proves nothing. The voters verify it through their status records.
     let table = Table::read(Some(&volume).filter(|volume| volume.mirror().is_none())?);
     let is_there = table.records(0).any(|record| record.rid.value() == own);
     (is_there || table.damaged().next().is_none()).then_some(is_there)

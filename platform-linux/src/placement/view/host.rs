@@ -1,4 +1,5 @@
-//! One host of the view, and what can keep it from taking over.
+//! One host in a `ClusterView`: joins its health report and its service report, and derives the
+//! `Blocker`, the reason why it could not take over.
 
 use std::fmt;
 use std::net::SocketAddr;

@@ -1,7 +1,9 @@
-//! Decides which hosts can take over, and why the others cannot. No I/O happens here.
+//! Decides which hosts can take over, and why the others cannot. `status`, `move` and the metrics all use
+//! this logic, which does no I/O.
 //!
-//! The view joins the roster, which lists all voters, with the bulletin, which lists the hosts of a
-//! service. Either may be missing: there may be no service, and a leader before 0.4.0 has no roster.
+//! The view joins two reports of the leader: the *roster* (health of all voters) and the *bulletin*
+//! (service status). Either may be missing: there may be no service, and a leader before 0.4.0 has no
+//! roster.
 
 mod host;
 #[cfg(test)]

@@ -1,5 +1,6 @@
-//! Keeps core's verdict that the disk is a copy, from one mount to the next and over a restart.
-//! Otherwise a voter that starts while the leader is off would serve the old keys of its copy.
+//! Persists core's finding that this host's disk is a clone of the shared disk, across remounts and
+//! restarts. Otherwise a voter that starts while the leader is down would serve stale data from the
+//! clone. The health monitor polls this.
 
 use ostrakon_core::mount::Mount;
 use ostrakon_core::server::service::Service;
@@ -13,7 +14,7 @@ use crate::placement::background::Background;
 pub(super) struct CopiedDisk {
     state: StateDir,
     is_copy: bool,
-    /// What was last given to the file.
+    /// The value that was last saved.
     saved: bool,
     saving: Background<()>,
 }
@@ -29,12 +30,13 @@ impl CopiedDisk {
         }
     }
 
-    /// Takes the disk for a copy until it shows a write of another leader.
+    /// Treats the disk as a clone until it shows a write of another leader.
     pub(super) const fn distrust(&mut self) {
         self.is_copy = true;
     }
 
-    /// Whether the disk is a copy. A new mount is told so in its first turn, long before it could stand.
+    /// Returns whether the disk is a clone. A new mount learns this in its first loop iteration, long
+    /// before it could become a candidate.
     pub(super) fn turn<S: Service>(&mut self, mount: &mut Mount<HeapMemory, S>) -> bool {
         match mount.shares_disk() {
             Some(shares) => self.is_copy = !shares,

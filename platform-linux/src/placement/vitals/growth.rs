@@ -1,4 +1,6 @@
-//! A voter's part in `ostrakon grow`: it prepares its storage, and as the leader grows the store.
+//! A voter's side of an online `ostrakon grow`. The health monitor passes in the current step, and
+//! reports the response to the leader. Each voter measures, checks and allocates its storage; the leader
+//! also plans the new layout, grows the store, and updates the witness.
 
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
@@ -15,10 +17,10 @@ use crate::placement::VoterMount;
 use crate::placement::background::Background;
 use crate::placement::roster::{GrowthAnswer, GrowthGoal, GrowthOrder, GrowthStep};
 
-/// The pause before a witness that has failed gets the store's label again.
+/// The delay before a failed write of the store's label to the witness is retried.
 const PUBLISH_PAUSE: Duration = Duration::from_secs(10);
 
-/// A voter's entry must fit into one message.
+/// A voter's report must fit into one message.
 const REFUSAL_CHARS_MAX: usize = 400;
 
 #[derive(Debug)]
@@ -27,7 +29,7 @@ pub(crate) struct Grower {
     replica: Option<PathBuf>,
     job: Background<(u64, GrowthAnswer)>,
     pub(super) answer: Option<(u64, GrowthAnswer)>,
-    /// The order, and the layout that the store was last given for it.
+    /// The command's id, and the layout to which the store was last asked to grow for it.
     begun: Option<(u64, Layout)>,
     /// The layout that the witness shows.
     published: Option<Layout>,
@@ -91,7 +93,7 @@ impl Grower {
         });
     }
 
-    /// `None` until the growth has ended.
+    /// Grows the store, after both replicas have been extended (C15). `None` while that is in progress.
     fn commit(
         &mut self,
         mount: &mut VoterMount,
@@ -101,7 +103,7 @@ impl Grower {
     ) -> Option<GrowthAnswer> {
         let (next, blocks) = match plan(mount, goal)? {
             Ok(plan) => plan,
-            // The next command should find the new limits.
+            // Respond only after the witness update, so that the next command sees the new limits.
             Err(end) => return (!self.publishing.is_busy()).then_some(end),
         };
         if let Some(mirror) = mirror.filter(|mirror| mirror.shared_extent.load(Ordering::Relaxed) < blocks) {
@@ -141,8 +143,8 @@ fn serving(mount: &mut VoterMount) -> Option<(Dimensions, SuperBlock)> {
     Some((mount.service().backend.dimensions()?, mount.super_view()?.state))
 }
 
-/// The next layout and the blocks of the last one, or else the final answer. `None` unless the store
-/// serves here.
+/// The next layout and the final device size in blocks, or the response if there is nothing more to do.
+/// `None` unless this node serves the store.
 fn plan(mount: &mut VoterMount, goal: GrowthGoal) -> Option<Result<(Layout, u64), GrowthAnswer>> {
     let (store, SuperBlock { geometry, .. }) = serving(mount)?;
     Some(match plan_online(&store, geometry, goal.blocks, goal.options) {

@@ -1,17 +1,17 @@
-//! Watches the parts of a voter's host, and acts on what is wrong with them.
+//! A voter's health monitor, which runs in the event loop.
 //!
-//! Each source says which [`Part`] is impaired, and why. All that follows from it is here: the event
-//! for the log and the metrics, the entry in the roster for `status`, and core's knowledge of
-//! whether others can reach this host.
+//! It polls the sources below for failed components ([`Part`]). It emits an event for each change,
+//! reports to the leader's *roster* of voters, and informs core whether this host is reachable, which can
+//! trigger a switchover. The *bulletin* is the leader's service status.
 //!
-//! | source | parts |
+//! | source | components |
 //! |---|---|
 //! | `network` | link, address, route |
-//! | core, and `fitness` | disk |
-//! | core, with `copy` | shared disk |
-//! | `room` | room |
+//! | core, and `self_check` | disk |
+//! | core, with `cloned_disk` | shared disk |
+//! | `space` | free space |
 //! | the store | store |
-//! | the mirror | copy, witness |
+//! | the mirror | replica, witness |
 
 mod copy;
 mod growth;
@@ -45,12 +45,12 @@ const NO_STORE_MEMORY: &str = "the system refuses the memory for the store. Rais
 const STORE_UNREADABLE: &str = "the store cannot be opened, because one of its first blocks is unreadable. Check \
     the device. This leader tries again";
 
-/// Pause between two questions for a new roster.
+/// How often the roster is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 const DISK_REMEDY: &str = "Repair the path to it: `dmesg` has the kernel's errors";
 
-/// The health of one voter. It outlives the mounts of its host.
+/// The health of one voter. It survives remounts.
 #[derive(Debug)]
 pub(crate) struct Vitals {
     own: Voter,
@@ -65,21 +65,21 @@ pub(crate) struct Vitals {
     /// Why the last test write failed.
     write_fault: Option<String>,
     exchange: Exchange,
-    /// The last entry that the present server has got, and that server's last roster.
+    /// The last entry sent to the current leader.
     posted: Option<Voter>,
     roster: Option<Roster>,
     /// For a voter without the service, which has no [`Member`] to fetch the bulletin.
     bulletin: Exchange,
     edition: Option<Edition>,
-    /// Whether the view may have changed. Most turns only serve the store.
+    /// Whether the view may have changed. Most loop iterations only serve the store.
     has_response: bool,
     /// Before this time, a voter with a seat does not become a candidate.
     ready_at: Instant,
-    /// Whether no other voter had the service, when this host last heard any.
+    /// Whether no other voter could run the service, as of the last contact with any.
     others_only_vote: bool,
-    /// Whether every voter had lost the route then. The named machine is off, and tells nothing.
+    /// Whether all voters had lost the route. The ping target itself is then down, so the loss is ignored.
     is_route_excused: bool,
-    /// What was reported last.
+    /// The self-check failures that were last reported.
     reasons: Vec<String>,
     successors: SuccessorWatch,
 }
@@ -121,12 +121,12 @@ impl Vitals {
         self.mirror = Some(liaison);
     }
 
-    /// Says that another host leads on another disk.
+    /// Marks the disk as a clone, because a leader was found that it does not show.
     pub(crate) const fn distrust_disk(&mut self) {
         self.copied_disk.distrust();
     }
 
-    /// Says that this voter will not lead before this time.
+    /// Records that this voter will not lead before this time.
     pub(crate) const fn wait_until(&mut self, at: Instant) {
         self.ready_at = at;
     }
@@ -141,7 +141,7 @@ impl Vitals {
                 self.exchange.meet_new_server();
                 (self.posted, self.roster) = (None, None);
             }
-            // The next turn reads the state behind these, and tells it like that of every part.
+            // Consume these: the state behind them is polled and reported by this monitor instead.
             HostEvent::Mount(
                 Event::Fault(Fault::DiskTrouble(_) | Fault::DiskNotShared { .. })
                 | Event::DiskReturned
@@ -153,19 +153,19 @@ impl Vitals {
         self.exchange.hear(event) || self.bulletin.hear(event)
     }
 
-    /// Takes the answer that has come. This must happen before the mount gets any new request.
+    /// Processes pending responses. Call this before any new request is submitted to the mount.
     fn receive(&mut self, now: Instant, mount: &VoterMount) {
         self.edition = self.bulletin.receive(now, mount).or(self.edition.take());
         let text = self.exchange.receive_text(now, mount);
         if let Some(roster) = text.and_then(|text| serde_json::from_slice::<Roster>(&text).ok()) {
-            // The server has left this voter out, because it was away.
+            // Report again if the leader has dropped this voter as absent.
             self.posted
                 .take_if(|_| !roster.voters.contains_key(&mount.rid().value()));
             self.roster = Some(roster);
         }
     }
 
-    /// Asks each source, and tells what has changed.
+    /// Polls each source, and returns an event for each change.
     fn look(&mut self, now: Instant, mount: &mut VoterMount, network: NetworkState) -> Vec<Notice> {
         let mut found: BTreeMap<Part, String> = network.lost;
         if let Some((_, nic)) = network.floating {
@@ -249,7 +249,7 @@ impl Vitals {
         Some(Notice::Fitness(self.reasons.clone()))
     }
 
-    /// Follows the operator's order to hand over.
+    /// Without a service: sets the election priority, and resigns if the operator requested a switchover.
     fn obey(&self, now: Instant, mount: &mut VoterMount) -> Option<Notice> {
         mount.set_eagerness(match self.roster.as_ref().and_then(|roster| roster.target) {
             Some(target) if target == mount.rid().value() => Eagerness::Invited,
@@ -263,7 +263,7 @@ impl Vitals {
         Some(Notice::HandOver(heir))
     }
 
-    /// Notes what the roster says of the other voters, for the time when they are not heard.
+    /// Caches what the roster says about the other voters, for use once they are unreachable.
     fn compare_with_others(&mut self, network: &NetworkState) {
         self.is_route_excused &= network.lost.contains_key(&Part::Route);
         let Some(roster) = self.roster.as_ref().filter(|roster| roster.voters.len() > 1) else {
@@ -280,8 +280,8 @@ impl Vitals {
         }
     }
 
-    /// What core is told. A leader hands over only to a voter that is reachable, so a standby that
-    /// would not serve says that it is not.
+    /// The reachability to report to core. An unreachable leader hands over to a reachable voter. So a
+    /// leader that must stay claims to be reachable, and a standby that would not serve claims not to be.
     fn is_reachable(&self, network: &NetworkState, leads: bool, member: Option<&Member>) -> bool {
         if leads {
             let must_stay = member.is_some_and(|member| self.others_only_vote || member.must_stay());
@@ -374,7 +374,7 @@ fn disk_words(trouble: DiskTrouble) -> String {
     format!("the shared disk {how} on this host. {DISK_REMEDY}")
 }
 
-/// The vitals of a voter, and its part in the placement of a service if it has one.
+/// The event loop extension of a voter: its health monitor, and its `Member` if it has a service.
 pub(crate) struct Standing<'a> {
     pub(crate) vitals: &'a mut Vitals,
     pub(crate) member: Option<&'a mut Member>,

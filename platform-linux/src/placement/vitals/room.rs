@@ -1,14 +1,15 @@
-//! Decides when the store is short of room, and when it has room again.
+//! Low-space and store-full warnings for the health monitor, with hysteresis. Also rate-limits the event
+//! for MVCC history that the store drops early for lack of space.
 
 use ostrakon_core::platform::time::{Duration, Instant};
 
 use crate::host::Fill;
 
-/// The use must fall by this many hundredths of the store before a warning ends. History comes and
-/// goes, and a warning must not do the same.
+/// Usage must fall by this percentage of the quota before a warning clears. MVCC history makes usage
+/// fluctuate, and the warning must not flap.
 const RELIEF_PERCENT: u64 = 2;
 
-/// A new number is published after this time, and a new verdict at once.
+/// How often usage is published. A change of the warning level is published at once.
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(5);
 
 const REMEDY: &str = "Delete keys and compact, or expand the store: see docs/store.md#size-and-limits";
@@ -16,7 +17,7 @@ const REMEDY: &str = "Delete keys and compact, or expand the store: see docs/sto
 #[derive(Debug, Default)]
 pub(super) struct Room {
     refusals: u64,
-    /// The use at the last refusal, while the store counts as full.
+    /// The usage at the last rejected put, while the store counts as full.
     full_at: Option<u64>,
     is_short: bool,
     pub(super) published: Option<Fill>,
@@ -24,7 +25,7 @@ pub(super) struct Room {
 }
 
 impl Room {
-    /// Takes the store's use, if it serves, and the number of puts that it has refused.
+    /// Takes the store's usage, if it runs here, and its count of rejected puts.
     pub(super) fn see(&mut self, now: Instant, fill: Option<Fill>, refusals: u64) {
         let Some(mut fill) = fill else {
             return *self = Self::default();
@@ -47,7 +48,7 @@ impl Room {
         (self.full_at.is_some(), self.is_short)
     }
 
-    /// With cause and remedy. The text has no changing number, because each new text is an event.
+    /// The warning with its remedy. It contains no changing number, because each new text is an event.
     pub(super) fn warning(&self) -> Option<String> {
         let percent = Fill::WARNING_PERCENT;
         match self.warning_level() {
