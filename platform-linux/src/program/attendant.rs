@@ -1,5 +1,8 @@
-//! Attends one run of the program: starts its supervisor, passes on the reports, and then checks
-//! what is left.
+//! The thread that does the blocking work of one program run for `Runner`. It drops stale disk caches,
+//! starts the *supervisor* (the program's parent process), and forwards its reports. After the supervisor
+//! exits, it checks for leftovers, which decides whether the stop was clean.
+//!
+//! *Notes* are files that tell the next node on this host what to check if this process is killed.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -104,8 +107,8 @@ impl Attendant {
         (self.tell)(RunnerEvent::Gone(end));
     }
 
-    /// Starts the supervisor. Lets it start the program once other processes can find the
-    /// supervisor.
+    /// Starts the supervisor. The program itself starts only after the supervisor is in the lock file and
+    /// the notes are written, so that another node can account for it if this one dies.
     fn start(&self, mut command: Command) -> io::Result<(Child, Addresses)> {
         let before = Addresses::now()?;
         let own = File::open("/proc/thread-self/ns/pid")?;
@@ -137,7 +140,8 @@ impl Attendant {
         Ok((supervisor, before))
     }
 
-    /// Purges the disks only before the first run. Later a writer of the service may be running.
+    /// Drops cached disk pages. Only the first run purges them: later, a purge could lose the service's
+    /// writes.
     fn drop_caches(&self) -> Result<(), NoStart> {
         if !self.reaches_disks() {
             return Ok(());
@@ -150,8 +154,8 @@ impl Attendant {
         Ok(())
     }
 
-    /// Notes these devices for the next mount of this host. The filesystems of the service always
-    /// count, because this process may be frozen or killed before it hears of their mounts.
+    /// Records these devices for the next node on this host. The service's own filesystems are always
+    /// included, because this process may be frozen or killed before their mounts are reported.
     fn note_mounted(&self, devices: &BTreeSet<Device>) {
         let own = self.options.service.private_filesystems().iter();
         let own = own.filter_map(|filesystem| devices::block_device(&filesystem.device));
@@ -200,7 +204,7 @@ impl Attendant {
                 Ok(Report::Left(why)) => heard.left = Some(why),
                 Ok(Report::Ended(ending)) => {
                     drop(renewal.take());
-                    // The addresses go before the filesystems. `attend` handles a failure.
+                    // Remove the addresses before the unmount. `await_exit` retries, and reports a failure.
                     self.remove_addresses();
                     heard.failed = !self.is_fine(ending);
                     (self.tell)(RunnerEvent::Ended(ending));
@@ -224,13 +228,13 @@ impl Attendant {
         Renewal::start(addresses.clone()).map_err(fail).ok()
     }
 
-    /// Describes an address of the service that cannot be removed.
+    /// Removes the service's addresses. Returns a message if one cannot be removed.
     fn remove_addresses(&self) -> Option<String> {
         let failure = |address: &Address| Some(format!("address {address}: {}", address.remove().err()?));
         Vec::from_iter(self.options.service.addresses.iter().filter_map(failure)).pop()
     }
 
-    /// Waits for the end of the supervisor. Then checks what is left.
+    /// Waits for the supervisor to exit, and then checks for leftovers.
     fn attend(&self, mut supervisor: Child, before: Addresses) -> io::Result<End> {
         let Heard {
             mounted,

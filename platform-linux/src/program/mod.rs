@@ -1,33 +1,30 @@
-//! Runs a program on this host while its mount leads, and only then.
-//!
-//! A *supervisor* stands between the mount and the program. It is a small process that lives as
-//! long as one run of the program:
+//! Runs the user's program while this node leads, and only then. The event loop controls it through a
+//! [`Runner`]. Between the node and the program sits a *supervisor*, a small process that lives for one
+//! run:
 //!
 //! ```text
 //! ostrakon run ── supervisor ── PROGRAM (its own process group) ── processes that it starts
 //! ```
 //!
-//! - The supervisor is the first process of a pid and a mount namespace. When it ends, the kernel
-//!   kills all processes in there, and unmounts what was mounted there. Only after that does the
-//!   mount see that the supervisor has ended.
-//! - The supervisor ends the program in time by its own clock, even if the mount's process is
-//!   frozen.
-//! - When the mount's process dies, the kernel kills the supervisor.
-//! - The lock file of the mount names the supervisor ([`crate::runtime`]). A mount counts as dead
-//!   only when both are dead.
-//! - The program inherits no open file, so it does not hold the lock. It also inherits no variable
-//!   that is meant for ostrakon.
+//! - The supervisor is pid 1 of a new pid and mount namespace. When it exits, the kernel kills all
+//!   processes in there and unmounts their filesystems, before the node sees the exit.
+//! - The supervisor enforces the program's deadline on its own, even if the node is frozen.
+//! - When the node dies, the kernel kills the supervisor.
+//! - The node's lock file names the supervisor ([`crate::runtime`]). A node counts as dead only when both
+//!   are dead.
+//! - The program inherits no open file, so it does not hold the lock. Nor does it inherit ostrakon's own
+//!   environment variables.
 //!
 //! If a user may not make namespaces, the program runs without them. The supervisor then adopts
 //! orphans, and kills its children until none is left. It does not check filesystems. If the
 //! supervisor is killed, processes of the program may outlive it.
 //!
-//! - [`Runner`]: the mount's side.
-//! - `attendant`: the mount's thread that waits for the supervisor, and checks what is left.
+//! - [`Runner`]: the node's side.
+//! - `monitor`: the node's thread that waits for the supervisor, and checks for leftovers.
 //! - `supervisor`: the supervisor's side.
 //! - [`service`]: the filesystems, addresses and checks of a program.
 //! - `process`, `signal`: the variables and the stop signal of a program.
-//! - `wire`: the messages between them.
+//! - `wire`: the messages between node and supervisor.
 //! - [`namespace`]: the mount namespace, and what the program mounts in it.
 
 mod attendant;
@@ -52,8 +49,8 @@ pub use runner::{End, Limit, Runner, RunnerEvent};
 pub(crate) use signal::AnySignal;
 pub use wire::{Condition, Ending};
 
-/// First argument of a process that is a supervisor. The next arguments are its lock file, whether
-/// block devices are allowed, the stop signal, and the program. People do not use this.
+/// The internal first argument that makes ostrakon run as a supervisor. It is followed by the lock file,
+/// whether block devices are allowed, the stop signal, and the program.
 pub const SUPERVISOR_ARGUMENT: &str = "__supervise";
 
 /// Argument of a supervisor whose program may use block devices.
@@ -104,7 +101,7 @@ pub struct ProgramOptions {
 }
 
 impl ProgramOptions {
-    /// `false` for a service of addresses alone.
+    /// `false` for a service that consists only of IP addresses.
     pub(crate) fn has_program(&self) -> bool {
         !self.command.is_empty() || self.service.launch != service::Launch::Exec
     }
@@ -115,7 +112,8 @@ impl ProgramOptions {
     }
 }
 
-/// Runs as supervisor with the arguments after [`SUPERVISOR_ARGUMENT`]. Returns the exit code.
+/// The supervisor's `main`: takes the arguments after [`SUPERVISOR_ARGUMENT`], and returns the exit code.
+#[doc(alias = "supervise")]
 pub fn keep(mut arguments: impl Iterator<Item = OsString>) -> u8 {
     let lock = PathBuf::from(arguments.next().unwrap_or_default());
     let block_devices = arguments.next().is_some_and(|word| word == WITH_BLOCK_DEVICES);
@@ -138,7 +136,7 @@ fn enter_folder_anew() -> Result<(), String> {
             "a mounted filesystem hides the working directory {}. Start ostrakon in another one",
             folder.display()
         )),
-        // A user may run in a folder whose parents are closed to that user.
+        // The user may lack permission to traverse the working directory's parents.
         Ok(()) | Err(_) => Ok(()),
     }
 }

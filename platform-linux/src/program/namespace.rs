@@ -1,4 +1,6 @@
-//! The mount namespace of the program: what it may mount there, and what it has mounted.
+//! The program's private mount namespace, which its supervisor process sets up. This module can deny the
+//! program access to block devices. Otherwise it tracks what the program mounts, so that a clean stop can
+//! verify that those devices are released.
 
 use std::collections::BTreeSet;
 use std::ffi::CString;
@@ -139,7 +141,7 @@ pub(super) struct Mounts {
     /// All devices of the program seen so far. A device that was unmounted lazily may still be
     /// written to.
     seen: BTreeSet<Device>,
-    /// How many of them [`look`](Self::look) has returned.
+    /// How many of them `scan` has returned.
     told: usize,
     /// Network filesystems that were mounted before the program started.
     pub(super) shares_before: BTreeSet<PathBuf>,
@@ -192,9 +194,8 @@ impl Mounts {
     /// Makes every filesystem that the program mounted drop its unwritten data.
     pub(super) fn shut_down(&mut self) -> io::Result<()> {
         for mounted in self.now()? {
-            // This fails if something else is mounted over it, or if the filesystem does not
-            // support it. The kernel then goes on writing, and this host is not silent before it
-            // has finished.
+            // This fails if something is mounted over it, or the filesystem lacks support. Writeback then
+            // continues, and this host is not quiesced until it has finished.
             let _ = inspect::open(&mounted.path).and_then(|root| match is_on(&root, mounted.device)? {
                 true => kernel::shut_down_filesystem(&root),
                 false => Ok(()),

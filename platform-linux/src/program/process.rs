@@ -1,5 +1,6 @@
-//! Settings of the program's own process. The supervisor and the steward only pass them on, so a
-//! `PATH` or `LD_PRELOAD` of the program does not affect them.
+//! The program's environment variables and stop signal. The helper processes between the node and the
+//! program (supervisor and steward) only pass them on, so the program's `PATH` or `LD_PRELOAD` does not
+//! affect those.
 
 use std::ffi::OsStr;
 use std::process::Command;

@@ -1,5 +1,6 @@
-//! The mount's side of a program: starts a supervisor when the mount leads, and gives it the
-//! orders. The supervisor starts and ends the program.
+//! The event loop's handle on the program. While the node leads, `Runner` starts a *supervisor* process,
+//! which runs the program. It sends the supervisor each lease renewal and stop request without ever
+//! blocking, and applies a backoff before restarts.
 
 use std::fmt;
 use std::io;
@@ -35,7 +36,7 @@ const RESTART_PAUSE_MIN: Duration = Duration::from_secs(1);
 /// See [`RESTART_PAUSE_MIN`].
 const RESTART_PAUSE_MAX: Duration = Duration::from_secs(30);
 
-/// After a program has run for this long, its pause is the shortest again.
+/// A run of this length resets the restart backoff.
 const RAN_WELL: Duration = Duration::from_secs(60);
 
 /// An event of the program.
@@ -56,11 +57,11 @@ pub enum RunnerEvent {
     Gone(End),
     /// The program could not be started. The text is the system's error.
     Failed(String),
-    /// The program runs with a limit. Reported once.
+    /// The program runs with a restriction. Reported once.
     Limited(Limit),
 }
 
-/// A limit of a program.
+/// A restriction under which the program runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Limit {
     /// The program has no namespaces.
@@ -113,7 +114,7 @@ struct Run {
     orders: UnixStream,
     right: Right,
     since: Instant,
-    /// Latest end of the program, once it was asked to end.
+    /// The kill deadline, once the program was asked to stop.
     stop_by: Option<Instant>,
     /// No process of the program is left.
     is_over: Arc<AtomicBool>,
@@ -131,7 +132,7 @@ pub struct Runner {
     environment: Vec<(&'static str, String)>,
     /// Length of the lease, if this mount has one.
     lease: Option<Duration>,
-    /// W.
+    /// The longest time that a write can stay in flight.
     write_time_max: Duration,
     lock: Arc<MountLock>,
     tell: Tell,
@@ -187,8 +188,8 @@ impl Runner {
         self.process = process;
     }
 
-    /// The next event of the program, and the reason if the program has failed with it. If
-    /// `is_left_alone`, a program that runs does not fail, whatever its checks say.
+    /// The next event of the program, with a reason if it is a failure. If `is_left_alone`, as in
+    /// maintenance, failed health checks do not stop the program.
     pub fn next_event(&mut self, now: Instant, is_left_alone: bool) -> Option<(RunnerEvent, Option<String>)> {
         let is_stopping = self.run.as_ref().is_some_and(|run| run.stop_by.is_some());
         // The checks of a program that stops are meaningless.
@@ -226,7 +227,7 @@ impl Runner {
     /// Returns whether the program ended by itself. Other processes of it may still exist.
     fn ended(&mut self, now: Instant) -> bool {
         let Some(run) = &mut self.run else { return false };
-        // The program was asked to end, by an order or because its right was running out.
+        // The exit was requested, either explicitly or because the lease was about to expire.
         if run.stop_by.is_some() || now >= run.right.warn_at() {
             return false;
         }
@@ -258,19 +259,19 @@ impl Runner {
         Some(stop_by + STUCK_TIME)
     }
 
-    /// Tells that the service begins on this host, so another host may have written to its disks.
-    /// `has_hook` says that --on-elected runs first, which has its own purge.
+    /// Call this when the service moves to this host: another host may have written to its disks, so
+    /// their caches must be purged. `has_hook` means that --on-elected runs first, and does that purge.
     pub fn begin(&self, has_hook: bool) {
         self.is_purged.store(has_hook, Ordering::SeqCst);
     }
 
-    /// Tells that this host leads under this ballot until `until`, so the program may run.
+    /// Starts the program or extends its deadline, as this host leads under `ballot` until `until`.
     pub fn lead(&mut self, now: Instant, ballot: Ballot, until: Instant) {
         let right = self.right(until);
         match &mut self.run {
             Some(run) if run.ballot != ballot => self.stop(now, now),
-            // The right nearly ran out, so the supervisor has asked the program to end. Let it end,
-            // and then start it again.
+            // The lease nearly expired, so the supervisor has already sent the stop signal. Let the
+            // program exit, and then restart it.
             Some(run) if run.stop_by.is_none() && now >= run.right.warn_at() => {
                 self.renew(until);
                 self.stop(now, Instant::NEVER);
@@ -309,8 +310,7 @@ impl Runner {
         }
     }
 
-    /// Tells that the program may run no longer. It is asked to end, and is killed at `by` or
-    /// after its own stop time.
+    /// Asks the program to stop. It is killed at `by` or after its stop timeout, whichever is earlier.
     pub fn stop(&mut self, now: Instant, by: Instant) {
         let stop_time = self.options.stop_time();
         let Some(run) = &mut self.run else { return };
@@ -407,9 +407,8 @@ impl Drop for Runner {
     }
 }
 
-/// Sends an order, and never waits. If the supervisor is frozen and its buffer is full, the order
-/// is lost. When the supervisor thaws, the last time that it knows has passed, so it ends the
-/// program.
+/// Sends a command without blocking. It is lost if the supervisor is frozen and its buffer is full. That
+/// is safe: when the supervisor resumes, its last deadline has passed, so it kills the program.
 pub(super) fn order(orders: &UnixStream, order: Order) {
     let line = format!("{order}\n");
     let flags = SendFlags::NOSIGNAL | SendFlags::DONTWAIT;

@@ -1,4 +1,5 @@
-//! Signals, by the names that systemd and `kill` accept.
+//! Parses and prints the program's stop signal. Unlike the public `StopSignal`, it can be any signal,
+//! under the names that systemd and `kill` accept.
 
 use std::fmt;
 use std::str::FromStr;

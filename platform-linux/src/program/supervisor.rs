@@ -1,12 +1,12 @@
-//! The supervisor: the process between a mount and its program.
+//! The supervisor: the parent process of the user's program, started by the node for each run. It
+//! executes the node's commands, and kills the program before the leader's lease expires, even if the
+//! node is frozen.
 //!
-//! The supervisor waits for orders, for children that end, and for the end of the program's right
-//! to run. If the system allows it, the supervisor is the first process of a pid namespace, and
-//! nothing in there outlives it. Otherwise it adopts every orphan of the program (as a
-//! *subreaper*), and kills its children until none is left.
+//! Where permitted, it is pid 1 of a pid namespace, so nothing in there outlives it. Otherwise it adopts
+//! the program's orphans as a *subreaper*, and kills its children until none is left.
 //!
-//! The program may be hostile. It can make the supervisor read long mount tables, collect many
-//! children, or wait for a lock of the kernel. So a second thread does nothing but kill in time.
+//! A hostile program can stall the supervisor with long mount tables, many children or kernel locks. So
+//! in a namespace, a second thread does nothing but enforce the kill deadline.
 
 use std::ffi::OsString;
 use std::fs;
@@ -54,7 +54,7 @@ const WAIT_MAX: Duration = Duration::from_secs(3600);
 /// Negative if the kernel is to kill other processes first when memory runs out.
 const OOM_SCORE: &str = "/proc/self/oom_score_adj";
 
-/// Signals that the supervisor ignores, because it ends only with its mount.
+/// Signals that the supervisor ignores, because only the node may end it.
 const OUTLIVED: [i32; 6] = [
     consts::SIGTERM,
     consts::SIGINT,
@@ -77,17 +77,17 @@ struct Supervisor {
     /// filesystem that does not answer.
     unseen: bool,
     right: Right,
-    /// The program's first process, which leads its process group. `None` once it was collected.
+    /// The program's first process, which leads its process group. `None` once it was reaped.
     program: Option<Pid>,
     /// Whether the program was asked to end.
     asked: bool,
-    /// When the program is killed, if its right does not end before.
+    /// When the program is killed, unless `deadline` comes first.
     stop_at: Instant,
-    /// The earlier of `stop_at` and the kill time of `right`, for the thread that kills.
+    /// The earlier of `stop_at` and the kill time of `deadline`, shared with the killer thread.
     kill_at: Arc<AtomicU64>,
 }
 
-/// Keeps one run of a program. The mount is at the other end of stdin. Returns the exit code.
+/// Supervises one run of a program. Stdin is the socket to the node. Returns the exit code.
 pub(super) fn run(lock: &Path, block_devices: bool, signal: Signal, command: Vec<OsString>) -> u8 {
     match Supervisor::start(lock, block_devices, signal, command).and_then(|mut supervisor| supervisor.keep())
     {
@@ -116,8 +116,7 @@ impl Supervisor {
             signal_hook::low_level::pipe::register(signal, written.try_clone()?)?;
         }
         let mounts = if is_first() {
-            // If the mount's process dies, the kernel kills this one, and with it everything in the
-            // namespace.
+            // If the node dies, the kernel kills this process, and with it the whole namespace.
             rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
             namespace::own_mounts(block_devices)?;
             block_devices.then(Mounts::of_this_namespace).transpose()?
@@ -166,6 +165,7 @@ impl Supervisor {
                 if !late {
                     self.look_within();
                 }
+                // A kill without a prior stop request means that nested namespaces were never scanned.
                 self.unseen |= killed && !self.asked && self.mounts.is_some();
                 self.kill_all()?;
                 return Ok(match killed {
@@ -204,7 +204,7 @@ impl Supervisor {
         if let Some(mounts) = &mut self.mounts
             && clock::now() >= self.right.kill_at()
         {
-            // Writing all data could take longer than the program may run.
+            // Discard dirty data: writing it back could outlast the lease.
             mounts.shut_down()?;
         }
         // In a namespace no process can escape. Otherwise new children may appear until the last
@@ -244,8 +244,7 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Waits for orders, signals, changes of the mount table, and the next deadline. If `busy`,
-    /// polls without waiting.
+    /// Waits for commands, signals, mount table changes or the next deadline. If `busy`, only polls.
     fn wait(&mut self, now: Instant, busy: bool) -> io::Result<()> {
         let warn_at = if self.asked {
             Instant::NEVER
@@ -281,7 +280,7 @@ impl Supervisor {
                 Err(Errno::AGAIN) => break,
                 Err(Errno::INTR) => {}
                 Ok((0, _)) | Err(_) => {
-                    // The mount is gone.
+                    // The node is gone.
                     self.stop_at = Instant(0);
                     return;
                 }
@@ -290,7 +289,7 @@ impl Supervisor {
         while let Some(line) = self.lines.next_line() {
             match line.parse() {
                 Ok(order) => self.obey(order),
-                // The unreadable line may have been the order to stop.
+                // Fail safe: the unreadable line may have been a stop command.
                 Err(_) => self.stop_at = Instant(0),
             }
         }
@@ -299,8 +298,7 @@ impl Supervisor {
     fn obey(&mut self, order: Order) {
         match order {
             Order::Right(right) => self.right = right,
-            // The mount may have refreshed its disks for long, and have lost its leadership
-            // meanwhile.
+            // Dropping the disk caches may have taken so long that the node has lost its leadership.
             Order::Start if self.asked || clock::now() >= self.right.warn_at() => self.stop_at = Instant(0),
             Order::Start => {
                 self.kill_at.store(self.kill_at().0, Ordering::Relaxed);
@@ -324,7 +322,7 @@ impl Supervisor {
         let Some((program, arguments)) = self.command.split_first() else {
             return;
         };
-        // A steward reports to the mount on this process's input.
+        // A steward (the helper that starts a service's parts) reports to the node on our stdin.
         let (mut command, input) = match service::is_steward(&self.command) {
             true => (Command::new(program), Stdio::inherit()),
             false => (ProcessSettings::inherited().command(program), Stdio::null()),
@@ -376,14 +374,14 @@ impl Supervisor {
         let line = format!("{report}\n");
         let flags = SendFlags::NOSIGNAL | SendFlags::DONTWAIT;
         let sent = rustix::net::send(&self.orders, line.as_bytes(), flags);
-        // Never waits, because the mount may be frozen. A lost report may have named a device.
+        // Never block, because the node may be frozen. But a lost report may have named a device.
         self.unseen |= sent != Ok(line.len());
     }
 }
 
 /// Returns whether each device that the program opened was closed in time.
 fn await_closed_devices() -> bool {
-    // The current folder of this process may be in `/dev`. A failure only makes the stop unclean.
+    // Our working directory may be in `/dev`. A failure here only makes the stop unclean.
     let _ = std::env::set_current_dir("/");
     let deadline = std::time::Instant::now() + BUSY_TIME;
     while !namespace::release_devices() {
@@ -395,8 +393,8 @@ fn await_closed_devices() -> bool {
     true
 }
 
-/// Kills the program at the end of its time. This thread reads nothing, waits for nobody and runs
-/// before others, so nothing that an unprivileged program does delays the kill.
+/// Kills the program at its deadline. This thread does no I/O, takes no locks and has real-time priority,
+/// so an unprivileged program cannot delay the kill.
 fn kill_in_time(kill_at: &AtomicU64) {
     // A container may forbid it. The program can then delay the kill by keeping all processors
     // busy.
@@ -411,7 +409,7 @@ fn kill_in_time(kill_at: &AtomicU64) {
         } else {
             kill_at.min(now + KILL_CHECK)
         };
-        // On this clock the thread wakes at once when the machine was suspended.
+        // This clock counts suspended time, so the thread wakes right after a resume.
         let _ = rustix::thread::clock_nanosleep_absolute(ClockId::Boottime, &timespec(Duration(next.0)));
     }
 }
@@ -433,7 +431,7 @@ fn kill_others() {
     }
     let children = fs::read_to_string("/proc/thread-self/children").unwrap_or_default();
     for child in children.split_whitespace().filter_map(|pid| pid.parse().ok()) {
-        // Only this thread collects children, so the pid still belongs to the child.
+        // Only this thread reaps children, so the pid cannot have been reused.
         if let Some(child) = Pid::from_raw(child) {
             let _ = rustix::process::kill_process(child, Signal::KILL);
         }

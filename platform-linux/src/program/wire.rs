@@ -1,4 +1,6 @@
-//! Messages between mount and supervisor: lines of text over a socket pair.
+//! The protocol between a node and the *supervisor*, the parent process of its program: lines of text
+//! over a socket pair. The *steward*, which starts a service's filesystems and addresses, sends its
+//! reports over the same socket.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -8,12 +10,12 @@ use ostrakon_core::platform::time::{Duration, Instant};
 
 use crate::sys::devices::{Device, number};
 
-/// A message from the mount to the supervisor.
+/// A message from the node to the supervisor.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Order {
     /// Start the program.
     Start,
-    /// Until when the program may run. The supervisor ends it in time without a further order.
+    /// Sets the deadline, which the supervisor enforces without a further command.
     Right(Right),
     /// Ask the program to end with its stop signal, and kill it after this time.
     Stop(Duration),
@@ -21,7 +23,7 @@ pub(super) enum Order {
     Signal(i32),
 }
 
-/// Until when the program may run, and how long before that it is asked to end and killed.
+/// When the leadership expires, and how long before that the program is signalled and killed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Right {
     pub(super) until: Instant,
@@ -30,7 +32,7 @@ pub(super) struct Right {
 }
 
 impl Right {
-    /// The program may run until an order ends it.
+    /// No deadline: the program runs until it is stopped.
     pub(super) const ENDLESS: Self = Self {
         until: Instant::NEVER,
         warn: Duration::ZERO,
@@ -48,7 +50,7 @@ impl Right {
     }
 }
 
-/// A message from the supervisor or the steward to the mount.
+/// A message from the supervisor or the steward to the node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Report {
     /// The program could not be started.
@@ -81,6 +83,7 @@ pub enum Condition {
 }
 
 /// How a program ended.
+#[doc(alias = "exit status")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Ending {
     /// With this exit code.

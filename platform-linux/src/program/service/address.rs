@@ -1,4 +1,5 @@
-//! An IP address of a service. The kernel removes it by itself unless it is renewed.
+//! A service's floating IP address. It is added with a lifetime of 2 s, and a thread of the node keeps
+//! renewing it. So if the node dies or freezes, the kernel removes the address by itself.
 
 use std::net::IpAddr;
 use std::str::FromStr;
@@ -102,7 +103,8 @@ impl Address {
         }
     }
 
-    /// After a restart of the network, this address may be back before the host's own.
+    /// Whether this address has become the subnet's primary, ahead of the host's own, as after a network
+    /// restart.
     fn is_before_address_of_host(&self) -> bool {
         let all = HostAddress::all().unwrap_or_default();
         let mut own = all.iter().filter(|found| found.ip == self.ip);
@@ -112,7 +114,8 @@ impl Address {
         })
     }
 
-    /// By default, the first IPv4 address of a network takes all others with it, also when it expires.
+    /// Sets `promote_secondaries`. Without it, when a primary IPv4 address is removed or expires, the
+    /// kernel removes the subnet's other addresses too.
     fn spare_others(&self, link: &Link) -> Result<(), Errno> {
         if self.ip.is_ipv4() {
             link.promote_secondaries()
@@ -193,8 +196,8 @@ impl Renewal {
             let (mut before, mut announcements) = (clock::now(), ANNOUNCEMENTS);
             while stopped.recv_timeout(RENEW_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 let now = clock::now();
-                // This process was frozen, and another host may have the addresses by now. Give the
-                // mount a moment to find that out.
+                // This process was frozen, and another host may own the addresses by now. Skip one
+                // renewal, to give the node time to find out.
                 if clock::std_duration(now.since(std::mem::replace(&mut before, now))) >= LIFETIME {
                     continue;
                 }
@@ -216,7 +219,7 @@ impl Renewal {
 }
 
 impl Drop for Renewal {
-    /// Returns when no renewal is under way.
+    /// Waits until the thread has stopped renewing, and has tried to remove the addresses.
     fn drop(&mut self) {
         if let Some((goes_on, thread)) = self.0.take() {
             drop(goes_on);

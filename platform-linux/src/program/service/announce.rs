@@ -1,5 +1,5 @@
-//! Tells the other hosts of a network that an address is now on this host. Otherwise they would go
-//! on sending to the last host for many seconds.
+//! Announces that a floating IP has moved to this host, by gratuitous ARP or an unsolicited neighbour
+//! advertisement. Otherwise its neighbours would keep sending to the old host for many seconds.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddrV6};

@@ -1,4 +1,5 @@
-//! A filesystem of a service.
+//! A service's filesystem on a shared disk: parsing, preflight checks, mounting, and noticing that the
+//! mount has disappeared. The last two run in the *steward*, the process that starts the service.
 
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
@@ -16,13 +17,13 @@ use crate::sys::device_tag;
 use crate::sys::mount_table::MountWatch;
 use crate::sys::{devices, mounted};
 
-/// How often the mount points are looked at. The kernel does not report a rename.
+/// How often the mount points are polled, since the kernel does not report a rename.
 const LOOK_INTERVAL: Timespec = Timespec {
     tv_sec: 0,
     tv_nsec: 100_000_000,
 };
 
-/// A filesystem on a shared disk, and its place.
+/// A filesystem on a shared disk, and its mount point.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Filesystem {
     /// The block device.
@@ -158,7 +159,7 @@ pub(super) fn watch(
     );
     let body = move || {
         loop {
-            // An interrupted wait only causes another look.
+            // An interrupted wait only causes an extra check.
             let _ = rustix::event::poll(&mut [table.changes()], Some(&LOOK_INTERVAL));
             let gone = mounted
                 .iter()

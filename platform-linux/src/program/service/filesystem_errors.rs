@@ -1,4 +1,5 @@
-//! Finds an ext4 or btrfs that stays mounted after an error, but refuses writes.
+//! Part of a service's health check: detects an ext4 or btrfs that stays mounted after an error, but
+//! rejects writes.
 //!
 //! An XFS fails every `stat` in that state, which `filesystem::watch` notices.
 

@@ -1,4 +1,5 @@
-//! Waits for the end of a program, and passes the steward's signals on to it.
+//! Waits for a foreground program to exit, and forwards signals to it. Runs in the *steward*, the process
+//! that has started the service and is the program's parent.
 
 use std::io;
 use std::os::unix::process::ExitStatusExt;
@@ -18,7 +19,7 @@ use crate::sys::child::wait_for_end;
 /// How often signals are passed on to a process that is no child of the steward.
 const SIGNAL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// An unknown ending counts as a failure, because a write of the process may have failed.
+/// An unknown exit status counts as a failure, because a write of the process may have failed.
 const FAILURE: Ending = Ending::Code(1);
 
 pub(super) struct Foreground {
@@ -37,7 +38,7 @@ impl Foreground {
         }
     }
 
-    /// A program that forks goes on in the process that it has named with `MAINPID=`.
+    /// Waits for the child, and then for each process that a forking program names with `MAINPID=`.
     pub(super) fn wait(mut self, first: Child, notify: Option<&NotifySocket>) -> io::Result<Ending> {
         let mut ended = Pid::from_child(&first);
         let mut ending = self.wait_for_child(first)?;
@@ -51,7 +52,7 @@ impl Foreground {
     }
 
     fn wait_for_child(&mut self, mut child: Child) -> io::Result<Ending> {
-        // Only this thread collects the child, so the pid cannot belong to another process.
+        // Only this thread reaps the child, so the pid cannot have been reused.
         let pid = Pid::from_child(&child);
         loop {
             if let Some(status) = child.try_wait()? {
@@ -71,7 +72,8 @@ impl Foreground {
         }
     }
 
-    /// `None` if the service has no such process. Only the supervisor learns its exit code.
+    /// Waits for `main`, or returns `None` if the service has no such process. It is not our child, so
+    /// its exit status is unknown.
     fn follow(&mut self, main: Pid) -> Option<Ending> {
         let process = pidfd_open(main, PidfdFlags::empty())
             .ok()

@@ -1,4 +1,5 @@
-//! Waits until a service is ready, and then checks it again and again.
+//! Waits until a service is ready, and then runs its periodic health checks. This is a thread of the
+//! *steward*, the process that has started the service. It only reports; the node decides what to do.
 
 use std::process::{Command, ExitStatus, Stdio};
 use std::thread;
@@ -34,7 +35,7 @@ pub(super) fn watch(service: &Service, notify: Option<&NotifySocket>, errors: &F
             _ if notify.is_some_and(|notify| notify.said().has_failed) => {
                 (Err("the program has sent WATCHDOG=trigger".to_owned()), fall)
             }
-            // These failures do not pass by themselves, so one is enough.
+            // These failures are not transient, so one is enough.
             Err(why) => (Err(why), fall),
             Ok(()) => (check(service), before + 1),
         };
@@ -101,7 +102,7 @@ fn check(service: &Service) -> Result<(), String> {
         .map_err(|why| format!("the check {why}"))
 }
 
-/// Has the agent or systemd carry out an action.
+/// Runs an action through the OCF agent or systemd, with that action's timeout.
 pub(super) fn act(
     service: &Service,
     action: Action,

@@ -1,7 +1,8 @@
-//! Keeps a mount from discarding the journal of an ext4.
+//! Prevents the loss of an ext4 journal. Runs before a service's filesystem is mounted.
 //!
-//! Linux discards a journal that the super block marks as empty. A failed unmount or thaw can leave that
-//! mark wrongly. An old super block in the kernel's cache may have it too.
+//! Linux discards the journal unless the superblock has `needs_recovery` set. A failed unmount or thaw
+//! can wrongly clear that flag, and a stale superblock in the page cache may lack it too. So this module
+//! rejects a stale cache, and sets the flag with `debugfs` unless the journal is empty.
 
 use std::fs::File;
 use std::io;
@@ -43,7 +44,7 @@ const JOURNAL_BLOCKS: usize = SUPER_BLOCK.start + 0x10c;
 /// `eh_magic`, with which each node of an extent tree begins.
 const EXTENT_NODE: &[u8] = &[0x0a, 0xf3];
 
-/// Magic number and type of the journal's own super block, and an `s_start` of zero.
+/// Magic number and type of the journal's own superblock, and an `s_start` of zero.
 const EMPTY_JOURNAL: [Signature; 2] = [(0, &[0xc0, 0x3b, 0x39, 0x98, 0, 0, 0, 4]), (0x1c, &[0; 4])];
 
 /// The first byte of `s_feature_incompat`.

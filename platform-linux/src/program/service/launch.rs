@@ -1,4 +1,6 @@
-//! The commands that start, watch and stop the program of a service.
+//! Builds the commands that start, monitor and stop a service's program through an OCF resource agent or
+//! systemd, and interprets their exit codes. The *steward*, the process that starts the service, runs
+//! them.
 
 use std::ffi::OsStr;
 use std::process::{Command, ExitStatus, Stdio};
@@ -33,7 +35,7 @@ pub enum Launch {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Action {
     Start,
-    /// With the pause between two of them. Zero makes it a *probe*, which may find nothing installed.
+    /// With the monitor interval. Zero makes it an OCF *probe*, for which nothing need be installed.
     Monitor(Duration),
     Stop,
 }
@@ -49,8 +51,8 @@ impl Action {
 }
 
 impl Launch {
-    /// Whether this is an OCF agent whose resource may be outside the namespaces. Only a stop that
-    /// succeeds after the end of the start shows that such a resource is gone.
+    /// Whether this is an OCF agent whose resource may escape the namespaces. Such a resource is only
+    /// known to be gone if `stop` succeeds after `start` has finished.
     pub const fn is_open_agent(&self) -> bool {
         matches!(self, Self::Ocf(ocf) if !ocf.is_contained)
     }
@@ -77,15 +79,14 @@ impl Launch {
         const REQUEST_TIME: Duration = Duration::from_secs(30);
         let Self::Unit(unit) = self else { return };
         for verb in [["stop", "--no-block"], ["kill", "--signal=KILL"]] {
-            // The hook stops the unit again, and judges what is left.
+            // The --on-deposed hook stops the unit again, and checks for leftovers.
             let mut systemctl = quiet("systemctl");
             systemctl.args(verb).args(["--", unit]);
             let _ = crate::sys::child::status(systemctl, REQUEST_TIME, || false);
         }
     }
 
-    /// The command for an action. `None` for a program in the foreground. An agent is told that it
-    /// has `time` for the action.
+    /// The command for an action, or `None` for a foreground program. An agent gets `time` as its timeout.
     pub(super) fn command(&self, action: Action, time: Duration) -> Option<Command> {
         match self {
             Self::Exec => None,
@@ -112,7 +113,7 @@ impl Launch {
     }
 }
 
-/// A command without input. The steward's own input is its connection to the mount.
+/// A command that inherits neither our internal variables nor stdin, which is the socket to the node.
 pub(super) fn quiet(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     command

@@ -1,25 +1,25 @@
 //! A *service*: a program with its filesystems, addresses and checks.
 //!
-//! The supervisor runs a *steward* in place of the program. The steward mounts the filesystems,
-//! adds the addresses, starts the program, and reports its health:
+//! For a service, the supervisor process runs a helper, the *steward*, in place of the program. The
+//! steward mounts the filesystems, adds the addresses, starts the program, and reports its health:
 //!
 //! ```text
 //! ostrakon run ── supervisor ── steward ── PROGRAM, checks
 //! ```
 //!
-//! Safety does not depend on the steward. The filesystems end with the supervisor's namespace. The
-//! addresses expire unless the mount's own process renews them.
+//! Safety does not depend on the steward. The filesystems are unmounted with the supervisor's namespace,
+//! and the addresses expire unless the node itself renews them.
 //!
 //! - [`Filesystem`], [`Address`], [`Launch`]: the parts of a service.
 //! - [`Ocf`]: a resource agent. `probe` finds one that already runs.
 //! - `steward`: starts and stops the parts, in order.
 //! - `foreground`: waits for the program, and passes signals on.
-//! - `notify`: hears what the program says about itself.
+//! - `notify`: receives the program's `sd_notify` messages.
 //! - `health`: readiness and periodic checks.
 //! - `filesystem_errors`: finds a filesystem that refuses writes.
 //! - `journal`: saves the journal of an ext4 before a mount.
-//! - `announce`: tells the network where an address is.
-//! - `rival`: finds another machine that has an address.
+//! - `announce`: gratuitous ARP and neighbour advertisements.
+//! - `conflict`: detects IP address conflicts.
 
 mod address;
 mod announce;
@@ -54,7 +54,7 @@ pub(crate) use user::find_group;
 
 use super::{AnySignal, StopSignal};
 
-/// First argument of a process that is a steward. The program follows. People do not use this.
+/// The internal first argument that makes ostrakon run as a steward. The program follows.
 pub const STEWARD_ARGUMENT: &str = "__steward";
 
 /// The steward's variable with the service as JSON. Other users could read an argument, and the
@@ -82,14 +82,14 @@ pub struct Service {
     pub stop_signal: StopSignal,
     /// How long the program may take to end when this host leaves on purpose.
     pub stop_time: Duration,
-    /// How the service's health is judged.
+    /// The readiness and health check settings.
     pub health: Health,
 }
 
 /// When a service is ready, and when it has failed.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Health {
-    /// The sign of readiness.
+    /// How readiness is detected.
     pub ready: Ready,
     /// How long the service may take to become ready.
     pub ready_time: Duration,

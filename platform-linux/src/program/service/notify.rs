@@ -1,7 +1,7 @@
-//! The socket in `NOTIFY_SOCKET`, to which a program reports as it does to systemd: see sd_notify(3).
+//! The `NOTIFY_SOCKET` of sd_notify(3), through which a service's program reports readiness and failure.
 //!
-//! A daemon may change its user, so every user can reach the socket. The kernel names the sender of
-//! each message, and only processes of the service are heard.
+//! A daemon may change its user, so the socket is world-writable. Instead, each message's sender
+//! credentials are checked: only the service's processes and its user are accepted.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -25,16 +25,16 @@ const MESSAGE_BYTES_MAX: usize = 4096;
 /// The most messages that one call takes, so that a flood holds nobody up.
 const MESSAGES_PER_CALL: usize = 1024;
 
-/// What the program has said so far.
+/// The state that the program has reported so far.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Said {
     pub(super) is_ready: bool,
-    /// The program has found itself broken.
+    /// The program has sent `WATCHDOG=trigger`.
     pub(super) has_failed: bool,
     pub(super) status: Option<String>,
-    /// The start may last until then.
+    /// The start deadline from `EXTEND_TIMEOUT_USEC=`.
     pub(super) needs_until: Option<Instant>,
-    /// The process that goes on after the first one has ended.
+    /// From `MAINPID=`: the process that continues after the first one has exited.
     pub(super) main: Option<Pid>,
 }
 
@@ -46,8 +46,8 @@ pub(super) struct NotifySocket {
 }
 
 impl NotifySocket {
-    /// Makes a socket, names it in the environment of the program, and reads it for as long as this
-    /// process lives. The socket's folder is removed when it is dropped.
+    /// Creates the socket, adds it to the program's environment, and reads it for as long as this process
+    /// lives. Dropping the `TempDir` removes the socket's directory.
     pub(super) fn offer_to(program: &mut Command, uid: u32) -> io::Result<(Arc<Self>, TempDir)> {
         // Old files in /tmp get cleaned away, and other users may be unable to enter $TMPDIR.
         let folder = TempDir::with_prefix_in("ostrakon-notify-", "/run")
@@ -73,7 +73,7 @@ impl NotifySocket {
         Ok((notify, folder))
     }
 
-    /// Includes the messages that wait in the socket.
+    /// The current state, after processing queued messages.
     pub(super) fn said(&self) -> Said {
         let mut said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
         let mut message = [0; MESSAGE_BYTES_MAX];

@@ -1,4 +1,5 @@
-//! A resource agent, as version 1.1 of the Open Cluster Framework defines it.
+//! Runs a service through an Open Cluster Framework 1.1 resource agent, as Pacemaker does: builds the
+//! agent's environment, reads its advised timeouts, and interprets its exit codes.
 
 use std::path::PathBuf;
 use std::process::{Command, ExitStatus};
@@ -12,7 +13,7 @@ use super::launch::{Action, quiet, success};
 use crate::program::inherited_environment;
 use crate::sys::child;
 
-/// The folder of OCF resource agents, unless `OCF_ROOT` names another.
+/// The directory of OCF resource agents, unless `OCF_ROOT` names another.
 const OCF_ROOT: &str = "/usr/lib/ocf";
 
 /// The depth of a monitor. An operator gives it as a parameter.
@@ -21,7 +22,7 @@ const CHECK_LEVEL: &str = "OCF_CHECK_LEVEL";
 /// How long an agent may take to print its meta-data.
 const META_DATA_TIME: Duration = Duration::from_secs(30);
 
-/// A longer advice is cut to this time, which is also the limit of the options.
+/// Cap on an advised timeout. The options have the same limit.
 const ADVICE_MAX: Duration = Duration::from_secs(86_400);
 
 /// Exit codes that show an active resource, apart from 0.
@@ -188,7 +189,7 @@ impl Timeouts {
     }
 }
 
-/// The same command for the mount's own process, whose variables the agent must not inherit.
+/// The same command for running from the node itself, whose variables the agent must not inherit.
 pub(super) fn outside_service(command: &Command) -> Command {
     let mut outside = quiet(command.get_program());
     let own = command

@@ -1,5 +1,5 @@
-//! Finds an OCF resource that runs although no mount has started it. On a host that does not lead,
-//! nothing would stop it.
+//! A startup check for an OCF resource that is running although ostrakon has not started it. On a host
+//! that does not lead, nothing would stop it, so it could run on two hosts.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -20,7 +20,7 @@ impl Service {
         let Launch::Ocf(ocf) = &self.launch else {
             return Ok(());
         };
-        // A fence ends what an earlier mount has left, and that fence may need this host's vote.
+        // Do not refuse an earlier node's leftover: a fence will stop it, and may need this host's vote.
         if !self.launch.is_open_agent() || RuntimeDir::default_dir().has_open_note(volume, Note::Agent) {
             return Ok(());
         }

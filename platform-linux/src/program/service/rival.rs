@@ -1,7 +1,8 @@
-//! Finds another machine that answers for an address of the service.
+//! IP address conflict detection: probes by ARP or neighbour solicitation whether another machine answers
+//! for one of the service's floating IPs.
 //!
-//! That is a warning and no failure: a switch or a cloud may answer on behalf of this host, and the
-//! next host would meet the same machine.
+//! A conflict is only a warning. A switch or a cloud may answer on this host's behalf, and a failover
+//! would not resolve it.
 
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::{Duration, Instant};
@@ -19,7 +20,7 @@ use crate::sys::netlink::Link;
 /// How long an answer is waited for.
 const ANSWER_TIME: Duration = Duration::from_millis(300);
 
-/// The pause between two searches doubles from the first of these to the second.
+/// The probe interval doubles from the minimum to the maximum.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
@@ -27,12 +28,12 @@ const PAUSE_MAX: Duration = Duration::from_secs(10);
 const SOLICITATION: [u8; 8] = [135, 0, 0, 0, 0, 0, 0, 0];
 const SOURCE_OPTION: [u8; 2] = [1, 1];
 
-/// With the last 24 bits of an address, this is the group of its owners.
+/// The solicited-node multicast prefix, which the low 24 bits of an address complete.
 const SOLICITED_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 1, 0xff00, 0);
 
 type Mac = [u8; 6];
 
-/// Reports each change of the rivals, for as long as this process lives.
+/// Logs when a conflict appears or ends, for as long as this process lives.
 pub(super) fn watch(addresses: &[Address]) -> io::Result<()> {
     if addresses.is_empty() {
         return Ok(());

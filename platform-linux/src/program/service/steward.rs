@@ -1,7 +1,8 @@
-//! The steward: starts the parts of a service in order, and stops its program.
+//! The *steward*: the process that mounts a service's filesystems, adds its addresses, starts its
+//! program, and checks its health. Its parent, the *supervisor*, kills whatever is left when it exits.
 //!
-//! The steward's standard input is the supervisor's connection to the mount. The steward only
-//! writes reports to it. SIGTERM asks the steward to stop.
+//! Its stdin is the supervisor's socket to the node, to which it only writes reports. SIGTERM asks it to
+//! stop the program.
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
@@ -45,7 +46,7 @@ pub fn run(arguments: impl Iterator<Item = OsString>) -> u8 {
 }
 
 pub(super) fn report(report: &Report) {
-    // Fails if the mount is gone. The supervisor then kills this process.
+    // Fails if the node is gone. The supervisor then kills this process.
     let _ = rustix::net::send(
         rustix::stdio::stdin(),
         format!("{report}\n").as_bytes(),
@@ -75,8 +76,8 @@ fn fail(why: String) -> ! {
     std::process::exit(FAILED.into())
 }
 
-/// Fails the service unless the result is dropped in time. Not only `mount` can hang, but also each
-/// read of the disk and each look at a mount point.
+/// Fails the service unless the result is dropped within the mount timeout. Besides `mount` itself, any
+/// disk read or `stat` of a mount point can hang.
 fn limit_preparation(service: &Service) -> Result<mpsc::Sender<()>, String> {
     let ((under_way, ended), time) = (mpsc::channel(), service.mount_time());
     let devices = Vec::from_iter(service.filesystems.iter().map(|each| &*each.device));
@@ -133,7 +134,7 @@ fn run_in_foreground(
     mut signals: Signals,
 ) -> Result<u8, String> {
     let Some(name) = program.next() else {
-        // The service is its addresses alone.
+        // The service consists only of IP addresses.
         watch_health(service, None)?;
         signals.forever().find(|&signal| signal == SIGTERM);
         return Ok(0);

@@ -1,5 +1,5 @@
-//! The user and the groups of a program. Other programs look them up, because a static build cannot
-//! ask a directory service.
+//! Runs a service's program and health check as another user. Accounts are resolved with `getent` and
+//! `id`, because a static build cannot query a directory service through NSS.
 
 use std::ffi::OsStr;
 use std::process::{Command, Stdio};
@@ -112,7 +112,7 @@ fn look_up(program: &str, what: &str, name: &str) -> Result<String, String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// For the kernel, the highest number means "stay root".
+/// Parses a uid or gid. Rejects `u32::MAX`, which the kernel takes as "unchanged", and so as root.
 fn number(text: &str) -> Result<u32, String> {
     let number = text.parse().ok().filter(|&number| number != u32::MAX);
     number.ok_or(format!("found {text:?}, expected the number of a user or group"))
