@@ -1,4 +1,6 @@
-//! The mounts and addresses that an --on-elected command has added to this host.
+//! Records the filesystem mounts and IP addresses that appear while --on-elected runs, so that a clean
+//! stop can verify that --on-deposed has removed them. They are also saved to a file (a *note*), in case
+//! this node is killed.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -18,8 +20,8 @@ pub struct Added {
 }
 
 impl Added {
-    /// Runs an --on-elected command, and returns its error. Keeps what the command has added, also
-    /// if it failed. A note beside the file `hooked` tells this to later mounts.
+    /// Runs an --on-elected command, and returns its error. Records what it has added, even if it failed,
+    /// and saves that next to the marker file `hooked` for later nodes.
     pub fn watch(
         &mut self,
         hooked: Option<&Path>,
@@ -49,7 +51,7 @@ impl Added {
         write_note(&Self::note(hooked), &String::from_iter(devices.chain(addresses)))
     }
 
-    /// Reads the note of a dead mount. There is none if the mount died while its command ran.
+    /// Reads what a dead node has saved. Empty if it died while the command ran.
     pub fn read(hooked: &Path) -> Self {
         let note = inspect::read_to_string(Self::note(hooked)).unwrap_or_default();
         Self {

@@ -1,4 +1,5 @@
-//! Finds the addresses that were added to this host since some moment.
+//! Compares snapshots of this host's IP addresses, so that the clean-stop check can find one that the
+//! program has added and not removed. A *note* is a snapshot saved to a file, in case the node is killed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -12,8 +13,7 @@ use crate::sys::netlink::Link;
 
 static OWN: OnceLock<IpAddr> = OnceLock::new();
 
-/// Says that this is the address of the voter. It may go and return with its link while a program
-/// runs, and is never left behind by that program.
+/// Exempts the voter's own address, which may disappear and return with its link while a program runs.
 pub(crate) fn exempt_own_address(ip: IpAddr) {
     OWN.get_or_init(|| ip.to_canonical());
 }
@@ -50,7 +50,7 @@ impl Addresses {
         counting.filter(added).map(|&(_, address)| address).collect()
     }
 
-    /// The text from which [`added_since_note`] learns of this moment.
+    /// Serializes this snapshot for [`added_since_note`].
     pub(crate) fn to_note(&self) -> String {
         let noted = (&self.interfaces, Vec::from_iter(&self.addresses));
         serde_json::to_string(&noted).expect("a note has only text and numbers")
@@ -64,7 +64,7 @@ impl Addresses {
 /// The addresses that this host had before a program started.
 pub(crate) enum AddressesBefore {
     Known(Addresses),
-    /// The note of a dead mount. Without it, the program has added none.
+    /// The note of a dead node. If the file is missing, its program has added no address.
     Noted(PathBuf),
 }
 
@@ -78,16 +78,16 @@ impl AddressesBefore {
     }
 }
 
-/// An address that was added since a dead mount wrote this note, before it started its program.
+/// An address added since a dead node wrote this note, which it did before it started its program.
 ///
 /// # Errors
-/// An error of the system, if the note or the addresses cannot be read.
+/// If the note or the addresses cannot be read.
 fn added_since_note(note: &Path) -> io::Result<Option<IpAddr>> {
     let text = match inspect::read(note) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         text => text?,
     };
-    // A mount that died while it wrote the note has not started its program.
+    // A node that died while writing the note never started its program.
     let Ok((interfaces, addresses)) = serde_json::from_slice::<(_, Vec<_>)>(&text) else {
         return Ok(None);
     };

@@ -1,4 +1,8 @@
-//! Writes and drops the kernel's caches of disks and network filesystems, within a time limit.
+//! Flushes and drops the kernel's caches of a service's disks and of network filesystems (*shares*).
+//!
+//! Before a start, cached pages must be dropped, because another host has written to the disks. After a
+//! stop, dirty pages must be written before another host takes over. Any of these calls can hang, so each
+//! runs in a thread, with a timeout.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -17,14 +21,14 @@ use crate::sys::block_device::{BlockDevice, Sysfs};
 use crate::sys::devices::{self, Device, name};
 use crate::sys::{kernel, mounted};
 
-/// How long writes may take after the program has ended. Less than the mount waits for its platform
-/// to step down, so that an event gives the reason.
+/// The writeback timeout after the program has exited. It is shorter than core's step-down timeout, so
+/// that an event can still report the cause.
 const WRITE_TIME: Duration = Duration::from_secs(8);
 
 /// How long each step of the refresh of disks may take.
 const REFRESH_TIME: Duration = Duration::from_secs(3);
 
-/// How often steps are checked for their end.
+/// How often running steps are polled.
 const STEP_INTERVAL: Duration = Duration::from_millis(1);
 
 /// How often a file server that cannot be reached is asked again.
@@ -45,7 +49,7 @@ fn once<T>(run: fn(&Path) -> T, disk: &Path) -> bool {
     true
 }
 
-/// For each disk whose step has begun: whether it needs no repeat.
+/// For each disk whose step has started: whether it is done.
 type Begun = BTreeMap<PathBuf, Arc<AtomicBool>>;
 
 const FLUSH: Step = Step {
@@ -97,8 +101,9 @@ pub enum Disks {
 /// Why a service cannot start.
 #[derive(Debug)]
 pub enum NoStart {
-    /// A disk is claimed, as by a filesystem in any mount namespace. A new mount would share the old
-    /// cache of that filesystem. It may also write beside the next leader, so no stop is clean.
+    /// A disk is held exclusively, for example by a filesystem in any mount namespace. A new mount would
+    /// share that filesystem's stale cache. It may also write while another host leads, so no stop is
+    /// clean.
     InUse(String),
     /// Something else is wrong, and nothing is left that could write.
     Failed(String),
@@ -159,8 +164,9 @@ impl Disks {
         Ok(())
     }
 
-    /// Makes the kernel write its cache of these disks and of all network filesystems, and waits
-    /// for the writes that are under way. Describes a disk or filesystem that takes too long.
+    /// Flushes the caches of these disks and of all network filesystems, and waits for in-flight writes.
+    /// Describes a disk or filesystem that takes too long.
+    #[doc(alias = "flush")]
     pub fn write_out(&self) -> Option<String> {
         let deadline = Instant::now() + WRITE_TIME;
         self.write_out_by(deadline)
@@ -220,7 +226,7 @@ impl Disks {
         layer.or_else(|| writers::of(&self.parts(volume, BlockDevice::numbers_upward)))
     }
 
-    /// A warning if this process cannot find each writer.
+    /// A warning if this process lacks the privileges to find every writer.
     pub fn blind_spot(&self) -> Option<&'static str> {
         let has_any = matches!(self, Self::Named(named) if !named.is_empty());
         (has_any && !writers::may_inspect_all()).then_some(
@@ -309,8 +315,8 @@ fn run_all(disks: &BTreeSet<PathBuf>, step: Step, deadline: Instant) -> Option<S
     }
 }
 
-/// Starts a step for this disk unless `begun` has it as done, and returns whether that step is over. The
-/// start is put off while the step runs from an earlier call, or while the system grants no thread.
+/// Returns whether the step is done for this disk, and otherwise starts it. The start is deferred while
+/// an earlier thread still runs that step, or no thread can be spawned.
 fn is_over(disk: &Path, step: Step, begun: &mut Begun) -> bool {
     let mut threads = THREADS.lock().expect("no holder panics");
     let key = (disk.to_owned(), step.late);
@@ -423,7 +429,7 @@ fn flush_share(root: &Path) {
     match open(root, OFlags::empty()).and_then(rustix::fs::syncfs) {
         // The mount table also lists a share that the operator has hidden below another mount.
         Ok(()) | Err(Errno::NOENT) => {}
-        // A file server may forbid root to open the folder. Then all filesystems are written.
+        // A file server may forbid root to open the directory. Then sync all filesystems.
         Err(_) => rustix::fs::sync(),
     }
     // No flush waits for the direct write of a killed process. This request is sent after it, and

@@ -1,4 +1,5 @@
-//! Finds block devices that a filesystem or another user in the kernel has claimed.
+//! Tests with an `O_EXCL` open whether a filesystem or another kernel user still holds a block device.
+//! The checks before a service starts and after it stops use this, as it sees mounts in every namespace.
 
 use std::collections::BTreeSet;
 use std::path::Path;

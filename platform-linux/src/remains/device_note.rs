@@ -1,4 +1,6 @@
-//! The text of a note that lists devices. Mounts of every release read it.
+//! The format of a *note* file that lists mounted devices: `mounted MAJOR:MINOR ...`. If a node is
+//! killed, the next one on this host checks that these devices are free. Every release reads it, so it
+//! must not change.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -22,8 +24,8 @@ pub(super) fn parse(notes: &str) -> BTreeSet<Device> {
         .collect()
 }
 
-/// Checks the devices that the program of a dead mount had mounted, and returns one that is still
-/// in use. `note` is the mount's note about them.
+/// Describes a device that a dead node's program had mounted, and that is still in use. `note` is the
+/// device list that the node saved in the runtime directory.
 pub fn still_in_use(note: &str) -> Option<String> {
     held(&parse(note))
 }

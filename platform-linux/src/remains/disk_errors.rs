@@ -1,5 +1,7 @@
-//! Notices failed commands of SCSI disks. A disk may still carry out a failed write within W.
-//! With iSCSI and NBD, this time begins only when the write has left its socket.
+//! Monitors the SCSI error counters, so that a clean stop can wait out failed writes.
+//!
+//! A disk may still apply a write for up to W (`--io-timeout-ms`) after it was reported as failed. With
+//! iSCSI and NBD, that time starts only when the write has left its socket.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -42,7 +44,7 @@ impl DiskErrors {
             changed_at: None,
         }));
         let watched = Arc::downgrade(&seen);
-        // Without this thread, `outwait` takes an old error for a new one. That is safe.
+        // Without this thread, `wait_out` treats an old error as new, which is safe.
         let _ = thread::Builder::new().spawn(move || {
             loop {
                 thread::sleep(SAMPLE_INTERVAL);

@@ -1,8 +1,8 @@
-//! Finds failed connections to iSCSI and NBD disks that can still deliver a write.
+//! A clean-stop check for failed iSCSI and NBD connections that can still deliver a write.
 //!
-//! When a connection fails, the kernel shuts its socket down and fails its commands. But TCP goes
-//! on sending what is queued, until `iscsid` closes the socket too. sysfs calls the connection
-//! `failed` before and after this, so only the socket tells the difference.
+//! When a connection fails, the kernel shuts its socket down and fails its commands. But TCP keeps
+//! sending what is queued, until `iscsid` closes the socket too. sysfs shows the connection as `failed`
+//! both before and after that, so only the socket reveals the difference.
 //!
 //! NBD shuts its socket down in the same way, and nobody withdraws the data. The kernel does not
 //! tell which socket that is. So every outgoing connection counts on a host that has used NBD.
@@ -28,7 +28,7 @@ const OUTGOING_PORTS: &str = "proc/sys/net/ipv4/ip_local_port_range";
 
 /// The connections of a host to its disks.
 pub(crate) struct DiskSockets {
-    /// The folder with `sys` and `proc`.
+    /// The directory that contains `sys` and `proc`.
     root: PathBuf,
     /// The ports of all targets that were seen. A socket may outlive its session.
     ports: BTreeSet<u16>,
@@ -46,7 +46,7 @@ struct Socket {
     /// The port of the other end.
     port: u16,
     state: u8,
-    /// Bytes that the other end has not confirmed. A shutdown counts as one byte.
+    /// Bytes that the peer has not acknowledged. The FIN counts as one.
     queued: u32,
 }
 
@@ -185,7 +185,7 @@ pub(super) mod tests {
 
     use super::*;
 
-    /// A folder in place of sysfs and procfs, with one connection to port 3261.
+    /// A directory in place of sysfs and procfs, with one connection to port 3261.
     pub(crate) struct Host(tempfile::TempDir);
 
     impl Host {

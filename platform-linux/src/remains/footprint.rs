@@ -1,4 +1,5 @@
-//! What a leadership has touched on this host.
+//! Everything that a leader's program and hooks have touched on this host: disks, mounts and addresses.
+//! Callers fill in a `Footprint`, and `prove` verifies that none of it is still active.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -8,13 +9,13 @@ use super::{AddressesBefore, DiskErrors, Disks, DueHook};
 use crate::runtime::MountLock;
 use crate::sys::devices::{self, Device};
 
-/// The input of the proof.
+/// The input of the check for leftovers.
 pub(crate) struct Footprint<'a> {
     /// The device of the volume.
     pub(crate) volume: &'a Path,
     /// The disks that the operator has named.
     pub(crate) disks: &'a Disks,
-    /// W: how long a disk may still carry out a write that has failed.
+    /// W: how long a disk may still apply a write that has failed.
     pub(crate) write_time_max: Duration,
     /// The devices that the program or a hook has mounted.
     pub(crate) mounted: BTreeSet<Device>,
@@ -38,15 +39,15 @@ pub(crate) struct Footprint<'a> {
     /// Whether the program has ended with an error.
     pub(crate) has_failed: bool,
     pub(crate) reaches_disks: bool,
-    /// Whether the mount had a program or hooks.
+    /// Whether the node had a program or hooks.
     pub(crate) had_duties: bool,
     /// Whether the other voters have their own machines.
     pub(crate) is_alone_on_host: bool,
-    /// The lock of this mount, if the result is to be noted for the next one.
+    /// This node's lock, if the result is to be recorded for the next node on this host.
     pub(crate) lock: Option<&'a MountLock>,
 }
 
-/// How well the supervisor has watched the mounts of the program.
+/// Whether the supervisor process saw all of the program's mounts, may have missed some, or was killed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Watch {
     Complete,
@@ -59,11 +60,11 @@ pub(crate) enum Watch {
 pub(crate) enum OpenDevice {
     /// The supervisor has just seen it.
     Seen,
-    /// An earlier mount has left this note.
+    /// An earlier node has left this marker file.
     Noted(PathBuf),
 }
 
-/// The logical units that a reservation covers. Each call looks at them again.
+/// The logical units that a persistent reservation covers. Each call inspects them again.
 pub(crate) trait Units {
     /// The devices on the units that must be free.
     fn uppermost(&self) -> BTreeSet<Device>;

@@ -1,4 +1,6 @@
-//! Runs a hook, with notes that tell a later mount of this host what is left to do.
+//! Runs hook commands so that a crash cannot lose track of them, and verifies that --on-deposed has
+//! undone --on-elected. Files in the runtime directory (*notes*) tell the next node on this host whether
+//! a hook is still running, and whether --on-deposed is still due.
 
 use std::fs;
 use std::io::Write;
@@ -13,25 +15,25 @@ use crate::runtime::{self, Note, write_note};
 use crate::sys::environment::inherited_environment;
 use crate::sys::{inspect, mounted, processes};
 
-/// How often the hook of a dead mount is checked for its end.
+/// How often a dead node's hook is polled for its exit.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// An --on-deposed command that may have to run.
 pub(crate) struct DueHook<'a> {
-    /// `None` if this mount has none, although a dead one may have had one.
+    /// `None` if this node has none, although the dead one may have had one.
     pub(crate) command: Option<&'a str>,
     pub(crate) environment: Vec<(&'static str, String)>,
     pub(crate) of: HookOf<'a>,
 }
 
-/// The mount whose work a hook undoes. The file `hooked` exists while the hook is due.
+/// The node whose work the hook undoes. The file `hooked` exists while the hook is due.
 #[derive(Clone, Copy)]
 pub(crate) enum HookOf<'a> {
     ThisMount {
         hooked: Option<&'a Path>,
         added: &'a Added,
     },
-    /// Its last hook may still run, and gets `patience` to end.
+    /// A dead node. Its last hook may still be running, and gets `timeout` to finish.
     DeadMount { hooked: &'a Path, patience: Duration },
 }
 
@@ -65,9 +67,9 @@ fn await_end(hooked: &Path, patience: Duration) -> Option<Left> {
     }
 }
 
-/// Runs a command line with the shell, and returns its error. The pid is written to the file `note`
-/// before the command begins. If that fails, for example on a full disk, only a command that
-/// `undoes` another one runs. A later mount may then run it a second time.
+/// Runs a shell command, and returns its error. The pid is written to `note` before the command starts.
+/// If that fails, for example on a full disk, the command runs only if it `undoes` another one. A later
+/// node may then run it a second time.
 pub(crate) fn run(
     command: &str,
     environment: impl IntoIterator<Item = (&'static str, String)>,
@@ -76,8 +78,8 @@ pub(crate) fn run(
 ) -> Option<String> {
     let run = || {
         let mut shell = Command::new("/bin/sh")
-            // The shell waits for a word, which comes after the note was written. If this process
-            // is killed before, the word never comes.
+            // The shell waits for a line that we send after writing the note. If this process is killed
+            // first, the command never runs.
             .args(["-c", "read -r word && exec /bin/sh -c \"$0\" </dev/null", command])
             .env_clear()
             .envs(inherited_environment())
@@ -111,7 +113,7 @@ pub(crate) fn run(
 /// whose mount namespace is a copy of the host's. What --on-elected has `added` must be gone too.
 ///
 /// The file `hooked` exists until the command has succeeded. A second file then lists the unmounted
-/// devices. So a later mount can check them without running the command again, which would fail.
+/// devices, so that a later node can check them without rerunning the command, which would fail.
 pub fn unmount(
     hooked: Option<&Path>,
     added: &Added,
@@ -141,7 +143,7 @@ fn unmount_with(
         let _ = hooked.map(Added::note).map(fs::remove_file);
     }
     let Some(held) = host.held(&unmounted) else {
-        // A later leadership of this mount may mount the device again.
+        // Remove the note: this node may lead again, and mount the device again.
         let _ = note.map(fs::remove_file);
         return None;
     };

@@ -1,4 +1,5 @@
-//! Why a proof has failed, in words, and what follows for the next mount of this host.
+//! The result of a failed clean-stop check: what a former leader has left on this host, the message for
+//! the operator, and what must be recorded for the next node on this host.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -7,7 +8,7 @@ use ostrakon_core::format::ids::Rid;
 
 use super::OpenDevice;
 
-/// Something that is left of a leadership, or may be.
+/// Something from a former leadership that is, or may be, still active.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Left {
     StuckAddress(String),
@@ -18,7 +19,7 @@ pub(crate) enum Left {
     Mounted(String),
     UnseenMounts,
     Unwatched,
-    /// A hook of a dead mount runs as this process.
+    /// A dead node's hook is still running, with this pid.
     HookRuns(i32),
     HookFailed(String),
     User(String),
@@ -27,14 +28,14 @@ pub(crate) enum Left {
     OpenDevice(OpenDevice),
 }
 
-/// What the next mount of this host must be told.
+/// How a leftover is made known to the next node on this host.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Sequel {
-    /// With the lock file, it would take this host for silent because this process has ended.
+    /// Remove the lock file. A free lock would wrongly suggest that this host is quiesced.
     RemoveLock,
-    /// It can check these writes again.
+    /// Record that writes were pending, which the next node can check again.
     NoteWrites,
-    /// The notes tell it what to check.
+    /// The existing marker files already say what to check.
     Nothing,
 }
 
@@ -55,7 +56,7 @@ impl Left {
         }
     }
 
-    /// The words and the remedy, if the dead mount `rid` has left this.
+    /// The message and remedy, if this is a leftover of the dead node `rid`.
     pub(crate) fn of_dead_mount(&self, rid: Rid) -> String {
         let confirm = format!("run `ostrakon fence DEVICE {rid} --confirmed`");
         let rest = match self {
@@ -78,7 +79,7 @@ impl Left {
         format!("the victim died on this host, {rest}")
     }
 
-    /// The words and the remedy, if this keeps a mount from registering.
+    /// The message and remedy, if this prevents a node from registering its reservation key.
     pub(crate) fn before_registering(&self) -> String {
         let remedy = match self {
             Self::OpenDevice(OpenDevice::Noted(note)) => format!(

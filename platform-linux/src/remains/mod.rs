@@ -1,18 +1,20 @@
-//! The proof that nothing of a leadership is left on this host.
+//! Clean-stop verification: proves that a former leader has no *leftovers* on this host, such as mounts,
+//! IP addresses, dirty pages or in-flight writes. Only then may a successor start without fencing the
+//! host.
 //!
-//! [`prove`] takes a [`Footprint`] and an [`Occasion`], and returns what is [`Left`]. `proof` has
-//! the table of checks. `notes` carries a footprint over the death of its mount. The checks reach
-//! these parts through `probes`:
+//! [`prove`] takes what the leader has touched (a [`Footprint`]), and returns the first `Leftover`.
+//! `proof` has the table of checks. `notes` saves the footprint to files, in case the node is killed. The
+//! checks use these modules, mostly through `probes`:
 //!
-//! - `claims`: devices that the kernel still uses.
+//! - `claims`: devices that the kernel holds exclusively.
 //! - `writers`: processes that have a disk open for writing.
-//! - `addresses`: addresses that were added.
-//! - `hook`: runs hooks, and notes that --on-deposed is due.
+//! - `addresses`: IP addresses that were added.
+//! - `hook`: runs hooks, and records that --on-deposed is due.
 //! - [`Added`]: mounts and addresses that an --on-elected command has added.
 //! - `caches`: the kernel's caches of disks and network filesystems.
-//! - `names`: the devices of a named disk, whose link may vanish.
-//! - `under_way`: requests that a disk has not answered yet.
-//! - `disk_errors`: failed writes that a disk may still carry out.
+//! - `names`: the devices behind a disk's udev link, which may vanish.
+//! - `in_flight`: requests that a disk has not completed yet.
+//! - `disk_errors`: failed writes that a disk may still apply.
 //! - `disk_sockets`: failed writes that a socket may still deliver.
 
 mod added;

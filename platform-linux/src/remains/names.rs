@@ -1,8 +1,7 @@
-//! Remembers the devices to which the name of a disk has led.
+//! Remembers which devices a disk's udev link has pointed to, so that the clean-stop checks still find them.
 //!
-//! udev removes or moves the links of a disk that has lost its path. A process that has the disk
-//! open can still write to it when the path returns. udev gets no event then, so the links stay
-//! away.
+//! udev removes or moves the links of a disk that has lost its path. A process that has the disk open can
+//! still write once the path returns. udev gets no event then, so the links are not restored.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

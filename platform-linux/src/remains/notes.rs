@@ -1,4 +1,5 @@
-//! Writes the footprint of a mount into notes, and reads it back when that mount has died.
+//! Saves what a node's service has touched (its `Footprint`) in *notes*: small files next to its lock
+//! file. If the node is killed, the next one on this host reads them back to check for leftovers.
 
 use std::collections::BTreeSet;
 
@@ -44,7 +45,7 @@ pub(crate) fn open_device(volume: VolumeId) -> Option<OpenDevice> {
 }
 
 impl Footprint<'_> {
-    /// Adds what the dead mount `rid` has noted.
+    /// Adds what the dead node `rid` has recorded.
     pub(crate) fn with_notes_of(self, runtime: &RuntimeDir, volume: VolumeId, rid: Rid) -> Self {
         let has = |note| runtime.has_note(volume, rid, note);
         Self {

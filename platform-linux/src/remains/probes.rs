@@ -1,4 +1,5 @@
-//! The questions of the proof to the kernel. Tests answer them without root.
+//! The kernel queries and waits that the clean-stop checks in `proof` need. They are behind a trait, so
+//! that tests can fake them without root.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -10,7 +11,7 @@ use super::disk_sockets::DiskSockets;
 use super::{AddressesBefore, DiskErrors, Disks, claims};
 use crate::sys::devices::Device;
 
-/// Each text describes something that is left.
+/// Each returned string describes a leftover; `None` means that the check passed.
 pub(super) trait Probes {
     fn new_address(&self, before: &AddressesBefore) -> io::Result<Option<IpAddr>>;
     fn held(&self, devices: &BTreeSet<Device>) -> Option<String>;

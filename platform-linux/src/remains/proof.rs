@@ -1,19 +1,22 @@
-//! The proof that nothing of a leadership is left: which checks each occasion needs, in their order.
+//! The ordered checks which prove that a former leader has left nothing active on this host.
+//!
+//! The order matters: first establish that nothing can issue new writes, then flush the caches, and last
+//! wait for failed writes, which a disk may still apply for W (`--io-timeout-ms`).
 
 use std::time::Instant;
 
 use super::probes::{Probes, ThisHost};
 use super::{Footprint, Left, Watch, notes};
 
-/// A moment at which this host must be silent.
+/// A point at which this host must be quiesced.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Occasion {
     ProgramEnded,
-    /// This mount has stopped leading, and runs --on-deposed.
+    /// This node has stopped leading, and runs --on-deposed.
     Deposed,
     /// A leader was a process of this host, and has died.
     DeadMount,
-    /// A mount is about to register at its disks, which lets this host write again.
+    /// A node is about to register its reservation key, which lets this host write again.
     Registering,
 }
 
@@ -35,7 +38,7 @@ enum Check {
     Users,
     /// The same, anywhere on the logical units of the disks.
     UnitUsers,
-    /// The caches of disks and shares are written, and no write is under way.
+    /// The caches of disks and network filesystems are flushed, and no write is in flight.
     Caches,
     DiskCaches,
     ShareCaches,
@@ -43,8 +46,8 @@ enum Check {
     OpenDevice,
     /// No failed connection to a disk has data in its socket.
     Sockets,
-    /// The same, and W has passed since the last error of a disk. `umount` succeeds although its
-    /// writes fail, and a signal may end a program before it tells of a failed write.
+    /// Like `Sockets`, and W has passed since the last disk error. `umount` succeeds even if its writes
+    /// fail, and a signal may kill a program before it reports a failed write.
     DiskErrors,
     /// No path that was written to is down. It may return during the wait for errors, so this check
     /// follows that one.
@@ -58,18 +61,18 @@ enum Check {
 #[derive(Clone, Copy, Debug)]
 enum When {
     Always,
-    /// --on-deposed may still end a user.
+    /// Skipped if --on-deposed follows, since that may still stop a user of the disk.
     NoHookFollows,
     ReachesDisks,
     ReachesNoDisk,
-    /// Not with `fence-kill`, whose mounts share one machine.
+    /// Skipped with `fence-kill`, where all nodes share one machine.
     AloneOnHost,
-    /// The mount had a program or hooks.
+    /// The node had a program or hooks.
     HadDuties,
 }
 
-/// The table. A dead mount has no check of paths: a path that stays down would keep this host from
-/// ever leading again.
+/// The checks for each occasion, in order. `DeadMount` omits `Paths`, because a path that stays down
+/// would keep this host from ever leading again.
 const fn checks(occasion: Occasion) -> &'static [(Check, When)] {
     use {Check::*, When::*};
     match occasion {
@@ -118,12 +121,12 @@ const fn checks(occasion: Occasion) -> &'static [(Check, When)] {
 /// Proves that nothing of the footprint can write any more. It may wait for W, and for disks.
 ///
 /// # Errors
-/// The first thing that is left. The next mount of this host learns of it from the footprint's lock.
+/// The first leftover. If the footprint has a lock, it is also recorded for the next node on this host.
 pub(crate) fn prove(footprint: &Footprint<'_>, occasion: Occasion) -> Result<(), Left> {
     prove_with(footprint, occasion, &ThisHost)
 }
 
-/// The check before a registration that neither writes nor waits for W. Alone, it proves nothing.
+/// The part of the `Registering` checks that neither writes nor waits for W. On its own it proves nothing.
 pub(crate) fn user_of_units(footprint: &Footprint<'_>) -> Option<Left> {
     Check::UnitUsers.run(footprint, &ThisHost, Instant::now())
 }

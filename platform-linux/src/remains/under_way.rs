@@ -1,15 +1,15 @@
-//! Waits for requests that a disk has not answered yet.
+//! Waits for a disk's in-flight requests to drain: writes after a service stops, and reads before it starts.
 //!
-//! A request can outlive its process: Linux AIO, a raw SCSI command, or a read ahead. The kernel
-//! counts only requests that it has sent. It does not count those in a blocked session, or in a
-//! multipath device without a path. A new read waits in the same place. So a disk must first answer
-//! a read, and then its counters must reach zero.
+//! A request can outlive its process: Linux AIO, a raw SCSI command, or readahead. The kernel counts only
+//! dispatched requests, not those queued in a blocked session or in a multipath device without a path. A
+//! new read waits in the same queue. So the disk must first complete a read, and then its counters must
+//! reach zero.
 //!
 //! A read overtakes a write with a lower priority, so this check misses such a write. For the files
 //! of the program, [`namespace::release_devices`] has an exact proof.
 //!
-//! No counter has a request that waits for its next try, after a SCSI disk has said that it is busy.
-//! But each try counts as an error. So the number of errors must also stand still.
+//! No counter includes a request that awaits a retry after a SCSI busy status. But each attempt counts as
+//! an error, so the error counter must also stop rising.
 //!
 //! A write that fails on its path goes back into the queue of its multipath device. So if anything
 //! has happened there since the read began, the device must answer another read.
@@ -30,7 +30,7 @@ use crate::sys::block_device::{BlockDevice, Sysfs};
 use crate::sys::devices::{Device, numbers};
 use crate::sys::inspect;
 
-/// Shortest pause between two looks at the counters. The pause grows while a disk hangs.
+/// The minimum poll interval for the counters. It grows while a disk hangs.
 const LOOK_INTERVAL: Duration = Duration::from_millis(1);
 
 /// A disk that answers this many reads, and takes this long for them, has a steady reader. Its
@@ -63,7 +63,7 @@ pub(super) fn await_writes(node: &Path) {
 /// Returns when the disk has no read that began before this call, or has a steady reader.
 pub(super) fn await_reads(node: &Path) {
     let Some(disk) = Requests::ask(node) else { return };
-    // Without an error from now on, the wait for writes needs no pause.
+    // Record the error counter now, so that `await_writes` need not pause unless it changes.
     disk.may_retry(Instant::now());
     let before = disk.0.counter("stat", READS);
     let is_steady = |waited| waited >= STEADY_TIME && disk.0.counter("stat", READS) >= before + STEADY_READS;
@@ -107,9 +107,8 @@ impl Requests {
         Self(BlockDevice::of(device))
     }
 
-    /// Reads the first block past the cache. An error is an answer too: the kernel has then given
-    /// up earlier requests as well. `None` if the disk is hidden from this process, and so from all
-    /// that it starts.
+    /// Reads the first block with direct I/O. An error is as good as success: the kernel has then failed
+    /// earlier requests as well. `None` if this process, and hence its children, may not access the disk.
     fn ask(node: &Path) -> Option<Self> {
         let disk = Self::of(numbers(inspect::metadata(node).ok()?.rdev()));
         let answer = match disk.takes_reads() {
@@ -119,8 +118,8 @@ impl Requests {
         (!matches!(answer, Err(Errno::ACCESS | Errno::PERM))).then_some(disk)
     }
 
-    /// A drive for removable media may need long for a read. A read of one path of a multipath
-    /// device may make the storage change its controller.
+    /// Whether a probe read is harmless. It may be slow on removable media, and on one path of a
+    /// multipath device it may trigger a controller failover.
     fn takes_reads(&self) -> bool {
         self.0.multipath_above().is_none() && self.0.counter("removable", 0) == 0
     }
@@ -166,7 +165,7 @@ impl Requests {
             || self.0.says("device/state", "blocked")
     }
 
-    /// `ask` reads the disk, and returns `false` if it is hidden.
+    /// `probe` reads the disk, and returns `false` if it is inaccessible.
     fn await_writes(&self, ask: impl Fn() -> bool) {
         let path_errors = || {
             let paths = self.0.below().into_iter();

@@ -1,7 +1,7 @@
-//! Finds processes of this host that have a disk open for writing.
+//! A clean-stop check that scans `/proc` for processes that have a disk open for writing.
 //!
-//! A virtual machine or a database opens a raw disk without claiming it. So an exclusive open of the
-//! disk succeeds beside such a process.
+//! A virtual machine or a database opens a raw disk without `O_EXCL`, so the exclusive open in `claims`
+//! does not detect it.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -18,7 +18,7 @@ use super::claims::BUSY_TIME;
 use crate::sys::devices::Device;
 use crate::sys::inspect::{self, entries};
 
-/// Pause between two looks at all processes.
+/// The interval between scans of all processes.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The mode of a link in `fd` or `map_files` has this bit if the file is open for writing.
@@ -66,8 +66,8 @@ fn find(devices: &BTreeSet<Device>) -> Option<String> {
     })
 }
 
-/// The folder of a thread that has not ended. The folder of a process shows no files once its first
-/// thread has ended. `/proc` does not list the other threads, but has a folder for each.
+/// The `/proc` directory of a live thread. A process's own directory shows no files once its main thread
+/// has exited. `/proc` has a directory for each other thread, although it does not list them.
 fn living_thread(process: &Path) -> Option<PathBuf> {
     let mut threads = entries(&process.join("task"));
     let thread = threads.find(|thread| inspect::read_link(thread.join("exe")).is_ok())?;
