@@ -1,5 +1,6 @@
-//! The paths of a witness and of its copies on this host. A voter notes them, so that the commands
-//! and the front of its host find the leader through either.
+//! Records the paths of the witness disk and of this host's replicas (`copies`) in the runtime directory.
+//! A voter writes them, so that local commands and the etcd gateway can find the leader through either
+//! path.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,11 +14,11 @@ use crate::machine::fnv1a;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct MirrorPaths {
     pub(crate) witness: PathBuf,
-    /// A trial on one machine has two.
+    /// A test setup on one machine has two.
     pub(crate) copies: Vec<PathBuf>,
 }
 
-/// A name that needs no look at the file, which may hang.
+/// The record's name, derived without accessing the file, which may hang.
 fn name(path: &Path, seat: SeatNumber) -> (String, u64) {
     let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     (
@@ -41,7 +42,7 @@ impl RuntimeDir {
         (std::path::absolute(witness).ok()? == noted.witness).then_some(noted.copies)
     }
 
-    /// `None` unless a voter of this host has used this path as a witness or a copy.
+    /// `None` unless a voter on this host has used this path as a witness or a replica.
     pub(crate) fn mirror_of(&self, path: &Path) -> Option<MirrorPaths> {
         let notes = SeatNumber::ALL.into_iter().filter_map(|seat| {
             let (kind, hash) = name(path, seat);

@@ -1,26 +1,20 @@
-//! Locks by which the processes of one host know which mounts have died.
+//! Host-local lock files, by which fencing can tell that a node (a *mount*) on this host has died.
+//! *Notes* are small files next to them, with facts for later processes.
 //!
-//! Each mount holds an exclusive `flock` on `<runtime dir>/ostrakon/<volume>/<rid>.lock` while it
-//! may do I/O. The kernel drops the lock when the last thread of the process is gone, and the last
-//! request of its io_uring. So if the lock is free, no write of that mount can come from this host
-//! any more.
+//! A node holds an exclusive `flock` on `<runtime dir>/ostrakon/<volume>/<rid>.lock` while it may do I/O.
+//! The kernel drops it after the last thread and the last io_uring request are gone. So if the lock is
+//! free, this host issues no more writes for that node.
 //!
-//! The file has four lines: the mount's pid, its pid namespace, its start time, and the boot of
-//! this machine. The pid alone is not enough, because another process may get it. A file from
-//! another boot says nothing.
+//! The file has four lines: pid, pid namespace, start time (against pid reuse) and boot id. A file from
+//! another boot proves nothing. A fifth line has the pid and start time of the supervisor, the parent
+//! process of the leader's program ([`crate::program`]). That holds its own lock on `<rid>.supervisor`,
+//! visible across pid namespaces. A node is dead only when its supervisor is gone too.
 //!
-//! A fifth line names the supervisor of the program that runs while this mount leads
-//! ([`crate::program`]), by pid and start time. The supervisor holds a lock of its own, on
-//! `<rid>.supervisor`, which also shows in other pid namespaces. A mount is dead only when its
-//! supervisor is gone too, and with the supervisor the program.
+//! A node that leaves cleanly removes its file, unless a request still hangs in the kernel. So does a
+//! node with leftovers, whose exit then proves nothing. A killed node's file stays as evidence.
 //!
-//! A mount that left cleanly removes its file, unless a request still hangs in the kernel.
-//! A mount whose program left something behind removes it too, because the end of its process then
-//! proves nothing. The file of a mount that was killed stays as evidence.
-//!
-//! A user who can write to the folder can claim that a mount is dead, and can make `fence-kill`
-//! kill processes. So every part of the path must belong to root or to this user, and nobody else
-//! may be able to write there.
+//! Whoever can write to the directory can fake a node's death, or make `fence-kill` kill processes. So
+//! every path component must belong to root or this user, and be writable by nobody else.
 
 mod mirror;
 mod note;
@@ -48,7 +42,7 @@ use crate::sys::processes::{group_lives, start_of};
 /// Longest valid lock file, in bytes.
 const LOCK_FILE_BYTES_MAX: u64 = 256;
 
-/// The folder for the locks of mounts.
+/// The directory for this host's lock files and notes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RuntimeDir(PathBuf);
 
@@ -68,7 +62,8 @@ impl std::os::fd::AsFd for MountLock {
     }
 }
 
-/// State of a mount, by its lock file.
+/// Whether a node is alive, according to its lock file.
+#[doc(alias = "liveness")]
 #[derive(Debug)]
 pub enum Found {
     /// There is no evidence. The mount may run elsewhere, or use another runtime directory.
@@ -100,14 +95,13 @@ impl Holder {
 }
 
 impl RuntimeDir {
-    /// The folder for locks of new mounts: the first of the [`candidates`](Self::candidates).
+    /// The directory for new locks: the first of the [`candidates`](Self::candidates).
     pub fn default_dir() -> Self {
         Self::candidates().swap_remove(0)
     }
 
-    /// Every folder that may hold locks of this user's mounts. `$OSTRAKON_RUNTIME_DIR` comes first.
-    /// Then comes `/run` for root, and `$XDG_RUNTIME_DIR` and `/tmp/ostrakon-<uid>` for other
-    /// users.
+    /// Every directory that may hold this user's locks: `$OSTRAKON_RUNTIME_DIR`, and then `/run` for
+    /// root, or `$XDG_RUNTIME_DIR` and `/tmp/ostrakon-<uid>` for other users.
     pub fn candidates() -> Vec<Self> {
         let named = |variable| {
             let dir = std::env::var_os(variable).filter(|dir| !dir.is_empty());
@@ -133,12 +127,11 @@ impl RuntimeDir {
         &self.0
     }
 
-    /// The reason if files in this folder cannot be trusted.
+    /// If the files in this directory cannot be trusted, the reason.
     pub fn distrust(&self) -> Option<String> {
         check(&self.0.join("ostrakon")).err()
     }
 
-    /// The folder of a volume's locks.
     fn volume_dir(&self, volume: VolumeId) -> PathBuf {
         self.0.join("ostrakon").join(volume.to_string())
     }
@@ -146,7 +139,7 @@ impl RuntimeDir {
     /// Takes the lock of a new mount, and writes the identity of this process to its file.
     ///
     /// # Errors
-    /// An error of the system, with the path, or a folder that others can write to.
+    /// On an I/O error, or if others can write to the directory.
     pub fn lock(&self, volume: VolumeId, rid: Rid) -> io::Result<MountLock> {
         let path = self.make_dir(volume)?.join(format!("{rid}.lock"));
         let named = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
@@ -171,15 +164,15 @@ impl RuntimeDir {
         })
     }
 
-    /// The folder of a volume's locks. Made if it does not exist.
+    /// The directory of a volume's locks, created if necessary.
     fn make_dir(&self, volume: VolumeId) -> io::Result<PathBuf> {
         make_own(self.volume_dir(volume))
     }
 
-    /// The note of a watchdog, by its number. Its folder is made if it does not exist.
+    /// The path of the note for the watchdog with this number. Creates its directory.
     ///
     /// # Errors
-    /// An error of the system, with the path, or a folder that others can write to.
+    /// On an I/O error, or if others can write to the directory.
     pub fn watchdog_note(&self, number: u64) -> io::Result<PathBuf> {
         make_own(self.0.join("ostrakon")).map(|_| self.watchdog_note_path(number))
     }
@@ -189,22 +182,21 @@ impl RuntimeDir {
         self.0.join(format!("ostrakon/watchdog{number}"))
     }
 
-    /// A note of this kind about a disk, by a hash of the disk's name. Its folder is made if it
-    /// does not exist.
+    /// The path of a note about a disk, by kind and a hash of the disk's name. Creates its directory.
     pub(crate) fn disk_note(&self, kind: &str, hash: u64) -> io::Result<PathBuf> {
         make_own(self.0.join("ostrakon"))?;
         Ok(self.disk_note_path(kind, hash))
     }
 
-    /// The same path, for a reader. It makes no folder.
+    /// The same path, without creating the directory.
     pub(crate) fn disk_note_path(&self, kind: &str, hash: u64) -> PathBuf {
         self.0.join(format!("ostrakon/{kind}-{hash:016x}"))
     }
 
-    /// Notes that a leader is silent for good. An operator or a fence agent has confirmed it.
+    /// Records that an operator or a fence agent has confirmed that this leader is fenced.
     ///
     /// # Errors
-    /// An error of the system, with the path, or a folder that others can write to.
+    /// On an I/O error, or if others can write to the directory.
     pub fn confirm(&self, volume: VolumeId, leader: Ballot) -> io::Result<()> {
         let path = self.make_dir(volume)?.join(format!("{}.fenced", leader.rid));
         fs::write(&path, leader.term.0.to_string())
@@ -262,8 +254,7 @@ impl RuntimeDir {
         self.volume_dir(volume).join(format!("{rid}.hooked"))
     }
 
-    /// A file that exists if this mount was seen to run on a copy of this machine. Its folder is
-    /// made if it does not exist.
+    /// A file that exists if this node was seen running on a clone of this machine. Creates its directory.
     pub(crate) fn copy_note(&self, volume: VolumeId, rid: Rid) -> io::Result<PathBuf> {
         Ok(self.make_dir(volume)?.join(format!("{rid}.copy")))
     }
@@ -312,7 +303,8 @@ impl RuntimeDir {
             .any(|file| !is_settled(&file))
     }
 
-    /// State of a mount of this volume.
+    /// Looks up whether a node of this volume is alive.
+    #[doc(alias = "lookup")]
     pub fn look(&self, volume: VolumeId, rid: Rid) -> Found {
         look_at(&self.volume_dir(volume).join(format!("{rid}.lock")))
     }
@@ -326,7 +318,7 @@ impl RuntimeDir {
             .and_then(|path| path.file_stem().map(|stem| stem.to_string_lossy().into_owned()))
     }
 
-    /// State of a mount of any volume. Rids are random, so no two volumes have the same.
+    /// Like [`look`](Self::look), in all volumes. Rids are random, and so unique across volumes.
     pub fn look_everywhere(&self, rid: Rid) -> Found {
         entries(&self.0.join("ostrakon"))
             .map(|volume| look_at(&volume.join(format!("{rid}.lock"))))
@@ -340,7 +332,7 @@ impl MountLock {
     /// when the supervisor is gone too.
     ///
     /// # Errors
-    /// An error of the system, if the file cannot be written.
+    /// If the supervisor has already exited, or the file cannot be written.
     pub fn add_supervisor(&self, pid: u32) -> io::Result<()> {
         let started = start_of(pid as i32).ok_or_else(|| io::Error::other("the supervisor has ended"))?;
         let line = format!("{pid} {started}\n");
@@ -353,8 +345,8 @@ impl MountLock {
         supervisor_lock(&self.path)
     }
 
-    /// Removes the file. Call this if the end of this process does not prove that everything is
-    /// silent, or if nobody will ask.
+    /// Removes the lock file, and the notes that depend on it. Call this if this process's exit would not
+    /// prove that the host is quiesced, or if nobody will need that proof.
     pub fn remove(&self) {
         // A file that stays does no harm, and the next boot removes it.
         let _ = fs::remove_file(&self.path);
@@ -406,7 +398,7 @@ fn open_device_note() -> String {
 /// Notes a child of the caller in a file, by pid and start time.
 ///
 /// # Errors
-/// An error of the system, with the path.
+/// If the child is gone, or the file cannot be written.
 pub(crate) fn note_process(path: &Path, pid: u32) -> io::Result<()> {
     let started = start_of(pid as i32).ok_or_else(|| io::Error::other("/proc does not show it"))?;
     fs::write(path, format!("{pid} {started}"))
@@ -423,12 +415,12 @@ pub(crate) fn noted_process(path: &Path) -> Option<i32> {
         started: started.parse().ok()?,
         is_supervisor: false,
     };
-    // The kernel gives the number of a group to nobody else while the group exists.
+    // The kernel does not reuse a pid while a process group with that id exists.
     let is_another = start_of(process.pid).is_some_and(|started| started != process.started);
     (!is_another && group_lives(process.pid)).then_some(process.pid)
 }
 
-/// Makes a folder to which nobody else can write.
+/// Creates a directory to which nobody else can write.
 fn make_own(dir: PathBuf) -> io::Result<PathBuf> {
     let refused = |why: String| {
         let remedy = "set OSTRAKON_RUNTIME_DIR to a directory that only this user can write to";
@@ -453,8 +445,7 @@ fn check(path: &Path) -> Result<(), String> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             found => found.map_err(|error| format!("{}: {error}", part.display()))?,
         };
-        // In a shared folder with the sticky bit, such as /tmp, others cannot move or remove our
-        // files.
+        // In a sticky directory such as /tmp, others cannot move or remove our files.
         let shared = meta.mode() & 0o1000 != 0 && part != path;
         let why = if !meta.is_dir() {
             "expected a folder, found a link or a file".to_owned()
@@ -477,7 +468,7 @@ fn look_at(path: &Path) -> Found {
     let Ok(mut file) = inspect::open(path) else {
         return Found::Unknown;
     };
-    // A shared lock, so that two processes that look at once do not take each other for the mount.
+    // A shared lock, so that two concurrent probes do not mistake each other for the node.
     match rustix::fs::flock(&file, FlockOperation::NonBlockingLockShared) {
         Ok(()) => match read_holders(&mut file) {
             // The file was created a moment ago, and is not locked yet.
@@ -521,7 +512,7 @@ fn is_held(path: &Path) -> bool {
 /// Takes the lock of a supervisor for as long as this process lives.
 ///
 /// # Errors
-/// An error of the system, with the path.
+/// If the file cannot be opened or locked.
 pub(crate) fn hold_as_supervisor(path: &Path) -> io::Result<()> {
     let named = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
     let mut options = OpenOptions::new();

@@ -1,15 +1,16 @@
-//! Files in which a mount leaves facts for the next mount of its host.
+//! *Notes*: small files named `<rid>.<kind>` next to a node's lock file. If the node is killed, they tell
+//! the next node on this host which leftovers to check before it may treat the dead one as fenced.
 
 use std::fs;
 use std::io::{self, Write};
 use std::path::Path;
 
-/// A fact about a mount that matters if it is killed.
+/// A fact about a node that matters if it is killed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Note {
-    /// The mount has a program or hooks, which may leave writes in the kernel's caches.
+    /// The node has a program or hooks, which may leave writes in the kernel's caches.
     Duties,
-    /// The program has ended while a write was still under way.
+    /// The program exited while a write was still in flight.
     Writes,
     /// An OCF agent was started, and has not confirmed its stop.
     Agent,
@@ -22,8 +23,8 @@ pub(crate) enum Note {
 }
 
 impl Note {
-    /// The notes that mean nothing without the lock file. [`Self::Agent`] still tells the next mount
-    /// why the resource runs.
+    /// The notes that are removed with the lock file. [`Self::Agent`] stays, to explain to the next node
+    /// why the resource is running.
     pub(super) const OF_LOCK: [Self; 5] = [
         Self::Duties,
         Self::Writes,
@@ -44,7 +45,7 @@ impl Note {
     }
 }
 
-/// Replaces a note in one step, so that a kill leaves the earlier text.
+/// Replaces a note atomically, so that a kill leaves the earlier text.
 pub(crate) fn write_note(path: &Path, text: &str) -> io::Result<()> {
     // A new file needs space, and `/run` may be full.
     if fs::read_to_string(path).is_ok_and(|earlier| earlier == text) {

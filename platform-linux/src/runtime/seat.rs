@@ -1,5 +1,6 @@
-//! The lock by which a host runs one process for its seat (F2). Its file says how the last mount
-//! with that seat has ended.
+//! A lock that allows only one process per host to use a *seat*, one of the two leader slots of a volume
+//! without a fence (F2). The file also records how the seat's last node (*mount*) ended. After a clean
+//! end, the next one need not wait for W, the longest time that a write can stay in flight.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -24,10 +25,10 @@ pub(crate) struct SeatLock {
 /// What the last mount with a seat has left on this host.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum LastMount {
-    /// No write of it can land. It has left this number on the device. If the device has another
-    /// one, a mount with another runtime directory came later.
+    /// None of its writes can still land, and it left this signature on the device. A different signature
+    /// there means that a node with another runtime directory has used the seat since.
     Quiet(u64),
-    /// The kernel still has a request of it.
+    /// One of its requests is still in the kernel.
     Hangs,
     /// A write that has failed, or that was issued before a boot, may land within W.
     Unknown,
