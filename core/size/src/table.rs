@@ -217,14 +217,15 @@ mod tests {
 
     #[test]
     fn an_elector_has_its_own_budget_and_other_targets_have_none() {
+        let (_, code, ram): (Variant, u64, u64) = BUDGETS[1];
         let elector = Row {
             variant: Variant::Elector.name().to_owned(),
-            ..row(55_000, 14_000)
+            ..row(code, ram + 1)
         };
-        assert_eq!(row(55_000, 14_000).over_budget().count(), 0);
+        assert_eq!(row(code, ram + 1).over_budget().count(), 0);
         assert_eq!(
             Vec::from_iter(elector.over_budget()),
-            [("code", 55_100), ("RAM", 14_000)]
+            [("code", code + 100), ("RAM", ram + 1)]
         );
         let target = "thumbv6m-none-eabi".to_owned();
         assert_eq!(Row { target, ..elector }.over_budget().count(), 0);
