@@ -32,6 +32,10 @@ pub(super) struct Words {
     started_at: Instant,
     /// Since when the replica and the witness have had trouble.
     troubled_at: [Option<Instant>; 2],
+    /// The witness was missing at the start or has been reported, and in-sync replicas have not used it
+    /// since. A failover could fail until then, so each problem is reported at once.
+    is_witness_unverified: bool,
+    has_witness_worked: bool,
     last: Option<(Report, [bool; 5])>,
     pub(super) is_stopping: bool,
 }
@@ -41,6 +45,8 @@ impl Words {
         Self {
             started_at: now,
             troubled_at: [None; 2],
+            is_witness_unverified: false,
+            has_witness_worked: false,
             last: None,
             is_stopping: false,
         }
@@ -54,6 +60,11 @@ impl Words {
         [copy, witness]: [&Drive; 2],
         undo_error: Option<&str>,
     ) -> Option<Condition> {
+        self.has_witness_worked |= report.witness.is_none();
+        self.is_witness_unverified = match report.witness {
+            Some(_) => self.is_witness_unverified || !self.has_witness_worked && witness.error.is_some(),
+            None => self.is_witness_unverified && report.replicas != Redundancy::Two,
+        };
         let mut lasts = |index: usize, is_troubled: bool, time| {
             self.troubled_at[index] = is_troubled.then(|| self.troubled_at[index].unwrap_or(now));
             self.troubled_at[index].is_some_and(|at| now.since(at) >= time)
@@ -69,11 +80,12 @@ impl Words {
                 1,
                 report.witness.is_some(),
                 if is_slow { LASTING_SLOW_TIME } else { LASTING_TIME },
-            ),
+            ) || self.is_witness_unverified,
             now.since(self.started_at) >= LASTING_TIME || !matches!(report.replicas, Redundancy::One(_)),
             self.is_stopping,
             copy.extension_error.is_some(),
         ];
+        self.is_witness_unverified |= told[1] && !is_slow;
         if self.last.replace((report, told)) == Some((report, told)) {
             return None;
         }
