@@ -32,6 +32,7 @@ mod link;
 mod message;
 mod mirror;
 mod node;
+pub mod promotion;
 mod regions;
 mod replica;
 mod report;

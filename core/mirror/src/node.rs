@@ -12,6 +12,7 @@ use ostrakon_core::{Duration, Instant};
 use crate::blocks::other;
 use crate::io::Io;
 use crate::link::Link;
+use crate::promotion;
 use crate::replica::Replica;
 use crate::report::{Degraded, Fallback, Obstacle, Redundancy, Report, WitnessTrouble};
 use crate::rules::{Head, Rank, Standing};
@@ -69,6 +70,17 @@ impl Node {
     }
 
     /// Whether the resync target, local or remote, could be promoted.
+    /// C18: this replica was promoted, and no later promotion is known to have abandoned it.
+    pub(crate) fn is_protected(&self, head: &Head) -> bool {
+        let own_seat: usize = self.io.settings.seat.index() as usize;
+        promotion::is_protected(self.io.rules(), head, self.witness.cards[own_seat])
+    }
+
+    /// C18: a protected replica knows of a higher rank, so it neither begins to lead nor invites.
+    pub(crate) fn is_contested(&self, head: &Head) -> bool {
+        self.is_protected(head) && head.rank() < Some(self.newest)
+    }
+
     fn fallback(&self) -> Option<Fallback> {
         let peer = self.link.peer().filter(|peer| peer.head.is_some());
         Some(match self.replica.standing()? {
@@ -79,7 +91,7 @@ impl Node {
         })
     }
 
-    fn peer_head(&self) -> Option<Head> {
+    pub(crate) fn peer_head(&self) -> Option<Head> {
         self.link.peer()?.head
     }
 
@@ -138,6 +150,7 @@ impl Node {
         match head.standing {
             _ if !self.io.rules().may_lead(&head) => Some(Obstacle::Behind),
             _ if self.is_split() => Some(Obstacle::Split),
+            _ if self.is_contested(&head) => Some(Obstacle::Unconfirmed),
             Standing::Alone => (!self.witness.was_probed(now)).then_some(Obstacle::Unconfirmed),
             _ if self.could_consent(&head) => None,
             _ if self.witness.outclaimed == Some(head.epoch) => Some(Obstacle::Outclaimed),

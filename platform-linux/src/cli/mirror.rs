@@ -241,7 +241,7 @@ fn carry_out(command: &Command) -> Result<String, MirrorError> {
                 paths.witness.display()
             );
             let unknown: &str = "\nWarning: no witness shows whether the other replica was promoted earlier. If it \
-                                 was, delete it before its host starts, or it may overwrite this one";
+                                 was, delete it before its host starts, or the hosts report split brain";
             Ok(format!(
                 "{} is the only up-to-date replica now. It has the changes up to revision {old}, and continues at {new}. \
                  Start its voter{}{}",

@@ -19,8 +19,8 @@ pub(crate) struct Histories {
     pub(crate) is_tracking: bool,
     /// The highest rank in the current history.
     rank: Rank,
-    /// This host's replica has that rank too, from a promotion that the last one has missed.
-    rival: Option<usize>,
+    /// This host's replica is from a promotion that the last one has missed, so its rank does not count.
+    pub(crate) rival: Option<usize>,
     /// By host: what clients had heard when its replica was last up to date. Its promotion must keep that.
     guaranteed: [Rc<Ledger>; 2],
     /// The same for the last pairing, with its epoch. The standby's label may land after its end.
@@ -61,7 +61,10 @@ impl World {
             return;
         }
         let (heads, histories) = ([0, 1].map(|host| self.head(host)), &mut self.histories);
-        histories.rank = (heads.iter().filter_map(|head| head.rank())).fold(histories.rank, Rank::max);
+        histories.rank = (0..2)
+            .filter(|&host| histories.rival != Some(host))
+            .filter_map(|host| heads[host].rank())
+            .fold(histories.rank, Rank::max);
         histories
             .rival
             .take_if(|host| heads[*host].standing != Standing::Alone);
@@ -101,7 +104,7 @@ impl World {
         };
         let collision: Option<RangeInclusive<u64>> = histories.earlier.iter().find(collides).cloned();
         (histories.first_revision, histories.last_revision) = (revision, revision);
-        (histories.rank, histories.rival) = (rank.unwrap_or_default(), (theirs == rank).then_some(1 - host));
+        (histories.rank, histories.rival) = (rank.unwrap_or_default(), (theirs >= rank).then_some(1 - host));
         (histories.is_tracking, histories.of_pairing) = (true, None);
         self.ledger.rewind(&histories.guaranteed[host], revision);
         if let Some(used) = collision {

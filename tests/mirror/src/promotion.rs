@@ -1,9 +1,10 @@
 //! Episodes with the real `ostrakon mirror promote`.
 
+use ostrakon_core::store::SeatNumber;
 use ostrakon_linux::offline::in_process::{self, Failure, WriteLimit};
-use ostrakon_mirror::blocks::{Label, UNDO_HEADER};
-use ostrakon_mirror::rules::{Rank, Standing};
-use ostrakon_mirror::{Obstacle, Redundancy};
+use ostrakon_mirror::blocks::{Card, Label, UNDO_HEADER, card_block};
+use ostrakon_mirror::rules::{Rank, Rules, Standing};
+use ostrakon_mirror::{Obstacle, Redundancy, promotion};
 
 use crate::disk::Disk;
 use crate::faults::Fault;
@@ -54,7 +55,7 @@ impl World {
                     let is_informed: bool = self.histories.is_exceeded_by(rank);
                     self.begin_history(host, revision, witness == Witness::Present);
                     if !is_informed {
-                        self.drop_higher_ranks(host, rank, theirs);
+                        self.drop_higher_ranks(rank, theirs);
                     }
                     self.note_histories();
                     break;
@@ -70,16 +71,20 @@ impl World {
         host
     }
 
-    /// A promotion has missed an earlier one. As the guide asks, the operator gives up the witness, and
-    /// the other replica. Only one with the same rank stays, because it must be detected as split brain.
-    fn drop_higher_ranks(&mut self, host: usize, rank: Option<Rank>, theirs: Option<Rank>) {
+    /// A promotion has missed an earlier one, and the operator replaces the witness. The other replica
+    /// stays, against the command's advice, and must be detected as split brain.
+    fn drop_higher_ranks(&mut self, rank: Option<Rank>, theirs: Option<Rank>) {
         self.replace_witness(None);
-        if theirs > rank {
-            self.hosts[1 - host].copy = volume::blank();
-        }
         if theirs != rank {
             self.histories.forget_earlier();
         }
+    }
+
+    /// Whether this replica was promoted, and the witness has no proof that it was abandoned since.
+    fn is_protected(&self, host: usize) -> bool {
+        let seat: SeatNumber = SeatNumber::ALL[host];
+        let card: Option<Card> = self.codec.read_card(seat, self.witness.block(card_block(seat).0));
+        promotion::is_protected(Rules::ALL, &self.head(host), card)
     }
 
     fn serve_for_a_while(&mut self) {
@@ -119,14 +124,20 @@ impl World {
         self.disable(host);
     }
 
-    /// Both replicas were promoted to the same rank. Returns the host that the operator keeps.
-    fn resolve_split(&mut self, host: usize) -> usize {
+    /// Starts the other host, whose promotion the one of `host` has missed.
+    fn expect_split(&mut self, host: usize) {
+        self.histories.rival = Some(1 - host);
         self.enable(1 - host);
         self.expect("that both hosts report split brain", 5 * SECOND, |world| {
             let is_split =
                 |host: usize| world.report(host).and_then(|report| report.obstacle) == Some(Obstacle::Split);
             is_split(0) && is_split(1)
         });
+    }
+
+    /// Returns the host that the operator keeps.
+    fn resolve_split(&mut self, host: usize) -> usize {
+        self.expect_split(host);
         // Both hosts write their cards meanwhile.
         self.pass(SECOND);
         self.stop_all();
@@ -137,7 +148,7 @@ impl World {
     fn promote_and_serve(&mut self, host: usize, witness: Witness) -> usize {
         let mut kept: usize = self.promote(host, witness);
         self.serve_standalone(kept);
-        if self.head(0).rank() == self.head(1).rank() {
+        if self.head(kept).rank() <= self.head(1 - kept).rank() || self.is_protected(1 - kept) {
             kept = self.resolve_split(kept);
             self.serve_standalone(kept);
         }
@@ -197,6 +208,13 @@ impl World {
             self.cut_flights(|flight| flight.host == other);
             self.expect_fail_over();
             [self.hosts[other].copy, self.hosts[other].undo] = abandoned;
+            // The blank replica's voter has overwritten the proof, so the operator must erase this one.
+            if self.is_protected(other) {
+                self.expect_split(kept);
+                self.disable(other);
+                self.cut_flights(|flight| flight.host == other);
+                self.hosts[other].copy = volume::blank();
+            }
         }
         self.enable(other);
         self.expect_calm();

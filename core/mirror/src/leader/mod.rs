@@ -444,7 +444,11 @@ impl Leader {
         // A resync must cover all that either replica may hold (C15).
         let is_same_size: bool = node.peer_extent() == node.replica.extent();
         let may_pair: bool = is_fit && is_same_size && !node.is_split() && !node.is_peer_leaving();
-        if may_pair && now >= self.invite_at && (self.has_recovered || cannot_open) {
+        if may_pair
+            && !node.is_contested(&head)
+            && now >= self.invite_at
+            && (self.has_recovered || cannot_open)
+        {
             let random: PairId = node.io.random_id();
             let invitation = node.io.rules().invitation(&head, random);
             let theirs: Head = node.link.peer().and_then(|peer| peer.head).unwrap_or_default();

@@ -25,6 +25,7 @@ use crate::leader::Leader;
 use crate::link::Link;
 use crate::message::{Body, Command, Extension, Message, Opening, Reply, Status, Ticket, Work};
 use crate::node::Node;
+use crate::promotion;
 use crate::replica::Replica;
 use crate::report::{ReplicaTrouble, Report, Stall};
 use crate::rules::{Head, Occasion, Rank, Standing};
@@ -339,7 +340,14 @@ impl Mirror {
         let Some(head) = self.node.replica.settled() else {
             return;
         };
-        if let Some(behind) = self.node.io.rules().outranked(&head, self.node.newest) {
+        if self.node.is_protected(&head) {
+            let peer: Option<Rank> = self.node.peer_head().and_then(|peer| peer.rank());
+            if let Some(next) = promotion::contest(head, self.node.newest, peer)
+                && (next.rank() == head.rank() || self.node.witness.was_consulted(now))
+            {
+                self.node.replica.set_diverged(&mut self.node.io, next, true);
+            }
+        } else if let Some(behind) = self.node.io.rules().outranked(&head, self.node.newest) {
             self.end_role(now);
             self.node
                 .replica

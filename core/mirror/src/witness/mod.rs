@@ -13,6 +13,7 @@ pub(crate) use claim::{Claim, Verdict};
 
 use crate::blocks::{Card, LABELS, Label, card_block, nth, other};
 use crate::io::{Device, Io};
+use crate::promotion::abandoned_rank;
 use crate::report::WitnessTrouble;
 use crate::rules::{Head, Rank, Reading, Standing, WitnessId};
 
@@ -36,6 +37,9 @@ const FIRST_PROBE_TIME: Duration = Duration::from_secs(1);
 
 /// A card with a stamp that is up to this much higher was written later by the same process.
 const STAMPS_MAX: u64 = 1 << 32;
+
+/// How long an outranked, promoted replica waits for the witness before it reports split brain (C18).
+const CONSULT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The id of a witness, and the stamp of a card on it.
 type Stamped = (WitnessId, u64);
@@ -94,6 +98,7 @@ pub(crate) struct Witness {
     mean_latency: Duration,
     /// The end of the wait for the first probe. Zero once a probe has finished.
     probed_by: Instant,
+    consulted_by: Instant,
 }
 
 impl Witness {
@@ -112,6 +117,7 @@ impl Witness {
             calm_at: now,
             mean_latency: Duration::ZERO,
             probed_by: now + FIRST_PROBE_TIME,
+            consulted_by: now + CONSULT_TIMEOUT,
         }
     }
 
@@ -119,6 +125,7 @@ impl Witness {
         *self = Self {
             is_open,
             probed_by: self.probed_by,
+            consulted_by: self.consulted_by,
             ..Self::new(now, self.stamp)
         };
     }
@@ -134,6 +141,11 @@ impl Witness {
 
     pub(crate) fn was_probed(&self, now: Instant) -> bool {
         now >= self.probed_by
+    }
+
+    /// Whether the status records have been read, or the witness has had enough time for that.
+    pub(crate) fn was_consulted(&self, now: Instant) -> bool {
+        self.state.is_ok() || now >= self.consulted_by
     }
 
     pub(crate) fn trouble(&self, now: Instant) -> Option<WitnessTrouble> {
@@ -265,6 +277,11 @@ impl Witness {
             own: self.facts.head.as_ref().and_then(Head::rank),
             newest: ranks.fold(self.facts.newest, Rank::max),
         };
+        // The proof that this replica was abandoned must stay until its label records that (C18).
+        let abandoned: Option<Rank> = self.cards[seat.index() as usize].and_then(abandoned_rank);
+        if abandoned.is_some() && (self.facts.head.is_none() || card.own == abandoned) {
+            return Next::Ends(Ok(witness));
+        }
         let is_fresh = self.written.is_some_and(|(_, at)| now.since(at) < CARD_INTERVAL);
         if is_fresh && self.cards[seat.index() as usize] == Some(card) {
             return Next::Ends(Ok(witness));

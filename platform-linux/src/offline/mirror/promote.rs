@@ -8,6 +8,7 @@
 use std::path::Path;
 
 use ostrakon_core::store::SeatNumber;
+use ostrakon_mirror::promotion::PROMOTED;
 use ostrakon_mirror::rules::{GENERATIONS_PER_LEAP, Head, PairId, Standing};
 
 use super::rollback::saved_blocks;
@@ -146,8 +147,10 @@ pub(crate) fn promote(
         standing: Standing::Alone,
         epoch,
         pair: None,
-        ..old
+        // A replica without a seat has never served, so it has no history to protect.
+        witness: held.label.seat.map(|_| PROMOTED).or(old.witness),
     })?;
+    held.supersede_peer(witness)?;
     held.write_card(witness)?;
     Ok(Promotion {
         revisions,

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use ostrakon_core::format::ids::BlockNo;
 use ostrakon_mirror::blocks::{Card, CopyLabel, Identity, Label, SLOTS, card_block, other, slot_block};
+use ostrakon_mirror::promotion::{OFFLINE_STAMP, superseded};
 use ostrakon_mirror::rules::{Head, Rank, Reading, Rules, Slot, Standing};
 
 use super::content::{make_room, open_exclusive, take};
@@ -191,7 +192,7 @@ impl Held {
             return Ok(());
         };
         let card = Card {
-            stamp: 0,
+            stamp: OFFLINE_STAMP,
             addr: cards[seat.index() as usize].map_or(NOWHERE, |card| card.addr),
             own: Some(rank),
             newest: rank,
@@ -199,6 +200,19 @@ impl Held {
         let device = open_exclusive(witness)?;
         write(&device, card_block(seat), &codec(self.identity).card(seat, &card))?;
         flush(&device)
+    }
+
+    /// Records on the witness that this promotion has seen the other replica's rank (C18).
+    pub(super) fn supersede_peer(&self, witness: &Path) -> Result<()> {
+        if let Some((cards, seat)) = self.cards.zip(self.label.seat.map(other))
+            && let Some((card, rank)) = cards[seat.index() as usize].zip(self.label.head.rank())
+            && card.own.is_some_and(|own| own.is_alone)
+        {
+            let (device, card): (DeviceFile, Card) = (open_exclusive(witness)?, superseded(card, rank));
+            write(&device, card_block(seat), &codec(self.identity).card(seat, &card))?;
+            flush(&device)?;
+        }
+        Ok(())
     }
 }
 

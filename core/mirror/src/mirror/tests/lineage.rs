@@ -7,7 +7,8 @@ use ostrakon_core::store::{Block, Notice};
 
 use super::rig::{Rig, map, map_of, place, root};
 use super::{EPOCH, OTHER_PAIR, head, reads_store, resync};
-use crate::rules::Standing::{Alone, Behind, Paired};
+use crate::promotion;
+use crate::rules::Standing::{self, Alone, Behind, Paired};
 use crate::rules::{GENERATIONS_PER_LEAP, Head, Rule, Rules};
 
 const BLANK: Block = [0; _];
@@ -126,4 +127,23 @@ fn a_resumed_resync_keeps_the_lineage_of_the_first_attempt() {
         rig.power_cycle(1);
         assert!(outcome(rig) == [expected; 2], "{own:?}");
     }
+}
+
+/// The state and the split brain flag of each replica, after a later promotion has met a higher one.
+fn after_missed_promotion(rules: Rules) -> [(Standing, bool); 2] {
+    let heads: [Head; 2] = [2_048, 4_096].map(|epoch| Head {
+        epoch,
+        witness: Some(promotion::PROMOTED),
+        ..PROMOTED
+    });
+    let mut rig: Rig = Rig::new(rules, heads);
+    rig.link();
+    rig.pass(Duration::from_secs(3));
+    [0, 1].map(|host| (rig.label(host).head.standing, rig.label(host).has_diverged))
+}
+
+#[test]
+fn a_promoted_replica_does_not_yield_to_a_promotion_that_never_saw_it() {
+    assert_eq!(after_missed_promotion(Rules::ALL), [(Alone, true); 2]);
+    assert_eq!(after_missed_promotion(OLD), [(Behind, false), (Alone, false)]);
 }
