@@ -1,7 +1,7 @@
 //! The limits of the crate, and assertions of the relations between them. A limit that only one
 //! file uses is in that file.
 
-use crate::platform::time::Duration;
+use crate::base::time::Duration;
 
 /// Bytes in a block: the unit of every read, write and checksum.
 pub const BLOCK_BYTES: usize = 4096;

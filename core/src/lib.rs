@@ -142,6 +142,7 @@
 // Formats and bounds have parts that only mounts use. The default build finds dead code.
 #![cfg_attr(not(feature = "client"), allow(dead_code))]
 
+mod base;
 pub mod bounds;
 pub mod elector;
 pub mod format;
@@ -192,25 +193,3 @@ pub use {
     server::{FixedMemory, Memory},
     session::handshake::SEED_BYTES,
 };
-
-/// The first item with the least key. [`Iterator::min_by_key`] takes more code.
-fn least<T, K: Ord>(items: impl Iterator<Item = T>, key: impl Fn(&T) -> K) -> Option<T> {
-    let mut least = None;
-    for item in items {
-        if least.as_ref().is_none_or(|least| key(&item) < key(least)) {
-            least = Some(item);
-        }
-    }
-    least
-}
-
-/// [`Ord::clamp`] for a `const fn`.
-const fn clamp(value: u64, low: u64, high: u64) -> u64 {
-    if value < low {
-        low
-    } else if value > high {
-        high
-    } else {
-        value
-    }
-}

@@ -51,7 +51,7 @@ impl Roll {
     /// Takes the ring of a follower.
     pub(super) fn note(&mut self, rid: Rid, number: u64) {
         let name = rid.value() as u32;
-        let place = crate::least(self.0.iter_mut(), |follower| match follower.name == name {
+        let place = crate::base::least(self.0.iter_mut(), |follower| match follower.name == name {
             true => 0,
             false => follower.rounds_left + 1,
         });

@@ -10,8 +10,8 @@ use super::field::{self, AddrBytes, BadField, zero};
 use super::header::{self, HEADER_BYTES, Header};
 use super::ids::{BlockNo, BootId, Fingerprint, HostId, Rid, VolumeId};
 use super::{BlockError, Field, Kind};
+use crate::base::checksum::Checksum;
 use crate::bounds::BLOCK_BYTES;
-use crate::platform::checksum::Checksum;
 
 /// Bytes between the header and the first record, chosen so that the records fill the block.
 const TABLE_HEAD_BYTES: usize = 36;

@@ -9,8 +9,8 @@ use super::field::{self, check, zero};
 use super::header::{self, Header};
 use super::ids::{BlockNo, Rid, Term, VolumeId};
 use super::{BlockError, Field, Kind};
+use crate::base::checksum::Checksum;
 use crate::bounds::BLOCK_BYTES;
-use crate::platform::checksum::Checksum;
 
 /// The last ring. An unwritten or damaged doorbell is ignored, because askers ring again.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]

@@ -8,8 +8,8 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use super::ids::{Ballot, Rid, Term};
 use super::wire::WireError;
 use super::{BlockError, Field};
+use crate::base::checksum::all_zero;
 use crate::bounds::TERM_MAX;
-use crate::platform::checksum::all_zero;
 
 /// A field with an invalid value. It converts to the error of its block or message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -67,7 +67,7 @@ impl Geometry {
             clients_blocks,
             clients_max,
             reserved: BlockNo(reserved),
-            reserved_blocks: crate::clamp(device_blocks, 0, DEVICE_BLOCKS_LIMIT) - reserved,
+            reserved_blocks: crate::base::clamp(device_blocks, 0, DEVICE_BLOCKS_LIMIT) - reserved,
         })
     }
 

@@ -8,8 +8,8 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned, transmut
 use super::field::zero_array;
 use super::ids::{BlockNo, VolumeId};
 use super::{BlockError, Field};
+use crate::base::checksum::{Checksum, Zeros};
 use crate::bounds::BLOCK_BYTES;
-use crate::platform::checksum::{Checksum, Zeros};
 
 /// Format version that this build writes and reads.
 pub const VERSION: u16 = 1;

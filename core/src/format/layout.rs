@@ -2,8 +2,8 @@
 
 use super::ids::BlockNo;
 use super::{Doorbell, SUPER_COPIES, SuperBlock, encode_empty, encode_table_block, header};
+use crate::base::checksum::Checksum;
 use crate::bounds::REGION_BLOCKS;
-use crate::platform::checksum::Checksum;
 
 /// The writes that format a new volume, for a platform without a format tool.
 ///
@@ -88,10 +88,10 @@ mod tests {
     use std::vec;
 
     use super::*;
+    use crate::base::checksum::portable;
     use crate::bounds::BLOCK_BYTES;
     use crate::format::ids::{VolumeId, VolumeKey};
     use crate::format::{BlockError, Geometry, RegionBlock, TableBlock};
-    use crate::platform::checksum::portable;
 
     fn volume() -> NewVolume {
         let geometry = Geometry::plan(256, 70).unwrap();

@@ -10,9 +10,9 @@ use super::field::{self, AddrBytes, BadField, check, zero, zero_array};
 use super::header::{self, Header};
 use super::ids::{Ballot, BlockNo, BootId, HostId, Rid, Term, VolumeId, WriteNr};
 use super::{BlockError, Field, Kind};
+use crate::base::checksum::{Checksum, PaddedChecksum, ZeroRuns, padded};
+use crate::base::time::Duration;
 use crate::bounds::{BLOCK_BYTES, DOUBLINGS_MAX, FENCE_PARAM_BYTES, LOG_ENTRIES_MAX, QUIET_MS_MAX};
-use crate::platform::checksum::{Checksum, PaddedChecksum, ZeroRuns, padded};
-use crate::platform::time::Duration;
 
 /// A voter publishes this for the host that may have to fence it. The text is UTF-8 by convention,
 /// padded with zeros.

@@ -11,9 +11,9 @@ use super::geometry::GeometryBytes;
 use super::header::{self, Header};
 use super::ids::{Ballot, BlockNo, Fingerprint, Mark, Term, VolumeId, VolumeKey};
 use super::{BlockError, Field, Geometry, Kind, PackedEntry};
+use crate::base::checksum::{Checksum, all_zero};
 use crate::bounds::BLOCK_BYTES;
 use crate::bounds::COUNTER_MAX;
-use crate::platform::checksum::{Checksum, all_zero};
 
 /// The content of one copy of the super block.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]

@@ -12,7 +12,6 @@
 //! - [`read_mark`]: detects a read that leaves its buffer unfilled.
 //! - [`conformance`]: tests whether a disk meets the assumptions of the election.
 
-pub mod checksum;
 pub mod config;
 pub mod conformance;
 pub mod debounce;
@@ -26,4 +25,5 @@ pub mod net;
 pub mod read_mark;
 pub(crate) mod request_ids;
 pub(crate) mod spares;
-pub mod time;
+
+pub use crate::base::{checksum, time};

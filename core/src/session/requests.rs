@@ -1,9 +1,9 @@
 //! The client's side of a session: requests that may have to be sent again.
 
 use super::place;
+use crate::base::least;
 use crate::bounds::{REQUEST_KEPT_BYTES, REQUESTS_IN_FLIGHT_MAX};
 use crate::format::wire::{Command, RequestId};
-use crate::least;
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 enum State {

@@ -1,9 +1,9 @@
 //! Tracks what the other voters write in the region, and counts their votes and pre-votes.
 
+use crate::base::least;
 use crate::bounds::Limits;
 use crate::format::ids::{Ballot, Rid, Term, WriteNr};
 use crate::format::{Answer, QuorumHead, VoteKind};
-use crate::least;
 use crate::platform::time::{Duration, Instant};
 
 /// The newest block of one voter, by write number. The layout is compact, because a `Peer` is kept

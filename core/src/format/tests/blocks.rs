@@ -5,9 +5,9 @@ use std::string::ToString;
 use std::vec;
 
 use super::*;
+use crate::base::checksum::padded;
 use crate::bounds::{LOG_ENTRIES_MAX, TERM_MAX};
 use crate::format::{CLIENTS_PER_BLOCK, Kind, PackedEntry, RegionEntries, SUPER_COPIES, VERSION, identify};
-use crate::platform::checksum::padded;
 
 #[test]
 fn every_changed_byte_is_refused() {

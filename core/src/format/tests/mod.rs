@@ -22,8 +22,8 @@ use super::{
     QuorumHead, RegionBlock, SuperBlock, TableBlock, VoteKind, encode_empty, encode_quorum,
     encode_table_block,
 };
+use crate::base::time::Duration;
 use crate::bounds::BLOCK_BYTES;
-use crate::platform::time::Duration;
 
 /// The other routine: every test of a block thereby checks that the routine is pluggable.
 fn hardware(bytes: &[u8]) -> u32 {

@@ -8,6 +8,7 @@ use super::any::{
     maybe,
 };
 use super::*;
+use crate::base::checksum::portable;
 use crate::bounds::{MESSAGE_BYTES_MAX, TERM_MAX};
 use crate::format::CLIENTS_PER_BLOCK;
 use crate::format::hello::{Offer, hello};
@@ -15,7 +16,6 @@ use crate::format::wire::{
     BODY_BYTES_MAX, Command, Greeting, Message, RequestId, Status, Welcome, decode_pong, encode_pong,
     frame_length,
 };
-use crate::platform::checksum::portable;
 
 #[test]
 fn super_blocks_come_back() {

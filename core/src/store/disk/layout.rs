@@ -6,8 +6,8 @@ mod quota;
 
 use super::blocks::{LOG_BYTES, MAP_BYTES};
 use super::log::RecordHead;
+use crate::base::clamp;
 use crate::bounds::BLOCK_BYTES;
-use crate::clamp;
 use crate::store::limits::{
     DEPTH_LIMIT, Format, LONG_KEY_CACHE_FACTOR, PAGES_LIMIT, SERVES_LARGE, SMALL_REQUEST_BYTES,
     cache_pages_for,

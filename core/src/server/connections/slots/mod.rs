@@ -1,8 +1,8 @@
 //! Assigns connections to slots, and queues them for sending and closing.
 
+use crate::base::least;
 use crate::bounds::{UNAUTHENTICATED_GRACE, UNAUTHENTICATED_GRACE_MAX, UNAUTHENTICATED_MAX};
 use crate::format::ids::Fingerprint;
-use crate::least;
 use crate::platform::net::ConnId;
 use crate::platform::time::{Duration, Instant};
 use crate::server::memory::{ConnSlot, Due, NONE, Queue, Role};

@@ -1,8 +1,8 @@
 //! Plans and upgrades stores for hosts with ample memory: format 4.
 
 use super::{LOG_BYTES, Layout, RecordHead, Scale};
+use crate::base::clamp;
 use crate::bounds::BLOCK_BYTES;
-use crate::clamp;
 use crate::store::limits::{Format, LARGE_REQUEST_BYTES_LIMIT, REQUEST_BYTES_LIMIT, SERVES_LARGE};
 
 /// A build plans only what it can lead.
