@@ -20,18 +20,10 @@
 // Denied and not forbidden, because sys/kernel.rs needs it.
 #![deny(unsafe_code)]
 
-#[cfg(test)]
-mod aborts;
 pub mod cli;
-pub mod clock;
-mod complain;
-pub mod disk;
-pub mod entropy;
 pub mod fence;
 pub mod host;
 pub mod kv;
-pub mod machine;
-pub mod net;
 mod node;
 pub mod offline;
 pub mod placement;
@@ -40,11 +32,13 @@ mod remains;
 mod report;
 pub mod runtime;
 mod setup;
+mod shim;
 mod sys;
 mod text_file;
-pub mod untrusted;
 
-const _: () = assert!(
-    !ostrakon_core::safety::FOR_TESTS_ONLY,
-    "core was built for the simulator (feature `rules-off`, or `--cfg ostrakon_sim`): no real device may meet it"
-);
+#[cfg(test)]
+use ostrakon_harness::aborts;
+#[doc(inline)]
+pub use ostrakon_linux_shim::{clock, entropy};
+use shim::complain;
+pub use shim::{disk, machine, net, untrusted};

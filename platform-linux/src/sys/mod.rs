@@ -11,17 +11,10 @@
 //! - `inspect` reads files despite a shortage of descriptors. `kernel` has the unsafe system calls.
 
 pub(crate) mod address;
-pub(crate) mod block_device;
 pub(crate) mod boot_mounts;
-pub(crate) mod bounded;
-pub(crate) mod cached_path;
-pub(crate) mod child;
 pub(crate) mod device_tag;
-pub(crate) mod devices;
-pub(crate) mod durable;
 pub(crate) mod echo;
 pub(crate) mod environment;
-pub(crate) mod inspect;
 pub(crate) mod kernel;
 pub(crate) mod memory_lock;
 pub(crate) mod memory_size;
@@ -34,3 +27,7 @@ pub(crate) mod root;
 pub(crate) mod signature;
 pub(crate) mod tcp;
 pub(crate) mod temp_dir;
+
+pub(crate) use ostrakon_linux_shim::sys::{
+    block_device, bounded, cached_path, child, devices, durable, inspect,
+};

@@ -19,6 +19,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod aborts;
 pub mod bench;
 pub mod cargo;
 pub mod cluster;

@@ -9,11 +9,12 @@ use ostrakon_harness::processes::{run, succeed};
 use ostrakon_released::Trial;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-const CRATES: [&str; 5] = [
+const CRATES: [&str; 6] = [
     "ostrakon-core",
     "ostrakon-c",
     "ostrakon-kit",
     "ostrakon-linux",
+    "ostrakon-linux-shim",
     "ostrakon-mirror",
 ];
 
@@ -62,10 +63,11 @@ pub(crate) fn from_crates(folder: &Path) -> Result<PathBuf> {
         }
     }
     // The packaged crates stand in for those of the registry.
-    let [core, mirror] = ["ostrakon-core", "ostrakon-mirror"].map(|name| {
-        let path = folder.join(format!("{name}-{VERSION}"));
-        format!("--config=patch.crates-io.{name}.path='{}'", path.display())
-    });
+    let [core, mirror, shim]: [String; 3] =
+        ["ostrakon-core", "ostrakon-mirror", "ostrakon-linux-shim"].map(|name| {
+            let path = folder.join(format!("{name}-{VERSION}"));
+            format!("--config=patch.crates-io.{name}.path='{}'", path.display())
+        });
     let kit = folder.join(format!("ostrakon-kit-{VERSION}"));
     succeed(cargo_in(&kit, "check --all-features").arg(&core))?;
     let c_files = [
@@ -79,7 +81,7 @@ pub(crate) fn from_crates(folder: &Path) -> Result<PathBuf> {
         folder,
         &format!("install --locked --root . --path ostrakon-linux-{VERSION}"),
     );
-    succeed(install.args([core, mirror]))?;
+    succeed(install.args([core, mirror, shim]))?;
     Ok(folder.join("bin/ostrakon"))
 }
 

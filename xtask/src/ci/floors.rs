@@ -9,14 +9,23 @@ struct House {
     floors: &'static [&'static [&'static str]],
 }
 
-const HOUSES: [House; 4] = [
+const HOUSES: [House; 5] = [
+    House {
+        sources: "platform-linux/shim/src/",
+        within: &[],
+        floors: &[
+            &["sys", "clock", "complain", "entropy", "machine", "untrusted"],
+            &["disk", "net"],
+            &["lib"],
+        ],
+    },
     House {
         sources: "platform-linux/src/",
         within: &[],
         floors: &[
             &[
                 "sys",
-                "aborts",
+                "shim",
                 "clock",
                 "complain",
                 "entropy",

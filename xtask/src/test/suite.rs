@@ -28,11 +28,12 @@ pub(super) enum Class {
 }
 
 /// The suites that do not only compute, by the beginning of their names.
-const CLASSES: [(&str, Class); 13] = [
+const CLASSES: [(&str, Class); 14] = [
     ("tests/clusters: plain", Class::Plain),
     ("tests/clusters: root", Class::Root),
     ("tests/clusters: timed", Class::Timed),
     ("platform-linux:", Class::Light),
+    ("platform-linux/shim:", Class::Light),
     ("tests/etcd: etcd", Class::Light),
     ("tests/harness", Class::Light),
     ("tests/released", Class::Light),
@@ -222,7 +223,7 @@ mod tests {
         };
         assert_eq!(class("tests/clusters", "root"), Class::Root);
         assert_eq!(class("tests/clusters", "plain"), Class::Plain);
-        assert_eq!(class("platform-linux", "conformance"), Class::Light);
+        assert_eq!(class("platform-linux/shim", "failover"), Class::Light);
         assert_eq!(class("core", "ostrakon_core"), Class::Computing);
     }
 

@@ -79,11 +79,9 @@ mod tests {
             limit: need / 3,
             stderr: String::new(),
         });
-        let already = Ok(Output {
-            status: None,
-            stdout: b"Success: Already OFF\n".to_vec(),
-            stderr: Vec::new(),
-        });
+        let mut output: Output = Output::default();
+        output.stdout = b"Success: Already OFF\n".to_vec();
+        let already: Result<Output, AgentError> = Ok(output);
         judge(1, 0, &killed);
         assert_eq!(judge(2, 31, &already), None);
         assert_eq!(

@@ -25,6 +25,7 @@ mod pool;
 )]
 mod ring;
 pub(crate) mod stack;
+#[doc(hidden)]
 mod undo;
 mod worker;
 
@@ -33,8 +34,10 @@ pub use error::IoError;
 pub use file::{Access, Caching, DeviceFile, DeviceKind, Hold, OpenError, is_block_device};
 pub use pool::{Completed, Outcome, Pool};
 pub use stack::{Disk, Stack};
-pub(crate) use undo::{SavedBlocks, UndoFile};
-pub(crate) use worker::keep_threads_ordinary;
+#[doc(hidden)]
+pub use undo::{SavedBlocks, UndoFile};
+#[doc(hidden)]
+pub use worker::keep_threads_ordinary;
 
 use std::os::fd::BorrowedFd;
 

@@ -27,7 +27,8 @@ pub fn printable(bytes: impl AsRef<[u8]>) -> String {
 }
 
 /// These words as one command line for the shell.
-pub(crate) fn shell_line(words: &[impl AsRef<str>]) -> String {
+#[doc(hidden)]
+pub fn shell_line(words: &[impl AsRef<str>]) -> String {
     let quoter = shlex::Quoter::new().allow_nul(true);
     quoter
         .join(words.iter().map(AsRef::as_ref))
@@ -35,7 +36,8 @@ pub(crate) fn shell_line(words: &[impl AsRef<str>]) -> String {
 }
 
 /// A path as one word of a command that a message suggests.
-pub(crate) fn shell_word(path: impl AsRef<Path>) -> String {
+#[doc(hidden)]
+pub fn shell_word(path: impl AsRef<Path>) -> String {
     shell_line(&[path.as_ref().to_string_lossy()])
 }
 

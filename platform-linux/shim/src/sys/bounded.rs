@@ -11,7 +11,7 @@ static PENDING: Mutex<BTreeSet<(PathBuf, Instant)>> = Mutex::new(BTreeSet::new()
 
 /// Runs `work` in a thread, and waits for at most `limit`. Fails at once while an earlier call on this
 /// path is older than `limit`, so that a hung path accumulates neither threads nor delays.
-pub(crate) fn call<T: Send + 'static>(
+pub fn call<T: Send + 'static>(
     path: &Path,
     limit: Duration,
     work: impl FnOnce(&Path) -> T + Send + 'static,

@@ -21,13 +21,13 @@ fn open(path: &Path) -> rustix::io::Result<OwnedFd> {
 }
 
 /// Whether the kernel knows, without asking the filesystem, if this path exists. Never before Linux 5.12.
-pub(crate) fn is_cached(path: &Path) -> bool {
+pub fn is_cached(path: &Path) -> bool {
     matches!(open(path), Ok(_) | Err(rustix::io::Errno::NOENT))
 }
 
 /// The numbers of the block device at `path`, if the kernel has the path in its cache. It has while
 /// the file is open. Always `None` before Linux 5.12.
-pub(crate) fn block_device(path: &Path) -> Option<(u32, u32)> {
+pub fn block_device(path: &Path) -> Option<(u32, u32)> {
     let file = (0..TRIES).find_map(|_| inspect::outwait_shortage(path, open).ok())?;
     let found = statx(
         file,

@@ -20,54 +20,54 @@ const TRY_INTERVAL: Duration = Duration::from_millis(10);
 /// Longest wait. It needs a limit, because the waiting thread may be the only one that closes files.
 const SHORTAGE_TIME_MAX: Duration = Duration::from_secs(10);
 
-pub(crate) fn open(path: impl AsRef<Path>) -> io::Result<File> {
+pub fn open(path: impl AsRef<Path>) -> io::Result<File> {
     outwait_shortage(path.as_ref(), File::open)
 }
 
-pub(crate) fn read(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
+pub fn read(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
     outwait_shortage(path.as_ref(), fs::read)
 }
 
-pub(crate) fn read_to_string(path: impl AsRef<Path>) -> io::Result<String> {
+pub fn read_to_string(path: impl AsRef<Path>) -> io::Result<String> {
     outwait_shortage(path.as_ref(), fs::read_to_string)
 }
 
 /// The text of a file without blanks at its ends.
-pub(crate) fn text(file: &Path) -> Option<String> {
+pub fn text(file: &Path) -> Option<String> {
     Some(read_to_string(file).ok()?.trim().to_owned())
 }
 
 /// The last part of a path.
-pub(crate) fn name(path: &Path) -> String {
+pub fn name(path: &Path) -> String {
     path.file_name()
         .unwrap_or_default()
         .to_string_lossy()
         .into_owned()
 }
 
-pub(crate) fn read_link(path: impl AsRef<Path>) -> io::Result<PathBuf> {
+pub fn read_link(path: impl AsRef<Path>) -> io::Result<PathBuf> {
     outwait_shortage(path.as_ref(), fs::read_link)
 }
 
-pub(crate) fn canonicalize(path: impl AsRef<Path>) -> io::Result<PathBuf> {
+pub fn canonicalize(path: impl AsRef<Path>) -> io::Result<PathBuf> {
     outwait_shortage(path.as_ref(), fs::canonicalize)
 }
 
-pub(crate) fn metadata(path: impl AsRef<Path>) -> io::Result<Metadata> {
+pub fn metadata(path: impl AsRef<Path>) -> io::Result<Metadata> {
     outwait_shortage(path.as_ref(), fs::metadata)
 }
 
-pub(crate) fn symlink_metadata(path: impl AsRef<Path>) -> io::Result<Metadata> {
+pub fn symlink_metadata(path: impl AsRef<Path>) -> io::Result<Metadata> {
     outwait_shortage(path.as_ref(), fs::symlink_metadata)
 }
 
-pub(crate) fn exists(path: &Path) -> bool {
+pub fn exists(path: &Path) -> bool {
     metadata(path).is_ok()
 }
 
 /// The paths in a folder, or none if it cannot be read. The folder is closed at the return, so the
 /// caller holds no file descriptor while it waits for the next one.
-pub(crate) fn entries(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+pub fn entries(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     let list = |folder| -> io::Result<Vec<_>> {
         let paths = fs::read_dir(folder)?.map(|entry| entry.map(|entry| entry.path()));
         paths
@@ -78,7 +78,7 @@ pub(crate) fn entries(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
 }
 
 /// Repeats `action` while it fails for lack of file descriptors or memory.
-pub(crate) fn outwait_shortage<'a, T, E: Failure>(
+pub fn outwait_shortage<'a, T, E: Failure>(
     path: &'a Path,
     mut action: impl FnMut(&'a Path) -> Result<T, E>,
 ) -> Result<T, E> {
@@ -99,7 +99,7 @@ pub(crate) fn outwait_shortage<'a, T, E: Failure>(
 }
 
 /// An error of a system call.
-pub(crate) trait Failure: std::fmt::Display {
+pub trait Failure: std::fmt::Display {
     fn is_shortage(&self) -> bool;
 }
 

@@ -12,7 +12,8 @@ use crate::complain::abort;
 pub struct AlignedBuffer {
     memory: MmapMut,
     /// Whether a request has had this buffer. Until then, its pages take no memory.
-    pub(crate) is_used: bool,
+    #[doc(hidden)]
+    pub is_used: bool,
 }
 
 impl AlignedBuffer {

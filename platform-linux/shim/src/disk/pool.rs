@@ -315,7 +315,8 @@ impl Pool {
     }
 
     /// Says once why the system has refused io_uring.
-    pub(crate) fn take_ring_refusal(&mut self) -> Option<io::Error> {
+    #[doc(hidden)]
+    pub fn take_ring_refusal(&mut self) -> Option<io::Error> {
         (self.ring_refusal.take()).or_else(|| self.ring.as_mut()?.refusal.take())
     }
 
@@ -371,12 +372,14 @@ impl Pool {
         self.stuck
     }
 
-    pub(crate) const fn has_failed_write(&self) -> bool {
+    #[doc(hidden)]
+    pub const fn has_failed_write(&self) -> bool {
         self.has_failed_write
     }
 
     /// Whether a write is under way, or has ever failed. Such a write may land later (A3).
-    pub(crate) fn may_write_late(&self) -> bool {
+    #[doc(hidden)]
+    pub fn may_write_late(&self) -> bool {
         self.has_failed_write || self.pending.values().any(|pending| is_write(&pending.request))
     }
 

@@ -25,7 +25,8 @@ pub fn hold(addr: SocketAddr) -> io::Result<OwnedFd> {
 }
 
 /// Listens on a port that is free, or that this user holds.
-pub(crate) fn listen(addr: SocketAddr, backlog: i32) -> io::Result<mio::net::TcpListener> {
+#[doc(hidden)]
+pub fn listen(addr: SocketAddr, backlog: i32) -> io::Result<mio::net::TcpListener> {
     let socket = socket(addr)?;
     // Old connections of an earlier mount must not block the port.
     sockopt::set_socket_reuseaddr(&socket, true)?;

@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 
 /// Syncs a file, and its name in its folder.
-pub(crate) fn sync_with_name(file: &File, path: &Path) -> io::Result<()> {
+pub fn sync_with_name(file: &File, path: &Path) -> io::Result<()> {
     file.sync_all()?;
     let path = std::path::absolute(path)?;
     match File::open(path.parent().unwrap_or(&path)).and_then(|folder| folder.sync_all()) {

@@ -18,7 +18,7 @@ use super::inspect::{self, entries};
 
 /// The lists of block devices in sysfs, or in a folder that stands for it.
 #[derive(Clone, Debug)]
-pub(crate) struct Sysfs(PathBuf);
+pub struct Sysfs(PathBuf);
 
 impl Default for Sysfs {
     fn default() -> Self {
@@ -27,21 +27,21 @@ impl Default for Sysfs {
 }
 
 impl Sysfs {
-    pub(crate) fn at(folder: impl Into<PathBuf>) -> Self {
+    pub fn at(folder: impl Into<PathBuf>) -> Self {
         Self(folder.into())
     }
 
-    pub(crate) fn device(&self, (major, minor): Device) -> BlockDevice {
+    pub fn device(&self, (major, minor): Device) -> BlockDevice {
         BlockDevice::at(self.0.join(format!("dev/block/{major}:{minor}")))
     }
 
     /// The numbers of all devices, also of those without a node in `/dev`.
-    pub(crate) fn numbers(&self) -> impl Iterator<Item = Device> + use<> {
+    pub fn numbers(&self) -> impl Iterator<Item = Device> + use<> {
         entries(&self.0.join("dev/block")).filter_map(|link| devices::number(&inspect::name(&link)))
     }
 
     /// The folder of a disk by the short path that people know.
-    pub(crate) fn usual_folder(&self, disk: &BlockDevice) -> PathBuf {
+    pub fn usual_folder(&self, disk: &BlockDevice) -> PathBuf {
         let usual = self.0.join("block").join(disk.name());
         if BlockDevice::at(&usual) == *disk {
             usual
@@ -51,7 +51,7 @@ impl Sysfs {
     }
 
     /// The loop devices on this device, or on one above it. sysfs lists none as a holder.
-    pub(crate) fn loops_on(&self, device: &BlockDevice) -> Vec<BlockDevice> {
+    pub fn loops_on(&self, device: &BlockDevice) -> Vec<BlockDevice> {
         let own = device.numbers_upward();
         let is_on_own =
             |disk: &BlockDevice| disk.backing_device().is_some_and(|number| own.contains(&number));
@@ -61,7 +61,7 @@ impl Sysfs {
     }
 
     /// The disks of each btrfs that the kernel has mounted.
-    pub(crate) fn disks_of_each_btrfs(&self) -> impl Iterator<Item = BTreeSet<Device>> + use<> {
+    pub fn disks_of_each_btrfs(&self) -> impl Iterator<Item = BTreeSet<Device>> + use<> {
         entries(&self.0.join("fs/btrfs")).map(|filesystem| {
             let disks = BlockDevice::all_in(&filesystem.join("devices"));
             disks.filter_map(|disk| disk.number()).collect()
@@ -69,7 +69,7 @@ impl Sysfs {
     }
 
     /// The errors of a mounted ext4 since its last `e2fsck`.
-    pub(crate) fn ext4_errors(&self, device: Device) -> Option<u64> {
+    pub fn ext4_errors(&self, device: Device) -> Option<u64> {
         let folder = self.0.join("fs/ext4").join(self.device(device).name());
         inspect::text(&folder.join("errors_count"))?.parse().ok()
     }
@@ -78,16 +78,16 @@ impl Sysfs {
 /// A block device. Each call reads sysfs anew. A device that is gone has no attributes and no
 /// neighbours.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) struct BlockDevice(PathBuf);
+pub struct BlockDevice(PathBuf);
 
 impl BlockDevice {
     /// The device with this folder. All links to one folder give equal values.
-    pub(crate) fn at(folder: impl AsRef<Path>) -> Self {
+    pub fn at(folder: impl AsRef<Path>) -> Self {
         Self(inspect::canonicalize(&folder).unwrap_or_else(|_| folder.as_ref().to_owned()))
     }
 
     /// The device of this host with this number.
-    pub(crate) fn of(number: Device) -> Self {
+    pub fn of(number: Device) -> Self {
         Sysfs::default().device(number)
     }
 
@@ -97,45 +97,45 @@ impl BlockDevice {
     }
 
     /// The folders above this one are those of the adapter and the connection.
-    pub(crate) fn folder(&self) -> &Path {
+    pub fn folder(&self) -> &Path {
         &self.0
     }
 
     /// The kernel's name.
-    pub(crate) fn name(&self) -> String {
+    pub fn name(&self) -> String {
         inspect::name(&self.0)
     }
 
-    pub(crate) fn number(&self) -> Option<Device> {
+    pub fn number(&self) -> Option<Device> {
         devices::number(&self.text("dev")?)
     }
 
-    pub(crate) fn has(&self, attribute: &str) -> bool {
+    pub fn has(&self, attribute: &str) -> bool {
         inspect::exists(&self.0.join(attribute))
     }
 
-    pub(crate) fn text(&self, attribute: &str) -> Option<String> {
+    pub fn text(&self, attribute: &str) -> Option<String> {
         inspect::text(&self.0.join(attribute))
     }
 
-    pub(crate) fn says(&self, attribute: &str, value: &str) -> bool {
+    pub fn says(&self, attribute: &str, value: &str) -> bool {
         self.text(attribute).is_some_and(|found| found == value)
     }
 
     /// One of the numbers in an attribute. 0 if this kind of device has no such number.
-    pub(crate) fn counter(&self, attribute: &str, position: usize) -> u64 {
+    pub fn counter(&self, attribute: &str, position: usize) -> u64 {
         let read = |text: String| text.split_whitespace().nth(position)?.parse().ok();
         self.text(attribute).and_then(read).unwrap_or(0)
     }
 
     /// The disk of a partition, or else this device.
-    pub(crate) fn whole(&self) -> Self {
+    pub fn whole(&self) -> Self {
         let disk = self.0.parent().filter(|_| self.has("partition"));
         Self(disk.unwrap_or(&self.0).to_owned())
     }
 
     /// The devices right below this one. None for a partition: see [`whole`](Self::whole).
-    pub(crate) fn below(&self) -> Vec<Self> {
+    pub fn below(&self) -> Vec<Self> {
         Self::all_in(&self.0.join("slaves")).collect()
     }
 
@@ -144,25 +144,25 @@ impl BlockDevice {
     }
 
     /// The devices right above this one.
-    pub(crate) fn above(&self) -> impl Iterator<Item = Self> + use<> {
+    pub fn above(&self) -> impl Iterator<Item = Self> + use<> {
         let partitions = entries(&self.0).map(Self).filter(|part| part.has("partition"));
         self.holders().chain(partitions)
     }
 
     /// All devices above this one, and then itself. Higher layers come first.
-    pub(crate) fn with_all_above(&self) -> Vec<Self> {
+    pub fn with_all_above(&self) -> Vec<Self> {
         let higher = self.above().flat_map(|above| above.with_all_above());
         higher.chain([self.clone()]).collect()
     }
 
     /// The numbers of this device, and of all above it.
-    pub(crate) fn numbers_upward(&self) -> BTreeSet<Device> {
+    pub fn numbers_upward(&self) -> BTreeSet<Device> {
         self.with_all_above().iter().filter_map(Self::number).collect()
     }
 
     /// Those of them that carry no other. A filesystem anywhere on this device prevents the exclusive
     /// open of one of these.
-    pub(crate) fn uppermost(&self) -> BTreeSet<Device> {
+    pub fn uppermost(&self) -> BTreeSet<Device> {
         let higher = BTreeSet::from_iter(self.above().flat_map(|above| above.uppermost()));
         if higher.is_empty() {
             BTreeSet::from_iter(self.number())
@@ -172,18 +172,18 @@ impl BlockDevice {
     }
 
     /// Whether one of these devices is this one, or is above it.
-    pub(crate) fn carries(&self, devices: &BTreeSet<Device>) -> bool {
+    pub fn carries(&self, devices: &BTreeSet<Device>) -> bool {
         !self.numbers_upward().is_disjoint(devices)
     }
 
     /// Whether this device is `lower`, or is above it.
-    pub(crate) fn lies_on(&self, lower: &Self) -> bool {
+    pub fn lies_on(&self, lower: &Self) -> bool {
         let whole = self.whole();
         [self, &whole].contains(&lower) || whole.below().iter().any(|next| next.lies_on(lower))
     }
 
     /// The paths of a multipath device, of either kind. None for any other device.
-    pub(crate) fn paths(&self) -> Vec<Self> {
+    pub fn paths(&self) -> Vec<Self> {
         if self.is_multipath() {
             self.below()
         } else {
@@ -193,7 +193,7 @@ impl BlockDevice {
 
     /// The paths of a disk with NVMe's own multipath. Only they have time-outs. The path to `nvme0n1`
     /// through controller 2 is `nvme0c2n1`.
-    pub(crate) fn nvme_paths(&self) -> Vec<Self> {
+    pub fn nvme_paths(&self) -> Vec<Self> {
         let disk = self.name();
         let Some((subsystem, number)) = disk.strip_prefix("nvme").and_then(|rest| rest.split_once('n'))
         else {

@@ -8,8 +8,8 @@ use std::time::Duration as StdDuration;
 use ostrakon_core::format::ids::BlockNo;
 use ostrakon_core::platform::conformance::{Conformance, Side};
 use ostrakon_core::platform::time::Duration;
-use ostrakon_linux::clock;
-use ostrakon_linux::disk::{Access, BlockIo, DeviceFile, IoError, Pool};
+use ostrakon_linux_shim::clock;
+use ostrakon_linux_shim::disk::{Access, BlockIo, DeviceFile, IoError, Pool};
 
 const TRANSFER: u32 = 16;
 const LIMIT: Duration = Duration::from_secs(20);

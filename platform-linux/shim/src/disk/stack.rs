@@ -110,7 +110,8 @@ impl Stack {
     }
 
     /// A disk whose driver is not known to give up a write.
-    pub(crate) fn unknown_driver(&self) -> Option<&Disk> {
+    #[doc(hidden)]
+    pub fn unknown_driver(&self) -> Option<&Disk> {
         self.disks
             .iter()
             .find(|disk| matches!(disk.driver, Driver::Unknown(_)))
@@ -160,7 +161,8 @@ impl Disk {
     }
 
     /// Whether no setting limits the time of a write.
-    pub(crate) const fn never_gives_up(&self) -> bool {
+    #[doc(hidden)]
+    pub const fn never_gives_up(&self) -> bool {
         matches!(self.driver, Driver::NeverGivesUp(_))
     }
 

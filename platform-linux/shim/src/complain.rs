@@ -20,7 +20,7 @@ const LINE_BYTES_MAX: usize = 4096;
 const LAST_LINE_TIME: Duration = Duration::from_millis(100);
 
 /// Prints a line on stderr, and ends the process.
-pub(crate) fn abort(why: impl Display) -> ! {
+pub fn abort(why: impl Display) -> ! {
     // A program would go on while its supervisor dumps core.
     let _ = set_dumpable_behavior(DumpableBehavior::NotDumpable);
     if getpid() == Pid::INIT {
@@ -34,7 +34,8 @@ pub(crate) fn abort(why: impl Display) -> ! {
 
 /// How urgent a line is. The numbers are those of syslog(3).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Priority {
+#[non_exhaustive]
+pub enum Priority {
     Error = 3,
     Warning = 4,
     Notice = 5,
@@ -43,26 +44,26 @@ pub(crate) enum Priority {
 
 impl Priority {
     /// The start of a line, from which the journal takes its priority.
-    pub(crate) fn prefix(self) -> String {
+    pub fn prefix(self) -> String {
         format!("<{}>", self as u8)
     }
 }
 
 /// Whether systemd has connected this output to its journal. A program that has redirected the
 /// output still passes the variable on, so the numbers must agree (systemd.exec(5)).
-pub(crate) fn is_journal(output: impl AsFd) -> bool {
+pub fn is_journal(output: impl AsFd) -> bool {
     let is_this =
         |named| rustix::fs::fstat(output).is_ok_and(|is| named == format!("{}:{}", is.st_dev, is.st_ino));
     std::env::var("JOURNAL_STREAM").is_ok_and(is_this)
 }
 
 /// Prints an error on stderr. If stderr is full, the line is lost.
-pub(crate) fn complain(why: impl Display) {
+pub fn complain(why: impl Display) {
     log(Priority::Error, why);
 }
 
 /// Like [`complain`], for a line of any priority.
-pub(crate) fn log(priority: Priority, why: impl Display) {
+pub fn log(priority: Priority, why: impl Display) {
     let prefix = is_journal(io::stderr()).then(|| priority.prefix());
     let line = format!("{}ostrakon: {why}\n", prefix.unwrap_or_default());
     let line = &line.as_bytes()[..line.len().min(LINE_BYTES_MAX)];

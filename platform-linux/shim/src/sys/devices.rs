@@ -8,15 +8,15 @@ use rustix::fs::{major, minor};
 use super::inspect::{self, entries};
 
 /// A block device, by its major and minor number.
-pub(crate) type Device = (u32, u32);
+pub type Device = (u32, u32);
 
 /// Parses a device number, as the kernel writes it.
-pub(crate) fn number(text: &str) -> Option<Device> {
+pub fn number(text: &str) -> Option<Device> {
     let (major, minor) = text.split_once(':')?;
     Some((major.parse().ok()?, minor.parse().ok()?))
 }
 
-pub(crate) fn block_device(path: impl AsRef<Path>) -> Option<Device> {
+pub fn block_device(path: impl AsRef<Path>) -> Option<Device> {
     let found = inspect::metadata(path).ok()?;
     let device = found.rdev();
     found
@@ -27,7 +27,7 @@ pub(crate) fn block_device(path: impl AsRef<Path>) -> Option<Device> {
 
 /// Path of a device. `None` if the device is gone. In a container, the device may have another name
 /// than the kernel's, also in a subfolder.
-pub(crate) fn name(device: Device) -> Option<PathBuf> {
+pub fn name(device: Device) -> Option<PathBuf> {
     let (major, minor) = device;
     let told = inspect::read_to_string(format!("/sys/dev/block/{major}:{minor}/uevent")).ok()?;
     let name = told.lines().find_map(|line| line.strip_prefix("DEVNAME="))?;
@@ -56,7 +56,7 @@ fn find_node(folder: &Path, device: Device) -> Option<PathBuf> {
     })
 }
 
-pub(crate) fn numbers(device: u64) -> Device {
+pub fn numbers(device: u64) -> Device {
     (rustix::fs::major(device), rustix::fs::minor(device))
 }
 

@@ -153,7 +153,8 @@ impl DeviceFile {
     }
 
     /// Like [`open`](Self::open), for a disk that holds no volume.
-    pub(crate) fn open_with_any_sectors(path: &Path, access: Access) -> Result<Self, OpenError> {
+    #[doc(hidden)]
+    pub fn open_with_any_sectors(path: &Path, access: Access) -> Result<Self, OpenError> {
         let os = |error: Errno| OpenError::Os {
             path: path.to_owned(),
             error: error.into(),
@@ -230,26 +231,31 @@ impl DeviceFile {
     }
 
     /// Limits the wait for each read and for the size. Dropping the device no longer waits at all.
-    pub(crate) fn set_read_timeout(&mut self, limit: Duration) {
+    #[doc(hidden)]
+    pub fn set_read_timeout(&mut self, limit: Duration) {
         self.read_timeout = Some(limit);
         self.close_in_background();
     }
 
     /// Keeps a hung filesystem from blocking the thread that drops this device.
-    pub(crate) fn close_in_background(&self) {
+    #[doc(hidden)]
+    pub fn close_in_background(&self) {
         self.file.close_in_background();
     }
 
     /// Lets the numbers of the super blocks mean those of a copy or a witness of this volume.
-    pub(crate) const fn set_mirrored(&mut self, volume: Option<VolumeId>) {
+    #[doc(hidden)]
+    pub const fn set_mirrored(&mut self, volume: Option<VolumeId>) {
         self.mirrored = volume;
     }
 
-    pub(crate) fn set_saved_blocks(&mut self, saved: Option<SavedBlocks>) {
+    #[doc(hidden)]
+    pub fn set_saved_blocks(&mut self, saved: Option<SavedBlocks>) {
         self.saved = saved;
     }
 
-    pub(crate) const fn mirrored(&self) -> Option<VolumeId> {
+    #[doc(hidden)]
+    pub const fn mirrored(&self) -> Option<VolumeId> {
         self.mirrored
     }
 
@@ -259,7 +265,8 @@ impl DeviceFile {
     }
 
     /// The file, unless a read or write needs more than one system call.
-    pub(crate) fn plain_file(&self) -> Option<BorrowedFd<'_>> {
+    #[doc(hidden)]
+    pub fn plain_file(&self) -> Option<BorrowedFd<'_>> {
         let is_plain = self.caching == Caching::Direct && self.delay.is_zero() && self.stall.is_none();
         is_plain.then(|| self.file.as_fd())
     }
@@ -332,7 +339,8 @@ impl DeviceFile {
     }
 
     /// Like [`hold`](Self::hold), but fails unless the kernel grants a real lock.
-    pub(crate) fn lock(&self, hold: Hold) -> Result<bool, IoError> {
+    #[doc(hidden)]
+    pub fn lock(&self, hold: Hold) -> Result<bool, IoError> {
         let operation = match hold {
             // A voter holds its copy alone, and a witness may be made anew at any time.
             Hold::Shared if self.mirrored.is_some() => return Ok(true),
@@ -361,7 +369,8 @@ impl DeviceFile {
     }
 
     /// Like [`read_at`](Self::read_at), and finds the labels of a copy or a witness.
-    pub(crate) fn read_unmoved(&self, first: BlockNo, bytes: &mut [u8]) -> Result<(), IoError> {
+    #[doc(hidden)]
+    pub fn read_unmoved(&self, first: BlockNo, bytes: &mut [u8]) -> Result<(), IoError> {
         read_and_judge(first, bytes, |first, bytes| self.read_once(first, bytes))
     }
 
@@ -399,12 +408,14 @@ impl DeviceFile {
     }
 
     /// The counterpart of [`read_unmoved`](Self::read_unmoved). It is durable after the next flush.
-    pub(crate) fn write_unmoved(&self, first: BlockNo, bytes: &[u8]) -> Result<(), IoError> {
+    #[doc(hidden)]
+    pub fn write_unmoved(&self, first: BlockNo, bytes: &[u8]) -> Result<(), IoError> {
         self.write_before(None, first, bytes, false)
     }
 
     /// Like [`write_at`](Self::write_at). The rest of a short write is not begun after `deadline`.
-    pub(crate) fn write_before(
+    #[doc(hidden)]
+    pub fn write_before(
         &self,
         deadline: Option<Deadline>,
         first: BlockNo,

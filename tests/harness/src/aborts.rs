@@ -7,7 +7,7 @@ use std::{env, thread};
 const IN_CHILD: &str = "OSTRAKON_TEST_CHILD";
 
 /// Runs the current test again in a child process, where `body` must abort.
-pub(crate) fn assert_aborts(body: impl FnOnce()) {
+pub fn assert_aborts(body: impl FnOnce()) {
     if env::var_os(IN_CHILD).is_some() {
         return body();
     }

@@ -18,7 +18,7 @@ use crate::sys::durable;
 
 /// Each call resolves the path again, so that a deleted file is an error, and the loop never waits for it.
 #[derive(Debug)]
-pub(crate) struct UndoFile {
+pub struct UndoFile {
     replica: PathBuf,
     codec: Codec,
     seat: SeatNumber,
@@ -52,9 +52,9 @@ fn read_sparse(file: &File, first: BlockNo, bytes: &mut [u8]) -> io::Result<()> 
 
 impl UndoFile {
     /// The undo file leaves this much of its filesystem to others.
-    pub(crate) const RESERVE_BYTES: u64 = 16 << 20;
+    pub const RESERVE_BYTES: u64 = 16 << 20;
 
-    pub(crate) fn of(replica: &Path, codec: Codec, seat: SeatNumber) -> Self {
+    pub fn of(replica: &Path, codec: Codec, seat: SeatNumber) -> Self {
         Self {
             replica: replica.to_owned(),
             codec,
@@ -64,7 +64,7 @@ impl UndoFile {
     }
 
     /// Beside a replica that is a file, and in the state directory for a block device.
-    pub(crate) fn path(&self) -> PathBuf {
+    pub fn path(&self) -> PathBuf {
         if is_block_device(&self.replica) {
             let name: String = format!("{}-seat{}.undo", self.codec.identity.volume, self.seat);
             return crate::machine::state_folder().join("ostrakon").join(name);
@@ -79,7 +79,7 @@ impl UndoFile {
     }
 
     /// How much the file could grow now. Fails if it cannot be created.
-    pub(crate) fn capacity_bytes(&self) -> io::Result<u64> {
+    pub fn capacity_bytes(&self) -> io::Result<u64> {
         self.exists()?;
         let path: PathBuf = std::path::absolute(self.path())?;
         let directory: &Path = path
@@ -112,7 +112,7 @@ impl UndoFile {
         }
     }
 
-    pub(crate) fn remove(&self) -> io::Result<()> {
+    pub fn remove(&self) -> io::Result<()> {
         if self.exists()? {
             fs::remove_file(self.path())?;
         }
@@ -145,7 +145,7 @@ impl UndoFile {
     }
 
     /// Opens the file for an offline tool. Fails unless it is the one that the replica's label names.
-    pub(crate) fn saved_blocks(&self, id: UndoId) -> io::Result<SavedBlocks> {
+    pub fn saved_blocks(&self, id: UndoId) -> io::Result<SavedBlocks> {
         let (file, mut header) = (self.open(File::options().read(true))?, [0; BLOCK_BYTES]);
         read_sparse(&file, UNDO_HEADER, &mut header)?;
         match header == self.codec.undo_header(id) {
@@ -181,7 +181,7 @@ impl BlockIo for UndoFile {
 
 /// An undo file that belongs to its replica.
 #[derive(Debug)]
-pub(crate) struct SavedBlocks {
+pub struct SavedBlocks {
     file: File,
     codec: Codec,
     id: UndoId,
@@ -189,7 +189,7 @@ pub(crate) struct SavedBlocks {
 
 impl SavedBlocks {
     /// For each of these blocks, its content before the resync. `None` if the resync has not changed it.
-    pub(crate) fn read(&self, first: BlockNo, count: usize) -> Result<Vec<Option<Box<Block>>>, IoError> {
+    pub fn read(&self, first: BlockNo, count: usize) -> Result<Vec<Option<Box<Block>>>, IoError> {
         let mut entries: Vec<u8> = vec![0; count * BLOCK_BYTES];
         read_sparse(&self.file, first, &mut entries).map_err(io_error)?;
         let decode = |(at, entry): (u64, &[u8])| {

@@ -31,22 +31,23 @@ const KILL_PATIENCE: Duration = Duration::from_secs(1);
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How a child ended, and the beginning of what it wrote.
-#[derive(Debug)]
-pub(crate) struct Output {
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Output {
     /// `None` if the child took too long, and was killed with its process group.
-    pub(crate) status: Option<ExitStatus>,
-    pub(crate) stdout: Vec<u8>,
-    pub(crate) stderr: Vec<u8>,
+    pub status: Option<ExitStatus>,
+    pub stdout: Vec<u8>,
+    pub stderr: Vec<u8>,
 }
 
 impl Output {
-    pub(crate) fn is_success(&self) -> bool {
+    pub fn is_success(&self) -> bool {
         self.status.is_some_and(|status| status.success())
     }
 
     /// The last lines of stderr as one line, safe to print. A line is never cut, because nobody
     /// could find half a password in it.
-    pub(crate) fn message(&self) -> String {
+    pub fn message(&self) -> String {
         let lines = self.stderr.split(|&byte| byte == b'\n').rev();
         let whole = lines.skip(usize::from(self.stderr.len() == OUTPUT_BYTES_MAX));
         let mut bytes = 0;
@@ -64,7 +65,7 @@ impl Output {
 ///
 /// # Errors
 /// An error of the system, if the program cannot be started.
-pub(crate) fn run(mut command: Command, input: &str, limit: Duration) -> io::Result<Output> {
+pub fn run(mut command: Command, input: &str, limit: Duration) -> io::Result<Output> {
     // The threads come first, so that no child runs without its input.
     let (stdin, mut to_stdin) = io::pipe()?;
     let ((stdout, to_stdout), (stderr, to_stderr)) = (Capture::start()?, Capture::start()?);
@@ -88,7 +89,7 @@ pub(crate) fn run(mut command: Command, input: &str, limit: Duration) -> io::Res
 ///
 /// # Errors
 /// An error of the system, if the program cannot be started.
-pub(crate) fn status(
+pub fn status(
     mut command: Command,
     limit: Duration,
     is_interrupted: impl FnMut() -> bool,
@@ -199,7 +200,7 @@ impl Pipe {
 }
 
 /// Waits until the process has ended. `false` if the time limit passes first.
-pub(crate) fn wait_for_end(pidfd: &OwnedFd, limit: Duration) -> io::Result<bool> {
+pub fn wait_for_end(pidfd: &OwnedFd, limit: Duration) -> io::Result<bool> {
     let deadline = Instant::now() + limit;
     loop {
         let left = deadline.saturating_duration_since(Instant::now());
@@ -218,7 +219,7 @@ pub(crate) fn wait_for_end(pidfd: &OwnedFd, limit: Duration) -> io::Result<bool>
 }
 
 /// An exit status in words.
-pub(crate) fn describe(status: ExitStatus) -> String {
+pub fn describe(status: ExitStatus) -> String {
     match (status.code(), status.signal()) {
         (Some(code), _) => format!("exit code {code}"),
         (None, Some(signal)) => format!("killed by signal {signal}"),

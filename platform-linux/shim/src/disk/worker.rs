@@ -15,7 +15,7 @@ use crate::sys::kernel;
 static STAYS_ORDINARY: AtomicBool = AtomicBool::new(false);
 
 /// Later threads of this process get no real-time priority. For a process that never leads.
-pub(crate) fn keep_threads_ordinary() {
+pub fn keep_threads_ordinary() {
     STAYS_ORDINARY.store(true, Ordering::Relaxed);
 }
 

@@ -13,24 +13,24 @@ const DRBD_MAJOR: &str = "147:";
 
 impl BlockDevice {
     /// Whether this is a multipath device of the device mapper.
-    pub(crate) fn is_multipath(&self) -> bool {
+    pub fn is_multipath(&self) -> bool {
         self.text("dm/uuid")
             .is_some_and(|uuid| uuid.starts_with("mpath-"))
     }
 
     /// The multipath device of which this disk is one path.
-    pub(crate) fn multipath_above(&self) -> Option<Self> {
+    pub fn multipath_above(&self) -> Option<Self> {
         self.holders().find(Self::is_multipath)
     }
 
     /// Whether this is a path of NVMe over Fabrics.
-    pub(crate) fn is_on_fabric(&self) -> bool {
+    pub fn is_on_fabric(&self) -> bool {
         self.text("device/transport")
             .is_some_and(|transport| transport != "pcie")
     }
 
     /// The folder with the state and the settings of this disk's iSCSI session.
-    pub(crate) fn iscsi_session(&self) -> Option<PathBuf> {
+    pub fn iscsi_session(&self) -> Option<PathBuf> {
         self.connection("iscsi_session")
     }
 
@@ -49,7 +49,7 @@ impl BlockDevice {
 
     /// Whether each host has its own state for this layer: a cache, a map of blocks, or a list of the
     /// mirrors that work.
-    pub(crate) fn is_private(&self) -> bool {
+    pub fn is_private(&self) -> bool {
         let has = |attribute, test: fn(&str) -> bool| self.text(attribute).is_some_and(|text| test(&text));
         has("md/level", |level| !["raid0", "linear"].contains(&level))
             || has("dm/name", |name| LVM_PARTS.iter().any(|part| name.contains(part)))
@@ -68,7 +68,7 @@ impl BlockDevice {
 
     /// Whether this layer may write although nobody uses it. Besides the private layers, these are a
     /// `pvmove` of LVM, and a snapshot, which may be merging.
-    pub(crate) fn writes_by_itself(&self) -> bool {
+    pub fn writes_by_itself(&self) -> bool {
         // LVM joins group, volume and layer with dashes, and doubles each dash within them.
         let name = self.text("dm/name").unwrap_or_default().replace("--", "_");
         self.is_private() || name.contains("-pvmove") || name.split('-').nth(2) == Some("cow")

@@ -15,7 +15,8 @@ pub fn host_id() -> HostId {
 }
 
 /// The parent of the folders whose content survives a reboot.
-pub(crate) fn state_folder() -> PathBuf {
+#[doc(hidden)]
+pub fn state_folder() -> PathBuf {
     let home = std::env::home_dir().filter(|_| !rustix::process::geteuid().is_root());
     let usual = home.map_or("/var/lib".into(), |home| home.join(".local/state"));
     std::env::var_os("OSTRAKON_STATE_DIR").map_or(usual, PathBuf::from)
@@ -27,7 +28,8 @@ pub fn boot_id() -> BootId {
 }
 
 /// Whether a file that names this boot id was written during this boot of this machine.
-pub(crate) fn is_this_boot(named: &str, file: &fs::File) -> bool {
+#[doc(hidden)]
+pub fn is_this_boot(named: &str, file: &fs::File) -> bool {
     is_of_boot(boot_id(), named, file)
 }
 
@@ -49,7 +51,8 @@ fn kernels_boot_id(path: &Path) -> BootId {
     }
 }
 
-pub(crate) fn host_id_from(path: &Path) -> HostId {
+#[doc(hidden)]
+pub fn host_id_from(path: &Path) -> HostId {
     let text = inspect::read_to_string(path).unwrap_or_default();
     let id = text.trim();
     let drawn = id.len() == 32 && id.bytes().all(|digit| digit.is_ascii_hexdigit());
@@ -72,23 +75,27 @@ fn boot_id_from(path: &Path) -> BootId {
 
 /// The hash FNV-1a. It must be the same in every build of this program, and the standard library
 /// does not promise that for its hasher.
-pub(crate) fn fnv1a(bytes: &[u8]) -> u64 {
+#[doc(hidden)]
+pub fn fnv1a(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, &byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3)
     })
 }
 
 /// Longest name of a host, as in DNS.
-pub(crate) const NAME_BYTES_MAX: usize = 63;
+#[doc(hidden)]
+pub const NAME_BYTES_MAX: usize = 63;
 
 /// Whether a host may have this name.
-pub(crate) fn is_name(text: &str) -> bool {
+#[doc(hidden)]
+pub fn is_name(text: &str) -> bool {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
     text.bytes().all(is_plain) && (1..=NAME_BYTES_MAX).contains(&text.len())
 }
 
 /// The name of this host without its domain.
-pub(crate) fn name() -> String {
+#[doc(hidden)]
+pub fn name() -> String {
     let system = rustix::system::uname();
     let name = system.nodename().to_string_lossy();
     let name = name.split('.').next().filter(|name| is_name(name));
