@@ -3,6 +3,7 @@
 mod guides;
 mod installs;
 mod mixed;
+mod reexports;
 mod rust_api;
 mod signatures;
 

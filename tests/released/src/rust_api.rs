@@ -11,9 +11,15 @@ use ostrakon_harness::processes::{is_there, output, succeed};
 use ostrakon_harness::released;
 use serde_json::Value;
 
-use crate::signatures;
+use crate::{reexports, signatures};
 
-const LIBRARIES: [&str; 4] = ["ostrakon-core", "ostrakon-c", "ostrakon-kit", "ostrakon-linux"];
+const LIBRARIES: [&str; 5] = [
+    "ostrakon-core",
+    "ostrakon-c",
+    "ostrakon-kit",
+    "ostrakon-linux",
+    "ostrakon-linux-shim",
+];
 
 /// These features are for our own tests, or need symbols from a firmware.
 const FEATURES_LEFT_OUT: [&str; 4] = ["testing", "rules-off", "panic-handler", "platform-checksum"];
@@ -114,6 +120,11 @@ fn describe(sources: &Path, name: &str) -> Result<Vec<Library>> {
         ))?;
     }
     fs::rename(&made, &kept).during("keeping the descriptions")?;
+    let shim: PathBuf = kept.join("ostrakon_linux_shim.json");
+    // Older releases have no shim.
+    if shim.exists() {
+        reexports::inline(&kept.join("ostrakon_linux.json"), &shim)?;
+    }
     let read = |(name, features): (String, Vec<String>)| {
         let file = kept.join(format!("{}.json", name.replace('-', "_")));
         let mut facts = signatures::read(&file)?;

@@ -1,0 +1,70 @@
+//! Merges the rustdoc JSON of a dependency into that of the crate that re-exports its items.
+//!
+//! Rustdoc describes only a crate's own items, so an item that moved to a dependency would look removed.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+
+use ostrakon_harness::failure::{During, Result};
+use serde_json::Value;
+
+/// Added to the dependency's item ids, which are unique only within one file.
+const ID_OFFSET: u64 = 1 << 24;
+
+/// Rewrites `file` as if its crate defined the items of `dependency_file` itself.
+pub(crate) fn inline(file: &Path, dependency_file: &Path) -> Result<()> {
+    let mut document: Value = read(file)?;
+    merge(&mut document, read(dependency_file)?);
+    fs::write(file, document.to_string()).during(file.display())
+}
+
+fn read(file: &Path) -> Result<Value> {
+    serde_json::from_slice(&fs::read(file).during(file.display())?).during(file.display())
+}
+
+fn merge(document: &mut Value, mut dependency: Value) {
+    // An item that both files name keeps its id in `document`, where the re-exports refer to it.
+    let known: BTreeMap<String, u64> = paths(document).collect();
+    let shared: BTreeMap<u64, u64> = paths(&dependency)
+        .filter_map(|(path, id)| Some((id, *known.get(&path)?)))
+        .collect();
+    let new_id: &dyn Fn(u64) -> u64 = &|id| shared.get(&id).copied().unwrap_or(id + ID_OFFSET);
+    let crate_name: Value = document["index"][document["root"].to_string()]["name"].clone();
+    for table in ["index", "paths"] {
+        for (id, entry) in dependency[table].as_object_mut().into_iter().flatten() {
+            renumber(entry, new_id);
+            if table == "paths" && entry["crate_id"] == 0 {
+                entry["path"][0] = crate_name.clone();
+            }
+            let slot: &mut Value = &mut document[table][new_id(parse_id(id)).to_string()];
+            if slot.is_null() || entry["crate_id"] == 0 {
+                *slot = entry.take();
+            }
+        }
+    }
+}
+
+/// The kind and defining path of each named item, with its id.
+fn paths(document: &Value) -> impl Iterator<Item = (String, u64)> {
+    (document["paths"].as_object().into_iter().flatten())
+        .map(|(id, entry)| (format!("{} {}", entry["kind"], entry["path"]), parse_id(id)))
+}
+
+fn parse_id(key: &str) -> u64 {
+    key.parse().expect("rustdoc's ids are numbers")
+}
+
+fn renumber(value: &mut Value, new_id: &dyn Fn(u64) -> u64) {
+    /// Every number outside these fields is an item id.
+    const WITHOUT_IDS: [&str; 3] = ["attrs", "crate_id", "span"];
+    match value {
+        Value::Number(id) => *value = id.as_u64().map(new_id).into(),
+        Value::Array(items) => items.iter_mut().for_each(|item| renumber(item, new_id)),
+        Value::Object(fields) => fields
+            .iter_mut()
+            .filter(|(name, _)| !WITHOUT_IDS.contains(&name.as_str()))
+            .for_each(|(_, field)| renumber(field, new_id)),
+        _ => {}
+    }
+}
