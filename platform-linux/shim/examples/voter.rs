@@ -1,0 +1,137 @@
+//! A voter built from core and this crate alone. The README shows how to run two of them.
+//!
+//! The fence kills nothing: it only confirms that a process on this machine has exited. A frozen or
+//! remote leader therefore blocks the failover. Separate hosts need a real fence, such as a power switch.
+
+use std::fs::File;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use ostrakon_core::bounds::{BLOCK_BYTES, MESSAGE_BYTES_MAX};
+use ostrakon_core::platform::checksum;
+use ostrakon_core::*;
+use ostrakon_linux_shim::disk::{Access, AlignedBuffer, DeviceFile, Pool};
+use ostrakon_linux_shim::mio::{Events, Poll, Token, Waker};
+use ostrakon_linux_shim::net::{NET_TOKENS, Net};
+use ostrakon_linux_shim::{clock, entropy, machine};
+
+type Result<T, E = Box<dyn std::error::Error>> = std::result::Result<T, E>;
+
+struct Linux {
+    poll: Poll,
+    net: Net,
+    pool: Pool,
+    buffer: Option<AlignedBuffer>,
+    message: [u8; MESSAGE_BYTES_MAX],
+    is_leader: bool,
+}
+
+impl Platform for Linux {
+    fn now(&self) -> Instant {
+        clock::now()
+    }
+    fn wait<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>, deadline: Option<Instant>) {
+        let (now, mut events): (Instant, Events) = (clock::now(), Events::with_capacity(64));
+        self.pool.begin(now, self.poll.registry(), Token(1));
+        self.net.flush();
+        let net_due: Option<Instant> = self.net.has_work().then_some(now).or(self.net.next_deadline());
+        let deadlines: [Option<Instant>; 3] = [deadline, net_due, self.pool.next_deadline()];
+        let timeout: Option<Duration> = deadlines.iter().flatten().min().map(|due| due.since(now));
+        if let Err(error) = self.poll.poll(&mut events, timeout.map(clock::std_duration)) {
+            assert_eq!(error.kind(), std::io::ErrorKind::Interrupted, "{error}");
+        }
+        for event in events.iter().filter(|event| event.token().0 >= NET_TOKENS) {
+            self.net.ready(event);
+        }
+        while let Some(completed) = self.pool.next_completed(clock::now()) {
+            mount.handle_disk(clock::now(), completed.id(), completed.outcome());
+            self.pool.release(completed);
+        }
+        self.net.turn(clock::now(), mount);
+    }
+    /// An application starts and stops its service here.
+    fn follow(&mut self, leadership: Leadership) -> Option<Remains> {
+        if self.is_leader != matches!(leadership, Leadership::Lead { .. }) {
+            self.is_leader = !self.is_leader;
+            println!("{}", if self.is_leader { "LEADER" } else { "STANDBY" });
+        }
+        Some(Remains::Nothing)
+    }
+    /// A free lock proves that the victim has exited. A missing lock file proves nothing.
+    fn fence(&mut self, request: &FenceRequest) -> Option<FenceOutcome> {
+        match File::open(lock_path(request.victim.ballot.rid)) {
+            // Not `Drained`: core must still wait for a write that the storage may have queued.
+            Ok(file) if file.try_lock().is_ok() => Some(FenceOutcome::Done),
+            _ => Some(FenceOutcome::Failed),
+        }
+    }
+    fn tell(&mut self, event: Event) {
+        println!("{event:?}");
+    }
+    fn net(&mut self, request: NetRequest) -> Result<(), Closed> {
+        self.net.request(request)
+    }
+    fn message_buffer(&mut self) -> &mut [u8] {
+        &mut self.message
+    }
+    fn send(&mut self, conn: ConnId, length: usize) -> Result<(), Closed> {
+        self.net.transmit(conn, &self.message[..length]);
+        Ok(())
+    }
+    fn disk_buffer(&mut self) -> Option<&mut [u8]> {
+        Some(self.buffer.get_or_insert_with(|| self.pool.buffer()).bytes_mut())
+    }
+    fn disk(&mut self, request: DiskRequest) {
+        let buffer: AlignedBuffer = self.buffer.take().expect("core calls disk_buffer first");
+        self.pool.submit(clock::now(), request, buffer);
+    }
+}
+
+/// The temporary directory must be local to this machine.
+fn lock_path(rid: Rid) -> PathBuf {
+    std::env::temp_dir().join(format!("ostrakon-voter-{rid}.lock"))
+}
+
+fn run(path: &Path, addr: SocketAddr) -> Result<()> {
+    let mut config: Config = Config::client(entropy::rid());
+    (config.host, config.boot) = (machine::host_id(), machine::boot_id());
+    config.voter = Some(VoterConfig::fencing(addr, FenceParam::default()));
+    // Leaked, so that the lock is held until the last disk thread has exited.
+    Box::leak(Box::new(File::create_new(lock_path(config.rid))?)).lock()?;
+    let device: Arc<DeviceFile> = Arc::new(DeviceFile::open(path, Access::ReadWrite)?);
+    let poll: Poll = Poll::new()?;
+    let waker: Waker = Waker::new(poll.registry(), Token(0))?;
+    let mut linux: Linux = Linux {
+        net: Net::new(poll.registry().try_clone()?),
+        pool: Pool::start(device, config.transfer_blocks, Arc::new(move || _ = waker.wake()))?,
+        poll,
+        buffer: None,
+        message: [0; MESSAGE_BYTES_MAX],
+        is_leader: false,
+    };
+    let memory: FixedMemory<8, 24> = FixedMemory::default();
+    let end: Unmounted =
+        Mount::new(clock::now(), config, entropy::bytes(), memory, NoService).run(&mut linux);
+    Err(format!("the voter has stopped ({end:?}); start it again").into())
+}
+
+/// Creates an image of 1,024 blocks for eight clients, with a quorum of one.
+fn format(path: &Path) -> Result<()> {
+    File::create_new(path)?.set_len(1024 * BLOCK_BYTES as u64)?;
+    let device: DeviceFile = DeviceFile::open(path, Access::ReadWrite)?;
+    let plan: Geometry = Geometry::plan(1024, 8).expect("the image is large enough");
+    let state: SuperBlock = SuperBlock::of_new_volume(entropy::volume_id(), entropy::volume_key(), 1, plan);
+    let mut buffer: AlignedBuffer = AlignedBuffer::blocks(1);
+    NewVolume { state }.lay_out(checksum::portable, buffer.bytes_mut(), |at, block| {
+        Ok(device.write_at(at, block, true)?)
+    })
+}
+
+fn main() -> Result<()> {
+    match &Vec::from_iter(std::env::args())[..] {
+        [_, command, path] if command == "format" => format(path.as_ref()),
+        [_, command, path, addr] if command == "run" => run(path.as_ref(), addr.parse()?),
+        _ => Err("usage: voter format FILE | voter run FILE IP:PORT".into()),
+    }
+}
