@@ -17,8 +17,7 @@ use ostrakon_harness::fronts::Fault;
 
 use crate::Bench;
 use crate::peers::{Etcd, EtcdOptions, etcd_version};
-use crate::report::{CHART, number};
-use crate::store::percentiles;
+use crate::report::{CHART, number, percentiles};
 use figure::{Column, Figure, rows};
 use go::{Client, Load, Times};
 use loads::{IMPORTED, LARGE_READS, PUTS, READ, SLOW_DISK, SMALL_REQUESTS};

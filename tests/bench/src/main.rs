@@ -10,7 +10,6 @@ mod peers;
 mod report;
 mod scale;
 mod service;
-mod store;
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
@@ -26,7 +25,7 @@ use report::{CHART, Report};
 /// A part: its name, and what measures it.
 type Part = (&'static str, fn(&mut Bench) -> Result<()>);
 
-const PARTS: [Part; 11] = [
+const PARTS: [Part; 8] = [
     ("etcd", front::run),
     ("tuned", front::tuned::run),
     ("sweep", front::resync::run),
@@ -35,21 +34,14 @@ const PARTS: [Part; 11] = [
     ("service", service::run),
     ("idle", idle::run),
     ("scale", scale::run),
-    ("store", store::run),
-    ("kills", store::kills::run),
-    ("one-writer", service::overlap),
 ];
-
-/// So many parts make the page. The others are for developers, and run only on request.
-const PAGE_PARTS: usize = 8;
 
 /// Measures ostrakon on this machine and on the disk of the target folder.
 ///
 /// Also measures the newest etcd in PATH, sanlock and keepalived where they are installed. Writes
 /// tables, and the reason for everything that could not be measured. A whole run takes a quarter of
 /// an hour, and writes docs/benchmarks.md and its chart. A run with --quick, --only or --before writes
-/// target/bench.md. The parts store (the native API beside redb and SQLite), kills and one-writer
-/// run only with --only.
+/// target/bench.md.
 ///
 /// A whole run needs root (for loop devices), 20,000 open files, and on Debian:
 /// apt-get install etcd-server etcd-client strace sanlock postgresql-15 keepalived golang-go golang-etcd-server-dev
@@ -65,10 +57,7 @@ struct Bench {
     /// Also measure the fail-over of an earlier build. The file must have the name ostrakon
     #[arg(long, value_name = "BINARY")]
     before: Option<PathBuf>,
-    /// Number of fail-overs in the parts one-writer and kills [default: 1000, or 20 with --quick]
-    #[arg(long, value_name = "N")]
-    fail_overs: Option<usize>,
-    /// Minutes of load in the parts store and tuned [default: 60 and 20 s, or 3 s with --quick]
+    /// Minutes of load in the part tuned [default: 20 s, or 3 s with --quick]
     #[arg(long, value_name = "N")]
     soak_minutes: Option<u64>,
     /// Measure this build, and do not build the program. The file must have the name ostrakon
@@ -111,12 +100,7 @@ fn run(mut bench: Bench) -> Result<()> {
     let options = String::from_iter(std::env::args().skip(1).map(|option| format!(" {option}")));
     let origin = format!("{}, by `cargo xtask bench{options}`", version.trim());
     let mut failed = Vec::new();
-    let parts: &[Part] = if only.is_empty() {
-        &PARTS[..PAGE_PARTS]
-    } else {
-        &PARTS
-    };
-    for (name, part) in parts
+    for (name, part) in PARTS
         .iter()
         .filter(|(name, _)| only.is_empty() || only.iter().any(|part| part == name))
     {
@@ -140,10 +124,6 @@ impl Bench {
     /// How often each fault is repeated.
     const fn rounds(&self) -> usize {
         if self.quick { 1 } else { 3 }
-    }
-
-    fn fail_overs(&self) -> usize {
-        self.fail_overs.unwrap_or(if self.quick { 20 } else { 1000 })
     }
 
     /// A folder for the processes of other systems.

@@ -128,6 +128,14 @@ fn machine() -> String {
     )
 }
 
+/// These percentiles in milliseconds, with slashes between them.
+pub(crate) fn percentiles(times: &mut [Duration], percents: &[usize]) -> String {
+    times.sort_unstable();
+    let at = |percent: usize| times.get((times.len() * percent).div_ceil(100).checked_sub(1)?);
+    let found = percents.iter().copied().filter_map(at);
+    Vec::from_iter(found.map(|time| number(time.as_secs_f64() * 1000.0))).join(" / ")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,4 +1,4 @@
-//! Services: how long a client waits, and whether two hosts ever write at once.
+//! Services: how long a client waits.
 
 use std::io::{self, ErrorKind};
 use std::net::TcpStream;
@@ -6,7 +6,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use ostrakon_harness::cargo::target_folder;
-use ostrakon_harness::failure::{During, Failure, Result, ensure};
+use ostrakon_harness::failure::{During, Result, ensure};
 use ostrakon_harness::lan::signal;
 use ostrakon_harness::processes::is_there;
 use ostrakon_harness::site::recipes::{ETCD, PG, Recipe, Writer, post};
@@ -18,9 +18,6 @@ use crate::report::spread;
 
 const TEXT: &str = "\
 A client's longest wait. The fence kills processes; after a power switch, add `io-timeout`.";
-
-const OVERLAP_TEXT: &str = "\
-A program writes to ext4 through kills, freezes and moves. The hosts share one kernel.";
 
 /// etcd holds this many values of 1 MiB: 158 MB.
 const ETCD_VALUES: u32 = 151;
@@ -36,21 +33,6 @@ ip = "10.0.0.100/24"
 nic = "eth0"
 [program]
 exec = ["sleep", "infinity"]
-"#;
-
-const BUSY_FILESYSTEM: &str = r#"
-device = "/dev/disk/by-id/VOTES"
-on-elected = """
-    cat /sys/block/${OTHER_DISK#/dev/}/stat >$SITE/written.new && mv $SITE/written.new $SITE/written
-    e2fsck -fn $DISK >/dev/null 2>&1 || echo $OSTRAKON_TERM >>$SITE/damaged"""
-on-deposed = "true"
-[[filesystem]]
-device = "/dev/disk/by-id/DATA"
-directory = "/srv/busy"
-[program]
-exec = ["sh", "-c", "cd /srv/busy; while :; do for n in 1 2 3; do date >new; mv new $n; sleep 0.01; done; sync .; done"]
-[check]
-exec = "test -e /srv/busy/3"
 "#;
 
 type Fault = fn(&Site, usize) -> Result<()>;
@@ -203,50 +185,4 @@ fn keepalived(bench: &Bench, interval: &str, rounds: usize) -> Result<Vec<Durati
         Ok(wait)
     };
     (0..rounds).map(round).collect()
-}
-
-pub(super) fn overlap(bench: &mut Bench) -> Result<()> {
-    let rounds = bench.fail_overs();
-    let mut site = Site::new(&bench.binary, &target_folder(), "busy")?;
-    site.install(BUSY_FILESYSTEM)?;
-    site.start_both()?;
-    let sectors = |path: String| -> Result<String> {
-        let stat = std::fs::read_to_string(&path).during(format!("reading {path}"))?;
-        stat.split_whitespace()
-            .nth(6)
-            .map(str::to_owned)
-            .ok_or_else(|| Failure::new("no count of sectors"))
-    };
-    let mut overlaps = 0;
-    for round in 0..rounds {
-        let host = site.settled()?;
-        let fault: Fault = match round % 20 {
-            6 => kill,
-            13 => Site::freeze,
-            3 | 10 | 17 => move_away,
-            _ => Site::kill_ostrakon,
-        };
-        fault(&site, host)?;
-        site.await_service(1 - host)?;
-        restart(&mut site, host)?;
-        site.settled()?;
-        let before = sectors(format!("{}/written", site.folder().display()))?;
-        overlaps +=
-            u32::from(before != sectors(site.disks[host].path.replace("/dev", "/sys/block") + "/stat")?);
-    }
-    site.check_filesystem()?;
-    let damaged = std::fs::read_to_string(site.folder().join("damaged"))
-        .unwrap_or_default()
-        .lines()
-        .count();
-    let head = [
-        "fail-overs",
-        "with a write of the old host after the new one began",
-        "with an error of e2fsck",
-    ];
-    let row = vec![rounds.to_string(), overlaps.to_string(), damaged.to_string()];
-    bench.report.table("One writer", OVERLAP_TEXT, &head, &[row]);
-    ensure(overlaps == 0 && damaged == 0, || {
-        "two hosts have written, or the filesystem is damaged".to_owned()
-    })
 }

@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use h2::client::{ResponseFuture, SendRequest};
@@ -51,6 +52,7 @@ fn broken(error: impl Display) -> Error {
 /// A connection. It makes progress only while a call waits on it.
 pub struct Client {
     runtime: Rc<Runtime>,
+    timeout: Duration,
     sender: SendRequest<Bytes>,
     addr: SocketAddr,
     needs_leader: bool,
@@ -61,9 +63,14 @@ pub struct Client {
 impl Client {
     /// Connects to a front or to etcd.
     pub fn connect(addr: SocketAddr) -> Result<Self, Error> {
+        Self::with_timeout(addr, PATIENCE)
+    }
+
+    /// Like [`connect`](Self::connect), but a call fails once the server has been silent for `timeout`.
+    pub fn with_timeout(addr: SocketAddr, timeout: Duration) -> Result<Self, Error> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = Rc::new(runtime.map_err(broken)?);
-        let sender = wait(&runtime, async {
+        let sender = wait(&runtime, timeout, async {
             let socket = tokio::net::TcpStream::connect(addr).await.map_err(broken)?;
             socket.set_nodelay(true).map_err(broken)?;
             let handshake = h2::client::Builder::new()
@@ -76,6 +83,7 @@ impl Client {
         })?;
         Ok(Self {
             runtime,
+            timeout,
             sender,
             addr,
             needs_leader: false,
@@ -129,12 +137,13 @@ impl Client {
             request = request.header("token", token);
         }
         let request = request.body(()).map_err(broken)?;
-        let (response, requests) = wait(&self.runtime, async {
+        let (response, requests) = wait(&self.runtime, self.timeout, async {
             let mut sender = self.sender.clone().ready().await.map_err(broken)?;
             sender.send_request(request, false).map_err(broken)
         })?;
         Ok(Stream {
             runtime: Rc::clone(&self.runtime),
+            timeout: self.timeout,
             requests,
             response,
             body: None,
@@ -179,6 +188,7 @@ impl Watcher {
 
 struct Stream {
     runtime: Rc<Runtime>,
+    timeout: Duration,
     requests: SendStream<Bytes>,
     response: ResponseFuture,
     /// `None` until the headers have arrived.
@@ -195,7 +205,7 @@ impl Stream {
 
     /// The next message, or `None` after the status OK.
     fn next<M: Message + Default>(&mut self) -> Result<Option<M>, Error> {
-        let message = wait(&Rc::clone(&self.runtime), self.receive())?;
+        let message = wait(&Rc::clone(&self.runtime), self.timeout, self.receive())?;
         message.map(M::decode).transpose().map_err(broken)
     }
 
@@ -227,9 +237,13 @@ impl Stream {
     }
 }
 
-fn wait<T>(runtime: &Runtime, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-    let outcome = runtime.block_on(async { tokio::time::timeout(PATIENCE, work).await });
-    outcome.unwrap_or_else(|_| Err(broken(format!("no answer within {PATIENCE:?}"))))
+fn wait<T>(
+    runtime: &Runtime,
+    timeout: Duration,
+    work: impl Future<Output = Result<T, Error>>,
+) -> Result<T, Error> {
+    let outcome = runtime.block_on(async { tokio::time::timeout(timeout, work).await });
+    outcome.unwrap_or_else(|_| Err(broken(format!("no answer within {timeout:?}"))))
 }
 
 fn status(headers: &HeaderMap) -> Result<(), Error> {

@@ -17,12 +17,10 @@ use ostrakon_core::platform::net::{Closed, ConnId, NetRequest};
 use ostrakon_core::platform::time::Instant;
 use ostrakon_core::server::Memory;
 use ostrakon_core::server::service::{NoService, Service};
-use ostrakon_core::store::WithStreams;
 use ostrakon_harness::failure::{During, Result};
 use ostrakon_linux::{clock, entropy, machine, offline};
 
 use super::device::Device;
-use super::puts::Putter;
 use super::unit::{Socket, Unit, scratch};
 use super::{LoadOptions, Shared, open};
 
@@ -67,12 +65,7 @@ impl Driver {
                     .sources
                     .get(number % options.sources.len().max(1))
                     .copied();
-                let service = WithStreams {
-                    service: NoService,
-                    backend: (),
-                    caller: Putter::client(&shared),
-                };
-                Unit::new(Mount::new(now, config, entropy::bytes(), (), service), source)
+                Unit::new(Mount::new(now, config, entropy::bytes(), (), NoService), source)
             })
             .collect();
         let count = units.len();
@@ -96,9 +89,6 @@ impl Driver {
         while !self.shared.stop.load(Ordering::Relaxed) {
             self.take_events(&mut events, &mut bytes)?;
             self.touch_due();
-            if self.shared.puts_changed.swap(false, Ordering::Relaxed) {
-                (0..self.units.len()).for_each(|index| self.touch(index));
-            }
             if !self.left && self.shared.leave.load(Ordering::Relaxed) {
                 self.left = true;
                 let now = clock::now();
@@ -185,7 +175,6 @@ impl Driver {
         let unit = &mut self.units[index];
         let now = clock::now();
         unit.tell_news(now);
-        Putter::go_on(&mut unit.mount.service().caller);
         let mut port = Port {
             now,
             socket: &mut unit.socket,

@@ -3,7 +3,6 @@
 //!
 //! - `unit`: one client, its socket, and what it asks of them.
 //! - `driver`: the loop that serves all clients.
-//! - `puts`: what the clients put into the store, or watch there.
 //! - `device`: the clients' reads of the super block.
 //!
 //! One thread stands for thousands of hosts. So the reads that were asked for at one moment are
@@ -13,10 +12,7 @@
 
 mod device;
 mod driver;
-mod puts;
 mod unit;
-
-pub use puts::{Puts, Tally, key};
 
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -32,8 +28,6 @@ use ostrakon_harness::failure::{During, Failure, Result};
 struct Shared {
     news: Mutex<News>,
     changed: Condvar,
-    /// The clients have other puts to make.
-    puts_changed: AtomicBool,
     leave: AtomicBool,
     stop: AtomicBool,
 }
@@ -49,7 +43,6 @@ struct News {
     ended: usize,
     evicted: usize,
     failed: Option<String>,
-    tally: Tally,
 }
 
 impl Shared {
@@ -151,40 +144,6 @@ impl Load {
     /// Clients that servers have evicted so far.
     pub fn evicted(&self) -> usize {
         self.shared.news().evicted
-    }
-
-    /// Makes the clients put into the store, or stop that.
-    pub fn set_puts(&self, puts: Option<Puts>) {
-        self.shared.news().tally.puts = puts;
-        self.shared.puts_changed.store(true, Ordering::Relaxed);
-    }
-
-    /// Waits until the clients have no more puts to make, and all are answered.
-    pub fn wait_puts(&self, limit: Duration) -> Result<Tally> {
-        let is_over = |news: &News| (news.tally.puts.is_none() && news.tally.open == 0).then_some(());
-        self.wait(limit, "the answers to all puts", is_over)?;
-        Ok(std::mem::take(&mut self.shared.news().tally))
-    }
-
-    /// Frees the times and revisions so far, and returns the number of their puts.
-    pub fn forget_answers(&self) -> usize {
-        let tally = &mut self.shared.news().tally;
-        tally.revisions.clear();
-        tally.times.drain(..).len()
-    }
-
-    /// Makes each client watch the first key from this revision on, until the client leaves.
-    pub fn watch(&self, from: u64) {
-        self.shared.news().tally.watch_from = Some(from);
-        self.shared.puts_changed.store(true, Ordering::Relaxed);
-    }
-
-    /// Waits until each watch has reported this revision. Returns when the last one did.
-    pub fn wait_told(&self, revision: u64, limit: Duration) -> Result<Instant> {
-        self.wait(limit, "a change at each watcher", |news| {
-            let &(count, last) = news.tally.told.get(&revision)?;
-            (count == self.clients).then_some(last)
-        })
     }
 
     /// Makes all clients leave cleanly, and waits for it. Returns how long it took.

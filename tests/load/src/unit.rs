@@ -10,16 +10,13 @@ use ostrakon_core::mount::Mount;
 use ostrakon_core::platform::net::{Closed, ConnId, NetRequest};
 use ostrakon_core::platform::time::Instant;
 use ostrakon_core::server::service::NoService;
-use ostrakon_core::store::{Client, LANES_MAX, WithStreams};
 use ostrakon_linux::clock;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, connect, ipproto, socket_with};
-
-use super::puts::Putter;
 
 /// Bytes of one read.
 const READ_BYTES: usize = 4 * MESSAGE_BYTES_MAX;
 
-type LoadMount = Mount<(), WithStreams<NoService, (), Client<Putter, LANES_MAX>>>;
+type LoadMount = Mount<(), NoService>;
 
 /// A client and its socket.
 pub(super) struct Unit {

@@ -4,6 +4,8 @@ use std::net::SocketAddr;
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
+use ostrakon_etcd_tests::client::Client;
+use ostrakon_etcd_tests::requests;
 use ostrakon_harness::cluster::PATIENCE;
 use ostrakon_harness::failure::{Result, ensure};
 use ostrakon_harness::fronts::Fault;
@@ -11,7 +13,6 @@ use ostrakon_harness::fronts::Fault;
 use super::figure::{Column, Figure};
 use super::system::System;
 use crate::report::spread;
-use crate::store::etcd::Connection;
 
 /// etcd loses a put that it has passed to a dead leader, and says so only after 7 s. So a second
 /// client gives each put up after this time, and sends the next.
@@ -91,9 +92,9 @@ fn put_through(
         let is_after_kill = killed.get().is_some();
         let put = connection
             .take()
-            .map_or_else(|| open(addr, patience), Ok)
-            .and_then(|mut open| {
-                open.put("pause", &[b'v'; VALUE_BYTES])?;
+            .map_or_else(|| Client::with_timeout(addr, patience), Ok)
+            .and_then(|open| {
+                open.call(&requests::put("pause", &"v".repeat(VALUE_BYTES)))?;
                 Ok(open)
             });
         match put {
@@ -105,7 +106,7 @@ fn put_through(
             }
             Err(error) => {
                 ensure(answered.elapsed() < PATIENCE, || {
-                    format!("{addr} answers no put: {error}")
+                    format!("{addr} answers no put: {error:?}")
                 })?;
                 failed += 1;
                 std::thread::sleep(RETRY_PAUSE);
@@ -113,10 +114,4 @@ fn put_through(
         }
     }
     Ok((longest, failed))
-}
-
-pub(super) fn open(addr: SocketAddr, patience: Duration) -> std::io::Result<Connection> {
-    let mut connection = Connection::open(addr)?;
-    connection.set_patience(patience)?;
-    Ok(connection)
 }

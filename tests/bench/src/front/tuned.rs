@@ -4,6 +4,8 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use ostrakon_etcd_tests::client::Client;
+use ostrakon_etcd_tests::requests;
 use ostrakon_harness::failure::Result;
 use ostrakon_harness::fronts::Fault;
 
@@ -12,7 +14,6 @@ use super::pauses;
 use super::system::System;
 use crate::Bench;
 use crate::peers::{Etcd, etcd_version};
-use crate::store::etcd::Connection;
 
 const SILENCE_MS: &str = "50";
 
@@ -77,11 +78,11 @@ pub(crate) fn run(bench: &mut Bench) -> Result<()> {
 
 /// Returns the number of acknowledged puts.
 fn put_until(addr: SocketAddr, end: Instant) -> u64 {
-    let (mut connection, mut acknowledged): (Option<Connection>, u64) = (None, 0);
+    let (mut connection, mut acknowledged): (Option<Client>, u64) = (None, 0);
     while Instant::now() < end {
         let began = Instant::now();
-        connection = connection.or_else(|| pauses::open(addr, Duration::from_secs(1)).ok());
-        connection.take_if(|open| open.put("load", &[b'v'; 100]).is_err());
+        connection = connection.or_else(|| Client::with_timeout(addr, Duration::from_secs(1)).ok());
+        connection.take_if(|open| open.call(&requests::put("load", &"v".repeat(100))).is_err());
         acknowledged += u64::from(connection.is_some());
         std::thread::sleep(PUT_INTERVAL.saturating_sub(began.elapsed()));
     }

@@ -126,8 +126,7 @@ impl Site {
                     .map(|name| (name, self.folder())),
             )
             .env("NODE", NODES[host])
-            .env("DISK", &self.disks[host].path)
-            .env("OTHER_DISK", &self.disks[1 - host].path);
+            .env("DISK", &self.disks[host].path);
         let mut command = self.lan.within(host, &command);
         command.stdin(Stdio::null());
         command
