@@ -5,7 +5,7 @@
 //! *cycle* is a collect followed by one write. A *pre-candidate* is a voter in its pre-vote. It *rings*
 //! the doorbell, by writing that block, to ask whether the leader is alive.
 
-use crate::platform::time::Duration;
+use crate::base::time::Duration;
 
 /// Bytes in a block: the unit of every read, write and checksum.
 pub const BLOCK_BYTES: usize = 4096;

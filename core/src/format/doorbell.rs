@@ -11,8 +11,8 @@ use super::field::{self, check, zero};
 use super::header::{self, Header};
 use super::ids::{BlockNo, Rid, Term, VolumeId};
 use super::{BlockError, Field, Kind};
+use crate::base::checksum::Checksum;
 use crate::bounds::BLOCK_BYTES;
-use crate::platform::checksum::Checksum;
 
 /// The last write to the leader's mailbox block. A corrupt one is ignored, because voters ring again.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]

@@ -3,8 +3,8 @@
 
 use super::ids::BlockNo;
 use super::{Doorbell, SUPER_COPIES, SuperBlock, encode_empty, encode_table_block, header};
+use crate::base::checksum::Checksum;
 use crate::bounds::REGION_BLOCKS;
-use crate::platform::checksum::Checksum;
 
 /// The raw writes that format a volume. Prefer [`Opener`](crate::volume::Opener), which also locks the
 /// disk and checks that it is blank.
@@ -90,10 +90,10 @@ mod tests {
     use std::vec;
 
     use super::*;
+    use crate::base::checksum::portable;
     use crate::bounds::BLOCK_BYTES;
     use crate::format::ids::{VolumeId, VolumeKey};
     use crate::format::{BlockError, Geometry, RegionBlock, TableBlock};
-    use crate::platform::checksum::portable;
 
     fn volume() -> NewVolume {
         let geometry = Geometry::plan(256, 70).unwrap();

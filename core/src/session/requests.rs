@@ -3,9 +3,9 @@
 //! A response overwrites its request, and stays there for the platform to read.
 
 use super::place;
+use crate::base::least;
 use crate::bounds::{REQUEST_KEPT_BYTES, REQUESTS_IN_FLIGHT_MAX};
 use crate::format::wire::{Command, RequestId};
-use crate::least;
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 enum State {

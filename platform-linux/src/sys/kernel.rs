@@ -19,6 +19,8 @@ use rustix::net::{AddressFamily, SendFlags, SocketAddrAny, SocketFlags, SocketTy
 use rustix::process::{Gid, Pid, Signal, Uid};
 use rustix::thread::UnshareFlags;
 
+pub(crate) use ostrakon_linux_shim::sys::kernel::*;
+
 /// `WDIOC_SETTIMEOUT` and `WDIOC_GETTIMEOUT` of linux/watchdog.h: an `int`, in seconds.
 const SET_TIMEOUT: Opcode = opcode::read_write::<i32>(b'W', 6);
 const GET_TIMEOUT: Opcode = opcode::read::<i32>(b'W', 7);
@@ -89,32 +91,6 @@ pub(crate) fn shut_down_filesystem(file: &File) -> io::Result<()> {
     Ok(unsafe { ioctl(file, Updater::<SHUTDOWN, u32>::new(&mut flags)) }?)
 }
 
-/// The real-time priorities of a node's threads, lowest first. A network flood that saturates the event
-/// loop must delay neither disk I/O nor the watchdog.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Priority {
-    /// The event loop.
-    Loop = 1,
-    /// The disk worker threads.
-    Disk,
-    /// Threads that must kill a process or feed the watchdog on time.
-    Guard,
-}
-
-/// Switches this thread to `SCHED_FIFO`, so that it preempts all normal threads. New threads and child
-/// processes do not inherit that. Needs `CAP_SYS_NICE` or a sufficient `RLIMIT_RTPRIO`.
-pub(crate) fn run_before_others(priority: Priority) -> io::Result<()> {
-    // The kernel's `struct sched_param` is one int. That of musl has more fields.
-    let priority = priority as libc::c_int;
-    let policy = libc::SCHED_FIFO | libc::SCHED_RESET_ON_FORK;
-    // SAFETY: the call reads one sched_param, which lives until it returns. 0 is this thread.
-    // musl's wrapper is a stub, hence the raw system call.
-    match unsafe { libc::syscall(libc::SYS_sched_setscheduler, 0, policy, &raw const priority) } {
-        0 => Ok(()),
-        _ => Err(io::Error::last_os_error()),
-    }
-}
-
 /// Tests whether this process may lock this much memory. Leaves nothing locked.
 pub(super) fn may_lock(bytes: usize) -> bool {
     let (anywhere, flags) = (std::ptr::null_mut(), MapFlags::PRIVATE | MapFlags::LOCKED);
@@ -130,21 +106,6 @@ pub(super) fn may_lock(bytes: usize) -> bool {
 pub(crate) fn keep_exit_codes() {
     // SAFETY: the default action runs no code of this process.
     unsafe { libc::signal(libc::SIGCHLD, libc::SIG_DFL) };
-}
-
-/// Arms a timer that sends SIGABRT to this process after `delay`, which must be under a second.
-pub(crate) fn abort_after(delay: std::time::Duration) {
-    // SAFETY: zeros are valid for these C types, and each pointer is valid during its call.
-    unsafe {
-        let (mut event, mut time, mut timer): (libc::sigevent, libc::itimerspec, libc::timer_t) =
-            std::mem::zeroed();
-        event.sigev_notify = libc::SIGEV_SIGNAL;
-        event.sigev_signo = libc::SIGABRT;
-        time.it_value.tv_nsec = delay.subsec_nanos().cast_signed().into();
-        if libc::timer_create(libc::CLOCK_MONOTONIC, &raw mut event, &raw mut timer) == 0 {
-            libc::timer_settime(timer, 0, &raw const time, std::ptr::null_mut());
-        }
-    }
 }
 
 /// Writes back a disk's dirty pages, and waits for that. Does not flush the disk's own write cache,
@@ -360,18 +321,6 @@ pub(crate) fn receive_with_sender(socket: &impl AsRawFd, bytes: &mut [u8]) -> io
             uid: control.1.uid,
         },
     ))
-}
-
-/// Makes a TCP socket refuse output while this many bytes wait to be sent (`TCP_NOTSENT_LOWAT`).
-/// Bytes that are sent and not yet acknowledged do not count.
-pub(crate) fn limit_unsent(socket: &impl AsRawFd, bytes: u32) -> io::Result<()> {
-    let (level, name) = (libc::IPPROTO_TCP, libc::TCP_NOTSENT_LOWAT);
-    let (value, length) = ((&raw const bytes).cast(), size_of_val(&bytes) as libc::socklen_t);
-    // SAFETY: the call reads one u32, which lives until it returns.
-    match unsafe { libc::setsockopt(socket.as_raw_fd(), level, name, value, length) } {
-        0 => Ok(()),
-        _ => Err(io::Error::last_os_error()),
-    }
 }
 
 /// `struct mount_attr` of linux/mount.h.

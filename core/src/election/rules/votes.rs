@@ -3,10 +3,10 @@
 //! Blocks outlive their writers. So a voter counts as *active* only when its write number has advanced
 //! between two collects (reads of the whole region).
 
+use crate::base::least;
 use crate::bounds::Limits;
 use crate::format::ids::{Ballot, Rid, Term, WriteNr};
 use crate::format::{Answer, QuorumHead, VoteKind};
-use crate::least;
 use crate::platform::time::{Duration, Instant};
 
 /// The newest block of one voter, by write number. The layout is compact, because a `Peer` is kept

@@ -3,9 +3,9 @@
 //! The queues are intrusive lists through the slots, so they need no allocation. Unauthenticated
 //! connections are capped, and the oldest is displaced first, so that they cannot lock out clients.
 
+use crate::base::least;
 use crate::bounds::{UNAUTHENTICATED_GRACE, UNAUTHENTICATED_GRACE_MAX, UNAUTHENTICATED_MAX};
 use crate::format::ids::Fingerprint;
-use crate::least;
 use crate::platform::net::ConnId;
 use crate::platform::time::{Duration, Instant};
 use crate::server::memory::{ConnSlot, Due, NONE, Queue, Role};

@@ -2,8 +2,8 @@
 //! rings, and format 4 if the build supports it. Stores that firmware leads stay in format 3.
 
 use super::{LOG_BYTES, Layout, RecordHead, Scale};
+use crate::base::clamp;
 use crate::bounds::BLOCK_BYTES;
-use crate::clamp;
 use crate::store::limits::{Format, LARGE_REQUEST_BYTES_LIMIT, REQUEST_BYTES_LIMIT, SERVES_LARGE};
 
 /// A build plans only what it can lead.

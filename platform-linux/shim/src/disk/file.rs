@@ -1,0 +1,547 @@
+//! Blocking, uncached I/O on a block device or image file, for the pool's threads and offline tools.
+//!
+//! Other hosts write to the same device, so reads must bypass the page cache. For the tools, this module
+//! also remaps the superblocks of a replica or witness, whose first blocks hold mirror labels.
+
+use std::os::fd::{AsFd, BorrowedFd};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+use std::{fmt, io};
+
+use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_core::format::ids::{BlockNo, VolumeId};
+use ostrakon_core::platform::time::Instant as Deadline;
+use rustix::fs::{Advice, AtFlags, FileType, FlockOperation, Mode, OFlags, SeekFrom, StatxFlags};
+use rustix::io::{Errno, ReadWriteFlags};
+
+use super::descriptor::Descriptor;
+use super::{AlignedBuffer, IoError, SavedBlocks, Stack};
+use crate::clock;
+use crate::sys::block_device::BlockDevice;
+use crate::sys::bounded;
+use crate::sys::devices::numbers;
+
+/// How the device is opened.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Access {
+    /// For reading.
+    Read,
+    /// For reading and writing.
+    ReadWrite,
+    /// For reading and writing. Fails with `EBUSY` if it is a block device that something on this
+    /// host uses, such as a mounted file system or a volume manager.
+    Exclusive,
+}
+
+/// The mode of a host-local advisory lock (flock(2)) on a device.
+#[doc(alias = "lock mode")]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Hold {
+    /// Shared, for running nodes.
+    Shared,
+    /// Exclusive, for a tool that rewrites the device. Acquiring it waits for up to 2 s, because udev
+    /// briefly locks a device after a writer closes it.
+    #[doc(alias = "exclusive")]
+    Alone,
+}
+
+/// Whether this host caches the device.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Caching {
+    /// O_DIRECT: nothing is cached on this host.
+    Direct,
+    /// The filesystem rejects O_DIRECT. Writes are synchronous, and cached pages are dropped before each
+    /// read. This is correct on a single host. Several hosts also need a cache-coherent filesystem.
+    PageCache,
+}
+
+/// Whether the device is a block device or an image file.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum DeviceKind {
+    /// A block device.
+    Block,
+    /// A regular file in place of a device.
+    Image,
+}
+
+/// Why a device could not be opened.
+#[derive(Debug)]
+pub enum OpenError {
+    /// A system call failed, or the sector size is unsupported.
+    Os {
+        /// The device.
+        path: PathBuf,
+        /// The reason.
+        error: io::Error,
+    },
+    /// The path is neither a block device nor a regular file.
+    Kind {
+        /// The device.
+        path: PathBuf,
+        /// File type of the path.
+        found: FileType,
+    },
+}
+
+impl fmt::Display for OpenError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Os { path, error } => write!(f, "cannot open {}: {error}", path.display()),
+            Self::Kind { path, found } => write!(
+                f,
+                "{} is a {found:?}, expected a block device or a regular file",
+                path.display()
+            ),
+        }
+    }
+}
+
+impl std::error::Error for OpenError {}
+
+impl OpenError {
+    /// Whether something on this host uses the block device.
+    pub fn is_busy(&self) -> bool {
+        matches!(self, Self::Os { error, .. } if error.raw_os_error() == Some(Errno::BUSY.raw_os_error()))
+    }
+}
+
+/// A block device or image file.
+#[derive(Debug)]
+pub struct DeviceFile {
+    file: Arc<Descriptor>,
+    read_timeout: Option<Duration>,
+    path: PathBuf,
+    kind: DeviceKind,
+    caching: Caching,
+    delay: Duration,
+    stall: Option<PathBuf>,
+    has_stalled_one: AtomicBool,
+    /// The volume id, if this is a replica or witness. Their superblocks are stored after the labels.
+    mirrored: Option<VolumeId>,
+    /// Set for a replica with an unfinished resync. Reads then return the contents from before the resync.
+    saved: Option<SavedBlocks>,
+}
+
+impl AsFd for DeviceFile {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.file.as_fd()
+    }
+}
+
+/// Whether a path is that of a block device.
+pub fn is_block_device(path: &Path) -> bool {
+    rustix::fs::stat(path).is_ok_and(|found| FileType::from_raw_mode(found.st_mode) == FileType::BlockDevice)
+}
+
+/// How long to wait for an exclusive lock.
+const HOLD_TIME: Duration = Duration::from_secs(2);
+
+const HOLD_INTERVAL: Duration = Duration::from_millis(20);
+
+/// How often an operation that a test has stalled checks whether it may continue.
+const STALL_INTERVAL: Duration = Duration::from_millis(10);
+
+impl DeviceFile {
+    /// Opens `path` with O_DIRECT. An image file falls back to [`Caching::PageCache`] if its filesystem
+    /// rejects that. Fails if the device's sectors are larger than a block.
+    pub fn open(path: &Path, access: Access) -> Result<Self, OpenError> {
+        let device = Self::open_with_any_sectors(path, access)?;
+        check_sectors(device.sector_bytes()).map_err(|error| OpenError::Os {
+            path: path.to_owned(),
+            error,
+        })?;
+        Ok(device)
+    }
+
+    /// Like [`open`](Self::open) without the sector size check, for a disk that holds no volume.
+    #[doc(hidden)]
+    pub fn open_with_any_sectors(path: &Path, access: Access) -> Result<Self, OpenError> {
+        let os = |error: Errno| OpenError::Os {
+            path: path.to_owned(),
+            error: error.into(),
+        };
+        let found = FileType::from_raw_mode(rustix::fs::stat(path).map_err(os)?.st_mode);
+        let kind = match found {
+            FileType::BlockDevice => DeviceKind::Block,
+            FileType::RegularFile => DeviceKind::Image,
+            found => {
+                return Err(OpenError::Kind {
+                    path: path.to_owned(),
+                    found,
+                });
+            }
+        };
+        let mut flags = OFlags::CLOEXEC
+            | match access {
+                Access::Read => OFlags::RDONLY,
+                Access::ReadWrite | Access::Exclusive => OFlags::RDWR,
+            };
+        if access == Access::Exclusive && kind == DeviceKind::Block {
+            flags |= OFlags::EXCL;
+        }
+        match Self::open_as(path, kind, flags, Caching::Direct) {
+            Err(Errno::INVAL) if kind == DeviceKind::Image => {
+                Self::open_as(path, kind, flags, Caching::PageCache).map_err(os)
+            }
+            opened => opened.map_err(os),
+        }
+    }
+
+    fn open_as(path: &Path, kind: DeviceKind, flags: OFlags, caching: Caching) -> Result<Self, Errno> {
+        let cached = match caching {
+            Caching::Direct => OFlags::DIRECT,
+            Caching::PageCache => OFlags::SYNC,
+        };
+        Ok(Self {
+            file: Arc::new(Descriptor::new(rustix::fs::open(
+                path,
+                flags | cached,
+                Mode::empty(),
+            )?)),
+            read_timeout: None,
+            path: path.to_owned(),
+            kind,
+            caching,
+            delay: Duration::ZERO,
+            stall: None,
+            has_stalled_one: AtomicBool::new(false),
+            mirrored: None,
+            saved: None,
+        })
+    }
+
+    /// The direct I/O alignment, or 0 if the kernel does not report it.
+    fn sector_bytes(&self) -> u32 {
+        let of_image = || rustix::fs::statx(&self.file, "", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN);
+        match self.kind {
+            DeviceKind::Block => rustix::fs::ioctl_blksszget(&self.file).unwrap_or(0),
+            DeviceKind::Image => of_image().map_or(0, |found| found.stx_dio_offset_align),
+        }
+    }
+
+    /// Delays every operation by this time, for tests and demonstrations.
+    pub fn set_delay(&mut self, delay: Duration) {
+        self.delay = delay;
+    }
+
+    /// Stalls every operation while a file exists at `path`, for tests. If its text is "writes",
+    /// only writes stall. If it is "one write", only the next write does. If it is
+    /// "slow", each operation takes 1.5 s.
+    pub fn set_stall(&mut self, path: Option<PathBuf>) {
+        self.stall = path;
+    }
+
+    /// Sets a timeout for reads and size queries, and makes dropping the device non-blocking.
+    #[doc(hidden)]
+    pub fn set_read_timeout(&mut self, limit: Duration) {
+        self.read_timeout = Some(limit);
+        self.close_in_background();
+    }
+
+    /// Keeps a hung filesystem from blocking the thread that drops this device.
+    #[doc(hidden)]
+    pub fn close_in_background(&self) {
+        self.file.close_in_background();
+    }
+
+    /// Marks the device as a replica or witness of this volume, which remaps the superblock numbers.
+    #[doc(hidden)]
+    pub const fn set_mirrored(&mut self, volume: Option<VolumeId>) {
+        self.mirrored = volume;
+    }
+
+    #[doc(hidden)]
+    pub fn set_saved_blocks(&mut self, saved: Option<SavedBlocks>) {
+        self.saved = saved;
+    }
+
+    #[doc(hidden)]
+    pub const fn mirrored(&self) -> Option<VolumeId> {
+        self.mirrored
+    }
+
+    fn place(&self, block: BlockNo) -> BlockNo {
+        self.mirrored
+            .map_or(block, |_| ostrakon_mirror::blocks::place(block))
+    }
+
+    /// The descriptor for io_uring. `None` if I/O needs extra steps: dropping the cache, or a test delay.
+    #[doc(hidden)]
+    pub fn plain_file(&self) -> Option<BorrowedFd<'_>> {
+        let is_plain = self.caching == Caching::Direct && self.delay.is_zero() && self.stall.is_none();
+        is_plain.then(|| self.file.as_fd())
+    }
+
+    /// Applies the delay and stall that a test has configured.
+    fn hold_back(&self, writes: bool) {
+        std::thread::sleep(self.delay);
+        let Some(path) = &self.stall else { return };
+        let stalls = |what: Vec<u8>| match &what[..] {
+            b"slow" => {
+                std::thread::sleep(Duration::from_millis(1_500));
+                false
+            }
+            b"writes" => writes,
+            b"one write" => writes && !self.has_stalled_one.swap(true, Ordering::Relaxed),
+            _ => true,
+        };
+        let is_held = std::fs::read(path).is_ok_and(stalls);
+        while is_held && path.exists() {
+            std::thread::sleep(STALL_INTERVAL);
+        }
+    }
+
+    /// The properties of the device and its underlying disks, from sysfs. `None` for an image file.
+    pub fn stack(&self) -> Option<Stack> {
+        let device = rustix::fs::fstat(&self.file).ok()?.st_rdev;
+        (self.kind == DeviceKind::Block).then(|| Stack::read(BlockDevice::of(numbers(device)).folder()))
+    }
+
+    /// Whether this is an image file with any group or world permissions.
+    pub fn is_for_others(&self) -> bool {
+        let mode = rustix::fs::fstat(&self.file).map_or(0, |stat| stat.st_mode);
+        self.kind == DeviceKind::Image && Mode::from_raw_mode(mode).intersects(Mode::RWXG | Mode::RWXO)
+    }
+
+    /// Sets the file's mode to 0600. Returns `false` if that fails.
+    #[doc(alias = "chmod")]
+    pub fn close_to_others(&self) -> bool {
+        rustix::fs::fchmod(&self.file, Mode::RUSR | Mode::WUSR).is_ok()
+    }
+
+    /// The path that was opened.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Device or file.
+    pub const fn kind(&self) -> DeviceKind {
+        self.kind
+    }
+
+    /// Whether this host caches the device.
+    pub const fn caching(&self) -> Caching {
+        self.caching
+    }
+
+    /// Size in bytes.
+    pub fn size(&self) -> Result<u64, IoError> {
+        self.within_timeout(|file| Ok(rustix::fs::seek(file, SeekFrom::End(0))?))
+    }
+
+    /// Takes an advisory lock until this file is closed. Returns `false` if another process on this host
+    /// has a conflicting one. Always succeeds on a filesystem without locks: the lock only guards against
+    /// operator mistakes, and safety does not depend on it.
+    #[doc(alias = "flock")]
+    pub fn hold(&self, hold: Hold) -> Result<bool, IoError> {
+        match self.lock(hold) {
+            Err(IoError::Os(Errno::NOLCK | Errno::NOTSUP | Errno::NOSYS | Errno::INVAL)) => Ok(true),
+            locked => locked,
+        }
+    }
+
+    /// Like [`hold`](Self::hold), but fails unless the kernel grants a real lock.
+    #[doc(hidden)]
+    pub fn lock(&self, hold: Hold) -> Result<bool, IoError> {
+        let operation = match hold {
+            // A voter has its replica locked exclusively, and a witness may be recreated at any time.
+            Hold::Shared if self.mirrored.is_some() => return Ok(true),
+            Hold::Shared => FlockOperation::NonBlockingLockShared,
+            Hold::Alone => FlockOperation::NonBlockingLockExclusive,
+        };
+        let begun = Instant::now();
+        loop {
+            match rustix::fs::flock(&self.file, operation) {
+                Ok(()) => return Ok(true),
+                Err(Errno::WOULDBLOCK) if hold == Hold::Alone && begun.elapsed() < HOLD_TIME => {
+                    std::thread::sleep(HOLD_INTERVAL);
+                }
+                Err(Errno::WOULDBLOCK) => return Ok(false),
+                Err(errno) => return Err(errno.into()),
+            }
+        }
+    }
+
+    /// Reads whole blocks, starting at `first`. Blocks until the device responds.
+    pub fn read_at(&self, first: BlockNo, bytes: &mut [u8]) -> Result<(), IoError> {
+        self.read_unmoved(self.place(first), bytes)?;
+        self.saved
+            .as_ref()
+            .map_or(Ok(()), |saved| saved.overlay(self.place(first), bytes))
+    }
+
+    /// Like [`read_at`](Self::read_at) without remapping or undo data, so it can read the mirror labels.
+    #[doc(hidden)]
+    pub fn read_unmoved(&self, first: BlockNo, bytes: &mut [u8]) -> Result<(), IoError> {
+        read_and_judge(first, bytes, |first, bytes| self.read_once(first, bytes))
+    }
+
+    fn read_once(&self, first: BlockNo, bytes: &mut [u8]) -> Result<(), IoError> {
+        self.hold_back(false);
+        let offset = self.offset(first)?;
+        let (caching, length) = (self.caching, bytes.len());
+        if self.read_timeout.is_none() {
+            return read_uncached(self.as_fd(), caching, offset, bytes);
+        }
+        // Use a separate buffer, because a read that has timed out may still fill it later.
+        let buffer = self.within_timeout(move |file| {
+            let mut buffer = AlignedBuffer::blocks(length.div_ceil(BLOCK_BYTES));
+            read_uncached(file, caching, offset, &mut buffer.bytes_mut()[..length]).map(|()| buffer)
+        })?;
+        bytes.copy_from_slice(&buffer.bytes()[..length]);
+        Ok(())
+    }
+
+    fn within_timeout<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(BorrowedFd<'_>) -> Result<T, IoError> + Send + 'static,
+    ) -> Result<T, IoError> {
+        let Some(limit) = self.read_timeout else {
+            return work(self.as_fd());
+        };
+        let file = Arc::clone(&self.file);
+        bounded::call(&self.path, limit, move |_| work(file.as_fd())).map_err(|_| Errno::TIMEDOUT)?
+    }
+
+    /// Writes whole blocks, starting at `first`. With `durable`, they are on stable storage on return.
+    /// Blocks until the device responds.
+    pub fn write_at(&self, first: BlockNo, bytes: &[u8], durable: bool) -> Result<(), IoError> {
+        self.write_before(None, self.place(first), bytes, durable)
+    }
+
+    /// The counterpart of `read_physical`. The write is durable after the next flush.
+    #[doc(hidden)]
+    pub fn write_unmoved(&self, first: BlockNo, bytes: &[u8]) -> Result<(), IoError> {
+        self.write_before(None, first, bytes, false)
+    }
+
+    /// Writes at a physical block number. A short write is not continued after `deadline`.
+    #[doc(hidden)]
+    pub fn write_before(
+        &self,
+        deadline: Option<Deadline>,
+        first: BlockNo,
+        bytes: &[u8],
+        durable: bool,
+    ) -> Result<(), IoError> {
+        self.hold_back(true);
+        let offset = self.offset(first)?;
+        let plain = |done| rustix::io::pwrite(&self.file, &bytes[done..], offset + done as u64);
+        if !durable {
+            return transfer(bytes.len(), deadline, plain);
+        }
+        let written = transfer(bytes.len(), deadline, |done| {
+            let rest = [io::IoSlice::new(&bytes[done..])];
+            rustix::io::pwritev2(&self.file, &rest, offset + done as u64, ReadWriteFlags::DSYNC)
+        });
+        match written {
+            // The kernel or filesystem lacks `RWF_DSYNC`. A write followed by a flush is equivalent.
+            Err(IoError::Os(Errno::OPNOTSUPP | Errno::NOSYS)) => {
+                transfer(bytes.len(), deadline, plain)?;
+                self.flush_now()
+            }
+            written => written,
+        }
+    }
+
+    /// Makes every completed write durable.
+    pub fn flush(&self) -> Result<(), IoError> {
+        self.hold_back(true);
+        self.flush_now()
+    }
+
+    fn flush_now(&self) -> Result<(), IoError> {
+        Ok(rustix::io::retry_on_intr(|| {
+            rustix::fs::fdatasync(self.file.as_fd())
+        })?)
+    }
+
+    fn offset(&self, first: BlockNo) -> Result<u64, IoError> {
+        first
+            .0
+            .checked_mul(BLOCK_BYTES as u64)
+            .ok_or(IoError::Os(Errno::OVERFLOW))
+    }
+}
+
+fn read_uncached(
+    file: BorrowedFd<'_>,
+    caching: Caching,
+    offset: u64,
+    bytes: &mut [u8],
+) -> Result<(), IoError> {
+    if caching == Caching::PageCache {
+        let length = std::num::NonZeroU64::new(bytes.len() as u64);
+        rustix::fs::fadvise(file, offset, length, Advice::DontNeed)?;
+    }
+    transfer(bytes.len(), None, |done| {
+        rustix::io::pread(file, &mut bytes[done..], offset + done as u64)
+    })
+}
+
+fn check_sectors(bytes: u32) -> io::Result<()> {
+    if bytes as usize <= BLOCK_BYTES {
+        return Ok(());
+    }
+    let why = format!(
+        "its sectors have {bytes} bytes, expected at most {BLOCK_BYTES}. Use a disk or LUN with \
+         logical sectors of 512 or {BLOCK_BYTES} bytes"
+    );
+    Err(io::Error::new(io::ErrorKind::Unsupported, why))
+}
+
+/// Repeats a system call until all bytes are transferred. `step` receives the count so far.
+fn transfer(
+    expected: usize,
+    deadline: Option<Deadline>,
+    mut step: impl FnMut(usize) -> Result<usize, Errno>,
+) -> Result<(), IoError> {
+    let mut found = 0;
+    loop {
+        match rustix::io::retry_on_intr(|| step(found)) {
+            Ok(0) => return whole(found, expected),
+            // Direct I/O cannot continue mid-sector, as at the unaligned end of an image.
+            Err(Errno::INVAL) if found % BLOCK_BYTES != 0 => return whole(found, expected),
+            moved => found += moved?,
+        }
+        if found == expected {
+            return Ok(());
+        } else if deadline.is_some_and(|deadline| clock::now() >= deadline) {
+            // Core sees a timeout for this write, and assumes that no more of it is issued.
+            return Err(Errno::TIMEDOUT.into());
+        }
+    }
+}
+
+/// Reads, and disambiguates `EIO`, which virtual disks and RAIDs return both for a bad block and for a
+/// lost disk. It is a medium error if block 0 is then readable, and a retry still fails.
+fn read_and_judge(
+    first: BlockNo,
+    bytes: &mut [u8],
+    mut read: impl FnMut(BlockNo, &mut [u8]) -> Result<(), IoError>,
+) -> Result<(), IoError> {
+    const UNCLEAR: IoError = IoError::Os(Errno::IO);
+    let done = read(first, bytes);
+    if done != Err(UNCLEAR) {
+        return done;
+    }
+    read(BlockNo(0), AlignedBuffer::blocks(1).bytes_mut()).map_err(|_| UNCLEAR)?;
+    match read(first, bytes) {
+        Err(UNCLEAR) => Err(IoError::Medium),
+        again => again,
+    }
+}
+
+pub(super) fn whole(found: usize, expected: usize) -> Result<(), IoError> {
+    if found == expected {
+        Ok(())
+    } else {
+        Err(IoError::Short { found, expected })
+    }
+}
+
+#[cfg(test)]
+#[path = "file_tests.rs"]
+mod tests;

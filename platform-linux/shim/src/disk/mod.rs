@@ -1,0 +1,113 @@
+//! The platform's disk: executes core's block requests with direct I/O, without blocking the event loop.
+//! A hung request does not delay unrelated ones.
+//!
+//! - [`DeviceFile`]: blocking reads and writes of a block device or image file.
+//! - [`Pool`]: runs requests on threads or io_uring, and enforces their timeouts.
+//! - [`Stack`]: the kernel's worst-case write time and cache mode for a device.
+
+mod buffer;
+mod descriptor;
+mod driver;
+mod error;
+mod file;
+mod hung;
+mod pool;
+#[cfg_attr(
+    not(any(
+        target_arch = "x86_64",
+        target_arch = "aarch64",
+        target_arch = "riscv64",
+        target_arch = "loongarch64",
+        target_arch = "powerpc64"
+    )),
+    path = "no_ring.rs"
+)]
+mod ring;
+pub(crate) mod stack;
+#[doc(hidden)]
+mod undo;
+mod worker;
+
+pub use buffer::AlignedBuffer;
+pub use error::IoError;
+pub use file::{Access, Caching, DeviceFile, DeviceKind, Hold, OpenError, is_block_device};
+pub use pool::{Completed, Outcome, Pool};
+pub use stack::{Disk, Stack};
+#[doc(hidden)]
+pub use undo::{SavedBlocks, UndoFile};
+#[doc(hidden)]
+pub use worker::keep_threads_ordinary;
+
+use std::os::fd::BorrowedFd;
+
+use ostrakon_core::format::ids::BlockNo;
+use ostrakon_core::platform::time::Instant;
+
+/// Blocking block I/O, as called by the threads of a [`Pool`]. Any call may hang.
+pub trait BlockIo: Send + Sync {
+    /// Reads whole blocks, starting at `first`.
+    fn read(&self, first: BlockNo, bytes: &mut [u8]) -> Result<(), IoError>;
+    /// Writes whole blocks, starting at `first`. With `durable`, they are on stable storage on return.
+    fn write(&self, first: BlockNo, bytes: &[u8], durable: bool) -> Result<(), IoError>;
+    /// Like [`write`](Self::write), but does not continue a short write after `deadline`.
+    fn write_before(
+        &self,
+        deadline: Instant,
+        first: BlockNo,
+        bytes: &[u8],
+        durable: bool,
+    ) -> Result<(), IoError> {
+        let _ = deadline;
+        self.write(first, bytes, durable)
+    }
+    /// Makes every completed write durable.
+    fn flush(&self) -> Result<(), IoError>;
+    /// The file descriptors for io_uring, which bypasses these methods. `None` unless raw I/O on the file
+    /// is equivalent to them.
+    fn plain(&self) -> Option<Plain<'_>> {
+        None
+    }
+    /// A guard that the pool holds from a write's submission until the write returns or is discarded,
+    /// even past its timeout. It lets the device track writes in flight.
+    fn writing(&self) -> Option<Writing> {
+        None
+    }
+}
+
+/// The raw file descriptors through which io_uring accesses a device.
+#[doc(alias = "raw descriptors")]
+#[derive(Clone, Copy, Debug)]
+pub struct Plain<'a> {
+    /// The device.
+    pub file: BorrowedFd<'a>,
+    /// The node's lock file. It must stay open until the last write completes, even if the process dies.
+    pub lock: BorrowedFd<'a>,
+    /// The node's claim on the device, which must stay open equally long. It is visible even to
+    /// containers that cannot see the lock file.
+    pub claim: Option<BorrowedFd<'a>>,
+}
+
+/// The guard of a write in flight. See [`BlockIo::writing`].
+#[doc(alias = "write guard")]
+pub type Writing = Box<dyn Send>;
+
+impl BlockIo for DeviceFile {
+    fn read(&self, first: BlockNo, bytes: &mut [u8]) -> Result<(), IoError> {
+        self.read_at(first, bytes)
+    }
+    fn write(&self, first: BlockNo, bytes: &[u8], durable: bool) -> Result<(), IoError> {
+        self.write_at(first, bytes, durable)
+    }
+    fn write_before(
+        &self,
+        deadline: Instant,
+        first: BlockNo,
+        bytes: &[u8],
+        durable: bool,
+    ) -> Result<(), IoError> {
+        DeviceFile::write_before(self, Some(deadline), first, bytes, durable)
+    }
+    fn flush(&self) -> Result<(), IoError> {
+        DeviceFile::flush(self)
+    }
+}

@@ -1,0 +1,401 @@
+//! Walks a block device's stack in sysfs (partitions, device mapper, multipath, disks) to find its
+//! worst-case write time, and whether a power failure can lose a write. Used by the preflight checks.
+//!
+//! The election assumes that every write ends within `--io-timeout-ms` (A3 in docs/internals/design.md).
+//! By default, SCSI, iSCSI and multipath retry for minutes or forever, so this also suggests settings.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use ostrakon_core::platform::time::Duration;
+
+use super::driver::Driver;
+use crate::sys::block_device::{BlockDevice, Sysfs};
+use crate::sys::child::{self, Output};
+use crate::sys::inspect::{self, entries, name, text};
+
+/// Maximum stack depth, as a guard against cycles.
+const DEPTH_MAX: usize = 16;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+const DMSETUP_TIME_MAX: std::time::Duration = std::time::Duration::from_secs(30);
+
+/// The assumed SCSI or NVMe retry count, if sysfs does not show it.
+const RETRIES: u64 = 5;
+
+/// A block device and its underlying disks.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Stack {
+    /// Whether the kernel refuses writes.
+    pub read_only: bool,
+    /// The disks that writes go to.
+    pub disks: Vec<Disk>,
+    /// The name of a layer that may hide other hosts' writes from this host, which violates assumption A1.
+    pub private_layer: Option<String>,
+}
+
+/// A disk at the bottom of the stack, with all kernel timeouts that apply to its writes.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Disk {
+    /// The kernel's device name, such as `sda`.
+    pub name: String,
+    /// Whether the disk may lose an acknowledged write that was not flushed.
+    pub volatile_cache: bool,
+    /// Empty if sysfs shows no timeouts.
+    waits: Vec<Wait>,
+    driver: Driver,
+    /// Number of paths that a write may try in turn. This disk is one of them.
+    paths: u64,
+    /// Whether this is an iSCSI path of a multipath device. With short timeouts, multipath would retry a
+    /// write while the target may still apply the first attempt, which violates assumption A2.
+    pub needs_long_waits: bool,
+}
+
+/// One timeout that may have to expire before the kernel fails a write.
+#[derive(Clone, PartialEq, Eq, Debug)]
+struct Wait {
+    /// `None` means unbounded.
+    time: Option<Duration>,
+    /// The settings that shorten it.
+    settings: Vec<Setting>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+enum Setting {
+    /// A sysfs file that holds a timeout, and the waiting time per unit of its value.
+    Time(PathBuf, Duration),
+    /// A sysfs file that holds a retry count.
+    Tries(PathBuf),
+    /// A command, to which the timeout in seconds is appended.
+    Command(String),
+    /// Free-form instructions for the operator.
+    Words(String),
+}
+
+/// Reads the table of a device-mapper device, by its name.
+type TableOf<'a> = &'a dyn Fn(&str) -> Option<String>;
+
+impl Stack {
+    /// Reads the stack of the block device with this sysfs directory.
+    pub fn read(folder: &Path) -> Self {
+        Self::read_with(folder, &dm_table)
+    }
+
+    /// The name of a disk with a volatile write cache, at or below the device with this major and minor
+    /// number.
+    pub fn volatile_below(device: (u32, u32)) -> Option<String> {
+        Self::read_with(BlockDevice::of(device).folder(), &|_| None).volatile()
+    }
+
+    /// The name of a disk with a volatile cache.
+    pub fn volatile(&self) -> Option<String> {
+        let disk = self.disks.iter().find(|disk| disk.volatile_cache)?;
+        Some(disk.name.clone())
+    }
+
+    fn read_with(folder: &Path, table: TableOf<'_>) -> Self {
+        let mut stack = Self {
+            read_only: number(&folder.join("ro")) == Some(1),
+            ..Self::default()
+        };
+        descend(&BlockDevice::at(folder), &[], table, DEPTH_MAX, &mut stack);
+        stack
+    }
+
+    /// The disk with the longest worst-case write time, if that exceeds `limit`.
+    pub fn slower_than(&self, limit: Duration) -> Option<&Disk> {
+        let time = |disk: &Disk| disk.write_time().unwrap_or(Duration(u64::MAX));
+        let slowest = self.disks.iter().max_by_key(|disk| time(disk));
+        slowest.filter(|disk| time(disk) > limit)
+    }
+
+    /// A disk whose driver is not known to enforce timeouts.
+    #[doc(hidden)]
+    pub fn unknown_driver(&self) -> Option<&Disk> {
+        self.disks
+            .iter()
+            .find(|disk| matches!(disk.driver, Driver::Unknown(_)))
+    }
+
+    /// The [advice](Disk::advice) for all disks that are slower than `limit`. A setting that several
+    /// paths share is named once.
+    pub fn advice(&self, limit: Duration) -> (Vec<String>, Duration) {
+        let is_slow = |disk: &&Disk| disk.write_time().is_none_or(|time| time > limit);
+        let (mut all, mut longest) = (Vec::new(), limit);
+        for disk in self.disks.iter().filter(is_slow) {
+            let (mut settings, needed) = disk.advice(limit);
+            settings.retain(|setting| !all.contains(setting));
+            all.extend(settings);
+            longest = longest.max(needed);
+        }
+        (all, longest)
+    }
+}
+
+impl Disk {
+    /// The worst-case time that the kernel spends on a write. `None` if unbounded, and zero if sysfs
+    /// shows no timeouts.
+    pub fn write_time(&self) -> Option<Duration> {
+        if self.never_gives_up() {
+            return None;
+        }
+        let times = self.waits.iter().map(|wait| wait.time.map(|time| time.0));
+        Some(Duration(times.sum::<Option<u64>>()? * self.paths))
+    }
+
+    /// Describes the worst-case write time for the operator.
+    #[doc(alias = "describe timeout")]
+    pub fn patience(&self) -> String {
+        let time = match self.write_time() {
+            Some(time) => format!("{} s", time.0.div_ceil(SECOND.0)),
+            None => "ever".to_owned(),
+        };
+        match &self.driver {
+            Driver::GivesUp => format!("the kernel may go on with a write for {time}"),
+            Driver::NeverGivesUp(driver) => format!("the driver {driver} may go on with a write for ever"),
+            Driver::Unknown(driver) => {
+                format!(
+                    "the driver {driver} is not known to give up, and may go on with a write for any time"
+                )
+            }
+        }
+    }
+
+    /// Whether no setting limits the time of a write.
+    #[doc(hidden)]
+    pub const fn never_gives_up(&self) -> bool {
+        matches!(self.driver, Driver::NeverGivesUp(_))
+    }
+
+    /// Suggests settings that bound a write by `limit`, by dividing it equally among the timeouts. Also
+    /// returns the resulting bound, which exceeds `limit` if a share would be under a second. Suggests
+    /// nothing if shorter timeouts are unsafe, or the driver ignores them.
+    pub fn advice(&self, limit: Duration) -> (Vec<String>, Duration) {
+        if self.needs_long_waits || self.never_gives_up() {
+            return (Vec::new(), limit);
+        }
+        let count = self.waits.iter().map(Wait::times).sum::<u64>().max(1) * self.paths;
+        let share = (limit.0 / count / SECOND.0).max(1) * SECOND.0;
+        let fits = |wait: &&Wait| wait.time.is_some_and(|time| time.0 <= share * wait.times());
+        let long = self.waits.iter().filter(|wait| !fits(wait));
+        let words = long.flat_map(|wait| &wait.settings).map(|setting| match setting {
+            Setting::Time(file, unit) => format!("echo {} >{}", share / unit.0, file.display()),
+            Setting::Tries(file) => format!("echo 0 >{}", file.display()),
+            Setting::Command(command) => format!("{command} {}", share / SECOND.0),
+            Setting::Words(words) => words.clone(),
+        });
+        let mut words = Vec::from_iter(words);
+        words.dedup();
+        (words, limit.max(Duration(share * count)))
+    }
+}
+
+impl Wait {
+    /// The number of settings that take a duration.
+    fn times(&self) -> u64 {
+        let is_time = |setting: &&Setting| matches!(setting, Setting::Time(..) | Setting::Command(_));
+        self.settings.iter().filter(is_time).count() as u64
+    }
+}
+
+/// Adds a device's underlying disks to `stack`. Each inherits the timeouts of the layers above it.
+fn descend(device: &BlockDevice, above: &[Wait], table: TableOf<'_>, depth: usize, stack: &mut Stack) {
+    // A partition uses the queue of its disk.
+    let device = device.whole();
+    if device.is_private() {
+        stack.private_layer = Some(device.name());
+    }
+    let mut waits = above.to_vec();
+    waits.extend(multipath(&device, table));
+    let paths = device.paths();
+    let are_paths = !paths.is_empty();
+    let below = if are_paths { paths } else { device.below() };
+    if depth == 0 || below.is_empty() {
+        let known = Sysfs::default().usual_folder(&device);
+        // Transport settings come first: logging in again recreates the disk, and resets its settings.
+        waits.extend([transport(&device), scsi(&known), nvme(&known)].concat());
+        stack.disks.push(Disk {
+            name: device.name(),
+            volatile_cache: device.says("queue/write_cache", "write back"),
+            waits,
+            driver: Driver::of(device.folder()),
+            paths: 1,
+            needs_long_waits: device.iscsi_session().is_some() && device.multipath_above().is_some(),
+        });
+        return;
+    }
+    let first = stack.disks.len();
+    for disk in &below {
+        descend(disk, &waits, table, depth - 1, stack);
+    }
+    if are_paths {
+        for disk in &mut stack.disks[first..] {
+            disk.paths *= below.len() as u64;
+        }
+    }
+}
+
+/// With `queue_if_no_path`, a multipath device without paths queues writes until one returns.
+fn multipath(device: &BlockDevice, table: TableOf<'_>) -> Option<Wait> {
+    let name = device.text("dm/name").filter(|_| device.is_multipath())?;
+    let words = match table(&name) {
+        Some(table) if !table.contains("queue_if_no_path") => return None,
+        Some(_) => format!(
+            "`no_path_retry fail` for {name} in /etc/multipath.conf, then `multipath -r` (it keeps writes while no path is left)"
+        ),
+        None => format!(
+            "the right to run `dmsetup table {name}`, which says whether it keeps writes while no path is left. For a service, run \
+             `systemctl edit` and add under [Service]: CapabilityBoundingSet=CAP_SYS_ADMIN and \
+             DeviceAllow=/dev/mapper/control rw"
+        ),
+    };
+    Some(Wait {
+        time: None,
+        settings: vec![Setting::Words(words)],
+    })
+}
+
+/// The SCSI command timeout, once per attempt, and the error handler's timeout.
+fn scsi(folder: &Path) -> Vec<Wait> {
+    let device = folder.join("device");
+    let timeout = device.join("timeout");
+    let Some(seconds) = number(&timeout) else {
+        return Vec::new();
+    };
+    let tries = entries(&device.join("scsi_disk"))
+        .map(|disk| disk.join("max_retries"))
+        .find(|file| inspect::exists(file));
+    // -1 means unlimited retries.
+    let retries = match tries.as_deref().map(number) {
+        Some(Some(retries)) => u64::try_from(retries).ok(),
+        _ => Some(RETRIES),
+    };
+    let mut settings = vec![Setting::Time(timeout, SECOND)];
+    settings.extend(tries.map(Setting::Tries));
+    let once = Wait {
+        time: retries.map(|retries| Duration(seconds.unsigned_abs() * (retries + 1) * SECOND.0)),
+        settings,
+    };
+    [once]
+        .into_iter()
+        .chain(timer(device.join("eh_timeout")))
+        .collect()
+}
+
+/// Transport timeouts: commands wait for a lost iSCSI session or Fibre Channel port to return, and for
+/// the response to an abort.
+fn transport(disk: &BlockDevice) -> Vec<Wait> {
+    let mut waits = Vec::new();
+    if let Some(session) = disk.iscsi_session() {
+        waits.extend(iscsi_resets(&session));
+        waits.extend(timer(session.join("recovery_tmo")));
+    }
+    if let Some(port) = disk.remote_port() {
+        let fast = port.join("fast_io_fail_tmo");
+        // If it is "off", I/O waits until `dev_loss_tmo` removes the port.
+        let wait = timer(fast.clone())
+            .filter(|wait| wait.time.is_some())
+            .or_else(|| {
+                let time = timer(port.join("dev_loss_tmo"))?.time;
+                let settings = vec![Setting::Time(fast, SECOND)];
+                Some(Wait { time, settings })
+            });
+        waits.extend(wait);
+    }
+    waits
+}
+
+/// iSCSI error recovery escalates through abort, LUN reset and target reset. sysfs shows their timeouts,
+/// but changing them takes a new login.
+fn iscsi_resets(session: &Path) -> Option<Wait> {
+    let node = format!(
+        "iscsiadm --mode node --targetname {}",
+        text(&session.join("targetname"))?
+    );
+    let steps = ["abort", "lu_reset", "tgt_reset"];
+    let times = steps
+        .iter()
+        .map(|step| timer(session.join(format!("{step}_tmo")))?.time);
+    let set = |step: &&str| {
+        let name = format!("node.session.err_timeo.{step}_timeout");
+        Setting::Command(format!("{node} --op update --name {name} --value"))
+    };
+    let login = Setting::Words(format!("{node} --logout && {node} --login"));
+    Some(Wait {
+        time: times
+            .map(|time| time.map(|time| time.0))
+            .sum::<Option<u64>>()
+            .map(Duration),
+        settings: steps.iter().map(set).chain([login]).collect(),
+    })
+}
+
+/// The kernel aborts an NVMe command after one timeout, resets the controller after a second, and then
+/// retries. Over a fabric, it also waits for a lost controller to return.
+fn nvme(folder: &Path) -> Vec<Wait> {
+    if !name(folder).starts_with("nvme") {
+        return Vec::new();
+    }
+    let retries = PathBuf::from("/sys/module/nvme_core/parameters/max_retries");
+    let times = number(&retries).map_or(RETRIES, i64::unsigned_abs) + 1;
+    // The timeout expires twice per attempt.
+    let (timeout, unit) = (folder.join("queue/io_timeout"), Duration::from_millis(2));
+    let command = number(&timeout).map(|ms| Wait {
+        time: Some(Duration(ms.unsigned_abs() * times * unit.0)),
+        settings: vec![Setting::Time(timeout, unit), Setting::Tries(retries)],
+    });
+    let device = folder.join("device");
+    let controllers = entries(&device).filter(|path| name(path).starts_with("nvme"));
+    let lost = [device].into_iter().chain(controllers).filter_map(|controller| {
+        let fast = timer(controller.join("fast_io_fail_tmo")).filter(|wait| wait.time.is_some());
+        fast.or_else(|| timer(controller.join("ctrl_loss_tmo")))
+    });
+    // Reconnecting resets the other settings, so it comes first.
+    keep_alive(folder)
+        .into_iter()
+        .chain(command)
+        .chain(lost)
+        .collect()
+}
+
+/// An NVMe over Fabrics target accepts write data until it notices that the host has dropped the
+/// connection, which takes up to two keep-alive periods. A third allows for late timers and the write
+/// itself.
+fn keep_alive(folder: &Path) -> Vec<Wait> {
+    if !BlockDevice::at(folder).is_on_fabric() {
+        return Vec::new();
+    }
+    let seconds = number(&folder.join("device/kato")).filter(|&seconds| seconds > 0);
+    let period = Wait {
+        time: seconds.map(|seconds| Duration::from_secs(seconds.unsigned_abs())),
+        settings: vec![Setting::Command(
+            "a new connection on Linux 5.13 or later, with --keep-alive-tmo".to_owned(),
+        )],
+    };
+    vec![period; 3]
+}
+
+/// Reads a timeout in seconds from a sysfs file. "off" and negative values mean unbounded.
+fn timer(file: PathBuf) -> Option<Wait> {
+    let seconds = text(&file)?;
+    Some(Wait {
+        time: seconds.parse().ok().map(Duration::from_secs),
+        settings: vec![Setting::Time(file, SECOND)],
+    })
+}
+
+fn number(file: &Path) -> Option<i64> {
+    text(file)?.parse().ok()
+}
+
+fn dm_table(name: &str) -> Option<String> {
+    let mut command = Command::new("dmsetup");
+    command.args(["table", name]);
+    let output = child::run(command, "", DMSETUP_TIME_MAX).ok();
+    String::from_utf8(output.filter(Output::is_success)?.stdout).ok()
+}
+
+#[cfg(test)]
+#[path = "stack_tests.rs"]
+mod tests;

@@ -1,0 +1,177 @@
+//! The pool's worker threads and their shared job queue. A worker makes one blocking call at a time,
+//! sends the result to the pool, and wakes the event loop.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, mpsc};
+
+use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_core::platform::disk::DiskRequest;
+use ostrakon_core::platform::time::Instant;
+
+use super::{AlignedBuffer, BlockIo, IoError, Writing};
+use crate::clock;
+use crate::sys::kernel;
+
+static STAYS_ORDINARY: AtomicBool = AtomicBool::new(false);
+
+/// Keeps workers that start from now on at normal priority. For a process that never becomes leader.
+pub fn keep_threads_ordinary() {
+    STAYS_ORDINARY.store(true, Ordering::Relaxed);
+}
+
+/// A submitted request with its buffer.
+pub(super) struct Job {
+    /// Unique within the pool, unlike the request id, which core may reuse.
+    pub(super) serial: u64,
+    pub(super) request: DiskRequest,
+    pub(super) buffer: AlignedBuffer,
+    /// The job must not be issued after this. Core then sees a timeout, and assumes that a write has
+    /// ended once W, the maximum write time, has passed.
+    pub(super) deadline: Instant,
+    /// The write guard. It is held from submission, because a thread may stall between checking the
+    /// deadline and issuing the write.
+    pub(super) writing: Option<Writing>,
+}
+
+impl Job {
+    /// The length of the transfer.
+    pub(super) const fn bytes(&self) -> usize {
+        match self.request {
+            DiskRequest::Read { count, .. } | DiskRequest::Write { count, .. } => {
+                count as usize * BLOCK_BYTES
+            }
+            DiskRequest::Flush { .. } => 0,
+        }
+    }
+
+    pub(super) fn finish(self, result: Option<Result<(), IoError>>) -> Finished {
+        drop(self.writing);
+        Finished {
+            serial: self.serial,
+            buffer: self.buffer,
+            result,
+        }
+    }
+}
+
+/// A job's result, which returns its buffer to the pool.
+pub(super) struct Finished {
+    pub(super) serial: u64,
+    pub(super) buffer: AlignedBuffer,
+    /// `None` if the deadline passed before the job was issued.
+    pub(super) result: Option<Result<(), IoError>>,
+}
+
+#[derive(Default)]
+struct State {
+    jobs: VecDeque<Job>,
+    /// How many threads must exit, because the stuck threads that they replaced have returned.
+    surplus: usize,
+    closed: bool,
+}
+
+/// The queue that all threads share.
+#[derive(Default)]
+pub(super) struct Queue {
+    state: Mutex<State>,
+    changed: Condvar,
+}
+
+impl Queue {
+    pub(super) fn push(&self, job: Job) {
+        self.lock().jobs.push_back(job);
+        self.changed.notify_one();
+    }
+
+    /// Removes a job, unless a thread has already taken it.
+    pub(super) fn withdraw(&self, serial: u64) -> Option<Job> {
+        let mut state = self.lock();
+        let place = state.jobs.iter().position(|job| job.serial == serial)?;
+        state.jobs.remove(place)
+    }
+
+    /// Makes the next idle thread exit.
+    pub(super) fn dismiss_one(&self) {
+        self.lock().surplus += 1;
+        self.changed.notify_one();
+    }
+
+    /// Makes all threads exit, and drops the queued jobs.
+    pub(super) fn close(&self) {
+        let mut state = self.lock();
+        state.closed = true;
+        state.jobs.clear();
+        self.changed.notify_all();
+    }
+
+    fn next(&self) -> Option<Job> {
+        let mut state = self.lock();
+        loop {
+            if state.closed {
+                return None;
+            }
+            if state.surplus > 0 {
+                state.surplus -= 1;
+                return None;
+            }
+            if let Some(job) = state.jobs.pop_front() {
+                return Some(job);
+            }
+            state = self
+                .changed
+                .wait(state)
+                .unwrap_or_else(std::sync::PoisonError::into_inner);
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state
+            .lock()
+            .unwrap_or_else(std::sync::PoisonError::into_inner)
+    }
+}
+
+pub(super) struct Worker {
+    pub(super) queue: Arc<Queue>,
+    pub(super) device: Arc<dyn BlockIo>,
+    pub(super) finished: mpsc::Sender<Finished>,
+    pub(super) wake: Arc<dyn Fn() + Send + Sync>,
+}
+
+impl Worker {
+    /// Executes jobs until the queue is closed, or retires this thread.
+    pub(super) fn run(self) {
+        if !STAYS_ORDINARY.load(Ordering::Relaxed) {
+            // Needs privileges. At normal priority, other users' load can stall the leader until it is
+            // fenced.
+            let _ = kernel::run_before_others(kernel::Priority::Disk);
+        }
+        while let Some(mut job) = self.queue.next() {
+            if clock::now() >= job.deadline {
+                // Never issue an overdue job: its write would reach the disk later than core allows for.
+                self.give_back(job, None);
+                continue;
+            }
+            let result = execute(&*self.device, &mut job);
+            self.give_back(job, Some(result));
+        }
+    }
+
+    fn give_back(&self, job: Job, result: Option<Result<(), IoError>>) {
+        // The receiver is gone once the pool was dropped.
+        if self.finished.send(job.finish(result)).is_ok() {
+            (self.wake)();
+        }
+    }
+}
+
+fn execute(device: &dyn BlockIo, job: &mut Job) -> Result<(), IoError> {
+    let length = job.bytes();
+    let bytes = &mut job.buffer.bytes_mut()[..length];
+    match job.request {
+        DiskRequest::Read { first, .. } => device.read(first, bytes),
+        DiskRequest::Write { first, durable, .. } => device.write_before(job.deadline, first, bytes, durable),
+        DiskRequest::Flush { .. } => device.flush(),
+    }
+}

@@ -1,0 +1,77 @@
+//! Classifies a block device by its sysfs attributes: multipath, transport, and layers that are unsafe to
+//! share between hosts.
+
+use std::path::PathBuf;
+
+use super::BlockDevice;
+use crate::sys::inspect;
+
+/// Names that LVM reserves for the parts of RAIDs, mirrors, thin pools, VDO pools and caches.
+const LVM_PARTS: [&str; 6] = ["_rimage", "_mimage", "_tdata", "_vdata", "_corig", "_wcorig"];
+
+/// DRBD's major number, as a prefix of the `dev` attribute.
+const DRBD_MAJOR: &str = "147:";
+
+impl BlockDevice {
+    /// Whether this is a multipath device of the device mapper.
+    pub fn is_multipath(&self) -> bool {
+        self.text("dm/uuid")
+            .is_some_and(|uuid| uuid.starts_with("mpath-"))
+    }
+
+    /// The multipath device of which this disk is one path.
+    pub fn multipath_above(&self) -> Option<Self> {
+        self.holders().find(Self::is_multipath)
+    }
+
+    /// Whether this is a path of NVMe over Fabrics.
+    pub fn is_on_fabric(&self) -> bool {
+        self.text("device/transport")
+            .is_some_and(|transport| transport != "pcie")
+    }
+
+    /// The sysfs directory of this disk's iSCSI session.
+    pub fn iscsi_session(&self) -> Option<PathBuf> {
+        self.connection("iscsi_session")
+    }
+
+    /// The sysfs directory of this disk's Fibre Channel remote port.
+    pub(crate) fn remote_port(&self) -> Option<PathBuf> {
+        self.connection("fc_remote_ports")
+    }
+
+    fn connection(&self, class: &str) -> Option<PathBuf> {
+        let mut folders = self
+            .0
+            .ancestors()
+            .map(|above| above.join(class).join(inspect::name(above)));
+        folders.find(|folder| inspect::exists(folder))
+    }
+
+    /// Whether each host keeps its own state for this layer, such as a cache, a block map or a list of
+    /// healthy mirror legs. Hosts may then not see each other's writes.
+    pub fn is_private(&self) -> bool {
+        let has = |attribute, test: fn(&str) -> bool| self.text(attribute).is_some_and(|text| test(&text));
+        has("md/level", |level| !["raid0", "linear"].contains(&level))
+            || has("dm/name", |name| LVM_PARTS.iter().any(|part| name.contains(part)))
+            || self.backing_device().is_some()
+            || self.has("bcache/cache_mode")
+            || self.is_drbd()
+    }
+
+    /// Whether this is DRBD, where each host has its own replica.
+    fn is_drbd(&self) -> bool {
+        self.name().starts_with("drbd")
+            || self
+                .text("dev")
+                .is_some_and(|number| number.starts_with(DRBD_MAJOR))
+    }
+
+    /// Whether this layer may write while nobody uses it: any layer with host-local state, an LVM
+    /// `pvmove`, or a snapshot, which may be merging.
+    pub fn writes_by_itself(&self) -> bool {
+        // LVM joins group, volume and layer with dashes, and doubles each dash within them.
+        let name = self.text("dm/name").unwrap_or_default().replace("--", "_");
+        self.is_private() || name.contains("-pvmove") || name.split('-').nth(2) == Some("cow")
+    }
+}

@@ -1,0 +1,100 @@
+//! Escapes untrusted text for terminals and logs.
+//!
+//! Names and parameters on the device, network messages and fence agent output may contain anything.
+//! Terminals interpret escape sequences, and line breaks can forge log lines, so pass all such text
+//! through [`printable`] before printing it.
+
+use std::fmt::Write;
+use std::path::Path;
+
+/// Escapes control characters and invisible formatting characters. Invalid UTF-8 becomes `\xNN`.
+pub fn printable(bytes: impl AsRef<[u8]>) -> String {
+    let mut text = String::new();
+    for chunk in bytes.as_ref().utf8_chunks() {
+        for letter in chunk.valid().chars() {
+            if is_plain(letter) {
+                text.push(letter);
+            } else {
+                text.extend(letter.escape_default());
+            }
+        }
+        for byte in chunk.invalid() {
+            write!(text, "\\x{byte:02x}").expect("a String takes everything");
+        }
+    }
+    text
+}
+
+/// Quotes and joins arguments into a shell command line.
+#[doc(hidden)]
+pub fn shell_line(words: &[impl AsRef<str>]) -> String {
+    let quoter = shlex::Quoter::new().allow_nul(true);
+    quoter
+        .join(words.iter().map(AsRef::as_ref))
+        .expect("every character is allowed")
+}
+
+/// Shell-quotes a path, for commands that a message suggests.
+#[doc(hidden)]
+pub fn shell_word(path: impl AsRef<Path>) -> String {
+    shell_line(&[path.as_ref().to_string_lossy()])
+}
+
+/// Like [`printable`] for serialized JSON: uses `\uXXXX` escapes, so the parsed value is unchanged.
+pub fn printable_json(json: &str) -> String {
+    let mut text = String::new();
+    for letter in json.chars() {
+        if is_plain(letter) {
+            text.push(letter);
+            continue;
+        }
+        for unit in letter.encode_utf16(&mut [0; 2]) {
+            write!(text, "\\u{unit:04x}").expect("a String takes everything");
+        }
+    }
+    text
+}
+
+/// False for control, zero-width and bidirectional formatting characters.
+fn is_plain(letter: char) -> bool {
+    let invisible = matches!(
+        letter,
+        '\u{ad}' | '\u{61c}' | '\u{180e}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}'
+        | '\u{2060}'..='\u{206f}' | '\u{feff}' | '\u{fff9}'..='\u{fffb}' | '\u{e0000}'..='\u{e007f}'
+    );
+    !letter.is_control() && !invisible
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_stays_as_it_is_and_all_else_is_escaped() {
+        for (bytes, text) in [
+            (&b"node-7 = 10.0.0.1"[..], "node-7 = 10.0.0.1"),
+            ("größe 大".as_bytes(), "größe 大"),
+            (b"\x1b[2Jgone\n", "\\u{1b}[2Jgone\\n"),
+            ("c1 \u{9b}31m".as_bytes(), "c1 \\u{9b}31m"),
+            ("ab\u{202e}cd\u{200b}".as_bytes(), "ab\\u{202e}cd\\u{200b}"),
+            (b"\xff\x00z\xc3", "\\xff\\u{0}z\\xc3"),
+            (b"", ""),
+        ] {
+            assert_eq!(printable(bytes), text);
+        }
+    }
+
+    #[test]
+    fn a_path_stays_one_word_of_a_command() {
+        assert_eq!(shell_word("/dev/sdb"), "/dev/sdb");
+        assert_eq!(shell_word("my disk; reboot"), "'my disk; reboot'");
+    }
+
+    #[test]
+    fn json_keeps_its_meaning_without_a_character_that_a_terminal_obeys() {
+        let value = serde_json::json!({ "said": "\u{1b}[2J\u{9b}31m\n größe \u{202e}\u{e0001}" });
+        let text = printable_json(&value.to_string());
+        assert!(text.chars().all(is_plain), "{text:?}");
+        assert_eq!(serde_json::from_str::<serde_json::Value>(&text).unwrap(), value);
+    }
+}
