@@ -2,8 +2,8 @@
 //! memory layout from `link.ld`.
 
 fn main() {
-    let folder = std::env::var("CARGO_MANIFEST_DIR").expect("cargo names the package's folder");
-    let layout = format!("{folder}/link.ld");
+    let dir = std::env::var("CARGO_MANIFEST_DIR").expect("cargo names the package's folder");
+    let layout = format!("{dir}/link.ld");
     println!("cargo:rerun-if-changed={layout}");
     let arguments = ["--no-pie", "--build-id=none", "-zmax-page-size=4096", "-znorelro"];
     for argument in arguments {

@@ -68,7 +68,7 @@ impl Limits {
 
     /// The capacities of a voter's arrays, and the limits of a voting `Mount`. Without the `voter`
     /// feature, an elector's capacities suffice.
-    pub(crate) const ROOM: Self = if cfg!(feature = "voter") {
+    pub(crate) const CAPACITY: Self = if cfg!(feature = "voter") {
         Self {
             log_entries: LOG_ENTRIES_MAX,
             peers: PEERS_MAX,
@@ -159,14 +159,14 @@ pub(crate) const VOTER_PINGS_PER_SILENCE: u16 = 8;
 
 /// With many clients, the ping interval of plain clients grows by this much per client. Together they
 /// then send at most 500 pings per second.
-pub(crate) const PING_SHARE: Duration = Duration::from_millis(2);
+pub(crate) const PING_INTERVAL_PER_CLIENT: Duration = Duration::from_millis(2);
 
 /// The longest time between two pings.
 pub(crate) const PING_INTERVAL_MAX: Duration = Duration::from_secs(60);
 
 /// Extra time per client before absent clients are evicted. With many clients, each takes longer to
 /// notice that its server is gone, and to reconnect.
-pub(crate) const RETURN_SHARE: Duration = Duration::from_millis(5);
+pub(crate) const RETURN_TIME_PER_CLIENT: Duration = Duration::from_millis(5);
 
 /// Shortest and longest delay between a client's connection attempts.
 pub(crate) const RECONNECT_WAIT_MIN: Duration = Duration::from_millis(100);
@@ -180,10 +180,10 @@ pub(crate) const LOST_WAIT_MIN: Duration = Duration::from_millis(10);
 pub(crate) const LOST_WAIT_MAX: Duration = Duration::from_millis(250);
 /// Between these limits, the wait is the elapsed time divided by this number. The time counts from
 /// the loss, or from the last change on the device.
-pub(crate) const LOST_WAIT_PART: u64 = 8;
+pub(crate) const LOST_WAIT_DIVISOR: u64 = 8;
 /// Within these limits, the delay is at least this multiple of the last attempt's duration. Thousands of
 /// clients thus back off when they slow each other down.
-pub(crate) const TRY_PAUSES: u64 = 4;
+pub(crate) const ATTEMPT_BACKOFF_FACTOR: u64 = 4;
 /// How long the short retry delays apply after losing a server. A failover by lease has finished by then,
 /// so a longer outage needs an operator.
 pub(crate) const LOST_TIME: Duration = Duration::from_secs(20);
@@ -228,7 +228,7 @@ pub const EVENTS_MAX: usize = 8;
 pub(crate) const WELCOME_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How many such checks a client makes before it reconnects.
-pub(crate) const WELCOME_LOOKS_MAX: u8 = 8;
+pub(crate) const WELCOME_CHECKS_MAX: u8 = 8;
 
 /// Blocks that one disk request may span: the client table of [`CLIENTS_DEFAULT`] fits in one.
 pub const TRANSFER_BLOCKS_MAX: u32 = 2 * REGION_BLOCKS as u32;
@@ -251,7 +251,7 @@ pub(crate) const HELPERS_MAX: usize = 4;
 pub(crate) const MUCH_SLOWER: u64 = 4;
 
 /// Longest pause between the cycles of a lone voter that waits for others to appear.
-pub(crate) const LONELY_PAUSE_MAX: Duration = Duration::from_millis(200);
+pub(crate) const LONE_VOTER_PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// Pause after a failed I/O.
 pub const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -284,7 +284,7 @@ pub(crate) const PONG_TIME: Duration = Duration(ROUND_TRIP_MAX.0 + ROUND_TRIP_MA
 
 /// A new leader counts its voters only after this time, which the most distant voter needs to connect,
 /// authenticate and join. A leader that counted earlier would find none, and would be deposed.
-pub(crate) const COMING_TIME: Duration = ROUND_TRIP_MAX.times(4);
+pub(crate) const VOTER_JOIN_TIME: Duration = ROUND_TRIP_MAX.times(4);
 
 /// Shortest interval that a leader publishes in its answers to the doorbell.
 pub(crate) const ANSWER_INTERVAL_MIN: Duration = Duration::from_millis(250);
@@ -324,7 +324,7 @@ pub(crate) const SEAT_STALLED_MIN: Duration = DEAD_AFTER_MIN;
 
 /// Replaces [`LOOK_INTERVAL`] on a volume with seats. A replaced leader is not fenced there, and late
 /// writes may erase the leader's address at any time.
-pub(crate) const SEAT_LOOK_INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const SEAT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Cycles added to [`DEAD_AFTER_MIN`], once for the leader to answer and once for the pre-candidate to
 /// read the answer.
@@ -338,13 +338,13 @@ pub(crate) const BACKOFF_MAX: Duration = Duration::from_secs(20);
 
 /// How long a voter that won but could not serve refrains from candidacy. Doubles with each consecutive
 /// failure.
-pub(crate) const ONLY_VOTES_MIN: Duration = Duration::from_secs(1);
+pub(crate) const HOLDOFF_MIN: Duration = Duration::from_secs(1);
 
 /// How long a voter with `Eagerness::Reluctant` delays its pre-vote.
 pub(crate) const RELUCTANCE: Duration = Duration::from_secs(2);
 
 /// The limit up to which [`HOLDOFF_MIN`] doubles.
-pub(crate) const ONLY_VOTES_MAX: Duration = Duration::from_secs(60);
+pub(crate) const HOLDOFF_MAX: Duration = Duration::from_secs(60);
 
 /// Pause between two rings by the same voter.
 pub(crate) const RING_PAUSE: Duration = Duration::from_millis(500);
@@ -355,7 +355,7 @@ pub(crate) const UNREACHABLE_TIME: Duration = Duration::from_secs(4);
 
 /// A leader that yielded remembers its voter count for this long. Meanwhile it deposes no live leader
 /// that has at least as many voters.
-pub(crate) const UNREACHABLE_FORGOTTEN: Duration = Duration::from_secs(60);
+pub(crate) const YIELD_MEMORY_TIME: Duration = Duration::from_secs(60);
 
 /// How often the pause between changes of leader doubles if they do not help: up to 64 minutes.
 pub const DOUBLINGS_MAX: u8 = 6;
@@ -365,7 +365,7 @@ pub(crate) const OUTVOTED_TIME: Duration = Duration::from_secs(2);
 
 /// A voter that wrote within this time still counts as active. A reader allows eight of its own cycles if
 /// that is longer.
-pub(crate) const ASKING_TIME: Duration = Duration::from_secs(1);
+pub(crate) const ACTIVITY_WINDOW: Duration = Duration::from_secs(1);
 
 /// How long a live predecessor is given to stop cleanly before it is fenced.
 pub const ASK_TIME: Duration = Duration::from_millis(2_800);
@@ -425,7 +425,8 @@ const _: () = assert!(
     "the entry wait can count P - 1 others"
 );
 const _: () = assert!(
-    Limits::ELECTOR.log_entries <= Limits::ROOM.log_entries && Limits::ELECTOR.peers <= Limits::ROOM.peers
+    Limits::ELECTOR.log_entries <= Limits::CAPACITY.log_entries
+        && Limits::ELECTOR.peers <= Limits::CAPACITY.peers
 );
 const _: () = assert!(
     ANSWER_KEPT_BYTES <= REQUEST_KEPT_BYTES,
@@ -442,7 +443,7 @@ const _: () = assert!(
     "a live predecessor looks at the doorbell while it is asked"
 );
 const _: () = assert!(
-    UNREACHABLE_FORGOTTEN.0 > BACKOFF_MAX.0 + UNREACHABLE_TIME.0,
+    YIELD_MEMORY_TIME.0 > BACKOFF_MAX.0 + UNREACHABLE_TIME.0,
     "hosts that cannot reach one another take turns slowly, and every other asker rings in between"
 );
 const _: () = assert!(
@@ -463,7 +464,7 @@ const _: () = assert!(
     "it is told in 16 bits of milliseconds"
 );
 const _: () = assert!(
-    RETURN_SHARE.0 >= 2 * PING_SHARE.0,
+    RETURN_TIME_PER_CLIENT.0 >= 2 * PING_INTERVAL_PER_CLIENT.0,
     "who notices late still has the time to come in"
 );
 const _: () = assert!(

@@ -97,7 +97,7 @@ fn record_of_key(kv: &KeyValue) -> Copied<'_> {
         key: &kv.key,
         value: &kv.value,
         created: kv.create_revision as u64,
-        lease: in_store(kv.lease),
+        lease: store_lease_id(kv.lease),
     }
 }
 
@@ -106,7 +106,7 @@ fn record_of_lease(id: i64, seconds: i64) -> Result<Copied<'static>, Status> {
         return Err(Status::invalid_argument("found a lease without an id"));
     }
     Ok(Copied::Lease {
-        id: in_store(id),
+        id: store_lease_id(id),
         time_ms: (seconds.max(1) as u64).saturating_mul(1000),
     })
 }
@@ -123,7 +123,7 @@ fn remedy(status: &Status, source: &Source) -> &'static str {
     }
 }
 
-fn broken(error: &(dyn std::error::Error + 'static)) -> Status {
+fn transport_error(error: &(dyn std::error::Error + 'static)) -> Status {
     Status::aborted(tls::explain(
         std::iter::successors(Some(error), |error| error.source())
             .last()
@@ -133,7 +133,7 @@ fn broken(error: &(dyn std::error::Error + 'static)) -> Status {
 
 /// Maps an etcd lease id to the store. An unrepresentable id is replaced by a positive one with the same
 /// low bits, because rejecting it could make an etcd's only backup unusable.
-fn in_store(id: i64) -> u64 {
+fn store_lease_id(id: i64) -> u64 {
     const NEW_IDS: u64 = 1 << 61;
     static WARNING: Once = Once::new();
     let renamed = |_| {
@@ -165,8 +165,8 @@ impl Etcd {
                 Box::new(tls.connect(name, socket).await.map_err(|error| failed(&error))?)
             }
         };
-        let shaken = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await;
-        let (calls, connection) = shaken.map_err(|error| failed(&error))?;
+        let handshake = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await;
+        let (calls, connection) = handshake.map_err(|error| failed(&error))?;
         tokio::spawn(connection);
         Ok(Self {
             url: url.clone(),
@@ -179,13 +179,13 @@ impl Etcd {
             .header("content-type", "application/grpc")
             .header("te", "trailers")
             .body(Full::from(Wire::Grpc.encode(request).to_vec()))
-            .map_err(|error| broken(&error))?;
+            .map_err(|error| transport_error(&error))?;
         let answered = async {
             let response = self
                 .calls
                 .send_request(request)
                 .await
-                .map_err(|error| broken(&error))?;
+                .map_err(|error| transport_error(&error))?;
             if let Some(status) = Status::from_header_map(response.headers()) {
                 return Err(status);
             }
@@ -201,7 +201,7 @@ impl Etcd {
                 .message()
                 .await?
                 .ok_or_else(|| Status::aborted("the answer is empty"))?;
-            R::decode(bytes).map_err(|error| broken(&error))
+            R::decode(bytes).map_err(|error| transport_error(&error))
         };
         let late = |_| Status::deadline_exceeded(format!("no answer within {CALL_TIME:?}"));
         tokio::time::timeout(CALL_TIME, answered).await.map_err(late)?

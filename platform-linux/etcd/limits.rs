@@ -24,7 +24,7 @@ const MIB: usize = 1 << 20;
 pub(crate) const REVISION_BYTES_MAX: usize = 512 * MIB;
 
 /// How often a waiting claim retries. A notification would wake all waiters for every message sent.
-const ROOM_LOOK_INTERVAL: Duration = Duration::from_millis(25);
+const RESERVE_POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Resource {
@@ -34,32 +34,32 @@ pub(crate) enum Resource {
     RequestBytes,
     /// Watch events. They can wait, so a small budget is enough.
     EventBytes,
-    AnswerBytes,
+    ResponseBytes,
 }
 
 struct Limit {
     /// Each connection gets this much, even if others have used up `total`.
-    granted: usize,
-    each: usize,
-    in_all: usize,
+    guaranteed: usize,
+    per_connection: usize,
+    total: usize,
 }
 
 impl Resource {
-    const COUNT: usize = Self::AnswerBytes as usize + 1;
+    const COUNT: usize = Self::ResponseBytes as usize + 1;
 
     const fn limit(self) -> Limit {
-        let (granted, each, in_all) = match self {
+        let (guaranteed, per_connection, total) = match self {
             Self::Requests => (4, 2_000, 10_000),
             Self::Streams => (2, 2_000, 10_000),
             Self::Watches => (8, 20_000, 100_000),
             Self::RequestBytes => (MIB / 16, 256 * MIB, 512 * MIB),
             Self::EventBytes => (MIB / 16, 64 * MIB, 128 * MIB),
-            Self::AnswerBytes => (MIB / 16, 512 * MIB, 1024 * MIB),
+            Self::ResponseBytes => (MIB / 16, 512 * MIB, 1024 * MIB),
         };
         Limit {
-            granted,
-            each,
-            in_all,
+            guaranteed,
+            per_connection,
+            total,
         }
     }
 }
@@ -129,11 +129,11 @@ impl Account {
         let mut claim = self.open(resource);
         while claim.grow(amount).is_err() {
             let limit = resource.limit();
-            if self.used.get(resource) < limit.each && self.ledger.used(resource) < limit.in_all {
+            if self.used.get(resource) < limit.per_connection && self.ledger.used(resource) < limit.total {
                 claim.overdraw(amount);
                 break;
             }
-            tokio::time::sleep(ROOM_LOOK_INTERVAL).await;
+            tokio::time::sleep(RESERVE_POLL_INTERVAL).await;
         }
         claim
     }
@@ -142,7 +142,7 @@ impl Account {
         [
             Resource::RequestBytes,
             Resource::EventBytes,
-            Resource::AnswerBytes,
+            Resource::ResponseBytes,
         ]
         .map(|resource| self.used.get(resource))
         .iter()
@@ -151,7 +151,8 @@ impl Account {
 
     /// Whether this connection holds enough memory to keep others waiting.
     pub(crate) fn holds_much(&self) -> bool {
-        self.held_bytes() >= MIB || self.used.get(Resource::EventBytes) > Resource::EventBytes.limit().granted
+        self.held_bytes() >= MIB
+            || self.used.get(Resource::EventBytes) > Resource::EventBytes.limit().guaranteed
     }
 
     pub(crate) fn note_sent(&self, bytes: usize) {
@@ -179,10 +180,10 @@ impl Claim {
     pub(crate) fn grow(&mut self, more: usize) -> Result<()> {
         let (limit, ledger) = (self.resource.limit(), &self.account.ledger);
         let own = self.account.used.get(self.resource) + more;
-        if own > limit.each {
+        if own > limit.per_connection {
             return Err(Error::TooManyRequests);
-        } else if own > limit.granted && ledger.used(self.resource) + more > limit.in_all {
-            if self.is_of_bytes() {
+        } else if own > limit.guaranteed && ledger.used(self.resource) + more > limit.total {
+            if self.is_memory() {
                 ledger.shortage.notify_waiters();
             }
             return Err(Error::TooManyRequests);
@@ -199,10 +200,10 @@ impl Claim {
         }
     }
 
-    const fn is_of_bytes(&self) -> bool {
+    const fn is_memory(&self) -> bool {
         matches!(
             self.resource,
-            Resource::RequestBytes | Resource::EventBytes | Resource::AnswerBytes
+            Resource::RequestBytes | Resource::EventBytes | Resource::ResponseBytes
         )
     }
 }
@@ -214,7 +215,7 @@ impl Drop for Claim {
                 .of(self.resource)
                 .fetch_sub(self.amount, Ordering::Relaxed);
         }
-        if self.is_of_bytes() {
+        if self.is_memory() {
             self.account.turnover.fetch_add(self.amount, Ordering::Relaxed);
         }
     }
@@ -232,15 +233,16 @@ mod tests {
             Resource::Watches,
             Resource::RequestBytes,
             Resource::EventBytes,
-            Resource::AnswerBytes,
+            Resource::ResponseBytes,
         ] {
             let (ledger, limit) = (Arc::<Ledger>::default(), resource.limit());
             let connect = || Account::new(Arc::clone(&ledger));
-            assert!(connect().claim(resource, limit.each + 1).is_err());
+            assert!(connect().claim(resource, limit.per_connection + 1).is_err());
             let greedy = Vec::from_iter(
-                (0..limit.in_all / limit.each).map(|_| connect().claim(resource, limit.each).unwrap()),
+                (0..limit.total / limit.per_connection)
+                    .map(|_| connect().claim(resource, limit.per_connection).unwrap()),
             );
-            let mut modest = connect().claim(resource, limit.granted).unwrap();
+            let mut modest = connect().claim(resource, limit.guaranteed).unwrap();
             assert!(modest.grow(1).is_err());
             drop(greedy);
             assert!(modest.grow(1).is_ok());

@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 
 use ostrakon_linux::cli::front::warn;
 
-const PAUSE: Duration = Duration::from_secs(10);
+const MIN_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The rate limiter for one kind of warning.
-pub(crate) struct Seldom(Mutex<Option<Instant>>);
+pub(crate) struct RateLimitedLog(Mutex<Option<Instant>>);
 
-impl Seldom {
+impl RateLimitedLog {
     pub(crate) const fn new() -> Self {
         Self(Mutex::new(None))
     }
@@ -19,7 +19,7 @@ impl Seldom {
     /// Logs a warning, unless this limiter has logged one within `MIN_INTERVAL`.
     pub(crate) fn log(&self, text: impl Display) {
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if last.is_none_or(|last| last.elapsed() >= PAUSE) {
+        if last.is_none_or(|last| last.elapsed() >= MIN_INTERVAL) {
             *last = Some(Instant::now());
             warn(text);
         }

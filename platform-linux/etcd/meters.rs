@@ -32,13 +32,13 @@ pub(crate) struct Histogram {
     sum_micros: Counter,
 }
 
-const fn end_of(bucket: usize) -> Duration {
+const fn upper_bound(bucket: usize) -> Duration {
     Duration::from_millis(1 << bucket)
 }
 
 impl Histogram {
     pub(crate) fn observe(&self, time: Duration) {
-        let bucket = (0..BUCKETS).find(|&bucket| time <= end_of(bucket));
+        let bucket = (0..BUCKETS).find(|&bucket| time <= upper_bound(bucket));
         self.buckets[bucket.unwrap_or(BUCKETS)].add(1);
         (self.sum_micros.0).fetch_add(time.as_micros() as u64, Ordering::Relaxed);
     }
@@ -51,7 +51,7 @@ impl Histogram {
             .scan(0, |count, (bucket, counter)| {
                 *count += counter.get();
                 Some((
-                    (bucket < BUCKETS).then(|| end_of(bucket).as_millis() as f64 / 1e3),
+                    (bucket < BUCKETS).then(|| upper_bound(bucket).as_millis() as f64 / 1e3),
                     *count,
                 ))
             })

@@ -13,49 +13,50 @@ use ostrakon_linux::cli::front::{Limit, REQUEST_BYTES_MAX, Settings, Target, Url
 use tokio::net::UnixStream;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::api::{Caller, Front, Origin, auth, cluster};
-use crate::http::{Offer, Port, Server};
+use crate::api::{Caller, Gateway, Origin, auth, cluster};
+use crate::http::{Port, ServedApis, Server};
 use crate::store::Link;
 use crate::tls::Acceptor;
 
-const LIFE_SIGN_INTERVAL: Duration = Duration::from_secs(1);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) async fn run(mut settings: Settings, target: Target) -> Result<(), String> {
     let tls = Acceptor::new(&settings)?;
     let mut ports = Vec::new();
     let main_offer = if settings.listen_client_http_urls.is_empty() {
-        Offer::All
+        ServedApis::All
     } else {
-        Offer::Grpc
+        ServedApis::Grpc
     };
     for (urls, offer) in [
         (&mut settings.listen_client_urls, main_offer),
-        (&mut settings.listen_client_http_urls, Offer::Json),
-        (&mut settings.listen_metrics_urls, Offer::Probes),
+        (&mut settings.listen_client_http_urls, ServedApis::Json),
+        (&mut settings.listen_metrics_urls, ServedApis::Probes),
     ] {
         for url in urls {
             let port = Port::open(url, offer, tls.as_ref()).await;
             ports.push(port.map_err(|error| cannot_listen(url, &error))?);
         }
     }
-    let mut stop = Stop::new().map_err(|error| format!("cannot listen to `ostrakon etcd`: {error}"))?;
+    let mut stop =
+        ShutdownSignal::new().map_err(|error| format!("cannot listen to `ostrakon etcd`: {error}"))?;
     let link =
         Link::open(target.device.clone(), target.term, target.layout).map_err(|error| error.to_string())?;
-    let front = Arc::new(Front::new(settings, &target, link));
-    let server = Server::new(Arc::clone(&front));
+    let gateway = Arc::new(Gateway::new(settings, &target, link));
+    let server = Server::new(Arc::clone(&gateway));
     for port in ports {
         tokio::spawn(port.serve(Arc::clone(&server)));
     }
-    greet(&front.settings, &target);
-    let itself = Caller::new(Arc::clone(&front), Origin::Unix, None);
+    log_startup(&gateway.settings, &target);
+    let itself = Caller::new(Arc::clone(&gateway), Origin::Unix, None);
     tokio::select! {
-        () = cluster::tend(&itself) => {}
-        () = auth::share_uses(&itself) => {}
-        () = front.store.link.tend(front.settings.no_leader_timeout) => {}
+        () = cluster::keep_registered(&itself) => {}
+        () = auth::publish_token_uses(&itself) => {}
+        () = gateway.store.link.supervise(gateway.settings.no_leader_timeout) => {}
         () = stop.wait() => {}
     }
     server.stop().await;
-    front.store.link.close().await;
+    gateway.store.link.close().await;
     Ok(())
 }
 
@@ -68,7 +69,7 @@ fn cannot_listen(url: &Url, error: &io::Error) -> String {
     format!("cannot listen at {url}: {error}{remedy}")
 }
 
-fn greet(settings: &Settings, target: &Target) {
+fn log_startup(settings: &Settings, target: &Target) {
     for url in &settings.listen_metrics_urls {
         log(format_args!("serving metrics at {url}"));
     }
@@ -95,15 +96,15 @@ fn greet(settings: &Settings, target: &Target) {
 }
 
 /// The shutdown triggers: EOF on the socket to the parent, or a signal.
-struct Stop {
-    line: UnixStream,
+struct ShutdownSignal {
+    parent: UnixStream,
     signals: Vec<Signal>,
 }
 
-impl Stop {
+impl ShutdownSignal {
     fn new() -> io::Result<Self> {
-        let line = std::os::unix::net::UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
-        line.set_nonblocking(true)?;
+        let parent = std::os::unix::net::UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
+        parent.set_nonblocking(true)?;
         let kinds = [
             SignalKind::terminate(),
             SignalKind::interrupt(),
@@ -114,21 +115,21 @@ impl Stop {
             .chain((!ignores_hangups()).then(SignalKind::hangup));
         Ok(Self {
             signals: kinds.map(signal).collect::<io::Result<_>>()?,
-            line: UnixStream::from_std(line)?,
+            parent: UnixStream::from_std(parent)?,
         })
     }
 
     async fn wait(&mut self) {
         let line_ends = async {
-            self.line.writable().await?;
+            self.parent.writable().await?;
             loop {
                 // The first byte signals readiness, and later ones are heartbeats.
-                let _ = self.line.try_write(&[1]);
-                let Ok(ready) = tokio::time::timeout(LIFE_SIGN_INTERVAL, self.line.readable()).await else {
+                let _ = self.parent.try_write(&[1]);
+                let Ok(ready) = tokio::time::timeout(HEARTBEAT_INTERVAL, self.parent.readable()).await else {
                     continue;
                 };
                 ready?;
-                match self.line.try_read(&mut [0]) {
+                match self.parent.try_read(&mut [0]) {
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                     ended => return ended,
                 }

@@ -50,7 +50,7 @@ impl Incoming {
 }
 
 /// Reads the single request of a server-streaming RPC.
-pub(crate) async fn only<M: Message>(mut requests: Inbound) -> Result<M> {
+pub(crate) async fn single_request<M: Message>(mut requests: Inbound) -> Result<M> {
     let none = Error::Unimplemented("this call takes exactly one request");
     requests.next().await.unwrap_or(Err(none))?.decode()
 }
@@ -106,7 +106,7 @@ impl Wire {
 }
 
 /// Ties a guard, such as a quota claim, to a buffer. It is released when the bytes are sent or dropped.
-pub(crate) fn holding(bytes: Encoded, held: impl Send + 'static) -> Bytes {
+pub(crate) fn with_guard(bytes: Encoded, held: impl Send + 'static) -> Bytes {
     struct Holding<T>(Encoded, #[allow(dead_code)] T);
     impl<T> AsRef<[u8]> for Holding<T> {
         fn as_ref(&self) -> &[u8] {
@@ -120,7 +120,7 @@ pub(crate) fn holding(bytes: Encoded, held: impl Send + 'static) -> Bytes {
 pub(crate) struct Outbox {
     wire: Wire,
     account: Arc<Account>,
-    room: Arc<Semaphore>,
+    window: Arc<Semaphore>,
     queue: mpsc::UnboundedSender<Result<Bytes>>,
 }
 
@@ -130,11 +130,11 @@ impl Outbox {
         account: Arc<Account>,
         queue: mpsc::UnboundedSender<Result<Bytes>>,
     ) -> Self {
-        let room = Arc::new(Semaphore::new(UNSENT_BYTES_MAX));
+        let window = Arc::new(Semaphore::new(UNSENT_BYTES_MAX));
         Self {
             wire,
             account,
-            room,
+            window,
             queue,
         }
     }
@@ -142,28 +142,28 @@ impl Outbox {
     /// Waits while the client is slow, or memory is short.
     pub(crate) async fn send(&self, response: impl Message) -> Result<()> {
         let cost = response.encoded_len() + OVERHEAD_BYTES;
-        let room = self.room_for(cost).await;
-        let claim = self.account.reserve(Resource::AnswerBytes, cost).await;
-        self.enqueue(response, claim, room)
+        let permit = self.acquire_window(cost).await;
+        let claim = self.account.reserve(Resource::ResponseBytes, cost).await;
+        self.enqueue(response, claim, permit)
     }
 
     /// Like `send`, but does not wait for memory. The events already hold a claim, and waiting for more
     /// while holding it could deadlock.
     pub(crate) async fn send_events(&self, response: impl Message) -> Result<()> {
-        let room = self.room_for(response.encoded_len() + OVERHEAD_BYTES).await;
-        self.enqueue(response, self.account.open(Resource::EventBytes), room)
+        let permit = self.acquire_window(response.encoded_len() + OVERHEAD_BYTES).await;
+        self.enqueue(response, self.account.open(Resource::EventBytes), permit)
     }
 
-    async fn room_for(&self, cost: usize) -> Option<OwnedSemaphorePermit> {
+    async fn acquire_window(&self, cost: usize) -> Option<OwnedSemaphorePermit> {
         let permits = cost.min(UNSENT_BYTES_MAX) as u32;
-        Arc::clone(&self.room).acquire_many_owned(permits).await.ok()
+        Arc::clone(&self.window).acquire_many_owned(permits).await.ok()
     }
 
     fn enqueue(
         &self,
         response: impl Message,
         mut claim: Claim,
-        room: Option<OwnedSemaphorePermit>,
+        permit: Option<OwnedSemaphorePermit>,
     ) -> Result<()> {
         let bytes = match self.wire {
             Wire::Grpc => self.wire.encode(&response),
@@ -173,7 +173,7 @@ impl Outbox {
         };
         claim.overdraw((bytes.len() + OVERHEAD_BYTES).saturating_sub(claim.amount()));
         self.queue
-            .send(Ok(holding(bytes, (claim, room))))
+            .send(Ok(with_guard(bytes, (claim, permit))))
             .map_err(|_| Error::Stopped)
     }
 }

@@ -39,12 +39,12 @@ pub mod untrusted {
     pub use ostrakon_linux_shim::untrusted::{printable, printable_json};
 }
 
-pub(crate) mod complain {
-    pub(crate) use ostrakon_linux_shim::complain::*;
+pub(crate) mod stderr_log {
+    pub(crate) use ostrakon_linux_shim::stderr_log::*;
 
     /// Lets the test runner capture the line. The shim's `cfg!(test)` is false in this crate's tests.
     #[cfg(test)]
-    pub(crate) fn complain(message: impl std::fmt::Display) {
+    pub(crate) fn log_error(message: impl std::fmt::Display) {
         eprintln!("ostrakon: {message}");
     }
 }

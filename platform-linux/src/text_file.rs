@@ -13,12 +13,12 @@ const END_OF_FILE: char = '\u{1a}';
 /// The file is neither UTF-8 nor UTF-16. Other encodings are not guessed, because a wrong guess would
 /// alter a password or a path.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct NotText {
+pub(crate) struct UnsupportedEncoding {
     /// The first line that cannot be decoded, counting from 1.
     pub(crate) line: usize,
 }
 
-impl fmt::Display for NotText {
+impl fmt::Display for UnsupportedEncoding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
@@ -30,7 +30,7 @@ impl fmt::Display for NotText {
 
 /// Decodes a file, and normalizes its line endings to `\n`. Comment lines, which begin with `#`, may have
 /// any encoding.
-pub(crate) fn decode(bytes: &[u8]) -> Result<String, NotText> {
+pub(crate) fn decode(bytes: &[u8]) -> Result<String, UnsupportedEncoding> {
     // Both decoders replace invalid input with NUL.
     let text = utf16_order(bytes).map_or_else(|| utf8(bytes), |unit| utf16(bytes, unit));
     let text = text.trim_end_matches(END_OF_FILE);
@@ -40,7 +40,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<String, NotText> {
         // Concatenated files have byte order marks in the middle.
         let line = line.trim_start_matches(BYTE_ORDER_MARK);
         if line.contains('\0') && !line.trim_start().starts_with('#') {
-            return Err(NotText { line: number });
+            return Err(UnsupportedEncoding { line: number });
         }
         decoded += &line.replace('\0', "\u{fffd}");
     }
@@ -141,8 +141,11 @@ mod tests {
     #[test]
     fn another_encoding_is_refused_with_its_line_except_in_a_comment() {
         assert_eq!(decode(b" # M\xfcller\na").as_deref(), Ok(" # M\u{fffd}ller\na"));
-        assert_eq!(decode(b"a\rb=M\xfcller"), Err(NotText { line: 2 }));
-        assert_eq!(decode(b"\xff\xfe\0\0a\0\0\0"), Err(NotText { line: 1 }));
-        assert_eq!(decode(b"\xff\xfea\0\n\0b"), Err(NotText { line: 2 }));
+        assert_eq!(decode(b"a\rb=M\xfcller"), Err(UnsupportedEncoding { line: 2 }));
+        assert_eq!(
+            decode(b"\xff\xfe\0\0a\0\0\0"),
+            Err(UnsupportedEncoding { line: 1 })
+        );
+        assert_eq!(decode(b"\xff\xfea\0\n\0b"), Err(UnsupportedEncoding { line: 2 }));
     }
 }

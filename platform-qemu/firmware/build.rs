@@ -2,8 +2,8 @@
 //! comes from `riscv-rt`, which provides the startup code.
 
 fn main() {
-    let folder = std::env::var("CARGO_MANIFEST_DIR").expect("cargo names the package's folder");
-    println!("cargo:rerun-if-changed={folder}/memory.x");
-    println!("cargo:rustc-link-arg-bins=-T{folder}/memory.x");
+    let dir = std::env::var("CARGO_MANIFEST_DIR").expect("cargo names the package's folder");
+    println!("cargo:rerun-if-changed={dir}/memory.x");
+    println!("cargo:rustc-link-arg-bins=-T{dir}/memory.x");
     println!("cargo:rustc-link-arg-bins=-Tlink.x");
 }

@@ -8,7 +8,7 @@ use heapless::String;
 use ostrakon_core::bounds::VOTERS_MAX;
 use ostrakon_core::format::ids::{BlockNo, HostId};
 use ostrakon_core::platform::time::Duration;
-use ostrakon_devices::Place;
+use ostrakon_devices::NetConfig;
 
 use crate::log::Level;
 
@@ -39,7 +39,7 @@ pub(crate) struct Settings {
     pub(crate) host: HostId,
     /// `ip=ADDRESS/PREFIX`, `gateway=ADDRESS` and `network-cut-ms=`. QEMU's gateway also routes to the
     /// host's loopback network, so guests and host processes use the same addresses for each other.
-    pub(crate) place: Place,
+    pub(crate) net: NetConfig,
     /// `log=error|warn|info|debug|trace`.
     pub(crate) level: Level,
     /// `io-timeout-ms=`: the longest that a write may stay in flight.
@@ -62,12 +62,12 @@ pub(crate) struct Settings {
 
 /// An invalid command line argument.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct BadWord<'a> {
+pub(crate) struct BadArgument<'a> {
     word: &'a str,
     expected: &'static str,
 }
 
-impl fmt::Display for BadWord<'_> {
+impl fmt::Display for BadArgument<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
@@ -85,7 +85,7 @@ impl Default for Settings {
             server: None,
             fence: FenceMode::Line,
             host: HostId(0),
-            place: Place::QEMU,
+            net: NetConfig::QEMU,
             level: Level::Info,
             write_time_max: Duration::from_secs(4),
             silence_max: Duration::from_secs(4),
@@ -104,7 +104,7 @@ impl Settings {
     /// # Errors
     /// The first invalid argument. Arguments without `=`, or with a dot in the key, belong to the loader
     /// and are ignored.
-    pub(crate) fn parse(line: &str) -> Result<Self, BadWord<'_>> {
+    pub(crate) fn parse(line: &str) -> Result<Self, BadArgument<'_>> {
         let mut settings = Self::default();
         let mut lease = Duration::from_secs(3);
         for word in line.split_ascii_whitespace() {
@@ -114,19 +114,19 @@ impl Settings {
             if key.contains('.') {
                 continue;
             }
-            let taken = match key {
+            let parsed = match key {
                 "lease-ms" => ms(value).map(|ms| lease = ms),
                 _ => settings.set(key, value),
             };
-            taken.map_err(|expected| BadWord { word, expected })?;
+            parsed.map_err(|expected| BadArgument { word, expected })?;
         }
         if let FenceMode::Lease(time) = &mut settings.fence {
             *time = lease;
         }
         // A slower watchdog would reset a frozen machine only after others have taken over.
-        let guards = matches!(settings.fence, FenceMode::Lease(time) if settings.watchdog.is_none_or(|dog| dog <= time));
-        if settings.watchdog.is_some() && !guards {
-            return Err(BadWord {
+        let is_watchdog_valid = matches!(settings.fence, FenceMode::Lease(time) if settings.watchdog.is_none_or(|timeout| timeout <= time));
+        if settings.watchdog.is_some() && !is_watchdog_valid {
+            return Err(BadArgument {
                 word: "watchdog-ms",
                 expected: "fence=lease with it, and a lease-ms no shorter",
             });
@@ -140,15 +140,15 @@ impl Settings {
             "server" => self.server = Some(server(value)?),
             "fence" => self.fence = fence(value)?,
             "host" => self.host = HostId(u64::from_str_radix(value, 16).map_err(|_| "up to 16 hex digits")?),
-            "ip" => (self.place.ip, self.place.prefix) = network(value)?,
-            "gateway" => self.place.gateway = value.parse().map_err(|_| "an IPv4 address")?,
+            "ip" => (self.net.ip, self.net.prefix) = network(value)?,
+            "gateway" => self.net.gateway = value.parse().map_err(|_| "an IPv4 address")?,
             "log" => self.level = Level::parse(value).ok_or("error, warn, info, debug or trace")?,
             "io-timeout-ms" => self.write_time_max = ms(value)?,
             "silence-ms" => self.silence_max = ms(value)?,
             "recovery-ms" => self.recovery_time = ms(value)?,
             "fence-timeout-ms" => self.fence_time_max = ms(value)?,
             "watchdog-ms" => self.watchdog = Some(ms(value)?),
-            "network-cut-ms" => self.place.cut_max = ms(value)?,
+            "network-cut-ms" => self.net.down_time_max = ms(value)?,
             "conformance" => {
                 self.conformance = Some(BlockNo(value.parse().map_err(|_| "the number of a block")?))
             }

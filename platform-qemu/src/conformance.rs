@@ -12,7 +12,7 @@ use static_cell::ConstStaticCell;
 use crate::log::{Debug, error, info};
 use crate::machine::clock::Clock;
 use crate::machine::interrupts;
-use crate::{REQUESTS, TRANSFER_BLOCKS, missing, report};
+use crate::{REQUESTS, TRANSFER_BLOCKS, missing_device, report};
 
 static SCRATCH: ConstStaticCell<[u8; TRANSFER_BLOCKS * BLOCK_BYTES]> = ConstStaticCell::new([0; _]);
 
@@ -29,8 +29,12 @@ pub(crate) fn run(
 ) -> Result<Exit, Exit> {
     let (here, there) = REQUESTS.take().split_at_mut(1);
     let mut sides = [
-        Disk::new(devices.disk.ok_or_else(|| missing("disk"))?, here).map_err(report)?,
-        Disk::new(devices.other_disk.ok_or_else(|| missing("second disk"))?, there).map_err(report)?,
+        Disk::new(devices.disk.ok_or_else(|| missing_device("disk"))?, here).map_err(report)?,
+        Disk::new(
+            devices.other_disk.ok_or_else(|| missing_device("second disk"))?,
+            there,
+        )
+        .map_err(report)?,
     ];
     let scratch = SCRATCH.take();
 

@@ -23,9 +23,9 @@ const MODEM: Port = PORT.offset(4);
 const STATUS: Port = PORT.offset(5);
 
 const RECEIVED: u8 = 1;
-const SENT: u8 = 1 << 5;
-const WHEN_RECEIVED: u8 = 1;
-const WHEN_SENT: u8 = 1 << 1;
+const TX_READY: u8 = 1 << 5;
+const RX_INTERRUPT: u8 = 1;
+const TX_INTERRUPT: u8 = 1 << 1;
 
 /// Size of the UART's transmit FIFO.
 const FIFO_BYTES: usize = 16;
@@ -38,7 +38,7 @@ const LINE_BYTES: usize = 160;
 
 /// A command received on the control line.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Order {
+pub(crate) enum Command {
     /// The fence succeeded: the victim can never write again.
     Done(Ballot),
     /// The fence failed, or its result is unknown.
@@ -75,7 +75,7 @@ impl Control {
         LINE.write8(0x03);
         FIFO.write8(0x07);
         MODEM.write8(0x0b);
-        INTERRUPTS.write8(WHEN_RECEIVED);
+        INTERRUPTS.write8(RX_INTERRUPT);
         Self {
             incoming: String::new(),
             overlong: false,
@@ -85,9 +85,9 @@ impl Control {
     }
 
     /// Queues a line.
-    pub(crate) fn say(&mut self, words: fmt::Arguments<'_>) {
+    pub(crate) fn write_line(&mut self, message: fmt::Arguments<'_>) {
         let mut line = String::<LINE_BYTES>::new();
-        let fits = write!(line, "{words}").is_ok() && line.len() < QUEUE_BYTES - self.outgoing.len();
+        let fits = write!(line, "{message}").is_ok() && line.len() < QUEUE_BYTES - self.outgoing.len();
         if !fits {
             self.dropped += 1;
             return;
@@ -96,12 +96,12 @@ impl Control {
             let queued = self.outgoing.push_back(byte);
             assert!(queued.is_ok(), "there was room for the whole line");
         }
-        self.pump();
+        self.transmit();
     }
 
     /// Sends as much as the port accepts.
-    pub(crate) fn pump(&mut self) {
-        while !self.outgoing.is_empty() && STATUS.read8() & SENT != 0 {
+    pub(crate) fn transmit(&mut self) {
+        while !self.outgoing.is_empty() && STATUS.read8() & TX_READY != 0 {
             for _ in 0..FIFO_BYTES {
                 let Some(byte) = self.outgoing.pop_front() else {
                     break;
@@ -109,8 +109,8 @@ impl Control {
                 PORT.write8(byte);
             }
         }
-        let when_sent = if self.outgoing.is_empty() { 0 } else { WHEN_SENT };
-        INTERRUPTS.write8(WHEN_RECEIVED | when_sent);
+        let tx_interrupt = if self.outgoing.is_empty() { 0 } else { TX_INTERRUPT };
+        INTERRUPTS.write8(RX_INTERRUPT | tx_interrupt);
     }
 
     /// Busy-waits until the output queue is empty, for at most `attempts` polls.
@@ -119,12 +119,12 @@ impl Control {
             if self.outgoing.is_empty() {
                 return;
             }
-            self.pump();
+            self.transmit();
         }
     }
 
     /// The next valid command. Invalid lines are logged and skipped.
-    pub(crate) fn next_order(&mut self) -> Option<Order> {
+    pub(crate) fn next_command(&mut self) -> Option<Command> {
         // Reading this address (IIR) rearms the port's interrupt.
         FIFO.read8();
         while STATUS.read8() & RECEIVED != 0 {
@@ -139,7 +139,7 @@ impl Control {
                 continue;
             }
             match parse(line.trim()) {
-                Some(order) => return Some(order),
+                Some(command) => return Some(command),
                 None => warning!("control: {} is no order", Debug(&line)),
             }
         }
@@ -147,25 +147,25 @@ impl Control {
     }
 }
 
-fn parse(line: &str) -> Option<Order> {
+fn parse(line: &str) -> Option<Command> {
     let mut words = line.split(' ');
     let verb = words.next()?;
-    let order = match verb {
-        "unmount" => Order::Unmount,
-        "force" => Order::Force,
-        "panic" => Order::Panic,
-        "hang" => Order::Hang,
+    let command = match verb {
+        "unmount" => Command::Unmount,
+        "force" => Command::Force,
+        "panic" => Command::Panic,
+        "hang" => Command::Hang,
         "done" | "failed" => {
             let term = Term(words.next()?.parse().ok()?);
             let rid = Rid::new(u64::from_str_radix(words.next()?, 16).ok()?)?;
             let victim = Ballot { term, rid };
             if verb == "done" {
-                Order::Done(victim)
+                Command::Done(victim)
             } else {
-                Order::Failed(victim)
+                Command::Failed(victim)
             }
         }
-        _ => Order::Store(Job::parse(verb, &mut words)?),
+        _ => Command::Store(Job::parse(verb, &mut words)?),
     };
-    words.next().is_none().then_some(order)
+    words.next().is_none().then_some(command)
 }

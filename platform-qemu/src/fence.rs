@@ -47,9 +47,9 @@ impl Fencer {
         let victim = &request.victim;
         // The victim is an earlier boot of this machine. QEMU completes all disk requests before a
         // reset.
-        let own_past =
+        let is_earlier_boot =
             self.host != HostId(0) && victim.host == self.host && victim.boot.differs_from(&self.boot);
-        if own_past {
+        if is_earlier_boot {
             info!("fence: {} was an earlier boot of this machine", victim.ballot);
             return Some(FenceOutcome::Drained);
         }
@@ -61,7 +61,7 @@ impl Fencer {
         if self.pending.push(pending).is_err() {
             return Some(FenceOutcome::Failed);
         }
-        control.say(format_args!(
+        control.write_line(format_args!(
             "fence {} {} {} {}",
             victim.ballot.term, victim.ballot.rid, victim.addr, request.attempt
         ));
@@ -69,16 +69,16 @@ impl Fencer {
     }
 
     /// Removes a fence whose result has arrived. Returns whether it was pending.
-    pub(crate) fn take_answer(&mut self, victim: Ballot) -> bool {
-        let asked = self.pending.iter().position(|pending| pending.victim == victim);
-        if asked.is_none() {
+    pub(crate) fn complete(&mut self, victim: Ballot) -> bool {
+        let position = self.pending.iter().position(|pending| pending.victim == victim);
+        if position.is_none() {
             warning!("fence: an answer about {}, whom nobody asked for", victim);
         }
-        asked.map(|index| self.pending.swap_remove(index)).is_some()
+        position.map(|index| self.pending.swap_remove(index)).is_some()
     }
 
     /// Removes a fence that has timed out, and returns its victim.
-    pub(crate) fn next_late(&mut self, now: Instant) -> Option<Ballot> {
+    pub(crate) fn next_timed_out(&mut self, now: Instant) -> Option<Ballot> {
         let late = self.pending.iter().position(|pending| now >= pending.deadline)?;
         Some(self.pending.swap_remove(late).victim)
     }

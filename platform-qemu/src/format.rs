@@ -9,9 +9,9 @@ use ostrakon_devices::{Entropy, Exit, IdentityMapped, Slot};
 use virtio_drivers::device::blk::VirtIOBlk;
 
 use crate::log::{error, info, warning};
-use crate::{host, missing, store};
+use crate::{host, missing_device, store};
 
-const SECTORS: u64 = (BLOCK_BYTES / SECTOR_BYTES) as u64;
+const SECTORS_PER_BLOCK: u64 = (BLOCK_BYTES / SECTOR_BYTES) as u64;
 
 /// Formats a volume with a quorum of `quorum_count` votes, and with a store if the disk is large enough.
 ///
@@ -21,14 +21,14 @@ const SECTORS: u64 = (BLOCK_BYTES / SECTOR_BYTES) as u64;
 #[inline(never)]
 pub(crate) fn run(slot: Option<Slot>, quorum_count: u16, entropy: &mut Entropy) -> Result<Exit, Exit> {
     let disk = slot.and_then(|slot| VirtIOBlk::<IdentityMapped, _>::new(slot).ok());
-    let mut disk = disk.ok_or_else(|| missing("disk"))?;
+    let mut disk = disk.ok_or_else(|| missing_device("disk"))?;
     disk.disable_interrupts();
-    let geometry = Geometry::plan(disk.capacity() / SECTORS, host::CLIENTS as u32);
-    let geometry = geometry.map_err(|_| missing("disk with room for a volume"))?;
+    let geometry = Geometry::plan(disk.capacity() / SECTORS_PER_BLOCK, host::CLIENTS as u32);
+    let geometry = geometry.map_err(|_| missing_device("disk with room for a volume"))?;
     // Require a blank disk. The leader of an existing volume would keep running alongside the new one.
     let mut block = [0; BLOCK_BYTES];
     for at in 0..geometry.region.0 {
-        let read = disk.read_blocks((at * SECTORS) as usize, &mut block);
+        let read = disk.read_blocks((at * SECTORS_PER_BLOCK) as usize, &mut block);
         if read.is_err() || block.iter().any(|&byte| byte != 0) {
             error!(
                 "block {} of the disk is not empty or not readable; expected zeros. Use a new disk",
@@ -37,10 +37,13 @@ pub(crate) fn run(slot: Option<Slot>, quorum_count: u16, entropy: &mut Entropy) 
             return Err(Exit::NoDevice);
         }
     }
-    let (id, key) = (VolumeId(crate::draw(entropy)?), VolumeKey(crate::draw(entropy)?));
+    let (id, key) = (
+        VolumeId(crate::random_bytes(entropy)?),
+        VolumeKey(crate::random_bytes(entropy)?),
+    );
     let state = SuperBlock::of_new_volume(id, key, quorum_count, geometry);
     // Every write is durable when it completes. See `Plain`.
-    let mut write = |at: BlockNo, block: &[u8]| disk.write_blocks((at.0 * SECTORS) as usize, block);
+    let mut write = |at: BlockNo, block: &[u8]| disk.write_blocks((at.0 * SECTORS_PER_BLOCK) as usize, block);
     let written = match store::plan(geometry.reserved_blocks) {
         Ok(layout) => NewStore::new(&state, layout, checksum::portable).lay_out(&mut block, &mut write),
         Err(needed) => {

@@ -29,7 +29,7 @@ mod store;
 use ostrakon_core::format::ids::BootId;
 use ostrakon_core::platform::checksum;
 use ostrakon_core::{Config, Duration};
-use ostrakon_devices::{Card, Devices, Disk, Entropy, Exit};
+use ostrakon_devices::{Devices, Disk, Entropy, Exit, Nic};
 use ostrakon_kit::virtio::{REQUESTS_MAX, RequestMemory};
 use ostrakon_kit::{Error, Kit};
 use static_cell::{ConstStaticCell, StaticCell};
@@ -90,17 +90,19 @@ fn run(clock: Clock, line: &str) -> Result<Exit, Exit> {
     // SAFETY: these are the board's virtio slots. They stay mapped, and are scanned only here, once.
     let mut devices = unsafe { Devices::find(SLOTS_AT, SLOT_BYTES, SLOTS) };
     let entropy = devices.rng.take().and_then(Entropy::start);
-    let mut entropy = entropy.ok_or_else(|| missing("source of entropy"))?;
+    let mut entropy = entropy.ok_or_else(|| missing_device("source of entropy"))?;
     if let Some(first) = settings.conformance {
-        let seed = u64::from_le_bytes(draw(&mut entropy)?);
+        let seed = u64::from_le_bytes(random_bytes(&mut entropy)?);
         return conformance::run(clock, devices, first, seed, settings.write_time_max);
     }
     if let Some(quorum_count) = settings.format {
         return format::run(devices.disk, quorum_count, &mut entropy);
     }
-    let boot = BootId(draw(&mut entropy)?);
+    let boot = BootId(random_bytes(&mut entropy)?);
     let machine = assemble(clock, &settings, boot, devices, entropy)?;
-    host::run(machine, &settings, |config| adjust(config, &settings, boot))
+    host::run(machine, &settings, |config| {
+        apply_settings(config, &settings, boot)
+    })
 }
 
 /// Initializes the devices and builds the kit.
@@ -113,21 +115,25 @@ fn assemble(
     devices: Devices,
     mut entropy: Entropy,
 ) -> Result<&'static mut Machine, Exit> {
-    let disk = Disk::new(devices.disk.ok_or_else(|| missing("disk"))?, REQUESTS.take()).map_err(report)?;
+    let disk = Disk::new(
+        devices.disk.ok_or_else(|| missing_device("disk"))?,
+        REQUESTS.take(),
+    )
+    .map_err(report)?;
     info!("disk of {} blocks", disk.blocks());
-    let card = devices
+    let nic = devices
         .net
-        .and_then(Card::start)
-        .ok_or_else(|| missing("network card"))?;
-    let (seed, sockets) = (draw(&mut entropy)?, host::SOCKET_ROOM.take());
+        .and_then(Nic::start)
+        .ok_or_else(|| missing_device("network card"))?;
+    let (seed, sockets) = (random_bytes(&mut entropy)?, host::SOCKET_MEMORY.take());
     let network = settings
-        .place
-        .network(card, clock.now(), seed, sockets)
+        .net
+        .network(nic, clock.now(), seed, sockets)
         .map_err(report)?;
     // From here on, the watchdog resets the machine if the main loop hangs.
     let watchdog = settings
         .watchdog
-        .map(|timeout| Watchdog::start(clock.now(), timeout).ok_or_else(|| missing("watchdog")))
+        .map(|timeout| Watchdog::start(clock.now(), timeout).ok_or_else(|| missing_device("watchdog")))
         .transpose()?;
     let host = Host {
         clock,
@@ -140,7 +146,7 @@ fn assemble(
     Ok(MACHINE.init(Kit::new(clock, disk, host, network)))
 }
 
-fn missing(device: &str) -> Exit {
+fn missing_device(device: &str) -> Exit {
     error!("this machine has no {}, or it does not come up", device);
     Exit::NoDevice
 }
@@ -151,11 +157,11 @@ fn report(error: Error) -> Exit {
     error.into()
 }
 
-fn draw<const BYTES: usize>(entropy: &mut Entropy) -> Result<[u8; BYTES], Exit> {
-    entropy.draw().ok_or_else(|| missing("source of entropy"))
+fn random_bytes<const BYTES: usize>(entropy: &mut Entropy) -> Result<[u8; BYTES], Exit> {
+    entropy.draw().ok_or_else(|| missing_device("source of entropy"))
 }
 
-fn adjust(config: &mut Config, settings: &Settings, boot: BootId) {
+fn apply_settings(config: &mut Config, settings: &Settings, boot: BootId) {
     (config.host, config.boot) = (settings.host, boot);
     config.write_time_max = settings.write_time_max;
     config.silence_max = settings.silence_max;

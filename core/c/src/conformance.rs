@@ -9,7 +9,7 @@ use ostrakon_core::platform::conformance::{Conformance, Side, Violation};
 use ostrakon_core::platform::disk::{DiskOutcome, DiskRequest};
 use ostrakon_core::platform::time::{Duration, Instant};
 
-use crate::convert::{Outcome, buffer, put};
+use crate::convert::{Outcome, buffer, write_out};
 use crate::input::disk_outcome;
 use crate::{ostrakon_disk_request, ostrakon_error};
 
@@ -94,12 +94,12 @@ pub unsafe extern "C" fn ostrakon_test_disk(
     // SAFETY: the caller guarantees the pointers.
     let (error, violation) = match unsafe { run(&test) } {
         Ok(Ok(())) => return ostrakon_error::None,
-        Ok(Err(violation)) => judge(violation),
+        Ok(Err(violation)) => violation_to_c(violation),
         Err(error) => return error,
     };
     if !found.is_null() {
         // SAFETY: the caller guarantees the pointers.
-        return unsafe { put(found, violation) }.err().unwrap_or(error);
+        return unsafe { write_out(found, violation) }.err().unwrap_or(error);
     }
     error
 }
@@ -132,7 +132,14 @@ unsafe fn run(test: &ostrakon_disk_test) -> Outcome<Result<(), Violation>> {
             buffer.fill(0);
         }
         // SAFETY: the caller guarantees the pointers. The buffer is large enough for every request.
-        let outcome = unsafe { carry_out(test.context, name(side), &request.into(), buffer.as_mut_ptr()) };
+        let outcome = unsafe {
+            carry_out(
+                test.context,
+                side_to_c(side),
+                &request.into(),
+                buffer.as_mut_ptr(),
+            )
+        };
         let outcome = match (disk_outcome(outcome)?, read) {
             (DiskOutcome::Done, Some(bytes)) => DiskOutcome::Read(&buffer[..bytes]),
             (outcome, _) => outcome,
@@ -142,16 +149,16 @@ unsafe fn run(test: &ostrakon_disk_test) -> Outcome<Result<(), Violation>> {
     Ok(machine.result().unwrap_or(Ok(())))
 }
 
-const fn name(side: Side) -> u32 {
+const fn side_to_c(side: Side) -> u32 {
     match side {
         Side::Here => ostrakon_side::Here as u32,
         Side::There => ostrakon_side::There as u32,
     }
 }
 
-fn judge(violation: Violation) -> (ostrakon_error, ostrakon_disk_violation) {
+fn violation_to_c(violation: Violation) -> (ostrakon_error, ostrakon_disk_violation) {
     let of = |side| ostrakon_disk_violation {
-        side: name(side),
+        side: side_to_c(side),
         ..Default::default()
     };
     match violation {

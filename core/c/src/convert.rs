@@ -36,7 +36,7 @@ pub(crate) fn check_pointer<T>(pointer: *const T) -> Outcome {
 ///
 /// # Safety
 /// `to` is null or valid for writing a `T`.
-pub(crate) unsafe fn put<T>(to: *mut T, value: T) -> Outcome {
+pub(crate) unsafe fn write_out<T>(to: *mut T, value: T) -> Outcome {
     check_pointer(to)?;
     // SAFETY: not null, aligned, and valid as the caller promises.
     unsafe { to.write(value) };
@@ -48,7 +48,7 @@ pub(crate) unsafe fn put<T>(to: *mut T, value: T) -> Outcome {
 /// # Safety
 /// `functions` is null or points to a `T`. Only the fields at `needed` may be invalid, by being
 /// null.
-pub(crate) unsafe fn read_functions<T: Copy>(functions: *const T, needed: &[usize]) -> Outcome<T> {
+pub(crate) unsafe fn read_callbacks<T: Copy>(functions: *const T, needed: &[usize]) -> Outcome<T> {
     check_pointer(functions)?;
     // SAFETY: not null, aligned, and as large as the caller promises. A function pointer has the
     // size of a `usize`.
@@ -92,18 +92,18 @@ pub(crate) unsafe fn bytes_mut<'a>(bytes: *mut u8, length: usize) -> Outcome<&'a
 ///
 /// # Safety
 /// `buffer` is null or valid for reading and writing `length` bytes during the call.
-pub(crate) unsafe fn buffer<'a>(buffer: *mut u8, length: usize, least: usize) -> Outcome<&'a mut [u8]> {
+pub(crate) unsafe fn buffer<'a>(buffer: *mut u8, length: usize, needed: usize) -> Outcome<&'a mut [u8]> {
     if buffer.is_null() {
         return Err(ostrakon_error::NullPointer);
     }
-    if length < least {
+    if length < needed {
         return Err(ostrakon_error::BufferTooSmall);
     }
     // Uninitialized memory is not a valid `[u8]`, so zero it first.
     // SAFETY: not null, at least `needed` bytes long, and valid as the caller promises.
     unsafe {
-        buffer.write_bytes(0, least);
-        Ok(slice::from_raw_parts_mut(buffer, least))
+        buffer.write_bytes(0, needed);
+        Ok(slice::from_raw_parts_mut(buffer, needed))
     }
 }
 
@@ -169,14 +169,14 @@ pub(crate) fn flag(value: u8) -> Outcome<bool> {
     }
 }
 
-fn some(time_us: u64) -> Outcome<Duration> {
+fn nonzero_duration(time_us: u64) -> Outcome<Duration> {
     (time_us > 0)
         .then_some(Duration(time_us))
         .ok_or(ostrakon_error::ConfigTime)
 }
 
 /// The address of a voter that does not listen.
-const NOWHERE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
+const NO_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
 /// Placeholders for the `Config` that the default times come from.
 pub(crate) const ANY_RID: Rid = Rid::new(1).unwrap();
@@ -187,7 +187,7 @@ impl ostrakon_config {
     ///
     /// Call this in a const context. Building a `Config` at run time would link its 16 KiB checksum table.
     pub(crate) const fn with_times_of(config: &Config) -> Self {
-        let voter = VoterConfig::fencing(NOWHERE, NO_PARAM);
+        let voter = VoterConfig::fencing(NO_ADDRESS, NO_PARAM);
         Self {
             size: size_of::<Self>() as u32,
             transfer_blocks: 1,
@@ -242,7 +242,7 @@ impl ostrakon_config {
 
     /// Checks and converts the configuration of an elector.
     pub(crate) fn read_elector(&self) -> Outcome<Config> {
-        self.read_with(Some(self.read_voter(NOWHERE)?))
+        self.read_with(Some(self.read_voter(NO_ADDRESS)?))
     }
 
     fn read_with(&self, voter: Option<VoterConfig>) -> Outcome<Config> {
@@ -258,11 +258,11 @@ impl ostrakon_config {
             host: HostId(self.host),
             boot: BootId(self.boot),
             voter,
-            write_time_max: some(self.write_time_max_us)?,
+            write_time_max: nonzero_duration(self.write_time_max_us)?,
             transfer_blocks: self.transfer_blocks,
-            silence_max: some(self.silence_max_us)?,
-            recovery_time: some(self.recovery_time_us)?,
-            unmount_time_max: some(self.unmount_time_max_us).ok(),
+            silence_max: nonzero_duration(self.silence_max_us)?,
+            recovery_time: nonzero_duration(self.recovery_time_us)?,
+            unmount_time_max: nonzero_duration(self.unmount_time_max_us).ok(),
             step_down_time: Duration(self.step_down_time_us),
             checksum,
             padded: ostrakon_core::platform::checksum::padded,
@@ -280,10 +280,10 @@ impl ostrakon_config {
             server_addr,
             fence_param: FenceParam(self.fence_param),
             can_fence,
-            lease: some(self.lease_us).ok(),
+            lease: nonzero_duration(self.lease_us).ok(),
             clock_error_ppm: self.clock_error_ppm,
             linger: Duration(self.linger_us),
-            fence_time_max: some(self.fence_time_max_us)?,
+            fence_time_max: nonzero_duration(self.fence_time_max_us)?,
         })
     }
 }
@@ -304,9 +304,9 @@ impl From<&FenceRequest> for ostrakon_fence_request {
 }
 
 impl From<NetRequest> for ostrakon_net_request {
-    fn from(asked: NetRequest) -> Self {
+    fn from(request: NetRequest) -> Self {
         let none = ostrakon_address::default();
-        let (kind, conn, address) = match asked {
+        let (kind, conn, address) = match request {
             NetRequest::Listen(addr) => (ostrakon_net_kind::Listen, 0, addr.into()),
             NetRequest::Unlisten => (ostrakon_net_kind::Unlisten, 0, none),
             NetRequest::Connect(conn, addr) => (ostrakon_net_kind::Connect, conn.0, addr.into()),
@@ -317,8 +317,8 @@ impl From<NetRequest> for ostrakon_net_request {
 }
 
 impl From<DiskRequest> for ostrakon_disk_request {
-    fn from(asked: DiskRequest) -> Self {
-        let (kind, first_block, count, durable, limit) = match asked {
+    fn from(request: DiskRequest) -> Self {
+        let (kind, first_block, count, durable, limit) = match request {
             DiskRequest::Read {
                 first, count, limit, ..
             } => (ostrakon_disk_kind::Read, first.0, count, false, limit),
@@ -333,7 +333,7 @@ impl From<DiskRequest> for ostrakon_disk_request {
         };
         Self {
             kind,
-            id: asked.id().0,
+            id: request.id().0,
             first_block,
             limit_us: limit.0,
             count,

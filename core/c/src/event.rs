@@ -262,14 +262,14 @@ impl ostrakon_event {
         }
     }
 
-    fn of(kind: ostrakon_event_kind, ballot: Ballot) -> Self {
+    fn with_ballot(kind: ostrakon_event_kind, ballot: Ballot) -> Self {
         Self {
             ballot: ballot.into(),
             ..Self::new(kind)
         }
     }
 
-    const fn counted(self, count: u32, needed: u32) -> Self {
+    const fn with_counts(self, count: u32, needed: u32) -> Self {
         Self {
             count,
             needed,
@@ -279,40 +279,44 @@ impl ostrakon_event {
 }
 
 impl From<&Event> for ostrakon_event {
-    fn from(told: &Event) -> Self {
+    fn from(event: &Event) -> Self {
         use ostrakon_event_kind as Kind;
-        match told {
+        match event {
             Event::Started => Self::new(Kind::Started),
             Event::Connected { server, addr } => Self {
                 address: addr.map_or_else(ostrakon_address::default, Into::into),
-                ..Self::of(Kind::Connected, *server)
+                ..Self::with_ballot(Kind::Connected, *server)
             },
-            Event::Disconnected { server } => Self::of(Kind::Disconnected, *server),
+            Event::Disconnected { server } => Self::with_ballot(Kind::Disconnected, *server),
             Event::PlainClient => Self::new(Kind::PlainClient),
             Event::VoterAfterAll => Self::new(Kind::VoterAfterAll),
-            &Event::Asking { votes, needed } => Self::new(Kind::Asking).counted(votes.into(), needed.into()),
-            Event::Elected(ballot) => Self::of(Kind::Elected, *ballot),
-            Event::Sealed(ballot) => Self::of(Kind::Sealed, *ballot),
+            &Event::Asking { votes, needed } => {
+                Self::new(Kind::Asking).with_counts(votes.into(), needed.into())
+            }
+            Event::Elected(ballot) => Self::with_ballot(Kind::Elected, *ballot),
+            Event::Sealed(ballot) => Self::with_ballot(Kind::Sealed, *ballot),
             &Event::GaveUp { ballot, why } => gave_up(ballot, why),
-            &Event::Fencing { victim, attempt } => Self::of(Kind::Fencing, victim).counted(attempt, 0),
+            &Event::Fencing { victim, attempt } => {
+                Self::with_ballot(Kind::Fencing, victim).with_counts(attempt, 0)
+            }
             &Event::Silenced { victim, how } => Self {
                 detail: how.into(),
-                ..Self::of(Kind::Silenced, victim)
+                ..Self::with_ballot(Kind::Silenced, victim)
             },
             &Event::FenceFailed { victim, attempt } => {
-                Self::of(Kind::FenceFailed, victim).counted(attempt, 0)
+                Self::with_ballot(Kind::FenceFailed, victim).with_counts(attempt, 0)
             }
             Event::Serving { ballot, addr } => Self {
                 address: (*addr).into(),
-                ..Self::of(Kind::Serving, *ballot)
+                ..Self::with_ballot(Kind::Serving, *ballot)
             },
-            &Event::Recovered { clients } => Self::new(Kind::Recovered).counted(clients, 0),
+            &Event::Recovered { clients } => Self::new(Kind::Recovered).with_counts(clients, 0),
             Event::Superseded { ballot, by } => Self {
                 other: (*by).into(),
-                ..Self::of(Kind::Superseded, *ballot)
+                ..Self::with_ballot(Kind::Superseded, *ballot)
             },
             &Event::StoppedServing { ballot, clean } => {
-                Self::of(Kind::StoppedServing, ballot).counted(clean.into(), 0)
+                Self::with_ballot(Kind::StoppedServing, ballot).with_counts(clean.into(), 0)
             }
             Event::ClientEvicted(rid) => Self {
                 rid: rid.value(),
@@ -321,7 +325,7 @@ impl From<&Event> for ostrakon_event {
             Event::Evicted => Self::new(Kind::Evicted),
             Event::Unmounting => Self::new(Kind::Unmounting),
             &Event::WaitingForQuorum { votes, needed } => {
-                Self::new(Kind::WaitingForQuorum).counted(votes.into(), needed.into())
+                Self::new(Kind::WaitingForQuorum).with_counts(votes.into(), needed.into())
             }
             &Event::Unmounted(how) => Self {
                 detail: how.into(),
@@ -330,20 +334,20 @@ impl From<&Event> for ostrakon_event {
             &Event::Answered { id, status, length } => Self {
                 request: id.0,
                 length: length as u32,
-                ..Self::new(Kind::Answered).counted(refusal(status), 0)
+                ..Self::new(Kind::Answered).with_counts(status_code(status), 0)
             },
             Event::Fault(fault) => fault.into(),
-            Event::DiskReturned => Self::new(Kind::Other).counted(OSTRAKON_NEWS_DISK_RETURNED, 0),
-            Event::DiskShared => Self::new(Kind::Other).counted(OSTRAKON_NEWS_DISK_SHARED, 0),
-            Event::HandingOver => Self::new(Kind::Other).counted(OSTRAKON_NEWS_HANDING_OVER, 0),
+            Event::DiskReturned => Self::new(Kind::Other).with_counts(OSTRAKON_NEWS_DISK_RETURNED, 0),
+            Event::DiskShared => Self::new(Kind::Other).with_counts(OSTRAKON_NEWS_DISK_SHARED, 0),
+            Event::HandingOver => Self::new(Kind::Other).with_counts(OSTRAKON_NEWS_HANDING_OVER, 0),
             Event::Spares(spares) => {
-                let news = match spares.suffice() {
+                let code = match spares.suffice() {
                     true => OSTRAKON_NEWS_SPARES_SUFFICE,
                     false => OSTRAKON_NEWS_SPARES_LACK,
                 };
                 Self {
                     length: spares.ready.into(),
-                    ..Self::new(Kind::Other).counted(news, spares.needed.into())
+                    ..Self::new(Kind::Other).with_counts(code, spares.needed.into())
                 }
             }
             _ => Self::new(Kind::Other),
@@ -351,7 +355,7 @@ impl From<&Event> for ostrakon_event {
     }
 }
 
-const fn refusal(status: Status) -> u32 {
+const fn status_code(status: Status) -> u32 {
     status as u32
 }
 
@@ -370,7 +374,7 @@ fn gave_up(ballot: Ballot, why: GaveUp) -> ostrakon_event {
     ostrakon_event {
         detail,
         other: other.map_or_else(ostrakon_ballot::default, Into::into),
-        ..ostrakon_event::of(ostrakon_event_kind::GaveUp, ballot)
+        ..ostrakon_event::with_ballot(ostrakon_event_kind::GaveUp, ballot)
     }
 }
 
@@ -412,7 +416,7 @@ impl From<&Fault> for ostrakon_event {
                     SuperError::Invalid(_) => OSTRAKON_SUPER_INVALID,
                     _ => OSTRAKON_SUPER_UNREADABLE,
                 };
-                with(Detail::SuperDamaged).counted(count, 0)
+                with(Detail::SuperDamaged).with_counts(count, 0)
             }
             Fault::Disk { first, write, .. } => Self {
                 block: first.0,
@@ -429,22 +433,24 @@ impl From<&Fault> for ostrakon_event {
             },
             Fault::LogFull => with(Detail::LogFull),
             Fault::LogAlmostFull => with(Detail::LogAlmostFull),
-            &Fault::TooManyVoters { active } => with(Detail::TooManyVoters).counted(active.into(), 0),
+            &Fault::TooManyVoters { active } => with(Detail::TooManyVoters).with_counts(active.into(), 0),
             Fault::TableDamaged(at) => Self {
                 block: at.0,
                 ..with(Detail::TableDamaged)
             },
-            &Fault::TableTooLarge { volume, memory } => with(Detail::TableTooLarge).counted(memory, volume),
+            &Fault::TableTooLarge { volume, memory } => {
+                with(Detail::TableTooLarge).with_counts(memory, volume)
+            }
             Fault::CannotListen(addr) => Self {
                 address: (*addr).into(),
                 ..with(Detail::CannotListen)
             },
-            &Fault::Refused(status) => with(Detail::Refused).counted(refusal(status), 0),
+            &Fault::Refused(status) => with(Detail::Refused).with_counts(status_code(status), 0),
             &Fault::ServerSpeaks(offer) => {
-                with(Detail::ServerSpeaks).counted(offer.oldest.into(), offer.newest.into())
+                with(Detail::ServerSpeaks).with_counts(offer.oldest.into(), offer.newest.into())
             }
             &Fault::PeerSpeaks(offer) => {
-                with(Detail::PeerSpeaks).counted(offer.oldest.into(), offer.newest.into())
+                with(Detail::PeerSpeaks).with_counts(offer.oldest.into(), offer.newest.into())
             }
             Fault::Unproven(addr) => Self {
                 address: (*addr).into(),
@@ -457,23 +463,23 @@ impl From<&Fault> for ostrakon_event {
             Fault::LeaseRanOut => with(Detail::LeaseRanOut),
             Fault::VolumeForElectors => with(Detail::VolumeForElectors),
             Fault::VolumeForMounts => with(Detail::VolumeForMounts),
-            Fault::ClockWentBack => with(Detail::OtherFault).counted(OSTRAKON_FAULT_CLOCK_WENT_BACK, 0),
-            Fault::RidInUse => with(Detail::OtherFault).counted(OSTRAKON_FAULT_RID_IN_USE, 0),
+            Fault::ClockWentBack => with(Detail::OtherFault).with_counts(OSTRAKON_FAULT_CLOCK_WENT_BACK, 0),
+            Fault::RidInUse => with(Detail::OtherFault).with_counts(OSTRAKON_FAULT_RID_IN_USE, 0),
             Fault::DiskTrouble(trouble) => {
                 let count = match trouble {
                     DiskTrouble::Slow => OSTRAKON_FAULT_DISK_SLOW,
                     DiskTrouble::Hangs => OSTRAKON_FAULT_DISK_HANGS,
                     _ => OSTRAKON_FAULT_DISK_FAILS,
                 };
-                with(Detail::OtherFault).counted(count, 0)
+                with(Detail::OtherFault).with_counts(count, 0)
             }
             &Fault::DiskNotShared { server } => Self {
                 ballot: server.into(),
-                ..with(Detail::OtherFault).counted(OSTRAKON_FAULT_DISK_NOT_SHARED, 0)
+                ..with(Detail::OtherFault).with_counts(OSTRAKON_FAULT_DISK_NOT_SHARED, 0)
             },
             #[cfg(feature = "store")]
             &Fault::StoreFormat(format) => {
-                with(Detail::OtherFault).counted(OSTRAKON_FAULT_STORE_FORMAT, format)
+                with(Detail::OtherFault).with_counts(OSTRAKON_FAULT_STORE_FORMAT, format)
             }
             _ => with(Detail::OtherFault),
         }

@@ -3,7 +3,7 @@
 
 use core::ffi::{CStr, c_char};
 
-use crate::convert::{check_pointer, put};
+use crate::convert::{check_pointer, write_out};
 use crate::{
     OSTRAKON_FAULT_STORE_FORMAT, OSTRAKON_NEWS_SPARES_LACK, OSTRAKON_SUPER_INVALID, ostrakon_detail,
     ostrakon_event, ostrakon_event_kind,
@@ -100,13 +100,13 @@ pub unsafe extern "C" fn ostrakon_event_text(
     };
     // SAFETY: the caller guarantees the pointers; a null pointer is skipped.
     unsafe {
-        let _ = put(kind_text, find(&KIND_TEXTS, kind));
-        let _ = put(detail_text, find(&DETAIL_TEXTS, detail));
+        let _ = write_out(kind_text, find(&KIND_TEXTS, kind));
+        let _ = write_out(detail_text, find(&DETAIL_TEXTS, detail));
     }
 }
 
 /// This table and the next two are indexed by `count - 1`.
-const NEWS_TEXTS: [&CStr; OSTRAKON_NEWS_SPARES_LACK as usize] = [
+const STATUS_TEXTS: [&CStr; OSTRAKON_NEWS_SPARES_LACK as usize] = [
     c"the disk works again",
     c"the disk is shared with the leader",
     c"unreachable, so handing over",
@@ -149,7 +149,7 @@ pub unsafe extern "C" fn ostrakon_event_describe(
         )
     });
     let by_count: &[&CStr] = match detail {
-        _ if kind == ostrakon_event_kind::Other as u32 => &NEWS_TEXTS,
+        _ if kind == ostrakon_event_kind::Other as u32 => &STATUS_TEXTS,
         _ if detail == ostrakon_detail::OtherFault as u32 => &FAULT_TEXTS,
         _ if detail == ostrakon_detail::SuperDamaged as u32 => &SUPER_TEXTS,
         _ => &[],
@@ -159,7 +159,7 @@ pub unsafe extern "C" fn ostrakon_event_describe(
     unsafe {
         ostrakon_event_text(kind, detail, kind_text, detail_text);
         if let Some(text) = by_count.get((count as usize).wrapping_sub(1)).copied().or(empty) {
-            let _ = put(detail_text, text.as_ptr());
+            let _ = write_out(detail_text, text.as_ptr());
         }
     }
 }

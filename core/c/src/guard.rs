@@ -27,7 +27,7 @@ const MAGIC: u64 = 0x6e6f_6b61_7274_736f;
 
 /// The header and body at the start of the caller's memory.
 #[repr(C)]
-pub(crate) struct Inside<T: Opaque> {
+pub(crate) struct Guarded<T: Opaque> {
     magic: u64,
     /// Nonzero while a call is in progress.
     entered: u32,
@@ -41,10 +41,10 @@ fn magic<T>(at: *const T) -> u64 {
 }
 
 /// Checks that the pointer is aligned and not null.
-fn place<T: Opaque>(memory: *mut T) -> Outcome<*mut Inside<T>> {
+fn checked_cast<T: Opaque>(memory: *mut T) -> Outcome<*mut Guarded<T>> {
     const {
-        assert!(align_of::<Inside<T>>() <= OSTRAKON_MOUNT_ALIGN);
-        assert!(size_of::<Inside<T>>() <= T::BASE_BYTES);
+        assert!(align_of::<Guarded<T>>() <= OSTRAKON_MOUNT_ALIGN);
+        assert!(size_of::<Guarded<T>>() <= T::BASE_BYTES);
     }
     if memory.is_null() {
         return Err(ostrakon_error::NullPointer);
@@ -59,7 +59,7 @@ fn place<T: Opaque>(memory: *mut T) -> Outcome<*mut Inside<T>> {
 ///
 /// # Safety
 /// `inside` is aligned and valid for reading its first eight bytes, whatever they are.
-unsafe fn kind<T: Opaque>(inside: *mut Inside<T>) -> u64 {
+unsafe fn kind<T: Opaque>(inside: *mut Guarded<T>) -> u64 {
     // A volatile read, because C may pass uninitialized memory.
     // SAFETY: `magic` is the first field, readable as the caller promises.
     unsafe { ptr::read_volatile(inside.cast::<u64>()) ^ magic(inside) }
@@ -76,7 +76,7 @@ pub(crate) unsafe fn start<T: Opaque, E: From<ostrakon_error>>(
     clients: u32,
     build: impl FnOnce(*mut T::Body) -> Result<(), E>,
 ) -> Result<(), E> {
-    let inside = place(memory)?;
+    let inside = checked_cast(memory)?;
     let needed = (clients as usize)
         .checked_mul(OSTRAKON_MOUNT_CLIENT_BYTES)
         .and_then(|slots| slots.checked_add(T::BASE_BYTES));
@@ -106,7 +106,7 @@ pub(crate) unsafe fn enter_body<T: Opaque, R>(
     memory: *mut T,
     act: impl FnOnce(&mut T::Body) -> R,
 ) -> Outcome<R> {
-    let inside = place(memory)?;
+    let inside = checked_cast(memory)?;
     // SAFETY: the magic is checked first, and shows that `start` initialized the fields. A reentrant call
     // finds `entered` set and returns, so the borrow of the body is exclusive.
     unsafe {
@@ -118,9 +118,9 @@ pub(crate) unsafe fn enter_body<T: Opaque, R>(
             return Err(ostrakon_error::Reentered);
         }
         entered.write_volatile(1);
-        let found = act(&mut (*inside).body);
+        let result = act(&mut (*inside).body);
         entered.write_volatile(0);
-        Ok(found)
+        Ok(result)
     }
 }
 
@@ -160,7 +160,7 @@ unsafe fn wipe<T: Opaque>(memory: *mut T) {
     // moves leave behind. Nothing leaks, because a body owns nothing outside this memory.
     // SAFETY: `start` has checked that the memory has these bytes.
     unsafe {
-        let clients = (*memory.cast::<Inside<T>>()).clients as usize;
+        let clients = (*memory.cast::<Guarded<T>>()).clients as usize;
         for at in 0..T::BASE_BYTES + clients * OSTRAKON_MOUNT_CLIENT_BYTES {
             memory.cast::<u8>().add(at).write_volatile(0);
         }

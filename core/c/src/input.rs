@@ -7,7 +7,7 @@ use ostrakon_core::platform::fence::FenceOutcome;
 use ostrakon_core::platform::net::ConnId;
 use ostrakon_core::platform::time::Instant;
 
-use crate::convert::{Outcome, buffer, bytes as read_bytes, bytes_mut, put};
+use crate::convert::{Outcome, buffer, bytes as read_bytes, bytes_mut, write_out};
 use crate::memory::enter;
 use crate::{
     OSTRAKON_COMMAND_SERVICE, OSTRAKON_REQUEST_BYTES, ostrakon_ballot, ostrakon_disk_outcome, ostrakon_error,
@@ -31,7 +31,7 @@ pub(crate) fn disk_outcome(outcome: u32) -> Outcome<DiskOutcome<'static>> {
 ///
 /// # Safety
 /// `bytes` is null or valid for reading `length` bytes during the call.
-pub(crate) unsafe fn disk_answer<'a>(
+pub(crate) unsafe fn disk_completion<'a>(
     outcome: u32,
     bytes: *const u8,
     length: usize,
@@ -60,7 +60,11 @@ pub unsafe extern "C" fn ostrakon_handle_disk(
     // SAFETY: the caller guarantees the pointers.
     unsafe {
         enter(mount, |mount| {
-            mount.handle_disk(Instant(now_us), IoId(id), disk_answer(outcome, bytes, length)?);
+            mount.handle_disk(
+                Instant(now_us),
+                IoId(id),
+                disk_completion(outcome, bytes, length)?,
+            );
             Ok(())
         })
     }
@@ -98,10 +102,10 @@ pub unsafe extern "C" fn ostrakon_handle_accept(
     // SAFETY: the caller guarantees the pointers.
     unsafe {
         enter(mount, |mount| {
-            let name = mount
+            let id = mount
                 .handle_accept(Instant(now_us))
                 .ok_or(ostrakon_error::Nothing)?;
-            put(conn, name.0)
+            write_out(conn, id.0)
         })
     }
 }
@@ -169,7 +173,7 @@ pub unsafe extern "C" fn ostrakon_handle_bytes(
     unsafe {
         enter(mount, |mount| {
             let bytes = bytes_mut(bytes, length)?;
-            put(consumed, mount.handle_bytes(Instant(now_us), ConnId(conn), bytes))
+            write_out(consumed, mount.handle_bytes(Instant(now_us), ConnId(conn), bytes))
         })
     }
 }
@@ -184,7 +188,7 @@ pub(crate) fn fence_outcome(outcome: u32) -> Outcome<FenceOutcome> {
 }
 
 /// Converts the `fence` callback's result. PENDING becomes `None`, and an unknown value FAILED.
-pub(crate) fn fence_answer(outcome: u32) -> Option<FenceOutcome> {
+pub(crate) fn immediate_fence_outcome(outcome: u32) -> Option<FenceOutcome> {
     let is_known = outcome != ostrakon_fence_outcome::Pending as u32;
     is_known.then(|| fence_outcome(outcome).unwrap_or(FenceOutcome::Failed))
 }
@@ -240,7 +244,7 @@ pub unsafe extern "C" fn ostrakon_submit(
             let id = mount
                 .submit(Command(command), body)
                 .ok_or(ostrakon_error::NotNow)?;
-            put(request, id.0)
+            write_out(request, id.0)
         })
     }
 }
@@ -263,7 +267,7 @@ pub unsafe extern "C" fn ostrakon_answer(
         enter(mount, |mount| {
             let answer = mount.answer(ostrakon_core::format::wire::RequestId(request));
             buffer(body, length, answer.len())?.copy_from_slice(answer);
-            put(copied, answer.len())
+            write_out(copied, answer.len())
         })
     }
 }

@@ -5,7 +5,7 @@ use ostrakon_core::{Eagerness, Instant, Leadership, Remains};
 
 use crate::convert::{Outcome, flag};
 use crate::guard::enter_body;
-use crate::memory::{Body, enter};
+use crate::memory::{MountBody, enter};
 use crate::{ostrakon_ballot, ostrakon_error, ostrakon_mount};
 
 /// Whether this machine must lead or step down.
@@ -167,7 +167,7 @@ pub unsafe extern "C" fn ostrakon_set_reachable(
     now_us: u64,
     reachable: u8,
 ) -> ostrakon_error {
-    let set = |body: &mut Body| {
+    let set = |body: &mut MountBody| {
         let is_reachable = flag(reachable)?;
         #[cfg(feature = "kit")]
         {

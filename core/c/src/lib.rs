@@ -27,7 +27,6 @@
 
 mod conformance;
 mod convert;
-mod detection;
 mod elector;
 mod error;
 mod event;
@@ -41,6 +40,7 @@ mod lifecycle;
 mod memory;
 #[cfg(feature = "panic-handler")]
 mod panic;
+mod peer_signal;
 mod platform;
 mod service;
 mod status;
@@ -55,7 +55,6 @@ const _: () = assert!(
 );
 
 pub use conformance::*;
-pub use detection::*;
 pub use elector::*;
 pub use error::{ostrakon_error, ostrakon_error_text};
 pub use event::*;
@@ -69,6 +68,7 @@ pub use memory::{
     OSTRAKON_MOUNT_ALIGN, OSTRAKON_MOUNT_BASE_BYTES, OSTRAKON_MOUNT_CLIENT_BYTES, OSTRAKON_MOUNT_STORE_BYTES,
     OSTRAKON_SPARE_CONNS, ostrakon_mount,
 };
+pub use peer_signal::*;
 pub use platform::*;
 pub use service::{ostrakon_request, ostrakon_service};
 pub use status::*;
@@ -109,15 +109,15 @@ pub const OSTRAKON_COMMAND_SERVICE: u16 = 0x100;
 /// Maximum size of a service request's body.
 pub const OSTRAKON_REQUEST_BYTES: usize = 48;
 
-const fn number(text: &str) -> u32 {
+const fn parse_version(text: &str) -> u32 {
     match u32::from_str_radix(text, 10) {
         Ok(number) => number,
         Err(_) => panic!("a version is a number"),
     }
 }
-const _: () = assert!(OSTRAKON_VERSION_MAJOR == number(env!("CARGO_PKG_VERSION_MAJOR")));
-const _: () = assert!(OSTRAKON_VERSION_MINOR == number(env!("CARGO_PKG_VERSION_MINOR")));
-const _: () = assert!(OSTRAKON_VERSION_PATCH == number(env!("CARGO_PKG_VERSION_PATCH")));
+const _: () = assert!(OSTRAKON_VERSION_MAJOR == parse_version(env!("CARGO_PKG_VERSION_MAJOR")));
+const _: () = assert!(OSTRAKON_VERSION_MINOR == parse_version(env!("CARGO_PKG_VERSION_MINOR")));
+const _: () = assert!(OSTRAKON_VERSION_PATCH == parse_version(env!("CARGO_PKG_VERSION_PATCH")));
 
 // The header needs literal numbers. These assertions keep them equal to core's.
 const _: () = assert!(OSTRAKON_BLOCK_BYTES == bounds::BLOCK_BYTES);

@@ -3,10 +3,10 @@
 
 use ostrakon_core::{Config, Instant};
 
-use crate::convert::{ANY_RID, Outcome, check_pointer, put};
+use crate::convert::{ANY_RID, Outcome, check_pointer, write_out};
 use crate::guard;
 use crate::memory::{self, enter};
-use crate::service::Callbacks;
+use crate::service::ServiceCallbacks;
 use crate::{ostrakon_address, ostrakon_ballot, ostrakon_config, ostrakon_error, ostrakon_mount};
 
 /// Fills `config` with the defaults for a plain client. The rid and the seed are left unset.
@@ -17,7 +17,7 @@ use crate::{ostrakon_address, ostrakon_ballot, ostrakon_config, ostrakon_error, 
 pub unsafe extern "C" fn ostrakon_config_default(config: *mut ostrakon_config) -> ostrakon_error {
     let defaults = const { ostrakon_config::with_times_of(&Config::client(ANY_RID)) };
     // SAFETY: the caller guarantees the pointers.
-    unsafe { put(config, defaults) }
+    unsafe { write_out(config, defaults) }
         .err()
         .unwrap_or(ostrakon_error::None)
 }
@@ -44,10 +44,10 @@ pub unsafe extern "C" fn ostrakon_start(
         check_pointer(mount)?;
         let config = ostrakon_config::borrow(config)?;
         memory::start(memory.cast(), bytes, clients, || -> Outcome<_> {
-            let service = Callbacks::read(config.service)?;
+            let service = ServiceCallbacks::read(config.service)?;
             Ok((Instant(now_us), config.read()?, config.seed, service))
         })?;
-        put(mount, memory.cast())
+        write_out(mount, memory.cast())
     };
     start().err().unwrap_or(ostrakon_error::None)
 }
@@ -110,8 +110,8 @@ pub unsafe extern "C" fn ostrakon_connected_to(
     unsafe {
         enter(mount, |mount| {
             let (ballot, at) = mount.connected_to().ok_or(ostrakon_error::Nothing)?;
-            put(server, ballot.into())?;
-            put(address, at.map_or_else(ostrakon_address::default, Into::into))
+            write_out(server, ballot.into())?;
+            write_out(address, at.map_or_else(ostrakon_address::default, Into::into))
         })
     }
 }

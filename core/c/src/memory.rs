@@ -13,22 +13,22 @@ use ostrakon_core::server::{ClientSlot, ConnSlot, Memory};
 use ostrakon_core::session::handshake::SEED_BYTES;
 
 use crate::convert::Outcome;
-use crate::guard::{self, Inside, Opaque, enter_body};
+use crate::guard::{self, Guarded, Opaque, enter_body};
 use crate::ostrakon_error;
-use crate::service::Callbacks;
+use crate::service::ServiceCallbacks;
 #[cfg(feature = "store")]
-use crate::store::{Ends, ends};
+use crate::store::{MountService, mount_service};
 #[cfg(not(feature = "store"))]
-use {Callbacks as Ends, core::convert::identity as ends};
+use {ServiceCallbacks as MountService, core::convert::identity as mount_service};
 
 /// Extra slots for unauthenticated connections. Further connections wait to be accepted.
-const STRANGERS: usize = 4;
+const UNAUTHENTICATED_SLOTS: usize = 4;
 
 /// Connections that a leader has in addition to one per client. See `OSTRAKON_CONNS`.
 pub const OSTRAKON_SPARE_CONNS: u32 = 3;
 
 // The last slot is for the leader's internal connection to itself, which the platform never sees.
-const _: () = assert!(OSTRAKON_SPARE_CONNS as usize == STRANGERS - 1);
+const _: () = assert!(OSTRAKON_SPARE_CONNS as usize == UNAUTHENTICATED_SLOTS - 1);
 
 /// Alignment of a mount's memory.
 pub const OSTRAKON_MOUNT_ALIGN: usize = 8;
@@ -58,18 +58,18 @@ pub struct ostrakon_mount {
 }
 
 impl Opaque for ostrakon_mount {
-    type Body = Body;
+    type Body = MountBody;
     const KIND: u64 = 0;
     const BASE_BYTES: usize = OSTRAKON_MOUNT_BASE_BYTES;
 
-    fn has_ended(body: &Body) -> bool {
+    fn has_ended(body: &MountBody) -> bool {
         body.mount.has_ended()
     }
 }
 
 /// A mount's state, which one call at a time may borrow.
-pub(crate) struct Body {
-    pub(crate) mount: Mount<Slots, Ends>,
+pub(crate) struct MountBody {
+    pub(crate) mount: Mount<Slots, MountService>,
     /// The outgoing message buffer, passed to `send`.
     pub(crate) message: [u8; MESSAGE_BYTES_MAX],
     /// Bytes of one disk buffer.
@@ -100,18 +100,18 @@ impl Memory for Slots {
     }
 }
 
-const CLIENTS_OFFSET: usize = size_of::<Inside<ostrakon_mount>>();
+const CLIENTS_OFFSET: usize = size_of::<Guarded<ostrakon_mount>>();
 
 const _: () = assert!(align_of::<ClientSlot>() <= OSTRAKON_MOUNT_ALIGN);
 const _: () = assert!(align_of::<ConnSlot>() <= OSTRAKON_MOUNT_ALIGN);
 const _: () = assert!(CLIENTS_OFFSET.is_multiple_of(OSTRAKON_MOUNT_ALIGN));
 const _: () = assert!(size_of::<ClientSlot>().is_multiple_of(OSTRAKON_MOUNT_ALIGN));
 const _: () = assert!(
-    CLIENTS_OFFSET + STRANGERS * size_of::<ConnSlot>() <= OSTRAKON_MOUNT_BASE_BYTES,
+    CLIENTS_OFFSET + UNAUTHENTICATED_SLOTS * size_of::<ConnSlot>() <= OSTRAKON_MOUNT_BASE_BYTES,
     "the header promises enough for a mount without clients"
 );
 const _: () = assert!(
-    OSTRAKON_MOUNT_BASE_BYTES - (CLIENTS_OFFSET + STRANGERS * size_of::<ConnSlot>()) < 512,
+    OSTRAKON_MOUNT_BASE_BYTES - (CLIENTS_OFFSET + UNAUTHENTICATED_SLOTS * size_of::<ConnSlot>()) < 512,
     "and wastes next to nothing"
 );
 /// RAM budget on small targets, for a mount with eight clients and a one-block disk buffer.
@@ -148,10 +148,10 @@ pub(crate) unsafe fn start<E: From<ostrakon_error>>(
     memory: *mut ostrakon_mount,
     bytes: usize,
     clients: u32,
-    make: impl FnOnce() -> Result<(Instant, Config, [u8; SEED_BYTES], Callbacks), E>,
+    make: impl FnOnce() -> Result<(Instant, Config, [u8; SEED_BYTES], ServiceCallbacks), E>,
 ) -> Result<(), E> {
     let clients_count = clients as usize;
-    let build = |body: *mut Body| {
+    let build = |body: *mut MountBody| {
         let (now, config, seed, service) = make()?;
         if config.voter.is_some() != (clients > 0) {
             return Err(ostrakon_error::ConfigClients.into());
@@ -159,7 +159,7 @@ pub(crate) unsafe fn start<E: From<ostrakon_error>>(
         let conns_count = if clients == 0 {
             0
         } else {
-            clients_count + STRANGERS
+            clients_count + UNAUTHENTICATED_SLOTS
         };
         // SAFETY: everything is aligned and lies within the memory that `guard::start` has checked,
         // as the assertions above say.
@@ -201,14 +201,14 @@ pub(crate) unsafe fn start<E: From<ostrakon_error>>(
 #[cfg_attr(feature = "kit", inline(never))]
 #[cfg_attr(not(feature = "kit"), inline(always))]
 fn build_mount(
-    place: &mut MaybeUninit<Mount<Slots, Ends>>,
+    place: &mut MaybeUninit<Mount<Slots, MountService>>,
     now: Instant,
     config: Config,
     seed: [u8; SEED_BYTES],
     slots: Slots,
-    service: Callbacks,
+    service: ServiceCallbacks,
 ) {
-    place.write(Mount::new(now, config, seed, slots, ends(service)));
+    place.write(Mount::new(now, config, seed, slots, mount_service(service)));
 }
 
 /// Like [`enter_body`], for a call that needs only the mount.
@@ -217,7 +217,7 @@ fn build_mount(
 /// As for [`enter_body`].
 pub(crate) unsafe fn enter(
     mount: *mut ostrakon_mount,
-    act: impl FnOnce(&mut Mount<Slots, Ends>) -> Outcome,
+    act: impl FnOnce(&mut Mount<Slots, MountService>) -> Outcome,
 ) -> ostrakon_error {
     // SAFETY: the caller guarantees the pointers.
     let outcome = unsafe { enter_body(mount, |body| act(&mut body.mount)) };

@@ -14,7 +14,7 @@ use ostrakon_core::platform::time::Instant;
 use ostrakon_core::server::Memory;
 use ostrakon_core::server::service::Service;
 
-use crate::convert::{Outcome, put, read_functions};
+use crate::convert::{Outcome, read_callbacks, write_out};
 use crate::elector;
 use crate::guard::enter_body;
 use crate::{
@@ -68,7 +68,7 @@ pub struct ostrakon_platform {
 }
 
 /// Offsets of the callbacks that must not be null.
-const NEEDED: [usize; 8] = [
+const REQUIRED: [usize; 8] = [
     offset_of!(ostrakon_platform, now),
     offset_of!(ostrakon_platform, follow),
     offset_of!(ostrakon_platform, tell),
@@ -80,7 +80,7 @@ const NEEDED: [usize; 8] = [
 ];
 
 const _: () = assert!(
-    size_of::<ostrakon_platform>() == (NEEDED.len() + 4) * size_of::<usize>(),
+    size_of::<ostrakon_platform>() == (REQUIRED.len() + 4) * size_of::<usize>(),
     "every function is needed, but `wait`, `guard` and `entrust`"
 );
 
@@ -109,12 +109,12 @@ impl ostrakon_platform {
             enter_body(mount, |body| {
                 #[cfg(feature = "store")]
                 let user = body.mount.service().caller.application.user;
-                let ended = body.mount.turn(&mut Port {
+                let ended = body.mount.turn(&mut PlatformAdapter {
                     #[cfg(feature = "store")]
                     user,
                     platform: self,
                     message: &mut body.message,
-                    shared: elector::Port {
+                    shared: elector::ElectorAdapter {
                         platform: &self.without_network(),
                         transfer_bytes: body.transfer_bytes,
                     },
@@ -128,20 +128,20 @@ impl ostrakon_platform {
 
 /// Adapts an `ostrakon_platform` to core. Calling the callbacks is sound because the C caller guarantees
 /// that structure's contract.
-struct Port<'a> {
+struct PlatformAdapter<'a> {
     platform: &'a ostrakon_platform,
     message: &'a mut [u8],
     /// The callbacks shared with electors.
-    shared: elector::Port<'a>,
+    shared: elector::ElectorAdapter<'a>,
     #[cfg(feature = "store")]
     user: Option<crate::ostrakon_store_user>,
 }
 
-fn done(gone: u32) -> Result<(), Closed> {
-    if gone == 0 { Ok(()) } else { Err(Closed) }
+fn net_result(status: u32) -> Result<(), Closed> {
+    if status == 0 { Ok(()) } else { Err(Closed) }
 }
 
-impl Platform for Port<'_> {
+impl Platform for PlatformAdapter<'_> {
     fn now(&self) -> Instant {
         self.shared.now()
     }
@@ -163,7 +163,7 @@ impl Platform for Port<'_> {
 
     fn net(&mut self, request: NetRequest) -> Result<(), Closed> {
         // SAFETY: see `PlatformAdapter`.
-        done(unsafe { (self.platform.net)(self.platform.context, &request.into()) })
+        net_result(unsafe { (self.platform.net)(self.platform.context, &request.into()) })
     }
 
     fn message_buffer(&mut self) -> &mut [u8] {
@@ -173,7 +173,9 @@ impl Platform for Port<'_> {
     fn send(&mut self, conn: ConnId, length: usize) -> Result<(), Closed> {
         let message = &self.message[..length];
         // SAFETY: see `PlatformAdapter`.
-        done(unsafe { (self.platform.send)(self.platform.context, conn.0, message.as_ptr(), message.len()) })
+        net_result(unsafe {
+            (self.platform.send)(self.platform.context, conn.0, message.as_ptr(), message.len())
+        })
     }
 
     /// Before `ostrakon_store_attach`, there are no store frames to send.
@@ -218,7 +220,7 @@ pub unsafe extern "C" fn ostrakon_run(
 ) -> ostrakon_error {
     let run = || {
         // SAFETY: the caller guarantees the pointers.
-        let platform = unsafe { read_functions(platform, &NEEDED) }?;
+        let platform = unsafe { read_callbacks(platform, &REQUIRED) }?;
         let wait = platform.wait.ok_or(ostrakon_error::PlatformFunction)?;
         // SAFETY: the caller guarantees the pointers.
         unsafe { enter_body(mount, |_| ()) }?;
@@ -232,7 +234,7 @@ pub unsafe extern "C" fn ostrakon_run(
             };
             match ended {
                 // SAFETY: the caller guarantees the pointers.
-                Some(ended) if !how.is_null() => return unsafe { put(how, ended.into()) },
+                Some(ended) if !how.is_null() => return unsafe { write_out(how, ended.into()) },
                 Some(_) => return Ok(()),
                 None => {}
             }
@@ -260,9 +262,9 @@ pub unsafe extern "C" fn ostrakon_turn(
         let mut deadline = 0;
         // SAFETY: the caller guarantees the pointers.
         unsafe {
-            put(deadline_us, deadline)?;
-            let ended = read_functions(platform, &NEEDED)?.turn(mount, &mut deadline)?;
-            put(deadline_us, deadline)?;
+            write_out(deadline_us, deadline)?;
+            let ended = read_callbacks(platform, &REQUIRED)?.turn(mount, &mut deadline)?;
+            write_out(deadline_us, deadline)?;
             ended.map_or(Ok(()), |_| Err(ostrakon_error::Nothing))
         }
     };

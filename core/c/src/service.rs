@@ -58,10 +58,10 @@ pub struct ostrakon_service {
 }
 
 /// The service of a mount: C's callbacks, or none.
-pub(crate) struct Callbacks(Option<Complete>);
+pub(crate) struct ServiceCallbacks(Option<CheckedCallbacks>);
 
 /// An `ostrakon_service` whose callbacks are known not to be null.
-struct Complete {
+struct CheckedCallbacks {
     context: *mut c_void,
     started: unsafe extern "C" fn(*mut c_void, ostrakon_ballot),
     stopped: unsafe extern "C" fn(*mut c_void),
@@ -69,7 +69,7 @@ struct Complete {
     client_gone: unsafe extern "C" fn(*mut c_void, u64),
 }
 
-impl Callbacks {
+impl ServiceCallbacks {
     /// Copies the callbacks, if there are any.
     ///
     /// # Safety
@@ -92,7 +92,7 @@ impl Callbacks {
         ) else {
             return Err(ostrakon_error::ServiceCallback);
         };
-        Ok(Self(Some(Complete {
+        Ok(Self(Some(CheckedCallbacks {
             context: service.context,
             started,
             stopped,
@@ -102,7 +102,7 @@ impl Callbacks {
     }
 }
 
-impl Service for Callbacks {
+impl Service for ServiceCallbacks {
     fn started(&mut self, server: Ballot) {
         if let Some(service) = &self.0 {
             // SAFETY: the caller of `read` guarantees that the callbacks take this context.
@@ -121,7 +121,7 @@ impl Service for Callbacks {
         let Some(service) = &self.0 else {
             return Reply::Unknown;
         };
-        let asked = ostrakon_request {
+        let c_request = ostrakon_request {
             client: request.client.value(),
             id: request.id.0,
             server: request.server.into(),
@@ -131,16 +131,16 @@ impl Service for Callbacks {
             reserved: [0; 6],
         };
         let mut length = 0;
-        let (bytes, room) = (answer.as_mut_ptr(), answer.len());
+        let (bytes, capacity) = (answer.as_mut_ptr(), answer.len());
         // SAFETY: as in `started`; the request and the buffers live for the call.
-        let status = unsafe { (service.handle)(service.context, &asked, bytes, room, &mut length) };
+        let status = unsafe { (service.handle)(service.context, &c_request, bytes, capacity, &mut length) };
         // A length above `capacity` is a bug in the service, and is reported as a service error.
         let status = match status {
-            0 if length <= room => Status::Ok,
+            0 if length <= capacity => Status::Ok,
             0 | 1 => Status::ServiceError,
             _ => return Reply::Unknown,
         };
-        Reply::Now(status, length.min(room))
+        Reply::Now(status, length.min(capacity))
     }
 
     fn client_gone(&mut self, client: Rid) {

@@ -5,7 +5,7 @@ use ostrakon_core::SuperView;
 use ostrakon_core::format::ids::Ballot;
 use ostrakon_core::platform::time::Instant;
 
-use crate::convert::put;
+use crate::convert::write_out;
 use crate::memory::enter;
 use crate::{ostrakon_ballot, ostrakon_error, ostrakon_leadership, ostrakon_mount};
 
@@ -27,7 +27,7 @@ impl From<&SuperView> for ostrakon_volume {
     fn from(view: &SuperView) -> Self {
         Self {
             id: view.state.volume.0,
-            leader: or_none(view.live_server()),
+            leader: ballot_or_zero(view.live_server()),
             clients_max: view.state.geometry.clients_max,
             quorum_count: view.state.quorum_count.into(),
         }
@@ -52,7 +52,7 @@ pub struct ostrakon_status {
     pub ended: u32,
 }
 
-pub(crate) fn or_none(ballot: Option<Ballot>) -> ostrakon_ballot {
+pub(crate) fn ballot_or_zero(ballot: Option<Ballot>) -> ostrakon_ballot {
     ballot.map(Into::into).unwrap_or_default()
 }
 
@@ -74,12 +74,12 @@ pub unsafe extern "C" fn ostrakon_read_status(
             let found = ostrakon_status {
                 leadership: mount.leadership(now).into(),
                 writes_until_us: mount.writes_until(now).map_or(0, |(_, until)| until.0),
-                follows: or_none(mount.connected_to().map(|(server, _)| server)),
+                follows: ballot_or_zero(mount.connected_to().map(|(server, _)| server)),
                 volume: mount.super_view().map(Into::into).unwrap_or_default(),
                 clients_mounted: mount.clients_mounted(),
                 ended: mount.has_ended().into(),
             };
-            put(status, found)
+            write_out(status, found)
         })
     }
 }

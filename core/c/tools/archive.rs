@@ -48,14 +48,14 @@ fn main() -> ExitCode {
     }
 }
 
-fn read_options(mut words: impl Iterator<Item = OsString>) -> Option<Options> {
+fn read_options(mut args: impl Iterator<Item = OsString>) -> Option<Options> {
     let (mut target, mut features, mut output) = (None, "panic-handler".to_owned(), None);
-    let mut target_dir = variable_or("CARGO_TARGET_DIR", "target");
-    while let Some(word) = words.next() {
+    let mut target_dir = env_or("CARGO_TARGET_DIR", "target");
+    while let Some(word) = args.next() {
         match word.to_str() {
-            Some("--target") => target = Some(words.next()?.into_string().ok()?),
-            Some("--features") => features = features + "," + words.next()?.to_str()?,
-            Some("--target-dir") => target_dir = words.next()?.into(),
+            Some("--target") => target = Some(args.next()?.into_string().ok()?),
+            Some("--features") => features = features + "," + args.next()?.to_str()?,
+            Some("--target-dir") => target_dir = args.next()?.into(),
             Some(word) if word.starts_with('-') => return None,
             _ if output.is_some() => return None,
             _ => output = Some(word.into()),
@@ -69,7 +69,7 @@ fn read_options(mut words: impl Iterator<Item = OsString>) -> Option<Options> {
     })
 }
 
-fn variable_or(name: &str, default: impl Into<PathBuf>) -> PathBuf {
+fn env_or(name: &str, default: impl Into<PathBuf>) -> PathBuf {
     let value = env::var_os(name).filter(|value| !value.is_empty());
     value.map_or_else(|| default.into(), PathBuf::from)
 }
@@ -77,16 +77,16 @@ fn variable_or(name: &str, default: impl Into<PathBuf>) -> PathBuf {
 fn build(options: &Options) -> Outcome {
     let target = options.target.as_deref();
     let target_options = Vec::from_iter(target.into_iter().flat_map(|target| ["--target", target]));
-    let folder = (options.target_dir.join(target.unwrap_or_default())).join("firmware");
-    let work = folder.join("ostrakon-archive");
-    fs::create_dir_all(&work).map_err(at(&work))?;
+    let profile_dir = (options.target_dir.join(target.unwrap_or_default())).join("firmware");
+    let work = profile_dir.join("ostrakon-archive");
+    fs::create_dir_all(&work).map_err(error_at(&work))?;
     // Builds with other features write the same files.
-    let lock = File::create(work.join("lock")).map_err(at(&work))?;
-    lock.lock().map_err(at(&work))?;
+    let lock = File::create(work.join("lock")).map_err(error_at(&work))?;
+    lock.lock().map_err(error_at(&work))?;
 
     let settings = work.join("firmware.toml");
     write_if_changed(&settings, CARGO_SETTINGS.as_bytes())?;
-    run(Command::new(variable_or("CARGO", "cargo"))
+    run(Command::new(env_or("CARGO", "cargo"))
         .env("OSTRAKON_ARCHIVE", "1")
         .args(["rustc", "--locked", "--package", "ostrakon-c", "--lib"])
         .args(["--crate-type", "staticlib", "--profile", "firmware"])
@@ -97,23 +97,23 @@ fn build(options: &Options) -> Outcome {
         .arg("--target-dir")
         .arg(&options.target_dir))?;
 
-    let archive = folder.join("libostrakon_c.a");
-    let cfg = ask_rustc("cfg", &target_options)?;
+    let archive = profile_dir.join("libostrakon_c.a");
+    let cfg = rustc_print("cfg", &target_options)?;
     let has = |line: &str| cfg.lines().any(|found| found == line);
     if has("target_vendor=\"apple\"") || has("windows") || has("target_family=\"wasm\"") {
         eprintln!("warning: the target has no ELF files, so the archive also exports Rust's own routines");
     } else {
         // Bare-metal Arm C libraries lack `.note.GNU-stack`, and GNU ld warns if only some objects have it.
         let drops_stack_note = has("target_arch=\"arm\"") && has("target_os=\"none\"");
-        let hidden = hide_foreign_names(&archive, &work, drops_stack_note)?;
+        let hidden = localize_symbols(&archive, &work, drops_stack_note)?;
         // Replace cargo's output too, in case a build links it directly. Cargo keeps its own copy.
-        fs::rename(hidden, &archive).map_err(at(&archive))?;
+        fs::rename(hidden, &archive).map_err(error_at(&archive))?;
     }
-    write_if_changed(&options.output, &fs::read(&archive).map_err(at(&archive))?)
+    write_if_changed(&options.output, &fs::read(&archive).map_err(error_at(&archive))?)
 }
 
 /// Creates an archive in `work` with a single object that exports only the API's symbols.
-fn hide_foreign_names(archive: &Path, work: &Path, drops_stack_note: bool) -> Outcome<PathBuf> {
+fn localize_symbols(archive: &Path, work: &Path, drops_stack_note: bool) -> Outcome<PathBuf> {
     let (object, hidden) = (work.join("ostrakon.o"), work.join("libostrakon_c.a"));
     let mut link = tool("LD", "rust-lld", "ld.lld")?;
     if Path::new(link.get_program()).file_stem() == Some("rust-lld".as_ref()) {
@@ -124,8 +124,8 @@ fn hide_foreign_names(archive: &Path, work: &Path, drops_stack_note: bool) -> Ou
     link.args(["-r", "--unique", "-u", "ostrakon_error_text", "-o"]);
     run(link.arg(&object).arg(archive)).map_err(|error| error + ". Set OSTRAKON_LD to the target's ld")?;
 
-    let member = fs::read(&object).map_err(at(&object))?;
-    fs::write(&hidden, archive_of(&member)).map_err(at(&hidden))?;
+    let member = fs::read(&object).map_err(error_at(&object))?;
+    fs::write(&hidden, archive_of(&member)).map_err(error_at(&hidden))?;
     let mut copy = tool("OBJCOPY", "rust-objcopy", "llvm-objcopy")?;
     copy.args(["--wildcard", "--keep-global-symbol=ostrakon_*", "--strip-debug"])
         // A C linker with a plugin for LTO would try to read the bitcode.
@@ -149,12 +149,12 @@ fn archive_of(object: &[u8]) -> Vec<u8> {
 
 /// Locates a tool, where `name` is `LD` or `OBJCOPY`. The search order is `$OSTRAKON_<name>`, Rust's
 /// bundled tool, LLVM's in `PATH`, `$<name>`, and the host's.
-fn tool(name: &str, of_rust: &str, of_llvm: &str) -> Outcome<Command> {
-    let libraries = PathBuf::from(ask_rustc("target-libdir", &[])?.trim());
-    let file = |folder: PathBuf, name: &str| folder.join(format!("{name}{}", env::consts::EXE_SUFFIX));
-    let path = file(libraries.with_file_name("bin"), of_rust);
+fn tool(name: &str, rust_tool: &str, llvm_tool: &str) -> Outcome<Command> {
+    let libraries = PathBuf::from(rustc_print("target-libdir", &[])?.trim());
+    let file = |dir: PathBuf, name: &str| dir.join(format!("{name}{}", env::consts::EXE_SUFFIX));
+    let path = file(libraries.with_file_name("bin"), rust_tool);
     let search = env::var_os("PATH").unwrap_or_default();
-    let in_search = env::split_paths(&search).map(|folder| file(folder, of_llvm));
+    let in_search = env::split_paths(&search).map(|dir| file(dir, llvm_tool));
     let found = [path.clone()]
         .into_iter()
         .chain(in_search)
@@ -163,26 +163,26 @@ fn tool(name: &str, of_rust: &str, of_llvm: &str) -> Outcome<Command> {
     let usual = env::var(name).unwrap_or_default();
     let usual = usual.split(" -").next().filter(|usual| !usual.is_empty());
     let usual = usual.map_or_else(|| name.to_lowercase(), |usual| usual.trim().to_owned());
-    let chosen = variable_or(&format!("OSTRAKON_{name}"), found.unwrap_or(usual.into()));
+    let chosen = env_or(&format!("OSTRAKON_{name}"), found.unwrap_or(usual.into()));
     let mut command = Command::new(&chosen);
     if chosen == path {
         // Rust's bundled tools need its LLVM shared library, which only rustc finds on its own.
-        let root = PathBuf::from(ask_rustc("sysroot", &[])?.trim());
-        let (list, folder) = match env::consts::OS {
+        let root = PathBuf::from(rustc_print("sysroot", &[])?.trim());
+        let (list, dir) = match env::consts::OS {
             "windows" => ("PATH", "bin"),
             "macos" => ("DYLD_FALLBACK_LIBRARY_PATH", "lib"),
             _ => ("LD_LIBRARY_PATH", "lib"),
         };
-        command.env(list, root.join(folder));
+        command.env(list, root.join(dir));
     }
     Ok(command)
 }
 
-fn ask_rustc(what: &str, target_options: &[&str]) -> Outcome<String> {
-    let rustc = variable_or("RUSTC", "rustc");
+fn rustc_print(what: &str, target_options: &[&str]) -> Outcome<String> {
+    let rustc = env_or("RUSTC", "rustc");
     let mut command = Command::new(&rustc);
     let output = command.args(["--print", what]).args(target_options).output();
-    match output.map_err(at(&rustc))? {
+    match output.map_err(error_at(&rustc))? {
         output if output.status.success() => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
         output => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
     }
@@ -190,7 +190,7 @@ fn ask_rustc(what: &str, target_options: &[&str]) -> Outcome<String> {
 
 fn run(command: &mut Command) -> Outcome {
     let program = PathBuf::from(command.get_program());
-    match command.status().map_err(at(&program))? {
+    match command.status().map_err(error_at(&program))? {
         status if status.success() => Ok(()),
         status => Err(format!("{} has failed ({status})", program.display())),
     }
@@ -203,9 +203,9 @@ fn write_if_changed(path: &Path, bytes: &[u8]) -> Outcome {
     }
     // The old file may be a hard link to one of cargo's files.
     let _ = fs::remove_file(path);
-    fs::write(path, bytes).map_err(at(path))
+    fs::write(path, bytes).map_err(error_at(path))
 }
 
-fn at(path: &Path) -> impl FnOnce(io::Error) -> String {
+fn error_at(path: &Path) -> impl FnOnce(io::Error) -> String {
     move |error| format!("{}: {error}", path.display())
 }

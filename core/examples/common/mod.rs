@@ -28,7 +28,7 @@ pub(crate) fn kit<N>(path: &str, network: N) -> Result<Kit<impl Clock, impl Disk
     let clock = move || Instant(started.elapsed().as_micros() as u64);
     let file = SharedFile(OpenOptions::new().read(true).write(true).open(path)?);
     let disk = BlockingDisk::new(file, vec![0; TRANSFER_BLOCKS * BLOCK_BYTES].leak())?;
-    let (reporter, orders) = channel();
+    let (reporter, commands) = channel();
     let (console, lines) = (reporter.clone(), || io::stdin().lines().map_while(Result::ok));
     std::thread::spawn(move || {
         lines()
@@ -37,9 +37,9 @@ pub(crate) fn kit<N>(path: &str, network: N) -> Result<Kit<impl Clock, impl Disk
     });
     let board = Process {
         param: own_fence_param()?,
-        orders,
+        commands,
         reporter,
-        first: None,
+        pending: None,
         active: false,
     };
     Ok(Kit::new(clock, disk, board, network))
@@ -91,10 +91,10 @@ impl Driver for SharedFile {
 /// The board. Its console and fence threads send commands for the kit through one channel.
 struct Process {
     param: FenceParam,
-    orders: Receiver<Order>,
+    commands: Receiver<Order>,
     reporter: Sender<Order>,
     /// The command that ended the last sleep, until the kit fetches it.
-    first: Option<Order>,
+    pending: Option<Order>,
     active: bool,
 }
 
@@ -125,14 +125,14 @@ impl Board for Process {
     }
 
     fn sleep(&mut self, time_max: Duration) {
-        self.first = self
-            .orders
+        self.pending = self
+            .commands
             .recv_timeout(std::time::Duration::from_micros(time_max.0))
             .ok();
     }
 
     fn next_order(&mut self, _now: Instant) -> Option<Order> {
-        self.first.take().or_else(|| self.orders.try_recv().ok())
+        self.pending.take().or_else(|| self.commands.try_recv().ok())
     }
 
     fn tell(&mut self, event: &Event) {
@@ -143,7 +143,7 @@ impl Board for Process {
 /// This process's fence parameter: its pid and start time.
 fn own_fence_param() -> io::Result<FenceParam> {
     let pid = std::process::id().to_string();
-    let text = format!("{pid}.{}", start_of(&pid).ok_or(io::ErrorKind::NotFound)?);
+    let text = format!("{pid}.{}", start_time(&pid).ok_or(io::ErrorKind::NotFound)?);
     let mut param = FenceParam::default();
     param.0[..text.len()].copy_from_slice(text.as_bytes());
     Ok(param)
@@ -156,7 +156,7 @@ pub(crate) fn kill(param: FenceParam) -> FenceOutcome {
         // The victim published no usable fence parameter.
         return FenceOutcome::Failed;
     };
-    while start_of(pid).is_some_and(|found| found == started) {
+    while start_time(pid).is_some_and(|found| found == started) {
         let _ = Command::new("kill").args(["-9", pid]).status();
         std::thread::sleep(std::time::Duration::from_millis(5));
     }
@@ -164,7 +164,7 @@ pub(crate) fn kill(param: FenceParam) -> FenceOutcome {
 }
 
 /// A live process's start time, which guards against pid reuse.
-fn start_of(pid: &str) -> Option<String> {
+fn start_time(pid: &str) -> Option<String> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let (_, fields) = stat.rsplit_once(") ")?;
     let mut fields = fields.split(' ');

@@ -5,7 +5,7 @@
 
 use ostrakon_core::{DiskError, DiskOutcome, DiskRequest, Duration, Instant, IoId};
 
-use crate::sectors::{self, Action, Failures, Pending, sector_shift};
+use crate::sectors::{self, DiskOp, FailureTracker, PendingRequest, sector_shift};
 use crate::{Clock, Disk, Error};
 
 /// A blocking driver for the shared disk.
@@ -50,10 +50,10 @@ pub trait Driver {
 /// A [`Disk`] backed by a blocking [`Driver`]. It executes one request at a time.
 pub struct BlockingDisk<'a, D> {
     /// The submitted request. It is deferred to [`Disk::complete`], where the kit may block.
-    pending: Option<Pending>,
-    failures: Failures,
+    pending: Option<PendingRequest>,
+    failures: FailureTracker,
     /// A write that had to be durable has not been flushed, and may still be in the device's cache.
-    owes_flush: bool,
+    needs_flush: bool,
     buffer: &'a mut [u8],
     driver: D,
 }
@@ -69,8 +69,8 @@ impl<'a, D: Driver> BlockingDisk<'a, D> {
         sectors::check(driver.sector_bytes(), driver.sectors(), buffer)?;
         Ok(Self {
             pending: None,
-            failures: Failures::new(Duration(u64::MAX)),
-            owes_flush: false,
+            failures: FailureTracker::new(Duration(u64::MAX)),
+            needs_flush: false,
             buffer,
             driver,
         })
@@ -78,30 +78,30 @@ impl<'a, D: Driver> BlockingDisk<'a, D> {
 
     /// Executes a request and returns the transferred bytes. The deadline is checked before each driver
     /// call and at the end, so a late success is reported as a timeout.
-    fn carry_out(&mut self, clock: &impl Clock, request: &Pending) -> Result<&[u8], DiskError> {
-        let left = || request.left(clock);
+    fn execute(&mut self, clock: &impl Clock, request: &PendingRequest) -> Result<&[u8], DiskError> {
+        let time_left = || request.time_left(clock);
         let shift = sector_shift(self.driver.sector_bytes());
-        let bytes = request.part(self.buffer, self.driver.sectors() >> shift)?;
+        let bytes = request.prepare_buffer(self.buffer, self.driver.sectors() >> shift)?;
         // Retry an outstanding flush first. The peer can already read the unflushed write, so a power
         // failure must not undo it.
-        if self.owes_flush {
-            self.owes_flush = self.driver.flush(left()?).is_err();
+        if self.needs_flush {
+            self.needs_flush = self.driver.flush(time_left()?).is_err();
         }
-        let (sector, limit) = (request.first << shift, left()?);
-        self.owes_flush |= request.action == Action::WriteAndFlush;
+        let (sector, limit) = (request.first_block << shift, time_left()?);
+        self.needs_flush |= request.action == DiskOp::WriteAndFlush;
         match request.action {
-            Action::Read => {
+            DiskOp::Read => {
                 self.driver.read(sector, bytes, limit)?;
                 request.check_filled(bytes)?;
             }
-            Action::Write | Action::WriteAndFlush => self.driver.write(sector, bytes, limit)?,
-            Action::Flush => {}
+            DiskOp::Write | DiskOp::WriteAndFlush => self.driver.write(sector, bytes, limit)?,
+            DiskOp::Flush => {}
         }
-        if matches!(request.action, Action::WriteAndFlush | Action::Flush) {
-            self.driver.flush(left()?)?;
-            self.owes_flush = false;
+        if matches!(request.action, DiskOp::WriteAndFlush | DiskOp::Flush) {
+            self.driver.flush(time_left()?)?;
+            self.needs_flush = false;
         }
-        left()?;
+        time_left()?;
         Ok(bytes)
     }
 }
@@ -116,7 +116,7 @@ impl<D: Driver> Disk for BlockingDisk<'_, D> {
     }
 
     fn restart(&mut self, write_time_max: Duration) {
-        (self.pending, self.failures) = (None, Failures::new(write_time_max));
+        (self.pending, self.failures) = (None, FailureTracker::new(write_time_max));
     }
 
     fn buffer(&mut self) -> Option<&mut [u8]> {
@@ -124,17 +124,17 @@ impl<D: Driver> Disk for BlockingDisk<'_, D> {
     }
 
     fn submit(&mut self, now: Instant, request: DiskRequest) {
-        self.pending = Some(Pending::new(now, request));
+        self.pending = Some(PendingRequest::new(now, request));
     }
 
-    fn complete(&mut self, clock: &impl Clock, mut answer: impl FnMut(IoId, DiskOutcome<'_>)) {
+    fn complete(&mut self, clock: &impl Clock, mut on_complete: impl FnMut(IoId, DiskOutcome<'_>)) {
         let Some(request) = &self.pending.take() else {
             return;
         };
-        let moved = self.carry_out(clock, request);
-        let error = moved.err();
-        answer(request.id, request.outcome(moved));
-        self.failures.note(clock, error);
+        let transferred = self.execute(clock, request);
+        let error = transferred.err();
+        on_complete(request.id, request.outcome(transferred));
+        self.failures.record(clock, error);
     }
 
     fn next_deadline(&self) -> Option<Instant> {

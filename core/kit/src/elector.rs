@@ -11,7 +11,7 @@ use ostrakon_core::{
     Leadership, Remains, Unmounted,
 };
 
-use crate::kit::{Random, is_empty};
+use crate::kit::{StartEntropy, is_empty};
 use crate::{Board, Clock, Disk, Error, Kit, Order};
 
 impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
@@ -27,16 +27,16 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
         place: &'a mut MaybeUninit<Elector>,
         adjust: impl FnOnce(&mut Config),
     ) -> Result<&'a mut Elector, Error> {
-        let mut random = Random::default();
-        let mut config = Config::elector(self.draw(&mut random)?, self.board.fence_param());
-        self.fit(&mut config);
+        let mut random = StartEntropy::default();
+        let mut config = Config::elector(self.generate_rid(&mut random)?, self.board.fence_param());
+        self.apply_defaults(&mut config);
         adjust(&mut config);
         let voter = config.voter.as_ref().ok_or(Error::NoVoter)?;
         // An elector has no address, so only the fence parameter identifies it for fencing.
         if voter.lease.is_none() && is_empty(&voter.fence_param) {
             return Err(Error::FenceParam);
         }
-        self.begin(&config)?;
+        self.begin_run(&config)?;
         let seed = u64::from_le_bytes(random[1]);
         Ok(Elector::new_in(place, self.clock.now(), config, seed))
     }
@@ -62,7 +62,7 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
     pub fn turn_elector(&mut self, elector: &mut Elector) -> Option<Result<Unmounted, Error>> {
         let how = elector.turn(self);
         let outcome = self.outcome(how)?;
-        self.end();
+        self.final_step_down();
         Some(outcome)
     }
 
@@ -71,23 +71,26 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
     /// `Continue` holds the maximum time until the next call. Call sooner if input arrives. `Break` holds
     /// the result of [`run_elector`](Self::run_elector).
     pub fn poll_elector(&mut self, elector: &mut Elector) -> ControlFlow<Result<Unmounted, Error>, Duration> {
-        self.feed_elector(elector);
+        self.deliver_elector_input(elector);
         if let Some(outcome) = self.turn_elector(elector) {
             return ControlFlow::Break(outcome);
         }
-        self.hear_leader(elector);
+        self.report_leader(elector);
         ControlFlow::Continue(self.time_to_sleep(elector.next_deadline(), None))
     }
 
     /// Records the live leader for duplicate fence parameter detection, and reports the followed leader
     /// to the board. Called before each sleep.
-    fn hear_leader(&mut self, elector: &Elector) {
-        self.heard = elector.sees_alive().map(|leader| leader.rid).or(self.heard);
+    fn report_leader(&mut self, elector: &Elector) {
+        self.last_seen_leader = elector
+            .sees_alive()
+            .map(|leader| leader.rid)
+            .or(self.last_seen_leader);
         self.board.hear(elector.follows());
     }
 
     /// Delivers disk completions, the peer signal and board commands. Called after each sleep.
-    fn feed_elector(&mut self, elector: &mut Elector) {
+    fn deliver_elector_input(&mut self, elector: &mut Elector) {
         let clock = &self.clock;
         self.disk
             .complete(clock, |id, outcome| elector.handle_disk(clock.now(), id, outcome));
@@ -113,9 +116,9 @@ impl<C: Clock, D: Disk, B: Board> ElectorPlatform for Kit<C, D, B> {
     }
 
     fn wait(&mut self, elector: &mut Elector, deadline: Option<Instant>) {
-        self.hear_leader(elector);
+        self.report_leader(elector);
         self.sleep(deadline, None);
-        self.feed_elector(elector);
+        self.deliver_elector_input(elector);
     }
 
     fn follow(&mut self, leadership: Leadership) -> Option<Remains> {

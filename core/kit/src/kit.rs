@@ -14,7 +14,7 @@ use ostrakon_core::{
 use crate::{Board, Clock, Disk, Error};
 
 /// Entropy for one start: 8 bytes for the rid, then a 32-byte seed.
-pub(crate) type Random = [[u8; 8]; 5];
+pub(crate) type StartEntropy = [[u8; 8]; 5];
 
 /// One controller's clock, disk, board and network, combined into a platform for core. It implements
 /// [`ElectorPlatform`](ostrakon_core::ElectorPlatform), or `Platform` if it has a network.
@@ -22,9 +22,9 @@ pub(crate) type Random = [[u8; 8]; 5];
 #[repr(C)]
 pub struct Kit<C, D, B, N = ()> {
     /// Set from `Leadership::Lead` until the board confirms that all its leader work has stopped.
-    leads: Option<Ballot>,
+    leading_ballot: Option<Ballot>,
     /// The most recent other leader seen alive. `fence_victim` uses it to detect duplicate parameters.
-    pub(crate) heard: Option<Rid>,
+    pub(crate) last_seen_leader: Option<Rid>,
     /// The last [`Order::Reachable`](crate::Order::Reachable).
     #[cfg(feature = "client")]
     pub(crate) is_reachable: bool,
@@ -35,7 +35,7 @@ pub struct Kit<C, D, B, N = ()> {
     pub(crate) link: Option<crate::LinkState>,
     /// An unmount was requested, so the `kv` engine must not remount.
     #[cfg(feature = "kv")]
-    pub(crate) is_leaving: bool,
+    pub(crate) is_unmounting: bool,
     pub(crate) clock: C,
     pub(crate) disk: D,
     pub(crate) board: B,
@@ -46,8 +46,8 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
     /// Creates a kit. For an elector, pass `()` as the network.
     pub const fn new(clock: C, disk: D, board: B, network: N) -> Self {
         Self {
-            leads: None,
-            heard: None,
+            leading_ballot: None,
+            last_seen_leader: None,
             #[cfg(feature = "client")]
             is_reachable: true,
             #[cfg(feature = "client")]
@@ -55,7 +55,7 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
             #[cfg(feature = "client")]
             link: None,
             #[cfg(feature = "kv")]
-            is_leaving: false,
+            is_unmounting: false,
             clock,
             disk,
             board,
@@ -79,7 +79,7 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
     }
 
     /// Fills `random` from the board's random source, and returns the first 8 bytes as the rid.
-    pub(crate) fn draw(&mut self, random: &mut Random) -> Result<Rid, Error> {
+    pub(crate) fn generate_rid(&mut self, random: &mut StartEntropy) -> Result<Rid, Error> {
         let works = self.board.random(random.as_flattened_mut());
         // A disabled or stuck source repeats one word, which would give both controllers the same rid.
         let rid = Rid::new(u64::from_le_bytes(random[0])).filter(|_| works && random[0] != random[1]);
@@ -87,35 +87,35 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
     }
 
     /// Sets the disk's transfer size and the compact checksum.
-    pub(crate) fn fit(&self, config: &mut Config) {
+    pub(crate) fn apply_defaults(&self, config: &mut Config) {
         config.transfer_blocks = self.disk.transfer_blocks();
         config.checksum = checksum::compact;
     }
 
     /// Validates `config` against the clock, disk and board, and resets the disk for a new run.
-    pub(crate) fn begin(&mut self, config: &Config) -> Result<(), Error> {
+    pub(crate) fn begin_run(&mut self, config: &Config) -> Result<(), Error> {
         config.check().map_err(Error::Config)?;
         // The longest gap between clock readings: a blocking write, plus any stall that the lease
         // watchdog tolerates. The counter must be able to measure it.
-        let mut unread = config.write_time_max;
+        let mut reading_gap_max = config.write_time_max;
         if let Some(voter) = &config.voter {
             if voter.fence_param != self.board.fence_param() {
                 return Err(Error::FenceParam);
             }
             if let Some(lease) = voter.lease {
-                unread = unread + lease + voter.linger;
+                reading_gap_max = reading_gap_max + lease + voter.linger;
             }
         }
         if config.transfer_blocks > self.disk.transfer_blocks() {
             return Err(Error::Buffer);
         }
         // The new run would confirm the fence of the previous one, whose leader work is still running.
-        if self.leads.is_some() {
+        if self.leading_ballot.is_some() {
             return Err(Error::StillLeads);
         }
         match self.clock.span() {
             Duration::ZERO => return Err(Error::ClockLost),
-            span if span < unread => return Err(Error::ClockWrapsTooSoon),
+            span if span < reading_gap_max => return Err(Error::ClockWrapsTooSoon),
             _ => {}
         }
         self.disk.restart(config.write_time_max);
@@ -173,16 +173,16 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
         }
         let remains = self.board.follow(now, leadership);
         match (leadership, remains) {
-            (Leadership::Lead { ballot, .. }, _) => self.leads = Some(ballot),
-            (Leadership::StepDown { .. }, Some(Remains::Nothing)) => self.leads = None,
+            (Leadership::Lead { ballot, .. }, _) => self.leading_ballot = Some(ballot),
+            (Leadership::StepDown { .. }, Some(Remains::Nothing)) => self.leading_ballot = None,
             _ => {}
         }
         remains
     }
 
     /// Sends a final step-down request if the board still leads, because no further turn will run.
-    pub(crate) fn end(&mut self) {
-        if let Some(ballot) = self.leads {
+    pub(crate) fn final_step_down(&mut self) {
+        if let Some(ballot) = self.leading_ballot {
             let now = self.clock.now();
             let (by, until) = (now, now);
             self.lead_or_step_down(Leadership::StepDown { ballot, by, until });
@@ -198,7 +198,7 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
         // The victim has our own parameter, so it is normally an earlier run of this controller. Return
         // `Done` rather than `Drained`, because its last write may still be in flight. But if we saw it
         // alive, it is a peer with a duplicate parameter, and the fence must fail.
-        if self.heard != Some(victim.ballot.rid) {
+        if self.last_seen_leader != Some(victim.ballot.rid) {
             return Some(FenceOutcome::Done);
         }
         self.board.warn(Error::Twin);

@@ -76,7 +76,6 @@ pub mod kv;
 pub mod link;
 #[cfg(feature = "client")]
 mod mount;
-mod parts;
 #[cfg(feature = "rand_core")]
 mod rng;
 #[cfg(feature = "sdmmc")]
@@ -86,6 +85,7 @@ mod sectors;
 #[cfg(feature = "tcp")]
 pub mod tcp;
 mod ticks;
+mod traits;
 #[cfg(feature = "virtio")]
 pub mod virtio;
 
@@ -97,13 +97,13 @@ pub use error::Error;
 pub use kit::Kit;
 #[cfg(feature = "client")]
 pub use mount::Network;
-pub use parts::{Board, Clock, Disk, LinkState, Order};
 /// The version of `rand_core` whose traits a generator must implement.
 #[cfg(feature = "rand_core")]
 pub use rand_core;
 #[cfg(feature = "rand_core")]
 pub use rng::WithRng;
 pub use ticks::TickRate;
+pub use traits::{Board, Clock, Disk, LinkState, Order};
 
 /// Compiles the examples in the user guides as doctests.
 #[cfg(doctest)]

@@ -13,7 +13,7 @@ use ostrakon_core::{
     Memory, Mount, NetRequest, Platform, Remains, Rid, SEED_BYTES, Service, Unmounted, VoterConfig,
 };
 
-use crate::kit::Random;
+use crate::kit::StartEntropy;
 use crate::{Board, Clock, Disk, Error, Kit, LinkState, Order};
 
 /// A leader counts as unreachable once its link's recent outages add up to this.
@@ -73,7 +73,7 @@ pub trait Network {
     }
 }
 
-pub(crate) fn seed(random: &Random) -> [u8; SEED_BYTES] {
+pub(crate) fn seed(random: &StartEntropy) -> [u8; SEED_BYTES] {
     let mut seed = [0; SEED_BYTES];
     seed.copy_from_slice(random[1..].as_flattened());
     seed
@@ -94,8 +94,8 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
         adjust: impl FnOnce(&mut Config) -> S,
     ) -> Result<&'a mut Mount<M, S>, Error> {
         // This duplicates `prepare_mount`, because calling it would copy the configuration twice.
-        let mut random = Random::default();
-        let rid = self.draw(&mut random)?;
+        let mut random = StartEntropy::default();
+        let rid = self.generate_rid(&mut random)?;
         let mut config = self.mount_config(rid, server_addr);
         let service = adjust(&mut config);
         self.begin_mount(&config, &random)?;
@@ -119,8 +119,8 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
         server_addr: Option<SocketAddr>,
         adjust: impl FnOnce(&mut Config) -> S,
     ) -> Result<(Config, [u8; SEED_BYTES], S), Error> {
-        let mut random = Random::default();
-        let rid = self.draw(&mut random)?;
+        let mut random = StartEntropy::default();
+        let rid = self.generate_rid(&mut random)?;
         let mut config = self.mount_config(rid, server_addr);
         let service = adjust(&mut config);
         self.begin_mount(&config, &random)?;
@@ -131,18 +131,18 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
     fn mount_config(&self, rid: Rid, server_addr: Option<SocketAddr>) -> Config {
         let mut config = Config::client(rid);
         config.voter = server_addr.map(|addr| VoterConfig::fencing(addr, self.board.fence_param()));
-        self.fit(&mut config);
+        self.apply_defaults(&mut config);
         config
     }
 
-    pub(crate) fn begin_mount(&mut self, config: &Config, random: &Random) -> Result<(), Error> {
+    pub(crate) fn begin_mount(&mut self, config: &Config, random: &StartEntropy) -> Result<(), Error> {
         if cfg!(not(feature = "voter")) && config.voter.is_some() {
             return Err(Error::VoterFeature);
         }
-        self.begin(config)?;
+        self.begin_run(config)?;
         #[cfg(feature = "kv")]
         {
-            self.is_leaving = false;
+            self.is_unmounting = false;
         }
         // Peers can observe the network's seed, so use the public rid and not the secret seed.
         self.network.restart(u64::from_le_bytes(random[0]));
@@ -177,7 +177,7 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
             None if self.network.is_lost(&self.clock) => Err(Error::NetworkLost),
             None => return None,
         };
-        self.end();
+        self.final_step_down();
         self.network.flush(self.clock.now());
         Some(outcome)
     }
@@ -190,7 +190,7 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
         &mut self,
         mount: &mut Mount<M, S>,
     ) -> ControlFlow<Result<Unmounted, Error>, Duration> {
-        self.feed_mount(mount);
+        self.deliver_mount_input(mount);
         if let Some(outcome) = self.turn_mount(mount) {
             return ControlFlow::Break(outcome);
         }
@@ -199,7 +199,7 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
     }
 
     /// Delivers disk completions, the peer signal, board commands and network input after each sleep.
-    fn feed_mount<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>) {
+    fn deliver_mount_input<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>) {
         let clock = &self.clock;
         // Disk first: it may block, and the other input must be fresh when the next turn runs.
         self.disk
@@ -223,13 +223,13 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
                         let has_grace = self.is_reachable && mount.writes_until(now).is_some();
                         mount.set_reachable(now, health.is_reachable(has_grace));
                     }
-                    return self.tell_of_link();
+                    return self.report_link_change();
                 }
             }
         }
     }
 
-    fn tell_of_link(&mut self) {
+    fn report_link_change(&mut self) {
         let state = self.network.link_state();
         let Some(state) = state.filter(|&state| self.link.replace(state) != Some(state)) else {
             return;
@@ -251,7 +251,7 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Platform for Kit<C, D, B, N> {
     fn wait<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>, deadline: Option<Instant>) {
         let network = self.network.flush(self.clock.now());
         self.sleep(deadline, network);
-        self.feed_mount(mount);
+        self.deliver_mount_input(mount);
     }
 
     fn follow(&mut self, leadership: Leadership) -> Option<Remains> {
@@ -269,11 +269,11 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Platform for Kit<C, D, B, N> {
             addr: Some(_),
         } = &event
         {
-            self.heard = Some(server.rid);
+            self.last_seen_leader = Some(server.rid);
         }
         #[cfg(feature = "kv")]
         if let Event::Unmounting = event {
-            self.is_leaving = true;
+            self.is_unmounting = true;
         }
         self.board.tell(&event);
     }

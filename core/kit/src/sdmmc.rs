@@ -38,7 +38,7 @@ impl<D: BlockDevice> Sdmmc<D> {
     }
 
     /// Checks that a request covers whole sectors within the device, and returns its first sector.
-    fn first(&self, sector: u64, bytes: &[u8]) -> Result<u32, DiskError> {
+    fn check_range(&self, sector: u64, bytes: &[u8]) -> Result<u32, DiskError> {
         let end = sector.saturating_add((bytes.len() / Block::LEN) as u64);
         let fits = bytes.len().is_multiple_of(Block::LEN) && end <= self.sectors.into();
         fits.then_some(sector as u32).ok_or(DiskError::Failed)
@@ -76,7 +76,7 @@ impl<D: BlockDevice> Driver for Sdmmc<D> {
     }
 
     fn read(&mut self, sector: u64, bytes: &mut [u8], _: Duration) -> Result<(), DiskError> {
-        let mut first = self.first(sector, bytes)?;
+        let mut first = self.check_range(sector, bytes)?;
         for part in bytes.as_chunks_mut().0.chunks_mut(COMMAND_SECTORS) {
             self.read_scratch(first, part.len())?;
             part.iter_mut()
@@ -88,7 +88,7 @@ impl<D: BlockDevice> Driver for Sdmmc<D> {
     }
 
     fn write(&mut self, sector: u64, bytes: &[u8], _: Duration) -> Result<(), DiskError> {
-        let mut first = self.first(sector, bytes)?;
+        let mut first = self.check_range(sector, bytes)?;
         for part in bytes.as_chunks().0.chunks(COMMAND_SECTORS) {
             let scratch = &mut self.scratch[..part.len()];
             scratch

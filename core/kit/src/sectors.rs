@@ -34,7 +34,7 @@ pub(crate) fn transfer_blocks(buffer: &[u8]) -> u32 {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Action {
+pub(crate) enum DiskOp {
     Read,
     Write,
     WriteAndFlush,
@@ -43,48 +43,51 @@ pub(crate) enum Action {
 
 /// A disk request that has been submitted and has not completed.
 #[derive(Clone, Copy)]
-pub(crate) struct Pending {
+pub(crate) struct PendingRequest {
     pub(crate) id: IoId,
-    pub(crate) action: Action,
+    pub(crate) action: DiskOp,
     blocks: u16,
-    pub(crate) first: u64,
+    pub(crate) first_block: u64,
     pub(crate) deadline: Instant,
 }
 
-impl Pending {
+impl PendingRequest {
     pub(crate) fn new(now: Instant, request: DiskRequest) -> Self {
-        let (action, first, count, limit) = match request {
+        let (action, first_block, count, limit) = match request {
             DiskRequest::Read {
-                first, count, limit, ..
-            } => (Action::Read, first.0, count, limit),
+                first: first_block,
+                count,
+                limit,
+                ..
+            } => (DiskOp::Read, first_block.0, count, limit),
             DiskRequest::Write {
-                first,
+                first: first_block,
                 count,
                 durable,
                 limit,
                 ..
             } => {
                 let action = if durable {
-                    Action::WriteAndFlush
+                    DiskOp::WriteAndFlush
                 } else {
-                    Action::Write
+                    DiskOp::Write
                 };
-                (action, first.0, count, limit)
+                (action, first_block.0, count, limit)
             }
-            DiskRequest::Flush { limit, .. } => (Action::Flush, 0, 0, limit),
+            DiskRequest::Flush { limit, .. } => (DiskOp::Flush, 0, 0, limit),
         };
         Self {
             id: request.id(),
             action,
             blocks: u16::try_from(count).unwrap_or(u16::MAX),
-            first,
+            first_block,
             deadline: now + limit,
         }
     }
 
     /// Time remaining for the next driver call, or `TimedOut`. A write issued after its deadline could
     /// reach the disk after a successor has taken over.
-    pub(crate) fn left(&self, clock: &impl Clock) -> Result<Duration, DiskError> {
+    pub(crate) fn time_left(&self, clock: &impl Clock) -> Result<Duration, DiskError> {
         match self.deadline.since(clock.now()) {
             time if time == Duration::ZERO || clock.has_failed() => Err(DiskError::TimedOut),
             time => Ok(time),
@@ -93,11 +96,15 @@ impl Pending {
 
     /// Returns the slice of `buffer` to transfer. For a read, fills it with the pattern that
     /// `check_filled` searches for. Fails if the request exceeds the disk or the buffer.
-    pub(crate) fn part<'b>(&self, buffer: &'b mut [u8], disk_blocks: u64) -> Result<&'b mut [u8], DiskError> {
-        let end = self.first.saturating_add(u64::from(self.blocks));
+    pub(crate) fn prepare_buffer<'b>(
+        &self,
+        buffer: &'b mut [u8],
+        disk_blocks: u64,
+    ) -> Result<&'b mut [u8], DiskError> {
+        let end = self.first_block.saturating_add(u64::from(self.blocks));
         let bytes = buffer.get_mut(..usize::from(self.blocks) * BLOCK_BYTES);
         let bytes: &mut [u8] = bytes.filter(|_| end <= disk_blocks).ok_or(DiskError::Failed)?;
-        if self.action == Action::Read {
+        if self.action == DiskOp::Read {
             self.mark().apply(bytes);
         }
         Ok(bytes)
@@ -114,9 +121,9 @@ impl Pending {
         ReadMark::new(self.deadline.0 ^ (self.id.0 as u64) << 32)
     }
 
-    pub(crate) fn outcome<'b>(&self, moved: Result<&'b [u8], DiskError>) -> DiskOutcome<'b> {
-        match moved {
-            Ok(bytes) if self.action == Action::Read => DiskOutcome::Read(bytes),
+    pub(crate) fn outcome<'b>(&self, transferred: Result<&'b [u8], DiskError>) -> DiskOutcome<'b> {
+        match transferred {
+            Ok(bytes) if self.action == DiskOp::Read => DiskOutcome::Read(bytes),
             Ok(_) => DiskOutcome::Done,
             Err(error) => DiskOutcome::Failed(error),
         }
@@ -124,30 +131,30 @@ impl Pending {
 }
 
 /// Declares the disk lost when requests keep failing for too long without a success.
-pub(crate) struct Failures {
+pub(crate) struct FailureTracker {
     /// How long continuous failure is tolerated.
-    pub(crate) patience: Duration,
+    pub(crate) grace_period: Duration,
     /// A failure at or after this time means that the disk is lost. A success resets it to `NEVER`.
     lost_at: Instant,
     pub(crate) is_lost: bool,
 }
 
-impl Failures {
-    pub(crate) const fn new(patience: Duration) -> Self {
+impl FailureTracker {
+    pub(crate) const fn new(grace_period: Duration) -> Self {
         Self {
-            patience,
+            grace_period,
             lost_at: Instant::NEVER,
             is_lost: false,
         }
     }
 
-    pub(crate) fn note(&mut self, clock: &impl Clock, error: Option<DiskError>) {
+    pub(crate) fn record(&mut self, clock: &impl Clock, error: Option<DiskError>) {
         // A medium error shows that the disk is still attached, so it counts as a success here.
         let has_failed = error.is_some_and(|error| error != DiskError::Medium);
         let now = if has_failed { clock.now() } else { Instant::NEVER };
         self.is_lost = has_failed && now >= self.lost_at;
         if !has_failed || self.lost_at == Instant::NEVER {
-            self.lost_at = now + self.patience;
+            self.lost_at = now + self.grace_period;
         }
     }
 }

@@ -12,9 +12,9 @@ use ostrakon_core::bounds::{BLOCK_BYTES, TRANSFER_BLOCKS_MAX};
 
 use crate::blocks::blocks_in;
 use crate::io::Io;
-use crate::message::{Blocks, Body, Found, Opening, Reply, Ticket, Work};
+use crate::message::{Blocks, Body, Reply, SessionRequest, Ticket, Work, WorkResult};
 use crate::regions::Regions;
-use crate::replica::{Effort, Finished, Replica};
+use crate::replica::{Completion, ReadPolicy, Replica};
 use crate::rules::{Head, Invitation, Occasion, Rule, Standing, WitnessId};
 use crate::witness::Witness;
 
@@ -30,7 +30,7 @@ enum Stage {
 
 /// What to send to the leader when a local I/O completes.
 #[derive(Clone, Copy, Debug)]
-enum Wanted {
+enum ReplyKind {
     Nothing,
     Hashes { count: u32, seed: u64 },
     Digests { count: u32, seed: u64 },
@@ -40,15 +40,15 @@ enum Wanted {
 #[derive(Debug)]
 pub(crate) struct Follower {
     pub(crate) session: Ticket,
-    opening: Opening,
+    opening: SessionRequest,
     stage: Stage,
     /// Maps the ticket of each local I/O to the leader's ticket and the reply that it expects.
-    transfers: BTreeMap<Ticket, (Ticket, Wanted)>,
+    transfers: BTreeMap<Ticket, (Ticket, ReplyKind)>,
 }
 
 impl Follower {
     /// The caller must have started to write the replica's new header.
-    pub(crate) const fn new(session: Ticket, opening: Opening) -> Self {
+    pub(crate) const fn new(session: Ticket, opening: SessionRequest) -> Self {
         Self {
             session,
             opening,
@@ -63,8 +63,10 @@ impl Follower {
 
     /// Handles the end of the resync. Returns `None` on a protocol violation.
     pub(crate) fn pair(&mut self, witness: Option<WitnessId>) -> Option<()> {
-        let (Opening::Invite(invitation) | Opening::InviteIncremental(invitation), Stage::Behind) =
-            (self.opening, self.stage)
+        let (
+            SessionRequest::Invite(invitation) | SessionRequest::InviteIncremental(invitation),
+            Stage::Behind,
+        ) = (self.opening, self.stage)
         else {
             return None;
         };
@@ -73,7 +75,7 @@ impl Follower {
     }
 
     /// Starts one operation for the leader. Returns `None` on a protocol violation.
-    pub(crate) fn work(
+    pub(crate) fn execute(
         &mut self,
         now: Instant,
         io: &mut Io,
@@ -90,17 +92,17 @@ impl Follower {
         let withholds: bool = leader.is_some_and(|head| io.rules().withholds_from(&head));
         let mut read = |first: u64, count: u32| {
             let end: u64 = first + u64::from(count);
-            replica.read(now, io, own, first..end, Effort::SkipKnownBad);
+            replica.read(now, io, own, first..end, ReadPolicy::SkipKnownBad);
         };
         let wanted = match (self.opening, self.stage, work) {
-            (Opening::AskConsent { .. }, ..) | (_, Stage::Opening, _) => return None,
+            (SessionRequest::AskConsent { .. }, ..) | (_, Stage::Opening, _) => return None,
             (.., Work::Confirm) => {
-                self.reply(io, Reply::Done(theirs, Found::Nothing));
+                self.reply(io, Reply::Done(theirs, WorkResult::Nothing));
                 return Some(());
             }
             (.., Work::Flush) => {
                 replica.flush(now, io, own);
-                Wanted::Nothing
+                ReplyKind::Nothing
             }
             (
                 ..,
@@ -117,36 +119,36 @@ impl Follower {
                     (first, bytes),
                     io.rules().is_durable_at_peer(durable),
                 );
-                Wanted::Nothing
+                ReplyKind::Nothing
             }
             (.., Work::Hash { first, count, seed }) if fits(first, count) => {
                 read(first, count);
-                Wanted::Hashes { count, seed }
+                ReplyKind::Hashes { count, seed }
             }
             (.., Work::Digest { first, count, seed }) if fits(first, count) => {
                 read(first, count);
-                Wanted::Digests { count, seed }
+                ReplyKind::Digests { count, seed }
             }
             (.., Work::SyncPoint(point)) => {
                 replica.set_sync_point(now, io, own, point, Regions::new());
-                Wanted::Nothing
+                ReplyKind::Nothing
             }
             (_, Stage::Behind, Work::Fetch { first, count }) if fits(first, count) && withholds => {
                 let blank: Blocks = Blocks {
                     bytes: vec![0; count as usize * BLOCK_BYTES],
                     unreadable: 0,
                 };
-                self.reply(io, Reply::Done(theirs, Found::Blocks(blank)));
+                self.reply(io, Reply::Done(theirs, WorkResult::Blocks(blank)));
                 return Some(());
             }
             (.., Work::Fetch { first, count }) if fits(first, count) => {
                 read(first, count);
-                Wanted::Blocks { count }
+                ReplyKind::Blocks { count }
             }
             _ => return None,
         };
         assert!(
-            !replica.is_alone() || !io.rules().hold(Rule::AloneRefuses),
+            !replica.is_standalone() || !io.rules().hold(Rule::AloneRefuses),
             "C1: a standalone replica follows no leader"
         );
         self.transfers.insert(own, (theirs, wanted));
@@ -154,35 +156,37 @@ impl Follower {
     }
 
     /// Replies to the leader. A failed read is reported as unreadable blocks.
-    pub(crate) fn finished(&mut self, io: &mut Io, (ticket, result): Finished) {
+    pub(crate) fn handle_completion(&mut self, io: &mut Io, (ticket, result): Completion) {
         let Some((theirs, wanted)) = self.transfers.remove(&ticket) else {
             return;
         };
         let blocks = |count| result.unwrap_or_else(|_| Blocks::unreadable(count));
         let found = match wanted {
-            Wanted::Nothing => Found::Nothing,
-            Wanted::Hashes { count, seed } => Found::Hashes(blocks(count).hashes(seed)),
-            Wanted::Digests { count, seed } => {
+            ReplyKind::Nothing => WorkResult::Nothing,
+            ReplyKind::Hashes { count, seed } => WorkResult::Hashes(blocks(count).hashes(seed)),
+            ReplyKind::Digests { count, seed } => {
                 let blocks: Blocks = blocks(count);
-                Found::Digests(
+                WorkResult::Digests(
                     blocks.hashes(seed),
                     (0..blocks.count()).map(|index| blocks.version(index)).collect(),
                 )
             }
-            Wanted::Blocks { count } => Found::Blocks(blocks(count)),
+            ReplyKind::Blocks { count } => WorkResult::Blocks(blocks(count)),
         };
         self.reply(io, Reply::Done(theirs, found));
     }
 
     /// Once the header is durable, accepts the session (C5, C6) or records the pairing (C8).
     pub(crate) fn poll(&mut self, io: &mut Io, replica: &mut Replica, witness: &Witness) {
-        let Some(head) = replica.settled() else { return };
+        let Some(head) = replica.settled_head() else {
+            return;
+        };
         match self.stage {
             Stage::Opening => {
                 self.stage = Stage::Behind;
                 let reply: Reply = match self.opening {
-                    Opening::InviteIncremental(_) => Reply::Accepted(replica.intent.changes()),
-                    Opening::Invite(_) | Opening::AskConsent { .. } => Reply::IsBehind,
+                    SessionRequest::InviteIncremental(_) => Reply::Accepted(replica.intent.changes()),
+                    SessionRequest::Invite(_) | SessionRequest::AskConsent { .. } => Reply::IsBehind,
                 };
                 self.reply(io, reply);
             }
@@ -197,7 +201,7 @@ impl Follower {
                 };
                 let paired = invitation.paired(io.rules().witness_of_peer(named, is_proven));
                 if paired != head {
-                    replica.change(
+                    replica.write_head(
                         io,
                         paired,
                         if is_paired {

@@ -14,7 +14,7 @@ use ostrakon_core::{BlockNo, DiskError, DiskRequest, Duration, IoId, SuperBlock}
 
 use crate::blocks::{Codec, blocks_in, store};
 use crate::message::{Body, Message, Ticket};
-use crate::regions::Grid;
+use crate::regions::RegionMap;
 use crate::rules::Rules;
 
 /// One host's mirror configuration.
@@ -76,29 +76,29 @@ pub enum Output {
 }
 
 /// Tags an I/O id as the store's, so that the platform uses its fast path for the replica.
-const OF_BACKEND: u32 = 4 << 24;
+const BACKEND_TAG: u32 = 4 << 24;
 const ID_MASK: u32 = (1 << 24) - 1;
 
-const _: () = assert!(IoId(OF_BACKEND | ID_MASK).is_of_backend());
+const _: () = assert!(IoId(BACKEND_TAG | ID_MASK).is_of_backend());
 
 /// The context that all components share, including the requests that the platform has yet to fetch.
 #[derive(Debug)]
 pub(crate) struct Io {
     pub(crate) settings: Settings,
-    pub(crate) grid: Grid,
+    pub(crate) grid: RegionMap,
     pub(crate) entropy: Entropy,
     pub(crate) outputs: VecDeque<Output>,
-    tickets: Ticket,
+    last_ticket: Ticket,
 }
 
 impl Io {
     pub(crate) fn new(settings: Settings, entropy: Entropy) -> Self {
         Self {
-            grid: Grid::of(store(&settings.state.geometry)),
+            grid: RegionMap::of(store(&settings.state.geometry)),
             entropy,
             settings,
             outputs: VecDeque::new(),
-            tickets: 0,
+            last_ticket: 0,
         }
     }
 
@@ -111,8 +111,8 @@ impl Io {
     }
 
     pub(crate) const fn ticket(&mut self) -> Ticket {
-        self.tickets += 1;
-        self.tickets
+        self.last_ticket += 1;
+        self.last_ticket
     }
 
     fn transfer(
@@ -121,7 +121,7 @@ impl Io {
         bytes: Vec<u8>,
         request: impl Fn(IoId, Duration) -> DiskRequest,
     ) -> IoId {
-        let owner = if device == Device::Witness { 0 } else { OF_BACKEND };
+        let owner = if device == Device::Witness { 0 } else { BACKEND_TAG };
         let id = IoId(owner | self.ticket() as u32 & ID_MASK);
         let request = request(id, self.settings.write_time_max);
         self.outputs.push_back(Output::Transfer(device, request, bytes));
@@ -156,7 +156,7 @@ impl Io {
         self.outputs.push_back(Output::Send(Message(body)));
     }
 
-    pub(crate) fn answer(&mut self, id: IoId, outcome: Result<Option<Vec<u8>>, DiskError>) {
+    pub(crate) fn complete(&mut self, id: IoId, outcome: Result<Option<Vec<u8>>, DiskError>) {
         self.outputs.push_back(Output::Answer(id, outcome));
     }
 }

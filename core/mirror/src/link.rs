@@ -23,10 +23,10 @@ const UNRESPONSIVE_TIME: Duration = Duration::from_millis(300);
 
 #[derive(Debug)]
 struct Connection {
-    heard: Instant,
+    received_at: Instant,
     peer: Option<Status>,
     /// The last status sent, and when.
-    told: Option<(Status, Instant)>,
+    last_sent: Option<(Status, Instant)>,
 }
 
 #[derive(Debug)]
@@ -36,7 +36,7 @@ pub(crate) struct Link {
     /// The peer's address in its last status.
     pub(crate) addr: Option<SocketAddr>,
     /// The pair id and ballot with which this host last asked, on this connection, to run standalone (C5).
-    pub(crate) asked: Option<(PairId, (u64, u64))>,
+    pub(crate) consent_request: Option<(PairId, (u64, u64))>,
     connect_at: Instant,
 }
 
@@ -46,7 +46,7 @@ impl Link {
             connection: None,
             lost_at: now,
             addr: None,
-            asked: None,
+            consent_request: None,
             connect_at: now,
         }
     }
@@ -60,7 +60,7 @@ impl Link {
     }
 
     fn silence(&self, now: Instant) -> Option<Duration> {
-        Some(now.since(self.connection.as_ref()?.heard))
+        Some(now.since(self.connection.as_ref()?.received_at))
     }
 
     /// Whether the peer is likely to respond promptly.
@@ -75,29 +75,29 @@ impl Link {
 
     pub(crate) const fn begin(&mut self, now: Instant) {
         self.connection = Some(Connection {
-            heard: now,
+            received_at: now,
             peer: None,
-            told: None,
+            last_sent: None,
         });
     }
 
     pub(crate) fn end(&mut self, now: Instant) {
         if self.connection.take().is_some() {
-            (self.lost_at, self.asked) = (now, None);
+            (self.lost_at, self.consent_request) = (now, None);
         }
     }
 
     pub(crate) fn note_activity(&mut self, now: Instant) {
         self.connection
             .iter_mut()
-            .for_each(|connection| connection.heard = now);
+            .for_each(|connection| connection.received_at = now);
     }
 
-    pub(crate) fn hear(&mut self, now: Instant, body: &Body) {
+    pub(crate) fn note_message(&mut self, now: Instant, body: &Body) {
         let Some(connection) = &mut self.connection else {
             return;
         };
-        connection.heard = now;
+        connection.received_at = now;
         if let Body::Status(status) = body {
             (connection.peer, self.addr) = (Some(*status), Some(status.addr));
         }
@@ -106,9 +106,9 @@ impl Link {
     /// Sends the local status if it has changed or a heartbeat is due. While disconnected, seat 2 reconnects.
     pub(crate) fn poll(&mut self, now: Instant, io: &mut Io, own: Status, to: Option<SocketAddr>) {
         match (&mut self.connection, to) {
-            (Some(Connection { told, .. }), _) => {
-                if told.is_none_or(|(status, at)| status != own || now.since(at) >= HEARTBEAT_INTERVAL) {
-                    *told = Some((own, now));
+            (Some(Connection { last_sent, .. }), _) => {
+                if last_sent.is_none_or(|(status, at)| status != own || now.since(at) >= HEARTBEAT_INTERVAL) {
+                    *last_sent = Some((own, now));
                     io.send(Body::Status(own));
                 }
             }

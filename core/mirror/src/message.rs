@@ -11,7 +11,7 @@ use ostrakon_core::bounds::{BLOCK_BYTES, TRANSFER_BLOCKS_MAX};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::blocks::{blocks_in, counter, nth};
+use crate::blocks::{blocks_in, checked_counter, nth_block};
 use crate::regions::Regions;
 use crate::report::Fallback;
 use crate::rules::{Head, Invitation, PairId, Rank, SyncPointId, WitnessId};
@@ -40,8 +40,8 @@ pub(crate) const MESSAGE_BYTES_MAX: usize = (TRANSFER_BLOCKS_MAX as usize + 1) *
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Body {
     Status(Status),
-    Note(Note),
-    Noted(Ticket),
+    ShadowWrite(ShadowWrite),
+    ShadowAck(Ticket),
     /// The ticket of a command or reply is the session id, which the leader chose.
     Command(Ticket, Command),
     Reply(Ticket, Reply),
@@ -58,11 +58,11 @@ impl Body {
             | Self::Command(
                 _,
                 Command::Open(
-                    Opening::Invite(Invitation { epoch, .. })
-                    | Opening::InviteIncremental(Invitation { epoch, .. }),
+                    SessionRequest::Invite(Invitation { epoch, .. })
+                    | SessionRequest::InviteIncremental(Invitation { epoch, .. }),
                 ),
-            ) => counter(*epoch).is_some(),
-            Self::Note(_) | Self::Noted(_) | Self::Command(..) | Self::Reply(..) => true,
+            ) => checked_counter(*epoch).is_some(),
+            Self::ShadowWrite(_) | Self::ShadowAck(_) | Self::Command(..) | Self::Reply(..) => true,
         }
     }
 }
@@ -116,7 +116,7 @@ pub(crate) struct Changes {
 
 /// A write to the election blocks, forwarded to the peer's copy of them.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Note {
+pub(crate) struct ShadowWrite {
     /// Set if the sender waits for an acknowledgement.
     pub(crate) ticket: Option<Ticket>,
     pub(crate) first: u64,
@@ -128,13 +128,10 @@ pub(crate) struct Note {
 
 /// The leader's request to open a session.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) enum Opening {
+pub(crate) enum SessionRequest {
     /// Asks the peer to mark itself out of date, so that the leader may run standalone (C5). The ballot
     /// is a term and a rid. If two leaders ask each other, the lower ballot consents.
-    AskConsent {
-        pair: PairId,
-        ballot: (u64, u64),
-    },
+    AskConsent { pair: PairId, ballot: (u64, u64) },
     /// Offers a full resync (C6).
     Invite(Invitation),
     /// Offers a bitmap-based resync. The peer accepts with its [`Changes`].
@@ -143,7 +140,7 @@ pub(crate) enum Opening {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Command {
-    Open(Opening),
+    Open(SessionRequest),
     Work(Ticket, Work),
     /// The resync is complete, and the leader has recorded the pairing with this witness (C8).
     Pair(Option<WitnessId>),
@@ -183,7 +180,7 @@ pub(crate) enum Work {
 pub(crate) enum Reply {
     /// Accepts a session: the peer has durably marked its replica out of date.
     IsBehind,
-    Done(Ticket, Found),
+    Done(Ticket, WorkResult),
     /// The peer refuses the session, or leaves it.
     End,
     Accepted(Changes),
@@ -191,7 +188,7 @@ pub(crate) enum Reply {
 
 /// The result of a [`Work`] item. An unreadable block has no hash.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum Found {
+pub(crate) enum WorkResult {
     Nothing,
     Hashes(Vec<Option<u64>>),
     Blocks(Blocks),
@@ -225,7 +222,7 @@ impl Blocks {
 
     /// `None` if the block is unreadable.
     pub(crate) fn get(&self, index: usize) -> Option<&[u8]> {
-        (self.unreadable >> index & 1 == 0).then(|| nth(&self.bytes, index))
+        (self.unreadable >> index & 1 == 0).then(|| nth_block(&self.bytes, index))
     }
 
     pub(crate) fn version(&self, index: usize) -> Option<Version> {

@@ -16,7 +16,7 @@ use crate::promotion;
 use crate::replica::Replica;
 use crate::report::{Degraded, Fallback, Obstacle, Redundancy, Report, WitnessTrouble};
 use crate::rules::{Head, Rank, Standing};
-use crate::stall::Setbacks;
+use crate::stall::ResyncFailures;
 use crate::witness::Witness;
 
 /// A host that has lost its network lets the peer take over for this long. If it claimed the witness at
@@ -29,11 +29,11 @@ pub(crate) struct Node {
     pub(crate) replica: Replica,
     pub(crate) witness: Witness,
     pub(crate) link: Link,
-    pub(crate) setbacks: Setbacks,
+    pub(crate) resync_failures: ResyncFailures,
     /// This host is shutting down, and no longer waits for a resync.
     pub(crate) is_leaving: bool,
     /// The highest replica rank that this host has seen. A replica below it is out of date (C10).
-    pub(crate) newest: Rank,
+    pub(crate) highest_rank: Rank,
     /// The platform reports that this host has lost its network.
     pub(crate) is_cut_off: bool,
     pub(crate) healed: u64,
@@ -78,12 +78,12 @@ impl Node {
 
     /// C18: a protected replica knows of a higher rank, so it neither begins to lead nor invites.
     pub(crate) fn is_contested(&self, head: &Head) -> bool {
-        self.is_protected(head) && head.rank() < Some(self.newest)
+        self.is_protected(head) && head.rank() < Some(self.highest_rank)
     }
 
     fn fallback(&self) -> Option<Fallback> {
         let peer = self.link.peer().filter(|peer| peer.head.is_some());
-        Some(match self.replica.standing()? {
+        Some(match self.replica.state()? {
             Standing::Behind => self.replica.fallback(),
             Standing::Paired | Standing::Alone => peer?
                 .extension
@@ -105,13 +105,13 @@ impl Node {
             .or(self.replica.peer)
     }
 
-    pub(crate) fn hear_ranks(&mut self) {
+    pub(crate) fn update_highest_rank(&mut self) {
         let cards = self.witness.cards.iter().flatten().map(|card| card.newest);
         let (own, peer) = (self.replica.head(), self.link.peer());
         let ranks = cards
             .chain(own.and_then(|head| head.rank()))
             .chain(peer.map(|peer| peer.newest));
-        self.newest = ranks.fold(self.newest, Rank::max);
+        self.highest_rank = ranks.fold(self.highest_rank, Rank::max);
     }
 
     pub(crate) fn could_claim(&self, head: &Head) -> bool {
@@ -162,7 +162,7 @@ impl Node {
     /// `resync_percent` is set if this host leads a resync.
     pub(crate) fn report(&self, now: Instant, resync_percent: Option<u8>) -> Report {
         let (head, peer) = (self.replica.head(), self.link.peer());
-        let stall: Option<Degraded> = self.setbacks.stall(now).map(Degraded::Stalled);
+        let stall: Option<Degraded> = self.resync_failures.stall(now).map(Degraded::Stalled);
         let replicas = match (peer, resync_percent.or(peer.and_then(|peer| peer.resync_percent))) {
             _ if self.is_in_sync() => Redundancy::Two,
             _ if head.is_none() => Redundancy::One(Degraded::OwnReplica),

@@ -28,7 +28,7 @@ const STORE_BLOCKS_MAX: u64 = 33 << 18;
 /// Maps blocks to regions. It is a part of the stored format. No block changes its region when the
 /// store grows, so the marks stay valid (C15).
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Grid {
+pub(crate) struct RegionMap {
     first: u64,
     end: u64,
     region_blocks: u64,
@@ -37,7 +37,7 @@ pub(crate) struct Grid {
     added_blocks: u64,
 }
 
-impl Grid {
+impl RegionMap {
     pub(crate) fn of(store: Range<u64>) -> Self {
         let blocks: u64 = store.end - store.start;
         let wanted: u64 = (blocks / REGIONS_WANTED).clamp(REGION_BLOCKS_MIN, REGION_BLOCKS_USUAL);
@@ -102,7 +102,7 @@ mod tests {
     #[test]
     fn a_growth_keeps_the_region_of_each_block_and_tiles_the_rest() {
         for blocks in [9, 4_001, 1 << 19, 28_672 * 256, 8 << 20] {
-            let old = Grid::of(100..100 + blocks);
+            let old = RegionMap::of(100..100 + blocks);
             let (grown, mut next) = (old.extended(u64::MAX), 100);
             assert!(u64::from(grown.all().end) <= REGIONS_MAX);
             assert!(
@@ -121,7 +121,7 @@ mod tests {
     #[test]
     fn regions_tile_a_store_of_any_size() {
         for (blocks, region_blocks) in [(9, 4), (4_001, 32), (1 << 19, 256), ((8 << 20) + 1, 512)] {
-            let (grid, mut next) = (Grid::of(100..100 + blocks), 100);
+            let (grid, mut next) = (RegionMap::of(100..100 + blocks), 100);
             assert_eq!(grid.region_blocks, region_blocks);
             assert!(u64::from(grid.all().end) <= REGIONS_MAX);
             for region in grid.all() {

@@ -14,10 +14,10 @@ use ostrakon_core::bounds::{BLOCK_BYTES, TRANSFER_BLOCKS_MAX};
 use ostrakon_core::format::SUPER_COPIES;
 use ostrakon_core::{BlockNo, DiskError, DiskOutcome, DiskRequest, Duration, Instant, IoId, NewVolume};
 
-use crate::blocks::{blocks_in, election, nth, place};
+use crate::blocks::{blocks_in, election, nth_block, place};
 use crate::io::{Device, Io, Settings};
 use crate::link::Link;
-use crate::message::{Body, Note, Ticket};
+use crate::message::{Body, ShadowWrite, Ticket};
 use crate::replica::Replica;
 use crate::rules::WitnessId;
 use crate::witness::{SLOW_AFTER, Witness};
@@ -30,7 +30,7 @@ const AREA_REFRESH_INTERVAL: Duration = Duration::from_secs(120);
 
 /// A `Mount` request that is in flight to the witness.
 #[derive(Debug)]
-struct Waiting {
+struct WitnessRequest {
     request: DiskRequest,
     since: Instant,
     /// The shadow's write counter when the request was issued.
@@ -47,11 +47,11 @@ pub(crate) struct Shadow {
     read_at: BTreeMap<u64, Instant>,
     /// Whether requests currently go to the witness.
     is_on_witness: bool,
-    at_witness: BTreeMap<IoId, Waiting>,
+    awaiting_witness: BTreeMap<IoId, WitnessRequest>,
     /// Writes that the peer has yet to acknowledge.
-    at_peer: BTreeMap<Ticket, IoId>,
-    for_replica: BTreeSet<u64>,
-    for_witness: BTreeSet<u64>,
+    awaiting_peer: BTreeMap<Ticket, IoId>,
+    dirty_for_replica: BTreeSet<u64>,
+    dirty_for_witness: BTreeSet<u64>,
     /// The write that brings the witness up to date.
     catching_up: Option<IoId>,
     /// The witness may lack more blocks than those in `dirty_for_witness`.
@@ -86,12 +86,12 @@ fn take_run(set: &mut BTreeSet<u64>) -> Option<Range<u64>> {
 impl Shadow {
     /// `first_blocks` is the readable start of the witness or replica. Missing or corrupt blocks get the
     /// content of a new volume.
-    pub(crate) fn new(settings: &Settings, front: &[u8]) -> Self {
+    pub(crate) fn new(settings: &Settings, first_blocks: &[u8]) -> Self {
         let (state, blocks) = (settings.state, settings.state.geometry.reserved.0 as usize);
         let mut bytes = vec![0; blocks * BLOCK_BYTES];
         let Ok(()) =
             NewVolume { state }.lay_out(settings.codec.checksum, &mut [0; BLOCK_BYTES], |at, new| {
-                let found = front.chunks(BLOCK_BYTES).nth(place(at).0 as usize);
+                let found = first_blocks.chunks(BLOCK_BYTES).nth(place(at).0 as usize);
                 let block = found
                     .filter(|found| settings.is_intact(at.0, found))
                     .unwrap_or(new);
@@ -104,10 +104,10 @@ impl Shadow {
             changed_at: vec![0; blocks],
             read_at: BTreeMap::new(),
             is_on_witness: false,
-            at_witness: BTreeMap::new(),
-            at_peer: BTreeMap::new(),
-            for_replica: BTreeSet::new(),
-            for_witness: BTreeSet::new(),
+            awaiting_witness: BTreeMap::new(),
+            awaiting_peer: BTreeMap::new(),
+            dirty_for_replica: BTreeSet::new(),
+            dirty_for_witness: BTreeSet::new(),
             catching_up: None,
             is_witness_stale: false,
             witness: None,
@@ -122,7 +122,7 @@ impl Shadow {
     }
 
     /// Whether one transfer may cover these blocks. Superblocks go singly, because a label lies between them.
-    fn has(io: &Io, blocks: &Range<u64>) -> bool {
+    fn is_valid_range(io: &Io, blocks: &Range<u64>) -> bool {
         let geometry = &io.settings.state.geometry;
         let is_super = SUPER_COPIES.contains(&BlockNo(blocks.start)) && blocks.end == blocks.start + 1;
         is_super || geometry.doorbell.0 <= blocks.start && blocks.end <= geometry.reserved.0
@@ -138,7 +138,7 @@ impl Shadow {
         self.read_at.clear();
         for at in first..first + u64::from(blocks_in(bytes)) {
             self.changed_at[at as usize] = self.changes;
-            self.for_replica.insert(at);
+            self.dirty_for_replica.insert(at);
         }
     }
 
@@ -153,7 +153,9 @@ impl Shadow {
         let (blocks, is_on_witness) = (blocks_of(&request), self.is_on_witness);
         let transfer = match request {
             DiskRequest::Flush { .. } => is_on_witness.then(|| io.flush(Device::Witness)),
-            _ if !Self::has(io, &blocks) => return io.answer(request.id(), Err(DiskError::Failed)),
+            _ if !Self::is_valid_range(io, &blocks) => {
+                return io.complete(request.id(), Err(DiskError::Failed));
+            }
             DiskRequest::Read { first, count, .. } => {
                 let interval: Duration = if count == 1 {
                     BLOCK_REFRESH_INTERVAL
@@ -175,11 +177,11 @@ impl Shadow {
             } => {
                 self.set(first.0, bytes);
                 if !is_on_witness {
-                    self.for_witness.extend(blocks);
+                    self.dirty_for_witness.extend(blocks);
                 }
                 if link.is_up() {
                     let ticket = (!is_on_witness).then(|| io.ticket());
-                    io.send(Body::Note(Note {
+                    io.send(Body::ShadowWrite(ShadowWrite {
                         ticket,
                         first: first.0,
                         bytes: bytes.to_vec(),
@@ -188,7 +190,7 @@ impl Shadow {
                     // Wait for the peer, so that if both hosts write and then read, at least one sees the
                     // other's write.
                     if let Some(ticket) = ticket {
-                        self.at_peer.insert(ticket, id);
+                        self.awaiting_peer.insert(ticket, id);
                         return;
                     }
                 }
@@ -196,29 +198,29 @@ impl Shadow {
             }
         };
         let Some(transfer) = transfer else {
-            return self.answer(io, &request);
+            return self.complete(io, &request);
         };
-        let waiting = Waiting {
+        let waiting = WitnessRequest {
             request,
             since: now,
             changes: self.changes,
         };
-        self.at_witness.insert(transfer, waiting);
+        self.awaiting_witness.insert(transfer, waiting);
     }
 
-    fn answer(&self, io: &mut Io, request: &DiskRequest) {
+    fn complete(&self, io: &mut Io, request: &DiskRequest) {
         let is_read = matches!(request, DiskRequest::Read { .. });
-        io.answer(request.id(), Ok(is_read.then(|| self.get(&blocks_of(request)))));
+        io.complete(request.id(), Ok(is_read.then(|| self.get(&blocks_of(request)))));
     }
 
     /// Completes a request from the shadow, because the witness has failed or is too slow.
-    fn give_up(&mut self, now: Instant, io: &mut Io, witness: &mut Witness, waiting: &Waiting) {
+    fn fall_back(&mut self, now: Instant, io: &mut Io, witness: &mut Witness, waiting: &WitnessRequest) {
         witness.mark_slow(now);
         if matches!(waiting.request, DiskRequest::Write { .. }) {
-            self.for_witness.extend(blocks_of(&waiting.request));
+            self.dirty_for_witness.extend(blocks_of(&waiting.request));
         }
         self.is_on_witness = false;
-        self.answer(io, &waiting.request);
+        self.complete(io, &waiting.request);
     }
 
     pub(crate) fn handle(
@@ -234,59 +236,59 @@ impl Shadow {
             self.is_witness_stale = true;
             witness.mark_slow(now);
         }
-        let Some(waiting) = self.at_witness.remove(&id) else {
+        let Some(waiting) = self.awaiting_witness.remove(&id) else {
             return;
         };
         if has_failed {
-            return self.give_up(now, io, witness, &waiting);
+            return self.fall_back(now, io, witness, &waiting);
         }
-        witness.note_time(now.since(waiting.since));
+        witness.record_latency(now.since(waiting.since));
         if let DiskOutcome::Read(bytes) = outcome {
             for (at, block) in blocks_of(&waiting.request).zip(bytes.chunks(BLOCK_BYTES)) {
                 // Keep the shadow's block if the witness's is corrupt, or predates a write to the shadow.
-                let is_new =
-                    self.changed_at[at as usize] <= waiting.changes && nth(&self.bytes, at as usize) != block;
-                if is_new && !self.for_witness.contains(&at) && io.settings.is_intact(at, block) {
+                let is_new = self.changed_at[at as usize] <= waiting.changes
+                    && nth_block(&self.bytes, at as usize) != block;
+                if is_new && !self.dirty_for_witness.contains(&at) && io.settings.is_intact(at, block) {
                     self.set(at, block);
                 }
             }
         }
-        self.answer(io, &waiting.request);
+        self.complete(io, &waiting.request);
     }
 
     /// Applies a write that the peer has forwarded. Returns `None` on a protocol violation.
-    pub(crate) fn take_note(&mut self, io: &mut Io, note: &Note) -> Option<()> {
+    pub(crate) fn handle_peer_write(&mut self, io: &mut Io, note: &ShadowWrite) -> Option<()> {
         let blocks = note.first..note.first.checked_add(blocks_in(&note.bytes).into())?;
-        (Self::has(io, &blocks) && note.bytes.len().is_multiple_of(BLOCK_BYTES)).then_some(())?;
+        (Self::is_valid_range(io, &blocks) && note.bytes.len().is_multiple_of(BLOCK_BYTES)).then_some(())?;
         self.set(note.first, &note.bytes);
         if !note.is_on_witness {
-            self.for_witness.extend(blocks);
+            self.dirty_for_witness.extend(blocks);
         }
-        note.ticket.inspect(|&ticket| io.send(Body::Noted(ticket)));
+        note.ticket.inspect(|&ticket| io.send(Body::ShadowAck(ticket)));
         Some(())
     }
 
-    pub(crate) fn noted(&mut self, io: &mut Io, ticket: Ticket) {
-        self.at_peer
+    pub(crate) fn handle_peer_ack(&mut self, io: &mut Io, ticket: Ticket) {
+        self.awaiting_peer
             .remove(&ticket)
-            .inspect(|&id| io.answer(id, Ok(None)));
+            .inspect(|&id| io.complete(id, Ok(None)));
     }
 
     pub(crate) fn link_ended(&mut self, io: &mut Io) {
         self.is_shared = false;
-        for id in core::mem::take(&mut self.at_peer).into_values() {
-            io.answer(id, Ok(None));
+        for id in core::mem::take(&mut self.awaiting_peer).into_values() {
+            io.complete(id, Ok(None));
         }
     }
 
     pub(crate) fn replica_opened(&mut self, io: &Io) {
-        self.for_replica = Self::all(io);
+        self.dirty_for_replica = Self::all(io);
     }
 
     /// Completes pending requests from the shadow, because I/O to the old device will never complete.
     pub(crate) fn witness_changed(&mut self, io: &mut Io) {
-        for waiting in core::mem::take(&mut self.at_witness).into_values() {
-            self.answer(io, &waiting.request);
+        for waiting in core::mem::take(&mut self.awaiting_witness).into_values() {
+            self.complete(io, &waiting.request);
         }
         (self.is_on_witness, self.catching_up) = (false, None);
     }
@@ -300,13 +302,13 @@ impl Shadow {
         (replica, witness, link): (&mut Replica, &mut Witness, &Link),
         serves: bool,
     ) {
-        let is_overdue = |(_, waiting): &(IoId, Waiting)| now.since(waiting.since) > SLOW_AFTER;
+        let is_overdue = |(_, waiting): &(IoId, WitnessRequest)| now.since(waiting.since) > SLOW_AFTER;
         let overdue: BTreeMap<_, _>;
-        (overdue, self.at_witness) = core::mem::take(&mut self.at_witness)
+        (overdue, self.awaiting_witness) = core::mem::take(&mut self.awaiting_witness)
             .into_iter()
             .partition(is_overdue);
         for waiting in overdue.into_values() {
-            self.give_up(now, io, witness, &waiting);
+            self.fall_back(now, io, witness, &waiting);
         }
         if serves && link.is_up() && !self.is_shared {
             self.share(io);
@@ -315,12 +317,12 @@ impl Shadow {
         self.is_on_witness &= self.witness == witness.id();
         self.catch_up(io, witness, link, serves);
         let is_usable = witness.is_usable(now) && link.peer().is_none_or(|peer| peer.can_use_witness);
-        let has_caught_up = self.for_witness.is_empty() && self.catching_up.is_none();
+        let has_caught_up = self.dirty_for_witness.is_empty() && self.catching_up.is_none();
         self.is_on_witness =
             is_usable && (self.is_on_witness || has_caught_up && !(serves && self.is_witness_stale));
         self.is_witness_stale &= !self.is_on_witness;
         if replica.can_write_in_background()
-            && let Some(blocks) = take_run(&mut self.for_replica)
+            && let Some(blocks) = take_run(&mut self.dirty_for_replica)
         {
             replica.write_in_background(now, io, place(BlockNo(blocks.start)), self.get(&blocks));
         }
@@ -329,7 +331,7 @@ impl Shadow {
     fn share(&self, io: &mut Io) {
         let mut blocks = Self::all(io);
         while let Some(run) = take_run(&mut blocks) {
-            io.send(Body::Note(Note {
+            io.send(Body::ShadowWrite(ShadowWrite {
                 ticket: None,
                 first: run.start,
                 bytes: self.get(&run),
@@ -342,18 +344,18 @@ impl Shadow {
     fn catch_up(&mut self, io: &mut Io, witness: &Witness, link: &Link, serves: bool) {
         let stands_in = link.peer().is_some_and(|peer| peer.serves && peer.card.is_none());
         // Writes from an isolated host must not reach the witness: they would undo the peer's election.
-        let is_isolated = !serves && !link.is_up() && !self.for_witness.is_empty();
+        let is_isolated = !serves && !link.is_up() && !self.dirty_for_witness.is_empty();
         let is_new =
             core::mem::replace(&mut self.witness, witness.id()).is_some_and(|old| Some(old) != witness.id());
         if witness.id().is_none() || is_new || is_isolated {
             self.is_witness_stale = true;
-            return self.for_witness.clear();
+            return self.dirty_for_witness.clear();
         }
         if self.is_witness_stale && (serves || stands_in) {
-            (self.for_witness, self.is_witness_stale) = (Self::all(io), false);
+            (self.dirty_for_witness, self.is_witness_stale) = (Self::all(io), false);
         }
         if self.catching_up.is_none()
-            && let Some(blocks) = take_run(&mut self.for_witness)
+            && let Some(blocks) = take_run(&mut self.dirty_for_witness)
         {
             let first = place(BlockNo(blocks.start));
             self.catching_up = Some(io.write(Device::Witness, first, self.get(&blocks), true));

@@ -7,10 +7,10 @@ use ostrakon_core::{Duration, Instant};
 use crate::report::Stall;
 
 /// A resync is stalled after this many failures without progress in between.
-const SETBACKS_MIN: u32 = 3;
+const STALL_FAILURES: u32 = 3;
 
 /// A failure is forgotten after this time, which exceeds the longest pause between resync attempts.
-const SETBACK_TIME: Duration = Duration::from_secs(30);
+const FAILURE_WINDOW: Duration = Duration::from_secs(30);
 
 /// The number of regions left to compare, with its extremes since the replicas were last in sync.
 #[derive(Clone, Copy, Debug, Default)]
@@ -40,12 +40,12 @@ impl Progress {
 
 /// The failed sessions and lost connections since the last progress.
 #[derive(Debug, Default)]
-pub(crate) struct Setbacks {
+pub(crate) struct ResyncFailures {
     count: u32,
     last: Option<(Stall, Instant)>,
 }
 
-impl Setbacks {
+impl ResyncFailures {
     pub(crate) fn add(&mut self, now: Instant, cause: Stall) {
         self.count = self.recent(now).map_or(1, |_| self.count.saturating_add(1));
         self.last = Some((cause, now));
@@ -58,10 +58,10 @@ impl Setbacks {
     /// The cause of the last failure, unless it has expired or there was progress since.
     pub(crate) fn recent(&self, now: Instant) -> Option<Stall> {
         let (cause, at) = self.last?;
-        (now.since(at) < SETBACK_TIME).then_some(cause)
+        (now.since(at) < FAILURE_WINDOW).then_some(cause)
     }
 
     pub(crate) fn stall(&self, now: Instant) -> Option<Stall> {
-        self.recent(now).filter(|_| self.count >= SETBACKS_MIN)
+        self.recent(now).filter(|_| self.count >= STALL_FAILURES)
     }
 }

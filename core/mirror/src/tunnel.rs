@@ -194,7 +194,7 @@ mod tests {
 
     use super::*;
     use crate::blocks::{Codec, Identity};
-    use crate::message::{Body, Note};
+    use crate::message::{Body, ShadowWrite};
     use crate::rules::Rules;
 
     fn settings(key: u8, mirror: u8) -> Settings {
@@ -240,7 +240,7 @@ mod tests {
             let sent = [b'a', b'b'].map(|letter| vec![letter; length]);
             for bytes in sent.clone() {
                 let (ticket, first, is_on_witness) = (None, 0, false);
-                caller.send(&Message(Body::Note(Note {
+                caller.send(&Message(Body::ShadowWrite(ShadowWrite {
                     ticket,
                     first,
                     bytes,
@@ -251,7 +251,7 @@ mod tests {
             assert!(!wire.windows(8).any(|bytes| bytes == b"aaaaaaaa"));
             for bytes in sent {
                 let found = listener.next_message().unwrap();
-                assert!(matches!(found, Some(Message(Body::Note(note))) if note.bytes == bytes));
+                assert!(matches!(found, Some(Message(Body::ShadowWrite(note))) if note.bytes == bytes));
             }
             assert!(listener.next_message().unwrap().is_none());
         }

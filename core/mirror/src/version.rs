@@ -26,7 +26,7 @@ pub(crate) enum Version {
 
 /// The checkpoint numbers on the leader's replica against which versions are interpreted.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Roots {
+pub(crate) struct Checkpoints {
     pub(crate) newest: u64,
     /// Both disks have acknowledged all blocks of this checkpoint. `None` if their histories may differ.
     pub(crate) shared: Option<u64>,
@@ -66,7 +66,7 @@ impl Version {
     }
 }
 
-impl Roots {
+impl Checkpoints {
     /// The checkpoint of a page or a map. A page gets the latest one that its low bits allow.
     fn checkpoint(self, version: Version) -> Option<u64> {
         match version {
@@ -114,7 +114,7 @@ mod tests {
 
     #[test]
     fn pages_are_ordered_across_the_wrap_of_their_numbers() {
-        let roots = Roots {
+        let roots = Checkpoints {
             newest: WRAP + 50,
             shared: Some(WRAP + 10),
         };

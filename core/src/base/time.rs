@@ -91,7 +91,7 @@ impl Instant {
     /// The time from which a voter keeps a disk request in flight, because a 32-bit microsecond or
     /// millisecond counter would be about to wrap. Such a clock never reaches a later deadline, so only
     /// an I/O completion can wake the event loop to detect the fault.
-    pub(crate) const fn vigil(self) -> Self {
+    pub(crate) const fn wrap_watch_start(self) -> Self {
         /// Two ticks of a clock with 100 Hz.
         const BEFORE_WRAP: u64 = 20_000;
         match self.0 >> 32 {

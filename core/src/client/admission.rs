@@ -11,19 +11,19 @@ pub(super) struct Admission {
     /// The newest welcome.
     pub(super) welcome: Option<Welcome>,
     /// A greeting got no response, and may have created a record.
-    pub(super) greeting_open: bool,
+    pub(super) greeting_pending: bool,
     /// This node's own server has refused the greeting, and still runs.
-    pub(super) refused_here: bool,
+    pub(super) refused_locally: bool,
     /// In the last attempt, the peer sent a handshake challenge but no valid reply.
-    pub(super) is_rebuffed: bool,
+    pub(super) handshake_rejected: bool,
     /// `Event::PlainClient` was emitted: this voter has no voter slot.
-    told_plain: bool,
+    reported_plain: bool,
 }
 
 impl Admission {
     /// Whether the client table may hold a record of this node.
     pub(super) const fn may_have_record(&self) -> bool {
-        self.welcome.is_some() || self.greeting_open
+        self.welcome.is_some() || self.greeting_pending
     }
 
     /// The ping interval that the server requested.
@@ -39,12 +39,12 @@ impl Admission {
 
     /// Handles a connection's first welcome. Returns an event if a voter slot was newly denied, or
     /// granted after a denial.
-    pub(super) fn welcomed(&mut self, welcome: Welcome, wants_place: bool) -> Option<Event> {
+    pub(super) fn welcomed(&mut self, welcome: Welcome, wants_slot: bool) -> Option<Event> {
         self.welcome = Some(welcome);
         if welcome.voter {
-            return self.got_place();
+            return self.slot_granted();
         }
-        (wants_place && !core::mem::replace(&mut self.told_plain, true)).then_some(Event::PlainClient)
+        (wants_slot && !core::mem::replace(&mut self.reported_plain, true)).then_some(Event::PlainClient)
     }
 
     /// Handles a later welcome, which responds to a repeated greeting or grants a voter slot.
@@ -54,10 +54,10 @@ impl Admission {
             return None;
         }
         welcome.voter = true;
-        self.got_place()
+        self.slot_granted()
     }
 
-    fn got_place(&mut self) -> Option<Event> {
-        core::mem::take(&mut self.told_plain).then_some(Event::VoterAfterAll)
+    fn slot_granted(&mut self) -> Option<Event> {
+        core::mem::take(&mut self.reported_plain).then_some(Event::VoterAfterAll)
     }
 }

@@ -3,7 +3,7 @@
 //! A node leaves cleanly when its record in the client table is deleted: on its own request (the
 //! *farewell*), or when the leader raises the superblock's *unmount barrier*, which deletes all records.
 
-use super::{Client, Phase};
+use super::{Client, ConnPhase};
 use crate::bounds::EVICTED_FAREWELL_TIME;
 use crate::format::wire::{Command, RequestId};
 use crate::platform::event::{Event, Unmounted};
@@ -50,7 +50,7 @@ impl Client {
     /// reported to the platform in an earlier event loop iteration.
     pub fn poll_farewell(&mut self, held: bool) {
         self.farewell_held = held;
-        let due = !held && matches!(self.phase, Phase::Connected { .. }) && self.requests.all_answered();
+        let due = !held && matches!(self.phase, ConnPhase::Connected { .. }) && self.requests.all_answered();
         if let Some(leaving) = self
             .leaving
             .as_mut()
@@ -71,8 +71,8 @@ impl Client {
     }
 
     fn end(&mut self, how: Unmounted) {
-        self.hang_up();
-        self.part();
+        self.request_close();
+        self.reset_connection();
         self.ended = Some(how);
     }
 
@@ -97,25 +97,25 @@ impl Client {
     }
 
     /// Handles the server's notice of eviction. The node then only releases its voter slot, if it has one.
-    pub(super) fn was_evicted(&mut self, now: Instant) {
+    pub(super) fn handle_eviction(&mut self, now: Instant) {
         if self.leaving.is_some_and(|leaving| leaving.evicted) {
             return;
         }
-        self.tell(Event::Evicted);
+        self.emit(Event::Evicted);
         self.requests.abandon();
         self.leave(now, true);
-        self.seek.hurry(now);
+        self.reconnect.retry_now(now);
     }
 
     /// Handles an eviction that was read from the disk. The server is unreachable, so no farewell is sent.
     pub(crate) fn end_evicted(&mut self) {
-        self.tell(Event::Evicted);
+        self.emit(Event::Evicted);
         self.end(Unmounted::Evicted);
     }
 
     /// Ends a leaving node of which the server has no record. Either its farewell succeeded and the
     /// response was lost, or it was evicted, or its first greeting never created a record.
-    pub(super) fn is_forgotten(&mut self) {
+    pub(super) fn end_without_record(&mut self) {
         let asked = self.has_said_farewell();
         self.end_left(match self.admission.welcome {
             Some(_) if !asked => Unmounted::Evicted,
@@ -125,7 +125,7 @@ impl Client {
     }
 
     /// The server answered the farewell.
-    pub(super) fn take_farewell(&mut self, id: RequestId) {
+    pub(super) fn handle_farewell_response(&mut self, id: RequestId) {
         if self.leaving.is_some_and(|leaving| leaving.farewell == Some(id)) {
             self.end_left(Unmounted::Farewell);
         }
@@ -155,11 +155,11 @@ impl Client {
         } else if self.admission.welcome.is_none() && view.is_some_and(|view| view.live_server().is_none()) {
             // This node was never admitted, and no server is running. If it has a record after all, the
             // next leader's recovery deletes it.
-            let patience = self.config.recovery_time;
+            let timeout = self.config.recovery_time;
             Some(
                 self.config
                     .unmount_time_max
-                    .map_or(patience, |time| time.min(patience)),
+                    .map_or(timeout, |time| time.min(timeout)),
             )
         } else {
             self.config.unmount_time_max

@@ -6,13 +6,13 @@
 //! each call that needs one.
 
 mod admission;
-mod directory;
+mod connection;
+mod discovery;
 mod faults;
 mod leave;
-mod seek;
+mod reconnect;
 #[cfg(feature = "store")]
 mod stream;
-mod talk;
 #[cfg(test)]
 mod tests;
 mod timers;
@@ -20,14 +20,14 @@ mod timers;
 use core::net::SocketAddr;
 
 use admission::Admission;
-use directory::{Directory, Target};
+use connection::{Connection, StreamSink};
+use discovery::{Discovery, Target};
 use leave::Leaving;
-pub use seek::Parting;
-use seek::Seek;
-use talk::{StreamSink, Talk};
+pub use reconnect::Parting;
+use reconnect::Reconnect;
 use timers::Timer;
 
-use crate::bounds::{DISCONNECT_MIN, EVENTS_MAX, WELCOME_LOOKS_MAX, WELCOME_TIMEOUT};
+use crate::bounds::{DISCONNECT_MIN, EVENTS_MAX, WELCOME_CHECKS_MAX, WELCOME_TIMEOUT};
 use crate::format::ids::{Ballot, Fingerprint};
 use crate::format::wire::{Command, Readiness, RequestId, Welcome};
 use crate::platform::config::Config;
@@ -63,14 +63,14 @@ pub enum Link {
 /// The state of the connection.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[repr(u8)]
-enum Phase {
+enum ConnPhase {
     /// No connection.
     Seeking,
     /// The client has asked the platform for a connection.
     Connecting { to: Target, until: Instant },
     /// The client waits for the welcome. At `until` it checks whether the superblock names another
     /// server. It gives up after [`WELCOME_CHECKS_MAX`] such checks.
-    Greeting { to: Target, until: Instant, looks: u8 },
+    Greeting { to: Target, until: Instant, checks: u8 },
     /// The server has welcomed the client.
     Connected { to: Target },
 }
@@ -78,7 +78,7 @@ enum Phase {
 /// Network requests that the platform has not polled yet. Closes go first, so that a connection ID is
 /// free before it is reused.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
-struct Wires {
+struct PendingNet {
     close_remote: bool,
     close_local: bool,
     connect: bool,
@@ -112,13 +112,13 @@ pub struct Client {
     farewell_held: bool,
     /// The state that a voter reports in its pings.
     pub(crate) readiness: Readiness,
-    wires: Wires,
+    pending_net: PendingNet,
     leaving: Option<Leaving>,
-    phase: Phase,
-    directory: Directory,
+    phase: ConnPhase,
+    discovery: Discovery,
     admission: Admission,
-    seek: Seek,
-    talk: Talk,
+    reconnect: Reconnect,
+    connection: Connection,
     config: Config,
     entropy: Entropy,
     /// Proves that this node owns its rid. Generated at the first connect, because firmware has little
@@ -131,17 +131,17 @@ pub struct Client {
 impl Client {
     /// Creates a client that starts searching for a server. `entropy` supplies its connection keys.
     pub fn new(now: Instant, config: Config, mut entropy: Entropy) -> Self {
-        let early = entropy.draw_number() as u32;
+        let jitter = entropy.draw_number() as u32;
         Self {
             config,
             entropy,
             identity: None,
-            directory: Directory::new(now, Detection::of(config.silence_max)),
+            discovery: Discovery::new(now, Detection::of(config.silence_max)),
             admission: Admission::default(),
-            phase: Phase::Seeking,
-            wires: Wires::default(),
-            seek: Seek::new(now, early),
-            talk: Talk::new(now),
+            phase: ConnPhase::Seeking,
+            pending_net: PendingNet::default(),
+            reconnect: Reconnect::new(now, jitter),
+            connection: Connection::new(now),
             requests: Requests::default(),
             leaving: None,
             farewell_held: false,
@@ -158,10 +158,10 @@ impl Client {
 
     /// The fingerprint of the key that identifies this node to servers.
     pub fn fingerprint(&mut self) -> Fingerprint {
-        KeyPair::kept(&mut self.identity, &mut self.entropy).fingerprint()
+        KeyPair::get_or_generate(&mut self.identity, &mut self.entropy).fingerprint()
     }
 
-    fn tell(&mut self, event: Event) {
+    fn emit(&mut self, event: Event) {
         // A full queue drops its oldest event.
         if self.events.is_full() {
             let _ = self.poll_event();
@@ -172,16 +172,16 @@ impl Client {
     /// Handles a superblock view that the election has read. The client requests no reads of its own
     /// while one arrives every [`RECONNECT_WAIT_MIN`](crate::bounds::RECONNECT_WAIT_MIN).
     pub fn see_super(&mut self, now: Instant, view: &SuperView) {
-        self.directory.awaits_reading = false;
-        self.directory.shared_at = now;
+        self.discovery.awaits_reading = false;
+        self.discovery.shared_at = now;
         self.adopt(now, view);
         // Switch to a successor, even if the current server still responds.
-        if let Some(to) = self.to()
+        if let Some(to) = self.target()
             && view.live_server().is_some_and(|server| server > to.server)
             && to.addr.is_some()
         {
             self.disconnect(now, Parting::Broke);
-            self.seek.hurry(now);
+            self.reconnect.retry_now(now);
         }
     }
 
@@ -190,28 +190,28 @@ impl Client {
         if self.ended.is_some() {
             return;
         }
-        self.seek.faults.readable();
+        self.reconnect.faults.readable();
         if self.released_by(view) {
             self.end_left(Unmounted::Barrier);
-        } else if self.phase == Phase::Seeking
-            && self.directory.target(view, self.config.rid) != self.seek.tried
+        } else if self.phase == ConnPhase::Seeking
+            && self.discovery.target(view, self.config.rid) != self.reconnect.tried
         {
-            self.seek.hurry(now);
+            self.reconnect.retry_now(now);
         }
     }
 
     /// Sets the ballot under which this node's own server serves. While there is one, the client
     /// connects only to that server.
     pub fn set_local_server(&mut self, now: Instant, server: Option<Ballot>) {
-        if self.directory.local == server || self.ended.is_some() {
+        if self.discovery.local == server || self.ended.is_some() {
             return;
         }
-        self.directory.local = server;
-        self.admission.refused_here = false;
+        self.discovery.local = server;
+        self.admission.refused_locally = false;
         // Any present connection goes to the wrong server now.
         self.disconnect(now, Parting::Broke);
         if server.is_some() {
-            self.seek.hurry(now);
+            self.reconnect.retry_now(now);
         }
     }
 
@@ -238,43 +238,43 @@ impl Client {
     /// The stored part of the response that [`Event::Answered`] announced. It stays available until
     /// [`REQUESTS_IN_FLIGHT_MAX`](crate::bounds::REQUESTS_IN_FLIGHT_MAX) more requests were submitted.
     pub fn answer(&self, id: RequestId) -> &[u8] {
-        self.requests.answered(id)
+        self.requests.response(id)
     }
 
     /// Asks for a read of the superblock, unless the election has just shared one. A client
     /// without a server reads anyway.
-    pub(crate) fn look(&mut self, now: Instant) {
+    pub(crate) fn refresh_view(&mut self, now: Instant) {
         if self.connected_to().is_some() {
-            self.directory.refresh(now);
+            self.discovery.refresh(now);
         }
     }
 
     /// Whether `Mount` should read the superblock for the client.
     pub const fn wants_reading(&self) -> bool {
-        let looking = !matches!(self.phase, Phase::Connecting { .. });
-        self.directory.awaits_reading && looking && self.ended.is_none()
+        let looking = !matches!(self.phase, ConnPhase::Connecting { .. });
+        self.discovery.awaits_reading && looking && self.ended.is_none()
     }
 
     /// Handles the superblock read that the client requested. `Ok(None)` means that the read named an
     /// older server than the current view does.
     pub fn super_read(&mut self, now: Instant, result: Result<Option<&SuperView>, SuperError>) {
-        if !core::mem::take(&mut self.directory.awaits_reading) {
+        if !core::mem::take(&mut self.discovery.awaits_reading) {
             // The election has shared another read meanwhile.
             return;
         }
         match result {
             // The client still has a connection, and was only checking for a successor.
-            Ok(Some(view)) if self.phase != Phase::Seeking => self.see_super(now, view),
-            _ if self.phase != Phase::Seeking => {}
+            Ok(Some(view)) if self.phase != ConnPhase::Seeking => self.see_super(now, view),
+            _ if self.phase != ConnPhase::Seeking => {}
             Ok(Some(view)) => {
                 self.adopt(now, view);
-                self.seek.read(now);
+                self.reconnect.read(now);
             }
             // The view's server is tried again. If it is dead, the failures start an election.
-            Ok(None) => self.seek.read(now),
+            Ok(None) => self.reconnect.read(now),
             Err(error) => {
-                if let Some(fault) = self.seek.could_not_read(now, error) {
-                    self.tell(Event::Fault(fault));
+                if let Some(fault) = self.reconnect.could_not_read(now, error) {
+                    self.emit(Event::Fault(fault));
                 }
             }
         }
@@ -282,29 +282,29 @@ impl Client {
 
     /// The requested connection is established.
     pub fn handle_connected(&mut self, now: Instant, conn: ConnId) {
-        if let Phase::Connecting { to, .. } = self.phase
+        if let ConnPhase::Connecting { to, .. } = self.phase
             && to.conn == conn
         {
-            self.phase = Phase::Greeting {
+            self.phase = ConnPhase::Greeting {
                 to,
-                until: now + self.look_interval(),
-                looks: 0,
+                until: now + self.welcome_check_interval(),
+                checks: 0,
             };
-            self.talk.begin(now, to.addr.is_none());
+            self.connection.begin(now, to.addr.is_none());
         }
     }
 
     /// A connection has closed, or could not be made. Its id is free again.
     pub fn handle_closed(&mut self, now: Instant, conn: ConnId) {
         let closing = match conn {
-            ConnId::LOCAL => &mut self.wires.close_local,
-            _ => &mut self.wires.close_remote,
+            ConnId::LOCAL => &mut self.pending_net.close_local,
+            _ => &mut self.pending_net.close_remote,
         };
         if core::mem::take(closing) {
             return;
         }
-        if self.to().is_some_and(|to| to.conn == conn) && !self.wires.connect {
-            self.lose(now, Parting::Broke);
+        if self.target().is_some_and(|to| to.conn == conn) && !self.pending_net.connect {
+            self.connection_lost(now, Parting::Broke);
         }
     }
 
@@ -317,11 +317,11 @@ impl Client {
         conn: ConnId,
         bytes: &mut [u8],
     ) -> usize {
-        self.handle_bytes_and(now, view, conn, bytes, &mut |_| Err(Violation))
+        self.handle_bytes_with_stream(now, view, conn, bytes, &mut |_| Err(Violation))
     }
 
     /// Like [`handle_bytes`](Self::handle_bytes), and passes each frame of the stream to `stream`.
-    pub(crate) fn handle_bytes_and(
+    pub(crate) fn handle_bytes_with_stream(
         &mut self,
         now: Instant,
         view: Option<&SuperView>,
@@ -331,15 +331,18 @@ impl Client {
     ) -> usize {
         let mut used = 0;
         loop {
-            let listening = matches!(self.phase, Phase::Greeting { .. } | Phase::Connected { .. });
-            if !listening || self.to().is_none_or(|to| to.conn != conn) {
+            let listening = matches!(
+                self.phase,
+                ConnPhase::Greeting { .. } | ConnPhase::Connected { .. }
+            );
+            if !listening || self.target().is_none_or(|to| to.conn != conn) {
                 return bytes.len();
             }
-            match self.take_first(now, view, &mut bytes[used..], stream) {
+            match self.handle_first_message(now, view, &mut bytes[used..], stream) {
                 Ok(0) => return used,
                 Ok(length) => used += length,
                 Err(Violation) => {
-                    self.doubt(true);
+                    self.note_auth_failure(true);
                     self.disconnect(now, Parting::Broke);
                     return bytes.len();
                 }
@@ -348,67 +351,70 @@ impl Client {
     }
 
     /// The target of the connection that is open or requested.
-    const fn to(&self) -> Option<&Target> {
+    const fn target(&self) -> Option<&Target> {
         match &self.phase {
-            Phase::Seeking => None,
-            Phase::Connecting { to, .. } | Phase::Greeting { to, .. } | Phase::Connected { to } => Some(to),
+            ConnPhase::Seeking => None,
+            ConnPhase::Connecting { to, .. }
+            | ConnPhase::Greeting { to, .. }
+            | ConnPhase::Connected { to } => Some(to),
         }
     }
 
     /// Reports a peer that failed to authenticate: at once if the failure is `certain`, and otherwise
     /// after several such connections.
-    fn doubt(&mut self, certain: bool) {
-        let greeting = matches!(self.phase, Phase::Greeting { .. });
-        let addr = self.to().and_then(|to| to.addr).filter(|_| greeting);
-        if let (Some(addr), false) = (addr, self.talk.line.is_open())
-            && self.seek.faults.unproven(certain)
+    fn note_auth_failure(&mut self, certain: bool) {
+        let greeting = matches!(self.phase, ConnPhase::Greeting { .. });
+        let addr = self.target().and_then(|to| to.addr).filter(|_| greeting);
+        if let (Some(addr), false) = (addr, self.connection.channel.is_open())
+            && self.reconnect.faults.unproven(certain)
         {
-            self.tell(Event::Fault(Fault::Unproven(addr)));
+            self.emit(Event::Fault(Fault::Unproven(addr)));
         }
     }
 
     /// Asks the platform to close the connection, or cancels a connect that it has not taken yet.
-    fn hang_up(&mut self) {
-        let Some(&Target { conn, .. }) = self.to() else {
+    fn request_close(&mut self) {
+        let Some(&Target { conn, .. }) = self.target() else {
             return;
         };
-        if core::mem::take(&mut self.wires.connect) {
+        if core::mem::take(&mut self.pending_net.connect) {
             return;
         }
         match conn {
-            ConnId::LOCAL => self.wires.close_local = true,
-            _ => self.wires.close_remote = true,
+            ConnId::LOCAL => self.pending_net.close_local = true,
+            _ => self.pending_net.close_remote = true,
         }
     }
 
     /// Closes the connection, and searches for a server again.
     fn disconnect(&mut self, now: Instant, parting: Parting) {
-        self.hang_up();
-        self.lose(now, parting);
+        self.request_close();
+        self.connection_lost(now, parting);
     }
 
     /// Forgets the connection and its keys.
-    fn part(&mut self) {
-        self.phase = Phase::Seeking;
-        self.talk.forget_keys();
+    fn reset_connection(&mut self) {
+        self.phase = ConnPhase::Seeking;
+        self.connection.forget_keys();
     }
 
     /// Looks for a server again, after a connection has closed or could not be made.
-    fn lose(&mut self, now: Instant, parting: Parting) {
-        let Some(&Target { server, addr, .. }) = self.to() else {
+    fn connection_lost(&mut self, now: Instant, parting: Parting) {
+        let Some(&Target { server, addr, .. }) = self.target() else {
             return;
         };
-        self.doubt(false);
-        let greeting = matches!(self.phase, Phase::Greeting { .. });
-        self.admission.is_rebuffed = greeting && self.talk.is_challenged && !self.talk.line.is_open();
-        let was_connected = matches!(self.phase, Phase::Connected { .. });
-        self.part();
+        self.note_auth_failure(false);
+        let greeting = matches!(self.phase, ConnPhase::Greeting { .. });
+        self.admission.handshake_rejected =
+            greeting && self.connection.is_challenged && !self.connection.channel.is_open();
+        let was_connected = matches!(self.phase, ConnPhase::Connected { .. });
+        self.reset_connection();
         if was_connected {
-            self.seek
-                .lost(now, addr.map(|_| server), parting, self.talk.heard);
-            self.tell(Event::Disconnected { server });
+            self.reconnect
+                .lost(now, addr.map(|_| server), parting, self.connection.heard);
+            self.emit(Event::Disconnected { server });
         } else {
-            self.seek.failed(now);
+            self.reconnect.failed(now);
         }
     }
 
@@ -422,35 +428,37 @@ impl Client {
         if self.ended.is_some() {
             return;
         }
-        let late = self.is_due(Timer::Arrival, now);
+        let late = self.is_due(Timer::Join, now);
         match self.phase {
-            Phase::Seeking => self.poll_seeking(now, view),
-            Phase::Greeting { to, looks, .. } if late && looks < WELCOME_LOOKS_MAX => {
-                self.look_around(now, to, looks + 1)
+            ConnPhase::Seeking => self.poll_seeking(now, view),
+            ConnPhase::Greeting {
+                to, checks: looks, ..
+            } if late && looks < WELCOME_CHECKS_MAX => self.check_for_successor(now, to, looks + 1),
+            ConnPhase::Connecting { .. } | ConnPhase::Greeting { .. } if late => {
+                self.disconnect(now, Parting::Broke)
             }
-            Phase::Connecting { .. } | Phase::Greeting { .. } if late => self.disconnect(now, Parting::Broke),
-            Phase::Connecting { .. } | Phase::Greeting { .. } => {}
-            Phase::Connected { to } => self.keep_alive(now, to.addr.is_some()),
+            ConnPhase::Connecting { .. } | ConnPhase::Greeting { .. } => {}
+            ConnPhase::Connected { to } => self.keep_alive(now, to.addr.is_some()),
         }
     }
 
-    fn look_interval(&self) -> Duration {
+    fn welcome_check_interval(&self) -> Duration {
         self.config.silence_max.clamp(DISCONNECT_MIN, WELCOME_TIMEOUT)
     }
 
     /// The next network request.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub fn poll_net(&mut self) -> Option<NetRequest> {
-        if core::mem::take(&mut self.wires.close_remote) {
+        if core::mem::take(&mut self.pending_net.close_remote) {
             return Some(NetRequest::Close(ConnId::CLIENT));
         }
-        if core::mem::take(&mut self.wires.close_local) {
+        if core::mem::take(&mut self.pending_net.close_local) {
             return Some(NetRequest::Close(ConnId::LOCAL));
         }
-        let to = self.to().filter(|_| self.wires.connect)?;
+        let to = self.target().filter(|_| self.pending_net.connect)?;
         let own = self.config.voter.as_ref().map(|voter| &voter.server_addr);
         let request = NetRequest::Connect(to.conn, *to.addr.as_ref().or(own)?);
-        self.wires.connect = false;
+        self.pending_net.connect = false;
         Some(request)
     }
 
@@ -462,7 +470,7 @@ impl Client {
         view: Option<&SuperView>,
         buffer: &mut [u8],
     ) -> Option<(ConnId, usize)> {
-        let conn = self.to()?.conn;
+        let conn = self.target()?.conn;
         let length = self.transmit(now, view?, buffer)?;
         Some((conn, length))
     }
@@ -470,13 +478,13 @@ impl Client {
     /// Exhausts the connection's keys, as four billion frames would.
     #[cfg(test)]
     pub(crate) fn wear_out(&mut self) {
-        self.talk.line.wear_out();
+        self.connection.channel.wear_out();
     }
 
     /// The next event.
     pub fn poll_event(&mut self) -> Option<Event> {
         if let Some(&Event::Answered { id, .. }) = self.events.front() {
-            self.requests.told(id);
+            self.requests.mark_reported(id);
         }
         self.events.pop_front()
     }
@@ -488,21 +496,21 @@ impl Client {
         }
         match self.connected_to() {
             Some(_) => Link::Connected,
-            None => self.seek.link(),
+            None => self.reconnect.link(),
         }
     }
 
     /// The remote server that is still connected, but has not answered a ping in time.
     pub fn silent_server(&self) -> Option<Ballot> {
         let (server, _) = self.connected_to().filter(|(_, addr)| addr.is_some())?;
-        self.talk.is_doubted.then_some(server)
+        self.connection.is_suspected.then_some(server)
     }
 
     /// When the current or lost server last responded.
     pub const fn heard(&self) -> Instant {
         match self.phase {
-            Phase::Connected { .. } => self.talk.heard,
-            _ => self.seek.heard,
+            ConnPhase::Connected { .. } => self.connection.heard,
+            _ => self.reconnect.heard,
         }
     }
 
@@ -510,20 +518,20 @@ impl Client {
     pub fn connected_to(&self) -> Option<(Ballot, Option<SocketAddr>)> {
         // A welcome is accepted only from the server of the target.
         match &self.phase {
-            Phase::Connected { to } => Some((to.server, to.addr)),
+            ConnPhase::Connected { to } => Some((to.server, to.addr)),
             _ => None,
         }
     }
 
     /// Whether this node's own server has answered the greeting. A refusal counts as an answer.
-    pub(crate) fn is_answered_here(&self) -> bool {
-        matches!(self.connected_to(), Some((_, None))) || self.admission.refused_here
+    pub(crate) fn has_local_response(&self) -> bool {
+        matches!(self.connected_to(), Some((_, None))) || self.admission.refused_locally
     }
 
     /// Whether this node was never admitted, and the server at the published address seems not to be the
     /// one that the superblock names.
     pub(crate) const fn meets_unknown_server(&self) -> bool {
-        self.admission.is_rebuffed && self.admission.welcome.is_none()
+        self.admission.handshake_rejected && self.admission.welcome.is_none()
     }
 
     /// The newest welcome: whether the node was ever admitted, and as what.

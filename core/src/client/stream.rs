@@ -2,7 +2,7 @@
 //! `Caller`, such as the store client, supplies their contents, and starts a new stream on each
 //! connection.
 
-use super::{Client, Parting, Phase};
+use super::{Client, ConnPhase, Parting};
 use crate::format::wire::{Command, RequestId};
 use crate::platform::net::ConnId;
 use crate::platform::time::Instant;
@@ -12,7 +12,7 @@ impl Client {
     /// The connection of the stream, once a server has welcomed this client.
     pub(crate) const fn stream_conn(&self) -> Option<ConnId> {
         match self.phase {
-            Phase::Connected { to } => Some(to.conn),
+            ConnPhase::Connected { to } => Some(to.conn),
             _ => None,
         }
     }
@@ -24,7 +24,7 @@ impl Client {
         caller: &mut dyn Caller,
         buffer: &mut [u8],
     ) -> Option<usize> {
-        if !core::mem::replace(&mut self.talk.has_stream, true) {
+        if !core::mem::replace(&mut self.connection.has_stream, true) {
             caller.begin_stream();
         }
         let mut body: FrameBuffer = [0; _];
@@ -32,7 +32,7 @@ impl Client {
         let length = self
             .frame(Command::STREAM, false, RequestId(0), &body[..length])
             .encode(buffer)?;
-        let encrypted = self.talk.line.encrypt(buffer, length);
+        let encrypted = self.connection.channel.encrypt(buffer, length);
         if encrypted.is_none() {
             self.disconnect(now, Parting::Broke);
         }

@@ -8,7 +8,7 @@ mod waiting;
 use std::vec::Vec;
 
 use super::{Link, Parting};
-use crate::bounds::{LOST_TIME, LOST_WAIT_MAX, LOST_WAIT_MIN, LOST_WAIT_PART, MESSAGE_BYTES_MAX};
+use crate::bounds::{LOST_TIME, LOST_WAIT_DIVISOR, LOST_WAIT_MAX, LOST_WAIT_MIN, MESSAGE_BYTES_MAX};
 use crate::format::ids::{Ballot, Mark, Term, VolumeKey};
 use crate::platform::disk::DiskError;
 use crate::platform::event::{Event, Fault, Unmounted};
@@ -60,7 +60,7 @@ fn the_keys_of_a_connection_go_with_it() {
         let mut world = World::with_voters(1, 1);
         let plain = world.plain();
         world.settle();
-        let has_keys = |world: &World| world.nodes[plain].client.talk.line.is_open();
+        let has_keys = |world: &World| world.nodes[plain].client.connection.channel.is_open();
         assert!(world.is_connected(plain) && has_keys(&world), "{way}");
         go(&mut world, plain);
         assert!(!world.is_connected(plain) && !has_keys(&world), "{way}");
@@ -176,7 +176,7 @@ fn a_lost_server_is_tried_at_once_and_then_more_and_more_slowly() {
     let (mut tries, reads) = (0, world.disk.reads);
     while world.now.since(lost_at) < Duration::from_secs(8) {
         let next = world.nodes[plain].client.next_deadline().unwrap();
-        let lasted = Duration(world.now.since(lost_at).0 / LOST_WAIT_PART);
+        let lasted = Duration(world.now.since(lost_at).0 / LOST_WAIT_DIVISOR);
         let (wait, longest) = (next.since(world.now), lasted.clamp(LOST_WAIT_MIN, LOST_WAIT_MAX));
         // Each mount shortens this wait by its own random fraction.
         assert!(

@@ -1,7 +1,7 @@
 //! All of the client's deadlines. Each is computed from the current state rather than stored, so a state
 //! change cannot leave a stale timer behind.
 
-use super::{Client, Phase};
+use super::{Client, ConnPhase};
 use crate::bounds::VOTER_PINGS_PER_SILENCE;
 use crate::platform::time::{Duration, Instant};
 use crate::session::ping_times;
@@ -11,24 +11,24 @@ use crate::superblock::SuperView;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Timer {
     /// The next connection attempt.
-    Try,
+    Retry,
     /// The connection or the welcome is late.
-    Arrival,
+    Join,
     /// The next ping, which waits for the previous pong. So if only the direction towards the client is
     /// cut, the server receives nothing either, and checks the doorbell.
     Ping,
     /// The server has not answered a ping in time.
-    Doubt,
+    Suspect,
     /// The client checks whether a suspected server has a successor.
-    Look,
+    SuccessorCheck,
     /// The server was unresponsive for so long that the client closes the connection.
-    Silence,
+    Disconnect,
 }
 
 impl Client {
     /// [`Instant::NEVER`] for a timer that does not run.
     pub(super) fn due_at(&self, timer: Timer) -> Instant {
-        let (talk, ping_ms) = (&self.talk, self.admission.ping_ms());
+        let (connection, ping_ms) = (&self.connection, self.admission.ping_ms());
         // A voter's ping interval shows the server's setting. The longer of the two counts.
         let votes = self.leaving.is_none()
             && self
@@ -38,15 +38,15 @@ impl Client {
                 .is_some_and(|welcome| welcome.voter);
         let servers_us = u32::from(ping_ms) * 1_000 * u32::from(VOTER_PINGS_PER_SILENCE) * u32::from(votes);
         let silence_max = self.config.silence_max.max(Duration(servers_us.into()));
-        let silent_from = talk.heard + talk.paused;
+        let silent_from = connection.heard + connection.paused;
         match (&self.phase, timer) {
-            (Phase::Seeking, Timer::Try) => self.seek.next_try,
-            (Phase::Connecting { until, .. } | Phase::Greeting { until, .. }, Timer::Arrival) => *until,
-            (Phase::Connected { .. }, Timer::Ping) if talk.heard >= talk.pinged => {
-                talk.pinged + Duration::from_millis(ping_ms.into())
+            (ConnPhase::Seeking, Timer::Retry) => self.reconnect.next_try,
+            (ConnPhase::Connecting { until, .. } | ConnPhase::Greeting { until, .. }, Timer::Join) => *until,
+            (ConnPhase::Connected { .. }, Timer::Ping) if connection.heard >= connection.pinged => {
+                connection.pinged + Duration::from_millis(ping_ms.into())
             }
-            (Phase::Connected { .. }, Timer::Doubt) => {
-                let detection = self.directory.detection;
+            (ConnPhase::Connected { .. }, Timer::Suspect) => {
+                let detection = self.discovery.detection;
                 let setting = if detection.is_short() && !votes {
                     Duration(detection.micros().into())
                 } else {
@@ -54,8 +54,8 @@ impl Client {
                 };
                 silent_from + ping_times::doubt(setting, ping_ms)
             }
-            (Phase::Connected { .. }, Timer::Look) => talk.look_at,
-            (Phase::Connected { .. }, Timer::Silence) => {
+            (ConnPhase::Connected { .. }, Timer::SuccessorCheck) => connection.check_at,
+            (ConnPhase::Connected { .. }, Timer::Disconnect) => {
                 silent_from + ping_times::patience(silence_max, ping_ms)
             }
             _ => Instant::NEVER,
@@ -66,11 +66,13 @@ impl Client {
     const fn waking(&self) -> &'static [Timer] {
         match self.phase {
             // The end of the read wakes the node.
-            Phase::Seeking if self.directory.awaits_reading => &[],
-            Phase::Seeking => &[Timer::Try],
-            Phase::Connecting { .. } | Phase::Greeting { .. } => &[Timer::Arrival],
-            Phase::Connected { .. } if self.talk.is_doubted => &[Timer::Ping, Timer::Look, Timer::Silence],
-            Phase::Connected { .. } => &[Timer::Ping, Timer::Doubt],
+            ConnPhase::Seeking if self.discovery.awaits_reading => &[],
+            ConnPhase::Seeking => &[Timer::Retry],
+            ConnPhase::Connecting { .. } | ConnPhase::Greeting { .. } => &[Timer::Join],
+            ConnPhase::Connected { .. } if self.connection.is_suspected => {
+                &[Timer::Ping, Timer::SuccessorCheck, Timer::Disconnect]
+            }
+            ConnPhase::Connected { .. } => &[Timer::Ping, Timer::Suspect],
         }
     }
 

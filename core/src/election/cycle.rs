@@ -5,8 +5,8 @@
 //! A write that fails may still land for W (`write_time_max`), so no region write follows it until then (R2).
 
 use crate::bounds::{
-    ASKING_TIME, BLOCK_BYTES, COLLECT_AGE_MAX, CYCLE_PAUSE, HELPERS_MAX, LEFT_OUT_MAX, LONELY_PAUSE_MAX,
-    MUCH_SLOWER, REGION_BLOCKS, RETRY_PAUSE, SEAL_BLOCKS, STANDBY_PAUSE, VOTERS_MAX,
+    ACTIVITY_WINDOW, BLOCK_BYTES, COLLECT_AGE_MAX, CYCLE_PAUSE, HELPERS_MAX, LEFT_OUT_MAX,
+    LONE_VOTER_PAUSE_MAX, MUCH_SLOWER, REGION_BLOCKS, RETRY_PAUSE, SEAL_BLOCKS, STANDBY_PAUSE, VOTERS_MAX,
 };
 use crate::election::rules::seal::Blocks;
 use crate::election::rules::votes::{CYCLES_MAX, Peer};
@@ -19,14 +19,14 @@ use crate::safety::{self, Rule};
 use crate::superblock::SuperStore;
 
 use super::Election;
-use super::region_reader::Progress;
-use super::stages::{Next, Stage, Transition};
+use super::region_reader::CollectProgress;
+use super::stages::{Next, Transition, VoterStage};
 use super::voter::Voter;
 
 /// The disk operation that is due or in flight. At most one write is outstanding, and the next one is
 /// based on a collect or probe that began after it completed (R2).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(super) enum Step {
+pub(super) enum CycleStep {
     /// Waits until this time.
     Pause(Instant),
     /// A write failed or timed out: it counts as outstanding until W has passed (R2).
@@ -62,22 +62,22 @@ pub(super) enum Step {
 impl Election {
     /// Ends a pause early.
     pub(super) fn wake(&mut self, now: Instant) {
-        if let Step::Pause(at) = &mut self.step {
+        if let CycleStep::Pause(at) = &mut self.step {
             *at = now.min(*at);
         }
     }
 
     pub(super) fn pause(&mut self, now: Instant, pause: Duration) {
-        self.step = Step::Pause(now + pause);
+        self.step = CycleStep::Pause(now + pause);
     }
 
-    pub(super) fn go_on(&mut self, now: Instant, (stage, next): &Transition) {
+    pub(super) fn apply_transition(&mut self, now: Instant, (stage, next): &Transition) {
         if let Some(stage) = stage {
             self.stage = *stage;
         }
-        if now < self.mute_until && !matches!(self.stage, Stage::Lead(_)) {
+        if now < self.no_writes_until && !matches!(self.stage, VoterStage::Lead(_)) {
             // Only a leader keeps reading while its failed write may still land.
-            self.step = Step::Hold(self.mute_until);
+            self.step = CycleStep::Hold(self.no_writes_until);
             return;
         }
         self.take_step(now, *next);
@@ -87,30 +87,30 @@ impl Election {
         match next {
             // Pauses shrink to zero just before a clock may wrap. A stop does no I/O between its pauses,
             // so it is exempt: it would spin.
-            Next::Pause(pause) if matches!(self.stage, Stage::Stop(_)) => self.pause(now, pause),
-            Next::Pause(pause) => self.pause(now, pause.min(now.vigil().since(now))),
-            Next::Sleep => self.step = Step::Pause(Instant::NEVER),
-            Next::ReadSuper => self.step = Step::SuperDue { after: false },
-            Next::ReadSuperAgain => self.step = Step::SuperDue { after: true },
+            Next::Pause(pause) if matches!(self.stage, VoterStage::Stop(_)) => self.pause(now, pause),
+            Next::Pause(pause) => self.pause(now, pause.min(now.wrap_watch_start().since(now))),
+            Next::Sleep => self.step = CycleStep::Pause(Instant::NEVER),
+            Next::ReadSuper => self.step = CycleStep::SuperDue { after: false },
+            Next::ReadSuperAgain => self.step = CycleStep::SuperDue { after: true },
             Next::Collect => self.begin_collect(now),
             Next::Vote if self.voter.seen.may_write => match self.choose_block() {
-                Some(index) => self.step = Step::WriteDue(index),
+                Some(index) => self.step = CycleStep::WriteDue(index),
                 None => self.pause(now, RETRY_PAUSE),
             },
-            Next::Vote if now >= self.mute_until => self.begin_collect(now),
-            Next::Vote | Next::Bell => self.step = Step::BellDue,
-            Next::Update => self.step = Step::SuperWrite,
+            Next::Vote if now >= self.no_writes_until => self.begin_collect(now),
+            Next::Vote | Next::ReadBell => self.step = CycleStep::BellDue,
+            Next::Update => self.step = CycleStep::SuperWrite,
             Next::Claimed => self.pause(now, Duration::ZERO),
         }
     }
 
     pub(super) fn step_poll(&mut self, now: Instant) {
         match self.step {
-            Step::Pause(at) | Step::Hold(at) if at <= now => {
-                self.step = Step::Pause(now);
+            CycleStep::Pause(at) | CycleStep::Hold(at) if at <= now => {
+                self.step = CycleStep::Pause(now);
                 self.begin(now);
             }
-            Step::Reread(at) if at <= now => self.step = Step::Collect,
+            CycleStep::Reread(at) if at <= now => self.step = CycleStep::Collect,
             _ => {}
         }
     }
@@ -118,34 +118,34 @@ impl Election {
     /// Begins the work that is due after a pause.
     fn begin(&mut self, now: Instant) {
         self.cycle_began = now;
-        let wanted = self.voter.told.wanted;
+        let wanted = self.voter.inputs.wanted;
         let voter = &mut self.voter;
-        if matches!(self.stage, Stage::Off) && wanted {
-            self.stage = Stage::enter(now, voter);
+        if matches!(self.stage, VoterStage::Off) && wanted {
+            self.stage = VoterStage::enter(now, voter);
         }
         // With no ballot to void, leave even if the device is unreadable or the log is full.
         let stuck = voter.disk_failing || voter.seen.overflow.is_partial;
         if stuck && !wanted && self.stage.ballot().is_none() && !voter.published.void_due {
-            self.stage = Stage::Off;
+            self.stage = VoterStage::Off;
         }
-        let turn = match &mut self.stage {
-            Stage::Off | Stage::Abandoned(_) => (None, Next::Sleep),
-            Stage::Lead(lead) => (None, lead.next_look(now, &mut self.voter)),
-            Stage::Stop(stop) => stop.next_try(now, &mut self.voter),
-            stage if self.voter.reads_only_the_region(now, stage) => match self.block_to_probe(now) {
-                Some(index) => return self.step = Step::ProbeDue(index),
+        let transition = match &mut self.stage {
+            VoterStage::Off | VoterStage::Abandoned(_) => (None, Next::Sleep),
+            VoterStage::Lead(lead) => (None, lead.next_check(now, &mut self.voter)),
+            VoterStage::Stop(stop) => stop.next_try(now, &mut self.voter),
+            stage if self.voter.skips_superblock(now, stage) => match self.block_to_probe(now) {
+                Some(index) => return self.step = CycleStep::ProbeDue(index),
                 None => (None, Next::Collect),
             },
             // The seal has shown all predecessors, so the claim needs no further collect. A lease counts
             // from the latest collect, which must therefore have completed.
-            Stage::Silence(silence)
+            VoterStage::Silence(silence)
                 if wanted && silence.is_over(&self.voter) && self.voter.seen.seal.has_completed() =>
             {
-                silence.go_on(now, &mut self.voter)
+                silence.advance(now, &mut self.voter)
             }
             _ => (None, Next::ReadSuper),
         };
-        self.go_on(now, &turn);
+        self.apply_transition(now, &transition);
     }
 
     pub(super) fn begin_collect(&mut self, now: Instant) {
@@ -153,15 +153,15 @@ impl Election {
         seen.collect_began = now;
         seen.may_write = false;
         seen.begin_merge(self.stage.ballot().is_some());
-        seen.look_for_holders();
+        seen.begin_purge_scan();
         self.collect.begin(seen.seal.invalid_blocks());
         if safety::left_out(Rule::MergeAllTerms) {
             seen.log.clear();
         }
-        let void = self.voter.published.void_spreads.map(|(ballot, _)| ballot);
+        let void = self.voter.published.void_to_erase.map(|(ballot, _)| ballot);
         let target = self.stage.ballot_in_log().or(void).or_else(|| seen.log.highest());
         seen.seal.begin(target);
-        self.step = Step::Collect;
+        self.step = CycleStep::Collect;
     }
 
     /// The next disk request; a write is put into `buffer`.
@@ -171,7 +171,7 @@ impl Election {
         supers: &mut SuperStore,
         buffer: &mut [u8],
     ) -> Option<DiskRequest> {
-        if let Step::SuperDue { after } = self.step {
+        if let CycleStep::SuperDue { after } = self.step {
             self.begin_reading(now, supers, after);
         }
         let limit = self.voter.config.write_time_max;
@@ -189,50 +189,50 @@ impl Election {
             limit,
         };
         let request = match self.step {
-            Step::Super { .. } => {
-                let id = self.ids.draw();
+            CycleStep::Super { .. } => {
+                let id = self.ids.next_id();
                 supers.poll_read(id, limit)
             }
-            Step::Collect => {
-                let id = self.ids.draw();
+            CycleStep::Collect => {
+                let id = self.ids.next_id();
                 let transfer = self.voter.config.transfer_blocks as usize;
                 let (first, count) = self.collect.request(now, id, transfer)?;
                 Some(read(id, self.voter.seen.region_block(first)?, count as u32))
             }
-            Step::ProbeDue(index) => {
-                let id = self.ids.draw();
-                self.step = Step::Probe(id, index);
+            CycleStep::ProbeDue(index) => {
+                let id = self.ids.next_id();
+                self.step = CycleStep::Probe(id, index);
                 Some(read(id, self.voter.seen.region_block(index)?, 1))
             }
             // This voter was frozen since its collect, and may have lost its voter slot (A5).
-            Step::WriteDue(_) if now.since(self.voter.seen.collect_began) >= COLLECT_AGE_MAX => {
+            CycleStep::WriteDue(_) if now.since(self.voter.seen.collect_began) >= COLLECT_AGE_MAX => {
                 self.voter.seen.may_write = false;
                 self.voter.seen.seal.fail();
                 self.pause(now, Duration::ZERO);
                 None
             }
-            Step::WriteDue(index) => {
+            CycleStep::WriteDue(index) => {
                 let is_merged: bool = self.voter.seen.overflow.writable().has(index);
                 assert!(is_merged, "R12: a write keeps all entries of its block");
-                let id = self.ids.draw();
+                let id = self.ids.next_id();
                 let first = self.encode_vote(index, &mut buffer[..BLOCK_BYTES])?;
                 self.voter.seen.may_write = safety::left_out(Rule::OneWrite);
-                self.step = Step::Write(id);
+                self.step = CycleStep::Write(id);
                 Some(write(id, first))
             }
-            Step::RingDue => {
-                let id = self.ids.draw();
+            CycleStep::RingDue => {
+                let id = self.ids.next_id();
                 let first = self.encode_ring(&mut buffer[..BLOCK_BYTES])?;
-                self.step = Step::Ring(id);
+                self.step = CycleStep::Ring(id);
                 Some(write(id, first))
             }
-            Step::BellDue => {
-                let id = self.ids.draw();
+            CycleStep::BellDue => {
+                let id = self.ids.next_id();
                 let first = self.voter.seen.volume?.doorbell;
-                self.step = Step::Bell(id);
+                self.step = CycleStep::Bell(id);
                 Some(read(id, first, 1))
             }
-            Step::SuperWrite => self.request_super_write(now, supers, buffer),
+            CycleStep::SuperWrite => self.request_super_write(now, supers, buffer),
             _ => None,
         };
         if request.is_some() {
@@ -246,27 +246,27 @@ impl Election {
     pub fn handle_disk(&mut self, now: Instant, supers: &mut SuperStore, id: IoId, outcome: DiskOutcome<'_>) {
         let took = now.since(self.io_began);
         match self.step {
-            Step::Super { after } => self.handle_reading(now, supers, id, outcome, after),
-            Step::Collect => {
+            CycleStep::Super { after } => self.handle_reading(now, supers, id, outcome, after),
+            CycleStep::Collect => {
                 let Some(result) = self.collect.handle(now, id, outcome, &mut self.voter) else {
                     return;
                 };
                 self.voter.pace.io_took(now, took);
                 match result {
-                    Ok(Progress::Read) => {}
-                    Ok(Progress::Pause(pause)) => self.step = Step::Reread(now + pause),
-                    Ok(Progress::Complete) => self.collected(now),
+                    Ok(CollectProgress::Read) => {}
+                    Ok(CollectProgress::Pause(pause)) => self.step = CycleStep::Reread(now + pause),
+                    Ok(CollectProgress::Complete) => self.collected(now),
                     Err(error) => self.read_failed(now, Some(error)),
                 }
             }
-            Step::Probe(issued, index) if issued == id => self.probed(now, index, outcome),
-            Step::Write(issued) if issued == id => self.write_ended(now, outcome, took, false),
-            Step::Ring(issued) if issued == id => self.write_ended(now, outcome, took, true),
-            Step::Bell(issued) if issued == id => {
+            CycleStep::Probe(issued, index) if issued == id => self.probed(now, index, outcome),
+            CycleStep::Write(issued) if issued == id => self.write_ended(now, outcome, took, false),
+            CycleStep::Ring(issued) if issued == id => self.write_ended(now, outcome, took, true),
+            CycleStep::Bell(issued) if issued == id => {
                 self.voter.pace.io_took(now, took);
                 self.bell_read(now, outcome);
             }
-            Step::SuperWrite => self.handle_update(now, supers, id, outcome),
+            CycleStep::SuperWrite => self.handle_update(now, supers, id, outcome),
             _ => {}
         }
     }
@@ -288,9 +288,9 @@ impl Election {
             .seen
             .advance_purge(now, voter.victims_write_time, seals, may_evict);
         // R2: a collect that began while a failed write could still land permits no write.
-        voter.seen.may_write = voter.seen.collect_began >= self.mute_until;
-        let turn = self.stage.decide(now, &mut self.voter);
-        self.go_on(now, &turn);
+        voter.seen.may_write = voter.seen.collect_began >= self.no_writes_until;
+        let transition = self.stage.decide(now, &mut self.voter);
+        self.apply_transition(now, &transition);
         self.voter.seen.peers.settle();
     }
 
@@ -303,7 +303,7 @@ impl Election {
         let spreads_void = self.voter.has_void_to_overwrite();
         let seal = &self.voter.seen.seal;
         let writable: Blocks = self.voter.seen.overflow.writable();
-        let mut damage = seal.damage().or(self.collect.lasting());
+        let mut damage = seal.damage().or(self.collect.persistently_bad());
         // After a failed write a voter seems dead for W (R2), and a leader may be fenced for that.
         // So the owner of a sealed ballot keeps to one good block, and leaves repairs to others.
         let is_careful = self.stage.is_sealed() && seal.carriers().count() >= SEAL_BLOCKS;
@@ -341,7 +341,7 @@ impl Election {
         if ring {
             self.stage.has_rung(now);
         } else {
-            if let Stage::Lead(lead) = &mut self.stage {
+            if let VoterStage::Lead(lead) = &mut self.stage {
                 lead.plan_refresh(now, voter);
             }
             // Timeouts must allow for a collect, so a cycle with a probe is not measured.
@@ -350,14 +350,14 @@ impl Election {
             }
             voter.published.void_due = false;
             voter.published.wrote = true;
-            self.mute_until = Instant(0);
+            self.no_writes_until = Instant(0);
         }
         match &self.stage {
-            Stage::Lead(lead) if voter.told.facts.serving => {
+            VoterStage::Lead(lead) if voter.inputs.facts.serving => {
                 let next = lead.wrote(now, voter);
                 self.take_step(now, next);
             }
-            stage if !ring && stage.wants_to_ring(now, voter) => self.step = Step::RingDue,
+            stage if !ring && stage.wants_to_ring(now, voter) => self.step = CycleStep::RingDue,
             stage => {
                 let pause = voter.pause(now, stage);
                 self.take_step(now, Next::Pause(pause));
@@ -367,7 +367,7 @@ impl Election {
 
     /// The time after which a write that has just failed cannot land. W counts from now, because
     /// the process may have been frozen between the request and the write.
-    pub(super) fn over_at(&self, now: Instant) -> Instant {
+    pub(super) fn write_expiry(&self, now: Instant) -> Instant {
         let outstanding = if safety::holds(Rule::OneWrite) {
             self.voter.config.write_time_max
         } else {
@@ -379,14 +379,14 @@ impl Election {
     fn write_failed(&mut self, now: Instant, first: BlockNo, error: DiskError) {
         self.disk_fault(first, true, error);
         self.voter.seen.seal.fail();
-        let again = self.mute_until != Instant(0);
-        self.mute_until = self.over_at(now);
-        if matches!(self.stage, Stage::Lead(_)) && !again {
+        let again = self.no_writes_until != Instant(0);
+        self.no_writes_until = self.write_expiry(now);
+        if matches!(self.stage, VoterStage::Lead(_)) && !again {
             // A single block may be bad. The leader keeps serving, and tries another block after W.
             self.pause(now, Duration::ZERO);
             return self.leader_read_failed(now);
         }
-        self.step = Step::Hold(self.mute_until);
+        self.step = CycleStep::Hold(self.no_writes_until);
         self.leader_failed(now);
     }
 
@@ -401,17 +401,17 @@ impl Election {
 
     pub(super) fn disk_fault(&mut self, first: BlockNo, write: bool, error: DiskError) {
         if !self.voter.disk_failing {
-            self.voter.tell(Event::Fault(Fault::Disk { first, write, error }));
+            self.voter.emit(Event::Fault(Fault::Disk { first, write, error }));
         }
         self.voter.disk_failing = true;
     }
 
     fn leader_read_failed(&mut self, now: Instant) {
-        if let Stage::Lead(lead) = &mut self.stage
+        if let VoterStage::Lead(lead) = &mut self.stage
             && lead.read_failed()
         {
             // Writes of this host's program may have failed as well, and may still land.
-            self.voter.victims_quiet_at = self.voter.victims_quiet_at.max(self.over_at(now));
+            self.voter.victims_quiet_at = self.voter.victims_quiet_at.max(self.write_expiry(now));
             self.leader_failed(now);
         }
     }
@@ -419,7 +419,7 @@ impl Election {
     /// Stops a leader whose device fails. Its server closes all connections at once. The ballot
     /// stays live until the device works again or a successor silences it.
     fn leader_failed(&mut self, now: Instant) {
-        if matches!(self.stage, Stage::Lead(_)) {
+        if matches!(self.stage, VoterStage::Lead(_)) {
             self.voter.disk_failing = true;
             self.stop_leading(now);
         }
@@ -444,7 +444,7 @@ impl Election {
         };
         self.voter.disk_failing = false;
         let next = match &mut self.stage {
-            Stage::Lead(lead) => lead.bell_seen(now, bell, &mut self.voter),
+            VoterStage::Lead(lead) => lead.bell_seen(now, bell, &mut self.voter),
             _ => Next::AT_ONCE,
         };
         self.take_step(now, next);
@@ -454,7 +454,7 @@ impl Election {
 impl Voter {
     /// Whether the last collect found this node's void ballot in a block. Counts one write.
     fn has_void_to_overwrite(&mut self) -> bool {
-        let Some((ballot, writes)) = self.published.void_spreads else {
+        let Some((ballot, writes)) = self.published.void_to_erase else {
             return false;
         };
         if self.seen.seal.target() != Some(ballot) {
@@ -462,24 +462,24 @@ impl Voter {
         }
         let left = writes.saturating_sub(1);
         let some = left > 0 && self.seen.seal.carriers().count() > 0;
-        self.published.void_spreads = some.then_some((ballot, left));
+        self.published.void_to_erase = some.then_some((ballot, left));
         some
     }
 
     /// Whether this voter helps to seal another's ballot. Many helpers would overload the disk.
     fn helps_to_seal(&self, now: Instant) -> bool {
         let rival = self.seen.rival();
-        rival.is_some_and(|rival| !self.seen.is_sealed_elsewhere(rival)) && self.are_few(now)
+        rival.is_some_and(|rival| !self.seen.is_sealed_elsewhere(rival)) && self.has_few_peers(now)
     }
 
     /// Whether the next cycle skips the superblock, which is read after the seal anyway (R6). One
     /// cycle in 64 still reads it, and so does the cycle after a failure. Only there does a
     /// candidate learn that `silent_up_to` covers its ballot, so that its seal cannot succeed.
-    fn reads_only_the_region(&self, now: Instant, stage: &Stage) -> bool {
+    fn skips_superblock(&self, now: Instant, stage: &VoterStage) -> bool {
         let seals = match stage {
-            Stage::Candidate(_) | Stage::Seal(_) => true,
-            Stage::Follow(_) => self.helps_to_seal(now),
-            Stage::Ask(ask) => ask.is_in_haste(now, self),
+            VoterStage::Candidate(_) | VoterStage::Seal(_) => true,
+            VoterStage::Follow(_) => self.helps_to_seal(now),
+            VoterStage::PreVote(ask) => ask.expects_votes(now, self),
             _ => false,
         };
         let due = self.published.write_nr.0.is_multiple_of(REGION_BLOCKS as u64);
@@ -490,7 +490,7 @@ impl Voter {
     /// The cycle time of a much slower voter that is sealing its ballot. A seal needs blocks that
     /// stay the same between two collects, so frequent writes would prevent it.
     fn slow_sealer(&self, now: Instant) -> Option<Duration> {
-        let lately = now.back(ASKING_TIME);
+        let lately = now.back(ACTIVITY_WINDOW);
         let seals = |peer: &&Peer| peer.takes_part(lately) && peer.taking_over().is_some() && !peer.sealed();
         let cycles = self.seen.peers.iter().filter(seals).map(Peer::cycle);
         let slowest = cycles.fold(Duration::ZERO, Duration::max);
@@ -498,54 +498,58 @@ impl Voter {
     }
 
     /// Whether the active voters are too few to overload the disk.
-    fn are_few(&self, now: Instant) -> bool {
+    fn has_few_peers(&self, now: Instant) -> bool {
         self.seen.peers.count_active(self.recently(now)) <= HELPERS_MAX
     }
 
     /// The pause between two cycles. It is zero during an election, and long for a lone voter.
-    fn pause(&mut self, now: Instant, stage: &Stage) -> Duration {
+    fn pause(&mut self, now: Instant, stage: &VoterStage) -> Duration {
         let short = CYCLE_PAUSE + CYCLE_PAUSE.drawn(self.random());
         if let (None, Some(cycle)) = (stage.ballot(), self.slow_sealer(now)) {
             // Writes help the ballot to spread. After that they only disturb the seal.
             let has_spread = self.seen.seal.carriers().count() >= SEAL_BLOCKS + VOTERS_MAX;
             return cycle
-                .min(if has_spread { CYCLES_MAX } else { ASKING_TIME })
+                .min(if has_spread { CYCLES_MAX } else { ACTIVITY_WINDOW })
                 .max(short);
         }
-        let lonely = |since| Duration(now.since(since).0 / 64).clamp(short, LONELY_PAUSE_MAX);
+        let lone_pause = |since| Duration(now.since(since).0 / 64).clamp(short, LONE_VOTER_PAUSE_MAX);
         match stage {
-            Stage::Claim(_) if self.failed_writes.may_outdate_reading() => short,
-            Stage::Seal(_)
-                if self.told.holds_back
+            VoterStage::Claim(_) if self.failed_writes.may_outdate_reading() => short,
+            VoterStage::Seal(_)
+                if self.inputs.holds_back
                     && self.seen.seal.target() == stage.ballot()
                     && self.seen.seal.is_sealed() =>
             {
-                if self.is_in_company(now) {
+                if self.has_active_peer(now) {
                     short
                 } else {
-                    ASKING_TIME
+                    ACTIVITY_WINDOW
                 }
             }
-            Stage::Seal(_) | Stage::Claim(_) => Duration::ZERO,
-            Stage::Silence(silence) if silence.is_over(self) => Duration::ZERO,
-            Stage::Stop(_) => RETRY_PAUSE,
-            Stage::Follow(timer) if self.helps_to_seal(now) || self.awaits_hand_over(now, *timer) => {
+            VoterStage::Seal(_) | VoterStage::Claim(_) => Duration::ZERO,
+            VoterStage::Silence(silence) if silence.is_over(self) => Duration::ZERO,
+            VoterStage::Stop(_) => RETRY_PAUSE,
+            VoterStage::Follow(timer) if self.helps_to_seal(now) || self.awaits_hand_over(now, *timer) => {
                 Duration::ZERO
             }
-            Stage::Candidate(_) if self.are_few(now) => Duration::ZERO,
-            Stage::Ask(ask) if ask.is_in_haste(now, self) && self.are_few(now) => Duration::ZERO,
-            Stage::Ask(ask) => {
+            VoterStage::Candidate(_) if self.has_few_peers(now) => Duration::ZERO,
+            VoterStage::PreVote(ask) if ask.expects_votes(now, self) && self.has_few_peers(now) => {
+                Duration::ZERO
+            }
+            VoterStage::PreVote(ask) => {
                 let pause = match ask.is_alone(now, self) {
                     _ if ask.is_standing_by(now, self) => STANDBY_PAUSE,
-                    true if ask.awaits_only_the_leader(now, self) => LONELY_PAUSE_MAX,
-                    true => lonely(ask.since),
+                    true if ask.awaits_only_the_leader(now, self) => LONE_VOTER_PAUSE_MAX,
+                    true => lone_pause(ask.since),
                     false => short,
                 };
                 pause.min(ask.until_dead(now, self))
             }
             // A lone follower may wait for a long time. A departing voter hurries to void its
             // ballot.
-            Stage::Follow(timer) if self.told.wanted && !self.is_in_company(now) => lonely(timer.since),
+            VoterStage::Follow(timer) if self.inputs.wanted && !self.has_active_peer(now) => {
+                lone_pause(timer.since)
+            }
             _ => short,
         }
     }

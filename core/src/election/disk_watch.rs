@@ -8,7 +8,7 @@ use crate::platform::time::{Duration, Instant};
 use crate::superblock::SuperError;
 
 /// An idle voter reads this often.
-const TRY_INTERVAL: Duration = Duration::from_secs(5);
+const IDLE_READ_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Replaces [`IDLE_READ_INTERVAL`] during trouble. Only trouble that lasts this long is reported, which
 /// filters out single errors and host pauses.
@@ -21,7 +21,7 @@ const SLOW_AFTER: Duration = Duration::from_secs(1);
 const HANGS_AFTER: Duration = Duration::from_secs(5);
 
 /// The disk has recovered after this long without trouble, so a flapping disk is reported once.
-const CALM_TIME: Duration = Duration::from_secs(10);
+const RECOVERY_TIME: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct DiskWatch {
@@ -33,7 +33,7 @@ pub(super) struct DiskWatch {
     troubled_from: Instant,
     /// When the last read had trouble.
     troubled_at: Instant,
-    told: Option<DiskTrouble>,
+    reported: Option<DiskTrouble>,
 }
 
 impl DiskWatch {
@@ -42,7 +42,7 @@ impl DiskWatch {
         since: Instant(0),
         troubled_from: Instant::NEVER,
         troubled_at: Instant(0),
-        told: None,
+        reported: None,
     };
 }
 
@@ -68,10 +68,10 @@ impl Election {
             DiskOutcome::Failed(DiskError::Failed) => self.note_trouble(now, DiskTrouble::Fails),
             _ if took > SLOW_AFTER => self.note_trouble(now, DiskTrouble::Slow),
             // A medium error counts as healthy here: the disk did respond.
-            _ if now.since(watch.troubled_at) >= CALM_TIME => {
+            _ if now.since(watch.troubled_at) >= RECOVERY_TIME => {
                 watch.troubled_from = Instant::NEVER;
-                if watch.told.take().is_some() {
-                    self.tell(Event::DiskReturned);
+                if watch.reported.take().is_some() {
+                    self.emit(Event::DiskReturned);
                 }
             }
             _ => {}
@@ -89,9 +89,9 @@ impl Election {
     fn note_trouble(&mut self, now: Instant, trouble: DiskTrouble) {
         let watch = &mut self.disk_watch;
         (watch.troubled_from, watch.troubled_at) = (watch.troubled_from.min(now), now);
-        if now.since(watch.troubled_from) >= RETRY_INTERVAL && watch.told < Some(trouble) {
-            watch.told = Some(trouble);
-            self.tell(Event::Fault(Fault::DiskTrouble(trouble)));
+        if now.since(watch.troubled_from) >= RETRY_INTERVAL && watch.reported < Some(trouble) {
+            watch.reported = Some(trouble);
+            self.emit(Event::Fault(Fault::DiskTrouble(trouble)));
         }
     }
 
@@ -101,7 +101,7 @@ impl Election {
         watch.since
             + match watch.sample {
                 Some(_) => HANGS_AFTER,
-                None if watch.troubled_from == Instant::NEVER => TRY_INTERVAL,
+                None if watch.troubled_from == Instant::NEVER => IDLE_READ_INTERVAL,
                 None => RETRY_INTERVAL,
             }
     }
@@ -120,6 +120,6 @@ impl Election {
 
     /// The trouble that was reported, until the disk recovers.
     pub(crate) const fn disk_trouble(&self) -> Option<DiskTrouble> {
-        self.disk_watch.told
+        self.disk_watch.reported
     }
 }

@@ -5,7 +5,7 @@ use crate::format::ids::{BlockNo, Rid, WriteNr};
 use crate::format::{Doorbell, QuorumHead, VoteKind, encode_entries};
 
 use super::Election;
-use super::stages::Stage;
+use super::stages::VoterStage;
 
 impl Election {
     /// Encodes the vote for block `index` of the region, under a new write number.
@@ -21,14 +21,14 @@ impl Election {
         let entries = seen.entries_to_write().copied();
         encode_entries(&head, entries, at, volume, config.checksum, block);
         seen.seal.wrote(index, config.rid, write_nr);
-        if matches!(self.stage, Stage::Seal(_)) {
+        if matches!(self.stage, VoterStage::Seal(_)) {
             seen.seal.spread_to(index);
         }
         Some(at)
     }
 
     fn head(&self) -> QuorumHead {
-        let (kind, vote_for, round) = self.speech();
+        let (kind, vote_for, round) = self.next_vote();
         let (voter, stage) = (&self.voter, &self.stage);
         // A candidate that is giving up clears this flag, so that others do not wait for it. Its
         // ballot stays live until its fences are answered.
@@ -46,12 +46,12 @@ impl Election {
             won,
             sealed: won && stage.is_sealed(),
             // A leader sets this flag only to ask a reachable voter to take over.
-            unreachable: voter.told.is_cut_off
-                || (voter.yielded.was_alone() && !matches!(stage, Stage::Lead(_))),
+            unreachable: voter.inputs.is_cut_off
+                || (voter.yielded.was_alone() && !matches!(stage, VoterStage::Lead(_))),
             doublings: voter.yielded.next_doublings(voter.seen.collect_began),
             round,
             answer: match stage {
-                Stage::Lead(lead) => lead.answer(voter),
+                VoterStage::Lead(lead) => lead.answer(voter),
                 _ => None,
             },
             cycle: voter.pace.cycle(),
@@ -59,14 +59,14 @@ impl Election {
     }
 
     /// The kind of the next vote, whom it is for, and its round.
-    fn speech(&self) -> (VoteKind, Option<Rid>, u32) {
+    fn next_vote(&self) -> (VoteKind, Option<Rid>, u32) {
         let (me, published) = (self.voter.config.rid, &self.voter.published);
         // A voter's vote for itself ends with its candidacy.
         let vote = published.voted.filter(|&rid| rid != me);
         match &self.stage {
-            Stage::Candidate(_) => (VoteKind::Vote, Some(me), published.round),
-            Stage::Ask(_) => (VoteKind::Ask, Some(me), published.round),
-            Stage::Follow(_) => match self.voter.seen.asker_to_support(published.term) {
+            VoterStage::Candidate(_) => (VoteKind::Vote, Some(me), published.round),
+            VoterStage::PreVote(_) => (VoteKind::Ask, Some(me), published.round),
+            VoterStage::Follow(_) => match self.voter.seen.pre_candidate_to_support(published.term) {
                 Some((asker, round)) => (VoteKind::Yes, Some(asker), round),
                 None => (VoteKind::Vote, vote, published.round),
             },

@@ -12,13 +12,13 @@ mod cycle;
 mod disk_watch;
 mod encode;
 mod failed_writes;
+mod lease;
+mod observed;
 mod overflow;
 mod probe;
 mod purge;
 mod region_reader;
-mod right_to_act;
 pub mod rules;
-mod seen;
 mod stages;
 mod super_steps;
 mod voter;
@@ -28,7 +28,7 @@ mod tests;
 
 use crate::bounds::{ALARM_INTERVAL, DEAD_AFTER_MIN, Limits};
 use crate::format::ids::{Ballot, Rid};
-use crate::platform::config::{Basics, Config, VoterConfig};
+use crate::platform::config::{BaseConfig, Config, VoterConfig};
 use crate::platform::detection::PeerSignal;
 use crate::platform::event::Event;
 use crate::platform::fence::{FenceOutcome, FenceRequest};
@@ -36,10 +36,10 @@ use crate::platform::request_ids::{IoIds, Owner};
 use crate::platform::time::{Duration, Instant};
 use crate::superblock::SuperStore;
 
-use cycle::Step;
+use cycle::CycleStep;
 use disk_watch::DiskWatch;
 use region_reader::Collect;
-use stages::Stage;
+use stages::VoterStage;
 use voter::Voter;
 
 /// Facts about the server that runs under this node's ballot.
@@ -93,18 +93,18 @@ pub enum Eagerness {
 // Large fields come last, because a short offset takes less code.
 #[repr(C)]
 pub struct Election {
-    step: Step,
+    step: CycleStep,
     ids: IoIds,
     cycle_began: Instant,
     io_began: Instant,
     /// If the latest write failed, the time until which it may still land (R2). Otherwise zero.
-    mute_until: Instant,
+    no_writes_until: Instant,
     /// Stands in for a read that a disabled rule skips. The `SuperStore`'s view would be too fresh,
     /// because reads for the client update it.
     #[cfg(feature = "rules-off")]
     last_read: Option<crate::superblock::SuperView>,
     disk_watch: DiskWatch,
-    stage: Stage,
+    stage: VoterStage,
     collect: Collect,
     voter: Voter,
 }
@@ -114,21 +114,21 @@ impl Election {
     // Inlined to build the value in place: a firmware stack cannot hold a second copy.
     #[inline(always)]
     pub fn new(config: &Config, voter: VoterConfig, seed: u64) -> Self {
-        Self::within(config, voter, seed, Limits::ROOM)
+        Self::with_limits(config, voter, seed, Limits::CAPACITY)
     }
 
     /// Like [`new`](Self::new), with explicit limits.
     #[inline(always)]
-    pub(crate) fn within(config: &Config, voter: VoterConfig, seed: u64, limits: Limits) -> Self {
+    pub(crate) fn with_limits(config: &Config, voter: VoterConfig, seed: u64, limits: Limits) -> Self {
         Self {
             voter: Voter::new(config.into(), voter, seed, limits),
-            stage: Stage::Off,
-            step: Step::Pause(Instant::NEVER),
+            stage: VoterStage::Off,
+            step: CycleStep::Pause(Instant::NEVER),
             ids: IoIds::new(Owner::Election),
             collect: Collect::new(),
             cycle_began: Instant(0),
             io_began: Instant(0),
-            mute_until: Instant(0),
+            no_writes_until: Instant(0),
             disk_watch: DiskWatch::NEW,
             #[cfg(feature = "rules-off")]
             last_read: None,
@@ -138,58 +138,58 @@ impl Election {
     /// Sets whether this voter should take part, as it does while it reaches no server. `lost` says
     /// how it lost its last server.
     pub fn set_wanted(&mut self, now: Instant, wanted: bool, lost: Option<Lost>) {
-        let told = &mut self.voter.told;
-        if (told.wanted, told.lost) != (wanted, lost) {
-            (told.wanted, told.lost) = (wanted, lost);
+        let inputs = &mut self.voter.inputs;
+        if (inputs.wanted, inputs.lost) != (wanted, lost) {
+            (inputs.wanted, inputs.lost) = (wanted, lost);
             self.wake(now);
         }
     }
 
     /// Sets whether a server has admitted this voter, which then skips the wait before its first write (A5).
     pub const fn set_admitted(&mut self, admitted: bool) {
-        self.voter.told.admitted = admitted;
+        self.voter.inputs.admitted = admitted;
     }
 
     /// Lets this voter become a candidate on a volume with seats.
     #[cfg(all(feature = "store", feature = "voter"))]
     pub(crate) const fn use_seat(&mut self) {
-        self.voter.told.may_use_seat = true;
+        self.voter.inputs.may_use_seat = true;
     }
 
     /// Declares that leaders write a heartbeat. A candidate gives up when the heartbeat resumes, so it
     /// need not ring the doorbell for its predecessors. A failed ring would block its writes for W.
     pub(crate) const fn rely_on_heartbeat(&mut self) {
-        self.voter.told.has_heartbeat = true;
+        self.voter.inputs.has_heartbeat = true;
     }
 
     /// Makes a leader read the superblock and the region at once.
-    pub(crate) fn look(&mut self, now: Instant) {
-        if let Stage::Lead(lead) = &mut self.stage {
-            lead.doubts_volume = true;
+    pub(crate) fn check_leadership(&mut self, now: Instant) {
+        if let VoterStage::Lead(lead) = &mut self.stage {
+            lead.check_due = true;
             self.wake(now);
         }
     }
 
     /// Sets how soon this voter becomes a candidate.
     pub fn set_eagerness(&mut self, eagerness: Eagerness) {
-        let before = core::mem::replace(&mut self.voter.told.eagerness, eagerness);
+        let before = core::mem::replace(&mut self.voter.inputs.eagerness, eagerness);
         if eagerness == Eagerness::Invited && before != eagerness {
-            self.voter.only_votes.end();
+            self.voter.holdoff.end();
         }
     }
 
     /// Sets whether the platform knows that other hosts cannot reach this one.
     #[cfg_attr(not(feature = "voter"), allow(dead_code))]
     pub(crate) fn set_cut_off(&mut self, now: Instant, is_cut_off: bool) {
-        self.voter.told.is_cut_off = is_cut_off;
+        self.voter.inputs.is_cut_off = is_cut_off;
         if !is_cut_off {
             // Earlier defeats say nothing about the network as it is now.
             self.voter.yielded.reached_others();
         }
         match &mut self.stage {
             // Voters that are backing off see this write, and start a pre-vote at once.
-            Stage::Lead(lead) if is_cut_off => lead.refresh_at = now,
-            Stage::Ask(_) | Stage::BackOff(_) => self.stage = self.voter.follow_anew(now),
+            VoterStage::Lead(lead) if is_cut_off => lead.refresh_at = now,
+            VoterStage::PreVote(_) | VoterStage::BackOff(_) => self.stage = self.voter.become_follower(now),
             _ => {}
         }
         self.wake(now);
@@ -198,13 +198,13 @@ impl Election {
     /// Handles the level of the peer signal, and returns whether it raises an alarm. Only a change from
     /// alive to down does, so a stuck signal has no effect.
     pub(crate) fn set_peer_signal(&mut self, now: Instant, signal: PeerSignal) -> bool {
-        let told = &mut self.voter.told;
-        told.peer_was_alive |= signal == PeerSignal::Alive;
-        let has_fallen = signal == PeerSignal::Down && core::mem::take(&mut told.peer_was_alive);
-        let is_armed = told.alarm_until == Instant(0) || now.since(told.alarm_until) >= ALARM_INTERVAL;
+        let inputs = &mut self.voter.inputs;
+        inputs.peer_was_alive |= signal == PeerSignal::Alive;
+        let has_fallen = signal == PeerSignal::Down && core::mem::take(&mut inputs.peer_was_alive);
+        let is_armed = inputs.alarm_until == Instant(0) || now.since(inputs.alarm_until) >= ALARM_INTERVAL;
         let raises = has_fallen && is_armed && !self.stage.has_won();
         if raises {
-            self.voter.told.alarm_until = self.alarm_end(now);
+            self.voter.inputs.alarm_until = self.alarm_end(now);
             self.wake(now);
         }
         raises
@@ -212,7 +212,7 @@ impl Election {
 
     /// Sets whether a candidate must neither fence nor make the leader yield.
     pub(crate) fn hold_back(&mut self, now: Instant, holds_back: bool) {
-        if core::mem::replace(&mut self.voter.told.holds_back, holds_back) != holds_back {
+        if core::mem::replace(&mut self.voter.inputs.holds_back, holds_back) != holds_back {
             self.wake(now);
         }
     }
@@ -221,7 +221,7 @@ impl Election {
     /// response from the server (`heard`) cancels the alarm.
     #[cfg_attr(not(feature = "voter"), allow(dead_code))]
     pub(crate) fn is_alarmed(&self, now: Instant, heard: Instant) -> bool {
-        self.voter.is_alarmed(now) && self.alarm_end(heard) <= self.voter.told.alarm_until
+        self.voter.is_alarmed(now) && self.alarm_end(heard) <= self.voter.inputs.alarm_until
     }
 
     /// When an alarm expires. Normal failure detection has noticed a real failure by then.
@@ -231,27 +231,27 @@ impl Election {
 
     /// Whether this leader is cut off from the network, and a reachable voter could take over.
     #[cfg_attr(not(feature = "voter"), allow(dead_code))]
-    pub(crate) const fn has_heir(&self) -> bool {
-        matches!(&self.stage, Stage::Lead(lead) if lead.has_heir)
+    pub(crate) const fn has_successor(&self) -> bool {
+        matches!(&self.stage, VoterStage::Lead(lead) if lead.has_successor)
     }
 
     /// Sets whether this voter's disk is a clone of the leader's rather than the same device. It then
     /// never becomes a candidate.
     #[cfg_attr(not(feature = "voter"), allow(dead_code))]
-    pub(crate) const fn set_has_a_copy(&mut self, has_a_copy: bool) {
-        self.voter.told.has_a_copy = has_a_copy;
+    pub(crate) const fn set_disk_is_clone(&mut self, disk_is_clone: bool) {
+        self.voter.inputs.disk_is_clone = disk_is_clone;
     }
 
     /// Whether this voter would become a candidate if there were no leader, and is not cut off.
     pub(crate) fn is_willing(&self, now: Instant) -> bool {
         let voter = &self.voter;
-        voter.eagerness() != Eagerness::Unwilling && !voter.told.is_cut_off && voter.only_votes.is_over(now)
+        voter.eagerness() != Eagerness::Unwilling && !voter.inputs.is_cut_off && voter.holdoff.is_over(now)
     }
 
     /// Whether [`use_seat`](Self::use_seat) was called.
     #[cfg_attr(not(feature = "voter"), allow(dead_code))]
     pub(crate) const fn may_use_seat(&self) -> bool {
-        self.voter.told.may_use_seat
+        self.voter.inputs.may_use_seat
     }
 
     /// This node is connected to another host's server, so it is no longer cut off.
@@ -267,8 +267,8 @@ impl Election {
 
     /// Updates the state of the server that runs under this node's ballot.
     pub fn set_facts(&mut self, now: Instant, facts: LeaderFacts) {
-        let before = core::mem::replace(&mut self.voter.told.facts, facts);
-        if let (true, false, Stage::Lead(lead)) = (facts.serving, before.serving, &mut self.stage) {
+        let before = core::mem::replace(&mut self.voter.inputs.facts, facts);
+        if let (true, false, VoterStage::Lead(lead)) = (facts.serving, before.serving, &mut self.stage) {
             lead.begin_to_serve(now, &self.voter);
         }
         if facts.serving != before.serving {
@@ -281,13 +281,13 @@ impl Election {
         if off {
             self.wake(now);
         }
-        self.voter.told.server_off = off;
+        self.voter.inputs.server_off = off;
     }
 
     /// The ballot under which the server should run.
     pub const fn elected(&self) -> Option<Ballot> {
         match &self.stage {
-            Stage::Lead(lead) => Some(lead.ballot),
+            VoterStage::Lead(lead) => Some(lead.ballot),
             _ => None,
         }
     }
@@ -324,13 +324,13 @@ impl Election {
         self.own().filter(|_| self.stage.is_claimed())
     }
 
-    pub(crate) const fn config(&self) -> &Basics {
+    pub(crate) const fn config(&self) -> &BaseConfig {
         &self.voter.config
     }
 
     /// Queues an event on behalf of the `Mount` or `Elector`.
-    pub(crate) fn tell(&mut self, event: Event) {
-        self.voter.tell(event);
+    pub(crate) fn emit(&mut self, event: Event) {
+        self.voter.emit(event);
     }
 
     /// The predecessors whose fence was confirmed before this node led.
@@ -350,14 +350,14 @@ impl Election {
 
     /// Ends any candidacy or leadership, because this node leaves.
     pub fn leave(&mut self, now: Instant) {
-        self.voter.told.leaves = true;
+        self.voter.inputs.leaves = true;
         self.set_wanted(now, false, None);
         self.resign(now);
     }
 
     /// Begins a clean stop if this node leads.
     pub fn resign(&mut self, now: Instant) {
-        if matches!(self.stage, Stage::Lead(_)) {
+        if matches!(self.stage, VoterStage::Lead(_)) {
             self.stop_leading(now);
         }
     }
@@ -372,20 +372,20 @@ impl Election {
     /// Suspends this node's candidacies, because it won and could not serve. It still votes. The holdoff
     /// grows with each consecutive failure.
     pub fn leave_to_others(&mut self, now: Instant) {
-        self.voter.only_votes.begin(now);
+        self.voter.holdoff.begin(now);
     }
 
     /// Whether this node has failed to serve, and other voters have not had their turn yet. They
     /// may need its vote.
     pub fn gives_others_a_turn(&self, now: Instant) -> bool {
-        let only_votes = &self.voter.only_votes;
-        let waits = matches!(self.stage, Stage::Stop(_)) || only_votes.is_pausing(now);
-        waits && self.voter.is_in_company(now)
+        let only_votes = &self.voter.holdoff;
+        let waits = matches!(self.stage, VoterStage::Stop(_)) || only_votes.is_pausing(now);
+        waits && self.voter.has_active_peer(now)
     }
 
     /// Makes this node only vote from now on, because its server can never serve this volume.
     pub const fn only_vote(&mut self) {
-        self.voter.only_votes.for_good();
+        self.voter.holdoff.make_permanent();
     }
 
     /// Whether the device failed under the leader: its server stops answering at once.
@@ -397,7 +397,7 @@ impl Election {
     /// pings its voters and counts their answers.
     pub const fn bell_since(&self) -> Option<Instant> {
         match &self.stage {
-            Stage::Lead(lead) => lead.bell_since,
+            VoterStage::Lead(lead) => lead.bell_since,
             _ => None,
         }
     }
@@ -405,26 +405,26 @@ impl Election {
     /// Whether this node can neither stop cleanly nor void its ballot. The host must then remount with a
     /// fresh rid.
     pub const fn is_abandoned(&self) -> bool {
-        matches!(self.stage, Stage::Abandoned(_))
+        matches!(self.stage, VoterStage::Abandoned(_))
     }
 
     /// Whether only the last reads and writes of a clean stop are left (R9).
     pub const fn is_stopping(&self) -> bool {
-        matches!(self.stage, Stage::Stop(stop) if stop.fresh)
+        matches!(self.stage, VoterStage::Stop(stop) if stop.drained)
     }
 
     /// Whether this voter takes no part and has no I/O outstanding.
     pub const fn is_off(&self) -> bool {
         matches!(
             (&self.stage, self.step),
-            (Stage::Off | Stage::Abandoned(_), Step::Pause(_))
+            (VoterStage::Off | VoterStage::Abandoned(_), CycleStep::Pause(_))
         )
     }
 
     /// During a pre-vote: the votes for this voter, including its own, and the votes needed.
     pub fn votes_while_asking(&self) -> Option<(u16, u16)> {
         match &self.stage {
-            Stage::Ask(ask) if ask.votes > 0 => Some((ask.votes, self.voter.seen.quorum_count())),
+            VoterStage::PreVote(ask) if ask.votes > 0 => Some((ask.votes, self.voter.seen.quorum_count())),
             _ => None,
         }
     }
@@ -433,14 +433,14 @@ impl Election {
     /// next candidate: it can elect itself, or it takes turns with others while the network is down.
     #[cfg_attr(not(feature = "voter"), allow(dead_code))]
     pub(crate) fn stands_by_alone(&self) -> bool {
-        matches!(&self.stage, Stage::Ask(ask) if ask.is_outvoted())
+        matches!(&self.stage, VoterStage::PreVote(ask) if ask.is_outvoted())
             && (self.voter.seen.quorum_count() == 1 || self.voter.yielded.was_alone())
     }
 
     /// This voter has read in the client table that it was evicted.
     #[cfg_attr(not(feature = "voter"), allow(dead_code))]
     pub(crate) const fn note_eviction(&mut self) {
-        self.voter.told.is_evicted = true;
+        self.voter.inputs.is_evicted = true;
     }
 
     /// Whether this evicted voter should remount now; true only once. After a recent yield it waits,
@@ -448,8 +448,8 @@ impl Election {
     #[cfg_attr(not(feature = "voter"), allow(dead_code))]
     pub(crate) fn take_eviction(&mut self, now: Instant) -> bool {
         let voter = &mut self.voter;
-        let is_due = voter.told.is_evicted && (voter.skips_candidacy || voter.yielded.is_calm(now));
-        voter.told.is_evicted &= !is_due;
+        let is_due = voter.inputs.is_evicted && (voter.skips_candidacy || voter.yielded.is_stable(now));
+        voter.inputs.is_evicted &= !is_due;
         is_due
     }
 
@@ -463,8 +463,8 @@ impl Election {
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub fn poll(&mut self, now: Instant) {
         self.step_poll(now);
-        if let Stage::Lead(lead) = &mut self.stage {
-            lead.tell_lapse(now, &mut self.voter);
+        if let VoterStage::Lead(lead) = &mut self.stage {
+            lead.report_lease_expiry(now, &mut self.voter);
         }
     }
 
@@ -481,7 +481,7 @@ impl Election {
     /// The latest time for the next call of [`poll`](Self::poll).
     pub fn next_deadline(&self) -> Option<Instant> {
         match self.step {
-            Step::Pause(at) | Step::Hold(at) | Step::Reread(at) => at.if_ever(),
+            CycleStep::Pause(at) | CycleStep::Hold(at) | CycleStep::Reread(at) => at.if_ever(),
             _ => None,
         }
     }

@@ -4,8 +4,8 @@
 //! lease, and the next write may replace only a block whose entries were all merged. A winner fences the
 //! ballots that fit, and then *evicts* them from its log, so that the next ones fit.
 
+use super::observed::Observed;
 use super::rules::seal::Blocks;
-use super::seen::Seen;
 use super::voter::Voter;
 use crate::format::ids::{Ballot, Term};
 use crate::platform::event::{Event, Fault};
@@ -51,7 +51,7 @@ impl Overflow {
     }
 }
 
-impl Seen {
+impl Observed {
     /// Starts a collect's merge. If no block fitted last time, a voter without a ballot empties its log.
     /// The first block then fits, which gives it somewhere to write its votes.
     pub(super) fn begin_merge(&mut self, has_ballot: bool) {
@@ -69,7 +69,7 @@ impl Voter {
     /// it read too late. So it collects once more, from the device alone.
     pub(super) fn end_merge(&mut self, now: Instant, own: Option<Ballot>) -> bool {
         let is_partial: bool = self.settle_log(own).is_err();
-        let seen: &mut Seen = &mut self.seen;
+        let seen: &mut Observed = &mut self.seen;
         let was_partial: bool = core::mem::replace(&mut seen.overflow.is_partial, is_partial);
         if !is_partial {
             return true;
@@ -79,7 +79,7 @@ impl Voter {
         seen.overflow.protected = seen.overflow.protected.or(left_out);
         if was_partial && now >= seen.overflow.report_at {
             seen.overflow.report_at = now + REPORT_INTERVAL;
-            self.tell(Event::Fault(Fault::LogFull));
+            self.emit(Event::Fault(Fault::LogFull));
         }
         let acts: bool = was_partial && crate::safety::recovers_from_overflow();
         if !acts {

@@ -5,10 +5,10 @@
 //! the write could erase a log entry (R2).
 
 use super::Election;
-use super::cycle::Step;
+use super::cycle::CycleStep;
 use super::rules::block_choice;
 use super::rules::seal::Blocks;
-use super::stages::Stage;
+use super::stages::VoterStage;
 use crate::bounds::{REGION_BLOCKS, SEAL_BLOCKS};
 use crate::format::RegionBlock;
 use crate::platform::disk::DiskOutcome;
@@ -18,14 +18,15 @@ use crate::safety::{self, Rule};
 impl Election {
     /// The block to probe, unless this cycle needs a collect.
     pub(super) fn block_to_probe(&mut self, now: Instant) -> Option<usize> {
-        let (&Stage::Seal(ballot), voter) = (&self.stage, &mut self.voter) else {
+        let (&VoterStage::Seal(ballot), voter) = (&self.stage, &mut self.voter) else {
             return None;
         };
         // If a collect takes a single request, prefer it: it also shows which blocks other voters have
         // already written for this seal.
-        let collect_pays = voter.config.transfer_blocks as usize >= REGION_BLOCKS && voter.is_in_company(now);
+        let collect_pays =
+            voter.config.transfer_blocks as usize >= REGION_BLOCKS && voter.has_active_peer(now);
         let done = voter.seen.seal.expected_carriers(ballot);
-        let spreads = done.count() < SEAL_BLOCKS && voter.told.wanted && safety::holds(Rule::Seal);
+        let spreads = done.count() < SEAL_BLOCKS && voter.inputs.wanted && safety::holds(Rule::Seal);
         if !spreads
             || collect_pays
             || voter.seen.overflow.is_partial
@@ -45,7 +46,9 @@ impl Election {
     /// Handles the outcome of the probe of block `index`.
     pub(super) fn probed(&mut self, now: Instant, index: usize, outcome: DiskOutcome<'_>) {
         match outcome {
-            DiskOutcome::Read(bytes) if self.is_merged(index, bytes) => self.step = Step::WriteDue(index),
+            DiskOutcome::Read(bytes) if self.is_merged(index, bytes) => {
+                self.step = CycleStep::WriteDue(index)
+            }
             _ => self.begin_collect(now),
         }
     }

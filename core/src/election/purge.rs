@@ -4,8 +4,8 @@
 //! entry, and winners that are reset before their claims can use up all of them. `cycle` advances the
 //! purge after each collect (a read of the whole quorum region).
 
+use super::observed::Observed;
 use super::rules::seal::Blocks;
-use super::seen::Seen;
 use crate::format::PackedEntry;
 use crate::format::ids::Rid;
 use crate::platform::time::{Duration, Instant};
@@ -13,7 +13,7 @@ use crate::platform::time::{Duration, Instant};
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Purge {
     /// Another fence was confirmed in the log since the last collect ended.
-    pub(super) has_news: bool,
+    pub(super) has_new_fence: bool,
     /// The next write leaves the fenced leaders out.
     is_on: bool,
     /// No write of a fenced leader in the log can land after this time (A4).
@@ -24,14 +24,14 @@ pub(super) struct Purge {
 
 impl Purge {
     pub(super) const NEW: Self = Self {
-        has_news: false,
+        has_new_fence: false,
         is_on: false,
         quiet_at: Instant(0),
         holders: Blocks::ALL,
     };
 }
 
-impl Seen {
+impl Observed {
     /// The named server stays, because each read of the superblock brings its entry back.
     fn is_purged(&self, entry: &PackedEntry) -> bool {
         entry.fence_confirmed() && Some(entry.ballot().rid) != self.named_rid()
@@ -56,7 +56,7 @@ impl Seen {
     }
 
     /// Starts a collect's search for the blocks that list a fenced leader.
-    pub(super) fn look_for_holders(&mut self) {
+    pub(super) fn begin_purge_scan(&mut self) {
         self.purge.is_on = false;
         self.purge.holders = if self.may_purge() {
             Blocks::NONE
@@ -79,7 +79,7 @@ impl Seen {
     /// After a partial collect, a voter that `may_evict` frees its log at once. Its list of victims
     /// remembers the entries instead (R12).
     pub(super) fn advance_purge(&mut self, now: Instant, write_time: Duration, seals: bool, may_evict: bool) {
-        if core::mem::take(&mut self.purge.has_news) {
+        if core::mem::take(&mut self.purge.has_new_fence) {
             self.purge.quiet_at = now + write_time;
         }
         let is_due = !seals && self.collect_began > self.purge.quiet_at && self.may_purge();
@@ -112,7 +112,7 @@ impl Seen {
     /// The log of the next write.
     pub(super) fn entries_to_write(&self) -> impl Iterator<Item = &PackedEntry> {
         // The victim of a fence confirmed since the collect may still have a write in flight.
-        let purges = self.purge.is_on && !self.purge.has_news;
+        let purges = self.purge.is_on && !self.purge.has_new_fence;
         let entries = self.log.entries().iter();
         entries.filter(move |entry| !(purges && self.is_purged(entry)))
     }

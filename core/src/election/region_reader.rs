@@ -28,10 +28,10 @@ pub(super) struct Collect {
     due: Blocks,
     bad: Blocks,
     /// Blocks that were invalid when the collect began.
-    before: Blocks,
+    bad_before: Blocks,
     /// Blocks that the device could not read last time. Each is read alone, so that it cannot fail
     /// the read of other blocks.
-    alone: Blocks,
+    unreadable: Blocks,
     round: u8,
     /// While bisecting a failed read: the number of upcoming blocks that contain the unreadable one.
     suspects: u8,
@@ -39,12 +39,12 @@ pub(super) struct Collect {
     /// When the newest read was issued.
     issued_at: Instant,
     /// Damaged blocks that were reported. Each is reported once.
-    told: Blocks,
+    reported: Blocks,
 }
 
 /// The next step of a collect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Progress {
+pub(super) enum CollectProgress {
     /// More reads.
     Read,
     /// Reads again after this pause. Too many blocks are invalid and do not count as damaged yet.
@@ -58,29 +58,29 @@ impl Collect {
         Self {
             due: Blocks::NONE,
             bad: Blocks::NONE,
-            before: Blocks::NONE,
-            alone: Blocks::NONE,
+            bad_before: Blocks::NONE,
+            unreadable: Blocks::NONE,
             round: 0,
             suspects: 0,
             issued: None,
             issued_at: Instant(0),
-            told: Blocks::NONE,
+            reported: Blocks::NONE,
         }
     }
 
     pub(super) const fn begin(&mut self, invalid: Blocks) {
         *self = Self {
             due: Blocks::ALL,
-            before: invalid,
-            alone: self.alone,
-            told: self.told,
+            bad_before: invalid,
+            unreadable: self.unreadable,
+            reported: self.reported,
             ..Self::new()
         };
     }
 
     /// Blocks that were invalid in two consecutive collects.
-    pub(super) const fn lasting(&self) -> Blocks {
-        self.bad.and(self.before)
+    pub(super) const fn persistently_bad(&self) -> Blocks {
+        self.bad.and(self.bad_before)
     }
 
     /// The next run of blocks to read: first block of the region, and count.
@@ -90,13 +90,13 @@ impl Collect {
         }
         let first = self.due.nth(0)?;
         let longest = match self.suspects {
-            _ if self.alone.has(first) => 1,
+            _ if self.unreadable.has(first) => 1,
             0 => transfer,
             suspects => transfer.min(suspects.div_ceil(2).into()),
         };
         let count = (first..REGION_BLOCKS)
             .take(longest)
-            .take_while(|&index| self.due.has(index) && (index == first || !self.alone.has(index)))
+            .take_while(|&index| self.due.has(index) && (index == first || !self.unreadable.has(index)))
             .count();
         self.issued = Some((id, first, count));
         self.issued_at = now;
@@ -112,29 +112,29 @@ impl Collect {
     }
 
     /// Reads a failed run again in halves, to find its unreadable block.
-    fn halve(&mut self, first: usize, count: usize) {
+    fn bisect(&mut self, first: usize, count: usize) {
         (first..first + count).for_each(|index| self.due.set(index, true));
         self.suspects = count as u8;
     }
 
     /// Decides whether to read on, pause or finish. `damaged` blocks count as empty. Up to K other
     /// invalid blocks may be skipped once they were reread.
-    fn next(&mut self, damaged: Blocks) -> Progress {
+    fn next(&mut self, damaged: Blocks) -> CollectProgress {
         if self.due.count() > 0 {
-            return Progress::Read;
+            return CollectProgress::Read;
         }
         let unsure = self.bad.and(damaged.complement());
         // A block that was already invalid in the previous collect needs no immediate reread.
-        let fresh = unsure.and(self.before.complement());
+        let fresh = unsure.and(self.bad_before.complement());
         let enough = self.round > REREADS || fresh.count() == 0;
         if unsure.count() == 0 || (enough && unsure.count() <= LEFT_OUT_MAX) {
-            return Progress::Complete;
+            return CollectProgress::Complete;
         }
         let pauses = self.round.checked_sub(REREADS + 1);
         self.round = self.round.saturating_add(1);
         self.due = unsure;
-        pauses.map_or(Progress::Read, |pauses| {
-            Progress::Pause(REREAD_PAUSE.times(1 << pauses.min(REREAD_PAUSE_DOUBLES_MAX)))
+        pauses.map_or(CollectProgress::Read, |pauses| {
+            CollectProgress::Pause(REREAD_PAUSE.times(1 << pauses.min(REREAD_PAUSE_DOUBLES_MAX)))
         })
     }
 }
@@ -147,20 +147,20 @@ impl Collect {
         id: IoId,
         outcome: DiskOutcome<'_>,
         voter: &mut Voter,
-    ) -> Option<Result<Progress, DiskError>> {
+    ) -> Option<Result<CollectProgress, DiskError>> {
         let (first, count) = self.completed(id)?;
         match outcome {
             DiskOutcome::Read(bytes) if bytes.len() == count * BLOCK_BYTES => {
-                self.alone.set(first, false);
+                self.unreadable.set(first, false);
                 let mut newest = None;
                 for (offset, block) in bytes.chunks_exact(BLOCK_BYTES).enumerate() {
-                    self.judge_block(now, first + offset, block, &mut newest, voter);
+                    self.merge_block(now, first + offset, block, &mut newest, voter);
                 }
             }
-            DiskOutcome::Failed(DiskError::Medium) if count > 1 => self.halve(first, count),
+            DiskOutcome::Failed(DiskError::Medium) if count > 1 => self.bisect(first, count),
             DiskOutcome::Failed(DiskError::Medium) => {
                 self.suspects = 0;
-                self.alone.set(first, true);
+                self.unreadable.set(first, true);
                 self.block_is_invalid(now, first, MEDIUM_FINGERPRINT, voter);
             }
             DiskOutcome::Failed(error) => return Some(Err(error)),
@@ -173,12 +173,12 @@ impl Collect {
     ///
     /// `newest` holds the log that was merged last, and what it lists. After an election most
     /// blocks have the same log, which is then merged only once.
-    fn judge_block<'a>(
+    fn merge_block<'a>(
         &mut self,
         now: Instant,
         index: usize,
         bytes: &'a [u8],
-        newest: &mut Option<(RegionEntries<'a>, Lists)>,
+        newest: &mut Option<(RegionEntries<'a>, LogSummary)>,
         voter: &mut Voter,
     ) {
         let (Some(at), Some(volume)) = (voter.seen.region_block(index), voter.seen.volume) else {
@@ -200,18 +200,18 @@ impl Collect {
                     // live ones from the peer table in every collect.
                     let is_stale: bool = voter.seen.overflow.is_partial
                         && voter.seen.seal.has_seen(index, head.writer, head.write_nr);
-                    if !(is_stale && voter.seen.peers.lacks_room_for(head.writer)) {
+                    if !(is_stale && voter.seen.peers.is_full_for(head.writer)) {
                         voter.seen.peers.note(now, &head);
                     }
                 } else if !voter.published.blocks.has(index) || head.write_nr.0 > voter.published.write_nr.0 {
                     voter.is_rid_in_use = true;
                 }
                 if entries.absurd() > 0 {
-                    voter.tell(Event::Fault(Fault::AbsurdTerm(at)));
+                    voter.emit(Event::Fault(Fault::AbsurdTerm(at)));
                 }
                 let merges = safety::holds(Rule::MergeAllTerms) || head.term >= voter.published.term;
                 let lists = match *newest {
-                    _ if !merges => Lists::default(),
+                    _ if !merges => LogSummary::default(),
                     Some((_, lists)) if entries.repeats() => lists,
                     _ => {
                         let lists = voter.merge_all(entries);
@@ -235,7 +235,7 @@ impl Collect {
 
     const fn block_is_valid(&mut self, index: usize) {
         self.bad.set(index, false);
-        self.told.set(index, false);
+        self.reported.set(index, false);
     }
 
     fn block_is_invalid(&mut self, now: Instant, index: usize, fingerprint: u32, voter: &mut Voter) {
@@ -246,18 +246,18 @@ impl Collect {
             .seal
             .invalid(index, fingerprint, self.issued_at..now, write_time_max);
         if damaged
-            && !self.told.has(index)
+            && !self.reported.has(index)
             && let Some(at) = voter.seen.region_block(index)
         {
-            self.told.set(index, true);
-            voter.tell(Event::Fault(Fault::DamagedBlock(at)));
+            self.reported.set(index, true);
+            voter.emit(Event::Fault(Fault::DamagedBlock(at)));
         }
     }
 }
 
 /// Which entries of interest a block's log contains.
 #[derive(Clone, Copy, Default)]
-struct Lists {
+struct LogSummary {
     /// The ballot whose seal is checked.
     target: bool,
     /// A leader that R11 takes out.
@@ -268,9 +268,9 @@ struct Lists {
 
 impl Voter {
     /// Merges a block's log (R1).
-    fn merge_all(&mut self, entries: RegionEntries<'_>) -> Lists {
+    fn merge_all(&mut self, entries: RegionEntries<'_>) -> LogSummary {
         let target = self.seen.seal.target();
-        let mut lists = Lists::default();
+        let mut lists = LogSummary::default();
         for entry in entries.packed() {
             lists.target |= Some(entry.ballot()) == target;
             if self.has_evicted(entry.ballot()) {
@@ -289,14 +289,14 @@ mod tests {
     use super::*;
 
     /// How often the blocks that stay invalid are read again, and what comes then.
-    fn rereads(bad: usize) -> (u8, Progress) {
+    fn rereads(bad: usize) -> (u8, CollectProgress) {
         let mut collect = Collect::new();
         collect.due = Blocks::NONE;
         (0..bad).for_each(|index| collect.bad.set(index, true));
         let mut reads = 0;
         loop {
             match collect.next(Blocks::NONE) {
-                Progress::Read => reads += 1,
+                CollectProgress::Read => reads += 1,
                 then => return (reads, then),
             }
             assert_eq!(collect.due.count(), bad, "they and no other");
@@ -306,13 +306,13 @@ mod tests {
 
     #[test]
     fn r10_what_is_invalid_is_read_again_before_a_collect_does_without_it() {
-        assert_eq!(rereads(0), (0, Progress::Complete));
+        assert_eq!(rereads(0), (0, CollectProgress::Complete));
         for bad in 1..=LEFT_OUT_MAX {
-            assert_eq!(rereads(bad), (REREADS + 1, Progress::Complete), "{bad}");
+            assert_eq!(rereads(bad), (REREADS + 1, CollectProgress::Complete), "{bad}");
         }
         assert_eq!(
             rereads(LEFT_OUT_MAX + 1),
-            (REREADS + 1, Progress::Pause(REREAD_PAUSE))
+            (REREADS + 1, CollectProgress::Pause(REREAD_PAUSE))
         );
     }
 
@@ -323,7 +323,7 @@ mod tests {
         let (mut reads, mut waited) = (0, Duration::ZERO);
         while waited < Duration::from_secs(6) {
             collect.due = Blocks::NONE;
-            if let Progress::Pause(pause) = collect.next(Blocks::NONE) {
+            if let CollectProgress::Pause(pause) = collect.next(Blocks::NONE) {
                 waited = waited + pause;
             }
             reads += 1;
@@ -340,13 +340,13 @@ mod tests {
     #[test]
     fn r10_what_was_invalid_before_is_left_out_at_once_but_no_more_than_k() {
         for (bad, next) in [
-            (1, Progress::Complete),
-            (LEFT_OUT_MAX, Progress::Complete),
-            (LEFT_OUT_MAX + 1, Progress::Read),
+            (1, CollectProgress::Complete),
+            (LEFT_OUT_MAX, CollectProgress::Complete),
+            (LEFT_OUT_MAX + 1, CollectProgress::Read),
         ] {
             let mut collect = Collect::new();
             (0..bad).for_each(|index| collect.bad.set(index, true));
-            collect.before = collect.bad;
+            collect.bad_before = collect.bad;
             assert_eq!(collect.next(Blocks::NONE), next, "{bad}");
         }
     }
@@ -354,7 +354,7 @@ mod tests {
     /// Reads the region where `bad` cannot be read; returns how many reads that takes.
     fn reads(bad: usize, alone: Blocks) -> usize {
         let mut collect = Collect::new();
-        collect.alone = alone;
+        collect.unreadable = alone;
         collect.begin(Blocks::NONE);
         let mut reads = 0;
         loop {
@@ -365,7 +365,7 @@ mod tests {
                 .expect("more is due");
             assert_eq!(collect.completed(id), Some((first, count)));
             match (first..first + count).contains(&bad) {
-                true if count > 1 => collect.halve(first, count),
+                true if count > 1 => collect.bisect(first, count),
                 true => {
                     collect.suspects = 0;
                     collect.bad.set(bad, true);

@@ -3,10 +3,10 @@
 //! the *clean stop* (R9).
 
 use super::Election;
-use super::cycle::Step;
+use super::cycle::CycleStep;
 use super::rules::succession;
 use super::stages::lead::Lead;
-use super::stages::{Next, Stage};
+use super::stages::{Next, VoterStage};
 use crate::format::{PackedEntry, SUPER_COPIES};
 use crate::platform::disk::{DiskOutcome, DiskRequest, IoId};
 use crate::platform::event::{Event, Fault, GaveUp};
@@ -22,22 +22,22 @@ impl Election {
         if let Some(old) = self.last_read.filter(|_| self.skips_reading(after)) {
             return self.super_read(now, supers, Reading::stale(old), after);
         }
-        supers.read_afresh();
-        self.step = Step::Super { after };
+        supers.restart_read();
+        self.step = CycleStep::Super { after };
     }
 
     /// Whether a test has disabled the rule that requires this read.
     #[cfg(feature = "rules-off")]
     fn skips_reading(&self, after: bool) -> bool {
         match self.stage {
-            Stage::Claim(claim) => after && !claim.issued && safety::left_out(Rule::ReadAgain),
-            Stage::Stop(_) => !after && safety::left_out(Rule::StopReads),
+            VoterStage::Claim(claim) => after && !claim.issued && safety::left_out(Rule::ReadAgain),
+            VoterStage::Stop(_) => !after && safety::left_out(Rule::StopReads),
             _ => false,
         }
     }
 
-    fn see(&mut self, view: &SuperView) {
-        self.voter.seen.show(view);
+    fn record_view(&mut self, view: &SuperView) {
+        self.voter.seen.set_superblock(view);
         #[cfg(feature = "rules-off")]
         self.last_read.replace(*view);
     }
@@ -72,18 +72,18 @@ impl Election {
 
     /// Acts on a completed read. R6 comes first, so that an overtaken ballot neither fences nor claims.
     fn super_read(&mut self, now: Instant, supers: &mut SuperStore, reading: Reading, after: bool) {
-        self.see(&reading);
+        self.record_view(&reading);
         if self.stage.is_overtaken(&reading) && safety::holds(Rule::CheckSilent) {
             self.stage.overtaken(now, &mut self.voter);
         }
-        let turn = match &mut self.stage {
-            stage if after => stage.look_again(now, &reading, &mut self.voter),
-            Stage::Stop(stop) => stop.go_on(now, &reading, false, &mut self.voter),
-            Stage::Off => (None, Next::AT_ONCE),
+        let transition = match &mut self.stage {
+            stage if after => stage.decide_on_superblock(now, &reading, &mut self.voter),
+            VoterStage::Stop(stop) => stop.advance(now, &reading, false, &mut self.voter),
+            VoterStage::Off => (None, Next::AT_ONCE),
             _ => (None, Next::Collect),
         };
-        self.go_on(now, &turn);
-        match turn.1 {
+        self.apply_transition(now, &transition);
+        match transition.1 {
             Next::Update => self.begin_update(supers, reading),
             Next::Claimed => _ = supers.write_from(reading),
             _ => {}
@@ -93,7 +93,7 @@ impl Election {
     fn super_failed(&mut self, now: Instant, error: SuperError) {
         self.reading_failed(now, &error);
         if !self.voter.disk_failing {
-            self.voter.tell(Event::Fault(Fault::Super(error)));
+            self.voter.emit(Event::Fault(Fault::Super(error)));
         }
         self.voter.disk_failing = true;
         self.read_failed(now, None);
@@ -104,8 +104,8 @@ impl Election {
         let refused = self.voter.failed_writes.refused_copy.take();
         let refused = refused.filter(|_| self.stage.is_claimed());
         supers.update(reading, refused, |state| match &self.stage {
-            Stage::Claim(claim) => succession::claim(state, claim.ballot),
-            Stage::Stop(stop) => succession::stop(state, stop.ballot),
+            VoterStage::Claim(claim) => succession::claim(state, claim.ballot),
+            VoterStage::Stop(stop) => succession::stop(state, stop.ballot),
             _ => unreachable!("no other stage writes the super block"),
         });
     }
@@ -118,19 +118,19 @@ impl Election {
         buffer: &mut [u8],
     ) -> Option<DiskRequest> {
         let writer = supers.writer().filter(|writer| writer.is_due())?;
-        let stops = matches!(self.stage, Stage::Stop(_)) && safety::left_out(Rule::StopWithinRight);
+        let stops = matches!(self.stage, VoterStage::Stop(_)) && safety::left_out(Rule::StopWithinRight);
         if !self.voter.lease_holds(now) && !stops {
             // If the lease is renewed later, the update restarts from a fresh read.
             self.pause(now, Duration::ZERO);
             return None;
         }
-        if let Stage::Claim(claim) = &mut self.stage {
+        if let VoterStage::Claim(claim) = &mut self.stage {
             claim.issued = true;
         }
         let (voter, own) = (&self.voter, self.stage.ballot());
         let leader = own.map(|own| PackedEntry::from(&voter.entry(own)));
         let (limit, checksum) = (voter.config.write_time_max, voter.config.checksum);
-        writer.poll_disk(self.ids.draw(), limit, checksum, leader.as_ref(), buffer)
+        writer.poll_disk(self.ids.next_id(), limit, checksum, leader.as_ref(), buffer)
     }
 
     /// Handles the completion of a write.
@@ -148,12 +148,12 @@ impl Election {
         // Keep cycling after a failure too, or the other voters would elect a new leader.
         self.pause(now, Duration::ZERO);
         match result {
-            Ok(view) => self.see(view),
+            Ok(view) => self.record_view(view),
             &Err(refused) => return self.super_write_failed(now, refused),
         }
         self.stage = match &self.stage {
-            Stage::Claim(claim) => Lead::begin(now, claim.ballot, &mut self.voter),
-            Stage::Stop(stop) => self.voter.stopped(now, stop, true),
+            VoterStage::Claim(claim) => Lead::begin(now, claim.ballot, &mut self.voter),
+            VoterStage::Stop(stop) => self.voter.stopped(now, stop, true),
             _ => return,
         };
     }
@@ -162,9 +162,9 @@ impl Election {
     /// write cannot land.
     fn super_write_failed(&mut self, now: Instant, Refused { copy, error }: Refused) {
         self.disk_fault(SUPER_COPIES[copy], true, error);
-        let quiet_at = self.over_at(now);
+        let quiet_at = self.write_expiry(now);
         self.voter.failed_writes.failed(now, copy, quiet_at);
-        if matches!(self.stage, Stage::Claim(_)) && safety::left_out(Rule::NoVoidAfterClaim) {
+        if matches!(self.stage, VoterStage::Claim(_)) && safety::left_out(Rule::NoVoidAfterClaim) {
             self.stage.withdraw(now, &mut self.voter, GaveUp::ServerFailed);
         }
     }

@@ -9,22 +9,22 @@ use rand_xoshiro::Xoshiro128PlusPlus;
 use zerocopy::IntoBytes;
 
 use super::failed_writes::FailedWrites;
+use super::observed::Observed;
 use super::rules::seal::Blocks;
 use super::rules::timeouts::Pace;
 use super::rules::votes::Peer;
-use super::seen::Seen;
-use super::stages::Stage;
+use super::stages::VoterStage;
 use super::stages::clean_stop::Stop;
 use super::stages::fence_predecessors::Victims;
-use super::stages::follow::{Timer, TimerKind};
+use super::stages::follow::{ElectionTimer, TimerKind};
 use super::{Eagerness, LeaderFacts, Lost};
 use crate::bounds::{
-    ASKING_TIME, DOUBLINGS_MAX, Limits, ONLY_VOTES_MAX, ONLY_VOTES_MIN, STALLED_MIN, UNREACHABLE_FORGOTTEN,
-    UNREACHABLE_TIME, VOID_WRITES_MAX,
+    ACTIVITY_WINDOW, DOUBLINGS_MAX, HOLDOFF_MAX, HOLDOFF_MIN, Limits, STALLED_MIN, UNREACHABLE_TIME,
+    VOID_WRITES_MAX, YIELD_MEMORY_TIME,
 };
 use crate::format::ids::{Ballot, Rid, Term, WriteNr};
 use crate::format::{LogEntry, PackedEntry};
-use crate::platform::config::{Basics, VoterConfig};
+use crate::platform::config::{BaseConfig, VoterConfig};
 use crate::platform::detection::Detection;
 use crate::platform::event::{Event, GaveUp};
 use crate::platform::time::{Duration, Instant};
@@ -33,11 +33,11 @@ use crate::platform::time::{Duration, Instant};
 pub(super) const EVENTS_MAX: usize = 12;
 
 /// Queue slots that fencing leaves free for other events. Further victims wait for the next cycle.
-const EVENTS_SPARE: usize = 4;
+const EVENTS_RESERVED: usize = 4;
 
 /// The inputs that the `Mount` or `Elector` sets.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(super) struct Told {
+pub(super) struct Inputs {
     /// This voter should take part.
     pub(super) wanted: bool,
     /// The node is leaving.
@@ -51,7 +51,7 @@ pub(super) struct Told {
     /// The platform says that other hosts cannot reach this one.
     pub(super) is_cut_off: bool,
     /// This voter's disk is a clone of the leader's, not the same device.
-    pub(super) has_a_copy: bool,
+    pub(super) disk_is_clone: bool,
     /// The peer signal has said "alive" since it last said "down".
     pub(super) peer_was_alive: bool,
     /// The end of the last alarm that the peer signal has raised; zero before the first.
@@ -82,7 +82,7 @@ pub(super) struct Published {
     pub(super) void_due: bool,
     /// A void ballot that some blocks still list, and the remaining write budget for overwriting them.
     /// Otherwise a voter could find the ballot after the declaration that voids it was overwritten.
-    pub(super) void_spreads: Option<(Ballot, u32)>,
+    pub(super) void_to_erase: Option<(Ballot, u32)>,
     pub(super) write_nr: WriteNr,
     /// The blocks of the region to which this node has ever issued a write.
     pub(super) blocks: Blocks,
@@ -97,7 +97,7 @@ pub(super) struct Published {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Yielded {
     /// The voters that reached this node when it last led, including itself. `None` once expired.
-    had: Option<u16>,
+    voters: Option<u16>,
     /// How many times the retention period of `voters` has doubled.
     doublings: u8,
     /// The pre-candidate to which this leader yielded because no remote client had reached it.
@@ -105,20 +105,20 @@ pub(super) struct Yielded {
     /// When this node yielded.
     at: Instant,
     /// This node has yielded for lack of a quorum since the last stable period.
-    pub(super) made_room: bool,
+    pub(super) for_quorum: bool,
     /// Nobody rang for a minute while this node led. So the last change of leader has helped.
     pub(super) has_helped: bool,
 }
 
 /// The time during which a voter that won but could not serve only votes, and is no candidate.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(super) struct OnlyVotes {
+pub(super) struct Holdoff {
     in_a_row: u8,
     until: Instant,
     /// When the turns of the other voters end.
     turns_until: Instant,
     /// When this voter last became a candidate.
-    stood_at: Instant,
+    candidate_at: Instant,
 }
 
 /// A voter, apart from its stage.
@@ -132,18 +132,18 @@ pub(super) struct Voter {
     /// This evicted voter could have become a candidate, and remounts instead.
     pub(super) skips_candidacy: bool,
     pub(super) detection: Detection,
-    pub(super) told: Told,
+    pub(super) inputs: Inputs,
     pub(super) published: Published,
-    pub(super) config: Basics,
+    pub(super) config: BaseConfig,
     rng: Xoshiro128PlusPlus,
     pub(super) pace: Pace,
     pub(super) yielded: Yielded,
-    pub(super) only_votes: OnlyVotes,
+    pub(super) holdoff: Holdoff,
     /// The leader that was presumed dead, and when. The `PreVote` stage sets this, and `Silence` then
     /// fences that leader without a grace period.
     pub(super) dead: Option<(Ballot, Instant)>,
     /// When the lease expires. Unused without a lease.
-    pub(super) right_until: Instant,
+    pub(super) lease_until: Instant,
     pub(super) failed_writes: FailedWrites,
     /// The time after which no write of a fenced predecessor can land (A4). It also covers the
     /// writes that this host made while its disk failed.
@@ -151,7 +151,7 @@ pub(super) struct Voter {
     /// How long a predecessor's write may take. At least this node's W.
     pub(super) victims_write_time: Duration,
     pub(super) settings: VoterConfig,
-    pub(super) seen: Seen,
+    pub(super) seen: Observed,
     /// The predecessors of this node's ballot, and how far each is silenced. The stage `Silence`
     /// fills this; the claim, and the server of this node, read it.
     pub(super) victims: Victims,
@@ -161,7 +161,7 @@ pub(super) struct Voter {
 impl Voter {
     // Inlined to build the value in place: a firmware stack cannot hold a second copy.
     #[inline(always)]
-    pub(super) fn new(config: Basics, settings: VoterConfig, seed: u64, limits: Limits) -> Self {
+    pub(super) fn new(config: BaseConfig, settings: VoterConfig, seed: u64, limits: Limits) -> Self {
         let mut rng = Xoshiro128PlusPlus::seed_from_u64(seed);
         let round = rng.next_u32();
         Self {
@@ -170,14 +170,14 @@ impl Voter {
             rng,
             skips_candidacy: false,
             detection: Detection::of(config.silence_max),
-            told: Told {
+            inputs: Inputs {
                 wanted: false,
                 leaves: false,
                 admitted: false,
                 has_heartbeat: false,
                 eagerness: Eagerness::Usual,
                 is_cut_off: false,
-                has_a_copy: false,
+                disk_is_clone: false,
                 peer_was_alive: false,
                 alarm_until: Instant(0),
                 holds_back: false,
@@ -187,7 +187,7 @@ impl Voter {
                 server_off: true,
                 may_use_seat: false,
             },
-            seen: Seen::new(limits),
+            seen: Observed::new(limits),
             pace: Pace::new(config.write_time_max),
             published: Published {
                 term: Term(0),
@@ -195,7 +195,7 @@ impl Voter {
                 abstain: None,
                 void_term: Term(0),
                 void_due: false,
-                void_spreads: None,
+                void_to_erase: None,
                 write_nr: WriteNr(0),
                 blocks: Blocks::NONE,
                 wrote: false,
@@ -203,22 +203,22 @@ impl Voter {
                 round,
             },
             yielded: Yielded {
-                had: None,
+                voters: None,
                 doublings: 0,
                 to: None,
                 at: Instant(0),
-                made_room: false,
+                for_quorum: false,
                 has_helped: false,
             },
-            only_votes: OnlyVotes {
+            holdoff: Holdoff {
                 in_a_row: 0,
                 until: Instant(0),
                 turns_until: Instant(0),
-                stood_at: Instant(0),
+                candidate_at: Instant(0),
             },
             victims: Victims::new(),
             dead: None,
-            right_until: Instant(0),
+            lease_until: Instant(0),
             failed_writes: FailedWrites::new(),
             victims_quiet_at: Instant(0),
             disk_failing: false,
@@ -229,7 +229,7 @@ impl Voter {
     }
 
     #[inline(never)]
-    pub(super) fn tell(&mut self, event: Event) {
+    pub(super) fn emit(&mut self, event: Event) {
         if self.events.is_full() {
             // The newest events matter most. The platform drains the queue after every input.
             self.events.pop_front();
@@ -243,8 +243,8 @@ impl Voter {
     }
 
     /// Whether the event queue has space to report one more silenced victim.
-    pub(super) fn can_tell_more(&self) -> bool {
-        self.events.len() + EVENTS_SPARE < EVENTS_MAX
+    pub(super) fn has_event_space(&self) -> bool {
+        self.events.len() + EVENTS_RESERVED < EVENTS_MAX
     }
 
     #[inline(never)]
@@ -277,34 +277,34 @@ impl Voter {
 
     /// How soon this voter becomes a candidate.
     pub(super) const fn eagerness(&self) -> Eagerness {
-        match self.told.eagerness {
-            _ if self.told.has_a_copy => Eagerness::Unwilling,
-            Eagerness::Usual if self.told.is_cut_off => Eagerness::Reluctant,
-            wish => wish,
+        match self.inputs.eagerness {
+            _ if self.inputs.disk_is_clone => Eagerness::Unwilling,
+            Eagerness::Usual if self.inputs.is_cut_off => Eagerness::Reluctant,
+            requested => requested,
         }
     }
 
     /// Whether this voter advertises that others probably could not reach it as leader.
     pub(super) const fn seems_unreachable(&self) -> bool {
-        self.told.is_cut_off || self.yielded.was_alone()
+        self.inputs.is_cut_off || self.yielded.was_alone()
     }
 
     /// The earliest time that counts as recent.
     pub(super) fn recently(&self, now: Instant) -> Instant {
-        let recent = ASKING_TIME.max(self.pace.cycle().times(8));
+        let recent = ACTIVITY_WINDOW.max(self.pace.cycle().times(8));
         now.back(recent)
     }
 
     /// Whether the peer signal has just said that the leader is down.
     pub(super) fn is_alarmed(&self, now: Instant) -> bool {
-        now < self.told.alarm_until
+        now < self.inputs.alarm_until
     }
 
     /// Whether the leader is unresponsive or reported down, rather than having resigned.
     pub(super) fn suspects(&self, now: Instant, leader: Ballot) -> bool {
-        let doubt = Duration(self.config.silence_max.0 / 4);
-        let is_silent = |lost: &Lost| lost.server == leader && now.since(lost.heard) >= doubt;
-        self.is_alarmed(now) || self.told.lost.as_ref().is_some_and(is_silent)
+        let threshold = Duration(self.config.silence_max.0 / 4);
+        let is_silent = |lost: &Lost| lost.server == leader && now.since(lost.heard) >= threshold;
+        self.is_alarmed(now) || self.inputs.lost.as_ref().is_some_and(is_silent)
     }
 
     /// Whether a single voter can fence the leader. It then stays in its pre-vote while it is disconnected.
@@ -313,15 +313,15 @@ impl Voter {
     }
 
     /// Whether another voter takes part.
-    pub(super) fn is_in_company(&self, now: Instant) -> bool {
+    pub(super) fn has_active_peer(&self, now: Instant) -> bool {
         self.seen.peers.taking_part(self.recently(now)).next().is_some()
     }
 
     /// A timer of this kind that begins now.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
-    pub(super) fn timer(&mut self, now: Instant, kind: TimerKind) -> Timer {
+    pub(super) fn timer(&mut self, now: Instant, kind: TimerKind) -> ElectionTimer {
         let random = self.random();
-        Timer {
+        ElectionTimer {
             since: now,
             random,
             kind,
@@ -329,20 +329,20 @@ impl Voter {
     }
 
     /// The follow stage with a fresh election timer.
-    pub(super) fn follow_anew(&mut self, now: Instant) -> Stage {
-        Stage::Follow(self.timer(now, TimerKind::Plain))
+    pub(super) fn become_follower(&mut self, now: Instant) -> VoterStage {
+        VoterStage::Follow(self.timer(now, TimerKind::Plain))
     }
 
     /// The follow stage with the long timer of a voter that was beaten or has just stopped.
-    pub(super) fn stand_back(&mut self, now: Instant) -> Stage {
-        Stage::Follow(self.timer(now, TimerKind::StandsBack))
+    pub(super) fn stand_back(&mut self, now: Instant) -> VoterStage {
+        VoterStage::Follow(self.timer(now, TimerKind::StandsBack))
     }
 
     /// Gives up a ballot permanently (R5): every later write declares it void.
-    pub(super) fn give_up(&mut self, now: Instant, ballot: Ballot, in_log: bool, why: GaveUp) -> Stage {
+    pub(super) fn give_up(&mut self, now: Instant, ballot: Ballot, in_log: bool, why: GaveUp) -> VoterStage {
         if matches!(why, GaveUp::FenceRefused(_) | GaveUp::CannotFence(_)) {
-            self.only_votes.begin(now);
-            let took = now.since(self.only_votes.stood_at);
+            self.holdoff.begin(now);
+            let took = now.since(self.holdoff.candidate_at);
             // The next candidate also needs time to find that the predecessor is dead.
             let turn = STALLED_MIN + took.min(self.settings.fence_time_max.times(2));
             self.let_others_try(now, turn);
@@ -350,22 +350,22 @@ impl Voter {
         self.published.void_term = self.published.void_term.max(ballot.term);
         self.published.void_due = true;
         if in_log {
-            self.published.void_spreads = Some((ballot, VOID_WRITES_MAX));
+            self.published.void_to_erase = Some((ballot, VOID_WRITES_MAX));
         }
         self.drop_own_from_log();
         let stage = if why == GaveUp::TooFewVotes {
-            self.follow_anew(now)
+            self.become_follower(now)
         } else {
             self.stand_back(now)
         };
-        self.tell(Event::GaveUp { ballot, why });
+        self.emit(Event::GaveUp { ballot, why });
         stage
     }
 
     /// Gives each other active voter a turn of this length to become a candidate.
     pub(super) fn let_others_try(&mut self, now: Instant, turn: Duration) {
         let others = self.seen.peers.count_active(self.recently(now));
-        self.only_votes.let_others_try(now, others, turn);
+        self.holdoff.let_others_try(now, others, turn);
     }
 
     pub(super) fn drop_own_from_log(&mut self) {
@@ -375,36 +375,36 @@ impl Voter {
 
     /// Records this leader's voter count when it yields. The retention period also uses the doublings
     /// that other voters publish, because an evicted voter remounts, and loses its own count.
-    pub(super) fn remember_yield(&mut self, now: Instant, had: u16) {
+    pub(super) fn remember_yield(&mut self, now: Instant, voters: u16) {
         let others = self.seen.peers.active(self.recently(now)).map(Peer::doublings);
         let yielded = &mut self.yielded;
-        yielded.made_room &= !yielded.is_calm(now);
+        yielded.for_quorum &= !yielded.is_stable(now);
         yielded.doublings = if yielded.has_helped {
             0
         } else {
             others.fold(yielded.next_doublings(now), u8::max)
         };
-        (yielded.had, yielded.at, yielded.has_helped) = (Some(had), now, false);
+        (yielded.voters, yielded.at, yielded.has_helped) = (Some(voters), now, false);
     }
 
     /// Begins the stop of a leader. `by` is the successor that deposed it, if any.
-    pub(super) fn stop_leading(&mut self, now: Instant, ballot: Ballot, by: Option<Ballot>) -> Stage {
+    pub(super) fn stop_leading(&mut self, now: Instant, ballot: Ballot, by: Option<Ballot>) -> VoterStage {
         if let Some(by) = by {
-            self.tell(Event::Superseded { ballot, by });
+            self.emit(Event::Superseded { ballot, by });
         }
-        Stage::Stop(Stop::begin(now, ballot))
+        VoterStage::Stop(Stop::begin(now, ballot))
     }
 }
 
 impl Yielded {
     /// Whether no other voter reached this node when it last led.
     pub(super) const fn was_alone(&self) -> bool {
-        matches!(self.had, Some(1))
+        matches!(self.voters, Some(1))
     }
 
     /// How many of these `votes` this node expects to keep as leader.
-    pub(super) fn likely(&self, votes: u16) -> u16 {
-        self.had.unwrap_or(u16::MAX).min(votes)
+    pub(super) fn expected_voters(&self, votes: u16) -> u16 {
+        self.voters.unwrap_or(u16::MAX).min(votes)
     }
 
     /// Whether this node led alone, and yielded so recently that others may not have noticed.
@@ -414,50 +414,50 @@ impl Yielded {
 
     /// Forgets `voters`, because this node has a connection to another host.
     pub(super) const fn reached_others(&mut self) {
-        self.had = None;
+        self.voters = None;
     }
 
     /// Resets the retention period, because earlier yields say nothing about the changed network. A yield
     /// within the last minute still counts.
     pub(super) fn network_changed(&mut self, now: Instant) {
-        if now.since(self.at) >= UNREACHABLE_FORGOTTEN {
-            (self.at, self.doublings, self.made_room) = (Instant(0), 0, false);
+        if now.since(self.at) >= YIELD_MEMORY_TIME {
+            (self.at, self.doublings, self.for_quorum) = (Instant(0), 0, false);
         }
     }
 
     /// Whether this leader may yield again for lack of a quorum. It does so rarely, because there
     /// may be no better leader.
-    pub(super) fn may_make_room(&self, now: Instant) -> bool {
-        self.has_helped || !self.made_room || now.since(self.at) >= self.memory()
+    pub(super) fn may_yield_for_quorum(&self, now: Instant) -> bool {
+        self.has_helped || !self.for_quorum || now.since(self.at) >= self.retention()
     }
 
     /// Whether this node has not yielded for a long time, or never, or has led undisturbed since.
-    pub(super) fn is_calm(&self, now: Instant) -> bool {
-        self.has_helped || now.since(self.at) >= self.memory().times(4) || self.at == Instant(0)
+    pub(super) fn is_stable(&self, now: Instant) -> bool {
+        self.has_helped || now.since(self.at) >= self.retention().times(4) || self.at == Instant(0)
     }
 
     /// The value of `doublings` if this node yields now. It grows if the node yields soon after `voters`
     /// expired. Otherwise leadership would keep rotating while the network is down.
     pub(super) fn next_doublings(&self, now: Instant) -> u8 {
-        if self.is_calm(now) {
+        if self.is_stable(now) {
             return 0;
         }
-        DOUBLINGS_MAX.min(self.doublings + u8::from(now.since(self.at) >= self.memory()))
+        DOUBLINGS_MAX.min(self.doublings + u8::from(now.since(self.at) >= self.retention()))
     }
 
     /// Forgets `voters` after the retention period, because the network may have recovered.
-    pub(super) fn forget_in_time(&mut self, now: Instant) {
-        if self.had.is_some() && now.since(self.at) >= self.memory() {
-            (self.had, self.to) = (None, None);
+    pub(super) fn expire(&mut self, now: Instant) {
+        if self.voters.is_some() && now.since(self.at) >= self.retention() {
+            (self.voters, self.to) = (None, None);
         }
     }
 
-    fn memory(&self) -> Duration {
-        UNREACHABLE_FORGOTTEN.times(1 << self.doublings)
+    fn retention(&self) -> Duration {
+        YIELD_MEMORY_TIME.times(1 << self.doublings)
     }
 }
 
-impl OnlyVotes {
+impl Holdoff {
     /// Whether this voter may ask for votes.
     pub(super) fn is_over(&self, now: Instant) -> bool {
         now >= self.until
@@ -473,8 +473,8 @@ impl OnlyVotes {
         now < self.until.max(self.turns_until) && self.until != Instant::NEVER
     }
 
-    pub(super) const fn stands(&mut self, now: Instant) {
-        self.stood_at = now;
+    pub(super) const fn note_candidacy(&mut self, now: Instant) {
+        self.candidate_at = now;
     }
 
     /// Each of the others gets a turn of this length.
@@ -485,14 +485,14 @@ impl OnlyVotes {
     /// Begins a pause after this voter failed to serve. The pause doubles with each failure in a
     /// row, because the cause is likely to remain.
     pub(super) fn begin(&mut self, now: Instant) {
-        let long_ago = now.since(self.until) >= ONLY_VOTES_MAX;
+        let long_ago = now.since(self.until) >= HOLDOFF_MAX;
         self.in_a_row = if long_ago {
             1
         } else {
             self.in_a_row.saturating_add(1)
         };
-        let pause = ONLY_VOTES_MIN.times(1 << (self.in_a_row - 1).min(6));
-        self.until = now + pause.min(ONLY_VOTES_MAX);
+        let pause = HOLDOFF_MIN.times(1 << (self.in_a_row - 1).min(6));
+        self.until = now + pause.min(HOLDOFF_MAX);
     }
 
     /// Ends the holdoff unless it is permanent, and resets the backoff.
@@ -502,7 +502,7 @@ impl OnlyVotes {
         }
     }
 
-    pub(super) const fn for_good(&mut self) {
+    pub(super) const fn make_permanent(&mut self) {
         self.until = Instant::NEVER;
     }
 }

@@ -6,11 +6,11 @@
 
 use core::num::NonZeroU64;
 
-use super::roll::{self, Roll};
+use super::followers::{self, Followers};
 use crate::bounds::{ALARM_INTERVAL, BEAT_INTERVAL, BEATS_MISSED_MIN, BLOCK_BYTES};
 use crate::format::ids::{Ballot, BlockNo, Rid};
 use crate::format::{Doorbell, SuperBlock};
-use crate::platform::config::Basics;
+use crate::platform::config::BaseConfig;
 use crate::platform::detection::Detection;
 use crate::platform::disk::{DiskError, DiskOutcome, DiskRequest, IoId};
 use crate::platform::event::{Fault, Spares};
@@ -80,9 +80,9 @@ enum Verdict {
     /// No doorbell has shown two different beats yet, or neither doorbell works.
     #[default]
     Unknown,
-    Lives,
+    Alive,
     /// The heartbeat has changed once more, so the first change was no late write.
-    LivesOn,
+    Confirmed,
     Dead,
 }
 
@@ -95,8 +95,8 @@ pub(super) struct Heartbeat {
     /// How long the leader's last read took. The pause before the next one is that much shorter.
     read_took: Duration,
     /// The leader has read a doorbell, and writes it next.
-    has_called: bool,
-    roll: Roll,
+    has_read_bell: bool,
+    followers: Followers,
     /// Whether this follower would lead. `None` if its disk has trouble, so that it does not report.
     pub(super) would_lead: Option<bool>,
     /// Whether the next request is for the second doorbell.
@@ -118,7 +118,7 @@ pub(super) struct Heartbeat {
     /// reported.
     is_failing: [[bool; 2]; 2],
     /// A beat was missed, so the superblock may name another leader, or none.
-    doubts_leader: bool,
+    missed_beat: bool,
 }
 
 impl Heartbeat {
@@ -128,8 +128,8 @@ impl Heartbeat {
             step: Step::Pause(Instant(0)),
             began: Instant(0),
             read_took: Duration::ZERO,
-            has_called: false,
-            roll: Roll::default(),
+            has_read_bell: false,
+            followers: Followers::default(),
             would_lead: Some(true),
             bell: false,
             watch: Watch::default(),
@@ -141,13 +141,13 @@ impl Heartbeat {
             slow_beat_at: Instant(0),
             round_us: 0,
             is_failing: [[false; 2]; 2],
-            doubts_leader: false,
+            missed_beat: false,
         }
     }
 
     pub(super) fn set_role(&mut self, role: Role) {
         if core::mem::replace(&mut self.role, role) != role {
-            (self.watch, self.roll, self.has_called) = Default::default();
+            (self.watch, self.followers, self.has_read_bell) = Default::default();
             self.wake();
         }
     }
@@ -161,7 +161,7 @@ impl Heartbeat {
     /// The peer signal says that the leader is down. Two rings erase its last beats, so that any beat
     /// after them refutes the signal.
     pub(super) const fn raise_alarm(&mut self) {
-        if self.living().is_some() {
+        if self.live_leader().is_some() {
             let watch = &mut self.watch;
             (watch.is_alarmed, watch.is_slow, watch.missed, watch.rings_due) = (true, false, 0, 2);
             self.wake();
@@ -184,9 +184,9 @@ impl Heartbeat {
     }
 
     /// The watched leader, while its beats come in time.
-    pub(super) const fn living(&self) -> Option<Ballot> {
+    pub(super) const fn live_leader(&self) -> Option<Ballot> {
         match self.role {
-            Role::Watches(leader) if matches!(self.watch.verdict, Verdict::Lives | Verdict::LivesOn) => {
+            Role::Watches(leader) if matches!(self.watch.verdict, Verdict::Alive | Verdict::Confirmed) => {
                 Some(leader)
             }
             _ => None,
@@ -194,18 +194,18 @@ impl Heartbeat {
     }
 
     /// Whether the heartbeat of the live leader has changed more than once.
-    pub(super) const fn lives_on(&self) -> bool {
-        matches!(self.watch.verdict, Verdict::LivesOn)
+    pub(super) const fn is_confirmed_alive(&self) -> bool {
+        matches!(self.watch.verdict, Verdict::Confirmed)
     }
 
     /// The followers that have recently reported to this leader.
-    pub(super) fn spares(&self, needed: u16) -> Spares {
-        self.roll.spares(needed)
+    pub(super) fn standbys(&self, needed: u16) -> Spares {
+        self.followers.standbys(needed)
     }
 
     /// Whether a beat was missed since the last call.
-    pub(super) const fn take_doubt(&mut self) -> bool {
-        core::mem::replace(&mut self.doubts_leader, false)
+    pub(super) const fn take_missed_beat(&mut self) -> bool {
+        core::mem::replace(&mut self.missed_beat, false)
     }
 
     pub(super) const fn is_writing(&self) -> bool {
@@ -225,8 +225,8 @@ impl Heartbeat {
 
     /// Whether a leader reads the next doorbell for reports before it overwrites it. It does not while
     /// writes to the second doorbell fail, because a stale report would stay there.
-    fn calls_next(&self, now: Instant) -> bool {
-        (self.bell || self.is_slow(now)) && !self.has_called && !self.is_failing[1][1]
+    fn reads_before_beat(&self, now: Instant) -> bool {
+        (self.bell || self.is_slow(now)) && !self.has_read_bell && !self.is_failing[1][1]
     }
 
     /// Whether a leader skips the beats that would only replace its own.
@@ -240,21 +240,21 @@ impl Heartbeat {
     fn interval(&self) -> Duration {
         match self.role {
             Role::Watches(_) if self.watch.is_slow => BEAT_INTERVAL,
-            Role::Watches(_) => Duration(interval_us(self.detection.towards(self.watch.announced)).into()),
+            Role::Watches(_) => Duration(interval_us(self.detection.for_leader(self.watch.announced)).into()),
             Role::Beats(_) | Role::Idle => Duration(interval_us(self.detection).into()),
         }
     }
 
     /// The watched leader is dead after this many reads without a new beat.
     fn missed_max(&self) -> u32 {
-        let detection = self.detection.towards(self.watch.announced);
+        let detection = self.detection.for_leader(self.watch.announced);
         let usual = detection.micros() / interval_us(detection);
         match (self.watch.is_alarmed, self.watch.is_slow) {
             // At least three. A healthy leader rewrites both doorbells in the time of two.
             (true, _) if detection == self.detection && self.watch.announced != Detection::default() => {
                 usual / 2
             }
-            (false, true) if self.living().is_some() => SLOW_MISSED_MAX + usual - BEATS_MISSED_MIN,
+            (false, true) if self.live_leader().is_some() => SLOW_MISSED_MAX + usual - BEATS_MISSED_MIN,
             // After a cold start the beats may be old. A live leader answers the first report at once.
             (false, true) => usual + BEATS_MISSED_MIN,
             _ => usual,
@@ -266,7 +266,7 @@ impl Heartbeat {
         &mut self,
         now: Instant,
         id: IoId,
-        (config, volume): (&Basics, &SuperBlock),
+        (config, volume): (&BaseConfig, &SuperBlock),
         buffer: &mut [u8],
     ) -> Option<DiskRequest> {
         self.next_deadline().filter(|&at| at <= now)?;
@@ -274,13 +274,13 @@ impl Heartbeat {
         self.began = now;
         let written = self.written + 1;
         let (term, ring) = match self.role {
-            Role::Beats(own) if !self.calls_next(now) => {
+            Role::Beats(own) if !self.reads_before_beat(now) => {
                 let slow = if self.is_slow(now) { SLOW } else { 0 };
                 (own.term, written | self.detection.announcement() | slow)
             }
             Role::Watches(leader) if self.watch.rings_due > 0 => (
                 leader.term,
-                roll::ring_number(written, self.would_lead == Some(true)),
+                followers::ring_number(written, self.would_lead == Some(true)),
             ),
             _ => {
                 self.step = Step::Read(id);
@@ -317,7 +317,7 @@ impl Heartbeat {
         now: Instant,
         id: IoId,
         outcome: DiskOutcome<'_>,
-        (config, volume): (&Basics, &SuperBlock),
+        (config, volume): (&BaseConfig, &SuperBlock),
     ) -> Option<Fault> {
         let (first, write) = (self.block(volume), self.step == Step::Write(id));
         if !write && self.step != Step::Read(id) {
@@ -335,7 +335,7 @@ impl Heartbeat {
             DiskOutcome::Read(bytes) => Doorbell::decode(bytes, first, volume.volume, config.checksum).ok(),
             _ => None,
         };
-        self.has_called = false;
+        self.has_read_bell = false;
         let mut pause_from = now;
         match self.role {
             Role::Watches(_) if write => {
@@ -347,9 +347,11 @@ impl Heartbeat {
                 }
             }
             // A read that began before an alarm may show the last beat of a dead leader.
-            Role::Watches(leader) if self.watch.rings_due == 0 => self.judge(leader, found, config.rid),
+            Role::Watches(leader) if self.watch.rings_due == 0 => {
+                self.handle_follower_read(leader, found, config.rid)
+            }
             Role::Beats(own) if !write => {
-                (self.has_called, self.read_took) = (self.take_call(now, own, found), took);
+                (self.has_read_bell, self.read_took) = (self.handle_leader_read(now, own, found), took);
             }
             Role::Beats(_) if !self.bell => {
                 self.slow_beat_at = now + SLOW_INTERVAL;
@@ -358,7 +360,7 @@ impl Heartbeat {
             Role::Watches(_) | Role::Beats(_) | Role::Idle => {}
         }
         let was_failing = core::mem::replace(&mut self.is_failing[usize::from(write)][bell], error.is_some());
-        let writes_next = self.watch.rings_due > 0 || self.has_called;
+        let writes_next = self.watch.rings_due > 0 || self.has_read_bell;
         self.step = Step::Pause(if writes_next {
             now
         } else {
@@ -378,12 +380,12 @@ impl Heartbeat {
         self.round_us += interval_us(self.detection);
         if self.round_us >= ROUND_US {
             self.round_us -= ROUND_US;
-            self.roll.age();
+            self.followers.age();
         }
     }
 
     /// Handles the leader's read of a doorbell. Returns whether a beat is due there.
-    fn take_call(&mut self, now: Instant, own: Ballot, found: Option<Doorbell>) -> bool {
+    fn handle_leader_read(&mut self, now: Instant, own: Ballot, found: Option<Doorbell>) -> bool {
         let Some(Doorbell {
             rid: Some(rid), ring, ..
         }) = found.filter(|found| found.term == own.term)
@@ -394,7 +396,7 @@ impl Heartbeat {
             return !self.is_slow(now) || ring & SLOW == 0 || !self.bell && now >= self.slow_beat_at;
         }
         match self.bell {
-            true => self.roll.note(rid, ring),
+            true => self.followers.note(rid, ring),
             // Only a follower that suspects a failure rings the first doorbell. It then ignores its peer
             // signal for a while.
             false => self.fast_until = now + ALARM_INTERVAL.times(2),
@@ -407,18 +409,18 @@ impl Heartbeat {
     /// Before its last two reads, the follower rings both doorbells. If writes stall for the leader, they
     /// stall for the follower too, which gives the leader time. If neither doorbell works, the leader is
     /// never presumed dead, because every successor would be fenced as well.
-    fn judge(&mut self, leader: Ballot, found: Option<Doorbell>, own: Rid) {
+    fn handle_follower_read(&mut self, leader: Ballot, found: Option<Doorbell>, own: Rid) {
         let missed_max = self.missed_max();
         let (watch, bell) = (&mut self.watch, usize::from(self.bell));
         let beat = found.filter(|found| (found.rid, found.term) == (Some(leader.rid), leader.term));
         // A leader counts its writes from 1.
         let ring = beat.and_then(|beat| NonZeroU64::new(beat.ring));
-        let news = ring.filter(|&ring| Some(ring) != watch.beats[bell]);
-        if let Some(ring) = news {
+        let new_beat = ring.filter(|&ring| Some(ring) != watch.beats[bell]);
+        if let Some(ring) = new_beat {
             let has_changed = watch.beats[bell].replace(ring).is_some();
             watch.verdict = match (watch.verdict, has_changed) {
-                (Verdict::Lives | Verdict::LivesOn, true) => Verdict::LivesOn,
-                (Verdict::Unknown | Verdict::Dead, true) => Verdict::Lives,
+                (Verdict::Alive | Verdict::Confirmed, true) => Verdict::Confirmed,
+                (Verdict::Unknown | Verdict::Dead, true) => Verdict::Alive,
                 (Verdict::Dead, false) => Verdict::Unknown,
                 (verdict, false) => verdict,
             };
@@ -426,8 +428,8 @@ impl Heartbeat {
             (watch.announced, watch.is_slow) = (Detection::announced_in(ring.get()), ring.get() & SLOW != 0);
         }
         // A slow leader answers each report with a beat, so a new follower reports until it has seen two.
-        if news.is_some() || watch.is_slow && ring.is_some() {
-            let is_known = watch.verdict == Verdict::LivesOn;
+        if new_beat.is_some() || watch.is_slow && ring.is_some() {
+            let is_known = watch.verdict == Verdict::Confirmed;
             if !self.bell {
                 watch.report_after = watch.report_after.saturating_sub(1);
             } else if watch.report_after == 0 && (is_known || watch.is_slow) && self.would_lead.is_some() {
@@ -437,13 +439,13 @@ impl Heartbeat {
                     1
                 };
                 (watch.rings_due, watch.report_after) =
-                    (1, factor * roll::rounds_to_report(own, self.written));
+                    (1, factor * followers::rounds_to_report(own, self.written));
             }
         }
-        if news.is_some() {
+        if new_beat.is_some() {
             return;
         }
-        self.doubts_leader = true;
+        self.missed_beat = true;
         if watch.verdict == Verdict::Dead {
             return;
         }

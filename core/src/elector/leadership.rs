@@ -2,19 +2,19 @@
 //! resignation and shutdown. The election may record a clean stop, which saves this host from being
 //! fenced, only after the platform has stepped down (R9).
 
-use super::{Elector, Life};
+use super::{Elector, Lifecycle};
 use crate::bounds::{DEPOSED_TIME, STEP_DOWN_LATE_MAX};
 use crate::format::ids::Ballot;
 use crate::platform::event::{Event, Unmounted};
-use crate::platform::leadership::{Duty, Leadership, Remains, Then};
+use crate::platform::leadership::{AfterStepDown, Leadership, PlatformRole, Remains};
 use crate::platform::time::{Instant, earliest};
 use crate::safety::{self, Rule};
 
 /// A ballot of this elector, from its claim until the platform has stepped down.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Office {
+pub(super) struct LeaderState {
     ballot: Ballot,
-    duty: Duty,
+    role: PlatformRole,
     /// The election has ended this leadership.
     ends: bool,
 }
@@ -23,7 +23,10 @@ impl Elector {
     /// Says what this host has to do as leader at this moment. Each turn passes it to
     /// [`ElectorPlatform::follow`](super::ElectorPlatform::follow).
     pub fn leadership(&self, now: Instant) -> Leadership {
-        let Some(Office { ballot, duty, .. }) = self.office.filter(|_| !self.has_ended()) else {
+        let Some(LeaderState {
+            ballot, role: duty, ..
+        }) = self.leading.filter(|_| !self.has_ended())
+        else {
             return Leadership::None;
         };
         let election = &self.election;
@@ -45,32 +48,34 @@ impl Elector {
     /// Stops leading cleanly, and leaves the next election to others for a while. Does nothing if
     /// this elector does not lead.
     pub fn resign(&mut self, now: Instant) {
-        let Some(office) = self.office.as_mut().filter(|office| !office.ends) else {
+        let Some(leading) = self.leading.as_mut().filter(|office| !office.ends) else {
             return;
         };
-        match office.duty {
-            Duty::Waits => self.give_up_election(now),
-            Duty::Leads => office.duty.ask(now + self.step_down_time, Then::Resign),
-            Duty::StepsDown { .. } => {}
+        match leading.role {
+            PlatformRole::Idle => self.resign_and_hold_off(now),
+            PlatformRole::Leading => leading
+                .role
+                .request_step_down(now + self.step_down_time, AfterStepDown::Resign),
+            PlatformRole::SteppingDown { .. } => {}
         }
     }
 
     /// Leaves cleanly, as [`Unmounted::Farewell`]. A leader steps down first. An elector needs no
     /// other host to leave.
     pub fn unmount(&mut self, now: Instant) {
-        if self.life != Life::Stays {
+        if self.lifecycle != Lifecycle::Running {
             return;
         }
-        self.election.tell(Event::Unmounting);
+        self.election.emit(Event::Unmounting);
         let mut begins = now;
-        if let Some(office) = self.office.as_mut().filter(|office| office.duty.acts()) {
+        if let Some(office) = self.leading.as_mut().filter(|office| office.role.is_active()) {
             begins += self.step_down_time;
-            office.duty.ask(begins, Then::Unmount);
+            office.role.request_step_down(begins, AfterStepDown::Unmount);
         }
         // A leader that has just fenced another one must wait for W before it can stop cleanly.
         let wait = self.election.config().write_time_max;
         let until = self.unmount_time_max.map(|time| begins + time + wait);
-        self.life = Life::Leaves { until };
+        self.lifecycle = Lifecycle::Leaving { until };
     }
 
     /// Leaves at once. The platform drops the outstanding requests. A leading ballot stays live, so
@@ -84,80 +89,83 @@ impl Elector {
         if remains == Remains::Something {
             return self.end(Unmounted::NotSteppedDown);
         }
-        let then = self.office.as_mut().and_then(|office| office.duty.end());
+        let then = self.leading.as_mut().and_then(|office| office.role.end());
         self.has_input |= then.is_some();
-        if then == Some(Then::Resign) {
-            self.give_up_election(now);
+        if then == Some(AfterStepDown::Resign) {
+            self.resign_and_hold_off(now);
         }
     }
 
-    fn give_up_election(&mut self, now: Instant) {
+    fn resign_and_hold_off(&mut self, now: Instant) {
         self.election.resign(now);
         self.election.leave_to_others(now);
     }
 
     /// The ballot under which the platform acts as leader.
     pub(super) fn acts_under(&self) -> Option<Ballot> {
-        self.office
-            .filter(|office| office.duty.acts())
+        self.leading
+            .filter(|office| office.role.is_active())
             .map(|office| office.ballot)
     }
 
     /// Whether this elector is unmounting, and its platform no longer acts as leader.
     pub(super) fn is_leaving(&self) -> bool {
-        self.life != Life::Stays && self.acts_under().is_none()
+        self.lifecycle != Lifecycle::Running && self.acts_under().is_none()
     }
 
     /// Starts or ends the platform's leadership to match the election.
-    pub(super) fn keep_office(&mut self, now: Instant) {
+    pub(super) fn update_leadership(&mut self, now: Instant) {
         if self.is_leaving() {
             self.election.leave(now);
         }
         let election = &mut self.election;
-        if let (None, Some(ballot)) = (self.office, election.elected()) {
+        if let (None, Some(ballot)) = (self.leading, election.elected()) {
             election.set_server_off(now, false);
-            let (duty, ends) = (Duty::Waits, false);
-            self.office = Some(Office { ballot, duty, ends });
+            let (role, ends) = (PlatformRole::Idle, false);
+            self.leading = Some(LeaderState { ballot, role, ends });
         }
-        let Some(office) = &mut self.office else { return };
-        if election.elected() == Some(office.ballot) {
+        let Some(leading) = &mut self.leading else { return };
+        if election.elected() == Some(leading.ballot) {
             // The last write of a fenced predecessor must not land over the platform's data.
-            if office.duty == Duty::Waits && now >= election.settles_at() && election.right(now).is_some() {
-                office.duty = Duty::Leads;
+            if leading.role == PlatformRole::Idle
+                && now >= election.settles_at()
+                && election.right(now).is_some()
+            {
+                leading.role = PlatformRole::Leading;
             }
-        } else if !core::mem::replace(&mut office.ends, true) {
+        } else if !core::mem::replace(&mut leading.ends, true) {
             let by = now + DEPOSED_TIME + election.config().write_time_max;
-            office.duty.ask(by, Then::Stop);
+            leading.role.request_step_down(by, AfterStepDown::Stop);
         }
-        if office.ends && (!office.duty.acts() || safety::left_out(Rule::StopAfterPlatform)) {
-            self.office = None;
+        if leading.ends && (!leading.role.is_active() || safety::left_out(Rule::StopAfterPlatform)) {
+            self.leading = None;
             election.set_server_off(now, true);
         }
     }
 
     /// The deadline for the platform to confirm that it has stepped down.
-    fn late_at(&self) -> Option<Instant> {
-        Some(self.office?.duty.steps_down_by()? + STEP_DOWN_LATE_MAX)
+    fn step_down_deadline(&self) -> Option<Instant> {
+        Some(self.leading?.role.steps_down_by()? + STEP_DOWN_LATE_MAX)
     }
 
     /// When a leaving elector stops waiting for its device.
     fn gives_up_at(&self) -> Option<Instant> {
-        match self.life {
-            Life::Leaves { until } if self.is_leaving() => until,
+        match self.lifecycle {
+            Lifecycle::Leaving { until } if self.is_leaving() => until,
             _ => None,
         }
     }
 
-    pub(super) fn office_deadline(&self) -> Option<Instant> {
-        let settles_at = self.office.map(|_| self.election.settles_at());
+    pub(super) fn leadership_deadline(&self) -> Option<Instant> {
+        let settles_at = self.leading.map(|_| self.election.settles_at());
         let settles_at = settles_at.filter(|&at| at > self.polled_at);
-        earliest(&[settles_at, self.late_at(), self.gives_up_at()])
+        earliest(&[settles_at, self.step_down_deadline(), self.gives_up_at()])
     }
 
     pub(super) fn end_if_due(&mut self, now: Instant) {
         let is_over = |time: Option<Instant>| time.is_some_and(|time| now >= time);
-        let is_off = self.election.is_off() && self.office.is_none() && !self.heartbeat.is_writing();
-        if is_over(self.late_at()) {
+        let is_off = self.election.is_off() && self.leading.is_none() && !self.heartbeat.is_writing();
+        if is_over(self.step_down_deadline()) {
             self.end(Unmounted::NotSteppedDown);
         } else if self.is_leaving() && (is_off || is_over(self.gives_up_at())) {
             let left = self.election.own().map(|_| Unmounted::LeftRecord);
@@ -169,8 +177,8 @@ impl Elector {
 
     pub(super) fn end(&mut self, how: Unmounted) {
         if !self.has_ended() {
-            self.life = Life::Ended(how);
-            self.election.tell(Event::Unmounted(how));
+            self.lifecycle = Lifecycle::Ended(how);
+            self.election.emit(Event::Unmounted(how));
         }
     }
 }

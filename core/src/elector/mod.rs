@@ -3,9 +3,9 @@
 //! An elector runs the same election as a `Mount`, under the same safety rules. It detects a failed
 //! leader by a heartbeat on the disk, instead of by a connection.
 
+mod followers;
 mod heartbeat;
 mod leadership;
-mod roll;
 mod run;
 #[cfg(test)]
 mod tests;
@@ -21,18 +21,18 @@ use crate::platform::disk::{DiskOutcome, DiskRequest, IoId};
 use crate::platform::event::{DiskTrouble, Event, Fault, Spares, Unmounted};
 use crate::platform::fence::FenceOutcome;
 use crate::platform::request_ids::{IoIds, Owner};
-use crate::platform::spares::SpareCount;
+use crate::platform::standbys::StandbyCount;
 use crate::platform::time::{Duration, Instant, earliest};
 use crate::superblock::{SuperStore, SuperView};
 use heartbeat::{Heartbeat, Role};
-use leadership::Office;
+use leadership::LeaderState;
 pub use run::ElectorPlatform;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Life {
-    Stays,
+enum Lifecycle {
+    Running,
     /// Is unmounting, and stops waiting for the device at `until`.
-    Leaves {
+    Leaving {
         until: Option<Instant>,
     },
     Ended(Unmounted),
@@ -74,8 +74,8 @@ pub struct Elector {
     /// Every disk buffer is in use. A request that is due waits for the end of another one.
     lacks_buffer: bool,
     ids: IoIds,
-    life: Life,
-    office: Option<Office>,
+    lifecycle: Lifecycle,
+    leading: Option<LeaderState>,
     /// When this elector's heartbeat stops, unless it has the right to act as leader by then.
     beats_until: Option<Instant>,
     /// When this elector reads the superblock next, if the election does not read it.
@@ -83,7 +83,7 @@ pub struct Elector {
     step_down_time: Duration,
     unmount_time_max: Option<Duration>,
     polled_at: Instant,
-    spares: SpareCount,
+    spares: StandbyCount,
     heartbeat: Heartbeat,
     supers: SuperStore,
     election: Election,
@@ -102,14 +102,14 @@ impl Elector {
             panic!("the configuration of a voter that works");
         };
         Self {
-            election: Election::within(&config, voter, seed, Limits::ELECTOR),
+            election: Election::with_limits(&config, voter, seed, Limits::ELECTOR),
             supers: SuperStore::empty(),
             heartbeat: Heartbeat::new(config.silence_max),
             ids: IoIds::new(Owner::Client),
-            life: Life::Stays,
-            spares: SpareCount::NEW,
+            lifecycle: Lifecycle::Running,
+            spares: StandbyCount::NEW,
             has_started: false,
-            office: None,
+            leading: None,
             beats_until: None,
             reads_super_at: Some(now),
             super_fails: false,
@@ -144,7 +144,7 @@ impl Elector {
         let fault = match self.supers.handle_read(id, outcome, config.checksum, &mut |_| {}) {
             Some(result) => {
                 self.reads_super_at = match result {
-                    Ok(_) => now.vigil().if_ever(),
+                    Ok(_) => now.wrap_watch_start().if_ever(),
                     Err(_) => Some(now + BEAT_INTERVAL),
                 };
                 if let Err(error) = &result {
@@ -159,9 +159,9 @@ impl Elector {
             }),
         };
         if let Some(fault) = fault {
-            self.election.tell(Event::Fault(fault));
+            self.election.emit(Event::Fault(fault));
             // This host may have been fenced, and a bad doorbell would hide the successor's heartbeat.
-            self.election.look(now);
+            self.election.check_leadership(now);
         }
     }
 
@@ -205,13 +205,13 @@ impl Elector {
 
     /// The ballot of another elector that leads, as long as its heartbeat advances.
     pub const fn follows(&self) -> Option<Ballot> {
-        self.heartbeat.living()
+        self.heartbeat.live_leader()
     }
 
     /// As [`follows`](Self::follows), but only after the heartbeat has changed twice. One change may
     /// be the last write of a leader that was reset, even of an earlier start of this machine.
     pub fn sees_alive(&self) -> Option<Ballot> {
-        self.follows().filter(|_| self.heartbeat.lives_on())
+        self.follows().filter(|_| self.heartbeat.is_confirmed_alive())
     }
 
     /// The disk's trouble, from [`Fault::DiskTrouble`] to [`Event::DiskReturned`].
@@ -222,7 +222,7 @@ impl Elector {
     /// The standby count from this leadership's last [`Event::Spares`]. Electors before 0.4 are not counted.
     #[doc(alias = "standbys")]
     pub const fn spares(&self) -> Option<Spares> {
-        self.spares.told()
+        self.spares.reported()
     }
 
     /// This elector's identity.
@@ -237,7 +237,7 @@ impl Elector {
 
     /// Whether the elector has ended, and makes no more requests. Reads may still be outstanding.
     pub const fn has_ended(&self) -> bool {
-        matches!(self.life, Life::Ended(_))
+        matches!(self.lifecycle, Lifecycle::Ended(_))
     }
 
     /// When the next [`turn`](Self::turn) is due, if no input comes earlier.
@@ -253,7 +253,7 @@ impl Elector {
             self.heartbeat.next_deadline().filter(|_| !self.lacks_buffer),
             reading,
             Some(self.election.disk_watch_due()),
-            self.office_deadline(),
+            self.leadership_deadline(),
         ])
     }
 
@@ -264,10 +264,10 @@ impl Elector {
             // An elector is never idle, so it needs no further read.
             self.election.watch_disk(now);
         }
-        if !self.has_ended() && self.knows_volume() {
-            self.keep_office(now);
-            self.watch(now);
-            self.count_spares(now);
+        if !self.has_ended() && self.check_volume() {
+            self.update_leadership(now);
+            self.update_roles(now);
+            self.count_standbys(now);
             self.election.poll(now);
         }
         self.end_if_due(now);
@@ -275,24 +275,24 @@ impl Elector {
 
     /// Whether the superblock was read. Ends this elector if the volume is for networked nodes (`Mount`),
     /// which would find no server to join, and would depose it.
-    fn knows_volume(&mut self) -> bool {
+    fn check_volume(&mut self) -> bool {
         let Some(view) = self.supers.view() else {
             return false;
         };
         if !view.state.geometry.is_for_electors() {
-            self.election.tell(Event::Fault(Fault::VolumeForMounts));
+            self.election.emit(Event::Fault(Fault::VolumeForMounts));
             self.end(Unmounted::NeverMounted);
             return false;
         }
         if !core::mem::replace(&mut self.has_started, true) {
             self.election.rely_on_heartbeat();
-            self.election.tell(Event::Started);
+            self.election.emit(Event::Started);
         }
         true
     }
 
     /// Sets the role of the heartbeat, and tells the election whether to take part.
-    fn watch(&mut self, now: Instant) {
+    fn update_roles(&mut self, now: Instant) {
         let named = self.supers.view().and_then(SuperView::live_server);
         let other = named.filter(|leader| leader.rid != self.rid());
         let role = match (self.beating_ballot(now), other) {
@@ -301,10 +301,10 @@ impl Elector {
             (None, _) => Role::Idle,
         };
         self.heartbeat.set_role(role);
-        if self.heartbeat.take_doubt() {
+        if self.heartbeat.take_missed_beat() {
             self.reads_super_at = Some(now);
         }
-        if self.heartbeat.living().is_some() {
+        if self.heartbeat.live_leader().is_some() {
             // Skip the entry wait, which is meant for hosts that start together, and would delay a takeover.
             self.election.set_admitted(true);
         }
@@ -329,7 +329,7 @@ impl Elector {
     }
 
     /// Sets what a follower reports about itself. On a leader, counts those reports, and emits any change.
-    fn count_spares(&mut self, now: Instant) {
+    fn count_standbys(&mut self, now: Instant) {
         let election = &mut self.election;
         self.heartbeat.would_lead = election
             .disk_trouble()
@@ -339,9 +339,9 @@ impl Elector {
             return self.spares.restart(now);
         };
         if self.spares.is_due(now) {
-            let found = self.heartbeat.spares(view.state.quorum_count);
+            let found = self.heartbeat.standbys(view.state.quorum_count);
             if self.spares.note(now, found) {
-                election.tell(Event::Spares(found));
+                election.emit(Event::Spares(found));
             }
         }
     }
@@ -367,7 +367,7 @@ impl Elector {
             buffer.len() / BLOCK_BYTES >= config.transfer_blocks as usize,
             "a buffer of transfer_blocks blocks"
         );
-        let id = self.ids.draw();
+        let id = self.ids.next_id();
         let view = self.supers.view();
         view.and_then(|view| self.heartbeat.poll_disk(now, id, (&config, &view.state), buffer))
             .or_else(|| self.election.poll_disk(now, &mut self.supers, buffer))

@@ -1,11 +1,11 @@
 //! An elector's event loop, and the [`ElectorPlatform`] trait through which it reaches the clock, disk
 //! and fence. A *turn* is one iteration of that loop.
 
-use super::{Elector, Life};
+use super::{Elector, Lifecycle};
 use crate::platform::disk::DiskRequest;
 use crate::platform::event::{Event, Unmounted};
 use crate::platform::fence::{FenceOutcome, FenceRequest};
-use crate::platform::leadership::{Breach, Leadership, Remains};
+use crate::platform::leadership::{ContractBreach, Leadership, Remains};
 use crate::platform::logging;
 use crate::platform::time::Instant;
 
@@ -69,35 +69,35 @@ impl Elector {
     #[doc(alias = "tick")]
     pub fn turn(&mut self, platform: &mut impl ElectorPlatform) -> Option<Unmounted> {
         let now = platform.now();
-        self.end_at_breach(now, platform);
+        self.check_platform_contract(now, platform);
         self.poll(now);
-        self.give_leadership(platform);
+        self.dispatch_leadership(platform);
         let right = self.writes_until(platform.now());
         platform.guard(right.map(|(_, until)| until));
         if !self.has_ended() {
-            self.give_requests(platform);
+            self.dispatch_requests(platform);
         }
         while let Some(event) = self.election.poll_event() {
             logging::event(&event);
             platform.tell(event);
         }
-        match self.life {
-            Life::Ended(how) => Some(how),
-            Life::Stays | Life::Leaves { .. } => None,
+        match self.lifecycle {
+            Lifecycle::Ended(how) => Some(how),
+            Lifecycle::Running | Lifecycle::Leaving { .. } => None,
         }
     }
 
-    fn end_at_breach(&mut self, now: Instant, platform: &mut impl ElectorPlatform) {
-        let breach = Breach::find(now, self.polled_at, self.election.is_rid_in_use(&self.supers));
+    fn check_platform_contract(&mut self, now: Instant, platform: &mut impl ElectorPlatform) {
+        let breach = ContractBreach::find(now, self.polled_at, self.election.is_rid_in_use(&self.supers));
         if let Some(breach) = breach.filter(|_| !self.has_ended()) {
-            self.election.tell(Event::Fault(breach.fault()));
-            self.end(Breach::step_down(now, self.acts_under(), |order| {
-                platform.follow(order)
+            self.election.emit(Event::Fault(breach.fault()));
+            self.end(ContractBreach::step_down(now, self.acts_under(), |command| {
+                platform.follow(command)
             }));
         }
     }
 
-    fn give_leadership(&mut self, platform: &mut impl ElectorPlatform) {
+    fn dispatch_leadership(&mut self, platform: &mut impl ElectorPlatform) {
         if let Leadership::Lead { until, .. } = self.leadership(platform.now()) {
             // Arm the watchdog before the service starts: the host may freeze until the lease has expired.
             platform.guard(Some(until));
@@ -110,7 +110,7 @@ impl Elector {
         }
     }
 
-    fn give_requests(&mut self, platform: &mut impl ElectorPlatform) {
+    fn dispatch_requests(&mut self, platform: &mut impl ElectorPlatform) {
         while let Some(request) = self.election.poll_fence(platform.now()) {
             if let Some(outcome) = platform.fence(&request) {
                 self.handle_fence(platform.now(), request.victim.ballot, outcome);

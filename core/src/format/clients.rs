@@ -110,14 +110,14 @@ impl From<&ClientRecord> for RecordBytes {
 }
 
 impl RecordBytes {
-    fn judge(&self) -> Result<(), BadField> {
+    fn validate(&self) -> Result<(), BadField> {
         if self.rid.get() == 0 {
             // A deleted record is written as zeros.
             return zero(Field::Record, self.as_bytes());
         }
         zero(Field::RecordReserved84, &self.reserved_84)?;
         field::flags(Field::RecordFlags, self.flags.get().into(), FLAGS_KNOWN.into())?;
-        self.addr.judge()
+        self.addr.validate()
     }
 
     /// The record, which must have passed [`validate`](Self::validate).
@@ -160,7 +160,7 @@ impl<'a> TableBlock<'a> {
         let bytes: &TableBytes = transmute_ref!(block);
         zero(Field::Reserved72, &bytes.reserved_72)?;
         for record in &bytes.records {
-            record.judge()?;
+            record.validate()?;
         }
         Ok(Self {
             seq: bytes.seq.get(),

@@ -32,8 +32,8 @@ impl From<BadField> for WireError {
 }
 
 /// Rejects `found` unless `is_valid`.
-pub(super) fn check(possible: bool, name: Field, found: u64) -> Result<(), BadField> {
-    if possible {
+pub(super) fn check(is_valid: bool, name: Field, found: u64) -> Result<(), BadField> {
+    if is_valid {
         Ok(())
     } else {
         Err(BadField { name, found })
@@ -74,7 +74,7 @@ pub(super) fn term(name: Field, stored: U64) -> Result<Term, BadField> {
 }
 
 /// Whether a stored term is higher than any sequence of elections can reach.
-pub(super) fn is_absurd(stored: U64) -> bool {
+pub(super) fn exceeds_term_max(stored: U64) -> bool {
     stored.get() > TERM_MAX
 }
 
@@ -184,7 +184,7 @@ impl From<Option<SocketAddr>> for AddrBytes {
 
 impl AddrBytes {
     /// Verifies the address. There may be none.
-    pub(crate) fn judge(&self) -> Result<(), BadField> {
+    pub(crate) fn validate(&self) -> Result<(), BadField> {
         zero(Field::AddrReserved, self.reserved.as_bytes())?;
         let used = match self.family {
             FAMILY_NONE => {
@@ -219,8 +219,8 @@ impl AddrBytes {
     }
 
     /// Verifies the address, which must be there.
-    pub(super) fn judge_some(&self) -> Result<(), BadField> {
-        self.judge()?;
+    pub(super) fn validate_present(&self) -> Result<(), BadField> {
+        self.validate()?;
         check(self.is_some(), Field::AddrFamily, FAMILY_NONE.into())
     }
 }

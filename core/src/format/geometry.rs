@@ -156,7 +156,7 @@ impl From<&Geometry> for GeometryBytes {
 impl GeometryBytes {
     /// Verifies that the parts follow one another in the order of the fields, and fit on a device.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
-    pub(super) fn judge(&self) -> Result<(), BadField> {
+    pub(super) fn validate(&self) -> Result<(), BadField> {
         let clients_max = self.clients_max.get();
         check(
             clients_max <= CLIENTS_LIMIT,
@@ -170,13 +170,13 @@ impl GeometryBytes {
             u64::from(clients_blocks),
         )?;
         let after_supers = SUPER_COPIES[1].0 + 1;
-        let after_region = follows(Field::Region, after_supers, self.region, REGION_BLOCKS as u64)?;
+        let after_region = check_extent(Field::Region, after_supers, self.region, REGION_BLOCKS as u64)?;
         let before_region = Some(self.region.get() - 1).filter(|&block| block >= after_supers);
         let has_seats =
             cfg!(feature = "store") && clients_max > 0 && before_region == Some(self.doorbell.get());
         let after_doorbell = match has_seats {
             true => after_region,
-            false => follows(
+            false => check_extent(
                 Field::Doorbell,
                 after_region,
                 self.doorbell,
@@ -184,12 +184,12 @@ impl GeometryBytes {
             )?,
         };
         let table = 2 * u64::from(clients_blocks);
-        let after_clients = follows(Field::Clients, after_doorbell, self.clients, table)?;
+        let after_clients = check_extent(Field::Clients, after_doorbell, self.clients, table)?;
         zero(Field::Reserved176, &self.reserved_176)?;
-        follows(Field::Reserved, after_clients, self.reserved, 0)?;
-        let room = DEVICE_BLOCKS_LIMIT - self.reserved.get();
+        check_extent(Field::Reserved, after_clients, self.reserved, 0)?;
+        let blocks_left = DEVICE_BLOCKS_LIMIT - self.reserved.get();
         check(
-            self.reserved_blocks.get() <= room,
+            self.reserved_blocks.get() <= blocks_left,
             Field::ReservedBlocks,
             self.reserved_blocks.get(),
         )
@@ -210,7 +210,7 @@ impl GeometryBytes {
 }
 
 /// Checks that a part lies between `earliest` and the size limit. Returns the first block after it.
-fn follows(name: Field, earliest: u64, first: U64, blocks: u64) -> Result<u64, BadField> {
+fn check_extent(name: Field, earliest: u64, first: U64, blocks: u64) -> Result<u64, BadField> {
     let first = first.get();
     // Checked against the limit before adding, so that the sum cannot overflow.
     check(first >= earliest && first <= DEVICE_BLOCKS_LIMIT, name, first)?;

@@ -391,7 +391,7 @@ impl From<&QuorumHead> for HeadBytes {
 fn read_log(
     log: &[PackedEntry; LOG_ENTRIES_MAX],
     count: u16,
-    nothing_behind: bool,
+    tail_is_zero: bool,
 ) -> Result<RegionEntries<'_>, BadField> {
     let Some((entries, unused)) = log.split_at_checked(usize::from(count)) else {
         return Err(BadField {
@@ -399,17 +399,17 @@ fn read_log(
             found: u64::from(count),
         });
     };
-    if !nothing_behind {
+    if !tail_is_zero {
         zero(Field::Log, unused.as_bytes())?;
     }
     let mut absurd = 0;
     let mut last_rid = 0;
     for bytes in entries {
-        bytes.judge()?;
+        bytes.validate()?;
         let rid = bytes.rid.get();
         check(rid > last_rid, Field::LogRid, rid)?;
         last_rid = rid;
-        absurd += usize::from(field::is_absurd(bytes.term));
+        absurd += usize::from(field::exceeds_term_max(bytes.term));
     }
     Ok(RegionEntries {
         entries,
@@ -457,10 +457,10 @@ impl PackedEntry {
     }
 
     /// Validates an entry of a block whose checksum is correct. Its term may still exceed `TERM_MAX`.
-    pub(super) fn judge(&self) -> Result<(), BadField> {
+    pub(super) fn validate(&self) -> Result<(), BadField> {
         check(self.term.get() > 0, Field::LogTerm, 0)?;
         field::rid(Field::LogRid, self.rid)?;
-        self.addr.judge_some()
+        self.addr.validate_present()
     }
 }
 
@@ -494,7 +494,9 @@ impl<'a> RegionEntries<'a> {
 
     /// The entries in their on-disk form.
     pub fn packed(&self) -> impl Iterator<Item = &'a PackedEntry> + use<'a> {
-        self.rest.iter().filter(|entry| !field::is_absurd(entry.term))
+        self.rest
+            .iter()
+            .filter(|entry| !field::exceeds_term_max(entry.term))
     }
 
     /// Whether the log equals the one that [`RegionBlock::decode_after`] was given.
@@ -509,7 +511,7 @@ impl Iterator for RegionEntries<'_> {
     fn next(&mut self) -> Option<LogEntry> {
         while let Some((first, rest)) = self.rest.split_first() {
             self.rest = rest;
-            if !field::is_absurd(first.term) {
+            if !field::exceeds_term_max(first.term) {
                 return Some(first.unpack());
             }
         }

@@ -118,7 +118,7 @@ impl SuperBytes {
 
     /// Validates everything after the header.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
-    fn judge(&self) -> Result<(), BadField> {
+    fn validate(&self) -> Result<(), BadField> {
         field::flags(Field::Flags, u64::from(self.flags), u64::from(FLAG_ALONE))?;
         zero(Field::Reserved139, &self.reserved_139)?;
         zero(Field::Reserved356, &self.reserved_356)?;
@@ -128,7 +128,7 @@ impl SuperBytes {
         );
         check(term.0 > 0 || rid == 0, Field::SilentRid, rid)?;
         field::ballot(Field::Server, &self.server)?;
-        self.server_addr.judge()?;
+        self.server_addr.validate()?;
         if self.server_addr.is_some() {
             check(self.server.get().is_some(), Field::ServerAddr, 0)?;
         } else {
@@ -138,11 +138,11 @@ impl SuperBytes {
         let (seq, barrier) = (self.seq.get(), self.unmount_barrier.get());
         check(seq <= COUNTER_MAX, Field::Seq, seq)?;
         check(barrier <= COUNTER_MAX, Field::UnmountBarrier, barrier)?;
-        self.geometry.judge()?;
+        self.geometry.validate()?;
         if all_zero(self.leader.as_bytes()) {
             return Ok(());
         }
-        self.leader.judge()?;
+        self.leader.validate()?;
         let leader = self.leader.ballot();
         let is_live = !self.silent_up_to().covers(leader) && !self.leader.fence_confirmed();
         check(
@@ -209,7 +209,7 @@ impl SuperBlock {
     ) -> Result<Self, BlockError> {
         let block = header::verify(bytes, at, Kind::Super, volume.as_ref(), checksum)?;
         let bytes: &SuperBytes = transmute_ref!(block);
-        bytes.judge()?;
+        bytes.validate()?;
         Ok(Self {
             volume: header::volume_of(block),
             seq: bytes.seq.get(),

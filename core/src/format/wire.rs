@@ -398,7 +398,7 @@ impl Greeting {
         field::flags(Field::Flags, u64::from(flags), u64::from(GREETING_KNOWN))?;
         let rid = field::rid(Field::Rid, bytes.rid)?;
         field::ballot(Field::Server, &bytes.server)?;
-        bytes.addr.judge()?;
+        bytes.addr.validate()?;
         Ok(Self {
             volume: VolumeId(bytes.volume),
             format: bytes.format.get(),

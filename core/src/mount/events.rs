@@ -4,27 +4,27 @@
 use core::mem::{replace, take};
 
 use crate::platform::event::{Event, Fault, Unmounted};
-use crate::platform::leadership::Breach;
+use crate::platform::leadership::ContractBreach;
 
 /// Tracks which events are pending, and emits each once.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct OwnEvents {
-    started_told: bool,
+pub(super) struct MountEvents {
+    started_emitted: bool,
     refusal_due: bool,
-    breach: Option<Breach>,
+    breach: Option<ContractBreach>,
     unmounting_due: bool,
     quorum: Option<(u16, u16)>,
     quorum_due: bool,
-    unmounted_told: bool,
+    unmounted_emitted: bool,
 }
 
-impl OwnEvents {
+impl MountEvents {
     /// The volume is for electors, so this node never starts.
     pub(super) const fn refuse_volume(&mut self) {
-        (self.refusal_due, self.started_told) = (true, true);
+        (self.refusal_due, self.started_emitted) = (true, true);
     }
 
-    pub(super) const fn note_breach(&mut self, breach: Breach) {
+    pub(super) const fn note_breach(&mut self, breach: ContractBreach) {
         self.breach = Some(breach);
     }
 
@@ -40,7 +40,7 @@ impl OwnEvents {
 
     /// The next event. A node has `started` when it has read the superblock.
     pub(super) fn next(&mut self, started: bool) -> Option<Event> {
-        if started && !replace(&mut self.started_told, true) {
+        if started && !replace(&mut self.started_emitted, true) {
             return Some(Event::Started);
         }
         if take(&mut self.refusal_due) {
@@ -59,6 +59,6 @@ impl OwnEvents {
 
     /// The final event, unless it was already emitted.
     pub(super) fn last(&mut self, how: Unmounted) -> Option<Event> {
-        (!replace(&mut self.unmounted_told, true)).then_some(Event::Unmounted(how))
+        (!replace(&mut self.unmounted_emitted, true)).then_some(Event::Unmounted(how))
     }
 }

@@ -3,13 +3,13 @@
 //! hands over to one if it is unreachable or cannot serve itself.
 
 use super::Mount;
-use super::sharing::Sharing;
+use super::shared_disk::SharedDiskCheck;
 use crate::format::ids::Ballot;
 use crate::format::wire::Readiness;
 use crate::platform::detection::PeerSignal;
 use crate::platform::disk::{DiskOutcome, DiskRequest, IoId};
 use crate::platform::event::{DiskTrouble, Event, Spares};
-use crate::platform::spares::SpareCount;
+use crate::platform::standbys::StandbyCount;
 use crate::platform::time::{Duration, Instant};
 use crate::server::service::Service;
 use crate::server::{Memory, State};
@@ -37,8 +37,8 @@ pub(super) struct Fitness {
     is_backend_unfit: bool,
     #[cfg(feature = "store")]
     recheck_at: Instant,
-    spares: SpareCount,
-    sharing: Sharing,
+    spares: StandbyCount,
+    shared_disk: SharedDiskCheck,
 }
 
 impl Fitness {
@@ -49,8 +49,8 @@ impl Fitness {
         is_backend_unfit: false,
         #[cfg(feature = "store")]
         recheck_at: Instant(0),
-        spares: SpareCount::NEW,
-        sharing: Sharing::NEW,
+        spares: StandbyCount::NEW,
+        shared_disk: SharedDiskCheck::NEW,
     };
 
     const fn is_backend_unfit(&self) -> bool {
@@ -97,19 +97,19 @@ impl<M: Memory, S: Service> Mount<M, S> {
     /// could not find out. `Some(false)` means that its disk is a clone, and it does not become a
     /// candidate.
     pub const fn shares_disk(&self) -> Option<bool> {
-        self.fitness.sharing.verdict
+        self.fitness.shared_disk.verdict
     }
 
     /// Treats the disk as a clone until it shows another leader's write. Call this after a remount if the
     /// previous [`shares_disk`](Self::shares_disk) was `Some(false)`.
     pub const fn distrust_disk(&mut self) {
-        self.fitness.sharing.verdict = Some(false);
+        self.fitness.shared_disk.verdict = Some(false);
     }
 
     /// Skips the proof that the disk is shared, for a platform that has a proof of its own.
     #[doc(hidden)]
     pub const fn trust_disk(&mut self) {
-        self.fitness.sharing.verdict = Some(true);
+        self.fitness.shared_disk.verdict = Some(true);
     }
 
     /// Whether this voter could take over from its leader, according to its checks so far.
@@ -120,7 +120,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
     /// The standby count from this leadership's last [`Event::Spares`].
     #[doc(alias = "standbys")]
     pub const fn spares(&self) -> Option<Spares> {
-        self.fitness.spares.told()
+        self.fitness.spares.reported()
     }
 
     fn readiness(&self, now: Instant) -> Readiness {
@@ -149,7 +149,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             self.client.end_evicted();
         }
         if election.watch_disk(now) {
-            self.client.look(now);
+            self.client.refresh_view(now);
         }
         // A standby is polled at every ping, so this needs no deadline.
         #[cfg(feature = "store")]
@@ -164,14 +164,18 @@ impl<M: Memory, S: Service> Mount<M, S> {
             (self.fitness.is_backend_unfit, self.fitness.recheck_at) =
                 (backend.is_unfit(), now + RECHECK_INTERVAL);
         }
-        let (sharing, own) = (&mut self.fitness.sharing, self.client.config().rid);
-        if let Some(event) = self.supers.view().and_then(|view| sharing.see(own, &view.state)) {
-            election.tell(event);
+        let (sharing, own) = (&mut self.fitness.shared_disk, self.client.config().rid);
+        if let Some(event) = self
+            .supers
+            .view()
+            .and_then(|view| sharing.check_superblock(own, &view.state))
+        {
+            election.emit(event);
         }
         // An old clone names an earlier leader, at whose address a successor may now serve. An attacker
         // can fake that, so the suspicion lasts only as long as the symptom.
-        let is_doubted = self.client.meets_unknown_server();
-        election.set_has_a_copy(!sharing.verdict.unwrap_or(!is_doubted));
+        let is_suspect = self.client.meets_unknown_server();
+        election.set_disk_is_clone(!sharing.verdict.unwrap_or(!is_suspect));
         self.client.readiness = self.readiness(now);
         if self.other_server().is_some() {
             (self.fitness.hand_over_at, self.fitness.hand_overs) = (Instant(0), 0);
@@ -180,23 +184,23 @@ impl<M: Memory, S: Service> Mount<M, S> {
 
     /// Counts a leader's standbys, and hands over if it is unreachable or cannot serve. A leader is
     /// polled several times per second, so this needs no deadline.
-    pub(super) fn watch_spares(&mut self, now: Instant) {
+    pub(super) fn watch_standbys(&mut self, now: Instant) {
         let serves =
-            self.served.is_some_and(|served| served.stays()) && self.server.state() == State::Serving;
+            self.served.is_some_and(|served| served.is_steady()) && self.server.state() == State::Serving;
         let (Some(election), Some(view), true) = (&mut self.election, self.supers.view(), serves) else {
             return self.fitness.spares.restart(now);
         };
         let (fitness, needed) = (&mut self.fitness, view.state.quorum_count);
         if fitness.spares.is_due(now) {
-            let found = self.server.spares(Instant(0), needed);
+            let found = self.server.count_standbys(Instant(0), needed);
             if fitness.spares.note(now, found) {
-                election.tell(Event::Spares(found));
+                election.emit(Event::Spares(found));
             }
         }
         #[cfg(feature = "store")]
         if let Some(backend) = self.server.service().backend() {
             if let Some(format) = backend.unsupported_format().filter(|_| !fitness.is_backend_unfit) {
-                election.tell(Event::Fault(crate::platform::event::Fault::StoreFormat(format)));
+                election.emit(Event::Fault(crate::platform::event::Fault::StoreFormat(format)));
             }
             fitness.is_backend_unfit = backend.is_unfit();
         }
@@ -210,8 +214,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
         // Only pings since the fault count, because the same outage may have hit their senders. One vote
         // fewer is needed, because this node votes for its successor.
-        if election.has_heir() || self.server.spares(unfit_at, needed - 1).suffice() {
-            election.tell(Event::HandingOver);
+        if election.has_successor() || self.server.count_standbys(unfit_at, needed - 1).suffice() {
+            election.emit(Event::HandingOver);
             fitness.hand_over_at = now + HAND_OVER_INTERVAL.times(1 << fitness.hand_overs);
             fitness.hand_overs = HAND_OVER_DOUBLINGS_MAX.min(fitness.hand_overs + 1);
             self.has_input = true;
@@ -227,7 +231,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
 
     /// Whether this voter is the standby of a leader that it cannot reach. An evicted node cannot lead,
     /// so it must learn of its eviction before the next failover.
-    fn fears_eviction(&self) -> bool {
+    fn must_poll_eviction(&self) -> bool {
         let has_record = self.client.welcome().is_some() && self.client.ended().is_none();
         has_record
             && self
@@ -239,14 +243,14 @@ impl<M: Memory, S: Service> Mount<M, S> {
     /// The next read in the search for this voter's client table record.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub(super) fn poll_search(&mut self, now: Instant) -> Option<DiskRequest> {
-        let watches = self.fears_eviction();
+        let watches = self.must_poll_eviction();
         if !watches {
             self.other_server().filter(|_| self.election.is_some())?;
         }
         let (config, state) = (self.client.config(), &self.supers.view()?.state);
         self.fitness
-            .sharing
-            .poll_disk(now, self.reader_ids.draw(), config, state, watches)
+            .shared_disk
+            .poll_disk(now, self.reader_ids.next_id(), config, state, watches)
     }
 
     /// Feeds every disk completion to the disk monitor, and handles those of the record search.
@@ -257,7 +261,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             return;
         };
         election.disk_ended(now, id, outcome);
-        let sharing = &mut self.fitness.sharing;
+        let sharing = &mut self.fitness.shared_disk;
         if let (true, Some(view)) = (sharing.awaits(id), self.supers.view())
             && let Some(event) =
                 sharing.handle_disk(now, outcome, (self.client.config(), &view.state), server)
@@ -266,7 +270,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
                 // A connected or leaving mount has other ways to end.
                 Event::Evicted if server.is_some() || self.client.is_leaving() => {}
                 Event::Evicted => election.note_eviction(),
-                event => election.tell(event),
+                event => election.emit(event),
             }
         }
     }

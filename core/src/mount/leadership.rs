@@ -12,11 +12,11 @@
 //! | `Server::state` | How far is the server: starting, serving, stopping? |
 //! | [`Mount::leadership`] | What must the platform do? |
 
-use super::{Eagerness, Life, Mount, Timer};
+use super::{Eagerness, Lifecycle, Mount, Timer};
 use crate::bounds::DEPOSED_TIME;
 use crate::format::ids::Ballot;
 use crate::platform::event::Unmounted;
-use crate::platform::leadership::{Duty, Leadership, Remains, Then};
+use crate::platform::leadership::{AfterStepDown, Leadership, PlatformRole, Remains};
 use crate::platform::time::{Duration, Instant};
 use crate::safety::{self, Rule};
 use crate::server::service::Service;
@@ -27,31 +27,31 @@ use crate::server::{Memory, State};
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct ServedBallot {
     pub(super) ballot: Ballot,
-    server: ServerPart,
-    platform: Duty,
+    server: ServerPhase,
+    platform: PlatformRole,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum ServerPart {
+enum ServerPhase {
     /// The server does not serve yet.
-    Starts,
+    Starting,
     /// The server is serving.
-    Serves,
+    Serving,
     /// The server was asked to stop.
-    Stops,
+    Stopping,
 }
 
 impl ServedBallot {
     pub(super) const fn begin(ballot: Ballot) -> Self {
         Self {
             ballot,
-            server: ServerPart::Starts,
-            platform: Duty::Waits,
+            server: ServerPhase::Starting,
+            platform: PlatformRole::Idle,
         }
     }
 
     pub(super) const fn platform_acts(&self) -> bool {
-        self.platform.acts()
+        self.platform.is_active()
     }
 
     /// When the platform's answer is due, if it was asked to step down.
@@ -60,14 +60,14 @@ impl ServedBallot {
     }
 
     /// Whether the server has begun to serve, and nothing has begun to end this leadership.
-    pub(super) fn stays(&self) -> bool {
-        self.server == ServerPart::Serves && self.steps_down_by().is_none()
+    pub(super) fn is_steady(&self) -> bool {
+        self.server == ServerPhase::Serving && self.steps_down_by().is_none()
     }
 
     /// Whether the leadership ends as soon as the server is off.
     pub(super) fn is_over(&self) -> bool {
         let stepped_down = !self.platform_acts() || safety::left_out(Rule::StopAfterPlatform);
-        self.server == ServerPart::Stops && stepped_down
+        self.server == ServerPhase::Stopping && stepped_down
     }
 }
 
@@ -105,16 +105,16 @@ impl<M: Memory, S: Service> Mount<M, S> {
             return;
         }
         if remains == Remains::Something {
-            return self.leave_behind();
+            return self.end_not_stepped_down();
         }
         let Some(then) = served.platform.end() else {
             return;
         };
         self.has_input = true;
         match then {
-            Then::Stop => {}
-            Then::Resign => self.give_up_election(now),
-            Then::Unmount => self.client.unmount(now),
+            AfterStepDown::Stop => {}
+            AfterStepDown::Resign => self.resign_and_hold_off(now),
+            AfterStepDown::Unmount => self.client.unmount(now),
         }
     }
 
@@ -127,16 +127,16 @@ impl<M: Memory, S: Service> Mount<M, S> {
         let Some(served) = self
             .served
             .as_mut()
-            .filter(|served| served.server != ServerPart::Stops)
+            .filter(|served| served.server != ServerPhase::Stopping)
         else {
             return;
         };
         match served.platform {
-            Duty::Waits => self.give_up_election(now),
-            Duty::Leads => served
+            PlatformRole::Idle => self.resign_and_hold_off(now),
+            PlatformRole::Leading => served
                 .platform
-                .ask(now + self.client.config().step_down_time, Then::Resign),
-            Duty::StepsDown { .. } => {}
+                .request_step_down(now + self.client.config().step_down_time, AfterStepDown::Resign),
+            PlatformRole::SteppingDown { .. } => {}
         }
     }
 
@@ -180,7 +180,9 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
         let by = now + self.client.config().step_down_time;
         match &mut self.served {
-            Some(served) if served.platform_acts() => served.platform.ask(by, Then::Unmount),
+            Some(served) if served.platform_acts() => {
+                served.platform.request_step_down(by, AfterStepDown::Unmount)
+            }
             _ => self.client.unmount(now),
         }
     }
@@ -190,15 +192,15 @@ impl<M: Memory, S: Service> Mount<M, S> {
         let platform = self.served.map(|served| served.platform);
         let waits = matches!(
             platform,
-            Some(Duty::StepsDown {
-                then: Then::Unmount,
+            Some(PlatformRole::SteppingDown {
+                then: AfterStepDown::Unmount,
                 ..
             })
         );
         waits || self.client.is_leaving()
     }
 
-    pub(super) fn give_up_election(&mut self, now: Instant) {
+    pub(super) fn resign_and_hold_off(&mut self, now: Instant) {
         if let Some(election) = &mut self.election {
             election.resign(now);
             election.leave_to_others(now);
@@ -215,22 +217,22 @@ impl<M: Memory, S: Service> Mount<M, S> {
     /// - The lease has expired.
     /// - The volume has seats, so an earlier leader may still run.
     pub(super) fn lead_if_serving(&mut self, now: Instant) -> bool {
-        let may_lead = self.life == Life::Mounted
+        let may_lead = self.lifecycle == Lifecycle::Mounted
             && !self.has_seats()
             && !self.client.is_leaving()
-            && self.client.is_answered_here()
+            && self.client.has_local_response()
             && self.is_due(Timer::Settled)
             && self.may_act(now);
         let serving = self.server.state() == State::Serving;
         let Some(served) = self.served.as_mut().filter(|_| serving) else {
             return false;
         };
-        let begins = served.server == ServerPart::Starts;
+        let begins = served.server == ServerPhase::Starting;
         if begins {
-            served.server = ServerPart::Serves;
+            served.server = ServerPhase::Serving;
         }
-        if may_lead && (served.server, served.platform) == (ServerPart::Serves, Duty::Waits) {
-            served.platform = Duty::Leads;
+        if may_lead && (served.server, served.platform) == (ServerPhase::Serving, PlatformRole::Idle) {
+            served.platform = PlatformRole::Leading;
         }
         begins
     }
@@ -241,19 +243,19 @@ impl<M: Memory, S: Service> Mount<M, S> {
         let Some(served) = self
             .served
             .as_mut()
-            .filter(|served| served.server != ServerPart::Stops)
+            .filter(|served| served.server != ServerPhase::Stopping)
         else {
             return false;
         };
-        served.server = ServerPart::Stops;
+        served.server = ServerPhase::Stopping;
         let by = now + DEPOSED_TIME + self.client.config().write_time_max;
-        served.platform.ask(by, Then::Stop);
+        served.platform.request_step_down(by, AfterStepDown::Stop);
         true
     }
 
     /// Ends the node because the platform has not stepped down. The ballot stays live.
-    pub(super) fn leave_behind(&mut self) {
+    pub(super) fn end_not_stepped_down(&mut self) {
         self.force();
-        self.life = Life::Ended(Unmounted::NotSteppedDown);
+        self.lifecycle = Lifecycle::Ended(Unmounted::NotSteppedDown);
     }
 }

@@ -10,7 +10,7 @@
 //!
 //! [`Mount::force`] ends a node without these steps.
 
-use super::{Life, Mount, Timer};
+use super::{Lifecycle, Mount, Timer};
 use crate::platform::event::Unmounted;
 use crate::platform::time::Instant;
 use crate::server::Memory;
@@ -35,26 +35,26 @@ impl<M: Memory, S: Service> Mount<M, S> {
     /// the device. A leading ballot stays live, so the next leader fences it.
     pub fn force(&mut self) {
         // A node that was released and has stopped leading has already left.
-        let how = match self.life {
-            Life::Ended(how) => how,
-            Life::WindingUp { how, .. } if self.served.is_none() && !self.ballot_counts() => how,
-            Life::Mounted | Life::WindingUp { .. } => Unmounted::Forced,
+        let how = match self.lifecycle {
+            Lifecycle::Ended(how) => how,
+            Lifecycle::ShuttingDown { how, .. } if self.served.is_none() && !self.has_live_ballot() => how,
+            Lifecycle::Mounted | Lifecycle::ShuttingDown { .. } => Unmounted::Forced,
         };
         self.client.force();
         self.server.abort();
-        self.life = Life::Ended(how);
+        self.lifecycle = Lifecycle::Ended(how);
     }
 
     /// Stops the server and the election after the client has ended, and then ends the node. After
     /// an unmount barrier, the server first answers the released clients.
-    pub(super) fn wind_up(&mut self, now: Instant) {
-        if self.life == Life::Mounted {
+    pub(super) fn advance_shutdown(&mut self, now: Instant) {
+        if self.lifecycle == Lifecycle::Mounted {
             let abandoned = self
                 .election
                 .as_ref()
                 .is_some_and(|election| election.is_abandoned());
             // No server will respond to the farewell: there is no other one, and the local one keeps failing.
-            let helpless = self.client.is_leaving()
+            let no_server = self.client.is_leaving()
                 && self.start_failures >= STARTS_BEFORE_LEAVING
                 && !self
                     .election
@@ -64,22 +64,22 @@ impl<M: Memory, S: Service> Mount<M, S> {
                 .client
                 .ended()
                 .or(abandoned.then_some(Unmounted::Superseded))
-                .or(helpless.then_some(self.client.unless_evicted(Unmounted::LeftRecord)));
+                .or(no_server.then_some(self.client.unless_evicted(Unmounted::LeftRecord)));
             let Some(how) = how else { return };
             let config = self.client.config();
             // A leader that has just fenced another one must wait for W before it can stop cleanly.
             let until = config
                 .unmount_time_max
                 .map(|time| now + time + config.write_time_max);
-            self.life = Life::WindingUp { how, until };
+            self.lifecycle = Lifecycle::ShuttingDown { how, until };
             self.client.force();
         }
-        let Life::WindingUp { how, .. } = self.life else {
+        let Lifecycle::ShuttingDown { how, .. } = self.lifecycle else {
             return;
         };
-        if self.is_due(Timer::WindUp) {
+        if self.is_due(Timer::Shutdown) {
             self.server.abort();
-            self.life = Life::Ended(self.end_of(how));
+            self.lifecycle = Lifecycle::Ended(self.final_outcome(how));
             return;
         }
         let drains = self.served.is_some() && self.server.has_released_all() && !self.server.is_drained();
@@ -89,21 +89,21 @@ impl<M: Memory, S: Service> Mount<M, S> {
         if let Some(election) = &mut self.election {
             election.leave(now);
         }
-        self.wire(now);
+        self.poll_machines(now);
         let election_off = self.election.as_ref().is_none_or(|election| election.is_off());
         if election_off && self.served.is_none() && self.server.is_off() {
-            self.life = Life::Ended(self.end_of(how));
+            self.lifecycle = Lifecycle::Ended(self.final_outcome(how));
         }
     }
 
     /// The outcome to report. If this node's ballot is still live, the next leader may fence it. That is
     /// not a clean unmount, even if the farewell was acknowledged.
-    fn end_of(&self, how: Unmounted) -> Unmounted {
+    fn final_outcome(&self, how: Unmounted) -> Unmounted {
         if self.served.is_some_and(|served| served.steps_down_by().is_some()) {
             return Unmounted::NotSteppedDown;
         }
         match how {
-            Unmounted::Farewell | Unmounted::Barrier | Unmounted::NeverMounted if self.ballot_counts() => {
+            Unmounted::Farewell | Unmounted::Barrier | Unmounted::NeverMounted if self.has_live_ballot() => {
                 Unmounted::LeftRecord
             }
             how => how,
@@ -112,7 +112,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
 
     /// Whether this node has a ballot that is neither void nor stopped cleanly. A clean stop that is
     /// in progress may still fail.
-    fn ballot_counts(&self) -> bool {
+    fn has_live_ballot(&self) -> bool {
         let election = self.election.as_ref();
         election.is_some_and(|election| election.own().is_some())
     }

@@ -3,16 +3,16 @@
 //!
 //! This file routes I/O to and from them. `wiring` passes state between them, and `run` has the event loop.
 
-#[cfg(not(feature = "voter"))]
-mod absent;
 mod events;
 mod fitness;
 mod leadership;
 mod leave;
+#[cfg(not(feature = "voter"))]
+mod no_election;
 mod run;
 #[cfg(all(feature = "store", feature = "voter"))]
 mod seat;
-mod sharing;
+mod shared_disk;
 #[cfg(feature = "store")]
 mod streams;
 mod timers;
@@ -44,22 +44,22 @@ use crate::server::service::Service;
 use crate::server::{Memory, Server, State};
 use crate::session::handshake::{Entropy, SEED_BYTES};
 use crate::superblock::{SuperStore, SuperView};
-#[cfg(not(feature = "voter"))]
-use absent::Election;
-use events::OwnEvents;
+use events::MountEvents;
 use fitness::Fitness;
 use leadership::ServedBallot;
+#[cfg(not(feature = "voter"))]
+use no_election::Election;
 pub use run::Platform;
 use timers::Timer;
 
 /// The state of a node.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[repr(u8)]
-enum Life {
+enum Lifecycle {
     /// Mounted or mounting.
     Mounted,
     /// The client has ended. The election and the server still have to stop.
-    WindingUp {
+    ShuttingDown {
         how: Unmounted,
         /// When the node stops waiting for a device that does not answer.
         until: Option<Instant>,
@@ -94,7 +94,7 @@ enum Life {
 pub struct Mount<M, S> {
     reader_ids: IoIds,
     server_ids: IoIds,
-    life: Life,
+    lifecycle: Lifecycle,
     /// The ballot under which the server was started, until it is off again and the platform has
     /// stepped down.
     served: Option<ServedBallot>,
@@ -111,7 +111,7 @@ pub struct Mount<M, S> {
     /// When no earlier write of this host can land. `None` once that time has come.
     #[cfg(all(feature = "store", feature = "voter"))]
     seat_quiet_at: Option<Instant>,
-    events: OwnEvents,
+    events: MountEvents,
     fitness: Fitness,
     /// The client also holds the configuration of the whole mount.
     client: Client,
@@ -185,7 +185,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             supers: SuperStore::empty(),
             reader_ids: IoIds::new(Owner::Client),
             server_ids: IoIds::new(Owner::Server),
-            life: Life::Mounted,
+            lifecycle: Lifecycle::Mounted,
             served: None,
             polled_at: now,
             has_input: false,
@@ -194,7 +194,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             useful_alone: false,
             #[cfg(all(feature = "store", feature = "voter"))]
             seat_quiet_at: Some(now + config.write_time_max),
-            events: OwnEvents::default(),
+            events: MountEvents::default(),
             fitness: Fitness::NEW,
         }
     }
@@ -237,7 +237,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
                 if let Some(election) = &mut self.election {
                     election.handle_disk(now, &mut self.supers, id, outcome);
                 }
-                if let Some(view) = self.supers.take_news() {
+                if let Some(view) = self.supers.take_new_view() {
                     self.client.see_super(now, view);
                 }
             }
@@ -253,7 +253,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
                         election.reading_failed(now, error);
                     }
                     self.client
-                        .super_read(now, result.map(|_| self.supers.take_news()));
+                        .super_read(now, result.map(|_| self.supers.take_new_view()));
                 }
             }
             #[cfg(feature = "store")]
@@ -355,16 +355,16 @@ impl<M: Memory, S: Service> Mount<M, S> {
         {
             self.force();
             self.events.refuse_volume();
-            self.life = Life::Ended(Unmounted::NeverMounted);
+            self.lifecycle = Lifecycle::Ended(Unmounted::NeverMounted);
         }
         if !self.has_ended() {
             self.has_input = false;
-            self.wire(now);
-            self.watch_spares(now);
+            self.poll_machines(now);
+            self.watch_standbys(now);
             self.watch_quorum();
-            self.wind_up(now);
+            self.advance_shutdown(now);
             if self.is_due(Timer::StepDown) {
-                self.leave_behind();
+                self.end_not_stepped_down();
             }
         }
     }
@@ -391,7 +391,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             return Some(request);
         }
         let may_act = self.may_act(now);
-        let (id, config) = (self.server_ids.draw(), self.client.config());
+        let (id, config) = (self.server_ids.next_id(), self.client.config());
         if let Some(writer) = self.supers.writer()
             && let Some(request) =
                 self.server
@@ -407,7 +407,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             return self.poll_search(now);
         }
         self.supers
-            .poll_read(self.reader_ids.draw(), config.write_time_max)
+            .poll_read(self.reader_ids.next_id(), config.write_time_max)
     }
 
     /// The next network request.
@@ -491,7 +491,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             // The leave request waits until the platform has received the last response.
             self.has_input |= event.is_some() && self.client.is_leaving();
         }
-        if let (None, Life::Ended(how)) = (&event, self.life) {
+        if let (None, Lifecycle::Ended(how)) = (&event, self.lifecycle) {
             event = self.events.last(how);
         }
         event
@@ -500,7 +500,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
     /// Whether the node has ended, and makes no more requests. Reads may still be outstanding.
     /// After [`force`](Self::force), the platform drops all outstanding requests with the device.
     pub const fn has_ended(&self) -> bool {
-        matches!(self.life, Life::Ended(_))
+        matches!(self.lifecycle, Lifecycle::Ended(_))
     }
 
     /// Whether this node is about to write its clean stop, after which nobody fences it. If a write

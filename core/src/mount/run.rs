@@ -1,12 +1,12 @@
 //! A node's event loop, and the [`Platform`] trait through which it reaches the clock, disk, network and
 //! fence. [`Mount::turn`] is one iteration. It dispatches leadership and the watchdog before any I/O.
 
-use super::{Leadership, Life, Mount, Remains};
+use super::{Leadership, Lifecycle, Mount, Remains};
 use crate::bounds::MESSAGES_PER_TURN;
 use crate::platform::disk::DiskRequest;
 use crate::platform::event::{Event, Unmounted};
 use crate::platform::fence::{FenceOutcome, FenceRequest};
-use crate::platform::leadership::Breach;
+use crate::platform::leadership::ContractBreach;
 use crate::platform::net::{Closed, ConnId, NetRequest, NetSink, ProofOfDeath};
 use crate::platform::request_ids::Owner;
 use crate::platform::time::Instant;
@@ -109,9 +109,9 @@ impl<M: Memory, S: Service> Mount<M, S> {
     #[doc(alias = "tick")]
     pub fn turn(&mut self, platform: &mut impl Platform) -> Option<Unmounted> {
         let now = platform.now();
-        self.end_at_breach(now, platform);
+        self.check_platform_contract(now, platform);
         self.poll(now);
-        self.give_leadership(platform);
+        self.dispatch_leadership(platform);
         let right = self.writes_until(platform.now());
         platform.guard(right.map(|(_, until)| until));
         while let Some(event) = self.poll_event() {
@@ -125,9 +125,9 @@ impl<M: Memory, S: Service> Mount<M, S> {
                 _ => {}
             }
         }
-        self.give_messages(platform);
+        self.dispatch_messages(platform);
         #[cfg(feature = "store")]
-        self.give_streams(platform);
+        self.dispatch_streams(platform);
         while platform.has_keeper()
             && let Some((conn, proof)) = self.poll_proof_of_death()
         {
@@ -153,29 +153,33 @@ impl<M: Memory, S: Service> Mount<M, S> {
             }
             platform.disk(request);
         }
-        match self.life {
-            Life::Ended(how) => Some(how),
-            Life::Mounted | Life::WindingUp { .. } => None,
+        match self.lifecycle {
+            Lifecycle::Ended(how) => Some(how),
+            Lifecycle::Mounted | Lifecycle::ShuttingDown { .. } => None,
         }
     }
 
-    fn end_at_breach(&mut self, now: Instant, platform: &mut impl Platform) {
+    fn check_platform_contract(&mut self, now: Instant, platform: &mut impl Platform) {
         let is_rid_in_use = self
             .election
             .as_ref()
             .is_some_and(|election| election.is_rid_in_use(&self.supers));
-        if let Some(breach) = Breach::find(now, self.polled_at, is_rid_in_use).filter(|_| !self.has_ended()) {
+        if let Some(breach) =
+            ContractBreach::find(now, self.polled_at, is_rid_in_use).filter(|_| !self.has_ended())
+        {
             let acts_under = self
                 .served
                 .filter(|served| served.platform_acts())
                 .map(|served| served.ballot);
             self.events.note_breach(breach);
             self.force();
-            self.life = Life::Ended(Breach::step_down(now, acts_under, |order| platform.follow(order)));
+            self.lifecycle = Lifecycle::Ended(ContractBreach::step_down(now, acts_under, |command| {
+                platform.follow(command)
+            }));
         }
     }
 
-    fn give_leadership(&mut self, platform: &mut impl Platform) {
+    fn dispatch_leadership(&mut self, platform: &mut impl Platform) {
         if let Leadership::Lead { until, .. } = self.leadership(platform.now()) {
             // Arm the watchdog before the service starts: the host may freeze until the lease has expired.
             platform.guard(Some(until));
@@ -188,7 +192,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
     }
 
-    fn give_messages(&mut self, platform: &mut impl Platform) {
+    fn dispatch_messages(&mut self, platform: &mut impl Platform) {
         for _ in 0..MESSAGES_PER_TURN {
             let Some((conn, length)) = self.poll_transmit(platform.now(), platform.message_buffer()) else {
                 return;

@@ -24,25 +24,25 @@ impl<M: Memory, S: Service> Mount<M, S> {
             caller.take(message.body).map_err(|BadFrame| Violation)
         };
         self.client
-            .handle_bytes_and(now, self.supers.view(), conn, bytes, &mut stream)
+            .handle_bytes_with_stream(now, self.supers.view(), conn, bytes, &mut stream)
     }
 
-    pub(super) fn give_streams(&mut self, platform: &mut impl Platform) {
+    pub(super) fn dispatch_streams(&mut self, platform: &mut impl Platform) {
         if !self.has_ended() {
-            let calls = (0..MESSAGES_PER_TURN).all(|_| self.give_call(platform).is_some());
-            let answers = (0..MESSAGES_PER_TURN).all(|_| self.give_answer(platform).is_some());
+            let calls = (0..MESSAGES_PER_TURN).all(|_| self.send_request_frame(platform).is_some());
+            let answers = (0..MESSAGES_PER_TURN).all(|_| self.send_response_frame(platform).is_some());
             // If a limit was reached, the next turn is due at once.
             self.has_input |= calls || answers;
         }
     }
 
     /// Sends one frame from the caller. `None` if there is none, or the send buffer is full.
-    fn give_call(&mut self, platform: &mut impl Platform) -> Option<()> {
+    fn send_request_frame(&mut self, platform: &mut impl Platform) -> Option<()> {
         let caller = self.server.service().caller()?;
         let conn = self
             .client
             .stream_conn()
-            .filter(|&conn| has_room(platform, conn))?;
+            .filter(|&conn| is_writable(platform, conn))?;
         let now = platform.now();
         let length = self
             .client
@@ -61,12 +61,14 @@ impl<M: Memory, S: Service> Mount<M, S> {
     }
 
     /// Lets the backend produce one frame. `None` if it has none for a writable connection.
-    fn give_answer(&mut self, platform: &mut impl Platform) -> Option<()> {
+    fn send_response_frame(&mut self, platform: &mut impl Platform) -> Option<()> {
         let now = platform.now();
         if !self.may_act(now) {
             return None;
         }
-        let conn = self.server.choose_stream(&mut |conn| has_room(platform, conn))?;
+        let conn = self
+            .server
+            .choose_stream(&mut |conn| is_writable(platform, conn))?;
         let Some(length) = self.server.transmit_stream(now, conn, platform.message_buffer()) else {
             return Some(());
         };
@@ -80,6 +82,6 @@ impl<M: Memory, S: Service> Mount<M, S> {
     }
 }
 
-fn has_room(platform: &mut impl Platform, conn: ConnId) -> bool {
+fn is_writable(platform: &mut impl Platform, conn: ConnId) -> bool {
     conn == ConnId::LOCAL || platform.has_room(conn)
 }

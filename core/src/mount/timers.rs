@@ -1,7 +1,7 @@
 //! `Mount`'s own deadlines, each computed from its current state. `next_deadline` combines them with
 //! those of the client, election and server, and tells the platform how long it may sleep.
 
-use super::{Life, Mount};
+use super::{Lifecycle, Mount};
 use crate::bounds::STEP_DOWN_LATE_MAX;
 use crate::client::Link;
 use crate::platform::time::{Duration, Instant, lower};
@@ -27,7 +27,7 @@ pub(super) enum Timer {
     /// The node stops waiting for its platform to step down.
     StepDown,
     /// A node that is shutting down stops waiting for its device.
-    WindUp,
+    Shutdown,
 }
 
 impl<M: Memory, S: Service> Mount<M, S> {
@@ -44,9 +44,9 @@ impl<M: Memory, S: Service> Mount<M, S> {
             Timer::Settled if self.served?.platform_acts() => None,
             Timer::Settled => Some(self.election.as_ref()?.settles_at()),
             Timer::StepDown => Some(self.served?.steps_down_by()? + STEP_DOWN_LATE_MAX),
-            Timer::WindUp => match self.life {
-                Life::WindingUp { until, .. } => until,
-                Life::Mounted | Life::Ended(_) => None,
+            Timer::Shutdown => match self.lifecycle {
+                Lifecycle::ShuttingDown { until, .. } => until,
+                Lifecycle::Mounted | Lifecycle::Ended(_) => None,
             },
         }
     }
@@ -70,7 +70,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             lower(&mut next, election.next_deadline());
             lower(&mut next, Some(election.disk_watch_due()));
         }
-        for &timer in &[Timer::Seeking, Timer::Settled, Timer::StepDown, Timer::WindUp] {
+        for &timer in &[Timer::Seeking, Timer::Settled, Timer::StepDown, Timer::Shutdown] {
             // These two timers stay due after a poll has acted on them.
             let wakes_once = matches!(timer, Timer::Seeking | Timer::Settled);
             if !(wakes_once && self.is_due(timer)) {

@@ -3,7 +3,7 @@
 
 use super::leadership::ServedBallot;
 use super::timers::{RECONNECT_TIME, UNPUBLISHED_TIME};
-use super::{Life, Mount};
+use super::{Lifecycle, Mount};
 use crate::client::{Link, Parting};
 use crate::election::{LeaderFacts, Lost};
 use crate::format::ids::Ballot;
@@ -20,7 +20,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
     /// server runs. The server's state decides what the election publishes, and where the client
     /// connects. The client's link decides whether this node takes part in the election. The leave
     /// request comes last, because it must wait until the election has stopped writing.
-    pub(super) fn wire(&mut self, now: Instant) {
+    pub(super) fn poll_machines(&mut self, now: Instant) {
         self.polled_at = now;
         #[cfg(all(feature = "store", feature = "voter"))]
         self.use_seat_when_quiet(now);
@@ -29,7 +29,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         self.server.poll(now, may_act);
         self.forget_ended_leadership(now);
         self.release_evicted(now, may_act);
-        self.tell_election_of_server(now);
+        self.update_leader_facts(now);
         let local = self.served.filter(|_| self.server.state() == State::Serving);
         self.client
             .set_local_server(now, local.map(|served| served.ballot));
@@ -91,7 +91,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
     /// Whether this voter takes part in the election: it cannot reach a server, its peer is reported
     /// down, or it leads.
     fn wants_election(&self, now: Instant) -> bool {
-        if self.life != Life::Mounted {
+        if self.lifecycle != Lifecycle::Mounted {
             return false;
         }
         if self.served.is_some()
@@ -156,7 +156,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             (Some(served), Some(ballot)) if served.ballot == ballot => {
                 if self.server.state() == State::Failed {
                     self.depose(now);
-                    self.give_up_election(now);
+                    self.resign_and_hold_off(now);
                     self.start_failures = self.start_failures.saturating_add(1);
                     if let (true, Some(election)) = (self.server.is_too_small(), &mut self.election) {
                         election.only_vote();
@@ -192,7 +192,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
     }
 
-    fn tell_election_of_server(&mut self, now: Instant) {
+    fn update_leader_facts(&mut self, now: Instant) {
         let begins = self.lead_if_serving(now);
         let serving = self.served.is_some() && self.server.state() == State::Serving;
         let Some(election) = &mut self.election else {

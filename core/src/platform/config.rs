@@ -75,7 +75,7 @@ pub struct VoterConfig {
 
 /// The part of a configuration that election, client and server each keep a copy of.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Basics {
+pub(crate) struct BaseConfig {
     pub(crate) rid: Rid,
     pub(crate) host: HostId,
     pub(crate) boot: BootId,
@@ -87,7 +87,7 @@ pub(crate) struct Basics {
     pub(crate) padded: PaddedChecksum,
 }
 
-impl From<&Config> for Basics {
+impl From<&Config> for BaseConfig {
     fn from(config: &Config) -> Self {
         // A client needs that long to notice that its server is unresponsive, and to reconnect.
         let recovery_time = config.recovery_time.max(config.silence_max + RECONNECT_WAIT_MAX);
@@ -109,7 +109,7 @@ impl From<&Config> for Basics {
 
 impl VoterConfig {
     /// The log entry of this node's ballot.
-    pub(crate) fn entry(&self, of: &Basics, ballot: Ballot) -> LogEntry {
+    pub(crate) fn entry(&self, of: &BaseConfig, ballot: Ballot) -> LogEntry {
         let quiet_ms = self.lease.map_or(0, |lease| {
             (lease + self.linger + of.write_time_max).as_millis_ceil()
         });

@@ -159,8 +159,8 @@ impl Conformance {
             return;
         };
         if issued == id {
-            let judged = self.judge(now.since(since), self.request(id), outcome);
-            self.state = match judged {
+            let result = self.validate(now.since(since), self.request(id), outcome);
+            self.state = match result {
                 Ok(()) => self.advance(),
                 Err(violation) => State::Ended(Err(violation)),
             };
@@ -175,7 +175,12 @@ impl Conformance {
         }
     }
 
-    fn judge(&self, took: Duration, request: DiskRequest, outcome: DiskOutcome<'_>) -> Result<(), Violation> {
+    fn validate(
+        &self,
+        took: Duration,
+        request: DiskRequest,
+        outcome: DiskOutcome<'_>,
+    ) -> Result<(), Violation> {
         let side = self.side();
         if took > self.limit {
             return Err(Violation::Late { side, request, took });

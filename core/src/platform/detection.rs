@@ -60,7 +60,7 @@ impl Detection {
 
     /// The time that this node allows a `leader`: the longer of the two. A leader without an
     /// announcement has the default timers.
-    pub(crate) fn towards(self, leader: Self) -> Self {
+    pub(crate) fn for_leader(self, leader: Self) -> Self {
         const ELECTOR_DEFAULT_MS: u32 = 600;
         Self(self.0.max(if leader.0 == 0 {
             ELECTOR_DEFAULT_MS
@@ -113,7 +113,7 @@ mod tests {
             (100, 77, 1_200),
             (1, announcing(1), 12),
         ] {
-            let allowed = detection(own_ms).towards(Detection::announced_in(counter));
+            let allowed = detection(own_ms).for_leader(Detection::announced_in(counter));
             assert_eq!(
                 allowed.scale(DEAD_AFTER_MIN),
                 Duration::from_millis(dead_after_ms)

@@ -47,12 +47,12 @@ pub enum Remains {
 /// The platform's clock went backwards, or its rid is not unique. Every safety rule depends on both, so
 /// the node ends at once. It records no clean stop, so the next leader fences it or waits out its lease.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Breach {
+pub(crate) enum ContractBreach {
     Clock,
     Rid,
 }
 
-impl Breach {
+impl ContractBreach {
     pub(crate) fn find(now: Instant, polled_at: Instant, is_rid_in_use: bool) -> Option<Self> {
         (now < polled_at)
             .then_some(Self::Clock)
@@ -82,18 +82,18 @@ impl Breach {
 
 /// The last command that the platform got under one ballot. Shared by `Mount` and `Elector`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Duty {
+pub(crate) enum PlatformRole {
     /// The platform does not lead yet, or has stepped down.
-    Waits,
+    Idle,
     /// The platform may have read that it leads.
-    Leads,
+    Leading,
     /// The platform must answer by this time.
-    StepsDown { by: Instant, then: Then },
+    SteppingDown { by: Instant, then: AfterStepDown },
 }
 
 /// The next step when the platform has stepped down.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Then {
+pub(crate) enum AfterStepDown {
     /// The election has already ended the leadership.
     Stop,
     /// The next election is left to others.
@@ -102,38 +102,41 @@ pub(crate) enum Then {
     Unmount,
 }
 
-impl Duty {
+impl PlatformRole {
     /// Whether something of the leadership may run on this host.
-    pub(crate) const fn acts(self) -> bool {
-        matches!(self, Self::Leads | Self::StepsDown { .. })
+    pub(crate) const fn is_active(self) -> bool {
+        matches!(self, Self::Leading | Self::SteppingDown { .. })
     }
 
     /// When the platform's answer is due, if it was asked to step down.
     pub(crate) const fn steps_down_by(self) -> Option<Instant> {
         match self {
-            Self::StepsDown { by, .. } => Some(by),
-            Self::Waits | Self::Leads => None,
+            Self::SteppingDown { by, .. } => Some(by),
+            Self::Idle | Self::Leading => None,
         }
     }
 
     /// Tells a leading platform to step down. An earlier deadline stays in force.
-    pub(crate) fn ask(&mut self, by: Instant, then: Then) {
+    pub(crate) fn request_step_down(&mut self, by: Instant, then: AfterStepDown) {
         let (by, then) = match *self {
-            Self::Waits => return,
-            Self::Leads => (by, then),
-            Self::StepsDown {
+            Self::Idle => return,
+            Self::Leading => (by, then),
+            Self::SteppingDown {
                 by: before,
                 then: kept,
-            } => (by.min(before), if then == Then::Stop { kept } else { then }),
+            } => (
+                by.min(before),
+                if then == AfterStepDown::Stop { kept } else { then },
+            ),
         };
-        *self = Self::StepsDown { by, then };
+        *self = Self::SteppingDown { by, then };
     }
 
     /// Records that the platform has stepped down. `None` if the lease had merely expired.
-    pub(crate) const fn end(&mut self) -> Option<Then> {
-        match core::mem::replace(self, Self::Waits) {
-            Self::StepsDown { then, .. } => Some(then),
-            Self::Waits | Self::Leads => None,
+    pub(crate) const fn end(&mut self) -> Option<AfterStepDown> {
+        match core::mem::replace(self, Self::Idle) {
+            Self::SteppingDown { then, .. } => Some(then),
+            Self::Idle | Self::Leading => None,
         }
     }
 
@@ -148,12 +151,12 @@ impl Duty {
     ) -> Leadership {
         let until = if replaced { now } else { until };
         let by = match self {
-            Self::Waits => return Leadership::None,
-            Self::Leads if now < until => return Leadership::Lead { ballot, until },
+            Self::Idle => return Leadership::None,
+            Self::Leading if now < until => return Leadership::Lead { ballot, until },
             // The lease has expired. If it is renewed later, the platform leads again.
-            Self::Leads => until,
-            Self::StepsDown { by, .. } if replaced => by.min(now),
-            Self::StepsDown { by, .. } => by,
+            Self::Leading => until,
+            Self::SteppingDown { by, .. } if replaced => by.min(now),
+            Self::SteppingDown { by, .. } => by,
         };
         Leadership::StepDown { ballot, by, until }
     }

@@ -14,7 +14,7 @@ enum Weight {
     /// Something is wrong, or was lost.
     Warning,
     /// An operator wants to read this later.
-    News,
+    Info,
     /// This happens all the time.
     Detail,
 }
@@ -30,7 +30,7 @@ const fn weight(event: &Event) -> Weight {
         | Event::StoppedServing { clean: false, .. } => Weight::Warning,
         Event::Spares(spares) if !spares.suffice() => Weight::Warning,
         Event::Answered { .. } => Weight::Detail,
-        _ => Weight::News,
+        _ => Weight::Info,
     }
 }
 
@@ -41,7 +41,7 @@ pub(crate) fn event(event: &Event) {
     {
         let level = match weight(event) {
             Weight::Warning => log::Level::Warn,
-            Weight::News => log::Level::Info,
+            Weight::Info => log::Level::Info,
             Weight::Detail => log::Level::Debug,
         };
         log::log!(level, "{event:?}");
@@ -49,7 +49,7 @@ pub(crate) fn event(event: &Event) {
     #[cfg(feature = "defmt")]
     match weight(event) {
         Weight::Warning => defmt::warn!("{}", event),
-        Weight::News => defmt::info!("{}", event),
+        Weight::Info => defmt::info!("{}", event),
         Weight::Detail => defmt::debug!("{}", event),
     }
     let _ = event;

@@ -24,6 +24,6 @@ pub(crate) mod logging;
 pub mod net;
 pub mod read_mark;
 pub(crate) mod request_ids;
-pub(crate) mod spares;
+pub(crate) mod standbys;
 
 pub use crate::base::{checksum, time};

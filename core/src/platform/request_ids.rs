@@ -51,7 +51,7 @@ impl IoIds {
 
     /// The next id. Ids repeat after 2^24 requests.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
-    pub(crate) const fn draw(&mut self) -> IoId {
+    pub(crate) const fn next_id(&mut self) -> IoId {
         self.next = (self.next + 1) & 0x00ff_ffff;
         IoId(((self.owner as u32) << 24) | self.next)
     }

@@ -5,7 +5,7 @@
 
 use super::connections::{slots, transmit};
 use super::members::index;
-use super::memory::{ClientSlot, NONE, Role, Standing};
+use super::memory::{ClientSlot, MemberState, NONE, Role};
 use super::service::Service;
 use super::stream::{Action, Backend, BadFrame, FrameBuffer, IsMounted, Phase, Seat, Site, Transfer};
 use super::timers::Timer;
@@ -22,7 +22,7 @@ use crate::session::Violation;
 
 /// Marks a write or flush. From the top, an I/O id holds its owner, this bit, a 15-bit serial number and
 /// the backend's tag.
-const WRITES: u32 = 1 << 23;
+const WRITE_FLAG: u32 = 1 << 23;
 const SERIAL_MASK: u16 = 0x7fff;
 
 /// The time limit for a backend's final writes. It must end before a successor that has requested the
@@ -32,7 +32,7 @@ const FINISH_TIME: Duration = Duration::from_millis(500);
 const _: () = assert!(FINISH_TIME.0 < crate::bounds::DEPOSED_TIME.0);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-enum Life {
+enum BackendState {
     #[default]
     Off,
     Starting,
@@ -45,7 +45,7 @@ enum Life {
 /// The backend during one run of the server.
 #[derive(Clone, Debug, Default)]
 pub(super) struct BackendRun {
-    life: Life,
+    state: BackendState,
     /// The leader had the right to act at the last poll.
     may_act: bool,
     first: u64,
@@ -56,7 +56,7 @@ pub(super) struct BackendRun {
 
 impl BackendRun {
     pub(super) const fn is_starting(&self) -> bool {
-        matches!(self.life, Life::Starting)
+        matches!(self.state, BackendState::Starting)
     }
 
     pub(super) const fn is_outstanding(&self) -> bool {
@@ -64,22 +64,22 @@ impl BackendRun {
     }
 
     pub(super) const fn finishes_by(&self) -> Option<Instant> {
-        match self.life {
-            Life::Finishing(until) => Some(until),
+        match self.state {
+            BackendState::Finishing(until) => Some(until),
             _ => None,
         }
     }
 
-    fn of<'a>(&self, service: &'a mut impl Service) -> Option<&'a mut dyn Backend> {
-        service.backend().filter(|_| self.life != Life::Off)
+    fn active<'a>(&self, service: &'a mut impl Service) -> Option<&'a mut dyn Backend> {
+        service.backend().filter(|_| self.state != BackendState::Off)
     }
 
-    fn name(&mut self, transfer: &Transfer) -> IoId {
+    fn next_io_id(&mut self, transfer: &Transfer) -> IoId {
         self.serial = (self.serial + 1) & SERIAL_MASK;
         let writes = if transfer.action == Action::Read {
             0
         } else {
-            WRITES
+            WRITE_FLAG
         };
         IoId((Owner::Backend as u32) << 24 | writes | u32::from(self.serial) << 8 | u32::from(transfer.tag))
     }
@@ -101,25 +101,25 @@ impl<M: Memory, S: Service> Server<M, S> {
             checksum: parts.config.checksum,
         });
         let run = &mut parts.run.backend;
-        (run.life, run.first, run.blocks) = (Life::Starting, first.0, blocks);
+        (run.state, run.first, run.blocks) = (BackendState::Starting, first.0, blocks);
     }
 
     /// Stops the backend, after its last writes if the leader still has the right to make them.
     pub(super) fn finish_backend(&mut self, now: Instant, may_act: bool) {
         let Some(parts) = self.parts() else { return };
         let run = &mut parts.run.backend;
-        match may_act && run.of(parts.service).is_some_and(|backend| backend.finish()) {
-            true => run.life = Life::Finishing(now + FINISH_TIME),
+        match may_act && run.active(parts.service).is_some_and(|backend| backend.finish()) {
+            true => run.state = BackendState::Finishing(now + FINISH_TIME),
             false => self.stop_backend(),
         }
     }
 
     pub(super) fn stop_backend(&mut self) {
         let Some(parts) = self.parts() else { return };
-        if let Some(backend) = parts.run.backend.of(parts.service) {
+        if let Some(backend) = parts.run.backend.active(parts.service) {
             backend.stop();
         }
-        parts.run.backend.life = Life::Off;
+        parts.run.backend.state = BackendState::Off;
     }
 
     pub(super) fn poll_backend(&mut self, now: Instant, may_act: bool) {
@@ -130,8 +130,8 @@ impl<M: Memory, S: Service> Server<M, S> {
             return self.stop_backend();
         }
         // A client whose record was lost may still return.
-        let knows_clients = parts.state == State::Serving && !parts.forgives(now);
-        let Some(backend) = parts.run.backend.of(parts.service).filter(|_| may_act) else {
+        let knows_clients = parts.state == State::Serving && !parts.readmits_unknown(now);
+        let Some(backend) = parts.run.backend.active(parts.service).filter(|_| may_act) else {
             return;
         };
         let clients = &*parts.clients;
@@ -145,8 +145,8 @@ impl<M: Memory, S: Service> Server<M, S> {
         match phase {
             Phase::Starting => {}
             Phase::Running | Phase::Unavailable if finishes_by.is_some() => {}
-            Phase::Running => parts.run.backend.life = Life::Running,
-            Phase::Unavailable => parts.run.backend.life = Life::Unavailable,
+            Phase::Running => parts.run.backend.state = BackendState::Running,
+            Phase::Unavailable => parts.run.backend.state = BackendState::Unavailable,
             Phase::Off => self.stop_backend(),
             Phase::Failed(Some(fault)) => self.fail(fault),
             Phase::Failed(None) => self.abort(),
@@ -156,7 +156,10 @@ impl<M: Memory, S: Service> Server<M, S> {
     /// `None` while the leader may not act, because the backend is not polled then.
     pub(super) fn backend_deadline(&mut self) -> Option<Instant> {
         let run = &self.run.as_ref()?.backend;
-        let own = run.of(&mut self.service).filter(|_| run.may_act)?.next_deadline();
+        let own = run
+            .active(&mut self.service)
+            .filter(|_| run.may_act)?
+            .next_deadline();
         earliest(&[own, run.finishes_by()])
     }
 
@@ -165,7 +168,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         let parts = self.parts()?;
         let (run, limit) = (&mut parts.run.backend, parts.config.write_time_max);
         let buffer = &mut buffer[..parts.config.transfer_blocks as usize * BLOCK_BYTES];
-        let backend = run.of(parts.service)?;
+        let backend = run.active(parts.service)?;
         let transfer = backend.poll_disk(now, buffer)?;
         if cfg!(feature = "store-large") {
             run.blocks = run.blocks.max(backend.grown_blocks());
@@ -176,7 +179,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         );
         run.outstanding += 1;
         let (id, first, count) = (
-            run.name(&transfer),
+            run.next_io_id(&transfer),
             BlockNo(run.first + transfer.first),
             transfer.count,
         );
@@ -202,35 +205,35 @@ impl<M: Memory, S: Service> Server<M, S> {
         let Some(parts) = self.parts() else { return };
         let run = &mut parts.run.backend;
         run.outstanding = run.outstanding.saturating_sub(1);
-        if let Some(backend) = run.of(parts.service) {
+        if let Some(backend) = run.active(parts.service) {
             backend.handle_disk(now, id.0 as u8, outcome);
         }
-        if id.0 & WRITES != 0 && outcome != DiskOutcome::Done {
+        if id.0 & WRITE_FLAG != 0 && outcome != DiskOutcome::Done {
             let quiet_at = now + parts.config.write_time_max;
             parts.run.timers.set(Timer::Quiet, quiet_at);
         }
     }
 
     /// Chooses the connection for the backend's next frame.
-    pub(crate) fn choose_stream(&mut self, has_room: &mut dyn FnMut(ConnId) -> bool) -> Option<ConnId> {
+    pub(crate) fn choose_stream(&mut self, can_send: &mut dyn FnMut(ConnId) -> bool) -> Option<ConnId> {
         let parts = self.serving_parts()?;
         let conn_of = |seat: Seat| {
             let slot = open_conn(parts.clients.get(seat.0 as usize)?)?;
-            (parts.slots[slot as usize].role == Role::Client).then(|| slots::name(slot, parts.slots.len()))
+            (parts.slots[slot as usize].role == Role::Client).then(|| slots::conn_id(slot, parts.slots.len()))
         };
-        let backend = parts.run.backend.of(parts.service)?;
-        conn_of(backend.choose_seat(&mut |seat| conn_of(seat).is_some_and(&mut *has_room))?)
+        let backend = parts.run.backend.active(parts.service)?;
+        conn_of(backend.choose_seat(&mut |seat| conn_of(seat).is_some_and(&mut *can_send))?)
     }
 
     /// Writes the backend's frame for the connection that was just chosen, and returns its length.
     pub(crate) fn transmit_stream(&mut self, now: Instant, conn: ConnId, buffer: &mut [u8]) -> Option<usize> {
         let mut parts = self.parts()?;
         let mut body: FrameBuffer = [0; _];
-        let length = parts.run.backend.of(parts.service)?.give(&mut body)?;
+        let length = parts.run.backend.active(parts.service)?.give(&mut body)?;
         let length =
-            transmit::answer(Command::STREAM, Status::Ok, RequestId(0), &body[..length]).encode(buffer)?;
+            transmit::response(Command::STREAM, Status::Ok, RequestId(0), &body[..length]).encode(buffer)?;
         let slot = slots::slot(conn, parts.slots.len())?;
-        let encrypted = parts.slots[slot as usize].line.encrypt(buffer, length);
+        let encrypted = parts.slots[slot as usize].crypto.encrypt(buffer, length);
         if encrypted.is_none() {
             parts.close(now, slot);
         }
@@ -244,17 +247,22 @@ fn open_conn(client: &ClientSlot) -> Option<u32> {
 
 impl<S: Service> Parts<'_, S> {
     /// Passes a frame to the backend. The frames of a client that is leaving are dropped.
-    pub(super) fn take_stream(&mut self, slot: u32, client: u32, frame: &[u8]) -> Result<(), Violation> {
+    pub(super) fn handle_stream_frame(
+        &mut self,
+        slot: u32,
+        client: u32,
+        frame: &[u8],
+    ) -> Result<(), Violation> {
         let sender = &self.clients[client as usize];
-        let rid = match (sender.standing, sender.record) {
-            (Standing::Mounted, Some(record)) => record.rid,
-            (Standing::EvictedVoter | Standing::Leaving, _) => return Ok(()),
+        let rid = match (sender.state, sender.record) {
+            (MemberState::Mounted, Some(record)) => record.rid,
+            (MemberState::EvictedVoter | MemberState::Leaving, _) => return Ok(()),
             _ => return Err(Violation),
         };
         let run = &self.run.backend;
         match run
-            .of(self.service)
-            .filter(|backend| run.life != Life::Unavailable && backend.accepts(frame))
+            .active(self.service)
+            .filter(|backend| run.state != BackendState::Unavailable && backend.accepts(frame))
         {
             Some(backend) => backend
                 .take(Seat(client), rid, frame)
@@ -276,13 +284,13 @@ impl<S: Service> Parts<'_, S> {
 
     /// Notifies the backend that this client's connection was closed or replaced.
     pub(super) fn end_stream(&mut self, client: u32) {
-        if let Some(backend) = self.run.backend.of(self.service).filter(|_| client != NONE) {
+        if let Some(backend) = self.run.backend.active(self.service).filter(|_| client != NONE) {
             backend.end_stream(Seat(client));
         }
     }
 
     pub(super) fn leave_backend(&mut self, client: u32) {
-        if let Some(backend) = self.run.backend.of(self.service) {
+        if let Some(backend) = self.run.backend.active(self.service) {
             backend.end_stream(Seat(client));
             backend.client_gone();
         }

@@ -17,7 +17,7 @@ pub(super) const NONE: u32 = u32::MAX;
 
 /// The state of a client's record.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
-pub(super) enum Standing {
+pub(super) enum MemberState {
     /// The slot is free.
     #[default]
     Free,
@@ -39,10 +39,10 @@ pub struct ClientSlot {
     /// The request id of the client's farewell, or 0 before the farewell.
     pub(super) farewell: RequestId,
     /// When the client lost its connection.
-    pub(super) away_since: Instant,
+    pub(super) disconnected_at: Instant,
     /// The slot of the client's connection, or [`NONE`].
     pub(super) conn: u32,
-    pub(super) standing: Standing,
+    pub(super) state: MemberState,
     /// The client was mounted at the previous server, and has not returned yet.
     pub(super) expected: bool,
     /// The service has not been notified that the client is gone.
@@ -81,7 +81,7 @@ impl Default for Links {
 pub(super) enum OtherCopy {
     Written,
     /// It is not written, because the block has no change.
-    Spared,
+    Skipped,
 }
 
 /// The commit state of one block of the client table.
@@ -105,23 +105,23 @@ pub(super) struct BlockMarks {
 impl ClientSlot {
     /// Whether the client is a member, or is being admitted.
     pub(super) const fn is_mounted(&self) -> bool {
-        matches!(self.standing, Standing::Arriving | Standing::Mounted)
+        matches!(self.state, MemberState::Arriving | MemberState::Mounted)
     }
 
     /// The record that belongs on the device.
     pub(super) fn durable(&self) -> Option<ClientRecord> {
-        match self.standing {
-            Standing::Free | Standing::Leaving => None,
-            Standing::Arriving | Standing::Mounted | Standing::EvictedVoter => self.record,
+        match self.state {
+            MemberState::Free | MemberState::Leaving => None,
+            MemberState::Arriving | MemberState::Mounted | MemberState::EvictedVoter => self.record,
         }
     }
 
     /// Resets the slot to this record. The block marks and the index links stay.
-    pub(super) fn fill(&mut self, record: Option<ClientRecord>, standing: Standing) {
+    pub(super) fn fill(&mut self, record: Option<ClientRecord>, state: MemberState) {
         *self = Self {
             record,
-            standing,
-            in_service: matches!(standing, Standing::Arriving | Standing::Mounted),
+            state,
+            in_service: matches!(state, MemberState::Arriving | MemberState::Mounted),
             conn: NONE,
             block: self.block,
             links: self.links,
@@ -131,7 +131,7 @@ impl ClientSlot {
 
     /// Forgets the client.
     pub(super) fn clear(&mut self) {
-        self.fill(None, Standing::Free);
+        self.fill(None, MemberState::Free);
     }
 
     /// Whether the client takes part in an election when it loses this server. A voter that was denied a
@@ -143,21 +143,21 @@ impl ClientSlot {
     }
 
     /// Whether the client is connected and waits for a voter slot. Only voters have an address.
-    pub(super) fn was_turned_down(&self) -> bool {
+    pub(super) fn awaits_voter_slot(&self) -> bool {
         let plain = self
             .record
             .is_some_and(|record| !record.voter && record.addr.is_some());
-        plain && self.standing == Standing::Mounted && self.conn != NONE && self.farewell == RequestId(0)
+        plain && self.state == MemberState::Mounted && self.conn != NONE && self.farewell == RequestId(0)
     }
 
     /// Whether the welcome may grant voter status. The voter slot must be durable first, or else the next
     /// leader could give it to another voter after a power failure.
     pub(super) fn may_vote(&self) -> bool {
         let changing = self.in_this_group || self.in_next_group;
-        self.has_voters_place() && !(changing && self.standing == Standing::Mounted)
+        self.has_voter_slot() && !(changing && self.state == MemberState::Mounted)
     }
 
-    pub(super) fn has_voters_place(&self) -> bool {
+    pub(super) fn has_voter_slot(&self) -> bool {
         self.record.is_some_and(|record| record.voter)
     }
 }
@@ -187,11 +187,11 @@ pub(super) enum Queue {
     None,
     Free,
     /// An admitted client's connection that has a message to send.
-    Inside,
+    Established,
     /// The connection is new, and has a message to send.
     Ready,
     /// The connection waits for the CPU-intensive key exchange.
-    Keyless,
+    KeyExchange,
     Closing,
 }
 
@@ -215,7 +215,7 @@ pub(super) struct Due {
 #[derive(Clone, Debug, Default)]
 pub struct ConnSlot {
     /// When the peer's last message arrived. For an unauthenticated connection, when it was opened.
-    pub(super) heard: Instant,
+    pub(super) last_seen: Instant,
     /// The request id of the farewell to acknowledge.
     pub(super) farewell: RequestId,
     /// The slot of the connection's client, or [`NONE`].
@@ -242,7 +242,7 @@ pub struct ConnSlot {
     /// The ping interval that the client was given, or 0 before the welcome.
     pub(super) ping_ms: u16,
     /// Encrypts and decrypts the messages of this connection.
-    pub(super) line: Responder,
+    pub(super) crypto: Responder,
 }
 
 const _: () = assert!(
@@ -326,7 +326,7 @@ mod tests {
             addr: wants.then(|| core::net::SocketAddr::from(([10, 0, 0, 7], 7000))),
             fingerprint: Fingerprint::default(),
         };
-        client.fill(Some(record), Standing::Mounted);
+        client.fill(Some(record), MemberState::Mounted);
         client
     }
 
@@ -350,21 +350,21 @@ mod tests {
             conn: 3,
             ..client(wants, voter)
         };
-        assert!(here(true, false).was_turned_down());
-        assert!(!here(false, false).was_turned_down(), "it never asked");
-        assert!(!here(true, true).was_turned_down(), "it has one");
-        assert!(!client(true, false).was_turned_down(), "it is away");
+        assert!(here(true, false).awaits_voter_slot());
+        assert!(!here(false, false).awaits_voter_slot(), "it never asked");
+        assert!(!here(true, true).awaits_voter_slot(), "it has one");
+        assert!(!client(true, false).awaits_voter_slot(), "it is away");
         let leaves = ClientSlot {
             farewell: RequestId(9),
             ..here(true, false)
         };
-        assert!(!leaves.was_turned_down());
-        for standing in [Standing::Arriving, Standing::Leaving] {
+        assert!(!leaves.awaits_voter_slot());
+        for standing in [MemberState::Arriving, MemberState::Leaving] {
             let comes_or_goes = ClientSlot {
-                standing,
+                state: standing,
                 ..here(true, false)
             };
-            assert!(!comes_or_goes.was_turned_down(), "{standing:?}");
+            assert!(!comes_or_goes.awaits_voter_slot(), "{standing:?}");
         }
     }
 
@@ -385,7 +385,7 @@ mod tests {
             assert_eq!(given.may_vote(), told, "{this} {next}");
             // An evicted voter keeps its place, so it may still vote.
             let goes = ClientSlot {
-                standing: Standing::EvictedVoter,
+                state: MemberState::EvictedVoter,
                 ..given
             };
             assert!(goes.may_vote());

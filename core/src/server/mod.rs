@@ -28,13 +28,13 @@ use core::net::SocketAddr;
 use connections::slots::{self, Conns};
 use memory::{NONE, Role};
 use publisher::Update;
-use run::{Completed, Listener, Run, Table};
+use run::{DiskCompletion, Listener, Run, Table};
 use timers::Timer;
 
 use crate::bounds::{EVENTS_MAX, GREETING_TIMEOUT, RESIGNING_TIME};
 use crate::format::SuperBlock;
 use crate::format::ids::{Ballot, Fingerprint};
-use crate::platform::config::{Basics, Config, VoterConfig};
+use crate::platform::config::{BaseConfig, Config, VoterConfig};
 use crate::platform::disk::{DiskOutcome, DiskRequest, IoId};
 use crate::platform::event::{Event, Fault};
 use crate::platform::net::{Closed, ConnId, NetRequest, ProofOfDeath};
@@ -65,7 +65,7 @@ pub struct Server<M, S> {
     /// The client table has more slots than this server's memory.
     too_small: bool,
     conns: Conns,
-    config: Basics,
+    config: BaseConfig,
     entropy: Entropy,
     run: Option<Run>,
     events: Events,
@@ -77,7 +77,7 @@ type Events = heapless::Deque<Event, EVENTS_MAX>;
 
 /// Separate borrows of the fields of a server that was started.
 struct Parts<'a, S> {
-    config: &'a Basics,
+    config: &'a BaseConfig,
     service: &'a mut S,
     entropy: &'a mut Entropy,
     state: State,
@@ -137,7 +137,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         }
     }
 
-    fn tell(&mut self, event: Event) {
+    fn emit(&mut self, event: Event) {
         // This cannot overflow: each kind of event occurs at most once between two polls, and events
         // caused by peers leave `EVENTS_RESERVED` entries free.
         let _ = self.events.push_back(event);
@@ -204,7 +204,7 @@ impl<M: Memory, S: Service> Server<M, S> {
     }
 
     fn fail(&mut self, fault: Fault) {
-        self.tell(Event::Fault(fault));
+        self.emit(Event::Fault(fault));
         self.abort();
     }
 
@@ -233,11 +233,14 @@ impl<M: Memory, S: Service> Server<M, S> {
     ) {
         let Some(parts) = &mut self.parts() else { return };
         let completed = parts.handle_disk(now, writer, id, outcome);
-        if matches!(completed, Completed::WriteFailed(_) | Completed::Refused) {
+        if matches!(
+            completed,
+            DiskCompletion::WriteFailed(_) | DiskCompletion::OneCopyFailed
+        ) {
             let quiet_at = now + parts.config.write_time_max;
             parts.run.timers.set(Timer::Quiet, quiet_at);
         }
-        if let Completed::ReadFailed(fault) | Completed::WriteFailed(fault) = completed
+        if let DiskCompletion::ReadFailed(fault) | DiskCompletion::WriteFailed(fault) = completed
             && !matches!(self.state, State::Off | State::Failed)
         {
             self.fail(fault.into());
@@ -269,12 +272,12 @@ impl<M: Memory, S: Service> Server<M, S> {
     /// If not, a platform with a listen backlog leaves it there.
     pub fn may_accept(&mut self, now: Instant) -> bool {
         let (_, slots) = self.memory.slots();
-        self.listener != Listener::Open || self.conns.has_room(now, slots)
+        self.listener != Listener::Open || self.conns.can_accept(now, slots)
     }
 
     /// Reports a listen backlog. Disconnected clients then get more time to reconnect.
     pub const fn others_wait(&mut self) {
-        self.conns.crowded = true;
+        self.conns.congested = true;
     }
 
     /// Accepts a connection. On `None`, the platform must close it.
@@ -284,7 +287,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         }
         let (_, slots) = self.memory.slots();
         let slot = self.conns.open(now, slots)?;
-        Some(slots::name(slot, slots.len()))
+        Some(slots::conn_id(slot, slots.len()))
     }
 
     /// Accepts this node's own client, whose fingerprint is `own`. `None` unless the server is serving.
@@ -302,7 +305,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         if let Some(parts) = &mut self.parts()
             && let Some(slot) = slots::slot(conn, parts.slots.len())
         {
-            parts.part_from_client(now, slot);
+            parts.detach_client(now, slot);
             parts.conns.closed(parts.slots, slot);
         }
     }
@@ -324,7 +327,7 @@ impl<M: Memory, S: Service> Server<M, S> {
             if matches!(parts.slots[slot as usize].role, Role::Free | Role::Closing) {
                 return bytes.len();
             }
-            match parts.take_first(now, slot, &mut bytes[used..]) {
+            match parts.receive_one(now, slot, &mut bytes[used..]) {
                 Ok(0) => return used,
                 Ok(length) => used += length,
                 Err(Violation) => {
@@ -347,11 +350,11 @@ impl<M: Memory, S: Service> Server<M, S> {
             State::Starting => self.poll_start(now, may_act),
             State::Serving => {
                 parts.close_unauthenticated(now);
-                parts.sweep_if_due(now, may_act);
+                parts.scan_if_due(now, may_act);
                 parts.run.timers.expire(Timer::Drain, now);
                 if may_act {
-                    parts.judge_farewells();
-                    parts.tell_recovered();
+                    parts.process_farewells();
+                    parts.report_recovered();
                 }
             }
             State::Stopping => {
@@ -397,7 +400,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         parts.begin_to_serve(now);
         let (ballot, addr) = (parts.run.ballot, parts.run.publisher.addr);
         self.service.started(ballot);
-        self.tell(Event::Serving { ballot, addr });
+        self.emit(Event::Serving { ballot, addr });
     }
 
     /// Turns a stopping server off when its last connection has closed.
@@ -475,7 +478,7 @@ impl<M: Memory, S: Service> Server<M, S> {
     pub(crate) fn wear_out(&mut self, conn: ConnId) {
         let (_, slots) = self.memory.slots();
         let slot = slots::slot(conn, slots.len()).expect("it is open");
-        slots[slot as usize].line.wear_out();
+        slots[slot as usize].crypto.wear_out();
     }
 
     /// The next event.
@@ -528,14 +531,14 @@ impl<M: Memory, S: Service> Server<M, S> {
 
     /// The number of clients, including those that are disconnected or still being admitted.
     pub fn mounted(&mut self) -> u32 {
-        self.parts().map_or(0, |parts| parts.census().mounted)
+        self.parts().map_or(0, |parts| parts.member_counts().mounted)
     }
 
     /// Sends a ping to every voter that is connected.
     pub fn ping_voters(&mut self) {
         let Some(parts) = self.parts() else { return };
-        for index in 0..parts.run.places.len() {
-            let conn = parts.clients[parts.run.places[index] as usize].conn;
+        for index in 0..parts.run.voter_slots.len() {
+            let conn = parts.clients[parts.run.voter_slots[index] as usize].conn;
             if conn != NONE {
                 parts.conns.mark(parts.slots, conn, |due| due.ping = true);
             }
@@ -547,15 +550,15 @@ impl<M: Memory, S: Service> Server<M, S> {
         let parts = self.serving_parts()?;
         let conns = parts
             .run
-            .places
+            .voter_slots
             .iter()
             .map(|&place| parts.clients[place as usize].conn);
         for slot in conns.filter(|&conn| conn != NONE) {
             let conn = &mut parts.slots[slot as usize];
             if !core::mem::replace(&mut conn.has_proof, true)
-                && let Some(proof) = conn.line.proof_of_death()
+                && let Some(proof) = conn.crypto.proof_of_death()
             {
-                return Some((slots::name(slot, parts.slots.len()), proof));
+                return Some((slots::conn_id(slot, parts.slots.len()), proof));
             }
         }
         None

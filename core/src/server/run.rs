@@ -7,20 +7,20 @@
 use core::net::SocketAddr;
 
 use super::Parts;
-use super::members::commit::{Committer, Committing};
+use super::members::commit::{CommitProgress, Committer};
 use super::members::departures::Farewells;
 use super::members::index;
-use super::members::load::{Loader, Loading};
+use super::members::load::{LoadProgress, Loader};
 use super::members::reach::RefusedVoters;
-use super::members::recovery::{Crowd, Recovery};
+use super::members::recovery::{ClientCounts, Recovery};
 use super::members::table::Layout;
-use super::memory::{ClientSlot, NONE, Role, Standing};
+use super::memory::{ClientSlot, MemberState, NONE, Role};
 use super::publisher::{Publisher, Update};
 use super::timers::{Timer, Timers};
 use crate::bounds::{BLOCK_BYTES, LISTEN_RETRY_WAIT, LISTEN_TRIES_MAX, PLACES_MAX, RENEW_WAIT};
 use crate::format::ids::{Ballot, BlockNo, Rid};
 use crate::format::{PackedEntry, SUPER_COPIES, SuperBlock};
-use crate::platform::config::{Basics, VoterConfig};
+use crate::platform::config::{BaseConfig, VoterConfig};
 use crate::platform::disk::{DiskError, DiskOutcome, DiskRequest, IoId};
 use crate::platform::event::{Event, Fault};
 use crate::platform::time::Instant;
@@ -88,13 +88,13 @@ impl From<DiskFault> for Fault {
 
 /// What a disk completion means for the server.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Completed {
+pub(super) enum DiskCompletion {
     NotMine,
     Fine,
     ReadFailed(DiskFault),
     WriteFailed(DiskFault),
     /// A write to one copy of a table block failed. The block relies on the other copy.
-    Refused,
+    OneCopyFailed,
 }
 
 /// The state of a server under one ballot, apart from its clients and connections.
@@ -114,12 +114,12 @@ pub(super) struct Run {
     pub(super) ballot: Ballot,
     pub(super) layout: Layout,
     pub(super) recovery: Recovery,
-    pub(super) crowd: Crowd,
+    pub(super) client_counts: ClientCounts,
     pub(super) farewells: Farewells,
     pub(super) table: Table,
     pub(super) publisher: Publisher,
     /// The indices of the clients that are admitted as voters.
-    pub(super) places: heapless::Vec<u32, PLACES_MAX>,
+    pub(super) voter_slots: heapless::Vec<u32, PLACES_MAX>,
     pub(super) refused: RefusedVoters,
 }
 
@@ -130,7 +130,7 @@ impl Run {
         ballot: Ballot,
         addr: SocketAddr,
         identity: KeyPair,
-        config: &Basics,
+        config: &BaseConfig,
     ) -> Self {
         let layout = Layout::new(state, config.checksum);
         let barrier = state.unmount_barrier;
@@ -139,12 +139,12 @@ impl Run {
             publisher: Publisher::new(state, addr, identity),
             layout,
             table: Table::Loading(Loader::new(layout, barrier, config.transfer_blocks)),
-            places: heapless::Vec::new(),
+            voter_slots: heapless::Vec::new(),
             free_from: 0,
             refused: RefusedVoters::NONE,
             listen_tries: 0,
             recovery: Recovery::new(now),
-            crowd: Crowd::new(now),
+            client_counts: ClientCounts::new(now),
             farewells: Farewells::new(now),
             remote_seen: false,
             released_all: false,
@@ -171,8 +171,8 @@ impl Run {
     /// Whether the listener may be opened. The table must be repaired first, so that the server
     /// acknowledges no record that one more fault could destroy.
     pub(super) fn may_listen(&self, now: Instant) -> bool {
-        let whole = matches!(&self.table, Table::Ready(committer) if committer.is_settled());
-        whole && !self.timers.is_running(Timer::Listen, now)
+        let is_repaired = matches!(&self.table, Table::Ready(committer) if committer.is_settled());
+        is_repaired && !self.timers.is_running(Timer::Listen, now)
     }
 
     /// Counts a failure to listen. Returns the address if that was the last attempt.
@@ -196,7 +196,7 @@ impl Run {
     }
 
     /// Queues the record in `slot` for the next group commit.
-    pub(super) fn mark(&mut self, slot: u32, clients: &mut [ClientSlot]) {
+    pub(super) fn mark_dirty(&mut self, slot: u32, clients: &mut [ClientSlot]) {
         if let Table::Ready(committer) = &mut self.table {
             committer.mark(slot, clients);
         }
@@ -210,7 +210,7 @@ impl<S: Service> Parts<'_, S> {
         writer: &mut SuperWriter,
         id: IoId,
         outcome: DiskOutcome<'_>,
-    ) -> Completed {
+    ) -> DiskCompletion {
         if self
             .run
             .publisher
@@ -221,12 +221,12 @@ impl<S: Service> Parts<'_, S> {
             return self.handle_table(now, id, outcome);
         }
         match writer.handle_disk(id, outcome) {
-            None => Completed::Fine,
+            None => DiskCompletion::Fine,
             Some(Ok(())) => {
-                self.updated(now);
-                Completed::Fine
+                self.superblock_updated(now);
+                DiskCompletion::Fine
             }
-            Some(Err(Refused { copy, error })) => Completed::WriteFailed(DiskFault {
+            Some(Err(Refused { copy, error })) => DiskCompletion::WriteFailed(DiskFault {
                 first: SUPER_COPIES[copy],
                 write: true,
                 error,
@@ -234,42 +234,42 @@ impl<S: Service> Parts<'_, S> {
         }
     }
 
-    fn updated(&mut self, now: Instant) {
+    fn superblock_updated(&mut self, now: Instant) {
         // The barrier may have had to wait for this update.
         self.run.farewells.changed = true;
         if self.run.publisher.finish() == Some(Update::Barrier) && self.state == State::Serving {
-            self.released(now);
+            self.barrier_raised(now);
         }
     }
 
-    fn handle_table(&mut self, now: Instant, id: IoId, outcome: DiskOutcome<'_>) -> Completed {
+    fn handle_table(&mut self, now: Instant, id: IoId, outcome: DiskOutcome<'_>) -> DiskCompletion {
         match &mut self.run.table {
             Table::Loading(loader) => {
                 let transfer_blocks = self.config.transfer_blocks;
                 match loader.handle_disk(now, id, outcome, transfer_blocks, self.clients) {
-                    None => Completed::NotMine,
-                    Some(Loading::More) => Completed::Fine,
-                    Some(Loading::Failed(fault)) => Completed::ReadFailed(fault),
-                    Some(Loading::Done { seq, repair, lost }) => self.loaded(seq, repair, lost),
+                    None => DiskCompletion::NotMine,
+                    Some(LoadProgress::More) => DiskCompletion::Fine,
+                    Some(LoadProgress::Failed(fault)) => DiskCompletion::ReadFailed(fault),
+                    Some(LoadProgress::Done { seq, repair, lost }) => self.loaded(seq, repair, lost),
                 }
             }
             Table::Ready(committer) => match committer.handle_disk(id, outcome, self.clients) {
-                None => Completed::NotMine,
-                Some(Committing::More) => Completed::Fine,
-                Some(Committing::Refused(fault)) => {
+                None => DiskCompletion::NotMine,
+                Some(CommitProgress::More) => DiskCompletion::Fine,
+                Some(CommitProgress::OneCopyFailed(fault)) => {
                     let (timers, quiet_at) = (&mut self.run.timers, now + self.config.write_time_max);
                     timers.set(Timer::TableQuiet, quiet_at);
                     timers.set_at_latest(Timer::TableRenewal, quiet_at + RENEW_WAIT);
-                    self.tell_if_there_is_room(Event::Fault(fault.into()));
-                    Completed::Refused
+                    self.try_emit(Event::Fault(fault.into()));
+                    DiskCompletion::OneCopyFailed
                 }
-                Some(Committing::Failed(fault)) => Completed::WriteFailed(fault),
-                Some(Committing::Done) => {
+                Some(CommitProgress::Failed(fault)) => DiskCompletion::WriteFailed(fault),
+                Some(CommitProgress::Done) => {
                     // A stopping server has no clients left to respond to.
                     if matches!(self.state, State::Starting | State::Serving) {
                         self.committed(now);
                     }
-                    Completed::Fine
+                    DiskCompletion::Fine
                 }
             },
         }
@@ -284,16 +284,16 @@ impl<S: Service> Parts<'_, S> {
             if !core::mem::take(&mut client.in_this_group) || client.in_next_group {
                 continue;
             }
-            match client.standing {
-                Standing::Arriving => {
-                    client.standing = Standing::Mounted;
+            match client.state {
+                MemberState::Arriving => {
+                    client.state = MemberState::Mounted;
                     let conn = client.conn;
                     if conn != NONE {
                         let known = self.slots[conn as usize].known;
                         self.welcome(conn, known);
                     }
                 }
-                Standing::Leaving => {
+                MemberState::Leaving => {
                     let conn = client.conn;
                     if greetings_due && conn != NONE {
                         self.close_abandoned(conn);
@@ -301,26 +301,26 @@ impl<S: Service> Parts<'_, S> {
                     self.depart(now, slot as u32);
                 }
                 // A member's record changes only when it gets a voter slot.
-                Standing::Mounted if client.conn != NONE => {
+                MemberState::Mounted if client.conn != NONE => {
                     let conn = client.conn;
                     self.welcome(conn, true);
                 }
-                Standing::EvictedVoter => self.tell_service(slot as u32),
-                Standing::Free | Standing::Mounted => {}
+                MemberState::EvictedVoter => self.notify_client_gone(slot as u32),
+                MemberState::Free | MemberState::Mounted => {}
             }
         }
         self.run.farewells.changed = true;
     }
 
     /// Indexes the loaded table, and counts the clients that are expected back.
-    fn loaded(&mut self, seq: u64, repair: bool, lost: Option<BlockNo>) -> Completed {
+    fn loaded(&mut self, seq: u64, repair: bool, lost: Option<BlockNo>) -> DiskCompletion {
         if let Some(at) = lost {
             self.run.recovery.records_lost = true;
-            self.tell_if_there_is_room(Event::Fault(Fault::TableDamaged(at)));
+            self.try_emit(Event::Fault(Fault::TableDamaged(at)));
         }
         let layout = self.run.layout;
         index::build(self.clients);
-        let repair = repair | self.delete_second_records();
+        let repair = repair | self.delete_duplicates();
         self.run.table = Table::Ready(Committer::new(layout, seq, repair));
         if self.run.timers.is_set(Timer::PredecessorQuiet)
             && let Table::Ready(committer) = &mut self.run.table
@@ -330,18 +330,18 @@ impl<S: Service> Parts<'_, S> {
         for (slot, client) in self.clients.iter().enumerate() {
             let slot = slot as u32;
             self.run.recovery.count(client);
-            if client.has_voters_place() {
+            if client.has_voter_slot() {
                 // No server admits more voters than fit here. Any further record still counts as a
                 // voter's.
-                let _ = self.run.places.push(slot);
+                let _ = self.run.voter_slots.push(slot);
             }
         }
-        Completed::Fine
+        DiskCompletion::Fine
     }
 
     /// Removes duplicates that a fenced leader's delayed write may have added, and returns whether there
     /// were any. A client would reconnect to only one of its records, and be evicted for the other.
-    fn delete_second_records(&mut self) -> bool {
+    fn delete_duplicates(&mut self) -> bool {
         let mut any = false;
         for slot in 0..self.clients.len() as u32 {
             let Some(record) = self.clients[slot as usize].record else {
@@ -351,12 +351,12 @@ impl<S: Service> Parts<'_, S> {
                 continue;
             };
             // Keep the evicted record, because an eviction is permanent.
-            let spare = if record.evicted { other } else { slot };
-            index::remove(self.clients, spare);
-            self.clients[spare as usize].clear();
+            let duplicate = if record.evicted { other } else { slot };
+            index::remove(self.clients, duplicate);
+            self.clients[duplicate as usize].clear();
             self.run
                 .layout
-                .head(self.clients, Layout::block_of(spare))
+                .first_slot(self.clients, Layout::block_of(duplicate))
                 .block
                 .in_next_group = true;
             any = true;
@@ -370,8 +370,8 @@ impl<S: Service> Parts<'_, S> {
         let expected = self.run.timers.due_at(Timer::PredecessorQuiet).if_ever();
         let predecessors_quiet_at = expected.unwrap_or(now).max(now + self.config.write_time_max);
         self.run.timers.set(Timer::TableRenewal, predecessors_quiet_at);
-        self.count_crowd(now);
-        self.plan_sweep(now);
+        self.update_client_counts(now);
+        self.schedule_scan(now);
         self.run.farewells.changed = true;
         for client in &*self.clients {
             if client.window.has_waiting() && client.conn != NONE {

@@ -13,7 +13,7 @@ pub(super) enum Timer {
     /// The next attempt to listen.
     Listen,
     /// The next timeout scan over all clients and connections.
-    Sweep,
+    TimeoutScan,
     /// The end of the time in which the last clients to leave can fetch their responses.
     Drain,
     /// A stopping server closes the connections that are still open.
@@ -49,7 +49,7 @@ impl Timer {
     const fn waking(state: State) -> &'static [Self] {
         match state {
             State::Starting => &[Self::Quiet, Self::Listen],
-            State::Serving => &[Self::Quiet, Self::Sweep, Self::Drain],
+            State::Serving => &[Self::Quiet, Self::TimeoutScan, Self::Drain],
             State::Stopping => &[Self::Quiet, Self::Stop],
             State::Off | State::Failed => &[Self::Quiet],
         }

@@ -23,6 +23,6 @@ use crate::format::wire::RequestId;
 pub(crate) struct Violation;
 
 /// A request's position in the ring.
-const fn place(id: RequestId) -> usize {
+const fn ring_index(id: RequestId) -> usize {
     (id.0 % REQUESTS_IN_FLIGHT_MAX as u64) as usize
 }

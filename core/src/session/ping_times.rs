@@ -3,8 +3,8 @@
 //! `silence_max` is the configured failure detection time. A *plain* client is one that does not vote.
 
 use crate::bounds::{
-    DISCONNECT_MIN, PING_INTERVAL_MAX, PING_SHARE, PINGS_PER_SILENCE, PONG_TIME, RETURN_SHARE,
-    VOTER_PINGS_PER_SILENCE,
+    DISCONNECT_MIN, PING_INTERVAL_MAX, PING_INTERVAL_PER_CLIENT, PINGS_PER_SILENCE, PONG_TIME,
+    RETURN_TIME_PER_CLIENT, VOTER_PINGS_PER_SILENCE,
 };
 use crate::platform::detection::Detection;
 use crate::platform::time::Duration;
@@ -19,11 +19,13 @@ const fn shortest(silence_max: Duration) -> Duration {
 /// often, to detect a dead leader quickly. Plain clients ping less often the more of them there are,
 /// which limits the server's load.
 #[inline(never)]
-pub fn ping_ms(silence_max: Duration, crowd: u32, elector: bool) -> u16 {
+pub fn ping_ms(silence_max: Duration, clients: u32, elector: bool) -> u16 {
     let span = if elector {
         silence_max.divided(VOTER_PINGS_PER_SILENCE)
     } else {
-        PING_SHARE.times(crowd.into()).max(shortest(silence_max))
+        PING_INTERVAL_PER_CLIENT
+            .times(clients.into())
+            .max(shortest(silence_max))
     };
     let span = span.min(PING_INTERVAL_MAX);
     u16::try_from(span.as_millis_ceil()).unwrap_or(u16::MAX).max(1)
@@ -57,8 +59,8 @@ pub fn patience(silence_max: Duration, ping_ms: u16) -> Duration {
 /// client to detect the loss of its server, and for all clients to be readmitted.
 #[doc(alias = "reconnect timeout")]
 #[inline(never)]
-pub fn return_time(recovery_time: Duration, crowd: u32) -> Duration {
-    recovery_time + RETURN_SHARE.times(u64::from(crowd))
+pub fn return_time(recovery_time: Duration, clients: u32) -> Duration {
+    recovery_time + RETURN_TIME_PER_CLIENT.times(u64::from(clients))
 }
 
 #[cfg(test)]

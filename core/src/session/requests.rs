@@ -2,7 +2,7 @@
 //!
 //! A response overwrites its request, and stays there for the platform to read.
 
-use super::place;
+use super::ring_index;
 use crate::base::least;
 use crate::bounds::{REQUEST_KEPT_BYTES, REQUESTS_IN_FLIGHT_MAX};
 use crate::format::wire::{Command, RequestId};
@@ -16,12 +16,12 @@ enum State {
     /// The response has arrived but is not yet reported to the platform, so it must stay.
     Answered,
     /// The response was reported, and stays until the entry is reused.
-    Told,
+    Reported,
 }
 
 /// A request, and later its response, truncated to fit.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-struct Kept {
+struct Entry {
     id: RequestId,
     command: Command,
     state: State,
@@ -29,7 +29,7 @@ struct Kept {
     bytes: [u8; REQUEST_KEPT_BYTES],
 }
 
-impl Kept {
+impl Entry {
     const EMPTY: Self = Self {
         id: RequestId(0),
         command: Command(0),
@@ -58,14 +58,14 @@ impl Kept {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Requests {
     next: RequestId,
-    kept: [Kept; REQUESTS_IN_FLIGHT_MAX],
+    kept: [Entry; REQUESTS_IN_FLIGHT_MAX],
 }
 
 impl Default for Requests {
     fn default() -> Self {
         Self {
             next: RequestId(1),
-            kept: [Kept::EMPTY; REQUESTS_IN_FLIGHT_MAX],
+            kept: [Entry::EMPTY; REQUESTS_IN_FLIGHT_MAX],
         }
     }
 }
@@ -73,18 +73,18 @@ impl Default for Requests {
 impl Requests {
     /// Queues a request. `None` if the window is full, or the body is too long.
     pub(crate) fn submit(&mut self, command: Command, body: &[u8]) -> Option<RequestId> {
-        let room = self.next.0 < self.released().0 + REQUESTS_IN_FLIGHT_MAX as u64;
+        let is_in_window = self.next.0 < self.released().0 + REQUESTS_IN_FLIGHT_MAX as u64;
         let id = self.next;
-        let free = self.kept[place(id)].state != State::Answered;
-        if !room || !free || body.len() > REQUEST_KEPT_BYTES {
+        let free = self.kept[ring_index(id)].state != State::Answered;
+        if !is_in_window || !free || body.len() > REQUEST_KEPT_BYTES {
             return None;
         }
-        let kept = &mut self.kept[place(id)];
-        *kept = Kept {
+        let kept = &mut self.kept[ring_index(id)];
+        *kept = Entry {
             id,
             command,
             state: State::Unsent,
-            ..Kept::EMPTY
+            ..Entry::EMPTY
         };
         kept.keep(body);
         self.next = RequestId(id.0 + 1);
@@ -120,8 +120,8 @@ impl Requests {
     }
 
     /// Stores a response, and returns the stored length. `None` for a duplicate or an unknown id.
-    pub(crate) fn answer(&mut self, id: RequestId, body: &[u8]) -> Option<usize> {
-        let kept = &mut self.kept[place(id)];
+    pub(crate) fn store_response(&mut self, id: RequestId, body: &[u8]) -> Option<usize> {
+        let kept = &mut self.kept[ring_index(id)];
         if kept.id != id || !kept.is_open() {
             return None;
         }
@@ -131,26 +131,26 @@ impl Requests {
     }
 
     /// Allows the entry to be reused, because its response was reported to the platform.
-    pub(crate) fn told(&mut self, id: RequestId) {
-        let kept = &mut self.kept[place(id)];
+    pub(crate) fn mark_reported(&mut self, id: RequestId) {
+        let kept = &mut self.kept[ring_index(id)];
         // The request may have been abandoned meanwhile.
         if kept.id == id {
-            kept.state = State::Told;
+            kept.state = State::Reported;
         }
     }
 
     /// The stored part of a response. Empty once the entry has been reused.
-    pub(crate) fn answered(&self, id: RequestId) -> &[u8] {
-        let kept = &self.kept[place(id)];
+    pub(crate) fn response(&self, id: RequestId) -> &[u8] {
+        let kept = &self.kept[ring_index(id)];
         match kept.state {
-            State::Answered | State::Told if kept.id == id => kept.body(),
+            State::Answered | State::Reported if kept.id == id => kept.body(),
             _ => &[],
         }
     }
 
     /// Drops every request, because the session has ended.
     pub(crate) fn abandon(&mut self) {
-        self.kept = [Kept::EMPTY; REQUESTS_IN_FLIGHT_MAX];
+        self.kept = [Entry::EMPTY; REQUESTS_IN_FLIGHT_MAX];
     }
 }
 
@@ -175,11 +175,11 @@ mod tests {
             assert!(requests.submit(Command::SERVICE, body).is_some());
         }
         assert_eq!(sent(&mut requests)[..], [1, 2, 3]);
-        assert_eq!(requests.answer(RequestId(2), b"two"), Some(3));
+        assert_eq!(requests.store_response(RequestId(2), b"two"), Some(3));
         requests.send_again();
         assert_eq!(sent(&mut requests)[..], [1, 3]);
         assert_eq!(requests.released(), RequestId(1));
-        assert_eq!(requests.answered(RequestId(2)), b"two");
+        assert_eq!(requests.response(RequestId(2)), b"two");
     }
 
     #[test]
@@ -188,15 +188,15 @@ mod tests {
         for body in [b"a", b"b", b"c", b"d"] {
             assert!(requests.submit(Command::SERVICE, body).is_some());
         }
-        assert_eq!(requests.answer(RequestId(1), b"one"), Some(3));
+        assert_eq!(requests.store_response(RequestId(1), b"one"), Some(3));
         assert_eq!(requests.submit(Command::SERVICE, b"e"), None);
-        assert_eq!(requests.answered(RequestId(1)), b"one");
-        requests.told(RequestId(1));
-        assert_eq!(requests.answered(RequestId(1)), b"one");
+        assert_eq!(requests.response(RequestId(1)), b"one");
+        requests.mark_reported(RequestId(1));
+        assert_eq!(requests.response(RequestId(1)), b"one");
         assert_eq!(requests.submit(Command::SERVICE, b"e"), Some(RequestId(5)));
-        assert_eq!(requests.answer(RequestId(5), b"five"), Some(4));
-        assert_eq!(requests.answered(RequestId(5)), b"five");
-        assert_eq!(requests.answered(RequestId(1)), b"", "its place was needed");
+        assert_eq!(requests.store_response(RequestId(5), b"five"), Some(4));
+        assert_eq!(requests.response(RequestId(5)), b"five");
+        assert_eq!(requests.response(RequestId(1)), b"", "its place was needed");
     }
 
     #[test]
@@ -207,16 +207,16 @@ mod tests {
         }
         assert_eq!(requests.submit(Command::SERVICE, b""), None);
         for id in 2..=4 {
-            assert!(requests.answer(RequestId(id), b"").is_some());
+            assert!(requests.store_response(RequestId(id), b"").is_some());
         }
         assert_eq!(
             requests.submit(Command::SERVICE, b""),
             None,
             "1 still holds the window"
         );
-        assert!(requests.answer(RequestId(1), b"").is_some());
+        assert!(requests.store_response(RequestId(1), b"").is_some());
         assert!(requests.all_answered());
-        requests.told(RequestId(1));
+        requests.mark_reported(RequestId(1));
         assert_eq!(requests.submit(Command::SERVICE, b""), Some(RequestId(5)));
     }
 
@@ -230,11 +230,11 @@ mod tests {
         let longest = [9; REQUEST_KEPT_BYTES];
         let id = requests.submit(ECHO, &longest).unwrap();
         assert_eq!(requests.next_to_send(false), Some((id, ECHO, &longest[..])));
-        assert_eq!(requests.answer(RequestId(0), b""), None);
-        assert_eq!(requests.answer(RequestId(id.0 + 4), b""), None);
-        assert_eq!(requests.answer(id, &[7; 200]), Some(REQUEST_KEPT_BYTES));
-        assert_eq!(requests.answer(id, b"again"), None);
-        assert_eq!(requests.answered(id), [7; REQUEST_KEPT_BYTES]);
+        assert_eq!(requests.store_response(RequestId(0), b""), None);
+        assert_eq!(requests.store_response(RequestId(id.0 + 4), b""), None);
+        assert_eq!(requests.store_response(id, &[7; 200]), Some(REQUEST_KEPT_BYTES));
+        assert_eq!(requests.store_response(id, b"again"), None);
+        assert_eq!(requests.response(id), [7; REQUEST_KEPT_BYTES]);
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! It caches responses, so that a retransmitted request is not executed twice. The window advances when
 //! the client *releases* requests, by confirming that it has their responses.
 
-use super::place;
+use super::ring_index;
 use crate::bounds::{ANSWER_KEPT_BYTES, REQUEST_KEPT_BYTES, REQUESTS_IN_FLIGHT_MAX};
 use crate::format::wire::{Command, RequestId, Status};
 
@@ -59,7 +59,7 @@ pub(crate) enum Arrival {
 
 /// The client has more requests in flight than the protocol allows.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(crate) struct Beyond;
+pub(crate) struct BeyondWindow;
 
 /// The next thing to send.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -89,9 +89,9 @@ impl Default for Window {
 impl Window {
     /// Forgets the requests below `released`. The window never moves back.
     pub(crate) fn release(&mut self, released: RequestId) {
-        let news = released.0.saturating_sub(self.released.0);
-        for skip in 0..news.min(REQUESTS_IN_FLIGHT_MAX as u64) as u32 {
-            self.exchanges[place(RequestId(self.released.0 + u64::from(skip)))] = Exchange::EMPTY;
+        let advance = released.0.saturating_sub(self.released.0);
+        for skip in 0..advance.min(REQUESTS_IN_FLIGHT_MAX as u64) as u32 {
+            self.exchanges[ring_index(RequestId(self.released.0 + u64::from(skip)))] = Exchange::EMPTY;
         }
         self.released = self.released.max(released);
     }
@@ -99,24 +99,29 @@ impl Window {
     /// The window's entries, in id order.
     fn kept(&self) -> impl Iterator<Item = (RequestId, &Exchange)> {
         let numbers = (0..REQUESTS_IN_FLIGHT_MAX).map(|skip| self.released.0.saturating_add(skip as u64));
-        numbers.map(|number| (RequestId(number), &self.exchanges[place(RequestId(number))]))
+        numbers.map(|number| (RequestId(number), &self.exchanges[ring_index(RequestId(number))]))
     }
 
     /// Whether a number lies in the window; `Ok(false)` for one that the client has released.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
-    pub(crate) fn admits(&self, id: RequestId) -> Result<bool, Beyond> {
+    pub(crate) fn admits(&self, id: RequestId) -> Result<bool, BeyondWindow> {
         if id.0 >= self.released.0.saturating_add(REQUESTS_IN_FLIGHT_MAX as u64) {
-            return Err(Beyond);
+            return Err(BeyondWindow);
         }
         Ok(id >= self.released)
     }
 
     /// Records an incoming request. A duplicate is executed again only if its response was too long to cache.
-    pub(crate) fn arrive(&mut self, id: RequestId, command: Command, body: &[u8]) -> Result<Arrival, Beyond> {
+    pub(crate) fn arrive(
+        &mut self,
+        id: RequestId,
+        command: Command,
+        body: &[u8],
+    ) -> Result<Arrival, BeyondWindow> {
         if !self.admits(id)? {
             return Ok(Arrival::Ignored);
         }
-        let exchange = &mut self.exchanges[place(id)];
+        let exchange = &mut self.exchanges[ring_index(id)];
         match exchange.state {
             // The original may have come on an earlier connection, but the response belongs on this one.
             State::Waiting | State::Due => return Ok(Arrival::Due),
@@ -161,8 +166,8 @@ impl Window {
     }
 
     /// Caches the response that is being sent for a request, if it fits.
-    pub(crate) fn answered(&mut self, id: RequestId, status: Status, body: &[u8]) {
-        let exchange = &mut self.exchanges[place(id)];
+    pub(crate) fn cache_response(&mut self, id: RequestId, status: Status, body: &[u8]) {
+        let exchange = &mut self.exchanges[ring_index(id)];
         assert!(exchange.state == State::Waiting, "only what arrived is answered");
         exchange.status = status;
         if body.len() > ANSWER_KEPT_BYTES {
@@ -176,7 +181,7 @@ impl Window {
 
     /// Records that a cached response was sent.
     pub(crate) fn sent(&mut self, id: RequestId) {
-        let exchange = &mut self.exchanges[place(id)];
+        let exchange = &mut self.exchanges[ring_index(id)];
         assert!(exchange.state == State::Due, "only what is due is sent");
         exchange.state = State::Answered;
     }
@@ -192,7 +197,7 @@ mod tests {
         let Some(Due::Execute(id, ..)) = window.next_due(true) else {
             return None;
         };
-        window.answered(id, Status::Ok, answer);
+        window.cache_response(id, Status::Ok, answer);
         Some(id.0)
     }
 
@@ -235,10 +240,10 @@ mod tests {
         for id in 1..=REQUESTS_IN_FLIGHT_MAX as u64 {
             assert_eq!(window.arrive(RequestId(id), ECHO, b""), Ok(Arrival::Due));
         }
-        assert_eq!(window.arrive(RequestId(5), ECHO, b""), Err(Beyond));
+        assert_eq!(window.arrive(RequestId(5), ECHO, b""), Err(BeyondWindow));
         window.release(RequestId(2));
         assert_eq!(window.arrive(RequestId(5), ECHO, b""), Ok(Arrival::Due));
-        assert_eq!(window.arrive(RequestId(u64::MAX), ECHO, b""), Err(Beyond));
+        assert_eq!(window.arrive(RequestId(u64::MAX), ECHO, b""), Err(BeyondWindow));
         window.release(RequestId(u64::MAX));
         window.release(RequestId(3));
         assert_eq!(window.arrive(RequestId(6), ECHO, b""), Ok(Arrival::Ignored));

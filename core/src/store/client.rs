@@ -5,10 +5,10 @@
 //! deduplicates it (S6), and continues the response where it broke off.
 
 use super::limits::LANES_MAX;
-use super::protocol::answer::{Failure, KeyPart, Piece};
 use super::protocol::bytes::Input;
-use super::protocol::frames::{Down, Mark, PART_BYTES, TAKES_LONG_KEYS, Up};
+use super::protocol::frames::{ClientFrame, PART_BYTES, ResumeMark, ServerFrame, TAKES_LONG_KEYS};
 use super::protocol::request::{OPEN, Parsed};
+use super::protocol::response::{Failure, KeyPart, Piece};
 use crate::format::ids::BlockNo;
 use crate::server::stream::{BadFrame, Caller, FrameBuffer};
 
@@ -77,12 +77,12 @@ struct LaneState {
     is_repeated: bool,
     is_busy: bool,
     /// The call in flight opens the session. The application's request follows, with the next ticket.
-    opens: bool,
+    opens_session: bool,
     /// Request bytes sent on this connection. `None` if the `Begin` frame is still to be sent.
     sent: Option<usize>,
     /// The server has asked for the request again.
     is_again: bool,
-    mark: Option<Mark>,
+    mark: Option<ResumeMark>,
     /// The response skipped this corrupt block. Another leader might not, so it cannot be resumed.
     lost: Option<BlockNo>,
     /// Whether the application wants the response paused, and what the server last received.
@@ -134,7 +134,7 @@ impl<A: Application, const LANES: usize> Client<A, LANES> {
     /// # Panics
     /// If the lane is busy, or does not exist.
     pub fn begin(&mut self, lane: Lane) {
-        let state = self.change(lane);
+        let state = self.touch_lane(lane);
         assert!(!state.is_busy, "one request at a time on each lane");
         *state = LaneState {
             ticket: state.ticket + 1,
@@ -149,7 +149,7 @@ impl<A: Application, const LANES: usize> Client<A, LANES> {
     /// # Panics
     /// If the lane does not exist.
     pub fn cancel(&mut self, lane: Lane) {
-        let state = self.change(lane);
+        let state = self.touch_lane(lane);
         state.cancel_due |= core::mem::take(&mut state.is_busy);
     }
 
@@ -159,10 +159,10 @@ impl<A: Application, const LANES: usize> Client<A, LANES> {
     /// If the lane does not exist.
     #[doc(alias = "pause")]
     pub fn hold(&mut self, lane: Lane, holds: bool) {
-        self.change(lane).holds = holds;
+        self.touch_lane(lane).holds = holds;
     }
 
-    fn change(&mut self, lane: Lane) -> &mut LaneState {
+    fn touch_lane(&mut self, lane: Lane) -> &mut LaneState {
         let state = &mut self.lanes[usize::from(lane.0)];
         self.due |= 1 << lane.0;
         state
@@ -174,8 +174,9 @@ impl<A: Application, const LANES: usize> Client<A, LANES> {
         if self.session == Session::Unopened {
             self.session = Session::Open(number);
         }
-        let state = self.change(lane);
-        (state.opens, state.ticket, state.sent, state.is_again) = (false, state.ticket + 1, None, false);
+        let state = self.touch_lane(lane);
+        (state.opens_session, state.ticket, state.sent, state.is_again) =
+            (false, state.ticket + 1, None, false);
     }
 
     fn end(&mut self, lane: Lane, result: Result<(), Failure>) {
@@ -190,7 +191,7 @@ impl LaneState {
         session: 0,
         is_repeated: false,
         is_busy: false,
-        opens: false,
+        opens_session: false,
         sent: None,
         is_again: false,
         mark: None,
@@ -200,25 +201,29 @@ impl LaneState {
         cancel_due: false,
     };
 
-    fn next_frame<'a>(&mut self, session: Session, request: impl FnOnce() -> &'a [u8]) -> Option<Up<'a>> {
+    fn next_frame<'a>(
+        &mut self,
+        session: Session,
+        request: impl FnOnce() -> &'a [u8],
+    ) -> Option<ClientFrame<'a>> {
         if core::mem::take(&mut self.cancel_due) {
-            return Some(Up::Cancel);
+            return Some(ClientFrame::Cancel);
         }
         if !self.is_busy || (self.holds && self.sent.is_none() && !self.is_again) {
             return None;
         }
         let (request, offset) = (request(), self.sent.unwrap_or(0));
         let is_first = self.sent.is_none() && session == Session::Unopened && self.session == 0;
-        self.opens |= is_first && Parsed::read(request).is_some_and(|request| request.happens_once());
-        let request = if self.opens { OPEN } else { request };
+        self.opens_session |= is_first && Parsed::read(request).is_some_and(|request| request.needs_dedup());
+        let request = if self.opens_session { OPEN } else { request };
         let rest = request.get(offset..).unwrap_or_default();
         let bytes = &rest[..rest.len().min(PART_BYTES)];
         if self.sent.replace(offset + bytes.len()).is_none() {
             self.server_holds = false;
-            if let (0, false, Session::Open(number)) = (self.session, self.opens, session) {
+            if let (0, false, Session::Open(number)) = (self.session, self.opens_session, session) {
                 self.session = number;
             }
-            return Some(Up::Begin {
+            return Some(ClientFrame::Begin {
                 is_again: core::mem::take(&mut self.is_again),
                 session: self.session,
                 ticket: self.ticket,
@@ -229,9 +234,10 @@ impl LaneState {
         }
         if !bytes.is_empty() {
             let offset = offset as u32;
-            return Some(Up::More { offset, bytes });
+            return Some(ClientFrame::More { offset, bytes });
         }
-        (core::mem::replace(&mut self.server_holds, self.holds) != self.holds).then_some(Up::Hold(self.holds))
+        (core::mem::replace(&mut self.server_holds, self.holds) != self.holds)
+            .then_some(ClientFrame::Hold(self.holds))
     }
 }
 
@@ -239,7 +245,7 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
     fn begin_stream(&mut self) {
         self.has_greeted = false;
         for lane in 0..LANES as u8 {
-            let state = self.change(Lane(lane));
+            let state = self.touch_lane(Lane(lane));
             state.is_repeated |= state.session != 0;
             (state.sent, state.is_again, state.cancel_due) = (None, false, false);
             if let Some(block) = state.lost.filter(|_| state.is_busy) {
@@ -256,12 +262,12 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
             let lane = (self.next + self.due.rotate_right(self.next).trailing_zeros()) % u64::BITS;
             if self.lanes[lane as usize].is_busy && !core::mem::replace(&mut self.has_greeted, true) {
                 self.announces_long_keys = self.application.takes_long_keys();
-                return Some(Up::Greeting.encode(0, frame));
+                return Some(ClientFrame::Greeting.encode(0, frame));
             }
             let request = || self.application.request(Lane(lane as u8));
-            if let Some(up) = self.lanes[lane as usize].next_frame(self.session, request) {
+            if let Some(outgoing) = self.lanes[lane as usize].next_frame(self.session, request) {
                 self.next = lane + 1;
-                return Some(up.encode(lane as u8, frame));
+                return Some(outgoing.encode(lane as u8, frame));
             }
             self.due &= !(1 << lane);
         }
@@ -269,15 +275,15 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
     }
 
     fn take(&mut self, frame: &[u8]) -> Result<(), BadFrame> {
-        let (lane, down) = Down::decode(frame).ok_or(BadFrame)?;
+        let (lane, incoming) = ServerFrame::decode(frame).ok_or(BadFrame)?;
         let state = self.lanes.get_mut(usize::from(lane)).ok_or(BadFrame)?;
         let (lane, open) = (Lane(lane), state.is_busy.then_some(state.ticket));
-        match down {
-            Down::Again => {
-                let state = self.change(lane);
+        match incoming {
+            ServerFrame::Again => {
+                let state = self.touch_lane(lane);
                 state.is_again |= state.sent.take().is_some();
             }
-            Down::Pieces { ticket, pieces, .. } if open == Some(ticket) && state.opens => {
+            ServerFrame::Pieces { ticket, pieces, .. } if open == Some(ticket) && state.opens_session => {
                 let mut number = None;
                 each_piece(pieces, false, |piece| {
                     if let Received::Piece(Piece::Lease { id, .. }) = piece {
@@ -286,11 +292,11 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
                 })?;
                 self.opened(lane, number.ok_or(BadFrame)?);
             }
-            Down::Failed {
+            ServerFrame::Failed {
                 ticket,
                 failure: Failure::Malformed,
-            } if open == Some(ticket) && state.opens => self.opened(lane, 0),
-            Down::Failed {
+            } if open == Some(ticket) && state.opens_session => self.opened(lane, 0),
+            ServerFrame::Failed {
                 ticket,
                 failure: Failure::NoStore,
             } if open == Some(ticket) && self.renews_sessions && state.session != 0 => {
@@ -300,11 +306,11 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
                 if state.is_repeated || state.mark.is_some() {
                     self.end(lane, Err(Failure::NoStore));
                 } else {
-                    let state = self.change(lane);
+                    let state = self.touch_lane(lane);
                     (state.session, state.ticket, state.sent, state.is_again) = (0, ticket + 1, None, false);
                 }
             }
-            Down::Failed {
+            ServerFrame::Failed {
                 ticket,
                 failure: Failure::NoStore,
             } if open == Some(ticket) => {
@@ -312,7 +318,7 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
                 self.refused();
                 self.session = Session::Unopened;
             }
-            Down::Pieces { ticket, mark, pieces } if open == Some(ticket) => {
+            ServerFrame::Pieces { ticket, mark, pieces } if open == Some(ticket) => {
                 // Validate the whole frame first, so that no piece is delivered without advancing the mark.
                 let has_key_parts: bool = self.application.takes_long_keys();
                 each_piece(pieces, has_key_parts, |piece| {
@@ -329,8 +335,8 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
                     self.end(lane, Ok(()));
                 }
             }
-            Down::Failed { ticket, failure } if open == Some(ticket) => self.end(lane, Err(failure)),
-            Down::Pieces { .. } | Down::Failed { .. } => {}
+            ServerFrame::Failed { ticket, failure } if open == Some(ticket) => self.end(lane, Err(failure)),
+            ServerFrame::Pieces { .. } | ServerFrame::Failed { .. } => {}
         }
         Ok(())
     }

@@ -4,9 +4,9 @@
 //! layout with a second checkpoint record, and reopens the store as a new generation (leader epoch).
 //! Clients reconnect and resend their open requests.
 
-use super::disk::{Context, GROWTH_TAG, Layout, News, Opening, Recovery};
+use super::disk::{Context, DiskEvent, GROWTH_TAG, Layout, Opening, Recovery};
 use super::limits::Block;
-use super::{Life, Store, StoreMemory};
+use super::{Lifecycle, Store, StoreMemory};
 use crate::format::ids::BlockNo;
 use crate::platform::disk::DiskOutcome;
 use crate::platform::event::Fault;
@@ -113,10 +113,10 @@ impl<M: StoreMemory> Store<M> {
         self.growth
             .get()
             .filter(|growth| matches!(growth.step, Step::Idle) && growth.label.is_none())?;
-        let parts = self.parts().filter(|parts| parts.is_serving())?;
+        let engine = self.engine().filter(|parts| parts.is_serving())?;
         Some(Dimensions {
-            layout: parts.disk.context.layout,
-            planned: parts.disk.planned_layout(),
+            layout: engine.disk.context.layout,
+            planned: engine.disk.planned_layout(),
         })
     }
 
@@ -151,18 +151,18 @@ impl<M: StoreMemory> Store<M> {
             return;
         };
         growth.due_at = None;
-        let Life::Running(run) = &mut self.life else {
-            if !matches!(&self.life, Life::Opening(opening) if !opening.is_repeated()) {
+        let Lifecycle::Running(run) = &mut self.lifecycle else {
+            if !matches!(&self.lifecycle, Lifecycle::Opening(opening) if !opening.is_retry()) {
                 growth.needs_restart |= growth.pauses();
                 growth.step = Step::Idle;
             }
             return;
         };
         let is_closed: bool = run.phase() == Phase::Off;
-        let Some(mut parts) = run.parts(self.memory.areas(), &mut self.notices) else {
+        let Some(mut engine) = run.engine(self.memory.areas(), &mut self.notices) else {
             return;
         };
-        if let Some(layout) = parts
+        if let Some(layout) = engine
             .disk
             .needed_layout()
             .filter(|_| growth.outstanding == 0 && !is_closed)
@@ -170,43 +170,43 @@ impl<M: StoreMemory> Store<M> {
             let (context, opening) = (
                 Context {
                     layout,
-                    ..*parts.disk.context
+                    ..*engine.disk.context
                 },
                 Opening::new(&growth.site, self.seat),
             );
             (growth.step, growth.due_at) = (Step::Recover, Some(now));
             self.memory.release();
-            self.life = self.run(now, context, Recovery::after_marker(), &opening);
+            self.lifecycle = self.run(now, context, Recovery::after_marker(), &opening);
             return self.poll_growth(now);
         }
         growth.step = match growth.step {
-            Step::Announce(_) if !parts.is_serving() => Step::Idle,
+            Step::Announce(_) if !engine.is_serving() => Step::Idle,
             Step::Announce(_) if self.seat.is_none() && now < growth.quiet_at => {
                 return growth.due_at = growth.quiet_at.if_ever();
             }
-            Step::Announce(_) if !parts.disk.checkpoint.is_settled() => return,
+            Step::Announce(_) if !engine.disk.checkpoint.is_settled() => return,
             Step::Announce(new)
                 if self
                     .rules
-                    .may_commit_growth(parts.disk.planned_layout() == Some(new), true) =>
+                    .may_commit_growth(engine.disk.planned_layout() == Some(new), true) =>
             {
                 run.close();
                 Step::Close(new)
             }
             Step::Announce(new) => {
-                parts.disk.begin_checkpoint(parts.counters, parts.log_from());
-                parts.disk.announce(new);
+                engine.disk.begin_checkpoint(engine.counters, engine.log_from());
+                engine.disk.announce(new);
                 Step::Announce(new)
             }
             Step::Close(_) if !is_closed => return growth.due_at = Some(now + CLOSING_TICK),
-            Step::Close(new) if parts.disk.may_commit(&new) => Step::Commit(new, 0),
+            Step::Close(new) if engine.disk.may_commit(&new) => Step::Commit(new, 0),
             Step::Close(_) => Step::Reopen,
             Step::Reopen if growth.outstanding == 0 => {
                 self.memory.release();
-                self.life = Life::Opening(Opening::new(&growth.site, self.seat));
+                self.lifecycle = Lifecycle::Opening(Opening::new(&growth.site, self.seat));
                 Step::Recover
             }
-            Step::Recover if parts.recovery_result().is_some() => {
+            Step::Recover if engine.recovery_result().is_some() => {
                 growth.needs_restart = true;
                 Step::Idle
             }
@@ -217,13 +217,13 @@ impl<M: StoreMemory> Store<M> {
 
     /// The next transfer of a running store. Commit and label I/O take priority.
     pub(super) fn poll_disk_with_growth(&mut self, now: Instant, out: &mut [Block]) -> Option<Transfer> {
-        let (Some(growth), Life::Running(run)) = (self.growth.get_mut(), &mut self.life) else {
-            return self.parts()?.poll_disk(now, out);
+        let (Some(growth), Lifecycle::Running(run)) = (self.growth.get_mut(), &mut self.lifecycle) else {
+            return self.engine()?.poll_disk(now, out);
         };
-        let mut parts = run.parts(self.memory.areas(), &mut self.notices)?;
+        let mut engine = run.engine(self.memory.areas(), &mut self.notices)?;
         match (&growth.step, growth.label, growth.issued) {
             (Step::Commit(new, written), _, None) => {
-                growth.issued = parts.disk.commit_write(new, *written, out);
+                growth.issued = engine.disk.commit_write(new, *written, out);
                 if growth.issued.is_none() {
                     (growth.step, growth.due_at) = (Step::Reopen, Some(now));
                 }
@@ -231,15 +231,15 @@ impl<M: StoreMemory> Store<M> {
             }
             (Step::Commit(..) | Step::Reopen, ..) => None,
             // The layout is final only once this generation's first checkpoint is confirmed.
-            (_, Some(label), None) if parts.is_serving() => {
-                growth.issued = parts
+            (_, Some(label), None) if engine.is_serving() => {
+                growth.issued = engine
                     .disk
                     .context
                     .label_transfer(label, growth.site.blocks, &mut out[0]);
                 growth.label = growth.issued.and(growth.label);
-                growth.issued.or_else(|| parts.poll_disk(now, out))
+                growth.issued.or_else(|| engine.poll_disk(now, out))
             }
-            _ => parts.poll_disk(now, out),
+            _ => engine.poll_disk(now, out),
         }
     }
 
@@ -249,8 +249,8 @@ impl<M: StoreMemory> Store<M> {
             return false;
         };
         growth.outstanding = growth.outstanding.saturating_sub(1);
-        let (Some(issued), Life::Running(run)) =
-            (growth.issued.take_if(|_| tag == GROWTH_TAG), &mut self.life)
+        let (Some(issued), Lifecycle::Running(run)) =
+            (growth.issued.take_if(|_| tag == GROWTH_TAG), &mut self.lifecycle)
         else {
             return tag == GROWTH_TAG;
         };
@@ -259,7 +259,7 @@ impl<M: StoreMemory> Store<M> {
             *written += u64::from(issued.count);
             if let Some(error) = outcome.write_error() {
                 let (first, write) = (BlockNo(growth.site.first.0 + issued.first), true);
-                run.hear(News::Failed(Fault::Disk { first, write, error }));
+                run.handle_event(DiskEvent::Failed(Fault::Disk { first, write, error }));
             }
         } else if let Some((copy, action)) = growth.label {
             let mut expected: Block = [0; _];

@@ -69,7 +69,7 @@ mod tree;
 #[doc(hidden)]
 pub mod tools {
     pub use super::counters::Counters;
-    pub use super::data::mend::*;
+    pub use super::data::row_repair::*;
     pub use super::data::tools::*;
     pub use super::disk::tools::*;
     pub use super::limits::{LOG_RECORDS_MAX, SERVES_LARGE};
@@ -86,12 +86,12 @@ pub use limits::{
 };
 pub use maintenance::Maintained;
 pub use memory::{Areas, Needs, StoreMemory};
-pub use protocol::answer::{Failure, Item, Piece, Role, Usage};
 pub use protocol::extension::{Extension, StoreStatus, precondition};
 pub use protocol::maintenance::{Finding, Maintenance};
 pub use protocol::request::{
     Compare, Control, Detail, Field, Keys, LeaseId, Op, Range, Relation, Request, Watch,
 };
+pub use protocol::response::{Failure, Item, Piece, Role, Usage};
 pub use serve::{CallSlot, SeatSlot};
 pub use tree::Frame;
 
@@ -103,11 +103,11 @@ use crate::platform::disk::{DiskError, DiskOutcome};
 use crate::platform::event::Fault;
 use crate::platform::time::{Instant, earliest};
 use crate::server::stream::{Backend, BadFrame, FrameBuffer, IsMounted, Phase, Seat, Site, Transfer};
-use disk::{Context, Opening, OwnSeat, Recovery, Wave};
+use disk::{Context, Opening, OwnSeat, Recovery, WriteBatch};
 use growth::Growth;
 use large_only::LargeOnly;
 use rules::{Generation, Rules};
-use serve::{Parts, Run};
+use serve::{Engine, RunState};
 
 /// Limits on the store's in-flight disk requests. Two log writes, one leadership check and one scrub read
 /// come on top of these.
@@ -177,7 +177,7 @@ struct Notices(heapless::Deque<Notice, EVENTS_MAX>);
 
 impl Notices {
     /// A full queue drops its oldest notice.
-    fn tell(&mut self, notice: Notice) {
+    fn emit(&mut self, notice: Notice) {
         if self.0.is_full() {
             self.0.pop_front();
         }
@@ -187,10 +187,10 @@ impl Notices {
 
 #[derive(Clone, Debug)]
 #[allow(clippy::large_enum_variant)]
-enum Life {
+enum Lifecycle {
     Off,
     Opening(Opening),
-    Running(Run),
+    Running(RunState),
     /// The leader must stop.
     Failed(Fault),
 }
@@ -215,7 +215,7 @@ pub struct Store<M> {
     /// The layout and client count for which the platform had too little memory.
     refused: Option<(Layout, u32)>,
     notices: Notices,
-    life: Life,
+    lifecycle: Lifecycle,
     growth: LargeOnly<Growth>,
 }
 
@@ -231,7 +231,7 @@ impl<M: StoreMemory> Store<M> {
             unsupported_format: None,
             refused: None,
             notices: Notices(heapless::Deque::new()),
-            life: Life::Off,
+            lifecycle: Lifecycle::Off,
             growth: LargeOnly::NONE,
         }
     }
@@ -266,76 +266,80 @@ impl<M: StoreMemory> Store<M> {
 
     /// Whether the store recovers or serves.
     pub const fn is_on(&self) -> bool {
-        !matches!(self.life, Life::Off)
+        !matches!(self.lifecycle, Lifecycle::Off)
     }
 
     /// Whether this leader failed to open the store, and is retrying.
     pub fn is_retrying(&self) -> bool {
-        matches!(&self.life, Life::Opening(opening) if opening.is_repeated())
+        matches!(&self.lifecycle, Lifecycle::Opening(opening) if opening.is_retry())
     }
 
     /// The [usage](Usage::used_bytes) and the quota, in bytes. `None` until the store has recovered.
     #[doc(alias = "usage")]
     pub fn room(&self) -> Option<(u64, u64)> {
-        let Life::Running(run) = &self.life else {
+        let Lifecycle::Running(run) = &self.lifecycle else {
             return None;
         };
-        run.room()
+        run.usage_and_quota()
     }
 
     /// The number of requests rejected as [`Failure::Full`] since the store started.
     pub const fn refusals(&self) -> u64 {
-        let Life::Running(run) = &self.life else { return 0 };
+        let Lifecycle::Running(run) = &self.lifecycle else {
+            return 0;
+        };
         run.refusals()
     }
 
     /// See [`StoreStatus::young_revisions_dropped`].
     pub const fn young_revisions_dropped(&self) -> u64 {
-        let Life::Running(run) = &self.life else { return 0 };
+        let Lifecycle::Running(run) = &self.lifecycle else {
+            return 0;
+        };
         run.young_revisions_dropped()
     }
 
     fn phase(&self) -> Phase {
-        match &self.life {
-            Life::Off => Phase::Off,
-            Life::Opening(opening) if opening.is_repeated() => Phase::Unavailable,
-            Life::Opening(_) => Phase::Starting,
+        match &self.lifecycle {
+            Lifecycle::Off => Phase::Off,
+            Lifecycle::Opening(opening) if opening.is_retry() => Phase::Unavailable,
+            Lifecycle::Opening(_) => Phase::Starting,
             // Online growth closes one generation only to start another.
-            Life::Running(run) if self.is_paused() && run.phase() == Phase::Off => Phase::Running,
-            Life::Running(run) => run.phase(),
-            Life::Failed(fault) => Phase::Failed(Some(fault.clone())),
+            Lifecycle::Running(run) if self.is_paused() && run.phase() == Phase::Off => Phase::Running,
+            Lifecycle::Running(run) => run.phase(),
+            Lifecycle::Failed(fault) => Phase::Failed(Some(fault.clone())),
         }
     }
 
-    fn parts(&mut self) -> Option<Parts<'_>> {
-        let Life::Running(run) = &mut self.life else {
+    fn engine(&mut self) -> Option<Engine<'_>> {
+        let Lifecycle::Running(run) = &mut self.lifecycle else {
             return None;
         };
-        run.parts(self.memory.areas(), &mut self.notices)
+        run.engine(self.memory.areas(), &mut self.notices)
     }
 
     /// Starts a generation from the metadata that `opening` has read, or reports why it cannot.
-    fn open(&mut self, now: Instant, opening: &Opening) -> Life {
+    fn open(&mut self, now: Instant, opening: &Opening) -> Lifecycle {
         if let Some(block) = opening.missing_block() {
-            self.notices.tell(Notice::Unreadable(block));
-            return match opening.should_give_way() {
-                true => Life::Failed(unreadable(block)),
-                false => Life::Opening(opening.repeat(now)),
+            self.notices.emit(Notice::Unreadable(block));
+            return match opening.should_step_down() {
+                true => Lifecycle::Failed(unreadable(block)),
+                false => Lifecycle::Opening(opening.repeat(now)),
             };
         }
         let Some(layout) = opening.layout else {
-            opening.marker.inspect(|_| self.notices.tell(Notice::NoLabel));
-            return Life::Off;
+            opening.marker.inspect(|_| self.notices.emit(Notice::NoLabel));
+            return Lifecycle::Off;
         };
         if opening.has_mirror() {
-            self.notices.tell(Notice::HasMirror);
-            return Life::Off;
+            self.notices.emit(Notice::HasMirror);
+            return Lifecycle::Off;
         }
         let mut turn = None;
         if let Some((seat, markers)) = self.seat.zip(opening.seat_markers) {
-            turn = seat.take_turn(self.rules, &markers, None);
+            turn = seat.choose_block_set(self.rules, &markers, None);
             if turn.is_none() || !seat.is_held(self.rules, &markers) {
-                return Life::Failed(Fault::SeatTaken);
+                return Lifecycle::Failed(Fault::SeatTaken);
             }
         }
         let context = Context {
@@ -347,7 +351,7 @@ impl<M: StoreMemory> Store<M> {
             },
             rules: self.rules,
             seat: self.seat,
-            wave: Wave {
+            batch: WriteBatch {
                 writes: self.parallel.writes.max(1),
                 blocks: self.parallel.write_blocks.max(1),
             },
@@ -369,24 +373,24 @@ impl<M: StoreMemory> Store<M> {
 
     /// Starts recovery, if the format is supported. If memory is short, schedules a retry of `opening`.
     #[inline(always)]
-    fn run(&mut self, now: Instant, context: Context, recovery: Recovery, opening: &Opening) -> Life {
+    fn run(&mut self, now: Instant, context: Context, recovery: Recovery, opening: &Opening) -> Lifecycle {
         let layout: Layout = context.layout;
         self.unsupported_format = (!layout.is_supported()).then(|| layout.version());
         if self.unsupported_format.is_some() {
             (self.is_unfit, self.refused) = (true, None);
-            self.notices.tell(Notice::NoLabel);
-            return Life::Off;
+            self.notices.emit(Notice::NoLabel);
+            return Lifecycle::Off;
         }
         let clients: u32 = opening.site.clients;
         if !self.acquire_memory(&layout, clients) {
             self.notices
-                .tell(Notice::LacksMemory(Needs::of(&layout, clients)));
-            return Life::Opening(opening.repeat_soon(now));
+                .emit(Notice::LacksMemory(Needs::of(&layout, clients)));
+            return Lifecycle::Opening(opening.repeat_soon(now));
         }
         if let Some(growth) = self.growth.get_mut() {
             growth.begin(&layout);
         }
-        Life::Running(Run::new(
+        Lifecycle::Running(RunState::new(
             context,
             recovery,
             self.memory.areas(),
@@ -404,7 +408,7 @@ impl<M> AsMut<Self> for Store<M> {
 impl<M: StoreMemory> Backend for Store<M> {
     fn start(&mut self, site: &Site) {
         self.growth.set(Some(Growth::new(site)));
-        self.life = Life::Opening(Opening::new(site, self.seat));
+        self.lifecycle = Lifecycle::Opening(Opening::new(site, self.seat));
     }
 
     fn expect_late_writes(&mut self, until: Instant) {
@@ -436,7 +440,7 @@ impl<M: StoreMemory> Backend for Store<M> {
     }
 
     fn recheck_fitness(&mut self) {
-        if let (Life::Off, Some((layout, clients))) = (&self.life, self.refused)
+        if let (Lifecycle::Off, Some((layout, clients))) = (&self.lifecycle, self.refused)
             && self.acquire_memory(&layout, clients)
         {
             self.memory.release();
@@ -444,7 +448,7 @@ impl<M: StoreMemory> Backend for Store<M> {
     }
 
     fn finish(&mut self) -> bool {
-        let Life::Running(run) = &mut self.life else {
+        let Lifecycle::Running(run) = &mut self.lifecycle else {
             return false;
         };
         run.close();
@@ -452,28 +456,28 @@ impl<M: StoreMemory> Backend for Store<M> {
     }
 
     fn stop(&mut self) {
-        if let Life::Running(_) = self.life {
+        if let Lifecycle::Running(_) = self.lifecycle {
             self.memory.release();
         }
-        self.life = Life::Off;
+        self.lifecycle = Lifecycle::Off;
     }
 
     fn poll(&mut self, now: Instant, is_mounted: Option<IsMounted<'_>>) -> Phase {
-        if let Life::Opening(opening) = &mut self.life
+        if let Lifecycle::Opening(opening) = &mut self.lifecycle
             && opening.is_done(now)
         {
             let opening = opening.clone();
-            self.life = self.open(now, &opening);
+            self.lifecycle = self.open(now, &opening);
         }
         // Growth needs a gap between checkpoints, and under load the scheduler leaves none. So poll it
         // first too.
         self.poll_growth(now);
-        if let Some(mut parts) = self.parts() {
-            match parts.obstacle() {
-                None => parts.poll(now, is_mounted),
+        if let Some(mut engine) = self.engine() {
+            match engine.obstacle() {
+                None => engine.poll(now, is_mounted),
                 Some(notice) => {
                     self.stop();
-                    self.notices.tell(notice);
+                    self.notices.emit(notice);
                 }
             }
         }
@@ -482,10 +486,10 @@ impl<M: StoreMemory> Backend for Store<M> {
     }
 
     fn next_deadline(&self) -> Option<Instant> {
-        let own = match &self.life {
-            Life::Off | Life::Failed(_) => return None,
-            Life::Opening(opening) => opening.next_deadline(),
-            Life::Running(run) => run.next_deadline(),
+        let own = match &self.lifecycle {
+            Lifecycle::Off | Lifecycle::Failed(_) => return None,
+            Lifecycle::Opening(opening) => opening.next_deadline(),
+            Lifecycle::Running(run) => run.next_deadline(),
         };
         self.growth
             .get()
@@ -496,36 +500,36 @@ impl<M: StoreMemory> Backend for Store<M> {
         if self.is_paused() {
             return Ok(());
         }
-        self.parts().ok_or(BadFrame)?.take(seat, client, frame)
+        self.engine().ok_or(BadFrame)?.handle_frame(seat, client, frame)
     }
 
     fn end_stream(&mut self, seat: Seat) {
-        if let Some(mut parts) = self.parts() {
-            parts.end_stream(seat);
+        if let Some(mut engine) = self.engine() {
+            engine.end_stream(seat);
         }
     }
 
     fn client_gone(&mut self) {
-        if let Life::Running(run) = &mut self.life {
+        if let Lifecycle::Running(run) = &mut self.lifecycle {
             run.client_gone();
         }
     }
 
-    fn choose_seat(&mut self, has_room: &mut dyn FnMut(Seat) -> bool) -> Option<Seat> {
+    fn choose_seat(&mut self, can_send: &mut dyn FnMut(Seat) -> bool) -> Option<Seat> {
         if self.is_paused() {
             return None;
         }
-        self.parts()?.choose_seat(has_room)
+        self.engine()?.choose_seat(can_send)
     }
 
     fn give(&mut self, frame: &mut FrameBuffer) -> Option<usize> {
-        self.parts()?.give(frame)
+        self.engine()?.next_frame(frame)
     }
 
     fn poll_disk(&mut self, now: Instant, buffer: &mut [u8]) -> Option<Transfer> {
         let (blocks, _) = buffer.as_chunks_mut::<BLOCK_BYTES>();
-        let transfer = match &mut self.life {
-            Life::Opening(opening) => opening.poll_disk(now, blocks.len() as u64),
+        let transfer = match &mut self.lifecycle {
+            Lifecycle::Opening(opening) => opening.poll_disk(now, blocks.len() as u64),
             _ => self.poll_disk_with_growth(now, blocks),
         };
         if let Some(growth) = self.growth.get_mut() {
@@ -538,14 +542,14 @@ impl<M: StoreMemory> Backend for Store<M> {
         if self.handle_growth_disk(now, tag, outcome) {
             return;
         }
-        if let Life::Opening(opening) = &mut self.life {
+        if let Lifecycle::Opening(opening) = &mut self.lifecycle {
             return opening.handle_disk(now, outcome);
         }
-        let news = self
-            .parts()
-            .and_then(|mut parts| parts.handle_disk(now, tag, outcome));
-        if let (Some(news), Life::Running(run)) = (news, &mut self.life) {
-            run.hear(news);
+        let event = self
+            .engine()
+            .and_then(|mut engine| engine.handle_disk(now, tag, outcome));
+        if let (Some(event), Lifecycle::Running(run)) = (event, &mut self.lifecycle) {
+            run.handle_event(event);
         }
     }
 }

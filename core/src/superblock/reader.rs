@@ -182,7 +182,7 @@ impl SuperReader {
         if self.reads[1 - copy] != Read::Done {
             return None;
         }
-        self.judge()
+        self.finish_pass()
     }
 
     fn fail(&mut self, error: SuperError) -> Option<Result<Reading, SuperError>> {
@@ -191,7 +191,7 @@ impl SuperReader {
     }
 
     /// Evaluates a completed pass, and starts another if needed.
-    fn judge(&mut self) -> Option<Result<Reading, SuperError>> {
+    fn finish_pass(&mut self) -> Option<Result<Reading, SuperError>> {
         let [a, b] = &self.found;
         if let Some(view) = belief([valid(a), valid(b)], self.repeats) {
             (self.running, self.volume) = (false, Some(view.state.volume));

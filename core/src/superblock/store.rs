@@ -25,7 +25,7 @@ pub struct SuperStore {
     writer: Option<SuperWriter>,
     view: Option<SuperView>,
     /// `view` was set since the last call of [`take_new_view`](Self::take_new_view).
-    news: bool,
+    has_new_view: bool,
 }
 
 impl SuperStore {
@@ -37,7 +37,7 @@ impl SuperStore {
             reader: SuperReader::new(None),
             writer: None,
             view: None,
-            news: false,
+            has_new_view: false,
         }
     }
 
@@ -48,20 +48,20 @@ impl SuperStore {
     }
 
     /// Returns the view once after each time that it was set.
-    pub(crate) fn take_news(&mut self) -> Option<&SuperView> {
-        let news = core::mem::take(&mut self.news);
-        self.view().filter(|_| news)
+    pub(crate) fn take_new_view(&mut self) -> Option<&SuperView> {
+        let is_new = core::mem::take(&mut self.has_new_view);
+        self.view().filter(|_| is_new)
     }
 
-    pub(crate) fn keep(&mut self, view: &SuperView) {
+    pub(crate) fn cache_view(&mut self, view: &SuperView) {
         let rank = |view: &SuperView| Mark::of(view.state.server);
         if view.state.geometry.has_seats() || self.view().is_none_or(|kept| rank(view) >= rank(kept)) {
-            (self.view, self.news) = (Some(*view), true);
+            (self.view, self.has_new_view) = (Some(*view), true);
         }
     }
 
     /// Begins a fresh read, and drops the one that is in progress.
-    pub(crate) const fn read_afresh(&mut self) {
+    pub(crate) const fn restart_read(&mut self) {
         self.reader.start();
         if let Some(writer) = &mut self.writer {
             writer.reading_begins();
@@ -86,7 +86,7 @@ impl SuperStore {
     ) -> Option<Result<Reading, SuperError>> {
         let result = self.reader.handle_disk_and(id, outcome, checksum, merge);
         if let Some(Ok(reading)) = &result {
-            self.keep(reading);
+            self.cache_view(reading);
             if let Some(writer) = &mut self.writer {
                 writer.compare(reading);
             }
@@ -106,7 +106,7 @@ impl SuperStore {
         );
         let mut writer = SuperWriter::new(&reading);
         if let Some(earlier) = &self.writer {
-            writer.follow(earlier.current());
+            writer.continue_after(earlier.current());
         }
         self.writer.insert(writer)
     }
@@ -140,7 +140,7 @@ impl SuperStore {
         *writer = SuperWriter::new(&view);
         // A read for the client may have seen the state before the update.
         self.reader.stop();
-        self.keep(&view);
+        self.cache_view(&view);
         Some(Ok(view))
     }
 

@@ -451,7 +451,7 @@ fn a_reading_that_overlaps_an_update_does_not_show_that_it_was_undone() {
 #[test]
 fn a_clean_stop_keeps_the_barrier_that_late_writes_have_undone() {
     let mut stop = SuperWriter::new(&Device::holding(&state(4), &state(4)).look().unwrap());
-    stop.follow(watching_writer().current());
+    stop.continue_after(watching_writer().current());
     let (_, written) = writes(&mut stop, |_| {})[0];
     assert_eq!((written.seq, written.unmount_barrier), (7, 1));
 }

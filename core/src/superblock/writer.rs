@@ -33,7 +33,7 @@ pub struct SuperWriter {
     refused: bool,
     second_due: bool,
     /// No update has been in progress since the last read began.
-    watched: bool,
+    idle_since_read: bool,
     /// A read has found that late writes have replaced `state` by older states.
     undone: bool,
     update: Option<Step>,
@@ -56,7 +56,7 @@ impl SuperWriter {
             first: view.first_to_write(),
             refused: false,
             second_due: false,
-            watched: false,
+            idle_since_read: false,
             undone: false,
             update: None,
         }
@@ -65,7 +65,7 @@ impl SuperWriter {
     /// Continues after an earlier writer's last update, which may have failed or been undone. Its
     /// sequence number is never reused, because that write may still land.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
-    pub(super) fn follow(&mut self, last: &SuperBlock) {
+    pub(super) fn continue_after(&mut self, last: &SuperBlock) {
         self.state.seq = self.state.seq.max(last.seq);
         if self.state.server == last.server {
             self.state.unmount_barrier = self.state.unmount_barrier.max(last.unmount_barrier);
@@ -85,12 +85,12 @@ impl SuperWriter {
 
     /// Records that a read begins. It shows the last update only if no update overlaps it.
     pub(super) const fn reading_begins(&mut self) {
-        self.watched = self.update.is_none();
+        self.idle_since_read = self.update.is_none();
     }
 
     /// Compares the newest state on the device with the last update.
     pub(super) fn compare(&mut self, read: &SuperView) {
-        self.undone = self.watched && compare(&read.state, &self.state).is_lt();
+        self.undone = self.idle_since_read && compare(&read.state, &self.state).is_lt();
         if self.undone && !self.state.alone {
             self.first = read.first_to_write();
         }
@@ -119,7 +119,7 @@ impl SuperWriter {
     /// The part of [`start`](Self::start) that is not generic.
     fn begin(&mut self, seq: u64) {
         assert!(self.update.is_none(), "one super block update at a time");
-        (self.state.seq, self.watched, self.undone) = (seq, false, false);
+        (self.state.seq, self.idle_since_read, self.undone) = (seq, false, false);
         self.state.alone |= self.refused;
         self.second_due = !self.state.alone;
         self.update = Some(Step::Due(if self.state.alone {

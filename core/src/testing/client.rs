@@ -23,8 +23,8 @@ impl TestClient {
     }
 
     pub(crate) fn see_super(&mut self, now: Instant, view: &SuperView) {
-        self.supers.keep(view);
-        if let Some(view) = self.supers.take_news() {
+        self.supers.cache_view(view);
+        if let Some(view) = self.supers.take_new_view() {
             self.client.see_super(now, view);
         }
     }
@@ -32,7 +32,7 @@ impl TestClient {
     pub(super) fn handle_disk(&mut self, now: Instant, id: IoId, outcome: DiskOutcome<'_>) {
         if let Some(result) = self.supers.handle_read(id, outcome, portable, &mut |_| {}) {
             self.client
-                .super_read(now, result.map(|_| self.supers.take_news()));
+                .super_read(now, result.map(|_| self.supers.take_new_view()));
         }
     }
 

@@ -4,7 +4,7 @@
 //! backs off. A lock block is encoded as a superblock without a key. While its board wants or holds the
 //! lock, it names that board as leader, and its `seq` rises. A board whose `seq` stalls is fenced.
 
-use super::proof::LOCK_READINGS;
+use super::control_reads::LOCK_READINGS;
 use super::survey::is_blank;
 use crate::format::LogEntry;
 use crate::format::ids::{BootId, HostId};
@@ -75,7 +75,7 @@ impl LockBlock {
 }
 
 /// What a board does after it has read the other's block.
-pub(super) enum Move {
+pub(super) enum LockAction {
     Enter,
     /// Sets whether it wants the lock, and reads again.
     Want(bool),
@@ -148,7 +148,7 @@ impl Lock {
 
     /// Decides on the other board's block. That read must have begun after this board's last lock write
     /// completed, so that at least one of two contenders sees the other.
-    pub(super) fn next_move(&mut self, other: LockBlock, write_time_max: Duration) -> Move {
+    pub(super) fn next_action(&mut self, other: LockBlock, write_time_max: Duration) -> LockAction {
         self.unchanged_for = match core::mem::replace(&mut self.seen, other) == other {
             true => self.unchanged_for + WATCH_INTERVAL,
             false => Duration::ZERO,
@@ -157,20 +157,20 @@ impl Lock {
         let has_stalled = self.unchanged_for > RENEWAL_INTERVAL.times(2) + write_time_max.times(3);
         let clear_readings: u8 = core::mem::take(&mut self.clear_readings) + 1;
         match other {
-            _ if self.is_stale => Move::Want(true),
+            _ if self.is_stale => LockAction::Want(true),
             LockBlock::Wanted { by, .. } if self.fenced != Some(by.ballot.rid) => match self.slot {
-                Slot::Second if self.is_wanted => Move::Want(false),
-                _ if has_stalled => Move::Fence(by),
-                _ => Move::Wait,
+                Slot::Second if self.is_wanted => LockAction::Want(false),
+                _ if has_stalled => LockAction::Fence(by),
+                _ => LockAction::Wait,
             },
-            _ if !self.is_wanted => Move::Want(true),
+            _ if !self.is_wanted => LockAction::Want(true),
             // No write takes longer, so the writer of a block that stays invalid has died (R10).
-            LockBlock::Invalid if !has_stalled => Move::Wait,
+            LockBlock::Invalid if !has_stalled => LockAction::Wait,
             _ if clear_readings < LOCK_READINGS => {
                 self.clear_readings = clear_readings;
-                Move::Confirm
+                LockAction::Confirm
             }
-            _ => Move::Enter,
+            _ => LockAction::Enter,
         }
     }
 }

@@ -33,11 +33,11 @@
 //! assert!(opened.was_formatted);
 //! ```
 
+mod control_reads;
 mod error;
 mod lock;
 mod opener;
 mod plan;
-mod proof;
 mod survey;
 
 pub use error::OpenError;

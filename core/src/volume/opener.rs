@@ -7,8 +7,8 @@
 //! 5. Write the store, and then the volume, with the superblock last.
 //! 6. Erase the lock blocks.
 
-use super::lock::{Lock, LockBlock, Move, RENEWAL_INTERVAL, WATCH_INTERVAL};
-use super::proof::{ControlRate, SURVEY_READ_BLOCKS_MAX};
+use super::control_reads::{ControlRate, SURVEY_READ_BLOCKS_MAX};
+use super::lock::{Lock, LockAction, LockBlock, RENEWAL_INTERVAL, WATCH_INTERVAL};
 use super::survey::{Survey, is_blank};
 use super::{OpenError, Slot, VolumePlan};
 use crate::bounds::BLOCK_BYTES;
@@ -258,12 +258,12 @@ impl Opener {
 
     fn step_of_stage(&mut self, now: Instant, blocks: &mut [[u8; BLOCK_BYTES]]) -> Option<Step> {
         assert!(!blocks.is_empty(), "a buffer of at least one block");
-        let (room, state) = (
+        let (limit, state) = (
             blocks.len().min(self.transfer_blocks as usize) as u64,
             self.opened.state,
         );
-        let survey_room: u64 = room.min(SURVEY_READ_BLOCKS_MAX);
-        if let Some(control_read) = self.control_read(survey_room) {
+        let scan_limit: u64 = limit.min(SURVEY_READ_BLOCKS_MAX);
+        if let Some(control_read) = self.control_read(scan_limit) {
             return Some(control_read);
         }
         match self.stage {
@@ -274,7 +274,7 @@ impl Opener {
                     .map(Step::Disk);
             }
             Stage::Survey => match self.survey.next_read(&state.geometry) {
-                Some((first, count)) => return Some(self.read(first, count.min(survey_room))),
+                Some((first, count)) => return Some(self.read(first, count.min(scan_limit))),
                 None => self.read_supers(true),
             },
             Stage::Watch => {
@@ -294,7 +294,7 @@ impl Opener {
                 self.stage = Stage::Erase { below: below - 1 }
             }
             Stage::Erase { below } => {
-                let count = room.min(below.checked_sub(Slot::Second.block().0 + 1).unwrap_or(below));
+                let count = limit.min(below.checked_sub(Slot::Second.block().0 + 1).unwrap_or(below));
                 blocks.as_flattened_mut().fill(0);
                 self.stage = Stage::Erase { below: below - count };
                 return Some(self.write(BlockNo(below - count), count));
@@ -328,11 +328,11 @@ impl Opener {
     }
 
     /// A control read, if one takes the place of the stage's next read (V5).
-    fn control_read(&mut self, survey_room: u64) -> Option<Step> {
+    fn control_read(&mut self, scan_limit: u64) -> Option<Step> {
         let lock: &Lock = self.lock.as_ref().filter(|lock| lock.is_wanted)?;
         let (rate, count): (ControlRate, u64) = match self.stage {
             Stage::Supers { .. } | Stage::Watch => (ControlRate::Dense, 1),
-            Stage::Survey => (ControlRate::Sparse, survey_room),
+            Stage::Survey => (ControlRate::Sparse, scan_limit),
             _ => return None,
         };
         rate.selects(lock.own.ballot.rid, self.requests)
@@ -421,7 +421,7 @@ impl Opener {
                     Some(Err(SuperError::Unsettled)) => {
                         self.fail(OpenError::Unreadable(SUPER_COPIES[0], DiskError::Failed))
                     }
-                    Some(Err(_)) if is_surveyed => self.follow_survey(now),
+                    Some(Err(_)) if is_surveyed => self.finish_survey(now),
                     Some(Err(_)) => (self.stage, self.survey) = (Stage::Survey, Survey::default()),
                     None => {}
                 }
@@ -436,11 +436,11 @@ impl Opener {
                     bytes
                         .chunks(BLOCK_BYTES)
                         .skip(skipped)
-                        .for_each(|block| self.take_block(now, block));
+                        .for_each(|block| self.on_block(now, block));
                 }
                 // A failed read does not say which of its blocks is bad.
                 DiskOutcome::Failed(DiskError::Medium) if count > 1 => self.transfer_blocks = 1,
-                DiskOutcome::Failed(DiskError::Medium) => self.take_block(now, &[]),
+                DiskOutcome::Failed(DiskError::Medium) => self.on_block(now, &[]),
                 DiskOutcome::Failed(error) => self.fail(OpenError::Unreadable(first, error)),
                 DiskOutcome::Read(_) | DiskOutcome::Done => {
                     self.fail(OpenError::Unreadable(first, DiskError::Failed))
@@ -449,7 +449,7 @@ impl Opener {
         }
     }
 
-    fn take_block(&mut self, now: Instant, bytes: &[u8]) {
+    fn on_block(&mut self, now: Instant, bytes: &[u8]) {
         match (self.purpose, self.stage, &mut self.lock) {
             (Purpose::Control, _, Some(lock)) => match (
                 LockBlock::decode(bytes, lock.slot, self.checksum),
@@ -476,18 +476,20 @@ impl Opener {
             },
             (_, Stage::Watch, Some(lock)) => {
                 let other = LockBlock::decode(bytes, lock.slot.other(), self.checksum);
-                match lock.next_move(other, self.write_time_max) {
-                    Move::Want(is_wanted) => (lock.is_wanted, self.renewal) = (is_wanted, Renewal::Write),
-                    Move::Confirm => {}
-                    Move::Wait => self.paused_until = now + WATCH_INTERVAL,
-                    Move::Fence(victim) => self.stage = Stage::Fence { victim, until: None },
-                    Move::Enter => {
+                match lock.next_action(other, self.write_time_max) {
+                    LockAction::Want(is_wanted) => {
+                        (lock.is_wanted, self.renewal) = (is_wanted, Renewal::Write)
+                    }
+                    LockAction::Confirm => {}
+                    LockAction::Wait => self.paused_until = now + WATCH_INTERVAL,
+                    LockAction::Fence(victim) => self.stage = Stage::Fence { victim, until: None },
+                    LockAction::Enter => {
                         self.holds_lock = true;
                         self.read_supers(false);
                     }
                 }
             }
-            _ => self.survey.take(&self.opened.state.geometry, bytes),
+            _ => self.survey.add_block(&self.opened.state.geometry, bytes),
         }
     }
 
@@ -520,7 +522,7 @@ impl Opener {
         }
     }
 
-    fn follow_survey(&mut self, now: Instant) {
+    fn finish_survey(&mut self, now: Instant) {
         let verdict = self.survey.verdict();
         self.must_erase |= !matches!(verdict, OpenError::Blank | OpenError::Unfinished);
         let may_format: bool = self.peer.is_some() || self.formats_blank && !self.must_erase;

@@ -35,9 +35,9 @@ pub(super) struct Survey {
     foreign: Option<BlockNo>,
     unreadable: Option<BlockNo>,
     /// Foreign and unreadable blocks.
-    strange_blocks: u32,
+    suspect_blocks: u32,
     /// One of them lies before the region, where no format writes.
-    has_strange_start: bool,
+    has_suspect_start: bool,
 }
 
 impl Survey {
@@ -52,7 +52,7 @@ impl Survey {
     }
 
     /// Classifies the next block. `bytes` is empty after a medium error.
-    pub(super) fn take(&mut self, geometry: &Geometry, bytes: &[u8]) {
+    pub(super) fn add_block(&mut self, geometry: &Geometry, bytes: &[u8]) {
         let (at, end) = (BlockNo(self.next), geometry.total_blocks());
         if at.0 >= end {
             self.locks[self.locks_read] = !is_blank(bytes);
@@ -69,18 +69,18 @@ impl Survey {
         match <&[u8; BLOCK_BYTES]>::try_from(bytes).map(claimed_kind) {
             // A power cut may leave a lock block unreadable, but not with foreign bytes.
             Ok(Some(_)) | Err(_) if Slot::owns(at) => return,
-            Ok(Some(kind)) => return self.take_own(kind, bytes),
+            Ok(Some(kind)) => return self.add_own_block(kind, bytes),
             Ok(None) => self.foreign = self.foreign.or(Some(at)),
             Err(_) => self.unreadable = self.unreadable.or(Some(at)),
         }
-        self.strange_blocks += 1;
-        self.has_strange_start |= at < geometry.region && !SUPER_COPIES.contains(&at) && !Slot::owns(at);
+        self.suspect_blocks += 1;
+        self.has_suspect_start |= at < geometry.region && !SUPER_COPIES.contains(&at) && !Slot::owns(at);
     }
 
     /// Checks an ostrakon block for signs of use. Except for the `NUMBERED` kinds, its first field is a
     /// writer, an epoch or a checkpoint number, which a format leaves zero. The checksum is ignored,
     /// because a corrupt block shows use as well.
-    fn take_own(&mut self, kind: u16, bytes: &[u8]) {
+    fn add_own_block(&mut self, kind: u16, bytes: &[u8]) {
         const NUMBERED: [u16; 3] = [Kind::Super as u16, Kind::Clients as u16, Kind::StoreLabel as u16];
         self.has_own_blocks = true;
         self.was_used |= !NUMBERED.contains(&kind) && !all_zero(&bytes[HEADER_BYTES..][..size_of::<u64>()]);
@@ -88,9 +88,9 @@ impl Survey {
 
     /// The state of the disk, if it still has no valid superblock after the survey.
     pub(super) fn verdict(&self) -> OpenError {
-        let is_only_torn = self.strange_blocks <= TORN_BLOCKS_MAX
-            && !self.has_strange_start
-            && (self.has_own_blocks || self.foreign.is_none() && self.strange_blocks <= 1);
+        let is_only_torn = self.suspect_blocks <= TORN_BLOCKS_MAX
+            && !self.has_suspect_start
+            && (self.has_own_blocks || self.foreign.is_none() && self.suspect_blocks <= 1);
         match (self.unreadable, self.foreign) {
             _ if self.locks.contains(&true) && !self.was_used && is_only_torn => OpenError::Unfinished,
             (Some(at), _) => OpenError::Unreadable(at, DiskError::Medium),

@@ -11,9 +11,9 @@ use std::time::Duration;
 use ostrakon_linux::clock::unix_ms;
 
 use super::Caller;
-use super::maintenance::HEALTH_TIME;
+use super::maintenance::HEALTH_TIMEOUT;
 use super::registry::Registry;
-use crate::auth::{Rights, Who};
+use crate::auth::{Identity, Rights};
 use crate::error::{AuthError, Error, Result};
 
 /// The auth token and certificate name that a client has presented.
@@ -24,15 +24,15 @@ pub(crate) struct Credentials {
 }
 
 /// A client's identity, resolved against one version of the users.
-pub(super) struct Pass {
+pub(super) struct AuthContext {
     /// Its requests are stamped with that version.
     pub(super) caller: Caller,
     pub(super) registry: Arc<Registry>,
     /// `None` while authentication is off.
-    who: Option<Who>,
+    who: Option<Identity>,
 }
 
-impl Pass {
+impl AuthContext {
     pub(super) fn new(caller: &Caller, registry: Arc<Registry>) -> Result<Self> {
         let who = registry
             .is_enabled
@@ -54,28 +54,28 @@ impl Pass {
 }
 
 /// A token takes precedence over a client certificate.
-fn identify(caller: &Caller, registry: &Registry) -> Result<Who> {
-    let (users, shown) = (registry.users()?, &caller.credentials);
-    let Some(token) = &shown.token else {
-        return Ok(users.who(shown.common_name.as_deref().map(str::as_bytes)));
+fn identify(caller: &Caller, registry: &Registry) -> Result<Identity> {
+    let (users, credentials) = (registry.users()?, &caller.credentials);
+    let Some(token) = &credentials.token else {
+        return Ok(users.identity(credentials.common_name.as_deref().map(str::as_bytes)));
     };
     let user = caller
-        .front
+        .gateway
         .token_uses
         .admit(token, &registry.tokens, &users.directory, unix_ms());
-    Ok(users.who(Some(&user.ok_or(AuthError::InvalidToken)?.name)))
+    Ok(users.identity(Some(&user.ok_or(AuthError::InvalidToken)?.name)))
 }
 
 /// Runs `work`, which must check permissions and then send a stamped request. Retries if the cached users
 /// were stale. A denial is returned only after a refresh has confirmed the cache.
-pub(super) async fn permitted<T, F>(caller: &Caller, work: impl Fn(Pass) -> F) -> Result<T>
+pub(super) async fn permitted<T, F>(caller: &Caller, work: impl Fn(AuthContext) -> F) -> Result<T>
 where
     F: Future<Output = Result<T>>,
 {
-    let cache = &caller.front.registry;
-    let mut registry = cache.any().await?;
+    let cache = &caller.gateway.registry;
+    let mut registry = cache.cached_or_load().await?;
     loop {
-        let refusal = match Pass::new(caller, Arc::clone(&registry)) {
+        let refusal = match AuthContext::new(caller, Arc::clone(&registry)) {
             Err(refusal) => refusal,
             Ok(pass) => match work(pass).await {
                 Err(refusal @ (Error::Outdated | Error::Auth(_))) => refusal,
@@ -98,46 +98,48 @@ where
 
 /// Keeps the client's token from expiring during a long wait, because the call needs it afterwards.
 pub(super) async fn keeping_token<T>(caller: &Caller, wait: impl Future<Output = T>) -> T {
-    let interval = Duration::from_secs(caller.front.settings.auth_token_ttl.into()) / 4;
+    let interval = Duration::from_secs(caller.gateway.settings.auth_token_ttl.into()) / 4;
     let mut wait = std::pin::pin!(wait);
     loop {
         match tokio::time::timeout(interval, &mut wait).await {
             Ok(done) => return done,
             Err(_) => drop(
                 caller
-                    .front
+                    .gateway
                     .registry
                     .last()
-                    .map(|registry| Pass::new(caller, registry)),
+                    .map(|registry| AuthContext::new(caller, registry)),
             ),
         }
     }
 }
 
 /// Authenticates against freshly read users, for calls that cannot rely on a stamped request.
-pub(super) async fn fresh_pass(caller: &Caller) -> Result<Pass> {
-    Pass::new(caller, caller.front.registry.fresh().await?)
+pub(super) async fn fresh_context(caller: &Caller) -> Result<AuthContext> {
+    AuthContext::new(caller, caller.gateway.registry.fresh().await?)
 }
 
 pub(crate) async fn demand_root(caller: &Caller) -> Result<()> {
-    Ok(fresh_pass(caller).await?.rights().demand_root()?)
+    Ok(fresh_context(caller).await?.rights().demand_root()?)
 }
 
 /// Fresh metadata if available in time, or else the cache. For calls that must respond without a leader,
 /// or from a stuck store.
-pub(super) async fn recent(caller: &Caller) -> Option<Arc<Registry>> {
-    let (cache, link) = (&caller.front.registry, &caller.store().link);
+pub(super) async fn fresh_or_cached(caller: &Caller) -> Option<Arc<Registry>> {
+    let (cache, link) = (&caller.gateway.registry, &caller.store().link);
     if link.is_leaderless() || !link.has_leader() && cache.last().is_some() {
         return cache.last();
     }
-    let fresh = tokio::time::timeout(HEALTH_TIME, cache.fresh()).await;
+    let fresh = tokio::time::timeout(HEALTH_TIMEOUT, cache.fresh()).await;
     fresh.ok().and_then(Result::ok).or_else(|| cache.last())
 }
 
 /// Requires authentication unless the users are unreadable. For calls that only report the store's health.
 pub(super) fn demand_name_if_known(caller: &Caller, registry: Option<Arc<Registry>>) -> Result<()> {
     match registry.filter(|registry| registry.users().is_ok()) {
-        Some(registry) => Ok(Pass::new(caller, registry)?.rights().demand_name()?),
+        Some(registry) => Ok(AuthContext::new(caller, registry)?
+            .rights()
+            .demand_authenticated()?),
         None => Ok(()),
     }
 }

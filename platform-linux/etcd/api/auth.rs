@@ -14,11 +14,11 @@ use ostrakon_linux::untrusted::printable;
 use prost::Message;
 
 use super::Caller;
-use super::access::{self, Pass};
-use crate::auth::token::Shared;
+use super::access::{self, AuthContext};
+use crate::auth::token::SharedTokens;
 use crate::auth::{Change, ROOT, password};
 use crate::error::{AuthError, Error, Result};
-use crate::log::Seldom;
+use crate::log::RateLimitedLog;
 use crate::proto::{
     AuthStatusResponse, Directory, Done, Empty, GrantPermission, GrantRole, Header, Login, LoginResponse,
     Named, NewPassword, NewUser, Permission, PermissionType, PermissionsResponse, RevokePermission,
@@ -32,7 +32,7 @@ const NAME_BYTES_MAX: usize = 4096;
 /// How often per token TTL the gateway checks for token uses to publish.
 const SHARES_PER_TTL: u32 = 8;
 
-static WRONG_LOGIN: Seldom = Seldom::new();
+static WRONG_LOGIN: RateLimitedLog = RateLimitedLog::new();
 
 fn header(caller: &Caller) -> Option<Header> {
     caller.header(caller.store().known_revision())
@@ -44,12 +44,12 @@ fn texts<'a>(names: impl Iterator<Item = &'a Bytes>) -> Vec<String> {
         .collect()
 }
 
-async fn save(pass: &Pass, directory: &Directory) -> Result<()> {
+async fn save(context: &AuthContext, directory: &Directory) -> Result<()> {
     let bytes = directory.encode_to_vec();
-    match pass
+    match context
         .caller
         .store()
-        .set_private(pass.caller.asker(), Slot::Users, &bytes)
+        .set_private(context.caller.requester(), Slot::Users, &bytes)
         .await
     {
         Err(Error::OverLimit(Limit::Request)) => Err(Error::Invalid(format!(
@@ -62,16 +62,16 @@ async fn save(pass: &Pass, directory: &Directory) -> Result<()> {
 }
 
 /// Requires root, and runs `work` on fresh metadata. Retries after a concurrent change.
-async fn as_root<F>(caller: &Caller, work: impl Fn(Pass) -> F) -> Result<Done>
+async fn as_root<F>(caller: &Caller, work: impl Fn(AuthContext) -> F) -> Result<Done>
 where
     F: Future<Output = Result<()>>,
 {
     // Concurrent changes on one gateway would only force each other to retry.
-    let _turn = caller.front.changing.lock().await;
+    let _guard = caller.gateway.auth_change_lock.lock().await;
     loop {
-        let pass = access::fresh_pass(caller).await?;
-        pass.rights().demand_root()?;
-        match work(pass).await {
+        let context = access::fresh_context(caller).await?;
+        context.rights().demand_root()?;
+        match work(context).await {
             Err(Error::Outdated) => {}
             done => {
                 return done.map(|()| Done {
@@ -84,14 +84,14 @@ where
 
 async fn change(caller: &Caller, change: Change) -> Result<Done> {
     let change = &change;
-    let work = move |pass: Pass| async move {
-        match pass
+    let work = move |context: AuthContext| async move {
+        match context
             .registry
             .users()?
             .directory
-            .after(change, pass.registry.is_enabled)?
+            .with_change(change, context.registry.is_enabled)?
         {
-            Some(next) => save(&pass, &next).await,
+            Some(next) => save(&context, &next).await,
             None => Ok(()),
         }
     };
@@ -100,8 +100,12 @@ async fn change(caller: &Caller, change: Change) -> Result<Done> {
 
 pub(crate) async fn enable(caller: &Caller, _: Empty) -> Result<Done> {
     let has_new_key = &AtomicBool::new(false);
-    let work = move |pass: Pass| async move {
-        let (registry, store, asker) = (&pass.registry, pass.caller.store(), pass.caller.asker());
+    let work = move |context: AuthContext| async move {
+        let (registry, store, requester) = (
+            &context.registry,
+            context.caller.store(),
+            context.caller.requester(),
+        );
         if registry.is_enabled {
             return Ok(());
         } else if !registry.stamp.has_values() {
@@ -119,12 +123,12 @@ pub(crate) async fn enable(caller: &Caller, _: Empty) -> Result<Done> {
         // changes the metadata version, hence the retry.
         if !has_new_key.load(Ordering::Relaxed) {
             store
-                .set_private(asker, Slot::Tokens, &Shared::fresh().encode_to_vec())
+                .set_private(requester, Slot::Tokens, &SharedTokens::fresh().encode_to_vec())
                 .await?;
             has_new_key.store(true, Ordering::Relaxed);
             return Err(Error::Outdated);
         }
-        store.set_guard(asker, true).await?;
+        store.set_guard(requester, true).await?;
         log("authentication is on");
         Ok(())
     };
@@ -132,13 +136,21 @@ pub(crate) async fn enable(caller: &Caller, _: Empty) -> Result<Done> {
 }
 
 pub(crate) async fn disable(caller: &Caller, _: Empty) -> Result<Done> {
-    let work = |pass: Pass| async move {
-        if pass.registry.is_enabled {
-            pass.caller.store().set_guard(pass.caller.asker(), false).await?;
+    let work = |context: AuthContext| async move {
+        if context.registry.is_enabled {
+            context
+                .caller
+                .store()
+                .set_guard(context.caller.requester(), false)
+                .await?;
             log("authentication is off");
             // Best effort: only etcd's auth revision remains to be incremented, and nothing depends on it.
-            if let Ok(pass) = access::fresh_pass(&pass.caller).await {
-                let _ = save(&pass, &pass.registry.users()?.directory.with_next_revision()).await;
+            if let Ok(context) = access::fresh_context(&context.caller).await {
+                let _ = save(
+                    &context,
+                    &context.registry.users()?.directory.with_next_revision(),
+                )
+                .await;
             }
         }
         Ok(())
@@ -147,7 +159,7 @@ pub(crate) async fn disable(caller: &Caller, _: Empty) -> Result<Done> {
 }
 
 pub(crate) async fn status(caller: &Caller, _: Empty) -> Result<AuthStatusResponse> {
-    let registry = access::fresh_pass(caller).await?.registry;
+    let registry = access::fresh_context(caller).await?.registry;
     let auth_revision = registry.users()?.directory.auth_revision();
     Ok(AuthStatusResponse {
         header: header(caller),
@@ -158,7 +170,7 @@ pub(crate) async fn status(caller: &Caller, _: Empty) -> Result<AuthStatusRespon
 
 /// The token is bound to the password hash that was checked, so a concurrent password change invalidates it.
 pub(crate) async fn authenticate(caller: &Caller, login: Login) -> Result<LoginResponse> {
-    let mut registry = caller.front.registry.fresh().await?;
+    let mut registry = caller.gateway.registry.fresh().await?;
     if !registry.is_enabled {
         return Err(AuthError::NotEnabled.into());
     }
@@ -182,37 +194,38 @@ pub(crate) async fn authenticate(caller: &Caller, login: Login) -> Result<LoginR
             });
         }
         // There is no signing key yet, as when an import has enabled authentication.
-        let (stamped, tokens) = (caller.stamped(&registry), Shared::fresh().encode_to_vec());
+        let (stamped, tokens) = (caller.stamped(&registry), SharedTokens::fresh().encode_to_vec());
         match caller
             .store()
-            .set_private(stamped.asker(), Slot::Tokens, &tokens)
+            .set_private(stamped.requester(), Slot::Tokens, &tokens)
             .await
         {
-            Ok(()) | Err(Error::Outdated) => registry = caller.front.registry.fresh().await?,
+            Ok(()) | Err(Error::Outdated) => registry = caller.gateway.registry.fresh().await?,
             Err(error) => return Err(error),
         }
     }
 }
 
 /// Background task: publishes recent token uses, so that other gateways do not expire those tokens.
-pub(crate) async fn share_uses(caller: &Caller) {
-    let front = &caller.front;
+pub(crate) async fn publish_token_uses(caller: &Caller) {
+    let gateway = &caller.gateway;
     loop {
-        tokio::time::sleep(Duration::from_secs(front.settings.auth_token_ttl.into()) / SHARES_PER_TTL).await;
-        let Some(registry) = front.registry.last() else {
+        tokio::time::sleep(Duration::from_secs(gateway.settings.auth_token_ttl.into()) / SHARES_PER_TTL)
+            .await;
+        let Some(registry) = gateway.registry.last() else {
             continue;
         };
-        if let Some(next) = front.token_uses.share(&registry.tokens, unix_ms()) {
+        if let Some(next) = gateway.token_uses.share(&registry.tokens, unix_ms()) {
             // After a failure, the next round tries again.
-            let _ = front
+            let _ = gateway
                 .store
                 .set_private(
-                    caller.stamped(&registry).asker(),
+                    caller.stamped(&registry).requester(),
                     Slot::Tokens,
                     &next.encode_to_vec(),
                 )
                 .await;
-            let _ = front.registry.fresh().await;
+            let _ = gateway.registry.fresh().await;
         }
     }
 }
@@ -220,7 +233,7 @@ pub(crate) async fn share_uses(caller: &Caller) {
 /// Checks for root first, so that other clients cannot load the bcrypt threads this way.
 async fn hash(caller: &Caller, password: String) -> Result<Bytes> {
     access::demand_root(caller).await?;
-    password::hash(password, caller.front.settings.bcrypt_cost).await
+    password::hash(password, caller.gateway.settings.bcrypt_cost).await
 }
 
 pub(crate) async fn add_user(caller: &Caller, request: NewUser) -> Result<Done> {
@@ -297,7 +310,7 @@ pub(crate) async fn grant_permission(caller: &Caller, request: GrantPermission) 
     let permission = request.perm.ok_or(AuthError::PermissionNotGiven)?;
     change(
         caller,
-        Change::Permit {
+        Change::GrantPermission {
             role: request.name.into(),
             permission,
         },
@@ -309,7 +322,7 @@ pub(crate) async fn revoke_permission(caller: &Caller, request: RevokePermission
     let RevokePermission { role, key, range_end } = request;
     change(
         caller,
-        Change::Forbid {
+        Change::RevokePermission {
             role: role.into(),
             key,
             range_end,
@@ -319,17 +332,21 @@ pub(crate) async fn revoke_permission(caller: &Caller, request: RevokePermission
 }
 
 /// Admits root, and any user for whom `is_concerned` is true.
-async fn pass_for(caller: &Caller, is_concerned: impl FnOnce(&User) -> bool) -> Result<Pass> {
-    let pass = access::fresh_pass(caller).await?;
-    if !pass.rights().user().is_some_and(is_concerned) {
-        pass.rights().demand_root()?;
+async fn root_or_user(caller: &Caller, is_concerned: impl FnOnce(&User) -> bool) -> Result<AuthContext> {
+    let context = access::fresh_context(caller).await?;
+    if !context.rights().user().is_some_and(is_concerned) {
+        context.rights().demand_root()?;
     }
-    Ok(pass)
+    Ok(context)
 }
 
 pub(crate) async fn user(caller: &Caller, request: Named) -> Result<RolesResponse> {
-    let pass = pass_for(caller, |user| user.name == request.name).await?;
-    let user = pass.registry.users()?.directory.user(request.name.as_bytes())?;
+    let context = root_or_user(caller, |user| user.name == request.name).await?;
+    let user = context
+        .registry
+        .users()?
+        .directory
+        .user(request.name.as_bytes())?;
     Ok(RolesResponse {
         header: header(caller),
         roles: texts(user.roles.iter()),
@@ -338,8 +355,8 @@ pub(crate) async fn user(caller: &Caller, request: Named) -> Result<RolesRespons
 
 pub(crate) async fn role(caller: &Caller, request: RoleName) -> Result<PermissionsResponse> {
     let name = request.role.as_bytes();
-    let pass = pass_for(caller, |user| user.has_role(name)).await?;
-    let role = pass.registry.users()?.directory.role(name)?;
+    let context = root_or_user(caller, |user| user.has_role(name)).await?;
+    let role = context.registry.users()?.directory.role(name)?;
     let all = Permission {
         perm_type: PermissionType::ReadWrite.into(),
         key: Bytes::new(),
@@ -357,9 +374,10 @@ pub(crate) async fn role(caller: &Caller, request: RoleName) -> Result<Permissio
 }
 
 pub(crate) async fn users(caller: &Caller, _: Empty) -> Result<UsersResponse> {
-    let pass = pass_for(caller, |_| false).await?;
+    let context = root_or_user(caller, |_| false).await?;
     let users = texts(
-        pass.registry
+        context
+            .registry
             .users()?
             .directory
             .users
@@ -373,9 +391,10 @@ pub(crate) async fn users(caller: &Caller, _: Empty) -> Result<UsersResponse> {
 }
 
 pub(crate) async fn roles(caller: &Caller, _: Empty) -> Result<RolesResponse> {
-    let pass = pass_for(caller, |_| false).await?;
+    let context = root_or_user(caller, |_| false).await?;
     let roles = texts(
-        pass.registry
+        context
+            .registry
             .users()?
             .directory
             .roles

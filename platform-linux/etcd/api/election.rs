@@ -86,10 +86,10 @@ pub(crate) async fn observe(caller: &Caller, mut requests: Inbound, outbox: &Out
     };
     let queue = Queue::named(&request.name);
     let (mut revision, mut leader) = queue.first(caller).await?;
-    let mut told: Option<KeyValue> = None;
+    let mut last_sent: Option<KeyValue> = None;
     loop {
-        if leader.is_some() && told != leader {
-            told.clone_from(&leader);
+        if leader.is_some() && last_sent != leader {
+            last_sent.clone_from(&leader);
             outbox
                 .send(LeaderResponse {
                     header: caller.header(revision),

@@ -7,7 +7,7 @@ use crate::error::{Error, Result};
 use crate::proto::{HealthRequest, HealthResponse, Serving};
 use crate::wire::{self, Inbound, Outbox};
 
-const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Stays `SERVING` until `--no-leader-timeout`: a failover only delays requests, so clients should stay.
 fn serving(caller: &Caller, request: &HealthRequest) -> Serving {
@@ -28,16 +28,16 @@ pub(crate) async fn check(caller: &Caller, request: HealthRequest) -> Result<Hea
 }
 
 pub(crate) async fn watch(caller: &Caller, requests: Inbound, outbox: &Outbox) -> Result<()> {
-    let (request, mut told) = (wire::only(requests).await?, None);
+    let (request, mut last_sent) = (wire::single_request(requests).await?, None);
     loop {
         let status = serving(caller, &request);
-        if told.replace(status) != Some(status) {
+        if last_sent.replace(status) != Some(status) {
             outbox
                 .send(HealthResponse {
                     status: status.into(),
                 })
                 .await?;
         }
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

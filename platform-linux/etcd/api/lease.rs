@@ -12,11 +12,11 @@ use ostrakon_linux::entropy;
 use ostrakon_linux::kv::{self, Control, Extension, Lease, LeaseId};
 
 use super::Caller;
-use super::access::{self, Pass};
+use super::access::{self, AuthContext};
 use crate::auth::Right;
 use crate::error::{AuthError, Error, Result};
 use crate::limits::Resource;
-use crate::log::Seldom;
+use crate::log::RateLimitedLog;
 use crate::proto::{
     Done, Empty, GrantRequest, LeaseName, LeaseResponse, LeasesResponse, TimeToLiveRequest,
     TimeToLiveResponse,
@@ -55,18 +55,18 @@ pub(crate) async fn grant(caller: &Caller, request: GrantRequest) -> Result<Leas
     let ttl = request.ttl.max(TTL_MIN_SECONDS);
     loop {
         let id = match request.id {
-            0 => LeaseId(caller.front.next_lease.fetch_add(1, Ordering::Relaxed)),
+            0 => LeaseId(caller.gateway.next_lease.fetch_add(1, Ordering::Relaxed)),
             id => lease_id::chosen(id)?,
         };
         let grant = Extension::Grant {
             id,
             time_ms: ttl as u64 * 1000,
         };
-        let reply = access::permitted(caller, move |pass| async move {
-            pass.rights().demand_name()?;
+        let reply = access::permitted(caller, move |context| async move {
+            context.rights().demand_authenticated()?;
             caller
                 .store()
-                .extension(pass.caller.asker(), Lanes::Ordinary, grant)
+                .extension(context.caller.requester(), Lanes::Ordinary, grant)
                 .await
         })
         .await?;
@@ -83,19 +83,27 @@ pub(crate) async fn grant(caller: &Caller, request: GrantRequest) -> Result<Leas
 }
 
 /// Requires an authenticated client with this permission on every key of the lease.
-pub(super) async fn demand_keys(pass: &Pass, lanes: Lanes, lease: LeaseId, right: Right) -> Result<()> {
-    pass.rights().demand_name()?;
-    if pass.rights().is_unlimited() {
+pub(super) async fn demand_keys(
+    context: &AuthContext,
+    lanes: Lanes,
+    lease: LeaseId,
+    right: Right,
+) -> Result<()> {
+    context.rights().demand_authenticated()?;
+    if context.rights().is_unlimited() {
         return Ok(());
     }
-    let mut attached = pass.caller.store().keys_of(pass.caller.asker(), lanes, lease);
+    let mut attached = context
+        .caller
+        .store()
+        .keys_of(context.caller.requester(), lanes, lease);
     loop {
         let keys = match Box::pin(attached.next()).await {
             Ok(None) | Err(Error::LeaseNotFound) => return Ok(()),
             keys => keys?,
         };
         for key in keys.iter().flatten() {
-            match pass.rights().demand_from(right, key)? {
+            match context.rights().demand_from(right, key)? {
                 Some(forbidden) => attached.skip_to(forbidden),
                 None => return Ok(()),
             }
@@ -106,11 +114,11 @@ pub(super) async fn demand_keys(pass: &Pass, lanes: Lanes, lease: LeaseId, right
 /// Revokes or renews a lease, which needs write permission on all its keys.
 async fn as_writer(caller: &Caller, lanes: Lanes, id: i64, control: fn(LeaseId) -> Control) -> Result<Reply> {
     let id = lease_id::in_store(id);
-    access::permitted(caller, move |pass| async move {
-        demand_keys(&pass, lanes, id, Right::Write).await?;
+    access::permitted(caller, move |context| async move {
+        demand_keys(&context, lanes, id, Right::Write).await?;
         caller
             .store()
-            .control(pass.caller.asker(), lanes, control(id))
+            .control(context.caller.requester(), lanes, control(id))
             .await
     })
     .await
@@ -158,7 +166,7 @@ async fn renew(caller: &Caller, request: Result<Incoming>) -> Result<LeaseRespon
 
 /// The client's own log may show only that it has lost its lease.
 fn log_refused_keep_alive(caller: &Caller, id: i64, cause: AuthError) {
-    static REFUSED: Seldom = Seldom::new();
+    static REFUSED: RateLimitedLog = RateLimitedLog::new();
     const LOG_IN: &str = "The client must log in again. Patroni up to 4.1.0 does not, and demotes its primary: use 4.1.6 or later";
     let (why, remedy) = match cause {
         AuthError::InvalidToken => (
@@ -182,7 +190,7 @@ async fn find(caller: &Caller, id: LeaseId) -> Result<(u64, Option<Lease>)> {
     let from_there = Control::Leases(LeaseId(id.0.saturating_sub(1)));
     let reply = caller
         .store()
-        .control(caller.asker(), Lanes::Ordinary, from_there)
+        .control(caller.requester(), Lanes::Ordinary, from_there)
         .await?;
     Ok((
         reply.revision,
@@ -196,12 +204,12 @@ pub(super) async fn demand(caller: &Caller, id: LeaseId) -> Result<()> {
 }
 
 pub(crate) async fn time_to_live(caller: &Caller, request: TimeToLiveRequest) -> Result<TimeToLiveResponse> {
-    access::permitted(caller, |pass| describe(pass, &request)).await
+    access::permitted(caller, |context| describe(context, &request)).await
 }
 
-async fn describe(pass: Pass, request: &TimeToLiveRequest) -> Result<TimeToLiveResponse> {
-    pass.rights().demand_name()?;
-    let caller = &pass.caller;
+async fn describe(context: AuthContext, request: &TimeToLiveRequest) -> Result<TimeToLiveResponse> {
+    context.rights().demand_authenticated()?;
+    let caller = &context.caller;
     let (revision, found) = find(caller, lease_id::in_store(request.id)).await?;
     let ended = TimeToLiveResponse {
         header: caller.header(revision),
@@ -211,10 +219,12 @@ async fn describe(pass: Pass, request: &TimeToLiveRequest) -> Result<TimeToLiveR
     };
     let Some(lease) = found else { return Ok(ended) };
     let mut keys = Vec::<Bytes>::new();
-    let mut memory = caller.account.open(Resource::AnswerBytes);
-    let mut attached = request
-        .keys
-        .then(|| caller.store().keys_of(caller.asker(), Lanes::Ordinary, lease.id));
+    let mut memory = caller.account.open(Resource::ResponseBytes);
+    let mut attached = request.keys.then(|| {
+        caller
+            .store()
+            .keys_of(caller.requester(), Lanes::Ordinary, lease.id)
+    });
     while let Some(attached) = &mut attached {
         let next = match attached.next().await {
             Err(Error::LeaseNotFound) => return Ok(ended),
@@ -222,7 +232,7 @@ async fn describe(pass: Pass, request: &TimeToLiveRequest) -> Result<TimeToLiveR
         };
         let Some(next) = next else { break };
         for key in next {
-            pass.rights().demand(&Right::Read.on(&key, &Bytes::new()))?;
+            context.rights().demand(&Right::Read.on(&key, &Bytes::new()))?;
             memory.grow(size_of::<Bytes>() + key.len())?;
             keys.push(key);
         }
@@ -240,15 +250,15 @@ pub(crate) async fn leases(caller: &Caller, _: Empty) -> Result<LeasesResponse> 
 }
 
 /// Sorted by expiry, as in etcd.
-async fn list(pass: Pass) -> Result<LeasesResponse> {
-    pass.rights().demand_name()?;
-    let caller = &pass.caller;
-    let (mut all, mut memory) = (Vec::<Lease>::new(), caller.account.open(Resource::AnswerBytes));
+async fn list(context: AuthContext) -> Result<LeasesResponse> {
+    context.rights().demand_authenticated()?;
+    let caller = &context.caller;
+    let (mut all, mut memory) = (Vec::<Lease>::new(), caller.account.open(Resource::ResponseBytes));
     let revision = loop {
         let next = Control::Leases(all.last().map_or(LeaseId::NONE, |last| last.id));
         let reply = caller
             .store()
-            .control(caller.asker(), Lanes::Ordinary, next)
+            .control(caller.requester(), Lanes::Ordinary, next)
             .await?;
         memory.grow(size_of_val(&reply.leases[..]))?;
         all.extend(&reply.leases);
@@ -260,7 +270,7 @@ async fn list(pass: Pass) -> Result<LeasesResponse> {
         try_join_all(
             leases
                 .iter()
-                .map(|lease| demand_keys(&pass, Lanes::Ordinary, lease.id, Right::Read)),
+                .map(|lease| demand_keys(&context, Lanes::Ordinary, lease.id, Right::Read)),
         )
         .await?;
     }

@@ -15,11 +15,11 @@ use crate::proto::{
 use crate::store::Lanes;
 
 /// How long a status call or health check waits for the leader.
-pub(super) const HEALTH_TIME: Duration = Duration::from_secs(3);
+pub(super) const HEALTH_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A condition that makes the store unhealthy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Ailment {
+pub(crate) enum StoreProblem {
     NoLeader,
     Alarm(AlarmType),
 }
@@ -32,31 +32,33 @@ async fn alarms_now(caller: &Caller) -> Result<Vec<AlarmType>> {
 }
 
 /// Probes the leader, with a short timeout. The most severe problem comes first.
-pub(crate) async fn ailments(caller: &Caller) -> Vec<Ailment> {
+pub(crate) async fn store_problems(caller: &Caller) -> Vec<StoreProblem> {
     if caller.store().link.is_leaderless() {
-        return vec![Ailment::NoLeader];
+        return vec![StoreProblem::NoLeader];
     }
-    match tokio::time::timeout(HEALTH_TIME, alarms_now(caller)).await {
-        Ok(Ok(alarms)) => alarms.into_iter().map(Ailment::Alarm).collect(),
-        Ok(Err(_)) | Err(_) => vec![Ailment::NoLeader],
+    match tokio::time::timeout(HEALTH_TIMEOUT, alarms_now(caller)).await {
+        Ok(Ok(alarms)) => alarms.into_iter().map(StoreProblem::Alarm).collect(),
+        Ok(Err(_)) | Err(_) => vec![StoreProblem::NoLeader],
     }
 }
 
 pub(crate) async fn status(caller: &Caller, _: Empty) -> Result<StatusResponse> {
-    let (ailments, registry) = tokio::join!(ailments(caller), access::recent(caller));
+    let (problems, registry) = tokio::join!(store_problems(caller), access::fresh_or_cached(caller));
     access::demand_name_if_known(caller, registry.clone())?;
-    let (store, member_id) = (caller.store(), caller.front.member.id);
+    let (store, member_id) = (caller.store(), caller.gateway.member.id);
     let leader = match registry {
-        _ if ailments.contains(&Ailment::NoLeader) => 0,
+        _ if problems.contains(&StoreProblem::NoLeader) => 0,
         Some(registry) if registry.stamp.has_values() => cluster::leader(caller).await.unwrap_or(0),
         // Without a stored member list, this gateway is the only member that clients know.
         _ => member_id,
     };
-    let error = |ailment| match ailment {
-        Ailment::NoLeader => Error::NoLeader.status().message().to_owned(),
-        Ailment::Alarm(alarm) => format!("memberID:{member_id} alarm:{} ", AlarmType::NAMES[alarm as usize]),
+    let error = |problem| match problem {
+        StoreProblem::NoLeader => Error::NoLeader.status().message().to_owned(),
+        StoreProblem::Alarm(alarm) => {
+            format!("memberID:{member_id} alarm:{} ", AlarmType::NAMES[alarm as usize])
+        }
     };
-    let unknown = (0, caller.front.capacity_bytes);
+    let unknown = (0, caller.gateway.capacity_bytes);
     let (used, quota) = store
         .known_usage()
         .map_or(unknown, |usage| (usage.used_bytes, usage.used_bytes_max));
@@ -73,14 +75,14 @@ pub(crate) async fn status(caller: &Caller, _: Empty) -> Result<StatusResponse> 
         raft_index: revision,
         raft_applied_index: revision,
         raft_term: store.link.term(),
-        errors: ailments.into_iter().map(error).collect(),
+        errors: problems.into_iter().map(error).collect(),
         downgrade_info: Some(Empty {}),
     })
 }
 
 pub(crate) async fn alarm(caller: &Caller, request: AlarmRequest) -> Result<AlarmResponse> {
     match request.action == i32::from(AlarmAction::Get) {
-        true => access::demand_name_if_known(caller, access::recent(caller).await)?,
+        true => access::demand_name_if_known(caller, access::fresh_or_cached(caller).await)?,
         false => access::demand_root(caller).await?,
     }
     let found = match AlarmAction::try_from(request.action) {
@@ -97,7 +99,7 @@ pub(crate) async fn alarm(caller: &Caller, request: AlarmRequest) -> Result<Alar
     };
     let is_asked = |&alarm: &AlarmType| [AlarmType::None.into(), i32::from(alarm)].contains(&request.alarm);
     let alarms = found.into_iter().filter(is_asked).map(|alarm| Alarm {
-        member_id: caller.front.member.id,
+        member_id: caller.gateway.member.id,
         alarm: alarm.into(),
     });
     Ok(AlarmResponse {
@@ -119,13 +121,13 @@ pub(crate) async fn hash(caller: &Caller, request: AtRevision) -> Result<HashRes
         revision,
         ..Range::of(Keys::From(b""))
     })];
-    let mut asked = store
+    let mut in_flight = store
         .begin(&caller.account, Lanes::Ordinary, |store| {
             store.send(&Request::of(&all))
         })
         .await;
     let (mut hash, mut newest) = (0, newest);
-    while let Some(part) = asked.next().await {
+    while let Some(part) = in_flight.next().await {
         match part? {
             Part::Outcome { revision, .. } => newest = revision,
             Part::Entry(_, entry) => {

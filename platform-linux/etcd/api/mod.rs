@@ -10,10 +10,10 @@ pub(crate) mod kv;
 pub(crate) mod lease;
 pub(crate) mod lock;
 pub(crate) mod maintenance;
-mod place;
 mod queue;
 mod registry;
 pub(crate) mod snapshot;
+mod waiter;
 pub(crate) mod watch;
 
 use std::fmt;
@@ -23,12 +23,12 @@ use std::sync::atomic::AtomicU64;
 
 use access::Credentials;
 use ostrakon_linux::cli::front::{Settings, Target};
-use registry::{Cache, Registry};
+use registry::{Registry, RegistryCache};
 
-use crate::auth::token::Uses;
+use crate::auth::token::TokenUses;
 use crate::limits::{Account, Ledger};
 use crate::proto::{Done, Header};
-use crate::store::{Asker, Link, Stamp, Store};
+use crate::store::{Link, MetadataStamp, Requester, Store};
 use crate::watch::{Feed, Subscription};
 
 /// The etcd version that the gateway reports. Clients select features by it.
@@ -36,7 +36,7 @@ pub(crate) const VERSION: &str = "3.5.33";
 pub(crate) const CLUSTER_VERSION: &str = "3.5.0";
 
 /// The state that all connections share.
-pub(crate) struct Front {
+pub(crate) struct Gateway {
     pub(crate) settings: Settings,
     pub(crate) store: Arc<Store>,
     pub(crate) ledger: Arc<Ledger>,
@@ -46,28 +46,28 @@ pub(crate) struct Front {
     /// Whether the store could already have held a member list when this gateway started.
     may_have_members: bool,
     capacity_bytes: u64,
-    registry: Cache,
-    token_uses: Uses,
+    registry: RegistryCache,
+    token_uses: TokenUses,
     /// Serializes changes to users and roles.
-    changing: tokio::sync::Mutex<()>,
+    auth_change_lock: tokio::sync::Mutex<()>,
     /// Serializes leadership transfers, each of which needs a thread and its own cluster connection.
-    moving: Arc<tokio::sync::Mutex<()>>,
+    move_leader_lock: Arc<tokio::sync::Mutex<()>>,
     next_lease: AtomicU64,
     /// Emulates a new etcd, which accepts one compaction each at 0 and 1. A new store is already
     /// compacted at 1.
     compacted_below: AtomicU64,
-    members: place::Members,
+    waiters: waiter::Waiters,
     is_stopping: tokio::sync::watch::Sender<bool>,
 }
 
 /// The context of a client connection. Each call gets a clone, with its own token.
 #[derive(Clone)]
 pub(crate) struct Caller {
-    pub(crate) front: Arc<Front>,
+    pub(crate) gateway: Arc<Gateway>,
     pub(crate) account: Arc<Account>,
     pub(crate) credentials: Credentials,
     origin: Origin,
-    stamp: Option<Stamp>,
+    stamp: Option<MetadataStamp>,
 }
 
 /// Where a connection comes from.
@@ -90,22 +90,22 @@ impl fmt::Display for Origin {
     }
 }
 
-impl Front {
+impl Gateway {
     pub(crate) fn new(settings: Settings, target: &Target, link: Link) -> Self {
         let (store, ledger) = (Arc::new(Store::new(link)), Arc::<Ledger>::default());
         Self {
             feed: Feed::new(Arc::clone(&store), Account::new(Arc::clone(&ledger))),
             cluster_id: target.number,
-            member: cluster::Record::of_this_front(&settings, target),
+            member: cluster::Record::of_this_gateway(&settings, target),
             may_have_members: target.term > 0 && target.layout.has_private_values(),
             capacity_bytes: target.layout.capacity_bytes(),
-            registry: Cache::new(Arc::clone(&store), Account::new(Arc::clone(&ledger))),
-            token_uses: Uses::new(u64::from(settings.auth_token_ttl) * 1000),
-            changing: tokio::sync::Mutex::default(),
-            moving: Arc::default(),
+            registry: RegistryCache::new(Arc::clone(&store), Account::new(Arc::clone(&ledger))),
+            token_uses: TokenUses::new(u64::from(settings.auth_token_ttl) * 1000),
+            auth_change_lock: tokio::sync::Mutex::default(),
+            move_leader_lock: Arc::default(),
             next_lease: AtomicU64::new(lease::first_id()),
             compacted_below: AtomicU64::new(0),
-            members: place::Members::default(),
+            waiters: waiter::Waiters::default(),
             is_stopping: tokio::sync::watch::Sender::new(false),
             settings,
             store,
@@ -129,17 +129,17 @@ impl Front {
 
 impl Caller {
     /// `common_name` must come from a verified client certificate.
-    pub(crate) fn new(front: Arc<Front>, origin: Origin, common_name: Option<String>) -> Self {
+    pub(crate) fn new(gateway: Arc<Gateway>, origin: Origin, common_name: Option<String>) -> Self {
         let common_name =
-            common_name.filter(|name| !name.is_empty() && front.settings.has_certificate_users());
+            common_name.filter(|name| !name.is_empty() && gateway.settings.has_certificate_users());
         Self {
-            account: Account::new(Arc::clone(&front.ledger)),
+            account: Account::new(Arc::clone(&gateway.ledger)),
             credentials: Credentials {
                 token: None,
                 common_name: common_name.map(Arc::from),
             },
             stamp: None,
-            front,
+            gateway,
             origin,
         }
     }
@@ -157,25 +157,25 @@ impl Caller {
         }
     }
 
-    fn asker(&self) -> Asker<'_> {
-        Asker {
+    fn requester(&self) -> Requester<'_> {
+        Requester {
             account: &self.account,
             stamp: self.stamp,
         }
     }
 
     pub(crate) fn store(&self) -> &Store {
-        &self.front.store
+        &self.gateway.store
     }
 
     fn subscribe(&self) -> Subscription {
-        Subscription::new(Arc::clone(&self.front.feed), Arc::clone(&self.account))
+        Subscription::new(Arc::clone(&self.gateway.feed), Arc::clone(&self.account))
     }
 
     fn header(&self, revision: u64) -> Option<Header> {
         Some(Header {
-            cluster_id: self.front.cluster_id,
-            member_id: self.front.member.id,
+            cluster_id: self.gateway.cluster_id,
+            member_id: self.gateway.member.id,
             revision: revision as i64,
             raft_term: self.store().link.term(),
         })

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use super::place::Place;
+use super::waiter::Waiter;
 use super::{Caller, access, kv, lease, revision_of};
 use crate::error::{Error, Result};
 use crate::proto::{
@@ -90,28 +90,28 @@ pub(super) async fn join(caller: &Caller, request: JoinRequest) -> Result<Option
         prev_kv: true,
         ..PutRequest::default()
     };
-    let place = Place::take(caller, put).await?;
+    let waiter = Waiter::enqueue(caller, put).await?;
     loop {
         // Read our own key and its predecessor. Watching only that one avoids a thundering herd.
         let before = RangeRequest {
-            max_create_revision: place.created,
+            max_create_revision: waiter.created,
             keys_only: true,
             limit: 2,
             ..queue.one(SortOrder::Descend)
         };
         let found = kv::range(caller, before).await?;
         let revision = revision_of(found.header.as_ref());
-        let Some(ahead) = found.kvs.iter().find(|kv| kv.create_revision < place.created) else {
-            place.note_first();
+        let Some(ahead) = found.kvs.iter().find(|kv| kv.create_revision < waiter.created) else {
+            waiter.note_first();
             let head = Head {
-                key: place.key.clone(),
+                key: waiter.key.clone(),
                 lease,
-                created: place.created,
+                created: waiter.created,
                 revision,
             };
-            return Ok(found.kvs.iter().any(|kv| kv.key == place.key).then_some(head));
+            return Ok(found.kvs.iter().any(|kv| kv.key == waiter.key).then_some(head));
         };
-        place.note_waiting();
+        waiter.note_waiting();
         let ahead = Span::One(ahead.key.clone());
         let leaves = caller
             .subscribe()
@@ -119,7 +119,7 @@ pub(super) async fn join(caller: &Caller, request: JoinRequest) -> Result<Option
         let waited = tokio::select! {
             biased;
             // End the call at shutdown, while its key can still be deleted.
-            () = caller.front.stopping() => Err(Error::Stopped),
+            () = caller.gateway.stopping() => Err(Error::Stopped),
             waited = access::keeping_token(caller, leaves) => waited,
         };
         match waited {

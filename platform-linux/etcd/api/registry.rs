@@ -9,24 +9,24 @@ use prost::Message;
 
 use super::cluster::Records;
 use crate::auth::Users;
-use crate::auth::token::Shared;
+use crate::auth::token::SharedTokens;
 use crate::error::{Error, Result};
 use crate::limits::Account;
-use crate::store::{Private, Stamp, Store};
+use crate::store::{MetadataStamp, PrivateValues, Store};
 
 /// One decoded version of the metadata.
 pub(super) struct Registry {
-    pub(super) stamp: Stamp,
+    pub(super) stamp: MetadataStamp,
     /// Whether authentication is enabled, which the store records as its guard flag.
     pub(super) is_enabled: bool,
     users: Option<Users>,
     pub(super) members: Records,
-    pub(super) tokens: Shared,
+    pub(super) tokens: SharedTokens,
 }
 
 impl Registry {
     /// Corrupt members and tokens are treated as empty, because the gateways can recreate them.
-    fn decode(private: Private) -> Self {
+    fn decode(private: PrivateValues) -> Self {
         Self {
             stamp: private.stamp,
             is_enabled: private.is_guarded,
@@ -37,7 +37,7 @@ impl Registry {
                 .unwrap_or_default(),
             tokens: private
                 .tokens
-                .and_then(|bytes| Shared::decode(bytes).ok())
+                .and_then(|bytes| SharedTokens::decode(bytes).ok())
                 .unwrap_or_default(),
         }
     }
@@ -47,7 +47,7 @@ impl Registry {
     }
 }
 
-pub(super) struct Cache {
+pub(super) struct RegistryCache {
     store: Arc<Store>,
     account: Arc<Account>,
     last: Mutex<Option<Arc<Registry>>>,
@@ -57,7 +57,7 @@ pub(super) struct Cache {
     first_read: tokio::sync::OnceCell<()>,
 }
 
-impl Cache {
+impl RegistryCache {
     pub(super) fn new(store: Arc<Store>, account: Arc<Account>) -> Self {
         Self {
             store,
@@ -75,7 +75,7 @@ impl Cache {
 
     /// Like `last`, but fills an empty cache. All callers share one read, because a backlog of reads
     /// would delay other clients and their keep-alives.
-    pub(super) async fn any(&self) -> Result<Arc<Registry>> {
+    pub(super) async fn cached_or_load(&self) -> Result<Arc<Registry>> {
         loop {
             if let Some(last) = self.last() {
                 return Ok(last);

@@ -10,15 +10,15 @@ use tokio::sync::{Semaphore, mpsc};
 
 use super::Caller;
 use crate::error::{Error, Result};
-use crate::log::Seldom;
+use crate::log::RateLimitedLog;
 use crate::proto::{Empty, SnapshotResponse};
 use crate::snapshot::{Capture, SaveError};
 use crate::wire::{Inbound, Outbox};
 
 /// Limits concurrent snapshots. Each needs a thread, a request slot, temporary files and about 30 MiB.
-static PLACES: Semaphore = Semaphore::const_new(2);
+static PERMITS: Semaphore = Semaphore::const_new(2);
 
-static CANNOT_SPOOL: Seldom = Seldom::new();
+static CANNOT_SPOOL: RateLimitedLog = RateLimitedLog::new();
 
 /// A snapshot is aborted if its client reads nothing for this long.
 const STALL_TIME_MAX: Duration = Duration::from_secs(60);
@@ -34,10 +34,10 @@ pub(crate) async fn save(caller: &Caller, mut requests: Inbound, outbox: &Outbox
     if let Some(request) = requests.next().await {
         let Empty {} = request?.decode()?;
     }
-    let place = PLACES.acquire().await;
+    let permit = PERMITS.acquire().await;
     let (store, (send, mut pieces)) = (caller.store().link.connection().await, mpsc::channel(4));
     let maker = tokio::task::spawn_blocking(move || {
-        let _place = place;
+        let _permit = permit;
         make(&store, &send)
     });
     while let Some((blob, remaining_bytes, revision)) = pieces.recv().await {

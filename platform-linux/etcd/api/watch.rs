@@ -26,7 +26,7 @@ const NO_ID: WatchId = -1;
 /// As in etcd, a watch that starts in the past gets many revisions per response.
 const BACKLOG: BatchSize = BatchSize {
     bytes: 16 << 20,
-    ..BatchSize::USUAL
+    ..BatchSize::DEFAULT
 };
 
 /// How often a stream with a truncated range bound checks whether the key length limit has changed.
@@ -61,7 +61,7 @@ struct Stream<'a> {
 
 /// Keeps delivering after the client half-closes, until the stream is dropped.
 pub(crate) async fn watch(caller: &Caller, mut requests: Inbound, outbox: &Outbox) -> Result<()> {
-    let interval = caller.front.settings.watch_progress_notify_interval;
+    let interval = caller.gateway.settings.watch_progress_notify_interval;
     let mut ticks = tokio::time::interval_at(Instant::now() + interval, interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut stream = Stream {
@@ -77,11 +77,11 @@ pub(crate) async fn watch(caller: &Caller, mut requests: Inbound, outbox: &Outbo
     loop {
         tokio::select! {
             request = requests.next(), if has_requests => match request {
-                Some(request) => stream.obey(request?.decode()?).await?,
+                Some(request) => stream.handle_request(request?.decode()?).await?,
                 None => has_requests = false,
             },
-            () = stream.subscription.news() => {}
-            _ = ticks.tick() => stream.tell_quiet_watches().await?,
+            () = stream.subscription.wait_for_events() => {}
+            _ = ticks.tick() => stream.notify_idle_watches().await?,
             () = async { tokio::time::sleep(KEY_LIMIT_INTERVAL).await }, if stream.shortened_to.is_some() => {}
         }
         stream.deliver().await?;
@@ -97,7 +97,7 @@ impl Stream<'_> {
         }
     }
 
-    async fn obey(&mut self, request: WatchRequest) -> Result<()> {
+    async fn handle_request(&mut self, request: WatchRequest) -> Result<()> {
         if let Some(create) = request.create_request {
             self.create(create).await?;
         } else if let Some(cancel) = request.cancel_request {
@@ -129,9 +129,9 @@ impl Stream<'_> {
             request.key = Bytes::from_static(&[0]);
         }
         let need = &Right::Read.on(&request.key, &request.range_end);
-        let begun = access::permitted(self.caller, move |pass| async move {
-            pass.rights().demand(need)?;
-            pass.caller.store().usage(pass.caller.asker()).await
+        let begun = access::permitted(self.caller, move |context| async move {
+            context.rights().demand(need)?;
+            context.caller.store().usage(context.caller.requester()).await
         });
         let (revision, usage) = match begun.await {
             // The Go client matches this exact text to decide to log in again.
@@ -259,7 +259,7 @@ impl Stream<'_> {
             }
         }
         self.owes_progress &= !self.watches.is_empty();
-        if self.owes_progress && self.subscription.is_level(horizon) {
+        if self.owes_progress && self.subscription.is_caught_up(horizon) {
             self.owes_progress = false;
             // Skip it if a watch starts in the future: the client would rewind that watch to this revision.
             if self.watches.values().all(|watch| watch.from <= horizon + 1) {
@@ -275,7 +275,7 @@ impl Stream<'_> {
             .get_mut(&id)
             .expect("only a watch that exists is behind");
         let (is_backlog, fragments) = (watch.backlog_through.is_some(), watch.fragments);
-        let size = if is_backlog { BACKLOG } else { BatchSize::USUAL };
+        let size = if is_backlog { BACKLOG } else { BatchSize::DEFAULT };
         let Some(mut batch) = self.subscription.read(id, horizon, size)? else {
             return Ok(());
         };
@@ -328,12 +328,12 @@ impl Stream<'_> {
         Ok(())
     }
 
-    async fn tell_quiet_watches(&mut self) -> Result<()> {
+    async fn notify_idle_watches(&mut self) -> Result<()> {
         let horizon: u64 = self.horizon().await?;
         let mut quiet = Vec::new();
         for (&id, watch) in self.watches.iter_mut().filter(|(_, watch)| watch.wants_progress) {
-            let is_level = watch.from <= horizon + 1 && !self.subscription.is_behind(id, horizon);
-            quiet.extend((std::mem::replace(&mut watch.is_quiet, true) && is_level).then_some(id));
+            let is_caught_up = watch.from <= horizon + 1 && !self.subscription.is_behind(id, horizon);
+            quiet.extend((std::mem::replace(&mut watch.is_quiet, true) && is_caught_up).then_some(id));
         }
         for id in quiet {
             self.outbox.send(self.response(id, horizon)).await?;

@@ -28,11 +28,11 @@ pub(crate) enum Change {
     },
     AddRole(Bytes),
     DeleteRole(Bytes),
-    Permit {
+    GrantPermission {
         role: Bytes,
         permission: Permission,
     },
-    Forbid {
+    RevokePermission {
         role: Bytes,
         key: Bytes,
         range_end: Bytes,
@@ -95,7 +95,7 @@ impl Directory {
 
     /// Returns the changed directory, or `None` for a no-op. While authentication is on, changes that
     /// would lock out root are rejected.
-    pub(crate) fn after(&self, change: &Change, is_enabled: bool) -> Result<Option<Self>, AuthError> {
+    pub(crate) fn with_change(&self, change: &Change, is_enabled: bool) -> Result<Option<Self>, AuthError> {
         let mut next = self.with_next_revision();
         match change {
             Change::DeleteUser(name) | Change::DeleteRole(name) if is_enabled && name == ROOT => {
@@ -146,10 +146,10 @@ impl Directory {
                     .iter_mut()
                     .for_each(|user| user.roles.retain(|role| role != name));
             }
-            Change::Permit { role, permission } => next.permit(role, permission)?,
-            Change::Forbid { role, key, range_end } => {
-                let is_meant = |own: &Permission| own.key == key && own.range_end == range_end;
-                remove(next.permissions_mut(role)?, is_meant).ok_or(PermissionNotGranted)?;
+            Change::GrantPermission { role, permission } => next.permit(role, permission)?,
+            Change::RevokePermission { role, key, range_end } => {
+                let is_match = |own: &Permission| own.key == key && own.range_end == range_end;
+                remove(next.permissions_mut(role)?, is_match).ok_or(PermissionNotGranted)?;
             }
         }
         Ok(Some(next))
@@ -165,19 +165,19 @@ impl Directory {
         }
         let all = self.permissions_mut(role)?;
         let is_same = |own: &Permission| own.key == new.key && own.range_end == new.range_end;
-        let place = all
+        let index = all
             .iter()
             .position(is_same)
             .unwrap_or_else(|| all.partition_point(|own| own.key <= new.key));
         all.retain(|own| !is_same(own));
-        all.insert(place, new.clone());
+        all.insert(index, new.clone());
         Ok(())
     }
 }
 
 /// Removes all matching items. `None` if there were none.
-fn remove<T>(items: &mut Vec<T>, is_meant: impl Fn(&T) -> bool) -> Option<()> {
+fn remove<T>(items: &mut Vec<T>, is_match: impl Fn(&T) -> bool) -> Option<()> {
     let count = items.len();
-    items.retain(|item| !is_meant(item));
+    items.retain(|item| !is_match(item));
     (items.len() < count).then_some(())
 }

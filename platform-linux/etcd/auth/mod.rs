@@ -10,4 +10,4 @@ mod rights;
 pub(crate) mod token;
 
 pub(crate) use directory::{Change, ROOT};
-pub(crate) use rights::{Need, Right, Rights, Users, Who};
+pub(crate) use rights::{Identity, RequiredPermission, Right, Rights, Users};

@@ -17,10 +17,10 @@ static THREADS: LazyLock<Semaphore> = LazyLock::new(|| {
     Semaphore::new((processors / 2).clamp(1, 8))
 });
 
-async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T> {
+async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T> {
     // The thread holds the permit until it finishes, even if the call is cancelled.
-    let place = THREADS.acquire().await;
-    let done = tokio::task::spawn_blocking(move || (work(), place).0);
+    let permit = THREADS.acquire().await;
+    let done = tokio::task::spawn_blocking(move || (work(), permit).0);
     done.await.map_err(|_| Error::Stopped)
 }
 
@@ -28,7 +28,7 @@ pub(crate) async fn hash(password: String, cost: u32) -> Result<Bytes> {
     if password.len() > PASSWORD_BYTES_MAX {
         return Err(AuthError::PasswordTooLong.into());
     }
-    match aside(move || bcrypt::hash_with_result(password, cost)).await? {
+    match run_blocking(move || bcrypt::hash_with_result(password, cost)).await? {
         Ok(hash) => Ok(hash.format_for_version(bcrypt::Version::TwoA).into()),
         Err(error) => Err(Error::Unavailable(format!(
             "the password cannot be hashed: {error}"
@@ -37,7 +37,7 @@ pub(crate) async fn hash(password: String, cost: u32) -> Result<Bytes> {
 }
 
 pub(crate) async fn matches(password: String, hash: Bytes) -> Result<bool> {
-    aside(move || {
+    run_blocking(move || {
         std::str::from_utf8(&hash).is_ok_and(|hash| bcrypt::verify(password, hash).unwrap_or(false))
     })
     .await

@@ -19,15 +19,15 @@ pub(crate) enum Right {
 
 /// A required permission on a key range, in etcd's `key` and `range_end` notation.
 #[derive(Clone, Debug)]
-pub(crate) struct Need {
+pub(crate) struct RequiredPermission {
     pub(crate) right: Right,
     pub(crate) key: Bytes,
     pub(crate) range_end: Bytes,
 }
 
 impl Right {
-    pub(crate) fn on(self, key: &Bytes, range_end: &Bytes) -> Need {
-        Need {
+    pub(crate) fn on(self, key: &Bytes, range_end: &Bytes) -> RequiredPermission {
+        RequiredPermission {
             right: self,
             key: key.clone(),
             range_end: range_end.clone(),
@@ -120,18 +120,18 @@ impl Users {
     }
 
     /// Looks up a name that a token or a client certificate has authenticated.
-    pub(crate) fn who(&self, name: Option<&[u8]>) -> Who {
+    pub(crate) fn identity(&self, name: Option<&[u8]>) -> Identity {
         match name.map(|name| self.directory.user_index(name)) {
-            None => Who::Nameless,
-            Some(Ok(index)) => Who::User(index),
-            Some(Err(_)) => Who::Unknown,
+            None => Identity::Anonymous,
+            Some(Ok(index)) => Identity::User(index),
+            Some(Err(_)) => Identity::Unknown,
         }
     }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Who {
-    Nameless,
+pub(crate) enum Identity {
+    Anonymous,
     /// The client certificate's name matches no user.
     Unknown,
     /// The index in the directory.
@@ -142,26 +142,26 @@ pub(crate) enum Who {
 pub(crate) enum Rights<'a> {
     /// Authentication is off.
     All,
-    Of(&'a Users, Who),
+    Of(&'a Users, Identity),
 }
 
 impl<'a> Rights<'a> {
     pub(crate) fn user(self) -> Option<&'a User> {
         match self {
-            Self::Of(users, Who::User(index)) => users.directory.users.get(index),
+            Self::Of(users, Identity::User(index)) => users.directory.users.get(index),
             _ => None,
         }
     }
 
-    pub(crate) const fn demand_name(self) -> Result<(), AuthError> {
+    pub(crate) const fn demand_authenticated(self) -> Result<(), AuthError> {
         match self {
-            Self::Of(_, Who::Nameless) => Err(AuthError::UserEmpty),
+            Self::Of(_, Identity::Anonymous) => Err(AuthError::UserEmpty),
             _ => Ok(()),
         }
     }
 
     pub(crate) fn demand_root(self) -> Result<(), AuthError> {
-        self.demand_name()?;
+        self.demand_authenticated()?;
         match (self, self.user()) {
             (Self::All, _) => Ok(()),
             (_, None) => Err(AuthError::UserNotFound),
@@ -175,10 +175,10 @@ impl<'a> Rights<'a> {
 
     /// Requires a permission on one key. Returns the next key that lacks it, if there is one.
     pub(crate) fn demand_from(self, right: Right, key: &Bytes) -> Result<Option<&'a Bytes>, AuthError> {
-        self.demand_name()?;
+        self.demand_authenticated()?;
         let end = match self {
             _ if self.is_unlimited() => return Ok(None),
-            Self::Of(users, Who::User(index)) => users.keys_of(index, right).end_around(key),
+            Self::Of(users, Identity::User(index)) => users.keys_of(index, right).end_around(key),
             _ => None,
         };
         match end.ok_or(AuthError::Denied)? {
@@ -187,11 +187,11 @@ impl<'a> Rights<'a> {
         }
     }
 
-    pub(crate) fn demand(self, need: &Need) -> Result<(), AuthError> {
-        self.demand_name()?;
+    pub(crate) fn demand(self, need: &RequiredPermission) -> Result<(), AuthError> {
+        self.demand_authenticated()?;
         match self {
             _ if self.is_unlimited() => Ok(()),
-            Self::Of(users, Who::User(index))
+            Self::Of(users, Identity::User(index))
                 if users
                     .keys_of(index, need.right)
                     .covers(&need.key, &need.range_end) =>

@@ -22,7 +22,7 @@ const KEY_BYTES: usize = 32;
 
 /// The token metadata in the store: the signing key, and last-use times.
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct Shared {
+pub(crate) struct SharedTokens {
     #[prost(bytes = "bytes", tag = "1")]
     key: Bytes,
     /// The last use of each token id, in Unix milliseconds.
@@ -40,7 +40,7 @@ fn signed(body: &[u8], user: &User) -> Vec<u8> {
     .concat()
 }
 
-impl Shared {
+impl SharedTokens {
     /// A new signing key, which invalidates all earlier tokens.
     pub(crate) fn fresh() -> Self {
         Self {
@@ -69,12 +69,12 @@ struct Use {
 }
 
 /// The last-use times of the tokens that this gateway has seen.
-pub(crate) struct Uses {
+pub(crate) struct TokenUses {
     by_id: Mutex<BTreeMap<u64, Use>>,
     ttl_ms: u64,
 }
 
-impl Uses {
+impl TokenUses {
     pub(crate) fn new(ttl_ms: u64) -> Self {
         Self {
             by_id: Mutex::default(),
@@ -90,7 +90,7 @@ impl Uses {
     pub(crate) fn admit<'a>(
         &self,
         token: &str,
-        shared: &Shared,
+        shared: &SharedTokens,
         directory: &'a Directory,
         now_ms: u64,
     ) -> Option<&'a User> {
@@ -120,10 +120,10 @@ impl Uses {
 
     /// Forgets expired tokens. Returns new metadata to store, if any token's shared last-use time lags by
     /// a quarter of the TTL.
-    pub(crate) fn share(&self, shared: &Shared, now_ms: u64) -> Option<Shared> {
-        let holds = |used_ms: u64| now_ms.saturating_sub(used_ms) <= self.ttl_ms;
+    pub(crate) fn share(&self, shared: &SharedTokens, now_ms: u64) -> Option<SharedTokens> {
+        let is_valid = |used_ms: u64| now_ms.saturating_sub(used_ms) <= self.ttl_ms;
         let mut by_id = self.by_id();
-        by_id.retain(|_, own| holds(own.last_ms));
+        by_id.retain(|_, own| is_valid(own.last_ms));
         let lag_ms = |id, own: &Use| {
             own.last_ms
                 .saturating_sub(own.shared_ms.max(*shared.uses.get(id).unwrap_or(&0)))
@@ -138,10 +138,10 @@ impl Uses {
                 .filter(|(id, own)| lag_ms(id, own) > 0)
                 .map(|(&id, own)| (id, own.last_ms)),
         );
-        let mut uses = Vec::from_iter(uses.into_iter().filter(|&(_, used_ms)| holds(used_ms)));
+        let mut uses = Vec::from_iter(uses.into_iter().filter(|&(_, used_ms)| is_valid(used_ms)));
         uses.sort_by_key(|&(_, used_ms)| std::cmp::Reverse(used_ms));
         uses.truncate(SHARED_USES_MAX);
-        Some(Shared {
+        Some(SharedTokens {
             key: shared.key.clone(),
             uses: uses.into_iter().collect(),
         })
@@ -166,7 +166,7 @@ mod tests {
 
     #[test]
     fn a_token_holds_only_as_it_was_issued() {
-        let (shared, users, uses) = (Shared::fresh(), directory("hash"), Uses::new(100));
+        let (shared, users, uses) = (SharedTokens::fresh(), directory("hash"), TokenUses::new(100));
         let [app, root] = [0, 1].map(|index| shared.issue(&users.users[index], 0).unwrap());
         assert_eq!(uses.admit(&app, &shared, &users, 1), Some(&users.users[0]));
         let mixed = format!(
@@ -178,22 +178,26 @@ mod tests {
             assert_eq!(uses.admit(token, &shared, &users, 1), None, "{token}");
         }
         assert_eq!(uses.admit(&app, &shared, &directory("other hash"), 1), None);
-        assert_eq!(uses.admit(&app, &Shared::fresh(), &users, 1), None);
-        assert_eq!(Shared::default().issue(&users.users[0], 0), None);
+        assert_eq!(uses.admit(&app, &SharedTokens::fresh(), &users, 1), None);
+        assert_eq!(SharedTokens::default().issue(&users.users[0], 0), None);
     }
 
     #[test]
     fn a_token_that_is_used_on_one_front_lasts_on_the_other_and_an_unused_one_ends() {
-        let (mut shared, users) = (Shared::fresh(), directory("hash"));
+        let (mut shared, users) = (SharedTokens::fresh(), directory("hash"));
         let [used, unused] = [0, 1].map(|index| shared.issue(&users.users[index], 0).unwrap());
-        let (first, mut writes) = (Uses::new(100), 0);
+        let (first, mut writes) = (TokenUses::new(100), 0);
         for now_ms in (10..=500).step_by(10) {
             assert!(first.admit(&used, &shared, &users, now_ms).is_some());
             if let Some(next) = first.share(&shared, now_ms) {
                 (shared, writes) = (next, writes + 1);
             }
         }
-        let holds = |token, now_ms| Uses::new(100).admit(token, &shared, &users, now_ms).is_some();
+        let holds = |token, now_ms| {
+            TokenUses::new(100)
+                .admit(token, &shared, &users, now_ms)
+                .is_some()
+        };
         assert_eq!(
             [holds(&used, 570), holds(&used, 601), holds(&unused, 101)],
             [true, false, false]

@@ -8,7 +8,7 @@ use ostrakon_linux::cli::front::Limit;
 use ostrakon_linux::kv;
 use tonic::{Code, Status};
 
-use crate::log::Seldom;
+use crate::log::RateLimitedLog;
 
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -57,7 +57,7 @@ pub(crate) enum Error {
     /// The leader accepts requests of at most this many bytes.
     TooLongForStore(usize),
     /// The write was applied, but its response is too large or was compacted.
-    AnswerLost,
+    ResponseLost,
     /// The request was conditional on stale metadata, and had no effect. The gateway retries it.
     Outdated,
     /// The store's format predates metadata for users and members.
@@ -98,7 +98,7 @@ pub(crate) enum AuthError {
 }
 
 impl AuthError {
-    const fn words(self) -> (Code, &'static str) {
+    const fn code_and_message(self) -> (Code, &'static str) {
         use Code::{FailedPrecondition, InvalidArgument, Unknown};
         match self {
             Self::NotEnabled => (FailedPrecondition, "etcdserver: authentication is not enabled"),
@@ -176,10 +176,10 @@ impl Error {
 
     /// Clients match on etcd's exact error text, so the limit and its remedy go to the log.
     pub(crate) fn logged_over_limit(limit: Limit, why: impl Display) -> Self {
-        static LONG_KEY: Seldom = Seldom::new();
-        static LONG_REQUEST: Seldom = Seldom::new();
-        static LONG_LIST: Seldom = Seldom::new();
-        let log: &Seldom = match limit {
+        static LONG_KEY: RateLimitedLog = RateLimitedLog::new();
+        static LONG_REQUEST: RateLimitedLog = RateLimitedLog::new();
+        static LONG_LIST: RateLimitedLog = RateLimitedLog::new();
+        let log: &RateLimitedLog = match limit {
             Limit::Key => &LONG_KEY,
             Limit::Request => &LONG_REQUEST,
             _ => &LONG_LIST,
@@ -242,14 +242,14 @@ impl Error {
             Self::MemberNotFound => (Code::NotFound, "etcdserver: member not found"),
             Self::NotLeader => (FailedPrecondition, "etcdserver: not leader"),
             Self::BadTransferee => (FailedPrecondition, "etcdserver: bad leader transferee"),
-            Self::Auth(error) => error.words(),
+            Self::Auth(error) => error.code_and_message(),
             Self::Outdated => (InvalidArgument, "etcdserver: revision of auth store is old"),
             Self::OldFormat => (
                 FailedPrecondition,
                 "ostrakon: this store has format 2, which cannot keep users or members. Stop ostrakon on all hosts, \
                  and run `ostrakon upgrade DEVICE`",
             ),
-            Self::AnswerLost => (
+            Self::ResponseLost => (
                 Unknown,
                 "ostrakon: the change was made, but its answer is too long to be sent. Ask for fewer earlier values",
             ),

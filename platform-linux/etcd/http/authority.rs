@@ -146,7 +146,7 @@ impl Field {
 impl Frame {
     const NEXT: Self = Self::Head([0; HEAD_BYTES], 0);
 
-    fn behind([high, middle, low, kind, flags, ..]: [u8; HEAD_BYTES]) -> Self {
+    fn after_header([high, middle, low, kind, flags, ..]: [u8; HEAD_BYTES]) -> Self {
         let length = u32::from_be_bytes([0, high, middle, low]) as usize;
         let skip = if flags & PRIORITY == 0 { 0 } else { PRIORITY_BYTES };
         match kind {
@@ -195,7 +195,7 @@ impl Filter {
                 Frame::Head(mut head, count) => {
                     head[count] = byte;
                     if count + 1 == HEAD_BYTES {
-                        Frame::behind(head)
+                        Frame::after_header(head)
                     } else {
                         Frame::Head(head, count + 1)
                     }

@@ -22,7 +22,7 @@ pub(super) type Response = hyper::Response<UnsyncBoxBody<Bytes, Infallible>>;
 pub(super) const JSON: &str = "application/json";
 pub(super) const TEXT: &str = "text/plain; charset=utf-8";
 
-pub(super) fn whole(status: StatusCode, kind: &'static str, bytes: impl Into<Bytes>) -> Response {
+pub(super) fn full(status: StatusCode, kind: &'static str, bytes: impl Into<Bytes>) -> Response {
     let mut response = Response::new(Full::new(bytes.into()).boxed_unsync());
     *response.status_mut() = status;
     response
@@ -31,7 +31,7 @@ pub(super) fn whole(status: StatusCode, kind: &'static str, bytes: impl Into<Byt
     response
 }
 
-pub(super) fn in_frames(
+pub(super) fn streamed(
     kind: &'static str,
     frames: impl Stream<Item = Frame<Bytes>> + Send + 'static,
 ) -> Response {
@@ -42,7 +42,7 @@ pub(super) fn in_frames(
     response
 }
 
-pub(super) fn broken(error: hyper::Error) -> Error {
+pub(super) fn transport_error(error: hyper::Error) -> Error {
     Error::Transport(Status::from_error(error.into()))
 }
 
@@ -54,7 +54,7 @@ pub(super) async fn read(
 ) -> Result<(Bytes, Claim)> {
     let (mut bytes, mut claim) = (Vec::new(), account.open(Resource::RequestBytes));
     while let Some(frame) = body.frame().await {
-        if let Some(data) = frame.map_err(broken)?.data_ref() {
+        if let Some(data) = frame.map_err(transport_error)?.data_ref() {
             if bytes.len() + data.len() > bytes_max {
                 return Err(Error::MessageTooLarge {
                     found: bytes.len() + data.len(),

@@ -29,7 +29,7 @@ pub(super) fn allowed_origin(request: &Request, origins: &[String]) -> Option<He
     allows(origins, origin.to_str().ok()?).then(|| origin.clone())
 }
 
-pub(super) fn admit(origin: HeaderValue, response: &mut Response) {
+pub(super) fn add_cors_headers(origin: HeaderValue, response: &mut Response) {
     response.headers_mut().extend([
         (header::ACCESS_CONTROL_ALLOW_ORIGIN, origin),
         (

@@ -13,13 +13,13 @@ use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 
 use super::Server;
+use super::call_stats::CallRecorder;
 use super::routes::{Route, Streaming, Unary};
-use super::tally::Counted;
 use crate::api::Caller;
 use crate::error::{Error, Result};
 use crate::limits::{Claim, Resource};
 use crate::meters::Traffic;
-use crate::wire::{Inbound, Incoming, Outbox, Wire, holding};
+use crate::wire::{Inbound, Incoming, Outbox, Wire, with_guard};
 
 const TOKEN_HEADERS: [&str; 3] = ["token", "grpc-metadata-token", "authorization"];
 
@@ -27,13 +27,13 @@ pub(super) struct Call {
     pub(super) caller: Caller,
     pub(super) route: &'static Route,
     wire: Wire,
-    patience: Patience,
-    counted: Counted,
+    timeout: ClientTimeout,
+    counted: CallRecorder,
 }
 
 /// When a call gives up, from its `grpc-timeout` header and etcd's `hasleader` metadata.
 #[derive(Clone, Copy, Debug)]
-struct Patience {
+struct ClientTimeout {
     deadline: Option<Duration>,
     needs_leader: bool,
 }
@@ -42,7 +42,7 @@ fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     headers.get(name).map(|value| value.to_str().unwrap_or_default())
 }
 
-impl Patience {
+impl ClientTimeout {
     fn of(headers: &HeaderMap) -> Result<Self> {
         let malformed =
             || Error::Malformed("grpc-timeout: expected digits and a unit, such as 5S".to_owned());
@@ -81,8 +81,8 @@ impl Call {
         let token = TOKEN_HEADERS.iter().find_map(|name| text(headers, name));
         caller.credentials.token = token.map(|token| token.strip_prefix("Bearer ").unwrap_or(token).into());
         Ok(Self {
-            patience: Patience::of(headers)?,
-            counted: Counted::begin(server, route),
+            timeout: ClientTimeout::of(headers)?,
+            counted: CallRecorder::begin(server, route),
             caller,
             route,
             wire,
@@ -90,7 +90,7 @@ impl Call {
     }
 
     fn admit(&self, resource: Resource) -> Result<Claim> {
-        if self.patience.needs_leader && self.caller.store().link.is_leaderless() {
+        if self.timeout.needs_leader && self.caller.store().link.is_leaderless() {
             return Err(Error::NoLeader);
         }
         self.caller.account.claim(resource, 1)
@@ -103,7 +103,7 @@ impl Call {
         request: impl Future<Output = Result<(Incoming, Claim)>>,
     ) -> Result<Bytes> {
         let answered = async {
-            let place = self.admit(Resource::Requests)?;
+            let claim = self.admit(Resource::Requests)?;
             let work = async {
                 let (request, memory) = request.await?;
                 self.counted.traffic().received_bytes.add(memory.amount());
@@ -112,12 +112,12 @@ impl Call {
             let bytes = tokio::select! {
                 biased;
                 bytes = work => bytes?,
-                error = self.end_of_patience() => return Err(error),
+                error = self.timed_out() => return Err(error),
             };
-            let mut memory = self.caller.account.open(Resource::AnswerBytes);
+            let mut memory = self.caller.account.open(Resource::ResponseBytes);
             memory.overdraw(bytes.len());
             self.counted.traffic().sent_bytes.add(bytes.len());
-            Ok(holding(bytes, (place, memory)))
+            Ok(with_guard(bytes, (claim, memory)))
         };
         let answer = answered.await;
         self.counted.end(answer.as_ref().err());
@@ -126,13 +126,13 @@ impl Call {
 
     /// Resolves when the call times out. A call waits through failovers until its deadline or, without
     /// one, until there has been no leader for `--no-leader-timeout`. Either way its outcome is unknown.
-    async fn end_of_patience(&self) -> Error {
+    async fn timed_out(&self) -> Error {
         let time = self
-            .patience
+            .timeout
             .deadline
-            .unwrap_or(self.caller.front.settings.no_leader_timeout);
+            .unwrap_or(self.caller.gateway.settings.no_leader_timeout);
         tokio::time::sleep(time).await;
-        if self.patience.deadline.is_some() {
+        if self.timeout.deadline.is_some() {
             return Error::DeadlineExceeded;
         }
         Box::pin(self.caller.store().link.leaderless()).await;
@@ -142,8 +142,8 @@ impl Call {
     /// Runs the handler in its own task, so that it frees its request slot even if the client stops reading.
     pub(super) fn stream(mut self, handler: Streaming, requests: Inbound) -> Result<Responses> {
         // JSON streams always end without a leader, because Patroni trusts its cache while its watch is open.
-        self.patience.needs_leader |= self.wire == Wire::Json;
-        let place = self
+        self.timeout.needs_leader |= self.wire == Wire::Json;
+        let claim = self
             .admit(Resource::Streams)
             .inspect_err(|error| self.counted.end(Some(error)))?;
         let (queue, responses) = mpsc::unbounded_channel();
@@ -159,9 +159,9 @@ impl Call {
             let ended = tokio::select! {
                 biased;
                 ended = handler(&self.caller, requests.boxed(), &outbox) => ended,
-                () = self.caller.store().link.leaderless(), if self.patience.needs_leader => Err(Error::NoLeader),
-                () = self.caller.front.stopping() => Err(Error::Stopped),
-                error = self.end_of_patience(), if self.patience.deadline.is_some() => Err(error),
+                () = self.caller.store().link.leaderless(), if self.timeout.needs_leader => Err(Error::NoLeader),
+                () = self.caller.gateway.stopping() => Err(Error::Stopped),
+                error = self.timed_out(), if self.timeout.deadline.is_some() => Err(error),
             };
             self.counted.end(ended.as_ref().err());
             // The client may be gone.
@@ -171,7 +171,7 @@ impl Call {
             responses,
             task: task.abort_handle(),
             traffic,
-            _place: place,
+            _claim: claim,
         })
     }
 }
@@ -181,7 +181,7 @@ pub(super) struct Responses {
     responses: mpsc::UnboundedReceiver<Result<Bytes>>,
     task: AbortHandle,
     traffic: Arc<Traffic>,
-    _place: Claim,
+    _claim: Claim,
 }
 
 impl Stream for Responses {

@@ -15,11 +15,11 @@ use super::Server;
 use super::authority::AnyAuthority;
 use super::corked::Corked;
 use super::metered::Metered;
-use super::port::Terms;
+use super::port::PortConfig;
 use crate::api::{Caller, Origin};
-use crate::log::Seldom;
+use crate::log::RateLimitedLog;
 
-const HANDSHAKE_TIME: Duration = Duration::from_secs(10);
+const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An HTTP/1 connection is closed after this long without a request.
 const IDLE_TIME: Duration = Duration::from_secs(3600);
@@ -31,31 +31,31 @@ const HEADER_BYTES_MAX: usize = 64 << 10;
 /// When memory is short, a connection that holds much of it is closed if it transfers less than this over
 /// `STALL_CHECKS` checks. Counting checks instead of time tolerates a pause of this host.
 const MOVED_BYTES_MIN: usize = 64 << 10;
-const HOARD_LOOKS: u32 = 5;
+const STALL_CHECKS: u32 = 5;
 
 /// Also limits how often shortage notifications wake each connection.
-const HOARD_LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-static HOARDS: Seldom = Seldom::new();
+static HOARDS: RateLimitedLog = RateLimitedLog::new();
 
 pub(super) async fn serve(
     server: Arc<Server>,
     socket: Box<dyn Transport>,
     peer: Origin,
-    terms: Terms,
+    config: PortConfig,
 ) -> Option<()> {
-    let (stream, common_name): (Box<dyn Transport>, _) = match &terms.tls {
+    let (stream, common_name): (Box<dyn Transport>, _) = match &config.tls {
         None => (socket, None),
         Some(tls) => {
-            let (stream, name) = tokio::time::timeout(HANDSHAKE_TIME, tls.accept(socket, peer))
+            let (stream, name) = tokio::time::timeout(TLS_HANDSHAKE_TIMEOUT, tls.accept(socket, peer))
                 .await
                 .ok()??;
             (Box::new(stream), name)
         }
     };
-    let caller = Caller::new(Arc::clone(&server.front), peer, common_name);
+    let caller = Caller::new(Arc::clone(&server.gateway), peer, common_name);
     let asked_streams = server
-        .front
+        .gateway
         .settings
         .max_concurrent_streams
         .filter(|&streams| streams > 0);
@@ -78,21 +78,21 @@ pub(super) async fn serve(
         .auto_date_header(false);
     let service = service_fn(|request| {
         Arc::clone(&server)
-            .answer(caller.clone(), terms.offer, terms.tls.is_some(), request)
+            .handle(caller.clone(), config.offer, config.tls.is_some(), request)
             .map(Ok::<_, Infallible>)
     });
     let mut connection =
         std::pin::pin!(builder.serve_connection(TokioIo::new(AnyAuthority::new(cork.clone())), service));
     tokio::select! {
         biased;
-        ended = cork.around(connection.as_mut()) => return ended,
-        () = hoards(&caller) => {
+        ended = cork.drive(connection.as_mut()) => return ended,
+        () = hoards_memory(&caller) => {
             HOARDS.log(format_args!("{peer} was disconnected: memory is short, and this client reads or sends nothing"));
             return None;
         }
-        () = server.front.stopping() => connection.as_mut().graceful_shutdown(),
+        () = server.gateway.stopping() => connection.as_mut().graceful_shutdown(),
     }
-    cork.around(connection).await
+    cork.drive(connection).await
 }
 
 /// Any client socket, with or without TLS. As a trait object, it avoids compiling the HTTP stack twice.
@@ -101,10 +101,10 @@ pub(crate) trait Transport: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Transport for T {}
 
 /// Resolves when this connection is stalled while holding memory that others need.
-async fn hoards(caller: &Caller) {
+async fn hoards_memory(caller: &Caller) {
     let account = &caller.account;
     loop {
-        caller.front.ledger.shortage.notified().await;
+        caller.gateway.ledger.shortage.notified().await;
         let (held, turnover) = (account.held_bytes(), account.turnover_bytes());
         let is_stuck = || {
             account.holds_much()
@@ -113,11 +113,11 @@ async fn hoards(caller: &Caller) {
                 // Without a leader, the requests of a client wait through no fault of its own.
                 && caller.store().link.has_leader()
         };
-        for look in 1.. {
-            tokio::time::sleep(HOARD_LOOK_INTERVAL).await;
+        for check in 1.. {
+            tokio::time::sleep(STALL_CHECK_INTERVAL).await;
             if !is_stuck() {
                 break;
-            } else if look >= HOARD_LOOKS {
+            } else if check >= STALL_CHECKS {
                 return;
             }
         }

@@ -49,7 +49,7 @@ impl Corked {
     ///
     /// There is no final wait for the client. On success the writer has already shut the stream down, and
     /// on failure it may still hold a store request slot.
-    pub(super) async fn around(
+    pub(super) async fn drive(
         &self,
         mut writer: Pin<&mut (dyn Future<Output = Ended> + Send)>,
     ) -> Option<()> {
@@ -80,7 +80,7 @@ impl Inner {
         if self.send(context)?.is_pending() {
             let claim = self
                 .claim
-                .get_or_insert_with(|| self.account.open(Resource::AnswerBytes));
+                .get_or_insert_with(|| self.account.open(Resource::ResponseBytes));
             claim.overdraw(self.unsent.capacity() - claim.amount());
             return Poll::Pending;
         }
@@ -120,8 +120,8 @@ impl AsyncWrite for Corked {
         }
         let before = inner.unsent.len();
         for part in parts {
-            let room = UNSENT_BYTES_MAX - inner.unsent.len();
-            inner.unsent.extend_from_slice(&part[..part.len().min(room)]);
+            let free = UNSENT_BYTES_MAX - inner.unsent.len();
+            inner.unsent.extend_from_slice(&part[..part.len().min(free)]);
         }
         Poll::Ready(Ok(inner.unsent.len() - before))
     }
@@ -195,7 +195,7 @@ mod tests {
             }
             Ok(std::future::poll_fn(|context| Pin::new(&mut stream).poll_shutdown(context)).await?)
         });
-        let mut sent = pin!(cork.around(writer));
+        let mut sent = pin!(cork.drive(writer));
         let is_sent = (0..1000).any(|_| {
             socket.0.lock().unwrap().0 = room;
             let polled = sent.as_mut().poll(&mut Context::from_waker(Waker::noop()));
@@ -218,7 +218,7 @@ mod tests {
         let cork = Corked::new(Box::new(Socket::default()), Account::new(Arc::default()));
         cork.inner().unsent.push(1);
         let writer = pin!(async { Err("broken".into()) });
-        let ended = pin!(cork.around(writer)).poll(&mut Context::from_waker(Waker::noop()));
+        let ended = pin!(cork.drive(writer)).poll(&mut Context::from_waker(Waker::noop()));
         assert_eq!(ended, Poll::Ready(None));
     }
 

@@ -49,7 +49,7 @@ impl Decoder for Undecoded {
 
 /// The size limit for a unary request.
 pub(super) fn message_bytes_max(caller: &Caller) -> usize {
-    let asked: usize = caller.front.settings.max_request_bytes;
+    let asked: usize = caller.gateway.settings.max_request_bytes;
     asked.clamp(REQUEST_BYTES_MAX, Limit::Request.ceiling()) + MESSAGE_MARGIN_BYTES
 }
 
@@ -107,7 +107,7 @@ fn compression(request: &Request) -> Result<Option<CompressionEncoding>> {
     }
 }
 
-pub(super) fn answer(call: Result<Call>, request: Request) -> BoxFuture<'static, Response> {
+pub(super) fn handle(call: Result<Call>, request: Request) -> BoxFuture<'static, Response> {
     let (call, compression) = match call.and_then(|call| Ok((call, compression(&request)?))) {
         Ok(both) => both,
         Err(error) => return Box::pin(ready(finish(Err(error)))),
@@ -117,7 +117,7 @@ pub(super) fn answer(call: Result<Call>, request: Request) -> BoxFuture<'static,
         Handler::Unary(handler) => Box::pin(async move {
             let request = pin!(only_message(body, compression, &call.caller));
             let answer = call.unary(handler, request).await;
-            finish(answer.map(|answer| body::in_frames(KIND, stream::iter([Frame::data(answer), done()]))))
+            finish(answer.map(|answer| body::streamed(KIND, stream::iter([Frame::data(answer), done()]))))
         }),
         Handler::Streaming(handler) => {
             Box::pin(ready(finish(begin_stream(call, handler, body, compression))))
@@ -170,5 +170,5 @@ fn begin_stream(
     // hyper ends the stream at its first trailers.
     let frames =
         responses.map(|response| response.map_or_else(|error| trailers(&error.status()), Frame::data));
-    Ok(body::in_frames(KIND, frames.chain(stream::iter([done()]))))
+    Ok(body::streamed(KIND, frames.chain(stream::iter([done()]))))
 }

@@ -7,9 +7,9 @@ use rustix::process::{Resource as Rlimit, getrlimit};
 use rustix::time::{ClockId, clock_gettime};
 use tonic::Code;
 
+use super::call_stats::CallStats;
 use super::routes::{ROUTES, Route};
-use super::tally::Tally;
-use crate::api::maintenance::{self, Ailment};
+use crate::api::maintenance::{self, StoreProblem};
 use crate::api::{CLUSTER_VERSION, Caller, VERSION, cluster};
 use crate::limits::{Ledger, Resource};
 use crate::meters::Histogram;
@@ -70,11 +70,13 @@ impl Page {
     }
 }
 
-pub(super) async fn text(tally: &Tally, caller: &Caller) -> String {
+pub(super) async fn text(stats: &CallStats, caller: &Caller) -> String {
     let (mut page, store) = (Page::default(), caller.store());
-    let has_leader =
-        store.link.has_leader() && !maintenance::ailments(caller).await.contains(&Ailment::NoLeader);
-    let is_leader = has_leader && cluster::leader(caller).await == Some(caller.front.member.id);
+    let has_leader = store.link.has_leader()
+        && !maintenance::store_problems(caller)
+            .await
+            .contains(&StoreProblem::NoLeader);
+    let is_leader = has_leader && cluster::leader(caller).await == Some(caller.gateway.member.id);
     page.gauge(
         "etcd_server_has_leader",
         "Whether a leader answers",
@@ -89,7 +91,7 @@ pub(super) async fn text(tally: &Tally, caller: &Caller) -> String {
         "etcd_server_id",
         "server_id",
         "The id of this member",
-        format_args!("{:x}", caller.front.member.id),
+        format_args!("{:x}", caller.gateway.member.id),
     );
     page.label(
         "etcd_server_version",
@@ -104,15 +106,15 @@ pub(super) async fn text(tally: &Tally, caller: &Caller) -> String {
         "The same, without its last number",
         cluster_version,
     );
-    of_leader(&mut page, store);
-    of_keys(&mut page, store);
-    of_ledger(&mut page, &caller.front.ledger);
-    of_calls(&mut page, tally);
-    of_process(&mut page);
+    leader_metrics(&mut page, store);
+    store_metrics(&mut page, store);
+    quota_metrics(&mut page, &caller.gateway.ledger);
+    call_metrics(&mut page, stats);
+    process_metrics(&mut page);
     page.0
 }
 
-fn of_leader(page: &mut Page, store: &Store) {
+fn leader_metrics(page: &mut Page, store: &Store) {
     let (link, meters) = (&store.link, &store.meters);
     page.gauge("ostrakon_etcd_term", "The term of the last leader", link.term());
     page.counter(
@@ -143,7 +145,7 @@ fn of_leader(page: &mut Page, store: &Store) {
         "etcd_network_peer_round_trip_time_seconds",
         TO_LEADER,
         "Time of a question to the leader, who looks at the disk for it",
-        &meters.questions,
+        &meters.round_trips,
     );
     for name in [
         "etcd_disk_wal_fsync_duration_seconds",
@@ -182,7 +184,7 @@ fn of_leader(page: &mut Page, store: &Store) {
     );
 }
 
-fn of_keys(page: &mut Page, store: &Store) {
+fn store_metrics(page: &mut Page, store: &Store) {
     let Some(usage) = store.known_usage() else { return };
     for name in [
         "etcd_mvcc_db_total_size_in_bytes",
@@ -222,7 +224,7 @@ fn of_keys(page: &mut Page, store: &Store) {
     );
 }
 
-fn of_ledger(page: &mut Page, ledger: &Ledger) {
+fn quota_metrics(page: &mut Page, ledger: &Ledger) {
     let used = |resource| ledger.used(resource);
     page.gauge(
         "etcd_debugging_mvcc_watcher_total",
@@ -244,7 +246,7 @@ fn of_ledger(page: &mut Page, ledger: &Ledger) {
         "Bytes of open requests",
         used(Resource::RequestBytes),
     );
-    let unread = used(Resource::AnswerBytes) + used(Resource::EventBytes);
+    let unread = used(Resource::ResponseBytes) + used(Resource::EventBytes);
     page.gauge(
         "ostrakon_etcd_answer_bytes",
         "Bytes that clients have not read",
@@ -260,8 +262,8 @@ fn labels(route: &Route) -> String {
     )
 }
 
-fn of_calls(page: &mut Page, tally: &Tally) {
-    let traffic = &tally.traffic;
+fn call_metrics(page: &mut Page, stats: &CallStats) {
+    let traffic = &stats.traffic;
     page.counter(
         "etcd_network_client_grpc_received_bytes_total",
         "",
@@ -274,7 +276,7 @@ fn of_calls(page: &mut Page, tally: &Tally) {
         "Bytes of responses",
         traffic.sent_bytes.get(),
     );
-    let all = tally.calls();
+    let all = stats.calls();
     let each = || ROUTES.iter().map(|route| (labels(route), &all[route.grpc]));
     let name = "grpc_server_started_total";
     page.head(name, "counter", "Calls that have begun, in gRPC or JSON");
@@ -305,7 +307,7 @@ fn of_calls(page: &mut Page, tally: &Tally) {
     }
 }
 
-fn of_process(page: &mut Page) {
+fn process_metrics(page: &mut Page) {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     for (name, field, help) in [
         (

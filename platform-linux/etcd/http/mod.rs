@@ -8,16 +8,16 @@ mod authority;
 mod body;
 mod browsers;
 mod call;
+mod call_stats;
 mod connection;
 mod corked;
-mod gateway;
 mod grpc;
+mod json;
 mod metered;
 mod metrics;
 mod port;
 mod probes;
 mod routes;
-mod tally;
 
 use std::future::ready;
 use std::sync::Arc;
@@ -30,22 +30,22 @@ use hyper::{Method, StatusCode};
 pub(crate) use port::Port;
 use tokio::sync::Semaphore;
 
-use crate::api::{Caller, Front};
+use crate::api::{Caller, Gateway};
 use crate::error::{Error, Result};
 use crate::limits::{CONNECTIONS_MAX, Resource};
 use crate::wire::Wire;
 use body::{Request, Response, TEXT};
 use call::Call;
+use call_stats::CallStats;
 use routes::Unrouted;
-use tally::Tally;
 
 /// How long requests in flight may take to finish at shutdown.
 const DRAIN_TIME: Duration = Duration::from_secs(3);
-const DRAIN_LOOK_INTERVAL: Duration = Duration::from_millis(10);
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Which APIs a listener serves. All serve the probes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Offer {
+pub(crate) enum ServedApis {
     All,
     Grpc,
     Json,
@@ -53,30 +53,30 @@ pub(crate) enum Offer {
 }
 
 pub(crate) struct Server {
-    front: Arc<Front>,
-    tally: Tally,
+    gateway: Arc<Gateway>,
+    call_stats: CallStats,
     connections: Arc<Semaphore>,
 }
 
 impl Server {
-    pub(crate) fn new(front: Arc<Front>) -> Arc<Self> {
+    pub(crate) fn new(gateway: Arc<Gateway>) -> Arc<Self> {
         Arc::new(Self {
-            front,
-            tally: Tally::default(),
+            gateway,
+            call_stats: CallStats::default(),
             connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
         })
     }
 
     /// Graceful shutdown: closes the listeners, ends streams and lock waits, and drains requests in flight.
     pub(crate) async fn stop(&self) {
-        self.front.begin_stop();
+        self.gateway.begin_stop();
         let drained = async {
             // The last pause lets the connections send their last bytes.
             let mut is_busy = true;
             while is_busy {
-                let ledger = &self.front.ledger;
-                is_busy = ledger.used(Resource::Requests) + ledger.used(Resource::AnswerBytes) > 0;
-                tokio::time::sleep(DRAIN_LOOK_INTERVAL).await;
+                let ledger = &self.gateway.ledger;
+                is_busy = ledger.used(Resource::Requests) + ledger.used(Resource::ResponseBytes) > 0;
+                tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
             }
         };
         let _ = tokio::time::timeout(DRAIN_TIME, drained).await;
@@ -84,37 +84,37 @@ impl Server {
 
     /// Not an `async fn`, so that a gRPC call gets its own small future, which is moved several times
     /// before it runs.
-    fn answer(
+    fn handle(
         self: Arc<Self>,
         caller: Caller,
-        offer: Offer,
+        offer: ServedApis,
         has_tls: bool,
         request: Request,
     ) -> BoxFuture<'static, Response> {
         if !grpc::is_grpc(&request) {
-            return Box::pin(self.answer_other(caller, offer, has_tls, request));
+            return Box::pin(self.handle_non_grpc(caller, offer, has_tls, request));
         }
         let call = match routes::find(Wire::Grpc, request.uri().path()) {
-            _ if !matches!(offer, Offer::All | Offer::Grpc) => Err(Error::Unimplemented(
+            _ if !matches!(offer, ServedApis::All | ServedApis::Grpc) => Err(Error::Unimplemented(
                 "this port has no gRPC. Use one of --listen-client-urls",
             )),
             Ok(_) if request.method() != Method::POST => return Box::pin(ready(wrong_method())),
             Ok(route) => Call::new(self, caller, route, Wire::Grpc, request.headers()),
-            Err(Unrouted::LeftOut(remedy)) => Err(Error::Unimplemented(remedy)),
+            Err(Unrouted::Unsupported(remedy)) => Err(Error::Unimplemented(remedy)),
             Err(Unrouted::Unknown) => Err(Error::Unimplemented("etcd v3 has no such call")),
         };
-        grpc::answer(call, request)
+        grpc::handle(call, request)
     }
 
-    async fn answer_other(
+    async fn handle_non_grpc(
         self: Arc<Self>,
         caller: Caller,
-        offer: Offer,
+        offer: ServedApis,
         has_tls: bool,
         request: Request,
     ) -> Response {
-        let settings = &self.front.settings;
-        if offer != Offer::Probes
+        let settings = &self.gateway.settings;
+        if offer != ServedApis::Probes
             && !has_tls
             && !browsers::has_allowed_host(&request, &settings.host_whitelist)
         {
@@ -125,45 +125,45 @@ impl Server {
         }
         let origin = browsers::allowed_origin(&request, &settings.cors);
         let mut response = match request.method() == Method::OPTIONS && origin.is_some() {
-            true => body::whole(StatusCode::OK, TEXT, ""),
+            true => body::full(StatusCode::OK, TEXT, ""),
             false => self
-                .answer_http(caller, offer, request)
+                .route_http(caller, offer, request)
                 .await
-                .unwrap_or_else(|error| gateway::refusal(&error)),
+                .unwrap_or_else(|error| json::error_response(&error)),
         };
         if let Some(origin) = origin {
-            browsers::admit(origin, &mut response);
+            browsers::add_cors_headers(origin, &mut response);
         }
         response
     }
 
-    async fn answer_http(
+    async fn route_http(
         self: Arc<Self>,
         caller: Caller,
-        offer: Offer,
+        offer: ServedApis,
         request: Request,
     ) -> Result<Response> {
         let path = request.uri().path();
         let lacking = match offer {
-            Offer::Grpc => Some("this port has only gRPC. Use one of --listen-client-http-urls"),
-            Offer::Probes => Some("this port has only /metrics, /health, /readyz, /livez and /version"),
-            _ => (!self.front.settings.enable_grpc_gateway).then_some("--enable-grpc-gateway is false"),
+            ServedApis::Grpc => Some("this port has only gRPC. Use one of --listen-client-http-urls"),
+            ServedApis::Probes => Some("this port has only /metrics, /health, /readyz, /livez and /version"),
+            _ => (!self.gateway.settings.enable_grpc_gateway).then_some("--enable-grpc-gateway is false"),
         };
         match routes::find(Wire::Json, path) {
             Ok(_) if lacking.is_none() && request.method() != Method::POST => Ok(wrong_method()),
             Ok(route) if lacking.is_none() => {
                 let call = Call::new(self, caller, route, Wire::Json, request.headers())?;
-                gateway::answer(call, request).await
+                json::handle(call, request).await
             }
-            Err(Unrouted::LeftOut(remedy)) if lacking.is_none() => Err(Error::Unimplemented(remedy)),
+            Err(Unrouted::Unsupported(remedy)) if lacking.is_none() => Err(Error::Unimplemented(remedy)),
             _ if routes::find(Wire::Grpc, path).is_ok() => Ok(plain(
                 StatusCode::UNSUPPORTED_MEDIA_TYPE,
                 "expected the content-type application/grpc",
             )),
             _ => {
-                let _place = caller.account.claim(Resource::Requests, 1)?;
+                let _claim = caller.account.claim(Resource::Requests, 1)?;
                 let why = lacking.unwrap_or("this port speaks etcd v3, below /v3/");
-                let probed = probes::answer(&self, &caller, request.uri()).await;
+                let probed = probes::handle(&self, &caller, request.uri()).await;
                 Ok(probed.unwrap_or_else(|| plain(StatusCode::NOT_FOUND, why)))
             }
         }
@@ -175,7 +175,7 @@ fn wrong_method() -> Response {
 }
 
 fn plain(status: StatusCode, why: &str) -> Response {
-    body::whole(
+    body::full(
         status,
         TEXT,
         format!("{}: {why}\n", status.canonical_reason().unwrap_or_default()),

@@ -14,10 +14,10 @@ use rustix::net::sockopt;
 use tokio::net::{TcpListener, TcpSocket, UnixListener};
 
 use super::connection::{self, Transport};
-use super::{Offer, Server};
+use super::{ServedApis, Server};
 use crate::api::Origin;
 use crate::limits::CONNECTIONS_MAX;
-use crate::log::Seldom;
+use crate::log::RateLimitedLog;
 use crate::tls::Acceptor;
 
 /// How long to retry binding. The gateway of a voter that was just killed may still hold the port.
@@ -26,21 +26,21 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 const BACKLOG: u32 = 4096;
 
 /// TCP keepalive detects dead clients, so that their watches and lock waits end.
-const SILENCE_TIME: Duration = Duration::from_secs(30);
-const SILENCE_PROBE_PAUSE: Duration = Duration::from_secs(5);
+const KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
-static TOO_MANY: Seldom = Seldom::new();
-static CANNOT_ACCEPT: Seldom = Seldom::new();
+static TOO_MANY: RateLimitedLog = RateLimitedLog::new();
+static CANNOT_ACCEPT: RateLimitedLog = RateLimitedLog::new();
 
 pub(crate) struct Port {
     listener: Listener,
-    terms: Terms,
+    config: PortConfig,
 }
 
 /// The settings for a listener's connections.
 #[derive(Clone)]
-pub(super) struct Terms {
-    pub(super) offer: Offer,
+pub(super) struct PortConfig {
+    pub(super) offer: ServedApis,
     pub(super) tls: Option<Arc<Acceptor>>,
 }
 
@@ -58,8 +58,8 @@ fn listen_tcp(addr: SocketAddr) -> io::Result<TcpListener> {
     // Each connection inherits these.
     socket.set_nodelay(true)?;
     socket.set_keepalive(true)?;
-    sockopt::set_tcp_keepidle(&socket, SILENCE_TIME)?;
-    sockopt::set_tcp_keepintvl(&socket, SILENCE_PROBE_PAUSE)?;
+    sockopt::set_tcp_keepidle(&socket, KEEPALIVE_IDLE)?;
+    sockopt::set_tcp_keepintvl(&socket, KEEPALIVE_INTERVAL)?;
     socket.set_reuseaddr(true)?;
     socket.bind(addr)?;
     socket.listen(BACKLOG)
@@ -105,7 +105,11 @@ impl Listener {
 }
 
 impl Port {
-    pub(crate) async fn open(url: &mut Url, offer: Offer, tls: Option<&Arc<Acceptor>>) -> io::Result<Self> {
+    pub(crate) async fn open(
+        url: &mut Url,
+        offer: ServedApis,
+        tls: Option<&Arc<Acceptor>>,
+    ) -> io::Result<Self> {
         let (began, tls) = (Instant::now(), tls.filter(|_| url.scheme.has_tls()).cloned());
         loop {
             match Listener::open(url) {
@@ -115,7 +119,7 @@ impl Port {
                 listener => {
                     return Ok(Self {
                         listener: listener?,
-                        terms: Terms { offer, tls },
+                        config: PortConfig { offer, tls },
                     });
                 }
             }
@@ -127,12 +131,12 @@ impl Port {
         loop {
             let accepted = tokio::select! {
                 accepted = self.listener.accept() => accepted,
-                () = server.front.stopping() => return,
+                () = server.gateway.stopping() => return,
             };
             match (accepted, Arc::clone(&server.connections).try_acquire_owned()) {
-                (Ok((socket, origin)), Ok(place)) => {
-                    let served = connection::serve(Arc::clone(&server), socket, origin, self.terms.clone());
-                    tokio::spawn(served.map(|_| drop(place)));
+                (Ok((socket, origin)), Ok(permit)) => {
+                    let served = connection::serve(Arc::clone(&server), socket, origin, self.config.clone());
+                    tokio::spawn(served.map(|_| drop(permit)));
                 }
                 (Ok(_), Err(_)) => TOO_MANY.log(format_args!(
                     "a connection was refused, because {CONNECTIONS_MAX} are open"

@@ -6,38 +6,38 @@ use serde_json::json;
 
 use super::Server;
 use super::body::{self, JSON, Response, TEXT};
-use crate::api::maintenance::{self, Ailment};
+use crate::api::maintenance::{self, StoreProblem};
 use crate::api::{CLUSTER_VERSION, Caller, VERSION};
 use crate::proto::AlarmType;
 
 /// The name of an etcd health check, and the problem that fails it.
-type Check = (&'static str, Option<Ailment>);
+type Check = (&'static str, Option<StoreProblem>);
 
 /// Liveness does not need a leader, because restarting the gateway would not bring one back.
 const LIVE: &[Check] = &[("serializable_read", None)];
 const READY: &[Check] = &[
-    ("data_corruption", Some(Ailment::Alarm(AlarmType::Corrupt))),
-    ("serializable_read", Some(Ailment::NoLeader)),
-    ("linearizable_read", Some(Ailment::NoLeader)),
+    ("data_corruption", Some(StoreProblem::Alarm(AlarmType::Corrupt))),
+    ("serializable_read", Some(StoreProblem::NoLeader)),
+    ("linearizable_read", Some(StoreProblem::NoLeader)),
 ];
 
 /// `None` for any other path.
-pub(super) async fn answer(server: &Server, caller: &Caller, uri: &Uri) -> Option<Response> {
+pub(super) async fn handle(server: &Server, caller: &Caller, uri: &Uri) -> Option<Response> {
     let query = Query(uri.query().unwrap_or_default());
     let mut parts = uri.path().split('/').skip(1);
     let (first, second) = (parts.next()?, parts.next());
     Some(match (first, second, parts.next()) {
         ("version", None, _) => {
             let versions = json!({ "etcdserver": VERSION, "etcdcluster": CLUSTER_VERSION });
-            body::whole(StatusCode::OK, JSON, versions.to_string())
+            body::full(StatusCode::OK, JSON, versions.to_string())
         }
         ("health", None, _) => health(caller, query).await,
         ("livez", only, None) => check(caller, LIVE, only, query).await?,
         ("readyz", only, None) => check(caller, READY, only, query).await?,
-        ("metrics", None, _) => body::whole(
+        ("metrics", None, _) => body::full(
             StatusCode::OK,
             "text/plain; version=0.0.4; charset=utf-8",
-            super::metrics::text(&server.tally, caller).await,
+            super::metrics::text(&server.call_stats, caller).await,
         ),
         _ => return None,
     })
@@ -56,15 +56,15 @@ impl Query<'_> {
     }
 }
 
-fn reason(ailment: Ailment) -> String {
-    match ailment {
-        Ailment::NoLeader => "RAFT NO LEADER".to_owned(),
-        Ailment::Alarm(alarm) => format!("ALARM {}", AlarmType::NAMES[alarm as usize]),
+fn reason(problem: StoreProblem) -> String {
+    match problem {
+        StoreProblem::NoLeader => "RAFT NO LEADER".to_owned(),
+        StoreProblem::Alarm(alarm) => format!("ALARM {}", AlarmType::NAMES[alarm as usize]),
     }
 }
 
-const fn status(is_well: bool) -> StatusCode {
-    if is_well {
+const fn status(is_healthy: bool) -> StatusCode {
+    if is_healthy {
         StatusCode::OK
     } else {
         StatusCode::SERVICE_UNAVAILABLE
@@ -73,17 +73,17 @@ const fn status(is_well: bool) -> StatusCode {
 
 async fn health(caller: &Caller, query: Query<'_>) -> Response {
     let is_local = query.has("serializable", Some("true"));
-    let counts = |ailment: &Ailment| match *ailment {
-        Ailment::NoLeader => !is_local,
-        Ailment::Alarm(alarm) => !query.has("exclude", Some(AlarmType::NAMES[alarm as usize])),
+    let counts = |problem: &StoreProblem| match *problem {
+        StoreProblem::NoLeader => !is_local,
+        StoreProblem::Alarm(alarm) => !query.has("exclude", Some(AlarmType::NAMES[alarm as usize])),
     };
-    let ailment = match is_local && !caller.store().link.has_leader() {
+    let problem = match is_local && !caller.store().link.has_leader() {
         true => None,
-        false => maintenance::ailments(caller).await.into_iter().find(counts),
+        false => maintenance::store_problems(caller).await.into_iter().find(counts),
     };
     let object =
-        json!({ "health": ailment.is_none().to_string(), "reason": ailment.map(reason).unwrap_or_default() });
-    body::whole(status(ailment.is_none()), JSON, object.to_string())
+        json!({ "health": problem.is_none().to_string(), "reason": problem.map(reason).unwrap_or_default() });
+    body::full(status(problem.is_none()), JSON, object.to_string())
 }
 
 async fn check(caller: &Caller, checks: &[Check], only: Option<&str>, query: Query<'_>) -> Option<Response> {
@@ -93,19 +93,19 @@ async fn check(caller: &Caller, checks: &[Check], only: Option<&str>, query: Que
         return None;
     }
     let found = match checks.iter().any(|(_, fails_by)| fails_by.is_some()) {
-        true => maintenance::ailments(caller).await,
+        true => maintenance::store_problems(caller).await,
         false => Vec::new(),
     };
-    let failure = |&&(_, fails_by): &&Check| fails_by.filter(|ailment| found.contains(ailment));
+    let failure = |&&(_, fails_by): &&Check| fails_by.filter(|problem| found.contains(problem));
     let lines = String::from_iter(checks.iter().map(|check| match failure(check) {
-        Some(ailment) => format!("[-]{} failed: {}\n", check.0, reason(ailment)),
+        Some(problem) => format!("[-]{} failed: {}\n", check.0, reason(problem)),
         None => format!("[+]{} ok\n", check.0),
     }));
-    let is_well = checks.iter().all(|check| failure(check).is_none());
-    let text = match (is_well, query.has("verbose", None)) {
+    let is_healthy = checks.iter().all(|check| failure(check).is_none());
+    let text = match (is_healthy, query.has("verbose", None)) {
         (true, true) => lines + "ok\n",
         (true, false) => "ok\n".to_owned(),
         (false, _) => lines,
     };
-    Some(body::whole(status(is_well), TEXT, text))
+    Some(body::full(status(is_healthy), TEXT, text))
 }

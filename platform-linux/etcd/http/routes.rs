@@ -36,7 +36,7 @@ impl Route {
     }
 
     /// Whether latency is meaningful. Streams and lock waits may last indefinitely.
-    pub(super) fn should_be_quick(&self) -> bool {
+    pub(super) fn has_latency_metric(&self) -> bool {
         self.kind() == "unary"
             && !["/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign"].contains(&self.grpc)
     }
@@ -132,7 +132,7 @@ pub(super) const ROUTES: &[Route] = routes! {
 };
 
 /// Unsupported RPCs: the gRPC and JSON path prefixes, and what to do instead.
-const LEFT_OUT: &[(&str, &str, &str)] = &[
+const UNSUPPORTED: &[(&str, &str, &str)] = &[
     (
         "/etcdserverpb.Cluster/",
         "/cluster/member/",
@@ -146,7 +146,7 @@ const LEFT_OUT: &[(&str, &str, &str)] = &[
 ];
 
 pub(super) enum Unrouted {
-    LeftOut(&'static str),
+    Unsupported(&'static str),
     Unknown,
 }
 
@@ -168,9 +168,9 @@ pub(super) fn find(wire: Wire, path: &str) -> Result<&'static Route, Unrouted> {
         }
     };
     ROUTES.iter().find(is_route).ok_or_else(|| {
-        let left_out = LEFT_OUT
+        let left_out = UNSUPPORTED
             .iter()
             .find(|(grpc, json, _)| path.starts_with(if wire == Wire::Grpc { grpc } else { json }));
-        left_out.map_or(Unrouted::Unknown, |&(_, _, remedy)| Unrouted::LeftOut(remedy))
+        left_out.map_or(Unrouted::Unknown, |&(_, _, remedy)| Unrouted::Unsupported(remedy))
     })
 }

@@ -12,8 +12,8 @@ use ostrakon_linux::cli::front::{Sorted, Sorter, Users, Window};
 use prost::Message;
 use ring::digest::{Context, SHA256};
 
-use super::bolt::{Item, META_BYTES, Meta, Reader, damaged};
-use super::schema::{self, Directory, HASH_BYTES, Lease, Named, Stamp, decode};
+use super::bolt::{Item, META_BYTES, Meta, Reader, corrupt};
+use super::schema::{self, Directory, HASH_BYTES, Lease, Named, RevisionKey, decode};
 use crate::proto::KeyValue;
 
 /// The read size for hashing.
@@ -43,7 +43,7 @@ pub(crate) fn load(
         };
         let reader = Reader::open(&file)?;
         check_length(&file, reader.meta.file_bytes(), checks_hash)?;
-        let (mut places, revision) = std::thread::scope(|scope| {
+        let (mut locations, revision) = std::thread::scope(|scope| {
             let check = || checks_hash.then(|| check_hash(&file)).transpose();
             let hashing = std::thread::Builder::new().spawn_scoped(scope, check)?;
             let found = locate_keys(&reader);
@@ -55,7 +55,7 @@ pub(crate) fn load(
             let Lease { id, seconds } = decode(item.value)?;
             take(Loaded::Lease { id, seconds })
         })?;
-        keys(&file, &mut places, |key| take(Loaded::Key(key)))?;
+        keys(&file, &mut locations, |key| take(Loaded::Key(key)))?;
         Ok(revision.max(compacted(&reader)?))
     };
     read().map_err(|error: io::Error| match error.kind() {
@@ -66,7 +66,7 @@ pub(crate) fn load(
     })
 }
 
-fn temporary(error: io::Error) -> io::Error {
+fn temp_file_error(error: io::Error) -> io::Error {
     io::Error::other(format!("cannot use a temporary file under TMPDIR: {error}"))
 }
 
@@ -75,13 +75,13 @@ fn spool(mut input: impl Read) -> io::Result<File> {
     let mut first = [0; META_BYTES];
     input.read_exact(&mut first)?;
     let page_bytes = u64::from(Meta::decode(&first)?.page_bytes);
-    let (mut input, file) = (first.chain(input), tempfile::tempfile().map_err(temporary)?);
+    let (mut input, file) = (first.chain(input), tempfile::tempfile().map_err(temp_file_error)?);
     let mut copy = |bytes| {
         let mut out = BufWriter::new(&file);
         let copied = io::copy(&mut input.by_ref().take(bytes), &mut out);
         copied
             .and_then(|_| Ok(out.into_inner().map(drop)?))
-            .map_err(temporary)
+            .map_err(temp_file_error)
     };
     copy(2 * page_bytes)?;
     let rest = Reader::open(&file)?
@@ -124,7 +124,7 @@ fn check_hash(file: &File) -> io::Result<()> {
     file.read_exact_at(&mut stored, hash_at)?;
     (hash.finish().as_ref() == stored)
         .then_some(())
-        .ok_or_else(|| damaged("its SHA-256 does not match"))
+        .ok_or_else(|| corrupt("its SHA-256 does not match"))
 }
 
 /// A bucket that is missing has no items.
@@ -143,30 +143,30 @@ fn each_of(
 fn locate_keys(reader: &Reader<'_>) -> io::Result<(Sorted, u64)> {
     let foreign =
         || io::Error::other("this file of bbolt has no bucket \"key\", expected a snapshot of etcd v3");
-    let (mut places, mut revision) = (Sorter::default(), 1);
+    let (mut locations, mut revision) = (Sorter::default(), 1);
     reader.each(&reader.bucket(schema::KEYS)?.ok_or_else(foreign)?, |item| {
-        let (stamp, Named { name: key }) = (Stamp::decode(item.key)?, decode(item.value)?);
+        let (stamp, Named { name: key }) = (RevisionKey::decode(item.key)?, decode(item.value)?);
         revision = stamp.revision;
-        let place = [item.offset, item.value.len() as u64].map(u64::to_be_bytes);
-        match (key.is_empty(), stamp.deletes) {
+        let location = [item.offset, item.value.len() as u64].map(u64::to_be_bytes);
+        match (key.is_empty(), stamp.is_tombstone) {
             // Such an entry only raises the revision.
             (true, _) => Ok(()),
-            (false, true) => places.insert(&key, &[]),
-            (false, false) => places.insert(&key, place.as_flattened()),
+            (false, true) => locations.insert(&key, &[]),
+            (false, false) => locations.insert(&key, location.as_flattened()),
         }
-        .map_err(temporary)
+        .map_err(temp_file_error)
     })?;
-    Ok((places.finish().map_err(temporary)?, revision))
+    Ok((locations.finish().map_err(temp_file_error)?, revision))
 }
 
 fn keys(
     file: &File,
-    places: &mut Sorted,
+    locations: &mut Sorted,
     mut take: impl FnMut(KeyValue) -> io::Result<()>,
 ) -> io::Result<()> {
     let mut window: Window<'_> = Window::new(file)?;
-    for entry in places.iter() {
-        if let &[offset, length] = entry.map_err(temporary)?.1.as_chunks().0 {
+    for entry in locations.iter() {
+        if let &[offset, length] = entry.map_err(temp_file_error)?.1.as_chunks().0 {
             take(decode(window.read(
                 u64::from_be_bytes(offset),
                 u64::from_be_bytes(length) as usize,
@@ -181,7 +181,7 @@ fn compacted(reader: &Reader<'_>) -> io::Result<u64> {
     let mut revision = 0;
     each_of(reader, schema::META, |item| {
         if schema::COMPACTIONS.contains(&item.key) {
-            revision = revision.max(Stamp::decode(item.value)?.revision);
+            revision = revision.max(RevisionKey::decode(item.value)?.revision);
         }
         Ok(())
     })?;

@@ -15,7 +15,7 @@ use prost::Message;
 use ring::digest::{Context, SHA256};
 
 use super::bolt::{Meta, Writer};
-use super::schema::{self, Directory, Lease, Named, Stamp, decode};
+use super::schema::{self, Directory, Lease, Named, RevisionKey, decode};
 use crate::store::{key_value, lease_id};
 
 /// The TTL for a lease that has ended since the snapshot's revision. If it were omitted, etcd would keep
@@ -72,8 +72,8 @@ impl Capture {
                         add_lease(&mut leases, entry.lease, ENDED_LEASE_MS)?;
                     }
                     let (modified, record) = (entry.modified, key_value(entry).encode_to_vec());
-                    let place = [modified, offset, record.len() as u64].map(u64::to_be_bytes);
-                    order.insert(place.as_flattened(), &[])?;
+                    let location = [modified, offset, record.len() as u64].map(u64::to_be_bytes);
+                    order.insert(location.as_flattened(), &[])?;
                     records.write_all(&record)?;
                     offset += record.len() as u64;
                 }
@@ -93,7 +93,7 @@ impl Capture {
     /// Passes the file to `send` in chunks, each with the number of bytes remaining. The hash comes last.
     pub(crate) fn stream(mut self, mut send: impl FnMut(Vec<u8>, u64) -> io::Result<()>) -> io::Result<()> {
         let meta = self.write(io::sink(), None)?;
-        let parts = Parts {
+        let parts = ChunkWriter {
             send: &mut send,
             hash: Context::new(&SHA256),
             remaining: meta.file_bytes(),
@@ -120,7 +120,7 @@ impl Capture {
         writer.end_bucket(schema::LEASES)?;
         // The snapshot has no history. A new etcd has the revision 1, and no compaction.
         for key in schema::COMPACTIONS.into_iter().filter(|_| self.revision > 1) {
-            writer.put(key, &Stamp::first_of(self.revision).encode())?;
+            writer.put(key, &RevisionKey::first_of(self.revision).encode())?;
         }
         writer.end_bucket(schema::META)?;
         write_users(&mut writer, &self.users)?;
@@ -131,30 +131,30 @@ impl Capture {
     }
 
     fn write_keys(&mut self, writer: &mut Writer<impl Write>, reads: bool) -> io::Result<()> {
-        let mut last = Stamp::first_of(1);
+        let mut last = RevisionKey::first_of(1);
         for entry in self.order.iter() {
-            let (place, _) = entry?;
+            let (location, _) = entry?;
             let [revision, offset, length] =
-                [0, 1, 2].map(|index| u64::from_be_bytes(place.as_chunks().0[index]));
+                [0, 1, 2].map(|index| u64::from_be_bytes(location.as_chunks().0[index]));
             let mut record = vec![0; length as usize];
             if reads {
                 self.records.read_exact_at(&mut record, offset)?;
             }
             last = match revision == last.revision {
-                true => Stamp {
-                    place: last.place + 1,
+                true => RevisionKey {
+                    sub_revision: last.sub_revision + 1,
                     ..last
                 },
-                false => Stamp::first_of(revision),
+                false => RevisionKey::first_of(revision),
             };
             writer.put(&last.encode(), &record)?;
         }
         // etcd's tools take the revision from the last change, so add a tombstone for the empty key,
         // which no client can use.
         if last.revision < self.revision {
-            let deletion = Stamp {
-                deletes: true,
-                ..Stamp::first_of(self.revision)
+            let deletion = RevisionKey {
+                is_tombstone: true,
+                ..RevisionKey::first_of(self.revision)
             };
             writer.put(&deletion.encode(), &[])?;
         }
@@ -207,13 +207,13 @@ fn write_users(writer: &mut Writer<impl Write>, users: &Users) -> io::Result<()>
 }
 
 /// Splits the file into chunks, and hashes them.
-struct Parts<F> {
+struct ChunkWriter<F> {
     send: F,
     hash: Context,
     remaining: u64,
 }
 
-impl<F: FnMut(Vec<u8>, u64) -> io::Result<()>> Write for Parts<F> {
+impl<F: FnMut(Vec<u8>, u64) -> io::Result<()>> Write for ChunkWriter<F> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let part = &bytes[..bytes.len().min(PART_BYTES)];
         self.hash.update(part);

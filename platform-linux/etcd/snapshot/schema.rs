@@ -6,7 +6,7 @@ use std::io;
 use bytes::Bytes;
 use prost::Message;
 
-use super::bolt::damaged;
+use super::bolt::corrupt;
 
 /// Maps a `RevisionKey` to the `KeyValue` that was put or deleted.
 pub(super) const KEYS: &[u8] = b"key";
@@ -32,28 +32,28 @@ pub(super) const HASH_BYTES: usize = 32;
 
 /// Identifies a change in etcd's MVCC history.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Stamp {
+pub(super) struct RevisionKey {
     pub(super) revision: u64,
     /// The index of the change within its revision.
-    pub(super) place: u64,
-    pub(super) deletes: bool,
+    pub(super) sub_revision: u64,
+    pub(super) is_tombstone: bool,
 }
 
-impl Stamp {
+impl RevisionKey {
     pub(super) const fn first_of(revision: u64) -> Self {
         Self {
             revision,
-            place: 0,
-            deletes: false,
+            sub_revision: 0,
+            is_tombstone: false,
         }
     }
 
     pub(super) fn encode(self) -> Vec<u8> {
-        let mark: &[u8] = if self.deletes { b"t" } else { b"" };
+        let mark: &[u8] = if self.is_tombstone { b"t" } else { b"" };
         [
             &self.revision.to_be_bytes(),
             &b"_"[..],
-            &self.place.to_be_bytes(),
+            &self.sub_revision.to_be_bytes(),
             mark,
         ]
         .concat()
@@ -62,14 +62,14 @@ impl Stamp {
     pub(super) fn decode(bytes: &[u8]) -> io::Result<Self> {
         let read = || {
             let (revision, rest) = bytes.split_first_chunk()?;
-            let (place, mark) = rest.strip_prefix(b"_")?.split_first_chunk()?;
+            let (sub_revision, mark) = rest.strip_prefix(b"_")?.split_first_chunk()?;
             matches!(mark, b"" | b"t").then(|| Self {
                 revision: u64::from_be_bytes(*revision),
-                place: u64::from_be_bytes(*place),
-                deletes: !mark.is_empty(),
+                sub_revision: u64::from_be_bytes(*sub_revision),
+                is_tombstone: !mark.is_empty(),
             })
         };
-        read().ok_or_else(|| damaged("a revision is invalid"))
+        read().ok_or_else(|| corrupt("a revision is invalid"))
     }
 }
 
@@ -100,5 +100,5 @@ pub(super) struct Named {
 }
 
 pub(super) fn decode<M: Message + Default>(bytes: &[u8]) -> io::Result<M> {
-    M::decode(bytes).map_err(damaged)
+    M::decode(bytes).map_err(corrupt)
 }

@@ -12,36 +12,36 @@ use ostrakon_linux::kv::{StoreStatus, Usage};
 use crate::proto::AlarmType;
 
 /// The free space that the store requires for the smallest put.
-const PUT_ROOM_BYTES: u64 = 2 * BLOCK_BYTES as u64;
+const PUT_SPACE_BYTES: u64 = 2 * BLOCK_BYTES as u64;
 
 #[derive(Debug, Default)]
 pub(crate) struct Alarms(Mutex<Causes>);
 
 #[derive(Debug, Default)]
 struct Causes {
-    has_met_damage: bool,
+    has_seen_corruption: bool,
     /// The corrupt block that the leader reports. It raises the alarm only once, so that it can be disarmed.
-    damaged: Option<BlockNo>,
+    corrupt_block: Option<BlockNo>,
     /// This gateway's last request that was rejected for lack of space.
     refusal: Option<Refusal>,
     /// The leader rejected the most recent put, from whichever client.
     has_leader_refused: bool,
-    lacks_any_room: bool,
+    is_out_of_space: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Refusal {
     request_bytes: u64,
-    room_bytes: u64,
+    free_bytes: u64,
 }
 
-const fn room_bytes(usage: Usage) -> u64 {
+const fn free_bytes(usage: Usage) -> u64 {
     usage.used_bytes_max.saturating_sub(usage.used_bytes)
 }
 
 impl Causes {
     const fn is_full(&self) -> bool {
-        self.refusal.is_some() || self.has_leader_refused || self.lacks_any_room
+        self.refusal.is_some() || self.has_leader_refused || self.is_out_of_space
     }
 }
 
@@ -50,18 +50,18 @@ impl Alarms {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn note_damage(&self, what: impl Display) {
-        if !std::mem::replace(&mut self.causes().has_met_damage, true) {
+    pub(super) fn note_corruption(&self, what: impl Display) {
+        if !std::mem::replace(&mut self.causes().has_seen_corruption, true) {
             warn(format_args!("alarm CORRUPT: {what}"));
         }
     }
 
-    pub(super) fn forget_damage(&self) {
+    pub(super) fn clear_corruption(&self) {
         let causes = &mut *self.causes();
-        (causes.has_met_damage, causes.damaged) = (false, None);
+        (causes.has_seen_corruption, causes.corrupt_block) = (false, None);
     }
 
-    fn note_room(&self, change: impl FnOnce(&mut Causes)) {
+    fn update_space_alarm(&self, change: impl FnOnce(&mut Causes)) {
         let mut causes = self.causes();
         let was_full = causes.is_full();
         change(&mut causes);
@@ -79,25 +79,25 @@ impl Alarms {
     pub(super) fn note_refusal(&self, request_bytes: usize, usage: Usage) {
         let refusal = Refusal {
             request_bytes: request_bytes as u64,
-            room_bytes: room_bytes(usage),
+            free_bytes: free_bytes(usage),
         };
-        self.note_room(|causes| causes.refusal = Some(refusal));
+        self.update_space_alarm(|causes| causes.refusal = Some(refusal));
     }
 
     pub(super) fn note_usage(&self, usage: Usage) {
-        let room_bytes = room_bytes(usage);
-        self.note_room(|causes| {
-            causes.lacks_any_room = room_bytes < PUT_ROOM_BYTES;
+        let free_bytes = free_bytes(usage);
+        self.update_space_alarm(|causes| {
+            causes.is_out_of_space = free_bytes < PUT_SPACE_BYTES;
             causes
                 .refusal
-                .take_if(|refusal| room_bytes > refusal.room_bytes.max(refusal.request_bytes));
+                .take_if(|refusal| free_bytes > refusal.free_bytes.max(refusal.request_bytes));
         });
     }
 
     /// A successful put of at least the rejected size clears the rejection too. Usage may not show the
     /// space yet, because the store frees compacted history lazily.
     pub(super) fn note_put(&self, request_bytes: usize) {
-        self.note_room(|causes| {
+        self.update_space_alarm(|causes| {
             causes
                 .refusal
                 .take_if(|refusal| request_bytes as u64 >= refusal.request_bytes);
@@ -105,11 +105,13 @@ impl Alarms {
     }
 
     pub(super) fn note_status(&self, status: Option<StoreStatus>) {
-        self.note_room(|causes| causes.has_leader_refused = status.is_some_and(|status| status.is_full));
+        self.update_space_alarm(|causes| {
+            causes.has_leader_refused = status.is_some_and(|status| status.is_full)
+        });
         if let Some(block) = status.and_then(|status| status.damaged)
-            && self.causes().damaged.replace(block) != Some(block)
+            && self.causes().corrupt_block.replace(block) != Some(block)
         {
-            self.note_damage(format_args!(
+            self.note_corruption(format_args!(
                 "the leader has found block {block} damaged. `ostrakon kv verify` says what that costs. Stop all \
                  mounts, and run `ostrakon kv repair`"
             ));
@@ -118,7 +120,7 @@ impl Alarms {
 
     pub(crate) fn raised(&self) -> Vec<AlarmType> {
         let causes = self.causes();
-        let corrupt = causes.has_met_damage.then_some(AlarmType::Corrupt);
+        let corrupt = causes.has_seen_corruption.then_some(AlarmType::Corrupt);
         corrupt
             .into_iter()
             .chain(causes.is_full().then_some(AlarmType::NoSpace))
@@ -130,8 +132,8 @@ impl Alarms {
         let was_raised = self.raised().contains(&alarm);
         match alarm {
             AlarmType::None => {}
-            AlarmType::NoSpace => self.note_room(|causes| causes.refusal = None),
-            AlarmType::Corrupt => self.causes().has_met_damage = false,
+            AlarmType::NoSpace => self.update_space_alarm(|causes| causes.refusal = None),
+            AlarmType::Corrupt => self.causes().has_seen_corruption = false,
         }
         was_raised
     }

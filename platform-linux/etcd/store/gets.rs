@@ -5,7 +5,7 @@
 //! own.
 
 use std::collections::HashMap;
-use std::collections::hash_map::Entry as Place;
+use std::collections::hash_map::Entry as MapEntry;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
 
@@ -13,7 +13,7 @@ use bytes::Bytes;
 use ostrakon_linux::kv::{Entry, Op, Request};
 use tokio::sync::oneshot;
 
-use super::{Asker, Question, Reply, Stamp, Store};
+use super::{MetadataStamp, Reply, Requester, Store, StoreRequest};
 use crate::error::Result;
 use crate::limits::Resource;
 
@@ -22,7 +22,7 @@ use crate::limits::Resource;
 const COPIED_BYTES_MAX: usize = 1 << 20;
 
 /// The key, and the metadata version that authorized the get. The store checks that, so it must match too.
-type Wish = (Bytes, Option<Stamp>);
+type GetKey = (Bytes, Option<MetadataStamp>);
 
 /// The revision of the store, and the key if it exists.
 type Shared = Arc<(u64, Option<Entry>)>;
@@ -31,10 +31,10 @@ type Followers = Vec<oneshot::Sender<Shared>>;
 
 /// The requests that are not sent yet.
 #[derive(Debug, Default)]
-pub(super) struct Gets(Mutex<HashMap<Wish, Followers>>);
+pub(super) struct Gets(Mutex<HashMap<GetKey, Followers>>);
 
 /// A request that others can join. If it is dropped, they send their own.
-struct Unsent<'a>(&'a Gets, Option<Wish>);
+struct Unsent<'a>(&'a Gets, Option<GetKey>);
 
 enum Role<'a> {
     First(Unsent<'a>),
@@ -42,19 +42,19 @@ enum Role<'a> {
 }
 
 impl Gets {
-    fn unsent(&self) -> MutexGuard<'_, HashMap<Wish, Followers>> {
+    fn unsent(&self) -> MutexGuard<'_, HashMap<GetKey, Followers>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn join(&self, wish: Wish) -> Role<'_> {
-        match self.unsent().entry(wish.clone()) {
-            Place::Vacant(place) => {
-                place.insert(Vec::new());
-                Role::First(Unsent(self, Some(wish)))
+    fn join(&self, get_key: GetKey) -> Role<'_> {
+        match self.unsent().entry(get_key.clone()) {
+            MapEntry::Vacant(entry) => {
+                entry.insert(Vec::new());
+                Role::First(Unsent(self, Some(get_key)))
             }
-            Place::Occupied(mut place) => {
+            MapEntry::Occupied(mut entry) => {
                 let (sender, receiver) = oneshot::channel();
-                let followers = place.get_mut();
+                let followers = entry.get_mut();
                 // Prune cancelled followers, which could pile up while the first get waits.
                 if followers.len() == followers.capacity() {
                     followers.retain(|follower| !follower.is_closed());
@@ -69,7 +69,7 @@ impl Gets {
 
 impl Unsent<'_> {
     fn close(&mut self) -> Followers {
-        let followers = self.1.take().and_then(|wish| self.0.unsent().remove(&wish));
+        let followers = self.1.take().and_then(|get_key| self.0.unsent().remove(&get_key));
         followers.unwrap_or_default()
     }
 }
@@ -93,7 +93,7 @@ fn share(shared: &Shared, followers: Followers) {
 }
 
 /// Yields to the tasks that are ready now. Unlike tokio's `yield_now`, it costs no system call.
-async fn queue_up() {
+async fn yield_once() {
     let mut has_waited = false;
     let wait = |context: &mut std::task::Context<'_>| match std::mem::replace(&mut has_waited, true) {
         true => Poll::Ready(()),
@@ -107,17 +107,19 @@ async fn queue_up() {
 
 impl Store {
     /// Reads the newest version of one key. Returns the revision of the store too.
-    pub(crate) async fn get(&self, asker: Asker<'_>, key: &Bytes) -> Result<(u64, Option<Entry>)> {
+    pub(crate) async fn get(&self, requester: Requester<'_>, key: &Bytes) -> Result<(u64, Option<Entry>)> {
         // Take the per-connection permit first, so that no follower waits on another client's backlog.
-        let own_lane = asker.account.lanes.acquire().await.ok();
-        let mut unsent = match self.gets.join((key.clone(), asker.stamp)) {
+        let own_lane = requester.account.lanes.acquire().await.ok();
+        let mut unsent = match self.gets.join((key.clone(), requester.stamp)) {
             Role::First(unsent) => {
-                queue_up().await;
+                yield_once().await;
                 Some(unsent)
             }
             Role::Follower(answer) => match answer.await {
                 Ok(shared) => {
-                    let _memory = asker.account.claim(Resource::AnswerBytes, value_bytes(&shared))?;
+                    let _memory = requester
+                        .account
+                        .claim(Resource::ResponseBytes, value_bytes(&shared))?;
                     return Ok(Arc::unwrap_or_clone(shared));
                 }
                 Err(_) => None,
@@ -128,12 +130,14 @@ impl Store {
         let get = [Op::get(key)];
         let request = Request::of(&get);
         self.count_sent(&request);
-        let asked = self.send(asker, lanes, Question::Request(&request)).await?;
+        let in_flight = self
+            .send(requester, lanes, StoreRequest::Request(&request))
+            .await?;
         let Reply {
             revision,
             mut results,
             ..
-        } = self.collect(asker.account, asked, |_| false).await?;
+        } = self.collect(requester.account, in_flight, |_| false).await?;
         let found = (revision, results.pop().and_then(|mut found| found.entries.pop()));
         if followers.is_empty() {
             return Ok(found);
@@ -150,9 +154,9 @@ mod tests {
 
     use super::*;
 
-    fn wish(key: &'static str, version: u64) -> Wish {
+    fn wish(key: &'static str, version: u64) -> GetKey {
         let (mount, version) = (LeaseId(1), Some(version));
-        (key.into(), Some(Stamp { mount, version }))
+        (key.into(), Some(MetadataStamp { mount, version }))
     }
 
     #[test]

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use ostrakon_linux::kv::{Detail, Entry, Extension, Keys, LeaseId, Op, Range};
 
-use super::{Asker, Lanes, Store};
+use super::{Lanes, Requester, Store};
 use crate::error::{Error, Result};
 
 /// The range limit doubles between these bounds while the lease's keys are dense.
@@ -22,7 +22,7 @@ const PADDED_BYTES: usize = 64;
 
 pub(crate) struct LeaseKeys<'a> {
     store: &'a Store,
-    asker: Asker<'a>,
+    requester: Requester<'a>,
     lanes: Lanes,
     lease: LeaseId,
     /// The cursor: keys up to and including it are done. `None` at the end.
@@ -34,13 +34,13 @@ pub(crate) struct LeaseKeys<'a> {
 impl Store {
     pub(crate) const fn keys_of<'a>(
         &'a self,
-        asker: Asker<'a>,
+        requester: Requester<'a>,
         lanes: Lanes,
         lease: LeaseId,
     ) -> LeaseKeys<'a> {
         LeaseKeys {
             store: self,
-            asker,
+            requester,
             lanes,
             lease,
             position: Some(Vec::new()),
@@ -76,7 +76,7 @@ impl LeaseKeys<'_> {
             lease: self.lease,
             above,
         };
-        let mut reply = self.store.extension(self.asker, self.lanes, request).await?;
+        let mut reply = self.store.extension(self.requester, self.lanes, request).await?;
         let found = reply.results.pop().unwrap_or_default();
         self.position = found
             .more
@@ -91,7 +91,11 @@ impl LeaseKeys<'_> {
             detail: Detail::Keys,
             ..Range::of(Keys::From(above))
         };
-        let mut entries = match self.store.txn(self.asker, &[], [&[Op::Range(range)], &[]]).await {
+        let mut entries = match self
+            .store
+            .txn(self.requester, &[], [&[Op::Range(range)], &[]])
+            .await
+        {
             // The corruption may affect only unrelated keys, so fall back to `KeysOf`.
             Err(Error::Corrupt) => Vec::new(),
             reply => reply?.results.pop().unwrap_or_default().entries,

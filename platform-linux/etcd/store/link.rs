@@ -18,13 +18,13 @@ use tokio::task::JoinHandle;
 
 use super::alarms::Alarms;
 use super::bookmarks::Epoch;
-use super::turns;
+use super::driver;
 use crate::meters::Counter;
 
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A longer gap between two polls means that this host was paused, and says nothing about the leader.
-const LOOK_TIME_MAX: Duration = Duration::from_millis(500);
+const POLL_GAP_MAX: Duration = Duration::from_millis(500);
 
 const REMOUNT_PAUSE: Duration = Duration::from_secs(1);
 
@@ -33,24 +33,24 @@ const START_TIME: Duration = Duration::from_secs(1);
 
 /// The leader state that was last logged.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Told {
+enum LoggedLeader {
     Nothing,
     NoLeader,
     Term(u64),
 }
 
 /// How long the gateway has run without a leader, excluding pauses of this host.
-struct Solitude {
+struct LeaderlessTime {
     time: Duration,
-    looked_at: Instant,
+    updated_at: Instant,
 }
 
-impl Solitude {
-    fn look(&mut self, has_leader: bool) -> Duration {
-        let passed = std::mem::replace(&mut self.looked_at, Instant::now()).elapsed();
+impl LeaderlessTime {
+    fn update(&mut self, has_leader: bool) -> Duration {
+        let passed = std::mem::replace(&mut self.updated_at, Instant::now()).elapsed();
         self.time = match has_leader {
             true => Duration::ZERO,
-            false => self.time + passed.min(LOOK_TIME_MAX),
+            false => self.time + passed.min(POLL_GAP_MAX),
         };
         self.time
     }
@@ -68,7 +68,7 @@ pub(crate) struct Link {
     pub(crate) device: PathBuf,
     connection: watch::Sender<Arc<Connection>>,
     /// The task that drives the connection's event loop.
-    turns: tokio::sync::Mutex<Option<JoinHandle<()>>>,
+    driver: tokio::sync::Mutex<Option<JoinHandle<()>>>,
     /// No leader has been reachable for `--no-leader-timeout`.
     is_leaderless: watch::Sender<bool>,
     term: AtomicU64,
@@ -85,7 +85,7 @@ impl Link {
         let (connection, mount) = Connection::open_polled(&device)?;
         Ok(Self {
             connection: watch::Sender::new(Arc::new(connection)),
-            turns: Some(tokio::spawn(turns::take(mount))).into(),
+            driver: Some(tokio::spawn(driver::run(mount))).into(),
             device,
             is_leaderless: watch::Sender::new(false),
             term: AtomicU64::new(term),
@@ -117,7 +117,7 @@ impl Link {
     /// limit would select the wrong keys, so a long one waits until the limit is known to be current.
     pub(crate) async fn layout_for(&self, key_bytes: usize) -> Layout {
         while key_bytes > KEY_BYTES_MAX && self.may_be_upgraded() {
-            Box::pin(tokio::time::sleep(LOOK_INTERVAL)).await;
+            Box::pin(tokio::time::sleep(POLL_INTERVAL)).await;
         }
         self.layout()
     }
@@ -207,24 +207,24 @@ impl Link {
     }
 
     /// Background task: polls the leader state, logs its changes, and reconnects if the connection has ended.
-    pub(crate) async fn tend(&self, no_leader_time: Duration) {
+    pub(crate) async fn supervise(&self, no_leader_time: Duration) {
         let mut remount_at = Instant::now();
-        let mut solitude = Solitude {
+        let mut leaderless = LeaderlessTime {
             time: Duration::ZERO,
-            looked_at: Instant::now(),
+            updated_at: Instant::now(),
         };
-        let (mut told, mut told_leader) = (String::new(), Told::Nothing);
+        let (mut last_message, mut logged_leader) = (String::new(), LoggedLeader::Nothing);
         let mut counted_leader = None;
         loop {
-            tokio::time::sleep(LOOK_INTERVAL).await;
-            let alone_time = solitude.look(self.has_leader());
-            told_leader = self.tell_leader(told_leader, alone_time);
+            tokio::time::sleep(POLL_INTERVAL).await;
+            let leaderless_for = leaderless.update(self.has_leader());
+            logged_leader = self.log_leader(logged_leader, leaderless_for);
             if let Some(leader) = self.leader() {
                 self.leaders_seen
                     .add((counted_leader.replace(leader) != Some(leader)).into());
                 self.follow_upgrade(leader.term.0);
             }
-            self.tell_leaderless(alone_time >= no_leader_time, no_leader_time);
+            self.set_leaderless(leaderless_for >= no_leader_time, no_leader_time);
             let Some(ended) = self
                 .current()
                 .ended()
@@ -236,32 +236,32 @@ impl Link {
             // Keep updating the no-leader state, because the remount may hang on the device.
             let mut remount = std::pin::pin!(self.remount());
             let remounted = loop {
-                match tokio::time::timeout(LOOK_INTERVAL, &mut remount).await {
+                match tokio::time::timeout(POLL_INTERVAL, &mut remount).await {
                     Ok(remounted) => break remounted,
-                    Err(_) => self.tell_leaderless(solitude.look(false) >= no_leader_time, no_leader_time),
+                    Err(_) => self.set_leaderless(leaderless.update(false) >= no_leader_time, no_leader_time),
                 }
             };
-            let news = match remounted {
+            let message = match remounted {
                 Ok(()) => format!("the gateway has mounted again: {ended}"),
                 Err(error) => format!("the gateway cannot mount again, and keeps trying: {error}"),
             };
-            if news != told || remount_at.elapsed() > no_leader_time {
-                warn(&news);
+            if message != last_message || remount_at.elapsed() > no_leader_time {
+                warn(&message);
             }
-            (told, remount_at) = (news, Instant::now() + REMOUNT_PAUSE);
+            (last_message, remount_at) = (message, Instant::now() + REMOUNT_PAUSE);
         }
     }
 
-    fn tell_leader(&self, told: Told, alone_time: Duration) -> Told {
+    fn log_leader(&self, logged: LoggedLeader, leaderless_for: Duration) -> LoggedLeader {
         let now = match self.current().server() {
-            Some(server) => Told::Term(server.term.0),
-            None if told == Told::Nothing && alone_time < START_TIME => Told::Nothing,
-            None => Told::NoLeader,
+            Some(server) => LoggedLeader::Term(server.term.0),
+            None if logged == LoggedLeader::Nothing && leaderless_for < START_TIME => LoggedLeader::Nothing,
+            None => LoggedLeader::NoLeader,
         };
-        match (told, now) {
-            _ if told == now => {}
-            (_, Told::Term(term)) => log(format_args!("the leader of term {term} answers")),
-            (Told::Term(_), _) => {
+        match (logged, now) {
+            _ if logged == now => {}
+            (_, LoggedLeader::Term(term)) => log(format_args!("the leader of term {term} answers")),
+            (LoggedLeader::Term(_), _) => {
                 self.leaders_lost.add(1);
                 warn("the leader is lost, and requests wait for the next one");
             }
@@ -270,7 +270,7 @@ impl Link {
         now
     }
 
-    fn tell_leaderless(&self, is_leaderless: bool, time: Duration) {
+    fn set_leaderless(&self, is_leaderless: bool, time: Duration) {
         let change = |was: &mut bool| std::mem::replace(was, is_leaderless) != is_leaderless;
         if self.is_leaderless.send_if_modified(change) && is_leaderless {
             warn(format_args!(
@@ -284,18 +284,18 @@ impl Link {
         let device = self.device.clone();
         let opened = tokio::task::spawn_blocking(move || Connection::open_polled(&device));
         let (new, mount) = opened.await.unwrap_or(Err(kv::Error::Closed))?;
-        *self.turns.lock().await = Some(tokio::spawn(turns::take(mount)));
+        *self.driver.lock().await = Some(tokio::spawn(driver::run(mount)));
         self.connection.send_replace(Arc::new(new));
         // A repair disconnects all nodes, so the corruption may now be fixed.
-        self.alarms.forget_damage();
+        self.alarms.clear_corruption();
         Ok(())
     }
 
     /// Leaves the cluster. This takes up to a second.
     pub(crate) async fn close(&self) {
         self.current().close();
-        if let Some(turns) = self.turns.lock().await.take() {
-            let _ = turns.await;
+        if let Some(driver) = self.driver.lock().await.take() {
+            let _ = driver.await;
         }
     }
 }

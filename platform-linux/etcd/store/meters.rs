@@ -13,7 +13,7 @@ pub(crate) struct Meters {
     /// The latency of transactions that write.
     pub(crate) changes: Histogram,
     /// The latency of status requests, which read no key.
-    pub(crate) questions: Histogram,
+    pub(crate) round_trips: Histogram,
     pub(crate) changes_begun: Counter,
     pub(crate) changes_ended: Counter,
     pub(crate) changes_failed: Counter,

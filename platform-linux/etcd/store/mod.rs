@@ -6,6 +6,7 @@
 
 mod alarms;
 mod bookmarks;
+mod driver;
 mod gets;
 pub(crate) mod lease_id;
 mod lease_keys;
@@ -14,7 +15,6 @@ mod meters;
 mod pages;
 mod private;
 mod span;
-mod turns;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -29,7 +29,7 @@ use ostrakon_linux::kv::{
     self, Answer, Connection, Control, Entry, Extension, Failure, Keys, Lease, Op, Part, Range, Request,
     StoreStatus, Usage,
 };
-pub(crate) use private::{Private, Slot, Stamp};
+pub(crate) use private::{MetadataStamp, PrivateValues, Slot};
 pub(crate) use span::{NO_END, Span, above_prefix};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
@@ -71,26 +71,26 @@ pub(crate) struct Store {
 
 /// The client on whose behalf a request is sent.
 #[derive(Clone, Copy)]
-pub(crate) struct Asker<'a> {
+pub(crate) struct Requester<'a> {
     pub(crate) account: &'a Arc<Account>,
     /// The metadata version that authorized the request.
-    pub(crate) stamp: Option<Stamp>,
+    pub(crate) stamp: Option<MetadataStamp>,
 }
 
-impl<'a> From<&'a Arc<Account>> for Asker<'a> {
+impl<'a> From<&'a Arc<Account>> for Requester<'a> {
     fn from(account: &'a Arc<Account>) -> Self {
         Self { account, stamp: None }
     }
 }
 
 #[derive(Clone, Copy)]
-pub(crate) enum Question<'a> {
+pub(crate) enum StoreRequest<'a> {
     Request(&'a Request<'a>),
     Extension(&'a Extension<'a>),
 }
 
 /// A request in flight. It holds its lane until it is dropped.
-pub(crate) struct Asked<'a> {
+pub(crate) struct InFlight<'a> {
     answer: Answer,
     store: &'a Store,
     stopwatch: Stopwatch,
@@ -102,17 +102,17 @@ pub(crate) struct Reply {
     pub(crate) revision: u64,
     pub(crate) succeeded: bool,
     /// One per operation, or one for a listing.
-    pub(crate) results: Vec<Found>,
+    pub(crate) results: Vec<OpResult>,
     pub(crate) leases: Vec<Lease>,
     /// Entries that no `Part::Done` has assigned to a result yet.
-    loose: Vec<Entry>,
+    pending_entries: Vec<Entry>,
     usage: Option<Usage>,
     /// The quota claim for `results`.
     pub(crate) claim: Claim,
 }
 
 #[derive(Default)]
-pub(crate) struct Found {
+pub(crate) struct OpResult {
     pub(crate) entries: Vec<Entry>,
     pub(crate) count: u64,
     pub(crate) more: bool,
@@ -129,7 +129,7 @@ pub(crate) fn key_value(entry: Entry) -> KeyValue {
     }
 }
 
-impl Asked<'_> {
+impl InFlight<'_> {
     pub(crate) async fn next(&mut self) -> Option<Result<Part, kv::Error>> {
         // Yield to other tasks during a long response.
         tokio::task::consume_budget().await;
@@ -143,9 +143,9 @@ impl Asked<'_> {
                 .add(entry.key.len() + entry.value.len()),
             Some(Ok(Part::Usage(_))) => self
                 .stopwatch
-                .stop(&self.store.link, &self.store.meters.questions),
+                .stop(&self.store.link, &self.store.meters.round_trips),
             Some(Err(error @ kv::Error::Store(Failure::Damaged(_) | Failure::Stuck { .. }))) => {
-                self.store.link.alarms.note_damage(error);
+                self.store.link.alarms.note_corruption(error);
             }
             _ => {}
         }
@@ -198,8 +198,8 @@ impl Store {
         }
     }
 
-    fn asked<'a>(&'a self, answer: Answer, lanes: [Option<SemaphorePermit<'a>>; 2]) -> Asked<'a> {
-        Asked {
+    fn in_flight<'a>(&'a self, answer: Answer, lanes: [Option<SemaphorePermit<'a>>; 2]) -> InFlight<'a> {
+        InFlight {
             answer,
             store: self,
             stopwatch: Stopwatch::start(&self.link),
@@ -213,44 +213,47 @@ impl Store {
         account: &'a Account,
         lanes: Lanes,
         send: impl FnOnce(&Connection) -> Answer,
-    ) -> Asked<'a> {
+    ) -> InFlight<'a> {
         let lanes = self.take_lane(account, lanes).await;
-        self.asked(send(&*self.link.connection().await), lanes)
+        self.in_flight(send(&*self.link.connection().await), lanes)
     }
 
     /// Waits for a lane, and sends a request with the requester's stamp.
-    pub(crate) async fn ask<'a>(
+    pub(crate) async fn begin_stamped<'a>(
         &'a self,
-        asker: Asker<'a>,
+        requester: Requester<'a>,
         lanes: Lanes,
-        question: Question<'_>,
-    ) -> Result<Asked<'a>> {
-        let lanes = self.take_lane(asker.account, lanes).await;
-        self.send(asker, lanes, question).await
+        request: StoreRequest<'_>,
+    ) -> Result<InFlight<'a>> {
+        let lanes = self.take_lane(requester.account, lanes).await;
+        self.send(requester, lanes, request).await
     }
 
     async fn send<'a>(
         &'a self,
-        asker: Asker<'a>,
+        requester: Requester<'a>,
         lanes: [Option<SemaphorePermit<'a>>; 2],
-        question: Question<'_>,
-    ) -> Result<Asked<'a>> {
+        request: StoreRequest<'_>,
+    ) -> Result<InFlight<'a>> {
         let store = self.link.connection().await;
-        if asker.stamp.is_some_and(|stamp| stamp.mount != store.own_lease()) {
+        if requester
+            .stamp
+            .is_some_and(|stamp| stamp.mount != store.own_lease())
+        {
             return Err(Error::Outdated);
         }
-        let answer = match (question, asker.stamp.and_then(|stamp| stamp.version)) {
-            (Question::Request(request), None) => store.send(request),
-            (Question::Request(request), Some(version)) => store.send_if(version, request),
-            (Question::Extension(request), None) => store.send_extension(request),
-            (Question::Extension(request), Some(version)) => store.send_extension_if(version, request),
+        let answer = match (request, requester.stamp.and_then(|stamp| stamp.version)) {
+            (StoreRequest::Request(request), None) => store.send(request),
+            (StoreRequest::Request(request), Some(version)) => store.send_if(version, request),
+            (StoreRequest::Extension(request), None) => store.send_extension(request),
+            (StoreRequest::Extension(request), Some(version)) => store.send_extension_if(version, request),
         };
-        Ok(self.asked(answer, lanes))
+        Ok(self.in_flight(answer, lanes))
     }
 
     pub(crate) async fn txn(
         &self,
-        asker: Asker<'_>,
+        requester: Requester<'_>,
         compares: &[kv::Compare<'_>],
         lists: [&[Op<'_>]; 2],
     ) -> Result<Reply> {
@@ -266,13 +269,13 @@ impl Store {
                 .any(|op| !matches!(op, Op::Range(_)))
         };
         let proposal = (changes(true) || changes(false)).then(|| Proposal::begin(&self.meters));
-        let (account, asked) = (
-            asker.account,
-            self.ask(asker, Lanes::Ordinary, Question::Request(&request))
+        let (account, in_flight) = (
+            requester.account,
+            self.begin_stamped(requester, Lanes::Ordinary, StoreRequest::Request(&request))
                 .await?,
         );
         let bytes = self.count_sent(&request);
-        let reply = self.collect(account, asked, changes).await;
+        let reply = self.collect(account, in_flight, changes).await;
         if let Some(mut proposal) = proposal {
             proposal.is_answered = !matches!(
                 reply,
@@ -287,7 +290,7 @@ impl Store {
         if reply.as_ref().is_ok_and(has_put) {
             self.link.alarms.note_put(bytes);
         }
-        self.heed_refusal(account, reply, bytes).await
+        self.handle_rejection(account, reply, bytes).await
     }
 
     /// Adds a request to the traffic metric, and returns its encoded length.
@@ -298,7 +301,7 @@ impl Store {
     }
 
     /// Logs an oversized request, and raises the NOSPACE alarm if the store is full.
-    async fn heed_refusal(
+    async fn handle_rejection(
         &self,
         account: &Arc<Account>,
         reply: Result<Reply>,
@@ -320,28 +323,39 @@ impl Store {
         reply
     }
 
-    pub(crate) async fn control(&self, asker: Asker<'_>, lanes: Lanes, control: Control) -> Result<Reply> {
-        let asked = self
-            .ask(asker, lanes, Question::Request(&Request::Control(control)))
+    pub(crate) async fn control(
+        &self,
+        requester: Requester<'_>,
+        lanes: Lanes,
+        control: Control,
+    ) -> Result<Reply> {
+        let in_flight = self
+            .begin_stamped(
+                requester,
+                lanes,
+                StoreRequest::Request(&Request::Control(control)),
+            )
             .await?;
-        self.collect(asker.account, asked, |_| false).await
+        self.collect(requester.account, in_flight, |_| false).await
     }
 
     pub(crate) async fn extension(
         &self,
-        asker: Asker<'_>,
+        requester: Requester<'_>,
         lanes: Lanes,
         extension: Extension<'_>,
     ) -> Result<Reply> {
-        let asked = self.ask(asker, lanes, Question::Extension(&extension)).await?;
-        let reply = self.collect(asker.account, asked, |_| false).await;
-        self.heed_refusal(asker.account, reply, 0).await
+        let in_flight = self
+            .begin_stamped(requester, lanes, StoreRequest::Extension(&extension))
+            .await?;
+        let reply = self.collect(requester.account, in_flight, |_| false).await;
+        self.handle_rejection(requester.account, reply, 0).await
     }
 
     /// Queries the leader for its revision and space usage.
-    pub(crate) async fn usage(&self, asker: impl Into<Asker<'_>>) -> Result<(u64, Usage)> {
+    pub(crate) async fn usage(&self, requester: impl Into<Requester<'_>>) -> Result<(u64, Usage)> {
         let reply = self
-            .control(asker.into(), Lanes::Ordinary, Control::Usage)
+            .control(requester.into(), Lanes::Ordinary, Control::Usage)
             .await?;
         Ok((reply.revision, self.note_usage(&reply)?))
     }
@@ -354,13 +368,13 @@ impl Store {
     }
 
     /// `None` if the leader has a release before 0.4.0.
-    async fn status(&self, asker: Asker<'_>) -> Result<Option<StoreStatus>> {
-        let reply = match self.extension(asker, Lanes::Urgent, Extension::Status).await {
-            Err(Error::Invalid(_)) => self.control(asker, Lanes::Urgent, Control::Usage).await,
+    async fn status(&self, requester: Requester<'_>) -> Result<Option<StoreStatus>> {
+        let reply = match self.extension(requester, Lanes::Urgent, Extension::Status).await {
+            Err(Error::Invalid(_)) => self.control(requester, Lanes::Urgent, Control::Usage).await,
             reply => reply,
         }?;
         let decode = |entry: &Entry| StoreStatus::decode(&entry.value).ok_or(kv::Error::BadAnswer);
-        let status = reply.loose.first().map(decode).transpose()?;
+        let status = reply.pending_entries.first().map(decode).transpose()?;
         self.link.alarms.note_status(status);
         let dropped: u64 = status.map_or(0, |status| status.young_revisions_dropped);
         self.young_revisions_dropped.store(dropped, Ordering::Relaxed);
@@ -371,8 +385,8 @@ impl Store {
     pub(crate) async fn probe(&self, account: &Arc<Account>) -> Result<()> {
         let read = async {
             let one = [Op::Range(Range::of(Keys::One(b"\0health")))];
-            let asked = self.begin(account, Lanes::Urgent, |store| store.send(&Request::of(&one)));
-            self.collect(account, asked.await, |_| false).await
+            let in_flight = self.begin(account, Lanes::Urgent, |store| store.send(&Request::of(&one)));
+            self.collect(account, in_flight.await, |_| false).await
         };
         tokio::try_join!(read, self.status(account.into())).map(drop)
     }
@@ -381,7 +395,7 @@ impl Store {
     async fn collect(
         &self,
         account: &Arc<Account>,
-        mut asked: Asked<'_>,
+        mut in_flight: InFlight<'_>,
         changes: impl Fn(bool) -> bool,
     ) -> Result<Reply> {
         let mut reply = Reply {
@@ -389,21 +403,21 @@ impl Store {
             succeeded: false,
             results: Vec::new(),
             leases: Vec::new(),
-            loose: Vec::new(),
+            pending_entries: Vec::new(),
             usage: None,
-            claim: account.open(Resource::AnswerBytes),
+            claim: account.open(Resource::ResponseBytes),
         };
-        while let Some(part) = asked.next().await {
+        while let Some(part) = in_flight.next().await {
             if matches!(part, Ok(Part::Outcome { succeeded, .. }) if changes(succeeded)) {
-                asked.stopwatch.stop(&self.link, &self.meters.changes);
+                in_flight.stopwatch.stop(&self.link, &self.meters.changes);
             }
-            let taken = part.map_err(Error::from).and_then(|part| reply.take(part));
+            let taken = part.map_err(Error::from).and_then(|part| reply.add_part(part));
             match taken {
                 // The write was applied, but clients take these errors to mean that it was not.
                 Err(Error::TooManyRequests | Error::Compacted(_) | Error::Outdated)
                     if reply.revision > 0 && changes(reply.succeeded) =>
                 {
-                    return Err(Error::AnswerLost);
+                    return Err(Error::ResponseLost);
                 }
                 taken => taken?,
             }
@@ -414,16 +428,16 @@ impl Store {
 }
 
 impl Reply {
-    fn take(&mut self, part: Part) -> Result<()> {
+    fn add_part(&mut self, part: Part) -> Result<()> {
         match part {
             Part::Outcome { revision, succeeded } => (self.revision, self.succeeded) = (revision, succeeded),
             Part::Entry(_, entry) => {
                 self.claim
                     .grow(size_of::<Entry>() + entry.key.len() + entry.value.len())?;
-                self.loose.push(entry);
+                self.pending_entries.push(entry);
             }
-            Part::Done { count, more } => self.results.push(Found {
-                entries: std::mem::take(&mut self.loose),
+            Part::Done { count, more } => self.results.push(OpResult {
+                entries: std::mem::take(&mut self.pending_entries),
                 count,
                 more,
             }),

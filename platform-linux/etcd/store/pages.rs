@@ -9,7 +9,7 @@ use std::sync::{MutexGuard, PoisonError};
 use ostrakon_linux::kv::{self, Detail, Keys, Op, Part, Range, Request, Role, Watch};
 
 use super::bookmarks::{Bookmark, Bookmarks, Epoch};
-use super::{Asker, Lanes, Question, Reply, Store};
+use super::{Lanes, Reply, Requester, Store, StoreRequest};
 use crate::error::{Error, Result};
 
 /// A bookmark is useless if more keys than this lie between it and the page.
@@ -28,15 +28,15 @@ fn is_worth_updating(mark: &Bookmark, revision: u64) -> bool {
 
 impl Store {
     /// Equivalent to a transaction of this range and an unlimited count of the same range.
-    pub(crate) async fn page(&self, asker: Asker<'_>, page: Range<'_>) -> Result<Reply> {
+    pub(crate) async fn page(&self, requester: Requester<'_>, page: Range<'_>) -> Result<Reply> {
         let (start, end) = match page.keys {
             Keys::Between(start, end) if start < end => (start, Some(end)),
             Keys::From(start) => (start, None),
-            keys => return self.read_and_count(asker, page, keys, 0).await,
+            keys => return self.read_and_count(requester, page, keys, 0).await,
         };
         let epoch = self.link.epoch();
         let derived = match epoch.and_then(|epoch| self.nearest(epoch, (start, end), page.revision)) {
-            Some(mark) => match self.page_after(asker, page, &mark).await {
+            Some(mark) => match self.page_after(requester, page, &mark).await {
                 // These errors may come from using the bookmark, so fall back to a full count.
                 Err(Error::Compacted(_) | Error::Corrupt | Error::TooManyRequests) => None,
                 derived => derived?,
@@ -45,7 +45,7 @@ impl Store {
         };
         let reply = match derived.filter(|_| self.link.epoch() == epoch) {
             Some(reply) => reply,
-            None => self.read_and_count(asker, page, page.keys, 0).await?,
+            None => self.read_and_count(requester, page, page.keys, 0).await?,
         };
         if let (Some(epoch), [found, all]) = (epoch, &reply.results[..])
             && found.more
@@ -89,7 +89,7 @@ impl Store {
 
     async fn read_and_count(
         &self,
-        asker: Asker<'_>,
+        requester: Requester<'_>,
         page: Range<'_>,
         keys: Keys<'_>,
         limit: u64,
@@ -100,19 +100,26 @@ impl Store {
             detail: Detail::Count,
             ..page
         };
-        let reply = self.txn(asker, &[], [&[page, count].map(Op::Range), &[]]).await?;
+        let reply = self
+            .txn(requester, &[], [&[page, count].map(Op::Range), &[]])
+            .await?;
         let counted = reply.results.last().map_or(0, |counted| counted.count);
         self.meters.counted_keys.add(counted as usize);
         Ok(reply)
     }
 
     /// `None` if the bookmark turns out to be too far away.
-    async fn page_after(&self, asker: Asker<'_>, page: Range<'_>, mark: &Bookmark) -> Result<Option<Reply>> {
+    async fn page_after(
+        &self,
+        requester: Requester<'_>,
+        page: Range<'_>,
+        mark: &Bookmark,
+    ) -> Result<Option<Reply>> {
         let (Keys::Between(start, _) | Keys::From(start)) = page.keys else {
             return Ok(None);
         };
         let mut reply = self
-            .read_and_count(asker, page, Keys::Between(&mark.key, start), GAP_KEYS_MAX)
+            .read_and_count(requester, page, Keys::Between(&mark.key, start), GAP_KEYS_MAX)
             .await?;
         let revision = revision_read(&page, &reply);
         let [found, gap] = &mut reply.results[..] else {
@@ -123,7 +130,7 @@ impl Store {
         } else if gap.more {
             None
         } else {
-            let from_mark = self.count_at(asker, mark, revision).await?;
+            let from_mark = self.count_at(requester, mark, revision).await?;
             from_mark.and_then(|count| count.checked_sub(gap.count))
         };
         let Some(count) = count else { return Ok(None) };
@@ -132,7 +139,12 @@ impl Store {
     }
 
     /// A bookmark's count at its own revision or a later one. `None` if counting again is cheaper.
-    async fn count_at(&self, asker: Asker<'_>, mark: &Bookmark, revision: u64) -> Result<Option<u64>> {
+    async fn count_at(
+        &self,
+        requester: Requester<'_>,
+        mark: &Bookmark,
+        revision: u64,
+    ) -> Result<Option<u64>> {
         if revision == mark.revision {
             return Ok(Some(mark.count));
         } else if !is_worth_updating(mark, revision) {
@@ -147,7 +159,7 @@ impl Store {
             previous: false,
         });
         let mut changes = self
-            .ask(asker, Lanes::Ordinary, Question::Request(&watch))
+            .begin_stamped(requester, Lanes::Ordinary, StoreRequest::Request(&watch))
             .await?;
         let (mut count, mut cost) = (mark.count, 0);
         while cost < mark.count {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ostrakon_linux::kv::{Extension, LeaseId, TOKENS_SLOT, USERS_SLOT};
 
-use super::{Asker, Lanes, Store};
+use super::{Lanes, Requester, Store};
 use crate::error::{Error, Result};
 use crate::limits::Account;
 
@@ -22,22 +22,22 @@ pub(crate) enum Slot {
 
 /// A version of the private values. A request with a stamp is executed only while that version is current.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(crate) struct Stamp {
+pub(crate) struct MetadataStamp {
     /// Identifies the connection, because the store may be upgraded or replaced between two connections.
     pub(super) mount: LeaseId,
     /// `None` in a store of format 2.
     pub(super) version: Option<u64>,
 }
 
-impl Stamp {
+impl MetadataStamp {
     pub(crate) const fn has_values(self) -> bool {
         self.version.is_some()
     }
 }
 
 /// A consistent snapshot of the private values. A corrupt value is `None`.
-pub(crate) struct Private {
-    pub(crate) stamp: Stamp,
+pub(crate) struct PrivateValues {
+    pub(crate) stamp: MetadataStamp,
     pub(crate) is_guarded: bool,
     pub(crate) users: Option<Bytes>,
     pub(crate) members: Option<Bytes>,
@@ -46,16 +46,16 @@ pub(crate) struct Private {
 
 impl Store {
     /// The current stamp, and whether the store is guarded.
-    pub(crate) async fn stamp(&self, account: &Arc<Account>) -> Result<(Stamp, bool)> {
+    pub(crate) async fn stamp(&self, account: &Arc<Account>) -> Result<(MetadataStamp, bool)> {
         let mount = self.link.connection().await.own_lease();
-        let asker = Asker {
+        let requester = Requester {
             account,
-            stamp: Some(Stamp { mount, version: None }),
+            stamp: Some(MetadataStamp { mount, version: None }),
         };
-        let status = self.status(asker).await?;
+        let status = self.status(requester).await?;
         let version = status.and_then(|status| status.private_version);
         Ok((
-            Stamp { mount, version },
+            MetadataStamp { mount, version },
             status.is_some_and(|status| status.is_guarded),
         ))
     }
@@ -64,19 +64,19 @@ impl Store {
     pub(crate) async fn private(
         &self,
         account: &Arc<Account>,
-        stamp: Stamp,
+        stamp: MetadataStamp,
         is_guarded: bool,
-    ) -> Result<Private> {
-        let asker = Asker {
+    ) -> Result<PrivateValues> {
+        let requester = Requester {
             account,
             stamp: Some(stamp),
         };
         let (users, members, tokens) = tokio::try_join!(
-            self.value(asker, Slot::Users),
-            self.value(asker, Slot::Members),
-            self.value(asker, Slot::Tokens)
+            self.value(requester, Slot::Users),
+            self.value(requester, Slot::Members),
+            self.value(requester, Slot::Tokens)
         )?;
-        Ok(Private {
+        Ok(PrivateValues {
             stamp,
             is_guarded,
             users,
@@ -85,27 +85,31 @@ impl Store {
         })
     }
 
-    async fn value(&self, asker: Asker<'_>, slot: Slot) -> Result<Option<Bytes>> {
-        if !asker.stamp.is_some_and(Stamp::has_values) {
+    async fn value(&self, requester: Requester<'_>, slot: Slot) -> Result<Option<Bytes>> {
+        if !requester.stamp.is_some_and(MetadataStamp::has_values) {
             return Ok(Some(Bytes::new()));
         }
         match self
-            .extension(asker, Lanes::Urgent, Extension::GetPrivate { slot: slot as u8 })
+            .extension(
+                requester,
+                Lanes::Urgent,
+                Extension::GetPrivate { slot: slot as u8 },
+            )
             .await
         {
             Err(Error::Corrupt) => Ok(None),
             reply => Ok(Some(
                 reply?
-                    .loose
+                    .pending_entries
                     .pop()
                     .map_or_else(Bytes::new, |entry| entry.value.into()),
             )),
         }
     }
 
-    pub(crate) async fn set_private(&self, asker: Asker<'_>, slot: Slot, value: &[u8]) -> Result<()> {
+    pub(crate) async fn set_private(&self, requester: Requester<'_>, slot: Slot, value: &[u8]) -> Result<()> {
         self.change_private(
-            asker,
+            requester,
             Extension::SetPrivate {
                 slot: slot as u8,
                 value,
@@ -114,14 +118,14 @@ impl Store {
         .await
     }
 
-    pub(crate) async fn set_guard(&self, asker: Asker<'_>, is_guarded: bool) -> Result<()> {
-        self.change_private(asker, Extension::Guard(is_guarded)).await
+    pub(crate) async fn set_guard(&self, requester: Requester<'_>, is_guarded: bool) -> Result<()> {
+        self.change_private(requester, Extension::Guard(is_guarded)).await
     }
 
-    async fn change_private(&self, asker: Asker<'_>, change: Extension<'_>) -> Result<()> {
-        if !asker.stamp.is_some_and(Stamp::has_values) {
+    async fn change_private(&self, requester: Requester<'_>, change: Extension<'_>) -> Result<()> {
+        if !requester.stamp.is_some_and(MetadataStamp::has_values) {
             return Err(Error::OldFormat);
         }
-        self.extension(asker, Lanes::Ordinary, change).await.map(drop)
+        self.extension(requester, Lanes::Ordinary, change).await.map(drop)
     }
 }

@@ -61,7 +61,7 @@ impl Span {
     }
 
     /// A prefix that all keys in the span share.
-    pub(crate) fn stem(&self) -> &[u8] {
+    pub(crate) fn common_prefix(&self) -> &[u8] {
         match self {
             Self::One(key) => key,
             Self::Between(start, end) if above_prefix(start).is_some_and(|above| above == end) => start,
@@ -117,7 +117,7 @@ mod tests {
                 span.keys().contains(&key),
                 key >= start && (end == NO_END || key < end)
             );
-            assert!(!span.keys().contains(&key) || key.starts_with(span.stem()));
+            assert!(!span.keys().contains(&key) || key.starts_with(span.common_prefix()));
             assert_eq!(
                 Span::new(start.clone(), Bytes::new(), KEY_BYTES_MAX)
                     .keys()

@@ -19,13 +19,13 @@ use tokio_rustls::rustls::{self, ConfigBuilder, ServerConfig, SupportedCipherSui
 use tokio_rustls::server::TlsStream;
 
 use super::clients::{Verifier, common_name};
-use super::{HTTP2, Named, ciphers, explain};
-use crate::log::Seldom;
+use super::{HTTP2, TlsFile, ciphers, explain};
+use crate::log::RateLimitedLog;
 
 const HTTP1: &[u8] = b"http/1.1";
 
-static BAD_CERTIFICATE: Seldom = Seldom::new();
-static NO_HANDSHAKE: Seldom = Seldom::new();
+static BAD_CERTIFICATE: RateLimitedLog = RateLimitedLog::new();
+static NO_HANDSHAKE: RateLimitedLog = RateLimitedLog::new();
 
 /// Whether `name` is Go's name for the suite.
 fn is_named(suite: &SupportedCipherSuite, name: &str) -> bool {
@@ -72,8 +72,8 @@ fn allowed_ciphers(names: &[String]) -> Result<CryptoProvider, String> {
 }
 
 /// The parsed TLS options, from which the configuration is rebuilt on each reload.
-struct Recipe {
-    begun: ConfigBuilder<ServerConfig, WantsVerifier>,
+struct TlsOptions {
+    builder: ConfigBuilder<ServerConfig, WantsVerifier>,
     cert: PathBuf,
     key: PathBuf,
     authorities: Option<PathBuf>,
@@ -83,9 +83,9 @@ struct Recipe {
 }
 
 /// Each file's inode, size and ctime, to detect changes.
-type Stamps = Vec<Option<(u64, u64, i64, i64)>>;
+type FileStamps = Vec<Option<(u64, u64, i64, i64)>>;
 
-impl Recipe {
+impl TlsOptions {
     fn new(settings: &Settings, cert: PathBuf, key: PathBuf) -> Result<Self, String> {
         let allowed = settings.tls_min_version..=settings.tls_max_version;
         let versions = [(TlsVersion::V13, &TLS13), (TlsVersion::V12, &TLS12)].into_iter();
@@ -94,8 +94,8 @@ impl Recipe {
                 .filter(|(name, _)| allowed.contains(name))
                 .map(|(_, version)| version),
         );
-        let begun = ServerConfig::builder_with_provider(allowed_ciphers(&settings.cipher_suites)?.into());
-        let begun = begun.with_protocol_versions(&versions).map_err(
+        let builder = ServerConfig::builder_with_provider(allowed_ciphers(&settings.cipher_suites)?.into());
+        let builder = builder.with_protocol_versions(&versions).map_err(
             |_| "--cipher-suites leaves no suite for TLS 1.2. Add one with ECDHE and GCM, or allow TLS 1.3",
         )?;
         let hostname = |name: &String| {
@@ -107,7 +107,7 @@ impl Recipe {
             })
         };
         Ok(Self {
-            begun,
+            builder,
             cert,
             key,
             authorities: settings.trusted_ca_file.clone(),
@@ -121,7 +121,7 @@ impl Recipe {
         })
     }
 
-    fn stamps(&self) -> Stamps {
+    fn stamps(&self) -> FileStamps {
         let stamp = |path: &PathBuf| {
             path.metadata()
                 .ok()
@@ -135,25 +135,28 @@ impl Recipe {
         let Some(path) = &self.authorities else {
             return Ok(WebPkiClientVerifier::no_client_auth());
         };
-        let file = Named("--trusted-ca-file", path);
+        let file = TlsFile("--trusted-ca-file", path);
         let mut verifier =
-            Verifier::trusting(file.certificates()?).map_err(|error| file.fault(explain(&error)))?;
+            Verifier::trusting(file.certificates()?).map_err(|error| file.error(explain(&error)))?;
         if let Some(path) = &self.revoked {
-            verifier.revoked = Named("--client-crl-file", path).revoked()?;
+            verifier.revoked = TlsFile("--client-crl-file", path).revoked()?;
         }
         (verifier.hostnames, verifier.common_names) = (self.hostnames.clone(), self.common_names.clone());
         Ok(Arc::new(verifier))
     }
 
     fn read(&self) -> Result<TlsAcceptor, String> {
-        let (cert, key) = (Named("--cert-file", &self.cert), Named("--key-file", &self.key));
-        let builder = self.begun.clone().with_client_cert_verifier(self.verifier()?);
+        let (cert, key) = (
+            TlsFile("--cert-file", &self.cert),
+            TlsFile("--key-file", &self.key),
+        );
+        let builder = self.builder.clone().with_client_cert_verifier(self.verifier()?);
         let mut config = builder
             .with_single_cert(cert.certificates()?, key.key()?)
             .map_err(|error| {
                 format!(
                     "{} (with --key-file {})",
-                    cert.fault(explain(&error)),
+                    cert.error(explain(&error)),
                     self.key.display()
                 )
             })?;
@@ -164,8 +167,8 @@ impl Recipe {
 
 /// Reads its files again when they change, so that a renewed certificate needs no restart.
 pub(crate) struct Acceptor {
-    recipe: Recipe,
-    loaded: Mutex<(Stamps, TlsAcceptor)>,
+    options: TlsOptions,
+    loaded: Mutex<(FileStamps, TlsAcceptor)>,
 }
 
 impl Acceptor {
@@ -174,16 +177,16 @@ impl Acceptor {
         let Some((cert, key)) = settings.cert_file.clone().zip(settings.key_file.clone()) else {
             return Ok(None);
         };
-        let recipe = Recipe::new(settings, cert, key)?;
-        let loaded = Mutex::new((recipe.stamps(), recipe.read()?));
-        Ok(Some(Arc::new(Self { recipe, loaded })))
+        let options = TlsOptions::new(settings, cert, key)?;
+        let loaded = Mutex::new((options.stamps(), options.read()?));
+        Ok(Some(Arc::new(Self { options, loaded })))
     }
 
     fn current(&self) -> TlsAcceptor {
         let (stamps, acceptor) = &mut *self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
-        let now = self.recipe.stamps();
+        let now = self.options.stamps();
         if std::mem::replace(stamps, now.clone()) != now {
-            match self.recipe.read() {
+            match self.options.read() {
                 Ok(renewed) => {
                     *acceptor = renewed;
                     log("the certificates were read again");
@@ -202,8 +205,8 @@ impl Acceptor {
     ) -> Option<(TlsStream<S>, Option<String>)> {
         let error = match self.current().accept(socket).await {
             Ok(stream) => {
-                let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-                let name = shown.and_then(common_name);
+                let presented = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+                let name = presented.and_then(common_name);
                 return Some((stream, name));
             }
             Err(error) => error,

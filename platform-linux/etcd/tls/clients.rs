@@ -27,7 +27,7 @@ use x509_parser::x509::X509Version;
 #[derive(Debug)]
 pub(super) struct Verifier {
     /// The standard verifier, with the trusted certificates that are CAs. `None` if there are none.
-    of_the_web: Option<Arc<dyn ClientCertVerifier>>,
+    webpki: Option<Arc<dyn ClientCertVerifier>>,
     subjects: Vec<DistinguishedName>,
     trusted: Vec<CertificateDer<'static>>,
     pub(super) revoked: HashSet<Vec<u8>>,
@@ -57,7 +57,7 @@ fn refused(why: &str) -> Error {
 }
 
 /// Checks the validity period, extended key usage and critical extensions, but not the signature.
-fn examine(certificate: &X509Certificate<'_>, now: UnixTime) -> Result<(), Error> {
+fn check_usable(certificate: &X509Certificate<'_>, now: UnixTime) -> Result<(), Error> {
     let now = ASN1Time::from_timestamp(now.as_secs() as i64).map_err(|_| Error::FailedToGetCurrentTime)?;
     let purposes = certificate
         .extended_key_usage()
@@ -113,7 +113,7 @@ impl Verifier {
             }
         }
         Ok(Self {
-            of_the_web: WebPkiClientVerifier::builder_with_provider(authorities.into(), super::ciphers())
+            webpki: WebPkiClientVerifier::builder_with_provider(authorities.into(), super::ciphers())
                 .build()
                 .ok(),
             subjects,
@@ -126,22 +126,27 @@ impl Verifier {
     }
 
     /// `None` unless the certificate or its direct issuer is in the trusted file.
-    fn verify_without_chain(&self, shown: &CertificateDer<'_>, now: UnixTime) -> Option<Result<(), Error>> {
-        let certificate = parse(shown).ok()?;
-        if self.trusted.contains(shown) {
-            return Some(examine(&certificate, now));
+    fn verify_without_chain(
+        &self,
+        presented: &CertificateDer<'_>,
+        now: UnixTime,
+    ) -> Option<Result<(), Error>> {
+        let certificate = parse(presented).ok()?;
+        if self.trusted.contains(presented) {
+            return Some(check_usable(&certificate, now));
         }
         let trusted = self.trusted.iter().filter_map(|authority| parse(authority).ok());
         let signers = trusted.filter(|authority| has_signed(authority, &certificate));
         let best = signers
-            .map(|authority| examine(&authority, now))
+            .map(|authority| check_usable(&authority, now))
             .min_by_key(Result::is_err)?;
-        Some(best.and_then(|()| examine(&certificate, now)))
+        Some(best.and_then(|()| check_usable(&certificate, now)))
     }
 
-    fn is_for_allowed_host(&self, shown: &CertificateDer<'_>) -> bool {
+    fn is_for_allowed_host(&self, presented: &CertificateDer<'_>) -> bool {
         let is_for = |name| {
-            ParsedCertificate::try_from(shown).is_ok_and(|parsed| verify_server_name(&parsed, name).is_ok())
+            ParsedCertificate::try_from(presented)
+                .is_ok_and(|parsed| verify_server_name(&parsed, name).is_ok())
         };
         self.hostnames.is_empty() || self.hostnames.iter().any(is_for)
     }
@@ -154,29 +159,29 @@ impl ClientCertVerifier for Verifier {
 
     fn verify_client_cert(
         &self,
-        shown: &CertificateDer<'_>,
+        presented: &CertificateDer<'_>,
         chain: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         let chained = self
-            .of_the_web
+            .webpki
             .as_ref()
-            .map(|verifier| verifier.verify_client_cert(shown, chain, now));
+            .map(|verifier| verifier.verify_client_cert(presented, chain, now));
         if let Err(error) = chained.unwrap_or(Err(CertificateError::UnknownIssuer.into())) {
-            self.verify_without_chain(shown, now).unwrap_or(Err(error))?;
+            self.verify_without_chain(presented, now).unwrap_or(Err(error))?;
         }
         if !self.revoked.is_empty() {
-            for certificate in chain.iter().chain([shown]) {
+            for certificate in chain.iter().chain([presented]) {
                 if self.revoked.contains(&parse(certificate)?.serial.to_bytes_be()) {
                     return Err(refused("the certificate is revoked in --client-crl-file"));
                 }
             }
         }
         let is_allowed = |name| self.common_names.contains(&name);
-        if !self.common_names.is_empty() && !common_name(shown).is_some_and(is_allowed) {
+        if !self.common_names.is_empty() && !common_name(presented).is_some_and(is_allowed) {
             return Err(refused("the common name of the certificate is not in allowed-cn"));
         }
-        match self.is_for_allowed_host(shown) {
+        match self.is_for_allowed_host(presented) {
             true => Ok(ClientCertVerified::assertion()),
             false => Err(refused(
                 "the certificate has no name of --client-cert-allowed-hostname in its subjectAltName",
@@ -187,12 +192,12 @@ impl ClientCertVerifier for Verifier {
     fn verify_tls12_signature(
         &self,
         message: &[u8],
-        shown: &CertificateDer<'_>,
+        presented: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let certificate = parse(shown)?;
+        let certificate = parse(presented)?;
         if certificate.version() != X509Version::V1 {
-            return verify_tls12_signature(message, shown, signed, &self.algorithms);
+            return verify_tls12_signature(message, presented, signed, &self.algorithms);
         }
         let key = &certificate.public_key().subject_public_key.data;
         let of_scheme = self
@@ -214,12 +219,12 @@ impl ClientCertVerifier for Verifier {
     fn verify_tls13_signature(
         &self,
         message: &[u8],
-        shown: &CertificateDer<'_>,
+        presented: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let certificate = parse(shown)?;
+        let certificate = parse(presented)?;
         if certificate.version() != X509Version::V1 {
-            return verify_tls13_signature(message, shown, signed, &self.algorithms);
+            return verify_tls13_signature(message, presented, signed, &self.algorithms);
         }
         verify_tls13_signature_with_raw_key(
             message,

@@ -14,18 +14,18 @@ use super::explain;
 
 /// A file, and the option that names it.
 #[derive(Clone, Copy)]
-pub(super) struct Named<'a>(pub(super) &'static str, pub(super) &'a Path);
+pub(super) struct TlsFile<'a>(pub(super) &'static str, pub(super) &'a Path);
 
-impl Named<'_> {
-    pub(super) fn fault(self, why: impl std::fmt::Display) -> String {
+impl TlsFile<'_> {
+    pub(super) fn error(self, why: impl std::fmt::Display) -> String {
         format!("{} {}: {why}", self.0, self.1.display())
     }
 
     /// Trims each line, because PEM that was copied from YAML is indented.
     fn pem(self) -> Result<String, String> {
-        let text = read_text(self.1).map_err(|error| self.fault(error))?;
+        let text = read_text(self.1).map_err(|error| self.error(error))?;
         let text = text.ok_or_else(|| {
-            self.fault("found bytes that are no text, expected PEM. Convert DER with `openssl`")
+            self.error("found bytes that are no text, expected PEM. Convert DER with `openssl`")
         })?;
         Ok(String::from_iter(
             text.lines().flat_map(|line| [line.trim(), "\n"]),
@@ -34,19 +34,19 @@ impl Named<'_> {
 
     pub(super) fn certificates(self) -> Result<Vec<CertificateDer<'static>>, String> {
         let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(self.pem()?.as_bytes()).collect();
-        let found = found.map_err(|_| self.fault("a certificate is cut or damaged. Copy the file again"))?;
+        let found = found.map_err(|_| self.error("a certificate is cut or damaged. Copy the file again"))?;
         let none =
-            || self.fault("found no certificate, expected one that begins with -----BEGIN CERTIFICATE-----");
+            || self.error("found no certificate, expected one that begins with -----BEGIN CERTIFICATE-----");
         (!found.is_empty()).then_some(found).ok_or_else(none)
     }
 
     pub(super) fn key(self) -> Result<PrivateKeyDer<'static>, String> {
         let text = self.pem()?;
         if text.contains("BEGIN ENCRYPTED") || text.contains("4,ENCRYPTED") {
-            return Err(self.fault("the key has a password, expected none. Remove it with `openssl pkey`"));
+            return Err(self.error("the key has a password, expected none. Remove it with `openssl pkey`"));
         }
         PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|_| {
-            self.fault(
+            self.error(
                 "found no whole private key, expected one that begins like -----BEGIN PRIVATE KEY-----",
             )
         })
@@ -57,7 +57,7 @@ impl Named<'_> {
         for certificate in self.certificates()? {
             roots
                 .add(certificate)
-                .map_err(|error| self.fault(explain(&error)))?;
+                .map_err(|error| self.error(explain(&error)))?;
         }
         Ok(Arc::new(roots))
     }
@@ -65,11 +65,11 @@ impl Named<'_> {
     /// The revoked serial numbers in a CRL file. Accepts DER, which etcd uses, and PEM, which openssl writes.
     pub(super) fn revoked(self) -> Result<HashSet<Vec<u8>>, String> {
         let damaged =
-            || self.fault("found no whole list of revoked certificates, expected one as from `openssl crl`");
+            || self.error("found no whole list of revoked certificates, expected one as from `openssl crl`");
         let lists = match self.pem() {
             Ok(text) => CertificateRevocationListDer::pem_slice_iter(text.as_bytes()).collect(),
             Err(_) => Ok(vec![
-                read_bytes(self.1).map_err(|error| self.fault(error))?.into(),
+                read_bytes(self.1).map_err(|error| self.error(error))?.into(),
             ]),
         };
         let lists: Vec<_> = lists

@@ -11,7 +11,7 @@ mod files;
 use std::sync::Arc;
 
 pub(crate) use acceptor::Acceptor;
-use files::Named;
+use files::TlsFile;
 use ostrakon_linux::cli::front::Source;
 use ostrakon_linux::untrusted::printable;
 use tokio_rustls::TlsConnector;
@@ -66,13 +66,13 @@ pub(crate) fn connector(source: &Source) -> Result<Option<TlsConnector>, String>
     let builder = ClientConfig::builder_with_provider(ciphers()).with_safe_default_protocol_versions();
     let builder = builder
         .expect(HAS_VERSIONS)
-        .with_root_certificates(Named("--cacert", authorities).authorities()?);
+        .with_root_certificates(TlsFile("--cacert", authorities).authorities()?);
     let mut config = match source.cert.as_ref().zip(source.key.as_ref()) {
         None => builder.with_no_client_auth(),
         Some((cert, key)) => {
-            let cert = Named("--cert", cert);
-            let config = builder.with_client_auth_cert(cert.certificates()?, Named("--key", key).key()?);
-            config.map_err(|error| cert.fault(explain(&error)))?
+            let cert = TlsFile("--cert", cert);
+            let config = builder.with_client_auth_cert(cert.certificates()?, TlsFile("--key", key).key()?);
+            config.map_err(|error| cert.error(explain(&error)))?
         }
     };
     config.alpn_protocols = vec![HTTP2.to_vec()];

@@ -21,7 +21,7 @@ pub(crate) struct BatchSize {
 }
 
 impl BatchSize {
-    pub(crate) const USUAL: Self = Self {
+    pub(crate) const DEFAULT: Self = Self {
         revisions: 1_000,
         bytes: 1 << 20,
     };
@@ -67,7 +67,7 @@ pub(crate) struct Batch {
     /// Set after the watch has waited for memory. Its first revision may then exceed the quota.
     pub(super) overdraft: Option<OwnedMutexGuard<()>>,
     share: Option<Share>,
-    is_short: bool,
+    is_out_of_memory: bool,
 }
 
 impl Batch {
@@ -81,14 +81,14 @@ impl Batch {
             overdraft: None,
             share: None,
             claim,
-            is_short: false,
+            is_out_of_memory: false,
         }
     }
 
     /// Charges this batch to the stream's budget. The batch must still be empty.
-    pub(super) fn count_in(&mut self, backlog: &Backlog) {
+    pub(super) fn charge_to(&mut self, backlog: &Backlog) {
         self.share = Some(Share {
-            total: Arc::clone(&backlog.bytes[usize::from(self.left.bytes > BatchSize::USUAL.bytes)]),
+            total: Arc::clone(&backlog.bytes[usize::from(self.left.bytes > BatchSize::DEFAULT.bytes)]),
             total_max: self.left.bytes,
             bytes: 0,
         });
@@ -128,7 +128,7 @@ impl Batch {
             let whole = self.events.partition_point(|taken| taken.revision() < revision);
             if whole > 0 || self.overdraft.is_none() {
                 self.events.truncate(whole);
-                (self.through, self.is_short) = (revision - 1, whole == 0);
+                (self.through, self.is_out_of_memory) = (revision - 1, whole == 0);
                 return Ok(false);
             } else if self.bytes > REVISION_BYTES_MAX {
                 return Err(Error::TooManyRequests);
@@ -145,7 +145,7 @@ impl Batch {
     }
 
     /// The bytes to wait for, if there was no memory for the first revision.
-    pub(super) fn lacked_bytes(&self) -> Option<usize> {
-        self.is_short.then_some(self.bytes)
+    pub(super) fn needed_bytes(&self) -> Option<usize> {
+        self.is_out_of_memory.then_some(self.bytes)
     }
 }

@@ -5,7 +5,7 @@ use ostrakon_linux::kv::{self, Keys, Part, Request, Role, Watch};
 
 use crate::limits::Account;
 use crate::proto::{Event, EventType, KeyValue};
-use crate::store::{Asked, Lanes, Store, key_value};
+use crate::store::{InFlight, Lanes, Store, key_value};
 
 #[allow(clippy::large_enum_variant)]
 pub(super) enum Change {
@@ -15,7 +15,7 @@ pub(super) enum Change {
 }
 
 pub(super) struct Changes<'a> {
-    asked: Asked<'a>,
+    in_flight: InFlight<'a>,
     /// The previous value of the next event.
     prev_kv: Option<KeyValue>,
 }
@@ -27,10 +27,13 @@ impl<'a> Changes<'a> {
         lanes: Lanes,
         watch: Watch<'_>,
     ) -> Self {
-        let asked = store
+        let in_flight = store
             .begin(account, lanes, |store| store.send(&Request::Watch(watch)))
             .await;
-        Self { asked, prev_kv: None }
+        Self {
+            in_flight,
+            prev_kv: None,
+        }
     }
 
     pub(super) async fn of_all_keys(store: &'a Store, account: &'a Account, from: u64) -> Self {
@@ -45,7 +48,7 @@ impl<'a> Changes<'a> {
     /// Cancel-safe: nothing is lost if the future is dropped.
     pub(super) async fn next(&mut self) -> Result<Change, kv::Error> {
         loop {
-            let (kind, entry) = match self.asked.next().await.ok_or(kv::Error::BadAnswer)?? {
+            let (kind, entry) = match self.in_flight.next().await.ok_or(kv::Error::BadAnswer)?? {
                 Part::Through(revision) => return Ok(Change::Through(revision)),
                 Part::Entry(Role::Previous, entry) => {
                     self.prev_kv = Some(key_value(entry));

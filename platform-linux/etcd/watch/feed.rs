@@ -16,7 +16,7 @@ use super::WatchId;
 use super::changes::{Change, Changes};
 use super::history::History;
 use super::index::{Index, Serial};
-use super::ring::{HOLD_LOOK_INTERVAL, Ring, Wanted};
+use super::ring::{HOLD_CHECK_INTERVAL, Ring, Wanted};
 use crate::limits::Account;
 use crate::proto::Event;
 use crate::store::{Span, Store};
@@ -32,7 +32,7 @@ pub(super) struct Inbox {
     due: Mutex<BTreeMap<WatchId, u64>>,
     /// The same for the watches that read in the background. The stream need not visit them.
     pending: Mutex<BTreeMap<WatchId, u64>>,
-    pub(super) bell: Notify,
+    pub(super) wakeup: Notify,
     is_waiting: AtomicBool,
 }
 
@@ -66,13 +66,13 @@ pub(crate) struct Feed {
     store: Arc<Store>,
     pub(super) history: Arc<History>,
     account: Arc<Account>,
-    state: Mutex<State>,
+    state: Mutex<FeedState>,
     /// Wakes `shrink_ring` when the ring starts retaining events beyond its normal size.
     holding: Notify,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct State {
+pub(super) struct FeedState {
     pub(super) ring: Ring,
     /// The newest revision that has been received completely.
     pub(super) through: u64,
@@ -95,7 +95,7 @@ impl Feed {
         })
     }
 
-    pub(super) fn state(&self) -> MutexGuard<'_, State> {
+    pub(super) fn state(&self) -> MutexGuard<'_, FeedState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -110,7 +110,7 @@ impl Feed {
             let filler = tokio::spawn(async move { tokio::join!(feed.fill(), feed.shrink_ring()) });
             state.filler = Some(filler.abort_handle());
         }
-        state.settle(&interest.inbox, interest.id, interest.from);
+        state.set_position(&interest.inbox, interest.id, interest.from);
         (state.index.add(span, interest), state.newest + 1)
     }
 
@@ -119,8 +119,8 @@ impl Feed {
         state.index.remove(span, serial);
         if state.index.is_empty() {
             state.filler.iter().for_each(AbortHandle::abort);
-            state.ring_bells();
-            *state = State::default();
+            state.wake_streams();
+            *state = FeedState::default();
         }
     }
 
@@ -128,7 +128,7 @@ impl Feed {
         loop {
             self.holding.notified().await;
             while self.state().shrink_ring() {
-                tokio::time::sleep(HOLD_LOOK_INTERVAL).await;
+                tokio::time::sleep(HOLD_CHECK_INTERVAL).await;
             }
         }
     }
@@ -168,7 +168,7 @@ impl Feed {
     }
 }
 
-impl State {
+impl FeedState {
     fn push(&mut self, event: Event) {
         let revision = event.revision();
         self.advance(revision - 1);
@@ -176,11 +176,11 @@ impl State {
         let mut wanted = Wanted::Nothing;
         for interest in self
             .index
-            .concerned_by(&event.kv.key)
+            .matching(&event.kv.key)
             .filter(|interest| interest.from <= revision)
         {
             interest.inbox.due().entry(interest.id).or_insert(revision);
-            enlist(&mut self.waiting, &interest.inbox);
+            add_waiter(&mut self.waiting, &interest.inbox);
             wanted = wanted.max(if interest.previous {
                 Wanted::WithPrevious
             } else {
@@ -201,14 +201,14 @@ impl State {
     fn advance(&mut self, revision: u64) {
         if revision > self.through {
             (self.through, self.newest) = (revision, self.newest.max(revision));
-            self.ring_bells();
+            self.wake_streams();
         }
     }
 
-    fn ring_bells(&mut self) {
+    fn wake_streams(&mut self) {
         for inbox in self.waiting.drain(..) {
             inbox.is_waiting.store(false, Ordering::Relaxed);
-            inbox.bell.notify_one();
+            inbox.wakeup.notify_one();
         }
     }
 
@@ -226,33 +226,33 @@ impl State {
                 .due()
                 .entry(interest.id)
                 .or_insert(interest.from.max(self.through + 1));
-            enlist(&mut self.waiting, &interest.inbox);
+            add_waiter(&mut self.waiting, &interest.inbox);
         }
         self.ring = Ring::from_revision(revision + 1);
         self.advance(revision);
     }
 
     /// Records that a watch has read all revisions below `next`.
-    pub(super) fn settle(&self, inbox: &Inbox, id: WatchId, next: u64) {
+    pub(super) fn set_position(&self, inbox: &Inbox, id: WatchId, next: u64) {
         match next > self.newest {
             true => inbox.due().remove(&id),
             false => inbox.due().insert(id, next),
         };
     }
 
-    pub(super) fn ring_at_next_revision(&mut self, inbox: &Arc<Inbox>) {
-        enlist(&mut self.waiting, inbox);
+    pub(super) fn wake_at_next_revision(&mut self, inbox: &Arc<Inbox>) {
+        add_waiter(&mut self.waiting, inbox);
     }
 
     /// Forgets a stream that has ended.
-    pub(super) fn dismiss(&mut self, inbox: &Arc<Inbox>) {
+    pub(super) fn remove_waiter(&mut self, inbox: &Arc<Inbox>) {
         if inbox.is_waiting.load(Ordering::Relaxed) {
             self.waiting.retain(|other| !Arc::ptr_eq(other, inbox));
         }
     }
 }
 
-fn enlist(waiting: &mut Vec<Arc<Inbox>>, inbox: &Arc<Inbox>) {
+fn add_waiter(waiting: &mut Vec<Arc<Inbox>>, inbox: &Arc<Inbox>) {
     if !inbox.is_waiting.swap(true, Ordering::Relaxed) {
         waiting.push(Arc::clone(inbox));
     }
@@ -277,8 +277,8 @@ mod tests {
     }
 
     /// A feed at revision 1, with a watch of the key `a` from each of these revisions.
-    fn feed(starts: &[u64]) -> (State, Arc<Inbox>) {
-        let (mut state, inbox) = (State::default(), Arc::<Inbox>::default());
+    fn feed(starts: &[u64]) -> (FeedState, Arc<Inbox>) {
+        let (mut state, inbox) = (FeedState::default(), Arc::<Inbox>::default());
         state.skip_to(1);
         for (&from, id) in starts.iter().zip(0..) {
             state.index.add(

@@ -47,7 +47,7 @@ impl Member {
 
 /// How the remaining members continue after a scan has stopped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Continue {
+pub(super) enum Resume {
     Together,
     /// On either side of a busy gap, or of the key with the largest unwanted event.
     AroundWaste,
@@ -144,7 +144,7 @@ impl Group {
     }
 
     /// Adds an event to the matching members' batches. `Break` ends this scan.
-    pub(super) fn take(&mut self, event: &Event) -> ControlFlow<Continue> {
+    pub(super) fn handle_event(&mut self, event: &Event) -> ControlFlow<Resume> {
         let revision = event.revision();
         self.scanned += revision.saturating_sub(self.revision).max(1);
         if revision > self.last {
@@ -152,13 +152,13 @@ impl Group {
         } else if std::mem::replace(&mut self.revision, revision) < revision {
             if self.unfinished <= self.members.len() / 2 {
                 // Restart, because the remaining members may need a much narrower range.
-                return ControlFlow::Break(Continue::Together);
+                return ControlFlow::Break(Resume::Together);
             } else if self.is_wasteful() {
-                return ControlFlow::Break(Continue::AroundWaste);
+                return ControlFlow::Break(Resume::AroundWaste);
             }
         }
         let mut wasted_bytes = event.bytes();
-        for &number in self.index.concerned_by(&event.kv.key) {
+        for &number in self.index.matching(&event.kv.key) {
             let slot = &mut self.members[number];
             let Some(member) = slot.as_mut().filter(|member| member.from <= revision) else {
                 continue;
@@ -172,7 +172,7 @@ impl Group {
         }
         if wasted_bytes > 0 && self.is_in_busy_gap(&event.kv.key) {
             self.largest_waste.1 = event.kv.key.clone();
-            return ControlFlow::Break(Continue::AroundWaste);
+            return ControlFlow::Break(Resume::AroundWaste);
         } else if wasted_bytes > self.largest_waste.0 {
             self.largest_waste = (wasted_bytes, event.kv.key.clone());
         }
@@ -199,38 +199,38 @@ impl Group {
             > split_bytes
     }
 
-    pub(super) fn drop_cancelled(&mut self) -> ControlFlow<Continue> {
+    pub(super) fn drop_cancelled(&mut self) -> ControlFlow<Resume> {
         for slot in &mut self.members {
             self.unfinished -= usize::from(slot.take_if(|member| member.done.is_closed()).is_some());
         }
         self.stop_if_unused()
     }
 
-    fn stop_if_unused(&mut self) -> ControlFlow<Continue> {
+    fn stop_if_unused(&mut self) -> ControlFlow<Resume> {
         self.first += self.members[self.first..]
             .iter()
             .take_while(|slot| slot.is_none())
             .count();
         match self.members.get(self.first) {
             Some(Some(first)) if first.from <= self.revision => ControlFlow::Continue(()),
-            _ => ControlFlow::Break(Continue::Together),
+            _ => ControlFlow::Break(Resume::Together),
         }
     }
 
     /// Finishes all members, after all events up to `through` have been received.
-    pub(super) fn complete(&mut self, through: u64) -> Continue {
+    pub(super) fn complete(&mut self, through: u64) -> Resume {
         for mut member in self.members.drain(..).flatten() {
             member.batch.through = member.batch.through.min(through.max(member.from - 1));
             member.finish(Ok(()));
         }
-        Continue::Together
+        Resume::Together
     }
 
     /// Fails only the members whose own scan would have failed.
-    pub(super) fn fail(&mut self, error: &Error) -> Continue {
+    pub(super) fn fail(&mut self, error: &Error) -> Resume {
         let spared_from = match *error {
-            Error::ConnectionLost | Error::Unavailable(_) => return Continue::AfterPause,
-            Error::Corrupt if self.members.len() > 1 => return Continue::InHalves,
+            Error::ConnectionLost | Error::Unavailable(_) => return Resume::AfterPause,
+            Error::Corrupt if self.members.len() > 1 => return Resume::InHalves,
             Error::Compacted(oldest) if oldest > self.revision => oldest,
             _ => u64::MAX,
         };
@@ -239,11 +239,11 @@ impl Group {
                 member.finish(Err(error.clone()));
             }
         }
-        Continue::Together
+        Resume::Together
     }
 
     /// Regroups the unfinished members. They resume at the last revision, which may have been incomplete.
-    pub(super) fn regroup(self, how: Continue) -> Vec<Self> {
+    pub(super) fn regroup(self, how: Resume) -> Vec<Self> {
         let waiting = self
             .members
             .into_iter()
@@ -252,17 +252,17 @@ impl Group {
         let rest = waiting.map(|mut member| {
             member.from = member.from.max(self.revision);
             member.batch.drop_from(member.from);
-            member.has_split |= how == Continue::AroundWaste;
+            member.has_split |= how == Resume::AroundWaste;
             member
         });
         let mut lower: Vec<Member> = rest.collect();
         lower.sort_by_cached_key(|member| bounds(member.span.clone()));
         let upper = lower.split_off(match how {
-            Continue::Together | Continue::AfterPause => 0,
-            Continue::AroundWaste => {
+            Resume::Together | Resume::AfterPause => 0,
+            Resume::AroundWaste => {
                 lower.partition_point(|member| bounds(member.span.clone()).0 <= self.largest_waste.1)
             }
-            Continue::InHalves => lower.len() / 2,
+            Resume::InHalves => lower.len() / 2,
         });
         [lower, upper].into_iter().flat_map(Self::by_position).collect()
     }

@@ -16,7 +16,7 @@ use tokio::time::{Instant, interval, sleep};
 use super::batch::Batch;
 use super::changes::{Change, Changes};
 use super::feed::RETRY_PAUSE;
-use super::group::{Continue, Group, Member};
+use super::group::{Group, Member, Resume};
 use super::reader::Reader;
 use crate::error::{Error, Result};
 use crate::limits::Account;
@@ -108,7 +108,7 @@ impl History {
             history.running.fetch_add(1, Ordering::Relaxed);
             tokio::spawn(async move {
                 let how = history.scan(&mut group).await;
-                if how == Continue::AfterPause {
+                if how == Resume::AfterPause {
                     sleep(RETRY_PAUSE).await;
                 }
                 history.start(group.regroup(how));
@@ -117,7 +117,7 @@ impl History {
         }
     }
 
-    async fn scan(&self, group: &mut Group) -> Continue {
+    async fn scan(&self, group: &mut Group) -> Resume {
         let watch = Watch {
             keys: group.span.keys(),
             from: group.revision,
@@ -130,7 +130,7 @@ impl History {
             let flow = tokio::select! {
                 biased;
                 change = changes.next() => match change {
-                    Ok(Change::Event(event)) => group.take(&event),
+                    Ok(Change::Event(event)) => group.handle_event(&event),
                     Ok(Change::Through(revision)) => return group.complete(revision),
                     Err(error) => return group.fail(&error.into()),
                 },

@@ -11,12 +11,12 @@ use crate::store::Span;
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Serial(u64);
 
-type Shelf<T> = HashMap<Serial, (Span, T)>;
+type Bucket<T> = HashMap<Serial, (Span, T)>;
 
 /// Watches by prefix length, and then by prefix.
 #[derive(Debug)]
 pub(super) struct Index<T> {
-    by_length: BTreeMap<usize, HashMap<Box<[u8]>, Shelf<T>>>,
+    by_length: BTreeMap<usize, HashMap<Box<[u8]>, Bucket<T>>>,
     added: u64,
 }
 
@@ -32,27 +32,27 @@ impl<T> Default for Index<T> {
 impl<T> Index<T> {
     pub(super) fn add(&mut self, span: &Span, watch: T) -> Serial {
         self.added += 1;
-        let shelves = self.by_length.entry(span.stem().len()).or_default();
-        shelves
-            .entry(span.stem().into())
+        let buckets = self.by_length.entry(span.common_prefix().len()).or_default();
+        buckets
+            .entry(span.common_prefix().into())
             .or_default()
             .insert(Serial(self.added), (span.clone(), watch));
         Serial(self.added)
     }
 
     pub(super) fn remove(&mut self, span: &Span, serial: Serial) {
-        let stem = span.stem();
-        let Some(shelves) = self.by_length.get_mut(&stem.len()) else {
+        let prefix = span.common_prefix();
+        let Some(buckets) = self.by_length.get_mut(&prefix.len()) else {
             return;
         };
-        if shelves
-            .get_mut(stem)
-            .is_some_and(|shelf| shelf.remove(&serial).is_some() && shelf.is_empty())
+        if buckets
+            .get_mut(prefix)
+            .is_some_and(|bucket| bucket.remove(&serial).is_some() && bucket.is_empty())
         {
-            shelves.remove(stem);
+            buckets.remove(prefix);
         }
-        if shelves.is_empty() {
-            self.by_length.remove(&stem.len());
+        if buckets.is_empty() {
+            self.by_length.remove(&prefix.len());
         }
     }
 
@@ -60,20 +60,20 @@ impl<T> Index<T> {
         self.by_length.is_empty()
     }
 
-    pub(super) fn concerned_by<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = &'a T> {
-        let shelves = self
+    pub(super) fn matching<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = &'a T> {
+        let buckets = self
             .by_length
             .range(..=key.len())
-            .filter_map(|(&length, shelves)| shelves.get(&key[..length]));
-        let watches = shelves.flat_map(HashMap::values);
+            .filter_map(|(&length, buckets)| buckets.get(&key[..length]));
+        let watches = buckets.flat_map(HashMap::values);
         watches
             .filter(|(span, _)| span.keys().contains(key))
             .map(|(_, watch)| watch)
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = &T> {
-        let shelves = self.by_length.values().flat_map(HashMap::values);
-        shelves.flat_map(HashMap::values).map(|(_, watch)| watch)
+        let buckets = self.by_length.values().flat_map(HashMap::values);
+        buckets.flat_map(HashMap::values).map(|(_, watch)| watch)
     }
 }
 
@@ -99,7 +99,7 @@ mod tests {
             ("b", &[3]),
             ("A", &[]),
         ] {
-            let mut found = Vec::from_iter(index.concerned_by(key.as_bytes()).copied());
+            let mut found = Vec::from_iter(index.matching(key.as_bytes()).copied());
             found.sort_unstable();
             assert_eq!(found, expected, "{key}");
         }

@@ -25,7 +25,7 @@ impl Reader {
     /// `None` if the ring lacks the events, or memory is short.
     pub(super) fn try_read(&self, from: u64, horizon: u64, size: BatchSize) -> Result<Option<Batch>> {
         let mut batch = Batch::new(horizon, size, self.account.open(Resource::EventBytes));
-        Ok((self.read_ring(from, &mut batch)? && batch.lacked_bytes().is_none()).then_some(batch))
+        Ok((self.read_ring(from, &mut batch)? && batch.needed_bytes().is_none()).then_some(batch))
     }
 
     /// Waits for the history and for memory. A partial batch is dropped before waiting for memory, so
@@ -40,10 +40,10 @@ impl Reader {
         let mut batch = Batch::new(horizon, size, self.account.open(Resource::EventBytes));
         loop {
             if !self.read_ring(from, &mut batch)? {
-                batch.count_in(backlog);
+                batch.charge_to(backlog);
                 batch = self.feed.history.fill(self, from, batch).await?;
             }
-            let Some(bytes) = batch.lacked_bytes() else {
+            let Some(bytes) = batch.needed_bytes() else {
                 return Ok(batch);
             };
             drop(batch);

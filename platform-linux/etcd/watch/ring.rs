@@ -16,8 +16,8 @@ const RING_BYTES_MAX: usize = 4 << 20;
 const LARGE_BYTES: usize = RING_BYTES_MAX / 2;
 
 /// A hold ends after this many checks (30 s), so that a slow client cannot pin the memory.
-const HOLD_LOOKS: u32 = 120;
-pub(super) const HOLD_LOOK_INTERVAL: Duration = Duration::from_millis(250);
+const HOLD_CHECKS: u32 = 120;
+pub(super) const HOLD_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How much of an event the registered watches need.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -34,10 +34,10 @@ pub(super) struct Ring {
     /// From this revision on, the ring has every event that the watches of that time wanted.
     first: u64,
     /// From this revision on, no event was filtered by a hold.
-    first_whole: u64,
+    first_unfiltered: u64,
     /// The revision of the last event, and its bytes so far.
     last: (u64, usize),
-    hold_looks_left: u32,
+    hold_checks_left: u32,
 }
 
 impl Ring {
@@ -49,7 +49,7 @@ impl Ring {
     }
 
     pub(super) const fn is_holding(&self) -> bool {
-        self.hold_looks_left > 0
+        self.hold_checks_left > 0
     }
 
     pub(super) fn push(&mut self, mut event: Event, wanted: Wanted) {
@@ -63,10 +63,10 @@ impl Ring {
                 RING_BYTES_MAX
             }
         {
-            self.hold_looks_left = HOLD_LOOKS;
+            self.hold_checks_left = HOLD_CHECKS;
         }
         if self.is_holding() {
-            self.first_whole = revision + 1;
+            self.first_unfiltered = revision + 1;
             match wanted {
                 Wanted::Nothing => return,
                 Wanted::Event => event.prev_kv = None,
@@ -82,10 +82,10 @@ impl Ring {
     /// The periodic check during a hold: evicts what has been read, and ends the hold if possible.
     /// `unread` is the first revision that is incomplete, or that a watch has not read.
     pub(super) fn shrink(&mut self, unread: u64) {
-        self.hold_looks_left = self.hold_looks_left.saturating_sub(1);
+        self.hold_checks_left = self.hold_checks_left.saturating_sub(1);
         self.drop_oldest(RING_BYTES_MAX, if self.is_holding() { unread } else { u64::MAX });
         if self.bytes <= RING_BYTES_MAX && (unread > self.last.0 || self.bytes <= LARGE_BYTES) {
-            self.hold_looks_left = 0;
+            self.hold_checks_left = 0;
         }
         if !self.is_holding() {
             self.events.shrink_to_fit();
@@ -116,7 +116,7 @@ impl Ring {
     /// watch into account since revision `joined`.
     pub(super) fn events_from(&self, revision: u64, joined: u64) -> Option<impl Iterator<Item = &Event>> {
         let start = self.events.partition_point(|event| event.revision() < revision);
-        (revision >= self.first.max(self.first_whole.min(joined))).then(|| self.events.range(start..))
+        (revision >= self.first.max(self.first_unfiltered.min(joined))).then(|| self.events.range(start..))
     }
 }
 
@@ -158,7 +158,7 @@ mod tests {
 
     #[test]
     fn a_large_revision_stays_until_it_is_read_or_its_time_is_over() {
-        for (unread, looks) in [(4, 1), (2, HOLD_LOOKS - 1)] {
+        for (unread, looks) in [(4, 1), (2, HOLD_CHECKS - 1)] {
             let mut ring = ring(&[2, 2, 2, 2, 3], Wanted::WithPrevious);
             ring.shrink(2);
             assert_eq!(count(&ring, 2, 2), Some(5));

@@ -115,12 +115,12 @@ impl Subscription {
     }
 
     /// Whether every watch has read all events up to `horizon`.
-    pub(crate) fn is_level(&self, horizon: u64) -> bool {
+    pub(crate) fn is_caught_up(&self, horizon: u64) -> bool {
         self.inbox.pending().is_empty() && self.behind(horizon).is_empty()
     }
 
     /// Returns when a watch is behind the horizon.
-    pub(crate) async fn news(&self) {
+    pub(crate) async fn wait_for_events(&self) {
         self.horizon_at(|| self.inbox.due().values().copied().min()).await;
     }
 
@@ -136,9 +136,9 @@ impl Subscription {
                 if wanted <= feed.through {
                     return;
                 }
-                feed.ring_at_next_revision(&self.inbox);
+                feed.wake_at_next_revision(&self.inbox);
             }
-            self.inbox.bell.notified().await;
+            self.inbox.wakeup.notified().await;
         }
     }
 
@@ -160,7 +160,7 @@ impl Subscription {
             None => watch.reader.try_read(from, horizon, size)?,
         };
         if let Some(batch) = batch {
-            self.feed.state().settle(&self.inbox, id, batch.through + 1);
+            self.feed.state().set_position(&self.inbox, id, batch.through + 1);
             return Ok(Some(batch));
         }
         let (mut done, pending) = oneshot::channel();
@@ -181,7 +181,7 @@ impl Subscription {
             if done.send(batch).is_ok() {
                 inbox.pending().remove(&id);
                 inbox.due().insert(id, from);
-                inbox.bell.notify_one();
+                inbox.wakeup.notify_one();
             }
         });
         Ok(None)
@@ -192,13 +192,13 @@ impl Subscription {
         mut self,
         span: &Span,
         revision: u64,
-        look: impl Fn(Event) -> Option<T>,
+        find: impl Fn(Event) -> Option<T>,
     ) -> Result<T> {
         self.add(0, span, revision + 1, false, revision)?;
         loop {
-            self.news().await;
-            let batch = self.read(0, self.horizon(), BatchSize::USUAL)?;
-            if let Some(found) = batch.and_then(|batch| batch.events.into_iter().find_map(&look)) {
+            self.wait_for_events().await;
+            let batch = self.read(0, self.horizon(), BatchSize::DEFAULT)?;
+            if let Some(found) = batch.and_then(|batch| batch.events.into_iter().find_map(&find)) {
                 return Ok(found);
             }
         }
@@ -210,6 +210,6 @@ impl Drop for Subscription {
         self.watches
             .values()
             .for_each(|watch| self.feed.remove(&watch.reader.span, watch.serial));
-        self.feed.state().dismiss(&self.inbox);
+        self.feed.state().remove_waiter(&self.inbox);
     }
 }

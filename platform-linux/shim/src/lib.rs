@@ -18,12 +18,12 @@
 //! Items hidden from this documentation exist for that program, and may change in any release.
 
 pub mod clock;
-#[doc(hidden)]
-pub mod complain;
 pub mod disk;
 pub mod entropy;
 pub mod machine;
 pub mod net;
+#[doc(hidden)]
+pub mod stderr_log;
 #[doc(hidden)]
 pub mod sys;
 pub mod untrusted;

@@ -19,21 +19,21 @@ pub fn host_id() -> HostId {
 
 /// The base directory for state that must survive a reboot.
 #[doc(hidden)]
-pub fn state_folder() -> PathBuf {
+pub fn state_dir() -> PathBuf {
     let home = std::env::home_dir().filter(|_| !rustix::process::geteuid().is_root());
-    let usual = home.map_or("/var/lib".into(), |home| home.join(".local/state"));
-    std::env::var_os("OSTRAKON_STATE_DIR").map_or(usual, PathBuf::from)
+    let default_dir = home.map_or("/var/lib".into(), |home| home.join(".local/state"));
+    std::env::var_os("OSTRAKON_STATE_DIR").map_or(default_dir, PathBuf::from)
 }
 
 /// The id of the current boot. All zeros if the kernel has none, or if a container hides it.
 pub fn boot_id() -> BootId {
-    kernels_boot_id(Path::new("/proc/sys/kernel/random/boot_id"))
+    procfs_boot_id(Path::new("/proc/sys/kernel/random/boot_id"))
 }
 
 /// Whether `file`, which records the boot id `named`, was written during this machine's current boot.
 #[doc(hidden)]
 pub fn is_this_boot(named: &str, file: &fs::File) -> bool {
-    is_of_boot(boot_id(), named, file)
+    was_written_in_boot(boot_id(), named, file)
 }
 
 /// The C library's constant has another type on some targets.
@@ -41,7 +41,7 @@ const TMPFS_MAGIC: rustix::fs::FsWord = libc::TMPFS_MAGIC as _;
 
 /// If the boot id is unavailable, only a file on tmpfs is trusted. Any other could be left from an
 /// earlier boot, or copied from another machine.
-fn is_of_boot(boot: BootId, named: &str, file: &fs::File) -> bool {
+fn was_written_in_boot(boot: BootId, named: &str, file: &fs::File) -> bool {
     let is_in_memory = || rustix::fs::fstatfs(file).is_ok_and(|found| found.f_type == TMPFS_MAGIC);
     named == boot.to_string() && (boot != BootId([0; 16]) || is_in_memory())
 }
@@ -49,7 +49,7 @@ fn is_of_boot(boot: BootId, named: &str, file: &fs::File) -> bool {
 /// Accepts the boot id only from procfs. systemd-nspawn and LXC mount a new id over it at each container
 /// start, but that is no reboot: the kernel still has the previous run's writes, filesystems and
 /// watchdog.
-fn kernels_boot_id(path: &Path) -> BootId {
+fn procfs_boot_id(path: &Path) -> BootId {
     match rustix::fs::statfs(path) {
         Ok(found) if found.f_type == rustix::fs::PROC_SUPER_MAGIC => boot_id_from(path),
         _ => BootId([0; 16]),
@@ -60,9 +60,9 @@ fn kernels_boot_id(path: &Path) -> BootId {
 pub fn host_id_from(path: &Path) -> HostId {
     let text = inspect::read_to_string(path).unwrap_or_default();
     let id = text.trim();
-    let drawn = id.len() == 32 && id.bytes().all(|digit| digit.is_ascii_hexdigit());
+    let is_valid = id.len() == 32 && id.bytes().all(|digit| digit.is_ascii_hexdigit());
     // In an OS image that has never booted, the file is empty or contains "uninitialized".
-    HostId(if drawn {
+    HostId(if is_valid {
         fnv1a(format!("{id}ostrakon host").as_bytes())
     } else {
         0
@@ -92,7 +92,7 @@ pub const NAME_BYTES_MAX: usize = 63;
 
 /// Whether `text` is a valid host name.
 #[doc(hidden)]
-pub fn is_name(text: &str) -> bool {
+pub fn is_valid_name(text: &str) -> bool {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
     text.bytes().all(is_plain) && (1..=NAME_BYTES_MAX).contains(&text.len())
 }
@@ -102,7 +102,7 @@ pub fn is_name(text: &str) -> bool {
 pub fn name() -> String {
     let system = rustix::system::uname();
     let name = system.nodename().to_string_lossy();
-    let name = name.split('.').next().filter(|name| is_name(name));
+    let name = name.split('.').next().filter(|name| is_valid_name(name));
     name.unwrap_or("unnamed").to_owned()
 }
 
@@ -139,9 +139,9 @@ mod tests {
         let memory = rustix::fs::memfd_create("lock", rustix::fs::MemfdFlags::CLOEXEC).unwrap();
         let (memory, other) = (memory.into(), fs::File::open("/proc/self/stat").unwrap());
         let (none, known) = (BootId([0; 16]), BootId([7; 16]));
-        assert!(is_of_boot(none, &none.to_string(), &memory));
-        assert!(!is_of_boot(none, &none.to_string(), &other));
-        assert!(is_of_boot(known, &known.to_string(), &other));
-        assert!(!is_of_boot(known, &none.to_string(), &memory));
+        assert!(was_written_in_boot(none, &none.to_string(), &memory));
+        assert!(!was_written_in_boot(none, &none.to_string(), &other));
+        assert!(was_written_in_boot(known, &known.to_string(), &other));
+        assert!(!was_written_in_boot(known, &none.to_string(), &memory));
     }
 }

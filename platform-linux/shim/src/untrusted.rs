@@ -12,7 +12,7 @@ pub fn printable(bytes: impl AsRef<[u8]>) -> String {
     let mut text = String::new();
     for chunk in bytes.as_ref().utf8_chunks() {
         for letter in chunk.valid().chars() {
-            if is_plain(letter) {
+            if is_visible(letter) {
                 text.push(letter);
             } else {
                 text.extend(letter.escape_default());
@@ -27,10 +27,10 @@ pub fn printable(bytes: impl AsRef<[u8]>) -> String {
 
 /// Quotes and joins arguments into a shell command line.
 #[doc(hidden)]
-pub fn shell_line(words: &[impl AsRef<str>]) -> String {
+pub fn shell_line(arguments: &[impl AsRef<str>]) -> String {
     let quoter = shlex::Quoter::new().allow_nul(true);
     quoter
-        .join(words.iter().map(AsRef::as_ref))
+        .join(arguments.iter().map(AsRef::as_ref))
         .expect("every character is allowed")
 }
 
@@ -44,7 +44,7 @@ pub fn shell_word(path: impl AsRef<Path>) -> String {
 pub fn printable_json(json: &str) -> String {
     let mut text = String::new();
     for letter in json.chars() {
-        if is_plain(letter) {
+        if is_visible(letter) {
             text.push(letter);
             continue;
         }
@@ -56,7 +56,7 @@ pub fn printable_json(json: &str) -> String {
 }
 
 /// False for control, zero-width and bidirectional formatting characters.
-fn is_plain(letter: char) -> bool {
+fn is_visible(letter: char) -> bool {
     let invisible = matches!(
         letter,
         '\u{ad}' | '\u{61c}' | '\u{180e}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}'
@@ -94,7 +94,7 @@ mod tests {
     fn json_keeps_its_meaning_without_a_character_that_a_terminal_obeys() {
         let value = serde_json::json!({ "said": "\u{1b}[2J\u{9b}31m\n größe \u{202e}\u{e0001}" });
         let text = printable_json(&value.to_string());
-        assert!(text.chars().all(is_plain), "{text:?}");
+        assert!(text.chars().all(is_visible), "{text:?}");
         assert_eq!(serde_json::from_str::<serde_json::Value>(&text).unwrap(), value);
     }
 }

@@ -61,7 +61,7 @@ pub(super) fn run(args: &Args) -> Exit {
     let wanted = |part| args.part.is_none_or(|only| only == part);
     let mut parts = Map::new();
     if wanted(Part::Super) {
-        parts.insert("super".to_owned(), supers(&device));
+        parts.insert("super".to_owned(), superblock_copies(&device));
     }
     // The superblock holds the location of the other parts.
     let error = match Volume::on(device) {
@@ -96,12 +96,12 @@ pub(super) fn run(args: &Args) -> Exit {
     } else {
         show::print_line(&text(&parts))
     };
-    conclude(args, printed, error)
+    exit_status(args, printed, error)
 }
 
 /// Chooses the exit code. `error` is why the volume did not open, in which case only the superblock
 /// copies were dumped.
-fn conclude(args: &Args, printed: Exit, error: Option<OfflineError>) -> Exit {
+fn exit_status(args: &Args, printed: Exit, error: Option<OfflineError>) -> Exit {
     match error {
         Some(error) => Exit::of(&error).because(match args.part {
             Some(Part::Super) => error.to_string(),
@@ -111,7 +111,7 @@ fn conclude(args: &Args, printed: Exit, error: Option<OfflineError>) -> Exit {
     }
 }
 
-fn supers(device: &DeviceFile) -> Value {
+fn superblock_copies(device: &DeviceFile) -> Value {
     let copies = SUPER_COPIES.iter().map(|&at| {
         let mut buffer = AlignedBuffer::blocks(1);
         let decoded = device
@@ -121,7 +121,7 @@ fn supers(device: &DeviceFile) -> Value {
                 SuperBlock::decode(buffer.bytes(), at, None, checksum).map_err(|error| error.to_string())
             });
         match decoded {
-            Ok(state) => with_block(at.0, show::super_block(&state)),
+            Ok(state) => with_block(at.0, show::superblock(&state)),
             Err(reason) => json!({ "block": at.0, "invalid": reason }),
         }
     });
@@ -225,7 +225,7 @@ fn block_lines(block: &Value) -> Vec<String> {
     let nested = ["log", "records"];
     let mut lines = vec![format!(
         "  block {at}: {}",
-        fields(block, &[&["block"][..], &nested, &show::FIRST_NAMES].concat())
+        fields(block, &[&["block"][..], &nested, &show::LEGACY_NAMES].concat())
     )];
     for list in nested.iter().filter_map(|name| block[name].as_array()) {
         lines.extend(list.iter().map(|item| format!("    {}", fields(item, &[]))));

@@ -5,11 +5,11 @@ use std::fmt::Display;
 use std::path::Path;
 use std::process::ExitCode;
 
-use crate::complain::complain;
 use crate::offline::OfflineError;
 use crate::offline::change::ChangeError;
 use crate::offline::store::StoreError;
 use crate::setup::Cause;
+use crate::stderr_log::log_error;
 
 /// The exit code of a command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -48,7 +48,7 @@ impl From<Exit> for ExitCode {
 impl Exit {
     /// Prints the reason on stderr, and returns this exit code.
     pub(super) fn because(self, why: impl Display) -> Self {
-        complain(why);
+        log_error(why);
         self
     }
 
@@ -84,7 +84,7 @@ pub(super) fn of_store_error(error: &StoreError) -> Exit {
         StoreError::LeftClosed(cause) => of_store_error(cause),
         StoreError::NoStore | StoreError::NoLabel => Exit::NoVolume,
         StoreError::Plan(_) | StoreError::ForElectors | StoreError::OnWitness => Exit::Usage,
-        StoreError::Allocation(_) | StoreError::Beyond(_) | StoreError::NeedsRepair(_) => Exit::Failed,
+        StoreError::Allocation(_) | StoreError::Unrecoverable(_) | StoreError::NeedsRepair(_) => Exit::Failed,
         StoreError::Change(_)
         | StoreError::NeedsUpgrade
         | StoreError::RequestNeedsUpgrade

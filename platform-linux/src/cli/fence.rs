@@ -14,12 +14,12 @@ use ostrakon_core::platform::fence::FenceRequest;
 use super::service::file::ServiceFile;
 use super::show::print_line;
 use super::{Exit, fence_kill, mount_args};
-use crate::complain::complain;
 use crate::disk::Access;
 use crate::fence::{Chain, FenceAgent, FenceMap, Fencer, How, Means, host_at};
 use crate::machine;
 use crate::offline::{Region, Volume};
 use crate::runtime::RuntimeDir;
+use crate::stderr_log::log_error;
 
 /// Fence a former leader manually, or confirm that it is off.
 ///
@@ -69,7 +69,7 @@ pub(super) fn run(args: &Args) -> Exit {
         Err(error) => return Exit::of(&error).because(error),
     };
     let (term, rid) = args.victim;
-    let Some(victim) = find(&volume, rid) else {
+    let Some(victim) = find_leader(&volume, rid) else {
         return Exit::Refused.because(format_args!(
             "mount {} is not in the election log of {}. Either it never led, or it stopped cleanly, or it was fenced. \
              `ostrakon status` shows the log",
@@ -94,7 +94,7 @@ pub(super) fn run(args: &Args) -> Exit {
     let how = if args.confirmed {
         How::Operator
     } else {
-        match ask(args, &volume, &runtime, victim) {
+        match run_agents(args, &volume, &runtime, victim) {
             Ok(how) => how,
             Err(why) => return Exit::Failed.because(format_args!("mount {} is not fenced: {why}", rid)),
         }
@@ -111,7 +111,7 @@ pub(super) fn run(args: &Args) -> Exit {
         return Exit::Failed.because(format_args!("the confirmation cannot be stored: {error}"));
     }
     if runtime.hooked(id, rid).exists() {
-        complain(format_args!(
+        log_error(format_args!(
             "--on-deposed will not run for mount {rid}. Do its work on this host by hand now, or two hosts may write"
         ));
     }
@@ -122,7 +122,7 @@ pub(super) fn run(args: &Args) -> Exit {
 }
 
 /// Makes one fencing attempt with the given agents, and returns how the victim was fenced.
-fn ask(args: &Args, volume: &Volume, runtime: &RuntimeDir, victim: LogEntry) -> Result<How, String> {
+fn run_agents(args: &Args, volume: &Volume, runtime: &RuntimeDir, victim: LogEntry) -> Result<How, String> {
     args.fence.iter().try_for_each(FenceAgent::check)?;
     let (wake, woken) = mpsc::channel();
     let map = args.fence_map.as_deref().map(FenceMap::open).transpose()?;
@@ -171,7 +171,7 @@ fn ask(args: &Args, volume: &Volume, runtime: &RuntimeDir, victim: LogEntry) -> 
 }
 
 /// The leader with this rid. Only leaders in the election log are fenced.
-fn find(volume: &Volume, rid: Rid) -> Option<LogEntry> {
+fn find_leader(volume: &Volume, rid: Rid) -> Option<LogEntry> {
     let region = Region::read(volume);
     let log = region.live_entries(volume.view().silent_up_to());
     log.values().rev().find(|entry| entry.ballot.rid == rid).copied()

@@ -48,7 +48,7 @@ pub(super) struct Args {
 }
 
 pub(super) fn run(args: &Args) -> ExitCode {
-    match act(args) {
+    match run_action(args) {
         Ok(code) => code,
         Err(error) => {
             eprintln!("ostrakon fence-kill: {error}");
@@ -57,13 +57,13 @@ pub(super) fn run(args: &Args) -> ExitCode {
     }
 }
 
-fn act(args: &Args) -> Result<ExitCode, String> {
-    let told = if args.rid.is_none() {
+fn run_action(args: &Args) -> Result<ExitCode, String> {
+    let parameters = if args.rid.is_none() {
         read_input()?
     } else {
         BTreeMap::new()
     };
-    let named = |key: &str| told.get(key).map(String::as_str);
+    let named = |key: &str| parameters.get(key).map(String::as_str);
     let action = args
         .action
         .as_deref()

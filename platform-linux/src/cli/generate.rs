@@ -25,16 +25,16 @@ pub(super) fn run(args: &Args) -> Exit {
 }
 
 fn generate(root: &Path) -> io::Result<()> {
-    let made = |folder: &str| -> io::Result<PathBuf> {
-        let folder = root.join(folder);
-        fs::create_dir_all(&folder)?;
-        Ok(folder)
+    let create_dir = |directory: &str| -> io::Result<PathBuf> {
+        let directory = root.join(directory);
+        fs::create_dir_all(&directory)?;
+        Ok(directory)
     };
     for (name, unit) in Daemon::ALL.map(|daemon| (daemon.unit(""), daemon.unit_text())) {
-        fs::write(made("usr/lib/systemd/system")?.join(name), unit)?;
+        fs::write(create_dir("usr/lib/systemd/system")?.join(name), unit)?;
     }
-    clap_mangen::generate_to(super::command(), made("usr/share/man/man1")?)?;
-    for (shell, folder, name) in [
+    clap_mangen::generate_to(super::command(), create_dir("usr/share/man/man1")?)?;
+    for (shell, directory, name) in [
         (Shell::Bash, "usr/share/bash-completion/completions", "ostrakon"),
         (Shell::Zsh, "usr/share/zsh/vendor-completions", "_ostrakon"),
         (
@@ -43,7 +43,7 @@ fn generate(root: &Path) -> io::Result<()> {
             "ostrakon.fish",
         ),
     ] {
-        let mut file = fs::File::create(made(folder)?.join(name))?;
+        let mut file = fs::File::create(create_dir(directory)?.join(name))?;
         clap_complete::generate(shell, &mut super::command(), "ostrakon", &mut file);
     }
     Ok(())

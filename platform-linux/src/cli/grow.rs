@@ -107,7 +107,7 @@ fn is_online(device: &Path, growth: &Growth) -> Result<bool, String> {
 
     if let Some(why) = layout.as_ref().and_then(online_obstacle) {
         Err(why)
-    } else if volume.copy_label().is_some() && !volume.stands_in() {
+    } else if volume.replica_label().is_some() && !volume.stands_in() {
         Err(
             "this is one replica of a replicated volume. Name the witness or the configuration, and \
              both replicas grow"
@@ -123,11 +123,11 @@ fn is_online(device: &Path, growth: &Growth) -> Result<bool, String> {
     }
 }
 
-fn grow_online(device: &Path, growth: &Growth, patience: Duration) -> Result<String, Exit> {
+fn grow_online(device: &Path, growth: &Growth, step_timeout: Duration) -> Result<String, Exit> {
     let request = Request {
         device_blocks: growth.device_blocks,
         options: growth.options,
-        patience,
+        step_timeout,
     };
     let Outcome { has_grown, store } = growth::grow(device, request)?;
     Ok(match (has_grown, growth.device_blocks) {

@@ -9,9 +9,9 @@ use std::ffi::OsString;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
 
-use crate::complain::complain;
 use crate::machine;
 use crate::setup::{Cause, Failure};
+use crate::stderr_log::log_error;
 
 const OPTIONS: [&str; 2] = ["--server-addr", "--copy-addr"];
 
@@ -75,7 +75,7 @@ fn name_and_port(value: &str) -> Option<(&str, u16)> {
     let (name, port) = value.split_once(':')?;
     let mut labels = name.trim_end_matches('.').rsplit('.');
     let is_number = |label: &str| label.starts_with("0x") || label.bytes().all(|byte| byte.is_ascii_digit());
-    let is_name: bool = labels.clone().all(machine::is_name) && !labels.next().is_some_and(is_number);
+    let is_name: bool = labels.clone().all(machine::is_valid_name) && !labels.next().is_some_and(is_number);
     is_name.then_some((name, port.parse().ok()?))
 }
 
@@ -109,7 +109,7 @@ fn only_address(name: &str, found: io::Result<BTreeSet<IpAddr>>) -> Result<IpAdd
     {
         return Err(format!("this name {unreachable}"));
     } else if ip.is_loopback() {
-        complain(format_args!("warning: {name} {unreachable}"));
+        log_error(format_args!("warning: {name} {unreachable}"));
     }
     Ok(ip)
 }

@@ -10,12 +10,12 @@ use super::exit::of_store_error;
 use super::format::{self, StoreArgs, describe};
 use super::show::print_line;
 use super::size::parse_size;
-use crate::complain::complain;
 use crate::offline::exclusive::write_durably;
 use crate::offline::format::Leaders;
-use crate::offline::mirror::{self, Creation, Location, MirrorError, Promotion};
+use crate::offline::mirror::{self, CreateOptions, Location, MirrorError, Promotion};
 use crate::offline::witness;
-use crate::placement::roster::greets;
+use crate::placement::roster::sends_challenge;
+use crate::stderr_log::log_error;
 use crate::untrusted::shell_line;
 
 /// Replicate the store across two hosts, with a witness.
@@ -107,7 +107,7 @@ impl Paths {
                 .view()
                 .live_server()
                 .and(volume.state().server_addr)
-                .filter(|&addr| greets(addr))
+                .filter(|&addr| sends_challenge(addr))
         };
         match leader(&self.witness).or_else(|| leader(&self.copy)) {
             Some(addr) => Err(MirrorError::Refused(format!(
@@ -117,7 +117,7 @@ impl Paths {
         }
     }
 
-    fn demand_stop(&self, stopped: &Stopped) -> Result<(), MirrorError> {
+    fn require_stopped(&self, stopped: &Stopped) -> Result<(), MirrorError> {
         let why = "a paused voter could overwrite the change. Stop the voters of both hosts, and give --voters-are-stopped";
         self.refuse_leader()?;
         stopped
@@ -127,7 +127,7 @@ impl Paths {
     }
 
     /// An example command line that starts the voter of `seat`.
-    fn start(&self, seat: &str) -> String {
+    fn start_command(&self, seat: &str) -> String {
         let [witness, copy] = [&self.witness, &self.copy].map(|path| path.to_string_lossy());
         shell_line(&["ostrakon", "etcd", &witness, "--copy", &copy, "--seat", seat])
             + " --server-addr IP:PORT ..."
@@ -135,7 +135,7 @@ impl Paths {
 
     fn warn_if_volatile(&self) {
         if let Some(medium) = Location::of(&self.copy).volatile_medium() {
-            complain(format_args!(
+            log_error(format_args!(
                 "warning: the replica {} is in memory ({medium}), so a reboot erases it. Unless this is a trial, move it \
                  to a persistent disk",
                 self.copy.display()
@@ -147,13 +147,13 @@ impl Paths {
         format!(
             "Start this host with\n  {}\nand the other one, which creates its replica automatically, with\n  {}\n\
              For the systemd unit, put these options into /etc/ostrakon/NAME.toml: see docs/two-copies.md",
-            self.start("1"),
-            self.start("2")
+            self.start_command("1"),
+            self.start_command("2")
         )
     }
 }
 
-fn carry_out(command: &Command) -> Result<String, MirrorError> {
+fn execute(command: &Command) -> Result<String, MirrorError> {
     match command {
         Command::Create {
             paths,
@@ -169,9 +169,9 @@ fn carry_out(command: &Command) -> Result<String, MirrorError> {
                 return Err(MirrorError::Refused(why));
             }
             if limits.leaders() == Leaders::Firmware {
-                complain("--store-for-firmware is ignored: only Linux hosts can lead a replicated store");
+                log_error("--store-for-firmware is ignored: only Linux hosts can lead a replicated store");
             }
-            let creation = Creation {
+            let creation = CreateOptions {
                 size: *size,
                 store: limits.options(),
                 force: *force,
@@ -190,7 +190,7 @@ fn carry_out(command: &Command) -> Result<String, MirrorError> {
             stopped,
             force,
         } => {
-            paths.demand_stop(stopped)?;
+            paths.require_stopped(stopped)?;
             let state = mirror::convert(&paths.witness, &paths.copy, *force)?;
             paths.warn_if_volatile();
             let [witness, copy] = [&paths.witness, &paths.copy].map(|path| path.display());
@@ -205,7 +205,7 @@ fn carry_out(command: &Command) -> Result<String, MirrorError> {
             stopped,
             onto_witness,
         } => {
-            paths.demand_stop(stopped)?;
+            paths.require_stopped(stopped)?;
             let had_witness = mirror::undo(&paths.witness, &paths.copy, *onto_witness)?;
             let [witness, copy] = [&paths.witness, &paths.copy].map(|path| path.display());
             Ok(match (onto_witness, had_witness) {
@@ -254,7 +254,7 @@ fn carry_out(command: &Command) -> Result<String, MirrorError> {
 }
 
 pub(super) fn run(command: &Command) -> Exit {
-    carry_out(command).map_or_else(|error| refusal(&error), |words| print_line(&words))
+    execute(command).map_or_else(|error| refusal(&error), |message| print_line(&message))
 }
 
 /// Prints the error, and returns its exit code.

@@ -122,7 +122,7 @@ enum Command {
 /// Runs the command line of this process.
 pub fn main() -> ExitCode {
     prepare_process();
-    if let Some(code) = as_helper() {
+    if let Some(code) = run_as_helper() {
         return ExitCode::from(code);
     }
     if let Err(exit) = forbid_core_dumps() {
@@ -251,7 +251,7 @@ fn options_of(service: &std::ffi::OsStr) -> Result<crate::setup::Options, Exit> 
 ///
 /// The supervisor kills the service when it must stop, the steward starts and monitors it, and the
 /// reporter notifies the other voters if the node dies.
-fn as_helper() -> Option<u8> {
+fn run_as_helper() -> Option<u8> {
     let mut arguments = std::env::args_os().skip(1);
     let first = arguments.next()?;
     // Without a name, `ps` shows "exe". The name is not "ostrakon", so helpers survive `killall ostrakon`.

@@ -13,7 +13,7 @@ use crate::cli::help;
 use crate::cli::seat::parse_seat;
 use crate::cli::size::parse_size;
 use crate::fence::{FenceAgent, Volatile, fence_param};
-use crate::setup::{Fence, Options, Pretence};
+use crate::setup::{Fence, Options, TestDeviceOptions};
 use crate::sys::root::Root;
 
 /// Run a node: join a volume's cluster until stopped.
@@ -289,8 +289,8 @@ impl Args {
             must_reach: self.must_reach.clone(),
             fences: self.fence.clone(),
             seat: self.seat,
-            copy: self.copy.clone(),
-            named_copy_addr: self.copy_addr,
+            replica: self.copy.clone(),
+            named_replica_addr: self.copy_addr,
             lacks_fence: false,
             fence_param: self.fence_param,
             fence_map: self.fence_map.clone(),
@@ -312,11 +312,11 @@ impl Args {
             service: None,
             root: Root::default(),
             managed_directories: Vec::new(),
-            pretence: Pretence {
+            test_device: TestDeviceOptions {
                 watchdog_timeout: self.watchdog_pretend_ms.map(ms),
                 io_delay: std::time::Duration::from_millis(self.io_delay_ms),
                 io_stall_file: self.io_stall_file.clone(),
-                copy_stall_file: self.copy_stall_file.clone(),
+                replica_stall_file: self.copy_stall_file.clone(),
                 sysfs: self.pretend_sysfs.clone(),
             },
         }

@@ -3,7 +3,7 @@
 //! Otherwise a leader could continue without the thread that runs its service or checks its reservation
 //! keys. A dead process, in contrast, triggers a failover.
 
-use crate::complain::abort;
+use crate::stderr_log::abort;
 
 pub(super) fn abort_on_panic() {
     std::panic::set_hook(Box::new(|panic| {

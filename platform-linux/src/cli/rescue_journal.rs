@@ -4,8 +4,8 @@
 use std::path::Path;
 
 use super::Exit;
+use crate::leftovers::{Disks, NoStart};
 use crate::program::service::rescue_journal;
-use crate::remains::{Disks, NoStart};
 use crate::sys::devices;
 
 /// Preserve an ext4 journal after a failed unmount or thaw.

@@ -16,7 +16,7 @@ use super::show::print_line;
 use crate::disk::{Access, Hold};
 use crate::machine;
 use crate::offline::exclusive::write_durably;
-use crate::offline::seats::{Seats, Tenant};
+use crate::offline::seats::{SeatOwner, Seats};
 use crate::offline::store::rewrite::Voters;
 use crate::offline::store::{Source, StoreError};
 use crate::offline::{Table, Volume};
@@ -63,13 +63,13 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
              --seat {seat} and --copy"
         )));
     }
-    let Some(tenants) = Seats::tenants(&volume).map_err(failed)? else {
+    let Some(tenants) = Seats::owners(&volume).map_err(failed)? else {
         return Err(Exit::Usage.because(format_args!(
             "{device} has no seats, because it was formatted without --no-fence"
         )));
     };
     let holder = SeatHolder::new(machine::host_id(), args.server_addr);
-    let (old, new) = (tenants[seat.index() as usize], Tenant::Host(holder));
+    let (old, new) = (tenants[seat.index() as usize], SeatOwner::Host(holder));
     if old == new {
         return Ok(print_line(&format!(
             "{device}: seat {seat} belongs to this host already"
@@ -115,16 +115,16 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
 }
 
 /// The error message for a missing `--old-host-is-off`.
-fn who_must_be_off(volume: &Volume, seat: SeatNumber, old: Tenant) -> Result<String, StoreError> {
+fn who_must_be_off(volume: &Volume, seat: SeatNumber, old: SeatOwner) -> Result<String, StoreError> {
     const RISK: &str = "writes again, the store may lose data";
     let writers = Seats::read(&Source::open(volume)?)?.writers(seat)?;
-    let writers = Vec::from_iter(writers.into_iter().map(|host| Tenant::Host(host).to_string()));
+    let writers = Vec::from_iter(writers.into_iter().map(|host| SeatOwner::Host(host).to_string()));
     Ok(match old {
-        Tenant::Nobody => format!("seat {seat} is free. The first voter with --seat {seat} takes it"),
-        Tenant::Host(_) => format!(
+        SeatOwner::Nobody => format!("seat {seat} is free. The first voter with --seat {seat} takes it"),
+        SeatOwner::Host(_) => format!(
             "seat {seat} belongs to {old}. If that host {RISK}. Switch it off, and then give --old-host-is-off"
         ),
-        Tenant::Unsettled => format!(
+        SeatOwner::Unsettled => format!(
             "a claim or a hand-over of seat {seat} has not ended. If one of its hosts {RISK}. End ostrakon on each \
              host that was given this seat, and then give --old-host-is-off. The device names: {}",
             writers.join("; ")

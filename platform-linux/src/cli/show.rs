@@ -12,15 +12,15 @@ use serde_json::{Value, json};
 
 use crate::fence::published;
 use crate::offline::first_layout::FenceRecord;
-use crate::offline::seats::Tenant;
+use crate::offline::seats::SeatOwner;
 use crate::report::ballot;
 use crate::untrusted::printable;
 
 /// Legacy names of `silent_up_to` and `unreachable`, which the JSON output keeps for existing scripts.
-pub(super) const FIRST_NAMES: [&str; 2] = ["fenced", "barren"];
+pub(super) const LEGACY_NAMES: [&str; 2] = ["fenced", "barren"];
 
 /// Wraps text in escape codes that redraw the terminal. Clearing only what follows the text avoids flicker.
-pub(super) fn whole_screen(text: &str) -> String {
+pub(super) fn redraw_screen(text: &str) -> String {
     format!("\x1b[H{}\x1b[K\x1b[J", text.replace('\n', "\x1b[K\n"))
 }
 
@@ -33,7 +33,7 @@ pub(super) fn text_of(param: &FenceParam) -> String {
 }
 
 /// A superblock without the secret volume key.
-pub(super) fn super_block(state: &SuperBlock) -> Value {
+pub(super) fn superblock(state: &SuperBlock) -> Value {
     let geometry = &state.geometry;
     json!({
         "volume": state.volume.to_string(),
@@ -159,11 +159,11 @@ pub(super) fn print_line(text: &str) -> super::Exit {
 }
 
 /// Who has a seat. `holder` is for people, and `addr` for programs.
-pub(super) fn seat(seat: SeatNumber, tenants: [Tenant; 2]) -> Value {
+pub(super) fn seat(seat: SeatNumber, tenants: [SeatOwner; 2]) -> Value {
     let tenant = tenants[seat.index() as usize];
     let addr = match tenant {
-        Tenant::Host(holder) => Some(holder.addr.to_string()),
-        Tenant::Nobody | Tenant::Unsettled => None,
+        SeatOwner::Host(holder) => Some(holder.addr.to_string()),
+        SeatOwner::Nobody | SeatOwner::Unsettled => None,
     };
     json!({ "seat": seat.index() + 1, "holder": tenant.to_string(), "addr": addr })
 }

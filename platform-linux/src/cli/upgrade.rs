@@ -12,7 +12,6 @@ use super::format::{chosen_leaders, describe};
 use super::seat::Stopped;
 use super::show::print_line;
 use super::target::{Target, refuse_replicated};
-use crate::complain::complain;
 use crate::disk::Access;
 use crate::offline::change::ChangeError;
 use crate::offline::exclusive::write_durably;
@@ -20,6 +19,7 @@ use crate::offline::format::{Leaders, may_have_firmware_leader};
 use crate::offline::store::{quota, rewrite};
 use crate::offline::upgrade::{Idle, Upgrade, upgrade};
 use crate::offline::{StoreHead, Volume, mirror};
+use crate::stderr_log::log_error;
 
 /// Convert a volume to the current on-disk format.
 ///
@@ -95,7 +95,7 @@ fn convert(args: &Args) -> Result<Exit, Exit> {
     let result: Option<(Layout, Geometry)> = layout_of(&device);
     let layout: Option<Layout> = result.map(|(layout, _)| layout);
     if result.is_some_and(|store| suits_firmware(&store) && !store.0.is_for_firmware()) {
-        complain(format_args!(
+        log_error(format_args!(
             "{name}: firmware may lead this store, so it gets no format above 3. If only Linux hosts lead it, add \
              --store-for-linux for format 4"
         ));

@@ -190,20 +190,20 @@ impl Row {
 
 impl fmt::Display for Row {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut told = Vec::new();
+        let mut groups = Vec::new();
         for (index, &(_, survives)) in self.0.iter().enumerate() {
             // Group the failures by result, in order of first occurrence.
             if self.0[..index].iter().any(|&(_, before)| before == survives) {
                 continue;
             }
             let names = self.with(|other| other == survives).join(", ");
-            told.push(match survives {
+            groups.push(match survives {
                 Survives::Yes => format!("safe after: {names}"),
                 Survives::If(condition) => format!("safe after: {names}, but only if {condition}"),
                 Survives::No => format!("NOT safe after: {names}"),
             });
         }
-        f.write_str(&told.join("; "))
+        f.write_str(&groups.join("; "))
     }
 }
 

@@ -23,7 +23,7 @@ const ALIASES: [(&str, &str); 12] = [
 ];
 
 /// Different parameters for the same setting. An agent that gets both prefers the first.
-const RIVALS: [(&str, &str); 4] = [
+const ALTERNATIVES: [(&str, &str); 4] = [
     ("password_script", "password"),
     ("snmp_priv_passwd_script", "snmp_priv_passwd"),
     ("ssl_insecure", "ssl_secure"),
@@ -31,23 +31,23 @@ const RIVALS: [(&str, &str); 4] = [
 ];
 
 /// Keys that name a machine by themselves.
-const NAMES: [&str; 6] = ["ip", "plug", "nodename", "uuid", "systems_uri", "target"];
+const MACHINE_KEYS: [&str; 6] = ["ip", "plug", "nodename", "uuid", "systems_uri", "target"];
 
 /// Maps every alias and spelling of a parameter to one name.
 pub(super) fn canonical(key: &str) -> String {
-    let key = spelling(key);
+    let key = normalize(key);
     let alias = ALIASES.iter().find(|(old, _)| *old == key);
     alias.map_or(key, |(_, new)| (*new).to_owned())
 }
 
 /// A key in lower case, and with underscores.
-pub(super) fn spelling(key: &str) -> String {
+pub(super) fn normalize(key: &str) -> String {
     key.to_ascii_lowercase().replace('-', "_")
 }
 
 /// Whether two canonical keys set the same thing.
-pub(super) fn compete(one: &str, other: &str) -> bool {
-    one == other || RIVALS.contains(&(one, other)) || RIVALS.contains(&(other, one))
+pub(super) fn same_setting(one: &str, other: &str) -> bool {
+    one == other || ALTERNATIVES.contains(&(one, other)) || ALTERNATIVES.contains(&(other, one))
 }
 
 /// The value of the parameter with this canonical key.
@@ -57,7 +57,7 @@ pub(super) fn value<'a>(pairs: &'a Pairs, key: &str) -> Option<&'a str> {
 }
 
 pub(super) fn names_machine(key: &str) -> bool {
-    NAMES.contains(&canonical(key).as_str())
+    MACHINE_KEYS.contains(&canonical(key).as_str())
 }
 
 /// Whether a parameter contains a secret. The name of a program that prints one is not secret.
@@ -112,6 +112,8 @@ impl Target {
 
     /// Whether both have the same address and plug.
     pub(super) fn has_names_of(&self, other: &Self) -> bool {
-        NAMES.iter().all(|&key| self.0.get(key) == other.0.get(key))
+        MACHINE_KEYS
+            .iter()
+            .all(|&key| self.0.get(key) == other.0.get(key))
     }
 }

@@ -13,21 +13,21 @@
 //! - [`kill`]: the built-in agent, which kills a local process.
 
 mod agent;
-#[cfg(test)]
-mod bench;
 mod chain;
 pub mod coverage;
 mod fencer;
+#[cfg(test)]
+mod fixtures;
 mod keys;
 pub mod kill;
-mod known;
+mod local_victim;
 mod map;
 mod params;
 mod reservation;
 mod trial;
 
 pub use agent::{AgentError, FenceAgent};
-pub(crate) use agent::{Power, Reach};
+pub(crate) use agent::{FenceEffect, Power};
 pub(crate) use chain::{Chain, HostStatus, TIME_DEFAULT, host_at};
 pub use fencer::{FenceReport, Fencer, How, Means};
 pub use map::FenceMap;

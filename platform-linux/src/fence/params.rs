@@ -36,7 +36,7 @@ pub fn fence_param(text: &str) -> Result<FenceParam, String> {
             text.len()
         ));
     }
-    if let Some(refused) = Claim::of(text.as_bytes()).refused.first() {
+    if let Some(refused) = PublishedPlug::of(text.as_bytes()).refused.first() {
         return Err(format!(
             "{refused:?}: a host publishes only its plug. Expected NAME, plug=NAME, port=NAME or nodename=NAME, with \
              letters, digits and ._:- in the name. Put everything else into the --fence-map file of the other hosts, in this host's line"
@@ -55,7 +55,7 @@ pub fn published(param: &FenceParam) -> &[u8] {
 
 /// The plug that a victim has published.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(super) struct Claim {
+pub(super) struct PublishedPlug {
     /// The plug, under every name that agents may use.
     plug: Pairs,
     /// The published text, without refused parts.
@@ -64,7 +64,7 @@ pub(super) struct Claim {
     pub(super) refused: Vec<String>,
 }
 
-impl Claim {
+impl PublishedPlug {
     pub(super) fn of(published: &[u8]) -> Self {
         let mut claim = Self::default();
         if published.is_empty() {
@@ -109,10 +109,10 @@ pub(super) fn pair(text: &str) -> Result<(String, String), String> {
         .filter(|(key, value)| !key.is_empty() && !format!("{key}{value}").chars().any(char::is_control));
     // Do not echo the text: it may be part of a password that contains a space.
     let (spelled, value) = found.ok_or("found a word without key, expected key=value")?;
-    let key = &*keys::spelling(spelled);
+    let key = &*keys::normalize(spelled);
     // With another action, exit code 0 would not mean that the victim is off.
-    let asks = ["action", "option", "o"].contains(&key);
-    if asks && !(key == "action" && [OFF, "reboot"].contains(&value)) {
+    let is_action = ["action", "option", "o"].contains(&key);
+    if is_action && !(key == "action" && [OFF, "reboot"].contains(&value)) {
         return Err(format!(
             "{text:?}: exit code 0 would then not mean that the victim is off; expected action=off, action=reboot, or nothing"
         ));
@@ -130,7 +130,7 @@ pub(super) fn pair(text: &str) -> Result<(String, String), String> {
              into the line of each host"
         ));
     }
-    Ok(pair_of(if asks { key } else { spelled }, value))
+    Ok(pair_of(if is_action { key } else { spelled }, value))
 }
 
 /// Parses a pair that applies to all victims. It must not name a plug, or every fence would power off
@@ -147,13 +147,13 @@ pub(super) fn pair_for_all(text: &str) -> Result<(String, String), String> {
 }
 
 fn is_plug(key: &str) -> bool {
-    PLUG_KEYS.contains(&keys::spelling(key).as_str())
+    PLUG_KEYS.contains(&keys::normalize(key).as_str())
 }
 
 /// The plug of a victim if the operator names none: the published one, or else the victim's
 /// address.
 pub(super) fn plug(victim: &LogEntry) -> Pairs {
-    let claimed = Claim::of(published(&victim.fence_param)).plug;
+    let claimed = PublishedPlug::of(published(&victim.fence_param)).plug;
     if !claimed.is_empty() {
         return claimed;
     }
@@ -206,7 +206,7 @@ pub(super) fn script_environment(volume: VolumeId, victim: &LogEntry, operator: 
         ("OSTRAKON_VICTIM_BOOT", victim.boot.to_string()),
         (
             "OSTRAKON_VICTIM_PARAM",
-            Claim::of(published(&victim.fence_param)).text,
+            PublishedPlug::of(published(&victim.fence_param)).text,
         ),
     ];
     let known = known.into_iter().map(|(key, value)| (key.to_owned(), value));
@@ -219,7 +219,7 @@ pub(super) fn script_environment(volume: VolumeId, victim: &LogEntry, operator: 
 
 #[cfg(test)]
 mod tests {
-    use super::super::bench::victim;
+    use super::super::fixtures::victim;
     use super::*;
 
     fn input(published: &[u8], operator: &[&str]) -> String {
@@ -280,7 +280,7 @@ mod tests {
                 format!("action=off\n{lines}{TAIL}"),
                 "{param:?}"
             );
-            assert_eq!(Claim::of(param).refused.len(), left_out, "{param:?}");
+            assert_eq!(PublishedPlug::of(param).refused.len(), left_out, "{param:?}");
             if let Ok(text) = std::str::from_utf8(param) {
                 let error = fence_param(text).unwrap_err();
                 assert!(error.contains("--fence-map"), "{error}");
@@ -333,10 +333,10 @@ mod tests {
     fn a_parameter_comes_back_as_it_was_published() {
         for text in ["", "node-7", "plug=3,port=4", &"x".repeat(FENCE_PARAM_BYTES)] {
             assert_eq!(published(&fence_param(text).unwrap()), text.as_bytes());
-            assert_eq!(Claim::of(text.as_bytes()).text, text);
+            assert_eq!(PublishedPlug::of(text.as_bytes()).text, text);
         }
         let error = fence_param(&"x".repeat(FENCE_PARAM_BYTES + 1)).unwrap_err();
         assert!(error.contains("at most 40"), "{error}");
-        assert_eq!(Claim::of(b"plug=3,ip=4,port=5").text, "plug=3,port=5");
+        assert_eq!(PublishedPlug::of(b"plug=3,ip=4,port=5").text, "plug=3,port=5");
     }
 }

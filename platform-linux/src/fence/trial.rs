@@ -6,7 +6,7 @@
 use std::sync::{Arc, mpsc};
 
 use super::{HostStatus, Means, Power};
-use crate::complain::complain;
+use crate::stderr_log::log_error;
 
 /// A fence agent self-test that runs in its own thread.
 #[doc(alias = "self-test")]
@@ -17,7 +17,7 @@ impl Trial {
     pub fn start(means: Means, wake: Arc<dyn Fn() + Send + Sync>) -> Self {
         let (send, trial) = mpsc::channel();
         let body = move || {
-            if let Some(why) = find_trouble(&means)
+            if let Some(why) = find_problem(&means)
                 && send.send(why).is_ok()
             {
                 wake();
@@ -25,7 +25,7 @@ impl Trial {
         };
         let thread = std::thread::Builder::new().name("ostrakon-fence".to_owned());
         if let Err(error) = thread.spawn(body) {
-            complain(format_args!(
+            log_error(format_args!(
                 "the fence agents were not tried, because there is no thread: {error}"
             ));
         }
@@ -38,7 +38,7 @@ impl Trial {
     }
 }
 
-pub(super) fn find_trouble(means: &Means) -> Option<String> {
+pub(super) fn find_problem(means: &Means) -> Option<String> {
     let trouble = |HostStatus { agent, power, .. }| match power {
         Power::On | Power::NoStatus => None,
         Power::Off => Some(format!(

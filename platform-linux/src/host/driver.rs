@@ -21,14 +21,14 @@ use ostrakon_core::platform::time::{Duration, Instant, earliest};
 use ostrakon_core::server::Memory;
 use ostrakon_core::server::service::Service;
 
-use super::duties::Duties;
-use super::guest::Guest;
+use super::embedded::EmbeddedClient;
 use super::hooks::environment;
-use super::mirror::{Finder, MirrorOptions, Mirrored};
+use super::leader_tasks::LeaderTasks;
+use super::mirror::{MirrorDriver, MirrorOptions, SuperblockFinder};
 use super::rejoin::Rejoin;
 use super::store;
 use super::system::{EVENTS_MAX, LINK, LockedDevice, System, WAKER};
-use super::waits::{Situation, Waits};
+use super::waits::{WaitContext, WaitReporter};
 use super::{Guard, HeapMemory, HookCommands, Hooks, HostEvent, Notice, Order, Orders, Steer};
 use crate::disk::{BlockIo, Caching, DeviceFile, Hold, Pool};
 use crate::fence::{Fencer, Means, Trial};
@@ -151,9 +151,9 @@ impl<S: Service> Host<S> {
         });
         orders.set_wake(Arc::clone(&wake));
         // The caller has already read a valid superblock, so report `Started` without waiting for core.
-        let mut news = vec![HostEvent::Mount(Event::Started)];
+        let mut pending_events = vec![HostEvent::Mount(Event::Started)];
         if device.caching() == Caching::PageCache {
-            news.push(HostEvent::Notice(Notice::PageCache(device.path().to_owned())));
+            pending_events.push(HostEvent::Notice(Notice::PageCache(device.path().to_owned())));
         }
         let environment = environment(&config, &means);
         let hooked = means.as_ref().filter(|means| means.on_deposed.is_some());
@@ -167,7 +167,7 @@ impl<S: Service> Host<S> {
         config.step_down_time = config.step_down_time + more;
         if writers > 0 {
             hooks.disks.remember(&hooks.volume);
-            lock.iter().for_each(|lock| lock.set_note(Note::Duties, true));
+            lock.iter().for_each(|lock| lock.set_note(Note::HasService, true));
         }
         let woken = Arc::clone(&wake);
         let hooks = Hooks::start(hooks, environment.clone(), hooked, write_time_max, woken);
@@ -191,7 +191,7 @@ impl<S: Service> Host<S> {
             guard: guard.clone(),
         });
         let io: Arc<dyn BlockIo> = match device.device.mirrored() {
-            Some(volume) => Arc::new(Finder::of(device.device.path(), volume)),
+            Some(volume) => Arc::new(SuperblockFinder::of(device.device.path(), volume)),
             None => device.clone(),
         };
         let mut pool = Pool::start(io, config.transfer_blocks, Arc::clone(&wake)).map_err(StartError)?;
@@ -214,23 +214,23 @@ impl<S: Service> Host<S> {
             device,
             trial: means.clone().map(|means| Trial::start(means, Arc::clone(&wake))),
             fencer: means.map(|means| Fencer::new(means, wake)),
-            duties: Duties::new(hooks, runner),
+            tasks: LeaderTasks::new(hooks, runner),
             write_time_max,
             longest_write_time: write_time_max,
-            settles: false,
+            awaits_drain: false,
             device_is_gone: false,
             rejoin: Rejoin::default(),
             guard,
-            right_until: None,
-            killed_by: Instant(0),
-            program_moved: false,
+            lease_until: None,
+            kill_deadline: Instant(0),
+            program_changed: false,
             resigns: false,
             orders,
-            obeyed: Order::Stay,
-            news,
-            started_told: false,
+            applied_command: Order::Stay,
+            pending_events,
+            started_reported: false,
             last_disk_error: None,
-            waits: Waits::default(),
+            waits: WaitReporter::default(),
             ended: None,
         };
         Ok(Self {
@@ -241,14 +241,14 @@ impl<S: Service> Host<S> {
     }
 
     /// Lets another program's event loop drive this plain client. The heartbeat is dropped.
-    pub(crate) fn into_guest(self) -> Guest<S> {
-        Guest::new(self.mount, self.system)
+    pub(crate) fn into_embedded(self) -> EmbeddedClient<S> {
+        EmbeddedClient::new(self.mount, self.system)
     }
 
     /// Routes this mount's disk requests through the replication layer.
     pub(crate) fn use_mirror(&mut self, options: MirrorOptions) -> io::Result<()> {
         let (registry, wake) = (self.system.poll.registry().try_clone()?, &self.system.wake);
-        self.system.mirror = Some(Mirrored::start(options, registry, LINK, wake)?);
+        self.system.mirror = Some(MirrorDriver::start(options, registry, LINK, wake)?);
         Ok(())
     }
 
@@ -264,7 +264,7 @@ impl<S: Service> Host<S> {
 
     /// Sets the program's process settings, which `ProgramOptions` does not carry.
     pub(crate) fn set_process(&mut self, process: ProcessSettings) {
-        if let Some(runner) = &mut self.system.duties.runner {
+        if let Some(runner) = &mut self.system.tasks.runner {
             runner.set_process(process);
         }
     }
@@ -274,8 +274,8 @@ impl<S: Service> Host<S> {
     ///
     /// # Errors
     /// If polling for events fails, which is fatal.
-    pub fn run(&mut self, tell: impl FnMut(HostEvent)) -> io::Result<Unmounted> {
-        self.run_steered(&mut (), tell)
+    pub fn run(&mut self, on_event: impl FnMut(HostEvent)) -> io::Result<Unmounted> {
+        self.run_steered(&mut (), on_event)
     }
 
     /// Like [`run`](Self::run), but also calls `steer` in every loop iteration, after the mount.
@@ -285,12 +285,12 @@ impl<S: Service> Host<S> {
     pub fn run_steered(
         &mut self,
         steer: &mut impl Steer<S>,
-        tell: impl FnMut(HostEvent),
+        on_event: impl FnMut(HostEvent),
     ) -> io::Result<Unmounted> {
         // Without these privileges, other users can delay the leader until it is fenced.
-        let _ = kernel::run_before_others(kernel::Priority::Loop);
-        let _ = memory_lock::stay_in_memory(true);
-        self.run_unprivileged(steer, tell)
+        let _ = kernel::set_realtime_priority(kernel::Priority::Loop);
+        let _ = memory_lock::lock_memory(true);
+        self.run_unprivileged(steer, on_event)
     }
 
     /// Like [`run_steered`](Self::run_steered), for a tool. The priority of this thread stays as it
@@ -298,7 +298,7 @@ impl<S: Service> Host<S> {
     pub(crate) fn run_unprivileged(
         &mut self,
         steer: &mut impl Steer<S>,
-        mut tell: impl FnMut(HostEvent),
+        mut on_event: impl FnMut(HostEvent),
     ) -> io::Result<Unmounted> {
         let (mount, mut events) = (&mut self.mount, Events::with_capacity(EVENTS_MAX));
         let mut driver = Driver::new(&mut self.system, &mut events);
@@ -309,7 +309,7 @@ impl<S: Service> Host<S> {
             if let Some(error) = driver.failed.take() {
                 return Err(error);
             }
-            deadline = match driver.turn(mount, steer, &mut tell) {
+            deadline = match driver.turn(mount, steer, &mut on_event) {
                 ControlFlow::Continue(deadline) => deadline,
                 ControlFlow::Break(how) => return Ok(how),
             };
@@ -318,7 +318,7 @@ impl<S: Service> Host<S> {
 
     /// How the program ended, if this host leaves for that reason.
     pub const fn program_ending(&self) -> Option<Ending> {
-        self.system.duties.program_ending()
+        self.system.tasks.program_ending()
     }
 }
 
@@ -326,7 +326,7 @@ impl<S: Service> Host<S> {
 pub(super) struct Driver<'a> {
     system: &'a mut System,
     /// The events of this turn.
-    told: Vec<HostEvent>,
+    emitted: Vec<HostEvent>,
     events: &'a mut Events,
     /// The heartbeat, and when it is next due.
     heartbeat: Option<(&'a mut Heartbeat, Instant)>,
@@ -351,9 +351,9 @@ impl Platform for Driver<'_> {
     /// Starts and stops what runs while this host leads.
     fn follow(&mut self, leadership: Leadership) -> Option<Remains> {
         let remains = self.system.follow(clock::now(), leadership);
-        self.beat();
-        for news in std::mem::take(&mut self.system.news) {
-            self.tell_once(news);
+        self.send_heartbeat();
+        for event in std::mem::take(&mut self.system.pending_events) {
+            self.emit(event);
         }
         remains
     }
@@ -362,36 +362,36 @@ impl Platform for Driver<'_> {
     fn guard(&mut self, until: Option<Instant>) {
         let system = &mut *self.system;
         let Some(guard) = &system.guard else { return };
-        system.right_until = until;
-        if until.is_some() || !system.duties.acts() {
+        system.lease_until = until;
+        if until.is_some() || !system.tasks.is_active() {
             guard.acting(until);
         }
     }
 
     fn tell(&mut self, event: Event) {
         match event {
-            Event::Connected { server, .. } => self.system.duties.connected(server),
+            Event::Connected { server, .. } => self.system.tasks.connected(server),
             Event::Unmounted(how) => self.system.ended = Some(how),
             _ => {}
         }
-        self.system.waits.heard(&event);
-        self.system.rejoin.heard(&event);
+        self.system.waits.handle_event(&event);
+        self.system.rejoin.handle_event(&event);
         let settles = match event {
             Event::Silenced {
                 how: Silenced::Fenced,
                 ..
-            } => std::mem::take(&mut self.system.settles),
+            } => std::mem::take(&mut self.system.awaits_drain),
             Event::Silenced {
                 how: Silenced::FencedBefore,
                 ..
             } => true,
             _ => false,
         };
-        self.tell_once(HostEvent::Mount(event));
+        self.emit(HostEvent::Mount(event));
         // Core delays leadership until the fenced leader's last write has drained. Report that delay.
-        if settles && self.system.duties.has_duties() {
+        if settles && self.system.tasks.has_tasks() {
             let notice = Notice::Settling(self.system.longest_write_time);
-            self.tell_once(HostEvent::Notice(notice));
+            self.emit(HostEvent::Notice(notice));
         }
     }
 
@@ -405,9 +405,9 @@ impl Platform for Driver<'_> {
             return Ok(());
         }
         let begun = self.system.net.request(request);
-        if let Some(words) = self.system.net.take_listen_error() {
-            let notice = Notice::CannotListen(words);
-            self.system.news.push(HostEvent::Notice(notice));
+        if let Some(message) = self.system.net.take_listen_error() {
+            let notice = Notice::CannotListen(message);
+            self.system.pending_events.push(HostEvent::Notice(notice));
         }
         begun
     }
@@ -457,7 +457,7 @@ impl<'a> Driver<'a> {
     pub(super) const fn new(system: &'a mut System, events: &'a mut Events) -> Self {
         Self {
             system,
-            told: Vec::new(),
+            emitted: Vec::new(),
             events,
             heartbeat: None,
             failed: None,
@@ -470,16 +470,16 @@ impl<'a> Driver<'a> {
         &mut self,
         mount: &mut Mount<HeapMemory, S>,
         steer: &mut impl Steer<S>,
-        mut tell: impl FnMut(HostEvent),
+        mut on_event: impl FnMut(HostEvent),
     ) -> ControlFlow<Unmounted, Option<Instant>> {
         mount.turn(self);
-        self.tell_waiting(mount);
-        for event in self.told.drain(..) {
+        self.report_waiting(mount);
+        for event in self.emitted.drain(..) {
             if !steer.hear(&event) {
-                tell(event);
+                on_event(event);
             }
         }
-        let steered_at = self.steer(steer, mount);
+        let steered_at = self.run_extension(steer, mount);
         self.system
             .mirror
             .iter_mut()
@@ -491,7 +491,7 @@ impl<'a> Driver<'a> {
         ControlFlow::Continue(earliest(&[mount.next_deadline(), steered_at]))
     }
 
-    fn beat(&mut self) {
+    fn send_heartbeat(&mut self) {
         let now = clock::now();
         if let Some(((interval, beat), at)) = self.heartbeat.as_mut().filter(|(_, at)| now >= *at) {
             // Retry soon: any local user can fill the service manager's queue.
@@ -500,50 +500,52 @@ impl<'a> Driver<'a> {
     }
 
     /// Runs `steer`, applies its decisions, and returns its next deadline.
-    fn steer<S: Service>(
+    fn run_extension<S: Service>(
         &mut self,
         steer: &mut impl Steer<S>,
         mount: &mut Mount<HeapMemory, S>,
     ) -> Option<Instant> {
-        let steering = steer.turn(clock::now(), mount, self.system.duties.acts());
+        let steering = steer.turn(clock::now(), mount, self.system.tasks.is_active());
         let system = &mut *self.system;
         for notice in &steering.notices {
             if let Notice::WriteTime { longest, .. } = *notice {
                 system.longest_write_time = longest.max(system.write_time_max);
                 mount.set_others_write_time(longest);
             } else if let (Notice::Store(notice, _), Some(mirror)) = (notice, &mut system.mirror) {
-                mirror.hear(notice);
+                mirror.handle_notice(notice);
             }
         }
-        system.program_moved |=
-            std::mem::replace(&mut system.duties.course, steering.course) != steering.course;
+        system.program_changed |=
+            std::mem::replace(&mut system.tasks.course, steering.course) != steering.course;
         system
-            .news
+            .pending_events
             .extend(steering.notices.into_iter().map(HostEvent::Notice));
         steering.next_turn
     }
 
     /// Queues an event. `Started` comes from both the host and core, and is reported only once.
-    fn tell_once(&mut self, event: HostEvent) {
+    fn emit(&mut self, event: HostEvent) {
         let started = event == HostEvent::Mount(Event::Started);
-        if !started || !std::mem::replace(&mut self.system.started_told, true) {
-            self.told.push(event);
+        if !started || !std::mem::replace(&mut self.system.started_reported, true) {
+            self.emitted.push(event);
         }
     }
 
     /// Reports what this mount waits for, if a report is due.
-    fn tell_waiting<M: Memory, S: Service>(&mut self, mount: &Mount<M, S>) {
+    fn report_waiting<M: Memory, S: Service>(&mut self, mount: &Mount<M, S>) {
         let system = &mut *self.system;
-        let situation = Situation {
+        let situation = WaitContext {
             connected: system.ended.is_some() || mount.connected_to().is_some(),
-            hook: system.duties.hook(),
+            hook: system.tasks.hook(),
             voter: system.fencer.is_some(),
-            leaving: system.obeyed != Order::Stay && system.ended.is_none() && !system.duties.acts(),
+            leaving: system.applied_command != Order::Stay
+                && system.ended.is_none()
+                && !system.tasks.is_active(),
             disk_error: system.last_disk_error.as_deref(),
             view: mount.super_view(),
         };
         if let Some(waiting) = system.waits.due(clock::now(), &situation) {
-            self.told.push(HostEvent::Notice(Notice::Waiting(waiting)));
+            self.emitted.push(HostEvent::Notice(Notice::Waiting(waiting)));
         }
     }
 }

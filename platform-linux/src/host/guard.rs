@@ -20,14 +20,14 @@ use ostrakon_core::platform::time::{Duration, Instant};
 
 use super::watchdog::Watchdog;
 use crate::clock;
-use crate::complain;
+use crate::stderr_log;
 use crate::sys::kernel;
 
 /// Extra time for a round, because it may have begun just before the end of the lease.
-const STALL: Duration = Duration::from_millis(20);
+const ROUND_GRACE: Duration = Duration::from_millis(20);
 
 /// Longest pause between two checks of the guard.
-const LOOK_INTERVAL_MAX: Duration = Duration::from_millis(50);
+const CHECK_INTERVAL_MAX: Duration = Duration::from_millis(50);
 
 /// Marks a time that is not set.
 const NONE: u64 = 0;
@@ -68,7 +68,7 @@ impl Guard {
     /// # Errors
     /// If the thread cannot be spawned.
     pub fn start(lease: Duration, write_time_max: Duration, watchdog: Option<Watchdog>) -> io::Result<Self> {
-        Self::start_with(lease, write_time_max, watchdog, |why| complain::abort(why))
+        Self::start_with(lease, write_time_max, watchdog, |why| stderr_log::abort(why))
     }
 
     fn start_with(
@@ -79,13 +79,13 @@ impl Guard {
     ) -> io::Result<Self> {
         let shared = Arc::new(Shared::new(write_time_max, watchdog));
         let guarded = Arc::downgrade(&shared);
-        let interval = Duration(lease.0 / 20).min(LOOK_INTERVAL_MAX);
+        let interval = Duration(lease.0 / 20).min(CHECK_INTERVAL_MAX);
         let guard = Self { shared };
         let started = std::thread::Builder::new()
             .name("ostrakon-guard".to_owned())
             .spawn(move || {
                 // Without this privilege, other users can delay the leader until it is fenced.
-                let _ = kernel::run_before_others(kernel::Priority::Guard);
+                let _ = kernel::set_realtime_priority(kernel::Priority::Guard);
                 // The thread ends when the last guard is dropped.
                 while let Some(seen) = guarded.upgrade() {
                     let now = clock::now();
@@ -136,7 +136,7 @@ impl Guard {
         let mut watchdog = self.shared.watchdog();
         if let Some(watchdog) = &mut watchdog {
             // A write can outlive this process. No later process may then feed the watchdog.
-            watchdog.acts(until.is_some() || !self.shared.writes().is_empty());
+            watchdog.set_acting(until.is_some() || !self.shared.writes().is_empty());
         }
         let until = until.map_or(NONE, |until| until.0.max(1));
         self.shared.acting_until.store(until, Ordering::SeqCst);
@@ -195,11 +195,11 @@ impl Shared {
 
     fn has_stalled(&self, now: Instant) -> bool {
         let until = self.round_until.load(Ordering::SeqCst);
-        until != NONE && now >= Instant(until) + STALL
+        until != NONE && now >= Instant(until) + ROUND_GRACE
     }
 
     /// Whether the watchdog may be fed now.
-    fn is_well(&self, now: Instant) -> bool {
+    fn may_feed(&self, now: Instant) -> bool {
         let until = self.acting_until.load(Ordering::SeqCst);
         (until == NONE || now < Instant(until)) && !self.has_hung(now)
     }
@@ -207,8 +207,8 @@ impl Shared {
     fn feed(&self) {
         let now = clock::now();
         if let Some(mut watchdog) = self.watchdog()
-            && watchdog.is_hungry(now)
-            && self.is_well(now)
+            && watchdog.is_feeding_due(now)
+            && self.may_feed(now)
         {
             watchdog.feed(now);
         }
@@ -248,7 +248,7 @@ mod tests {
     #[test]
     fn a_watchdog_is_fed_by_those_who_do_not_act_and_within_the_right() {
         let guard = without_thread(None);
-        let well = |at| guard.shared.is_well(Instant(at));
+        let well = |at| guard.shared.may_feed(Instant(at));
         assert!(well(5));
         guard.acting(Some(Instant(100)));
         assert!(well(99) && !well(100));
@@ -265,11 +265,11 @@ mod tests {
         let (hangs, ends) = (guard.writing(), guard.writing());
         drop(ends);
         let late = clock::now() + W;
-        assert!(guard.shared.is_well(early) && !guard.shared.is_well(late));
+        assert!(guard.shared.may_feed(early) && !guard.shared.may_feed(late));
         guard.acting(None);
         assert!(!guard.is_quiet() && guard.shared.has_hung(late));
         drop(hangs);
-        assert!(guard.is_quiet() && guard.shared.is_well(late));
+        assert!(guard.is_quiet() && guard.shared.may_feed(late));
     }
 
     #[test]
@@ -345,6 +345,6 @@ mod tests {
         let (guard, until) = (without_thread(None), clock::now() + Duration::from_secs(600));
         guard.acting(Some(until));
         guard.begin_round();
-        assert!(!guard.shared.has_stalled(until) && guard.shared.has_stalled(until + STALL));
+        assert!(!guard.shared.has_stalled(until) && guard.shared.has_stalled(until + ROUND_GRACE));
     }
 }

@@ -14,7 +14,9 @@ use ostrakon_core::platform::time::Duration;
 
 use crate::clock;
 use crate::fence::Means;
-use crate::remains::{self, Added, DiskErrors, Disks, DueHook, Footprint, HookOf, Left, NoStart, hook};
+use crate::leftovers::{
+    self, Added, DiskErrors, Disks, DueHook, Footprint, HookOwner, Leftover, NoStart, hook,
+};
 
 /// The hooks, as command lines for the shell.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -84,7 +86,7 @@ struct Job {
 
 /// The results of the elected hook, for the deposed hook.
 #[derive(Default)]
-struct Begun {
+struct ElectedEffects {
     added: Added,
     /// Set if a disk was already in use. The deposed hook is then skipped: an unmount would write stale data.
     in_use: Option<String>,
@@ -95,9 +97,9 @@ pub struct Hooks {
     commands: HookCommands,
     environment: Vec<(&'static str, String)>,
     /// For the elected and the deposed hook, one after the other.
-    duties: mpsc::Sender<Job>,
+    leader_jobs: mpsc::Sender<Job>,
     /// For the connected hook, which may take as long as it likes.
-    others: mpsc::Sender<Job>,
+    connected_jobs: mpsc::Sender<Job>,
     ended: mpsc::Receiver<HookReport>,
 }
 
@@ -123,14 +125,14 @@ impl Hooks {
             let disks = commands.disks.clone();
             let volume = commands.volume.clone();
             let run_all = move || {
-                let mut begun = Begun::default();
+                let mut effects = ElectedEffects::default();
                 for job in due {
                     let occasion = job.occasion;
                     let footprint = Footprint {
                         errors: disk_errors.as_ref(),
                         ..Footprint::on(&volume, &disks, clock::std_duration(write_time_max))
                     };
-                    let error = run_noted(job, hooked.as_deref(), &mut begun, footprint);
+                    let error = run_recorded(job, hooked.as_deref(), &mut effects, footprint);
                     if send.send(HookReport { occasion, error }).is_err() {
                         return;
                     }
@@ -146,11 +148,11 @@ impl Hooks {
         };
         let disk_errors = commands.deposed.is_some().then(DiskErrors::watch);
         Ok(Self {
-            duties: thread(
+            leader_jobs: thread(
                 commands.elected.is_some() || commands.deposed.is_some(),
                 disk_errors,
             )?,
-            others: thread(commands.connected.is_some(), None)?,
+            connected_jobs: thread(commands.connected.is_some(), None)?,
             commands,
             environment,
             ended,
@@ -184,8 +186,8 @@ impl Hooks {
             environment,
         };
         let jobs = match occasion {
-            Occasion::Connected => &self.others,
-            Occasion::Elected | Occasion::Deposed => &self.duties,
+            Occasion::Connected => &self.connected_jobs,
+            Occasion::Elected | Occasion::Deposed => &self.leader_jobs,
         };
         // The thread takes jobs while this value exists.
         jobs.send(job).is_ok()
@@ -199,10 +201,10 @@ impl Hooks {
 
 /// Runs a hook, and records what a later node on this host must undo if this process is killed. The
 /// deposed hook runs as part of the check for leftovers. Returns the error, if any.
-fn run_noted(
+fn run_recorded(
     job: Job,
     hooked: Option<&Path>,
-    Begun { added, in_use }: &mut Begun,
+    ElectedEffects { added, in_use }: &mut ElectedEffects,
     footprint: Footprint<'_>,
 ) -> Option<String> {
     let Some(command) = &job.command else {
@@ -223,10 +225,10 @@ fn run_noted(
             let hook = Some(DueHook {
                 command: Some(command),
                 environment: job.environment,
-                of: HookOf::ThisMount { hooked, added },
+                of: HookOwner::ThisMount { hooked, added },
             });
-            let left = remains::prove(&Footprint { hook, ..footprint }, remains::Occasion::Deposed).err();
-            if !matches!(left, Some(Left::HookFailed(_))) {
+            let left = leftovers::prove(&Footprint { hook, ..footprint }, leftovers::Occasion::Deposed).err();
+            if !matches!(left, Some(Leftover::HookFailed(_))) {
                 *added = Added::default();
             }
             left.map(|left| left.to_string())

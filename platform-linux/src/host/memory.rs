@@ -7,12 +7,12 @@ use rustix::process::{Resource, getrlimit};
 
 /// Maximum number of unauthenticated connections, further limited to an eighth of the file limit. Under a
 /// flood each is closed after a second, and one host cannot easily open this many per second.
-const UNAUTHENTICATED_ROOM: usize = 2_048;
+const UNAUTHENTICATED_SLOTS: usize = 2_048;
 
 fn unauthenticated() -> usize {
     let files = getrlimit(Resource::Nofile).current;
     let files = files.map_or(usize::MAX, |files| files as usize);
-    UNAUTHENTICATED_ROOM.min(files / 8).max(UNAUTHENTICATED_MAX)
+    UNAUTHENTICATED_SLOTS.min(files / 8).max(UNAUTHENTICATED_MAX)
 }
 
 /// Memory for the clients of a volume. It is allocated only when the mount leads.

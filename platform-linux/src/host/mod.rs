@@ -15,35 +15,35 @@
 //! - [`HeapMemory`]: memory for a leader's clients.
 //! - [`with_store`]: the leader's key-value store, and its memory.
 
+mod commands;
+mod component;
 mod driver;
-mod duties;
+mod embedded;
 mod events;
+mod extension;
 mod guard;
-mod guest;
 pub(crate) mod hooks;
 mod keeper;
+mod leader_tasks;
 mod memory;
 mod mirror;
-mod orders;
-mod part;
 mod rejoin;
-mod steer;
 mod store;
 mod system;
 mod waits;
 mod watchdog;
 
+pub use commands::{Order, Orders};
+pub use component::{Copies, CopyStanding, Fill, Part};
 pub use driver::{Heartbeat, Host, HostOptions, StartError};
+pub(crate) use embedded::EmbeddedClient;
 pub use events::{HostEvent, Notice};
+pub(crate) use extension::ExtensionPair;
+pub use extension::{Course, Steer, Steering};
 pub use guard::Guard;
-pub(crate) use guest::Guest;
 pub use hooks::{HookCommands, HookReport, Hooks, Occasion};
 pub use memory::HeapMemory;
-pub(crate) use mirror::{Liaison, MirrorOptions};
-pub use orders::{Order, Orders};
-pub use part::{Copies, CopyStanding, Fill, Part};
-pub(crate) use steer::Both;
-pub use steer::{Course, Steer, Steering};
+pub(crate) use mirror::{MirrorHealthChannel, MirrorOptions};
 pub(crate) use store::CacheSize;
 pub use store::{StoreHeap, StoreNews, WithStore, with_store};
 pub use waits::{Wait, Waiting};

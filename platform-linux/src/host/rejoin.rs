@@ -17,7 +17,7 @@ pub(super) struct Rejoin {
 }
 
 impl Rejoin {
-    pub(super) const fn heard(&mut self, event: &Event) {
+    pub(super) const fn handle_event(&mut self, event: &Event) {
         match event {
             Event::Elected(_) => self.is_elected = true,
             Event::GaveUp { .. } | Event::StoppedServing { clean: true, .. } => self.is_elected = false,
@@ -51,10 +51,10 @@ mod tests {
         let (term, rid) = (Term(1), crate::entropy::rid());
         let (ballot, mut rejoin) = (Ballot { term, rid }, Rejoin::default());
         assert_eq!(rejoin.deadline(), None);
-        rejoin.heard(&Event::Elected(ballot));
+        rejoin.handle_event(&Event::Elected(ballot));
         assert!(rejoin.begin(Instant(5)) && !rejoin.begin(Instant(9)));
         assert_eq!(rejoin.deadline(), None);
-        rejoin.heard(&Event::StoppedServing { ballot, clean: true });
+        rejoin.handle_event(&Event::StoppedServing { ballot, clean: true });
         assert_eq!(rejoin.deadline(), Some(Instant(5) + FAREWELL_TIME));
     }
 }

@@ -17,10 +17,10 @@ use ostrakon_core::platform::time::{Duration, Instant, earliest};
 use ostrakon_core::server::Memory;
 use ostrakon_core::server::service::Service;
 
-use super::duties::{Duties, Wants};
-use super::mirror::{Mirrored, Wake};
+use super::leader_tasks::{LeaderTasks, MountRequest};
+use super::mirror::{MirrorDriver, Wake};
 use super::rejoin::Rejoin;
-use super::waits::Waits;
+use super::waits::WaitReporter;
 use super::{Guard, HostEvent, Notice, Order, Orders};
 use crate::clock;
 use crate::disk::{AlignedBuffer, BlockIo, DeviceFile, IoError, Outcome, Plain, Pool, Writing};
@@ -48,7 +48,7 @@ const KILLED_TIME: Duration = Duration::from_secs(1);
 const FAREWELL_TIME: Duration = Duration::from_secs(3);
 
 /// A wait of at least this length counts as idle, and spare buffers are freed before it.
-const REST_MIN: Duration = Duration::from_millis(250);
+const IDLE_WAIT_MIN: Duration = Duration::from_millis(250);
 
 /// The longest wait. It keeps distant deadlines from overflowing the poll timeout.
 const WAIT_MAX: Duration = Duration::from_secs(3600);
@@ -96,7 +96,7 @@ pub(super) struct System {
     pub(super) net: Net,
     pub(super) pool: Pool,
     /// Replaces `pool` for a voter with a replica.
-    pub(super) mirror: Option<Mirrored>,
+    pub(super) mirror: Option<MirrorDriver>,
     /// Since when that voter has been trying to leave while it has no leader and cannot lead itself.
     pub(super) alone_since: Option<Instant>,
     pub(super) wake: Wake,
@@ -106,31 +106,31 @@ pub(super) struct System {
     pub(super) device: Arc<LockedDevice>,
     pub(super) fencer: Option<Fencer>,
     pub(super) trial: Option<Trial>,
-    pub(super) duties: Duties,
+    pub(super) tasks: LeaderTasks,
     pub(super) write_time_max: Duration,
     /// The longest W of all voters, as far as this host knows.
     pub(super) longest_write_time: Duration,
     /// The most recently fenced leader may still have a write in flight.
-    pub(super) settles: bool,
+    pub(super) awaits_drain: bool,
     pub(super) device_is_gone: bool,
     pub(super) rejoin: Rejoin,
     pub(super) guard: Option<Guard>,
     /// When the lease expires. The loop wakes up at that time.
-    pub(super) right_until: Option<Instant>,
+    pub(super) lease_until: Option<Instant>,
     /// Until when the mount waits for a program that was killed by force.
-    pub(super) killed_by: Instant,
+    pub(super) kill_deadline: Instant,
     /// The program has changed its state, so the mount must be polled at once.
-    pub(super) program_moved: bool,
+    pub(super) program_changed: bool,
     /// The program wants another host to lead.
     pub(super) resigns: bool,
     pub(super) orders: Orders,
-    pub(super) obeyed: Order,
+    pub(super) applied_command: Order,
     /// Events to report before core's next ones.
-    pub(super) news: Vec<HostEvent>,
+    pub(super) pending_events: Vec<HostEvent>,
     /// Whether the start was reported. The host knows of it before core does.
-    pub(super) started_told: bool,
+    pub(super) started_reported: bool,
     pub(super) last_disk_error: Option<String>,
-    pub(super) waits: Waits,
+    pub(super) waits: WaitReporter,
     pub(super) ended: Option<Unmounted>,
 }
 
@@ -159,20 +159,20 @@ impl System {
         Ok(())
     }
 
-    fn take_orders<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>) {
+    fn apply_commands<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>) {
         let now = clock::now();
         if std::mem::take(&mut self.resigns) {
             mount.resign(now);
         }
-        if self.device_is_gone && !self.duties.acts() {
+        if self.device_is_gone && !self.tasks.is_active() {
             // The kernel may recreate the device at the same path, but our descriptor refers to the old one.
             mount.force();
         }
         if self.rejoins_at().is_some_and(|at| at <= now) {
             mount.force();
         }
-        let is_alone = self.obeyed == Order::Unmount && mount.connected_to().is_none();
-        let is_alone = is_alone && self.mirror.as_ref().is_some_and(Mirrored::cannot_lead);
+        let is_alone = self.applied_command == Order::Unmount && mount.connected_to().is_none();
+        let is_alone = is_alone && self.mirror.as_ref().is_some_and(MirrorDriver::cannot_lead);
         self.alone_since = is_alone.then(|| self.alone_since.unwrap_or(now));
         if self
             .alone_since
@@ -181,7 +181,7 @@ impl System {
             mount.force();
         }
         let order = self.orders.standing();
-        if order <= self.obeyed {
+        if order <= self.applied_command {
             return;
         }
         match order {
@@ -197,26 +197,26 @@ impl System {
             Order::Unmount => mount.unmount(now),
             Order::Force => {
                 mount.force();
-                self.killed_by = now + KILLED_TIME;
-                self.duties.kill(now);
+                self.kill_deadline = now + KILLED_TIME;
+                self.tasks.kill(now);
             }
         }
-        self.obeyed = order;
+        self.applied_command = order;
     }
 
     /// After a lost reservation key: when to force the unmount, so that the node can register again.
     fn rejoins_at(&self) -> Option<Instant> {
-        let may_end = self.obeyed == Order::Stay && !self.duties.acts() && self.ended.is_none();
+        let may_end = self.applied_command == Order::Stay && !self.tasks.is_active() && self.ended.is_none();
         self.rejoin.deadline().filter(|_| may_end)
     }
 
     fn take_disk<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>) {
-        if let Some(error) = self.pool.take_ring_refusal() {
+        if let Some(error) = self.pool.take_ring_error() {
             let notice = Notice::IoUringRefused(error.to_string());
-            self.news.push(HostEvent::Notice(notice));
+            self.pending_events.push(HostEvent::Notice(notice));
         }
         while let Some(completed) = self.pool.next_completed(clock::now()) {
-            let words = match completed.outcome {
+            let message = match completed.outcome {
                 Outcome::Done => None,
                 Outcome::Failed(error) => {
                     self.fencer
@@ -234,12 +234,12 @@ impl System {
                 }
             };
             mount.handle_disk(clock::now(), completed.id(), completed.outcome());
-            if let Some(words) = words.clone().filter(|_| words != self.last_disk_error) {
+            if let Some(words) = message.clone().filter(|_| message != self.last_disk_error) {
                 let request = completed.request;
-                self.news
+                self.pending_events
                     .push(HostEvent::Notice(Notice::DiskError { request, words }));
             }
-            self.last_disk_error = words;
+            self.last_disk_error = message;
             self.pool.release(completed);
         }
         // A clean stop begins with a read, so this takes effect before its first write.
@@ -250,14 +250,17 @@ impl System {
 
     fn take_fences<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>) {
         let trouble = self.trial.as_ref().and_then(Trial::trouble);
-        self.news
+        self.pending_events
             .extend(trouble.map(Notice::NotFenceable).map(HostEvent::Notice));
         while let Some(what) = self.fencer.as_ref().and_then(Fencer::next_forgotten) {
-            self.news.push(HostEvent::Notice(Notice::FenceForgotten(what)));
+            self.pending_events
+                .push(HostEvent::Notice(Notice::FenceForgotten(what)));
         }
         let lost = self.fencer.as_ref().and_then(Fencer::lost_registration);
-        if let Some(why) = lost.filter(|_| self.obeyed == Order::Stay && self.rejoin.begin(clock::now())) {
-            self.news
+        if let Some(why) =
+            lost.filter(|_| self.applied_command == Order::Stay && self.rejoin.begin(clock::now()))
+        {
+            self.pending_events
                 .push(HostEvent::Notice(Notice::Unregistered(why.to_owned())));
             mount.unmount(clock::now());
         }
@@ -273,8 +276,8 @@ impl System {
                 _ => report.outcome(),
             };
             mount.handle_fence(now, report.victim, outcome);
-            self.settles |= outcome == FenceOutcome::Done;
-            self.news.push(HostEvent::Notice(Notice::Fence(report)));
+            self.awaits_drain |= outcome == FenceOutcome::Done;
+            self.pending_events.push(HostEvent::Notice(Notice::Fence(report)));
         }
     }
 
@@ -282,17 +285,18 @@ impl System {
     /// whether it has leftovers.
     pub(super) fn follow(&mut self, now: Instant, leadership: Leadership) -> Option<Remains> {
         for signal in self.orders.take_signals() {
-            self.duties.signal(signal);
+            self.tasks.signal(signal);
         }
-        let told = self.duties.step(now, leadership);
-        self.program_moved = !told.notices.is_empty();
-        self.news.extend(told.notices.into_iter().map(HostEvent::Notice));
-        match told.wants {
-            Some(Wants::Resign) => self.resigns = true,
-            Some(Wants::Leave) => self.orders.give(Order::Unmount),
+        let output = self.tasks.step(now, leadership);
+        self.program_changed = !output.notices.is_empty();
+        self.pending_events
+            .extend(output.notices.into_iter().map(HostEvent::Notice));
+        match output.request {
+            Some(MountRequest::Resign) => self.resigns = true,
+            Some(MountRequest::Leave) => self.orders.give(Order::Unmount),
             None => {}
         }
-        told.remains
+        output.remains
     }
 
     /// How the mount has ended, once it may be dropped.
@@ -300,10 +304,12 @@ impl System {
         let how = self.ended?;
         // A forced unmount waits briefly for the killed program, but not for a hung device. The lock is
         // released after the last I/O.
-        if !self.duties.is_program_gone() && clock::now() < self.killed_by {
+        if !self.tasks.is_program_gone() && clock::now() < self.kill_deadline {
             return None;
         }
-        if self.obeyed == Order::Unmount && self.mirror.as_ref().is_some_and(Mirrored::is_needed_by_peer) {
+        if self.applied_command == Order::Unmount
+            && self.mirror.as_ref().is_some_and(MirrorDriver::is_needed_by_peer)
+        {
             return None;
         }
         let over = how == Unmounted::Forced || mount_has_ended;
@@ -313,8 +319,8 @@ impl System {
         );
         // A leader that lost its reservation key can leave cleanly while one of its writes still hangs.
         // The lock must then stay, so that this host does not register again before that write ends.
-        let is_silent = self.pool.stuck() == 0;
-        if let Some(lock) = self.device.lock.as_ref().filter(|_| over && clean && is_silent) {
+        let is_quiesced = self.pool.stuck() == 0;
+        if let Some(lock) = self.device.lock.as_ref().filter(|_| over && clean && is_quiesced) {
             lock.remove();
         }
         over.then_some(how)
@@ -330,7 +336,7 @@ impl System {
             .map(|mirror| mirror.begin_wait(self.poll.registry(), DISK));
         self.net.flush();
         let wait = self.next_wait(earliest(&[deadline, mirror]));
-        if wait >= REST_MIN && !self.pool.is_busy(clock::now()) {
+        if wait >= IDLE_WAIT_MIN && !self.pool.is_busy(clock::now()) {
             // Keep an unused buffer: every iteration asks for one, and would otherwise map a new one.
             self.buffer.take_if(|buffer| buffer.is_used);
             self.pool.rest();
@@ -340,7 +346,7 @@ impl System {
 
     /// Delivers all pending input to the mount.
     pub(super) fn take_input<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>) {
-        self.take_orders(mount);
+        self.apply_commands(mount);
         self.take_disk(mount);
         self.mirror.iter_mut().for_each(|mirror| mirror.take_input(mount));
         self.take_fences(mount);
@@ -348,8 +354,8 @@ impl System {
     }
 
     fn next_wait(&mut self, mount: Option<Instant>) -> Duration {
-        let moved = std::mem::take(&mut self.program_moved);
-        if moved || self.resigns || self.net.has_work() || !self.news.is_empty() {
+        let moved = std::mem::take(&mut self.program_changed);
+        if moved || self.resigns || self.net.has_work() || !self.pending_events.is_empty() {
             return Duration::ZERO;
         }
         let now = clock::now();
@@ -357,11 +363,11 @@ impl System {
             mount,
             self.pool.next_deadline(),
             self.net.next_deadline(),
-            self.duties.next_deadline(now),
+            self.tasks.next_deadline(now),
             self.waits.next_deadline(),
             self.rejoins_at(),
-            self.right_until,
-            Some(self.killed_by).filter(|&at| at > now),
+            self.lease_until,
+            Some(self.kill_deadline).filter(|&at| at > now),
         ]);
         due.map_or(WAIT_MAX, |due| due.since(now)).min(WAIT_MAX)
     }

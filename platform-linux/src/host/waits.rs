@@ -12,7 +12,7 @@ use ostrakon_core::superblock::{SuperError, SuperView};
 use super::Occasion;
 
 /// Delay of the first report. A normal failover takes less.
-const FIRST: Duration = Duration::from_secs(10);
+const FIRST_REPORT_DELAY: Duration = Duration::from_secs(10);
 
 /// The longest pause between two reports.
 const PAUSE_MAX: Duration = Duration::from_secs(600);
@@ -67,7 +67,7 @@ pub struct Waiting {
 }
 
 /// The current state of the mount, as the loop knows it.
-pub(super) struct Situation<'a> {
+pub(super) struct WaitContext<'a> {
     pub(super) connected: bool,
     pub(super) hook: Option<Occasion>,
     pub(super) voter: bool,
@@ -78,38 +78,38 @@ pub(super) struct Situation<'a> {
 
 /// Remembers what a mount waits for.
 #[derive(Default)]
-pub(super) struct Waits {
+pub(super) struct WaitReporter {
     votes: Option<(u16, u16)>,
     fence: Option<(Ballot, u32)>,
     /// Whether this mount was elected, and has neither served nor given up since.
-    stands: bool,
+    is_elected: bool,
     /// Whether the superblock was invalid, and no later event has shown it to be readable.
     super_lost: bool,
-    told: Option<Told>,
+    schedule: Option<ReportSchedule>,
 }
 
-struct Told {
+struct ReportSchedule {
     kind: Discriminant<Wait>,
     since: Instant,
     due: Instant,
 }
 
-impl Waits {
+impl WaitReporter {
     /// Updates the known causes from an event of core.
-    pub(super) fn heard(&mut self, event: &Event) {
+    pub(super) fn handle_event(&mut self, event: &Event) {
         match *event {
             Event::Asking { votes, needed } | Event::WaitingForQuorum { votes, needed } => {
                 self.votes = Some((votes, needed));
                 self.super_lost = false;
             }
-            Event::Elected(_) => (self.stands, self.super_lost) = (true, false),
+            Event::Elected(_) => (self.is_elected, self.super_lost) = (true, false),
             // After an I/O error nothing is known of the content.
             Event::Fault(Fault::Super(ref error)) => self.super_lost = !matches!(error, SuperError::Io(_)),
             Event::Fencing { victim, attempt } | Event::FenceFailed { victim, attempt } => {
                 self.fence = Some((victim, attempt));
             }
             Event::GaveUp { why, .. } => {
-                self.stands = false;
+                self.is_elected = false;
                 if let GaveUp::CannotFence(victim) = why {
                     self.fence = Some((victim, 0));
                 }
@@ -123,26 +123,26 @@ impl Waits {
     }
 
     /// The report that is due now, if there is one.
-    pub(super) fn due(&mut self, now: Instant, situation: &Situation<'_>) -> Option<Waiting> {
+    pub(super) fn due(&mut self, now: Instant, situation: &WaitContext<'_>) -> Option<Waiting> {
         let Some(wait) = self.wait(situation) else {
-            self.told = None;
+            self.schedule = None;
             return None;
         };
         let kind = discriminant(&wait);
-        let told = match &mut self.told {
-            Some(told) if told.kind == kind => told,
+        let schedule = match &mut self.schedule {
+            Some(schedule) if schedule.kind == kind => schedule,
             // A new cause resets the backoff.
-            told => told.insert(Told {
+            schedule => schedule.insert(ReportSchedule {
                 kind,
                 since: now,
-                due: now + FIRST,
+                due: now + FIRST_REPORT_DELAY,
             }),
         };
-        if now < told.due {
+        if now < schedule.due {
             return None;
         }
-        let time = now.since(told.since);
-        told.due = now + time.min(PAUSE_MAX);
+        let time = now.since(schedule.since);
+        schedule.due = now + time.min(PAUSE_MAX);
         Some(Waiting {
             wait,
             voter: situation.voter,
@@ -152,10 +152,10 @@ impl Waits {
     }
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {
-        self.told.as_ref().map(|told| told.due)
+        self.schedule.as_ref().map(|schedule| schedule.due)
     }
 
-    fn wait(&self, situation: &Situation<'_>) -> Option<Wait> {
+    fn wait(&self, situation: &WaitContext<'_>) -> Option<Wait> {
         if let Some(hook) = situation.hook {
             return Some(Wait::Hook(hook));
         }
@@ -171,7 +171,7 @@ impl Waits {
         if self.super_lost {
             return Some(Wait::SuperBlock);
         }
-        if self.stands {
+        if self.is_elected {
             return None;
         }
         if let Some((votes, needed)) = self.votes.filter(|(votes, needed)| votes < needed) {
@@ -192,7 +192,7 @@ mod tests {
 
     use super::*;
 
-    const ALONE: Situation<'_> = Situation {
+    const ALONE: WaitContext<'_> = WaitContext {
         connected: false,
         hook: None,
         voter: true,
@@ -212,21 +212,21 @@ mod tests {
 
     #[test]
     fn a_wait_is_told_again_after_ever_longer_pauses() {
-        let mut waits = Waits::default();
-        waits.heard(&Event::Asking { votes: 1, needed: 2 });
-        let told = |waits: &mut Waits, seconds| waits.due(at(seconds), &ALONE);
+        let mut waits = WaitReporter::default();
+        waits.handle_event(&Event::Asking { votes: 1, needed: 2 });
+        let told = |waits: &mut WaitReporter, seconds| waits.due(at(seconds), &ALONE);
         let times: Vec<u64> = (0..3000)
             .filter(|&second| told(&mut waits, second).is_some())
             .collect();
         assert_eq!(times, [10, 20, 40, 80, 160, 320, 640, 1240, 1840, 2440]);
         // The details of a reason may change. Only another kind of reason starts again.
-        waits.heard(&Event::FenceFailed {
+        waits.handle_event(&Event::FenceFailed {
             victim: VICTIM,
             attempt: 1,
         });
         assert_eq!(told(&mut waits, 3000), None);
         let wait = told(&mut waits, 3010).unwrap();
-        assert_eq!(wait.time, FIRST);
+        assert_eq!(wait.time, FIRST_REPORT_DELAY);
         assert_eq!(
             wait.wait,
             Wait::Fence {
@@ -238,16 +238,16 @@ mod tests {
 
     #[test]
     fn who_is_served_waits_for_nothing_but_to_leave() {
-        let mut waits = Waits::default();
-        let served = Situation {
+        let mut waits = WaitReporter::default();
+        let served = WaitContext {
             connected: true,
             ..ALONE
         };
-        let leaving = Situation {
+        let leaving = WaitContext {
             leaving: true,
             ..served
         };
-        waits.heard(&Event::Asking { votes: 1, needed: 2 });
+        waits.handle_event(&Event::Asking { votes: 1, needed: 2 });
         assert!(waits.due(at(0), &ALONE).is_none() && waits.next_deadline().is_some());
         assert!(waits.due(at(99), &served).is_none() && waits.next_deadline().is_none());
         assert!(waits.due(at(100), &leaving).is_none());
@@ -256,12 +256,12 @@ mod tests {
 
     #[test]
     fn a_candidate_at_work_waits_for_its_fences_alone() {
-        let mut waits = Waits::default();
-        let wait = |waits: &Waits| waits.wait(&ALONE);
-        waits.heard(&Event::Asking { votes: 1, needed: 2 });
-        waits.heard(&Event::Elected(VICTIM));
+        let mut waits = WaitReporter::default();
+        let wait = |waits: &WaitReporter| waits.wait(&ALONE);
+        waits.handle_event(&Event::Asking { votes: 1, needed: 2 });
+        waits.handle_event(&Event::Elected(VICTIM));
         assert_eq!(wait(&waits), None);
-        waits.heard(&Event::Fencing {
+        waits.handle_event(&Event::Fencing {
             victim: VICTIM,
             attempt: 2,
         });
@@ -272,12 +272,12 @@ mod tests {
                 attempts: 2
             })
         );
-        waits.heard(&Event::Fault(Fault::Super(SuperError::Io(DiskError::TimedOut))));
+        waits.handle_event(&Event::Fault(Fault::Super(SuperError::Io(DiskError::TimedOut))));
         assert!(
             matches!(wait(&waits), Some(Wait::Fence { .. })),
             "to format the device would forget who must be fenced"
         );
-        let gone = Situation {
+        let gone = WaitContext {
             disk_error: Some("gone"),
             ..ALONE
         };

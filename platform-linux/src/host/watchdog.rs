@@ -24,17 +24,17 @@ use crate::sys::kernel;
 use crate::sys::root::Root;
 
 /// Several feedings per timeout, so that some may be late.
-const MEALS: u64 = 4;
+const FEEDINGS_PER_TIMEOUT: u64 = 4;
 
 /// Possible feedings after the lease has expired, each perhaps just before the reset: one if the guard
 /// stalls between its check and its write, and one by the kernel when the device is closed.
 const LATE_FEEDINGS_MAX: u64 = 2;
 
 /// `WDIOF_MAGICCLOSE`: the watchdog keeps running after its process exits, unless it was disarmed.
-const GOES_ON: u32 = 0x100;
+const MAGIC_CLOSE: u32 = 0x100;
 
 /// `WDIOF_ALARMONLY`: the watchdog does not reset the host.
-const ONLY_WARNS: u32 = 0x400;
+const ALARM_ONLY: u32 = 0x400;
 
 /// Major number of `/dev/watchdog`, which is the same device as `/dev/watchdog0`.
 const MISC_MAJOR: u32 = 10;
@@ -162,7 +162,7 @@ impl Watchdog {
         lease: Duration,
         now: Instant,
     ) -> Result<Self, WatchdogError> {
-        let state = settings(&Root::default(), path).map(|folder| folder.join("state"));
+        let state = sysfs_dir(&Root::default(), path).map(|dir| dir.join("state"));
         state
             .iter()
             .try_for_each(|_| check_reboot(&Root::default(), path))?;
@@ -171,7 +171,7 @@ impl Watchdog {
         let device = open(path)?;
         let options = kernel::watchdog_options(&device)
             .map_err(|error| WatchdogError::NotAWatchdog(path.to_owned(), error))?;
-        if is_harmless(options) {
+        if would_not_reset(options) {
             return Err(WatchdogError::Harmless(path.to_owned()));
         }
         // In whole seconds. 0 would mean "for ever", or be an error.
@@ -188,7 +188,7 @@ impl Watchdog {
 
     /// A dry run of [`start`](Self::start), based on sysfs. Does not open the watchdog, because that
     /// starts or feeds it. `runtime` is `None` if a running node is known to own the watchdog.
-    pub(crate) fn foresee(
+    pub(crate) fn preflight(
         path: &Path,
         root: &Root,
         runtime: Option<&RuntimeDir>,
@@ -196,7 +196,7 @@ impl Watchdog {
     ) -> Result<(), WatchdogError> {
         let closed = |error| WatchdogError::Open(path.to_owned(), error);
         rustix::fs::access(path, rustix::fs::Access::WRITE_OK).map_err(|errno| closed(errno.into()))?;
-        let Some((folder, number)) = settings(root, path).zip(number(&fs::metadata(path).map_err(closed)?))
+        let Some((dir, number)) = sysfs_dir(root, path).zip(number(&fs::metadata(path).map_err(closed)?))
         else {
             return Err(WatchdogError::NotAWatchdog(path.to_owned(), Errno::NOTTY.into()));
         };
@@ -206,11 +206,11 @@ impl Watchdog {
             if File::open(&note).is_ok_and(is_held) {
                 return Err(closed(Errno::BUSY.into()));
             }
-            check_note(&note, &read_setting(&note), Some(&folder.join("state")))?;
+            check_note(&note, &read_setting(&note), Some(&dir.join("state")))?;
         }
         // Older kernels lack these two files.
-        let setting = |name| read_setting(&folder.join(name));
-        if u32::from_str_radix(setting("options").trim_start_matches("0x"), 16).is_ok_and(is_harmless) {
+        let setting = |name| read_setting(&dir.join(name));
+        if u32::from_str_radix(setting("options").trim_start_matches("0x"), 16).is_ok_and(would_not_reset) {
             return Err(WatchdogError::Harmless(path.to_owned()));
         }
         let (path, timeout) = (
@@ -251,14 +251,13 @@ impl Watchdog {
             device: None,
             keeper: None,
             timeout,
-            reset_time: settings(&Root::default(), path)
-                .map_or(timeout, |folder| reset_time(&folder, timeout)),
+            reset_time: sysfs_dir(&Root::default(), path).map_or(timeout, |dir| reset_time(&dir, timeout)),
             fed_at: now,
             note,
         };
         let (note, linger) = (&watchdog.note, watchdog.linger());
         let nowayout =
-            settings(&Root::default(), path).map_or("/dev/null".into(), |folder| folder.join("nowayout"));
+            sysfs_dir(&Root::default(), path).map_or("/dev/null".into(), |dir| dir.join("nowayout"));
         let keeper = Keeper::start(&device, (&note.path, DUE), &nowayout, linger);
         watchdog.device = Some(device);
         watchdog.keeper = Some(
@@ -281,12 +280,12 @@ impl Watchdog {
     }
 
     /// Records whether this host acts as leader, in which case a reset is due if this process dies.
-    pub(super) fn acts(&mut self, acts: bool) {
+    pub(super) fn set_acting(&mut self, acts: bool) {
         self.note.set(acts);
     }
 
-    pub(super) fn is_hungry(&self, now: Instant) -> bool {
-        now.since(self.fed_at).0 >= self.timeout.0 / MEALS
+    pub(super) fn is_feeding_due(&self, now: Instant) -> bool {
+        now.since(self.fed_at).0 >= self.timeout.0 / FEEDINGS_PER_TIMEOUT
     }
 
     pub(super) fn feed(&mut self, now: Instant) {
@@ -391,8 +390,8 @@ fn check_note(note: &Path, text: &str, state: Option<&Path>) -> Result<(), Watch
     }
 }
 
-const fn is_harmless(options: u32) -> bool {
-    options & GOES_ON == 0 || options & ONLY_WARNS != 0
+const fn would_not_reset(options: u32) -> bool {
+    options & MAGIC_CLOSE == 0 || options & ALARM_ONLY != 0
 }
 
 /// The kernel's number of a watchdog. `None` for a file in place of a watchdog.
@@ -407,7 +406,7 @@ fn number(found: &fs::Metadata) -> Option<u32> {
 }
 
 /// A watchdog's sysfs directory. `None` for a file or another kind of device.
-fn settings(root: &Root, watchdog: &Path) -> Option<PathBuf> {
+fn sysfs_dir(root: &Root, watchdog: &Path) -> Option<PathBuf> {
     let found = fs::metadata(watchdog).ok()?;
     let (number, device) = (number(&found)?, found.rdev());
     let known = fs::read_link(root.path(format!("/sys/dev/char/{}:{}", major(device), minor(device))));
@@ -518,9 +517,9 @@ mod tests {
         let start =
             || Watchdog::pretend_when_free(file.path(), &runtime, Duration::from_secs(2), LEASE, Instant(0));
         let mut watchdog = start().unwrap();
-        assert!(!watchdog.is_hungry(Instant(499_999)) && watchdog.is_hungry(Instant(500_000)));
+        assert!(!watchdog.is_feeding_due(Instant(499_999)) && watchdog.is_feeding_due(Instant(500_000)));
         watchdog.feed(Instant(500_000));
-        assert!(!watchdog.is_hungry(Instant(999_999)));
+        assert!(!watchdog.is_feeding_due(Instant(999_999)));
         watchdog.disarm();
         watchdog.feed(Instant(2_000_000));
         assert_eq!(std::fs::read(file.path()).unwrap(), b"\0\0V");
@@ -536,11 +535,11 @@ mod tests {
         let mut watchdog = start().unwrap();
         let second = Watchdog::pretend(file.path(), &runtime, LEASE, LEASE, Instant(0));
         assert!(second.unwrap_err().to_string().contains("busy"), "it is in use");
-        watchdog.acts(true);
-        watchdog.acts(false);
+        watchdog.set_acting(true);
+        watchdog.set_acting(false);
         drop(watchdog);
         let mut watchdog = start().expect("nothing was left");
-        watchdog.acts(true);
+        watchdog.set_acting(true);
         drop(watchdog);
         let fed = std::fs::read(file.path()).unwrap();
         let error = start().unwrap_err();
@@ -563,7 +562,7 @@ mod tests {
         let standby = start(&one).unwrap();
         set_state("active\n");
         drop(standby);
-        start(&one).expect("it was killed as a standby").acts(true);
+        start(&one).expect("it was killed as a standby").set_acting(true);
         fs::write(&device, "").unwrap();
         for _ in 0..2 {
             let error = start(&other).unwrap_err().to_string();

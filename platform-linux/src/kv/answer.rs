@@ -9,8 +9,8 @@ use ostrakon_core::format::ids::BlockNo;
 use ostrakon_core::store::{LeaseId, Role, Usage};
 
 use super::Error;
-use super::connection::Link;
-use super::mailbox::{Ending, Mail, Mailbox};
+use super::connection::SharedState;
+use super::mailbox::{Delivery, Mailbox, ResponseEnd};
 
 /// A version of a key.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -97,7 +97,7 @@ impl Part {
 pub struct Answer {
     /// `None` once the response has ended.
     pub(super) mailbox: Option<Arc<Mailbox>>,
-    pub(super) link: Arc<Link>,
+    pub(super) link: Arc<SharedState>,
 }
 
 impl Answer {
@@ -112,15 +112,15 @@ impl Answer {
             return Poll::Ready(None);
         };
         let error = match std::task::ready!(mailbox.take(context.waker())) {
-            Mail::Part { part, has_caught_up } => {
+            Delivery::Part { part, has_caught_up } => {
                 if has_caught_up {
-                    self.link.ask_for_turn();
+                    self.link.wake_loop();
                 }
                 return Poll::Ready(Some(Ok(part)));
             }
-            Mail::End(Ending::Complete) => None,
-            Mail::End(Ending::Failed(failure)) => Some(Error::Store(failure)),
-            Mail::End(Ending::Abandoned) => Some(self.link.why_ended()),
+            Delivery::End(ResponseEnd::Complete) => None,
+            Delivery::End(ResponseEnd::Failed(failure)) => Some(Error::Store(failure)),
+            Delivery::End(ResponseEnd::Abandoned) => Some(self.link.end_reason()),
         };
         self.mailbox = None;
         Poll::Ready(error.map(Err))
@@ -156,8 +156,8 @@ impl Iterator for Answer {
 impl Drop for Answer {
     fn drop(&mut self) {
         if let Some(mailbox) = &self.mailbox {
-            mailbox.leave();
-            self.link.ask_for_turn();
+            mailbox.cancel();
+            self.link.wake_loop();
         }
     }
 }

@@ -14,7 +14,7 @@ use ostrakon_core::format::ids::{Ballot, Rid};
 use ostrakon_core::platform::time::Duration;
 use ostrakon_core::store::{Extension, LeaseId, Request, precondition};
 
-use super::lanes::{Awaited, Call, Dispatcher, caller};
+use super::dispatcher::{Call, Dispatcher, TimeoutScope, caller};
 use super::lock::EVICTION_TIME_MIN;
 use super::mailbox::Mailbox;
 use super::{Answer, Error, PolledMount};
@@ -23,17 +23,17 @@ use crate::host::{Host, HostOptions, Order, Orders};
 use crate::offline::Volume;
 
 /// How long a closing connection tries to unmount cleanly. Failing that, the leader evicts it later.
-const LEAVE_TIME: Duration = Duration::from_secs(1);
+const UNMOUNT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Timing out unmounts and so releases locks, which must not happen while their holders rely on them.
-const PATIENCE_MIN_MICROS: u128 = EVICTION_TIME_MIN.0 as u128;
+const TIMEOUT_MIN_MICROS: u128 = EVICTION_TIME_MIN.0 as u128;
 
 /// Effectively forever. A longer timeout could overflow.
-const PATIENCE_MAX_MICROS: u128 = 1 << 62;
+const TIMEOUT_MAX_MICROS: u128 = 1 << 62;
 
 /// State shared between the event loop and the application's threads.
 #[derive(Debug, Default)]
-pub(super) struct Link {
+pub(super) struct SharedState {
     pub(super) orders: Orders,
     ended: OnceLock<Error>,
     server: Mutex<Option<Ballot>>,
@@ -42,9 +42,9 @@ pub(super) struct Link {
     task: Mutex<Option<Waker>>,
 }
 
-impl Link {
+impl SharedState {
     /// Wakes the event loop. Only the first call since its last turn costs a system call.
-    pub(super) fn ask_for_turn(&self) {
+    pub(super) fn wake_loop(&self) {
         if !self.is_turn_due.swap(true, Ordering::SeqCst) {
             match &*self.task.lock().unwrap_or_else(PoisonError::into_inner) {
                 Some(task) => task.wake_by_ref(),
@@ -73,7 +73,7 @@ impl Link {
         self.orders.give(Order::Unmount);
     }
 
-    pub(super) fn why_ended(&self) -> Error {
+    pub(super) fn end_reason(&self) -> Error {
         let unexpected = || Error::system("the mount has ended by itself: check the device");
         self.ended.get().cloned().unwrap_or_else(unexpected)
     }
@@ -87,7 +87,7 @@ impl Link {
 pub struct Connection {
     rid: Rid,
     calls: Sender<Call>,
-    link: Arc<Link>,
+    link: Arc<SharedState>,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
@@ -98,7 +98,7 @@ impl Connection {
     /// # Errors
     /// [`Error::Volume`] or [`Error::System`].
     pub fn open(device: &Path, patience: std::time::Duration) -> Result<Self, Error> {
-        Self::open_for(Awaited::Server, device, patience)
+        Self::open_for(TimeoutScope::Leader, device, patience)
     }
 
     /// Like [`open`](Self::open), but the connection also ends when a response makes no progress for
@@ -107,7 +107,7 @@ impl Connection {
     /// # Errors
     /// As [`open`](Self::open).
     pub fn open_with_timeout(device: &Path, timeout: std::time::Duration) -> Result<Self, Error> {
-        Self::open_for(Awaited::Answers, device, timeout)
+        Self::open_for(TimeoutScope::Responses, device, timeout)
     }
 
     /// Like [`open`](Self::open), but without a thread or a timeout. An async program drives the
@@ -117,38 +117,38 @@ impl Connection {
     /// # Errors
     /// As [`open`](Self::open).
     pub fn open_polled(device: &Path) -> Result<(Self, PolledMount), Error> {
-        Self::start(Awaited::Server, device, std::time::Duration::MAX)
+        Self::start(TimeoutScope::Leader, device, std::time::Duration::MAX)
     }
 
-    fn open_for(awaited: Awaited, device: &Path, patience: std::time::Duration) -> Result<Self, Error> {
-        let (mut connection, mount) = Self::start(awaited, device, patience)?;
+    fn open_for(
+        timeout_scope: TimeoutScope,
+        device: &Path,
+        timeout: std::time::Duration,
+    ) -> Result<Self, Error> {
+        let (mut connection, mount) = Self::start(timeout_scope, device, timeout)?;
         let thread = std::thread::Builder::new().name("ostrakon-kv".to_owned());
         connection.thread = Mutex::new(Some(thread.spawn(|| mount.run()).map_err(Error::system)?));
         Ok(connection)
     }
 
     fn start(
-        awaited: Awaited,
+        timeout_scope: TimeoutScope,
         device: &Path,
-        patience: std::time::Duration,
+        timeout: std::time::Duration,
     ) -> Result<(Self, PolledMount), Error> {
         let volume = Volume::open(device, Access::Read).map_err(|error| Error::Volume(error.into()))?;
-        let (link, (calls, waiting)) = (Arc::<Link>::default(), mpsc::channel());
+        let (link, (calls, waiting)) = (Arc::<SharedState>::default(), mpsc::channel());
         let dispatcher = Dispatcher {
             waiting,
             link: Arc::clone(&link),
-            patience: Duration(
-                patience
-                    .as_micros()
-                    .clamp(PATIENCE_MIN_MICROS, PATIENCE_MAX_MICROS) as u64,
-            ),
-            awaited,
-            alone_since: None,
+            timeout: Duration(timeout.as_micros().clamp(TIMEOUT_MIN_MICROS, TIMEOUT_MAX_MICROS) as u64),
+            timeout_scope,
+            leaderless_since: None,
             device: volume.mirror().is_none().then(|| device.to_owned()),
-            room_check: None,
+            space_check: None,
         };
         let mut options = HostOptions::client(volume, link.orders.clone()).map_err(Error::system)?;
-        options.config.unmount_time_max = Some(LEAVE_TIME);
+        options.config.unmount_time_max = Some(UNMOUNT_TIMEOUT);
         let connection = Self {
             rid: options.config.rid,
             calls,
@@ -156,7 +156,7 @@ impl Connection {
             thread: Mutex::new(None),
         };
         let host = Host::start(options, caller()).map_err(Error::system)?;
-        Ok((connection, PolledMount::new(host.into_guest(), dispatcher)))
+        Ok((connection, PolledMount::new(host.into_embedded(), dispatcher)))
     }
 
     /// Sends a request without blocking. Concurrent requests may be applied in any order.
@@ -190,7 +190,7 @@ impl Connection {
         let mailbox = Arc::<Mailbox>::default();
         // If the mount has ended, the call is dropped, and the response reports why.
         let _ = self.calls.send(Call::new(encode, is_watch, Arc::clone(&mailbox)));
-        self.link.ask_for_turn();
+        self.link.wake_loop();
         Answer {
             mailbox: Some(mailbox),
             link: Arc::clone(&self.link),

@@ -45,7 +45,7 @@ impl fmt::Display for Error {
         const UNKNOWN: &str = "a change without an answer may or may not have been made";
         match self {
             Self::Volume(error) => write!(f, "{error}"),
-            Self::System(words) => f.write_str(words),
+            Self::System(message) => f.write_str(message),
             Self::Store(Failure::Stuck { block, .. }) if *block != Failure::NO_FREE_PAGE => write!(
                 f,
                 "block {block} is damaged, and the store cannot go on. `ostrakon kv verify` says what that costs. Stop \

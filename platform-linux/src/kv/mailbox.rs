@@ -11,11 +11,11 @@ use ostrakon_core::store::Failure;
 use super::Part;
 
 /// High and low watermarks of unread bytes, at which the leader pauses and resumes the response.
-const HOLD_BYTES: usize = 1 << 20;
-const GO_ON_BYTES: usize = HOLD_BYTES / 2;
+const PAUSE_BYTES: usize = 1 << 20;
+const RESUME_BYTES: usize = PAUSE_BYTES / 2;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Ending {
+pub(super) enum ResponseEnd {
     Complete,
     Failed(Failure),
     /// The connection ended before the response did.
@@ -23,26 +23,26 @@ pub(super) enum Ending {
 }
 
 #[derive(PartialEq, Eq, Debug)]
-pub(super) enum Mail {
+pub(super) enum Delivery {
     /// `has_caught_up`: the queue fell below the low watermark, so wake the loop to resume the response.
     Part {
         part: Part,
         has_caught_up: bool,
     },
-    End(Ending),
+    End(ResponseEnd),
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Mailbox {
     content: Mutex<Content>,
     unread_bytes: AtomicUsize,
-    has_reader_left: AtomicBool,
+    is_cancelled: AtomicBool,
 }
 
 #[derive(Debug, Default)]
 struct Content {
     parts: VecDeque<Part>,
-    ending: Option<Ending>,
+    ending: Option<ResponseEnd>,
     reader: Option<Waker>,
 }
 
@@ -52,7 +52,7 @@ impl Mailbox {
     }
 
     /// Queues the parts, and wakes the reader once for all of them.
-    pub(super) fn deliver(&self, parts: &mut Vec<Part>, ending: Option<Ending>) {
+    pub(super) fn deliver(&self, parts: &mut Vec<Part>, ending: Option<ResponseEnd>) {
         let bytes = parts.iter().map(Part::bytes).sum();
         self.unread_bytes.fetch_add(bytes, Ordering::SeqCst);
         let mut content = self.content();
@@ -63,30 +63,30 @@ impl Mailbox {
         reader.into_iter().for_each(Waker::wake);
     }
 
-    pub(super) fn take(&self, reader: &Waker) -> Poll<Mail> {
+    pub(super) fn take(&self, reader: &Waker) -> Poll<Delivery> {
         let mut content = self.content();
         if let Some(part) = content.parts.pop_front() {
             let before = self.unread_bytes.fetch_sub(part.bytes(), Ordering::SeqCst);
-            let has_caught_up = before >= GO_ON_BYTES && before - part.bytes() < GO_ON_BYTES;
-            return Poll::Ready(Mail::Part { part, has_caught_up });
+            let has_caught_up = before >= RESUME_BYTES && before - part.bytes() < RESUME_BYTES;
+            return Poll::Ready(Delivery::Part { part, has_caught_up });
         } else if let Some(ending) = content.ending {
-            return Poll::Ready(Mail::End(ending));
+            return Poll::Ready(Delivery::End(ending));
         }
         content.reader = Some(reader.clone());
         Poll::Pending
     }
 
     /// Whether the leader should pause the response, with hysteresis.
-    pub(super) fn is_behind(&self, holds: bool) -> bool {
-        self.unread_bytes.load(Ordering::SeqCst) >= if holds { GO_ON_BYTES } else { HOLD_BYTES }
+    pub(super) fn should_pause(&self, is_paused: bool) -> bool {
+        self.unread_bytes.load(Ordering::SeqCst) >= if is_paused { RESUME_BYTES } else { PAUSE_BYTES }
     }
 
-    pub(super) fn leave(&self) {
-        self.has_reader_left.store(true, Ordering::SeqCst);
+    pub(super) fn cancel(&self) {
+        self.is_cancelled.store(true, Ordering::SeqCst);
     }
 
-    pub(super) fn has_reader_left(&self) -> bool {
-        self.has_reader_left.load(Ordering::SeqCst)
+    pub(super) fn is_cancelled(&self) -> bool {
+        self.is_cancelled.load(Ordering::SeqCst)
     }
 }
 
@@ -112,28 +112,31 @@ mod tests {
         let reader = Waker::from(Arc::clone(&wakes));
         assert_eq!(mailbox.take(&reader), Poll::Pending);
         mailbox.deliver(&mut vec![Part::Through(1)], None);
-        mailbox.deliver(&mut vec![Part::Through(2)], Some(Ending::Abandoned));
+        mailbox.deliver(&mut vec![Part::Through(2)], Some(ResponseEnd::Abandoned));
         assert_eq!(wakes.0.load(Ordering::SeqCst), 1);
         for part in [Part::Through(1), Part::Through(2)] {
             let has_caught_up = false;
             assert_eq!(
                 mailbox.take(&reader),
-                Poll::Ready(Mail::Part { part, has_caught_up })
+                Poll::Ready(Delivery::Part { part, has_caught_up })
             );
         }
-        assert_eq!(mailbox.take(&reader), Poll::Ready(Mail::End(Ending::Abandoned)));
+        assert_eq!(
+            mailbox.take(&reader),
+            Poll::Ready(Delivery::End(ResponseEnd::Abandoned))
+        );
     }
 
     #[test]
     fn a_slow_reader_says_once_that_it_has_caught_up() {
         let mailbox = Mailbox::default();
-        let count = HOLD_BYTES.div_ceil(size_of::<Part>());
+        let count = PAUSE_BYTES.div_ceil(size_of::<Part>());
         mailbox.deliver(&mut vec![Part::Through(1); count], None);
-        assert!(mailbox.is_behind(false));
+        assert!(mailbox.should_pause(false));
         let mut calls = 0;
-        while let Poll::Ready(Mail::Part { has_caught_up, .. }) = mailbox.take(Waker::noop()) {
+        while let Poll::Ready(Delivery::Part { has_caught_up, .. }) = mailbox.take(Waker::noop()) {
             calls += usize::from(has_caught_up);
-            assert_eq!(mailbox.is_behind(true), calls == 0);
+            assert_eq!(mailbox.should_pause(true), calls == 0);
         }
         assert_eq!(calls, 1);
     }

@@ -39,8 +39,8 @@
 
 mod answer;
 mod connection;
+mod dispatcher;
 mod error;
-mod lanes;
 mod lock;
 mod mailbox;
 mod polled;

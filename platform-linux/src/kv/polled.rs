@@ -8,9 +8,9 @@ use std::task::{Context, Poll};
 use ostrakon_core::platform::time::Duration;
 
 use super::Error;
-use super::lanes::{Caller, Dispatcher};
+use super::dispatcher::{Caller, Dispatcher};
 use crate::clock;
-use crate::host::Guest;
+use crate::host::EmbeddedClient;
 
 /// The event loop of [`Connection::open_polled`](super::Connection::open_polled). It never blocks, except
 /// to query the device's size after an I/O error.
@@ -24,13 +24,13 @@ use crate::host::Guest;
 /// If it is not driven, it looks like a frozen host, and is evicted after the leader's `--recovery-ms`.
 #[must_use = "a connection does nothing without the turns of its mount"]
 pub struct PolledMount {
-    guest: Box<Guest<Caller>>,
+    guest: Box<EmbeddedClient<Caller>>,
     dispatcher: Dispatcher,
     has_failed: bool,
 }
 
 impl PolledMount {
-    pub(super) fn new(guest: Guest<Caller>, dispatcher: Dispatcher) -> Self {
+    pub(super) fn new(guest: EmbeddedClient<Caller>, dispatcher: Dispatcher) -> Self {
         Self {
             guest: Box::new(guest),
             dispatcher,
@@ -79,7 +79,7 @@ impl PolledMount {
 impl Drop for PolledMount {
     fn drop(&mut self) {
         let link = &self.dispatcher.link;
-        link.end(link.why_ended());
+        link.end(link.end_reason());
     }
 }
 

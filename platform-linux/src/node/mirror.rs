@@ -8,7 +8,7 @@ use ostrakon_core::platform::time::Duration;
 use ostrakon_mirror::Settings;
 use ostrakon_mirror::rules::Rules;
 
-use crate::host::{Liaison, MirrorOptions};
+use crate::host::{MirrorHealthChannel, MirrorOptions};
 use crate::offline::{Volume, mirror};
 use crate::runtime::RuntimeDir;
 use crate::setup::{Cause, Failure, Options};
@@ -19,8 +19,8 @@ const PING_DELAY: Duration = Duration::from_millis(800);
 const SCRUB_PERIOD: Duration = Duration::from_secs(24 * 3600);
 
 /// Records the replica's path, so that the gateway and local commands can find it if the witness is lost.
-pub(super) fn note_paths(options: &Options) -> Result<(), Failure> {
-    let Some((copy, seat)) = options.copy.as_ref().zip(options.seat) else {
+pub(super) fn record_paths(options: &Options) -> Result<(), Failure> {
+    let Some((copy, seat)) = options.replica.as_ref().zip(options.seat) else {
         return Ok(());
     };
     let noted = RuntimeDir::default_dir().note_mirror(&options.device, copy, seat);
@@ -35,7 +35,7 @@ pub(super) fn note_paths(options: &Options) -> Result<(), Failure> {
 pub(super) fn mirror_options(
     options: &Options,
     volume: &Volume,
-    liaison: &Arc<Liaison>,
+    mirror_health: &Arc<MirrorHealthChannel>,
 ) -> Option<MirrorOptions> {
     let ((identity, _), state) = (volume.mirror()?, *volume.state());
     Some(MirrorOptions {
@@ -43,7 +43,7 @@ pub(super) fn mirror_options(
             codec: mirror::codec(identity),
             state,
             seat: options.seat?,
-            addr: options.copy_addr()?,
+            addr: options.replica_addr()?,
             write_time_max: options.io_timeout,
             cut_off_delay: if options.must_reach.is_empty() {
                 Duration::ZERO
@@ -53,15 +53,16 @@ pub(super) fn mirror_options(
             scrub_period: SCRUB_PERIOD,
             rules: Rules::ALL,
         },
-        copy: options.copy.clone()?,
+        copy: options.replica.clone()?,
         witness: options.device.clone(),
         // The election's blocks. If they are unreadable, the election starts as if nobody were mounted.
-        front: mirror::read(volume.device(), BlockNo(0), state.geometry.reserved.0).unwrap_or_default(),
-        io_delay: options.pretence.io_delay,
+        first_blocks: mirror::read(volume.device(), BlockNo(0), state.geometry.reserved.0)
+            .unwrap_or_default(),
+        io_delay: options.test_device.io_delay,
         stall_files: [
-            options.pretence.copy_stall_file.clone(),
-            options.pretence.io_stall_file.clone(),
+            options.test_device.replica_stall_file.clone(),
+            options.test_device.io_stall_file.clone(),
         ],
-        liaison: Arc::clone(liaison),
+        health_channel: Arc::clone(mirror_health),
     })
 }

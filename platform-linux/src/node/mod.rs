@@ -6,7 +6,7 @@
 //! - `signals`, `gateway` and `stall` handle signals, the etcd gateway process and a hung event loop.
 
 mod claim;
-mod companion;
+mod gateway;
 mod mirror;
 mod mount;
 mod profile;
@@ -22,20 +22,20 @@ use ostrakon_core::platform::event::Unmounted;
 use ostrakon_core::platform::time;
 use rustix::process::Resource;
 
-pub(crate) use companion::{Companion, NoCompanion, PAUSE_VARIABLE};
-pub(crate) use signals::{NOT_CLEAN, ignores_hangups, obey_signals};
+pub(crate) use gateway::{GatewayProcess, GatewayStartError, PAUSE_VARIABLE};
+pub(crate) use signals::{NOT_CLEAN, handle_signals, ignores_hangups};
 
 use crate::clock;
-use crate::complain::complain;
 use crate::fence::Victims;
-use crate::host::{Guard, Liaison, Notice, Order, Orders, Watchdog, WatchdogError};
-use crate::placement::{Member, Vitals, WriteTimes};
+use crate::host::{Guard, MirrorHealthChannel, Notice, Order, Orders, Watchdog, WatchdogError};
+use crate::leftovers::exempt_own_address;
+use crate::placement::{HealthMonitor, Member, WriteTimes};
 use crate::program::{Ending, restore_link};
-use crate::remains::exempt_own_address;
 use crate::report::notify::heartbeat_interval;
 use crate::report::{Metrics, Notify, Printer, Reporter};
 use crate::runtime::RuntimeDir;
 use crate::setup::{COPY_ADDR, Cause, Failure, Options, Setup, hold_port, hold_port_of};
+use crate::stderr_log::log_error;
 
 /// Pause before remounting, so that a node that keeps being evicted causes little load.
 const REMOUNT_PAUSE: Duration = Duration::from_secs(1);
@@ -57,25 +57,25 @@ struct Node {
     guard: Option<Guard>,
     /// Longest time from the end of the lease until the watchdog resets this host.
     linger: time::Duration,
-    lasting: Lasting,
+    carried: CarriedState,
 }
 
 /// The state that one mount of this process passes on to the next.
 #[derive(Default)]
-struct Lasting {
+struct CarriedState {
     /// How the program ended last.
     ending: Option<Ending>,
     member: Option<Member>,
-    vitals: Option<Vitals>,
+    health: Option<HealthMonitor>,
     write_times: Option<WriteTimes>,
     victims: Victims,
-    liaison: Arc<Liaison>,
+    mirror_health: Arc<MirrorHealthChannel>,
     has_mounted: bool,
     /// Whether the last mount lost its SCSI registration, or may have.
     registers_again: bool,
 }
 
-impl Lasting {
+impl CarriedState {
     const fn mounts_again(&self, how: Unmounted) -> bool {
         // A forced unmount that nobody requested means that the device was removed. It may be back.
         self.registers_again
@@ -93,7 +93,7 @@ pub(crate) fn prepare(options: Options) -> Result<(Setup, Vec<Notice>), Failure>
     options.disks().restore_links();
     let (setup, findings) = Setup::examine_for_start(options);
     let warnings = findings.accept()?;
-    mirror::note_paths(&setup.options)?;
+    mirror::record_paths(&setup.options)?;
     Ok((setup, warnings))
 }
 
@@ -101,16 +101,16 @@ pub(crate) fn prepare(options: Options) -> Result<(Setup, Vec<Notice>), Failure>
 pub(crate) fn run(
     setup: Setup,
     warnings: Vec<Notice>,
-    companion: Option<Companion>,
+    gateway: Option<GatewayProcess>,
 ) -> Result<Outcome, Failure> {
     let options = &setup.options;
     let printer = printer(options).map_err(failed("the events cannot be written"))?;
-    if let Some(warning) = options.disks().blind_spot().filter(|_| options.has_duties()) {
-        complain(warning);
+    if let Some(warning) = options.disks().blind_spot().filter(|_| options.has_workload()) {
+        log_error(warning);
     }
     let _port = options.server_addr.map(hold_port).transpose()?;
     let _copy_port = options
-        .copy_addr()
+        .replica_addr()
         .map(|addr| hold_port_of(COPY_ADDR, addr))
         .transpose()?;
     options.server_addr.inspect(|addr| exempt_own_address(addr.ip()));
@@ -122,23 +122,23 @@ pub(crate) fn run(
     let guard = guard
         .transpose()
         .map_err(failed("no thread to guard the lease"))?;
-    let outcome = Node::new(setup, warnings, printer, guard.clone(), linger, companion).and_then(Node::run);
+    let outcome = Node::new(setup, warnings, printer, guard.clone(), linger, gateway).and_then(Node::run);
     drop(guard.as_ref().map(Guard::release_watchdog));
     outcome
 }
 
 /// Supervises a gateway that has no voter, until a signal arrives or the gateway stops.
-pub(crate) fn accompany(companion: Companion) -> Result<Outcome, Failure> {
+pub(crate) fn run_gateway_only(gateway: GatewayProcess) -> Result<Outcome, Failure> {
     let (orders, notify, waiter) = (
         Orders::default(),
         Notify::from_environment(),
         std::thread::current(),
     );
     orders.set_wake(Arc::new(move || waiter.unpark()));
-    obey_signals(orders.clone(), false, None, Some(companion)).map_err(failed("cannot listen to signals"))?;
-    notify.tell("READY=1\nSTATUS=the etcd front runs without a voter");
+    handle_signals(orders.clone(), false, None, Some(gateway)).map_err(failed("cannot listen to signals"))?;
+    notify.send("READY=1\nSTATUS=the etcd front runs without a voter");
     while orders.standing() == Order::Stay {
-        notify.tell("WATCHDOG=1");
+        notify.send("WATCHDOG=1");
         heartbeat_interval().map_or_else(std::thread::park, std::thread::park_timeout);
     }
     Ok(Outcome::Clean(None))
@@ -151,7 +151,7 @@ impl Node {
         printer: Printer,
         guard: Option<Guard>,
         linger: time::Duration,
-        companion: Option<Companion>,
+        gateway: Option<GatewayProcess>,
     ) -> Result<Self, Failure> {
         let (options, orders) = (&setup.options, Orders::default());
         let metrics = options.metrics_file.as_deref().map(Metrics::start).transpose();
@@ -163,13 +163,8 @@ impl Node {
         let metrics = metrics.map(|metrics| metrics.named(name));
         let mut reporter = Reporter::new(printer, options.json, metrics, orders.clone());
         setup.program.iter().for_each(|program| reporter.watch(program));
-        obey_signals(
-            orders.clone(),
-            options.service.is_some(),
-            guard.clone(),
-            companion,
-        )
-        .map_err(failed("cannot listen to signals"))?;
+        handle_signals(orders.clone(), options.service.is_some(), guard.clone(), gateway)
+            .map_err(failed("cannot listen to signals"))?;
         raise_file_limit();
         Ok(Self {
             setup,
@@ -178,21 +173,21 @@ impl Node {
             reporter,
             guard,
             linger,
-            lasting: Lasting::default(),
+            carried: CarriedState::default(),
         })
     }
 
     fn run(mut self) -> Result<Outcome, Failure> {
         loop {
             match self.mount_once()? {
-                how if self.orders.standing() == Order::Stay && self.lasting.mounts_again(how) => {
+                how if self.orders.standing() == Order::Stay && self.carried.mounts_again(how) => {
                     std::thread::sleep(REMOUNT_PAUSE);
                 }
                 Unmounted::Farewell
                 | Unmounted::Barrier
                 | Unmounted::NeverMounted
                 | Unmounted::Evicted
-                | Unmounted::Superseded => return Ok(Outcome::Clean(self.lasting.ending)),
+                | Unmounted::Superseded => return Ok(Outcome::Clean(self.carried.ending)),
                 Unmounted::LeftRecord | Unmounted::Forced | Unmounted::NotSteppedDown => {
                     return Ok(Outcome::NotClean);
                 }
@@ -215,7 +210,7 @@ fn printer(options: &Options) -> std::io::Result<Printer> {
 
 fn start_watchdog(options: &Options) -> Result<Option<Watchdog>, WatchdogError> {
     let (runtime, lease) = (RuntimeDir::default_dir(), options.lease_time);
-    let start = |path| match options.pretence.watchdog_timeout {
+    let start = |path| match options.test_device.watchdog_timeout {
         None => Watchdog::start(path, &runtime, lease, clock::now()),
         Some(timeout) => Watchdog::pretend(path, &runtime, timeout, lease, clock::now()),
     };

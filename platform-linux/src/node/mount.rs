@@ -11,20 +11,20 @@ use ostrakon_mirror::blocks::holder;
 
 use super::claim::claim;
 use super::mirror::mirror_options;
-use super::profile::{examination, needs, profile, voter};
-use super::reserve::{self, neighbour};
+use super::profile::{network_needs, profile, self_check, voter};
+use super::reserve::{self, other_local_mount};
 use super::seat::HeldSeat;
 use super::stall::{BEAT_INTERVAL, StallWatch};
 use super::{Node, failed};
 use crate::disk::{Access, Stack};
 use crate::fence::Means;
 use crate::host::{
-    Both, HeapMemory, Heartbeat, Host, HostEvent, HostOptions, MirrorOptions, Notice, Order, Steer,
+    ExtensionPair, HeapMemory, Heartbeat, Host, HostEvent, HostOptions, MirrorOptions, Notice, Order, Steer,
     StoreNews, with_store,
 };
 use crate::offline::Volume;
 use crate::placement::roster::rival;
-use crate::placement::{Board, Grower, Member, Network, Standing, StateDir, Vitals, WriteTimes};
+use crate::placement::{Board, Grower, HealthMonitor, Member, Network, StateDir, VoterExtension, WriteTimes};
 use crate::report::{Notify, notify};
 use crate::runtime::{MountLock, RuntimeDir};
 use crate::setup::{Cause, Failure, leader};
@@ -47,17 +47,17 @@ impl Node {
         let mut notices = self.setup.examine_device(&volume, &stack).accept()?;
         notices.append(&mut self.warnings);
         let (id, rid) = (volume.state().volume, entropy::rid());
-        if let (Some(program), false) = (&self.setup.program, self.lasting.has_mounted) {
+        if let (Some(program), false) = (&self.setup.program, self.carried.has_mounted) {
             program
                 .service
                 .probe(id)
                 .map_err(|why| Cause::Host.because(why))?;
         }
         // The mirror locks its replica, which takes the place of both the device claim and the seat.
-        let mirror = mirror_options(options, &volume, &self.lasting.liaison);
+        let mirror = mirror_options(options, &volume, &self.carried.mirror_health);
         let claim = match volume.mirror() {
             Some(_) => Ok(None),
-            None => claim(&options.device, || neighbour(id, rid).is_some()),
+            None => claim(&options.device, || other_local_mount(id, rid).is_some()),
         };
         notices.extend(claim.as_ref().err().cloned());
         let seat = match options
@@ -79,24 +79,26 @@ impl Node {
         if options.is_scsi() && !self.reserve(&mut host, leader, &mut notices)? {
             return Ok(Unmounted::Forced);
         }
-        self.lasting.has_mounted = true;
+        self.carried.has_mounted = true;
         let means = host.means.as_ref();
         notices.extend(means.and_then(Means::missing_line).map(Notice::NotInMap));
         let param = host.config.voter.map(|voter| voter.fence_param);
         self.join_placement(id, param.unwrap_or_default(), &notices)?;
-        self.drive(host, (seat.as_ref(), mirror), &notices, barrier)
+        self.run_event_loop(host, (seat.as_ref(), mirror), &notices, barrier)
     }
 
     /// Opens the volume. `None` if shutdown was requested meanwhile.
     fn open(&self) -> Result<Option<(Volume, Stack)>, Failure> {
-        self.setup.options.open(Access::ReadWrite, || self.stays())
+        self.setup
+            .options
+            .open(Access::ReadWrite, || self.keeps_waiting())
     }
 
     /// Whether to keep waiting before the mount, that is, no shutdown was requested. Also feeds systemd's
     /// watchdog.
-    pub(super) fn stays(&self) -> bool {
+    pub(super) fn keeps_waiting(&self) -> bool {
         if notify::heartbeat_interval().is_some() {
-            self.reporter.notify().tell("WATCHDOG=1");
+            self.reporter.notify().send("WATCHDOG=1");
         }
         self.orders.standing() == Order::Stay
     }
@@ -118,7 +120,7 @@ impl Node {
                 Some(_) => HeapMemory::clients(geometry.clients_max),
                 None => HeapMemory::none(),
             },
-            means: self.setup.means(id, rid),
+            means: self.setup.fence_config(id, rid),
             orders: self.orders.clone(),
             program: self.setup.program.clone(),
             guard: self.guard.clone(),
@@ -165,44 +167,38 @@ impl Node {
         notices: &[Notice],
     ) -> Result<(), Failure> {
         let options = &self.setup.options;
-        if let (Some(addr), None) = (options.server_addr, &self.lasting.write_times) {
-            self.lasting.write_times = Some(WriteTimes::new(
+        if let (Some(addr), None) = (options.server_addr, &self.carried.write_times) {
+            self.carried.write_times = Some(WriteTimes::new(
                 volume,
                 addr,
                 options.io_timeout,
                 self.orders.clone(),
             ));
         }
-        if let (Some(addr), None) = (options.server_addr, &self.lasting.vitals) {
-            let examination = examination(self.setup.clone(), param);
-            let network = Network::watch(needs(options, addr), self.orders.clone());
+        if let (Some(addr), None) = (options.server_addr, &self.carried.health) {
+            let check = self_check(self.setup.clone(), param);
+            let network = Network::watch(network_needs(options, addr), self.orders.clone());
             let network = network.map_err(failed("cannot watch the network"))?;
-            let grower = Grower::new(options.device.clone(), options.copy.clone(), &self.orders);
-            let vitals = Vitals::watch(
-                volume,
-                voter(options, addr),
-                network,
-                examination,
-                grower,
-                &self.orders,
-            );
-            let vitals = self.lasting.vitals.insert(vitals);
-            if options.copy.is_some() {
-                vitals.watch_mirror(Arc::clone(&self.lasting.liaison));
+            let grower = Grower::new(options.device.clone(), options.replica.clone(), &self.orders);
+            let health =
+                HealthMonitor::watch(volume, voter(options, addr), network, check, grower, &self.orders);
+            let health = self.carried.health.insert(health);
+            if options.replica.is_some() {
+                health.watch_mirror(Arc::clone(&self.carried.mirror_health));
             } else if rival(&options.device, Some(addr)).is_some() {
-                vitals.distrust_disk();
+                health.distrust_disk();
             }
         }
-        if let (Some(service), Some(vitals), None) =
-            (&options.service, &self.lasting.vitals, &self.lasting.member)
+        if let (Some(service), Some(health), None) =
+            (&options.service, &self.carried.health, &self.carried.member)
         {
             let (policy, state) = (service.policy.clone(), StateDir::of(volume, &service.policy.node));
-            let (orders, network) = (self.orders.clone(), vitals.network.clone());
+            let (orders, network) = (self.orders.clone(), health.network.clone());
             let member =
                 Member::with_network(policy, &service.parts, state, orders, network, profile(options));
-            self.lasting.member = Some(member.map_err(failed("cannot monitor the service"))?);
+            self.carried.member = Some(member.map_err(failed("cannot monitor the service"))?);
         }
-        if let Some(member) = &mut self.lasting.member {
+        if let Some(member) = &mut self.carried.member {
             for notice in notices {
                 member.hear(&HostEvent::Notice(notice.clone()));
             }
@@ -211,7 +207,7 @@ impl Node {
     }
 
     /// Runs the event loop until the mount ends. `notices` are emitted right after the `started` event.
-    fn drive(
+    fn run_event_loop(
         &mut self,
         mut host: HostOptions,
         (seat, mirror): (Option<&HeldSeat>, Option<MirrorOptions>),
@@ -235,37 +231,36 @@ impl Node {
         }
         if seat.is_some_and(HeldSeat::is_quiet) {
             host.skip_seat_wait();
-        } else if let (Some(_), Some(vitals)) = (seat, &mut self.lasting.vitals) {
-            vitals.wait_until(clock::now() + self.setup.options.io_timeout);
+        } else if let (Some(_), Some(health)) = (seat, &mut self.carried.health) {
+            health.wait_until(clock::now() + self.setup.options.io_timeout);
         }
         if let Some(service) = &self.setup.options.service {
             host.set_process(service.process.clone());
         }
-        let hear = |event| {
-            self.reporter.tell(&event);
+        let on_event = |event| {
+            self.reporter.emit(&event);
             if event == HostEvent::Mount(Event::Started) {
-                let silencing = self.setup.options.silencing().map(Notice::Silencing);
+                let silencing = self.setup.options.fence_methods().map(Notice::Silencing);
                 for notice in silencing.into_iter().chain(notices.iter().cloned()) {
-                    self.reporter.tell(&HostEvent::Notice(notice));
+                    self.reporter.emit(&HostEvent::Notice(notice));
                 }
             }
         };
-        let member = self.lasting.member.as_mut();
-        let mut standing = self
-            .lasting
-            .vitals
-            .as_mut()
-            .map(|vitals| Standing { vitals, member });
-        let mut steer = Both(self.lasting.write_times.as_mut(), standing.as_mut());
-        let ended = host.run_steered(&mut StoreNews::new(&mut steer), hear);
-        self.lasting.ending = host.program_ending().or(self.lasting.ending);
+        let member = self.carried.member.as_mut();
+        let mut monitors = self.carried.health.as_mut().map(|vitals| VoterExtension {
+            health: vitals,
+            member,
+        });
+        let mut controller = ExtensionPair(self.carried.write_times.as_mut(), monitors.as_mut());
+        let ended = host.run_steered(&mut StoreNews::new(&mut controller), on_event);
+        self.carried.ending = host.program_ending().or(self.carried.ending);
         let how = ended.map_err(failed("waiting for events fails"))?;
         if let Some(seat) = seat.filter(|_| !host.may_write_late()) {
             seat.end_quietly();
         }
         if let Some(reservation) = &reservation {
             // A fenced host may fail to step down before it notices that its key is gone.
-            self.lasting.registers_again = reservation.lost().is_some() || how == Unmounted::NotSteppedDown;
+            self.carried.registers_again = reservation.lost().is_some() || how == Unmounted::NotSteppedDown;
             reserve::unregister(&self.setup.options.device, reservation, how, barrier);
         }
         Ok(how)
@@ -278,7 +273,7 @@ fn heartbeat() -> std::io::Result<Option<Heartbeat>> {
     let every = |interval: std::time::Duration| Duration(interval.as_micros() as u64);
     let notify = Notify::from_environment();
     Ok(match notify::heartbeat_interval() {
-        Some(interval) => Some((every(interval), Box::new(move || notify.tell("WATCHDOG=1")))),
+        Some(interval) => Some((every(interval), Box::new(move || notify.send("WATCHDOG=1")))),
         None if notify.has_manager() => {
             let watch = StallWatch::start()?;
             let beat = move || {

@@ -10,7 +10,7 @@ use crate::disk::Access;
 use crate::fence::published;
 use crate::offline::Volume;
 use crate::placement::roster::{Role, Voter};
-use crate::placement::{Examination, Needs, Profile, Reason, Scope};
+use crate::placement::{CheckScope, NetworkNeeds, Profile, Reason, SelfCheckFn};
 use crate::program::service::Address;
 use crate::setup::{Options, Setup, Topic, leader};
 use crate::{clock, machine};
@@ -20,7 +20,7 @@ pub(super) fn profile(options: &Options) -> Profile {
     let preferred = options.service.as_ref().map(|service| &service.policy.preferred);
     let settings = [
         ("io-timeout", Some(io_timeout.to_string())),
-        ("fence", options.silencing().map(|method| method.to_string())),
+        ("fence", options.fence_methods().map(|method| method.to_string())),
         (
             "preferred-nodes",
             preferred.map(|nodes| format!("[{}]", nodes.join(" "))),
@@ -47,8 +47,8 @@ pub(super) fn voter(options: &Options, addr: SocketAddr) -> Voter {
     }
 }
 
-pub(super) fn needs(options: &Options, addr: SocketAddr) -> Needs {
-    Needs {
+pub(super) fn network_needs(options: &Options, addr: SocketAddr) -> NetworkNeeds {
+    NetworkNeeds {
         own: addr.ip(),
         must_reach: options.must_reach.clone(),
         grace: options
@@ -60,9 +60,9 @@ pub(super) fn needs(options: &Options, addr: SocketAddr) -> Needs {
 }
 
 /// Builds the check that a standby runs on itself. `param` is the fence parameter that this host publishes.
-pub(super) fn examination(setup: Setup, param: FenceParam) -> Examination {
-    Examination(Arc::new(move |scope| {
-        let has_fence = scope == Scope::HostAndFence && !setup.options.lacks_fence;
+pub(super) fn self_check(setup: Setup, param: FenceParam) -> SelfCheckFn {
+    SelfCheckFn(Arc::new(move |scope| {
+        let has_fence = scope == CheckScope::HostAndFence && !setup.options.lacks_fence;
         let volume = has_fence.then(|| Volume::open(&setup.options.device, Access::Read));
         let volume = match volume.transpose() {
             Ok(volume) => volume,
@@ -74,8 +74,8 @@ pub(super) fn examination(setup: Setup, param: FenceParam) -> Examination {
             .and_then(leader)
             .filter(|leader| leader.quiet_ms == 0);
         let findings = match scope {
-            Scope::Vote => setup.vote_obstacles(),
-            Scope::Host | Scope::HostAndFence => setup.obstacles(leader.as_ref()),
+            CheckScope::Vote => setup.vote_obstacles(),
+            CheckScope::Host | CheckScope::HostAndFence => setup.obstacles(leader.as_ref()),
         };
         findings
             .into_iter()
@@ -85,7 +85,7 @@ pub(super) fn examination(setup: Setup, param: FenceParam) -> Examination {
             })
             .chain(
                 leader
-                    .and_then(|leader| lacks_means(&setup.options, param, &leader))
+                    .and_then(|leader| why_cannot_fence(&setup.options, param, &leader))
                     .map(Reason::from),
             )
             .collect()
@@ -93,7 +93,7 @@ pub(super) fn examination(setup: Setup, param: FenceParam) -> Examination {
 }
 
 /// Why a host without fence agents cannot fence this leader, which has no lease.
-fn lacks_means(options: &Options, param: FenceParam, leader: &LogEntry) -> Option<String> {
+fn why_cannot_fence(options: &Options, param: FenceParam, leader: &LogEntry) -> Option<String> {
     let why = match options.is_scsi() {
         _ if !options.agents().is_empty() => return None,
         true if leader.fence_param == param => return None,

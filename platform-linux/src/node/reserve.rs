@@ -9,17 +9,17 @@ use ostrakon_core::format::ids::{Rid, VolumeId};
 use ostrakon_core::platform::event::Unmounted;
 
 use super::Node;
-use crate::complain::complain;
 use crate::disk::Access;
 use crate::fence::{Covered, Means, Reservation};
 use crate::host::Order;
+use crate::leftovers::notes;
 use crate::offline::Volume;
-use crate::remains::notes;
 use crate::runtime::RuntimeDir;
 use crate::setup::{Cause, Failure};
+use crate::stderr_log::log_error;
 
 /// The polling interval while waiting for an earlier mount's leftovers to disappear.
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How often the reason for the wait is logged again.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
@@ -31,13 +31,13 @@ const TRY_TIME: Duration = Duration::from_secs(30);
 const WAITS_OF_A_TRY: u32 = 4;
 
 /// Another mount of this volume on this host.
-pub(super) fn neighbour(volume: VolumeId, rid: Rid) -> Option<String> {
+pub(super) fn other_local_mount(volume: VolumeId, rid: Rid) -> Option<String> {
     let dirs = RuntimeDir::candidates();
-    let look = || dirs.iter().find_map(|dir| dir.neighbour(volume, rid));
-    look()?;
+    let find = || dirs.iter().find_map(|dir| dir.neighbour(volume, rid));
+    find()?;
     // The io_uring of a killed mount holds its lock for some more milliseconds.
-    std::thread::sleep(LOOK_INTERVAL);
-    look()
+    std::thread::sleep(POLL_INTERVAL);
+    find()
 }
 
 /// Registers a voter, which must not write before that. It must already hold its mount lock, so that of
@@ -48,31 +48,31 @@ pub(super) fn neighbour(volume: VolumeId, rid: Rid) -> Option<String> {
 pub(super) fn register(node: &Node, means: &Means, has_claim: bool) -> Result<Option<Reservation>, Failure> {
     let failed = |why: String| Cause::Host.because(format_args!("--fence scsi: {why}"));
     let notify = node.reporter.notify();
-    let (mut told, mut told_at) = (String::new(), Instant::now());
+    let (mut logged, mut logged_at) = (String::new(), Instant::now());
     loop {
         // This extends both systemd's start timeout and `WatchdogSec=`.
         let allowed = TRY_TIME + means.write_time_max * WAITS_OF_A_TRY;
-        notify.tell(&format!("EXTEND_TIMEOUT_USEC={}", allowed.as_micros()));
+        notify.send(&format!("EXTEND_TIMEOUT_USEC={}", allowed.as_micros()));
         let covered = Covered::find(&means.device, &means.disks).map_err(failed)?;
         covered.assign(&means.runtime, means.volume).map_err(failed)?;
         let Some(why) = obstacle(means, &covered, has_claim) else {
-            let (victims, volatile) = (node.lasting.victims.clone(), node.setup.options.volatile_disks());
+            let (victims, volatile) = (node.carried.victims.clone(), node.setup.options.volatile_disks());
             let reservation = Reservation::take(covered, means, victims, volatile).map_err(failed)?;
             // Check again: a rescan by the kernel may have re-enabled erase commands, for which some
             // targets ignore reservations.
             Covered::find(&means.device, &means.disks).map_err(failed)?;
             return Ok(Some(reservation));
         };
-        if !node.lasting.has_mounted {
+        if !node.carried.has_mounted {
             return Err(Cause::Unusable.because(format_args!("--fence scsi: {why}")));
         }
-        if told != why || told_at.elapsed() >= REPEAT_INTERVAL {
-            complain(format_args!("--fence scsi: waiting to register again: {why}"));
-            notify.tell(&format!("STATUS=waiting to register again: {why}"));
-            (told, told_at) = (why, Instant::now());
+        if logged != why || logged_at.elapsed() >= REPEAT_INTERVAL {
+            log_error(format_args!("--fence scsi: waiting to register again: {why}"));
+            notify.send(&format!("STATUS=waiting to register again: {why}"));
+            (logged, logged_at) = (why, Instant::now());
         }
-        notify.tell("WATCHDOG=1");
-        std::thread::sleep(LOOK_INTERVAL);
+        notify.send("WATCHDOG=1");
+        std::thread::sleep(POLL_INTERVAL);
         if node.orders.standing() != Order::Stay {
             return Ok(None);
         }
@@ -81,7 +81,7 @@ pub(super) fn register(node: &Node, means: &Means, has_claim: bool) -> Result<Op
 
 /// Why this host must not register now.
 fn obstacle(means: &Means, covered: &Covered, has_claim: bool) -> Option<String> {
-    if let Some(neighbour) = neighbour(means.volume, means.own.ballot.rid) {
+    if let Some(neighbour) = other_local_mount(means.volume, means.own.ballot.rid) {
         return Some(format!(
             "mount {neighbour} of this volume, its program or its last write still runs on this host; expected one \
              mount for each host. End that one first"

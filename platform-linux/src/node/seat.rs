@@ -11,19 +11,19 @@ use ostrakon_core::store::{SeatHolder, SeatNumber};
 
 use super::{Node, failed};
 use crate::clock;
-use crate::complain::complain;
 use crate::offline::Volume;
 use crate::offline::exclusive::write_durably;
 use crate::offline::seats::{Seats, Signature};
 use crate::offline::store::{Source, StoreError};
 use crate::runtime::{LastMount, RuntimeDir, SeatLock};
 use crate::setup::{Cause, Failure};
+use crate::stderr_log::log_error;
 
 /// The polling interval while an earlier mount has disk requests in flight.
-const LOOK_INTERVAL: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// After waiting this long, the node logs the reason.
-const PATIENCE: Duration = Duration::from_secs(1);
+const WARN_AFTER: Duration = Duration::from_secs(1);
 
 /// The seat of one mount.
 pub(super) struct HeldSeat {
@@ -70,7 +70,7 @@ impl Node {
                 "--seat {number}: another process of this host uses this seat. End it first"
             ))
         })?;
-        if !self.outwait(&lock) {
+        if !self.await_hung_requests(&lock) {
             return Ok(None);
         }
         let of_store =
@@ -78,7 +78,7 @@ impl Node {
         let source = Source::open(volume).map_err(of_store)?;
         let seats = Seats::read(&source).map_err(of_store)?;
         // The preflight check has already rejected a seat that belongs to another host.
-        let recorded: Option<SeatHolder> = seats.tenant(number).map_err(of_store)?.name_of(holder);
+        let recorded: Option<SeatHolder> = seats.owner(number).map_err(of_store)?.name_of(holder);
         let (holder, is_new) = (recorded.unwrap_or(holder), recorded.is_none());
         if is_new
             && !seats
@@ -108,18 +108,18 @@ impl Node {
     }
 
     /// Waits while a disk request of the previous mount hangs. `false` if shutdown was requested meanwhile.
-    fn outwait(&self, lock: &SeatLock) -> bool {
-        let mut tell_at = Some(Instant::now() + PATIENCE);
+    fn await_hung_requests(&self, lock: &SeatLock) -> bool {
+        let mut warn_at = Some(Instant::now() + WARN_AFTER);
         while lock.last_mount() == LastMount::Hangs {
-            if tell_at.take_if(|at| Instant::now() >= *at).is_some() {
-                complain(
+            if warn_at.take_if(|at| Instant::now() >= *at).is_some() {
+                log_error(
                     "a disk request of the last mount with this seat hangs. This mount waits for its end",
                 );
             }
-            if !self.stays() {
+            if !self.keeps_waiting() {
                 return false;
             }
-            std::thread::sleep(LOOK_INTERVAL);
+            std::thread::sleep(POLL_INTERVAL);
         }
         true
     }

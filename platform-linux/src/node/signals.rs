@@ -4,7 +4,7 @@
 use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGWINCH};
 use signal_hook::iterator::Signals;
 
-use super::Companion;
+use super::GatewayProcess;
 use crate::host::{Guard, Order, Orders};
 
 /// The exit code of a process whose mount did not end cleanly.
@@ -13,17 +13,17 @@ pub(crate) const NOT_CLEAN: u8 = 5;
 /// Starts the signal thread. The first SIGTERM or SIGINT requests a clean unmount, the second forces it,
 /// and the third exits immediately. Other signals are forwarded to the program; without one, SIGHUP and
 /// SIGQUIT also unmount. The gateway and the node stop together.
-pub(crate) fn obey_signals(
+pub(crate) fn handle_signals(
     orders: Orders,
     has_program: bool,
     guard: Option<Guard>,
-    companion: Option<Companion>,
+    gateway: Option<GatewayProcess>,
 ) -> std::io::Result<()> {
     let mut signals = Signals::new([SIGTERM, SIGINT, SIGQUIT, SIGUSR1, SIGUSR2, SIGWINCH])?;
     if !ignores_hangups()? {
         signals.add_signal(SIGHUP)?;
     }
-    if companion.is_some() {
+    if gateway.is_some() {
         signals.add_signal(SIGCHLD)?;
         // The gateway may have died before the handler was installed.
         signal_hook::low_level::raise(SIGCHLD)?;
@@ -43,13 +43,13 @@ pub(crate) fn obey_signals(
                     SIGTERM | SIGINT => orders.give(Order::Unmount),
                     // These never escalate, because a closing terminal may send SIGHUP twice.
                     SIGHUP | SIGQUIT if !has_program => orders.give(Order::Unmount),
-                    SIGCHLD if companion.as_ref().is_some_and(Companion::revive) => {}
+                    SIGCHLD if gateway.as_ref().is_some_and(GatewayProcess::restart_if_crashed) => {}
                     SIGCHLD => orders.give(Order::Unmount),
                     _ => orders.pass_on(signal),
                 }
                 // Stop the gateway now: it is a client, and the last voter waits for its clients to leave.
                 if orders.standing() != Order::Stay {
-                    companion.iter().for_each(Companion::dismiss);
+                    gateway.iter().for_each(GatewayProcess::request_stop);
                 }
             }
         })

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use std::{io, thread};
 
-use crate::complain::abort;
+use crate::stderr_log::abort;
 
 const TICK: Duration = Duration::from_secs(5);
 

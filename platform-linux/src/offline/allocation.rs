@@ -92,7 +92,7 @@ pub(super) fn extend_image(device: &DeviceFile, blocks: u64) -> io::Result<()> {
 }
 
 /// Whether an image's store has holes, and its filesystem is too full to fill them.
-pub(crate) fn lacks_room(path: &Path) -> bool {
+pub(crate) fn lacks_space(path: &Path) -> bool {
     let is_full = rustix::fs::statvfs(path)
         .is_ok_and(|found| found.f_bavail.saturating_mul(found.f_frsize) < FREE_BYTES_MIN);
     let has_holes = || {

@@ -84,7 +84,7 @@ pub fn quorum_count(path: &Path, count: u16) -> Result<u16, ChangeError> {
 /// While there is a leader, only it may write the superblock. No lock excludes a node that starts on
 /// another host meanwhile, so the quorum region is compared before and after the change.
 fn change(path: &Path, change: impl Fn(&mut SuperBlock)) -> Result<SuperBlock, ChangeError> {
-    let mut volume = Volume::on(hold(path)?)?;
+    let mut volume = Volume::on(open_locked(path)?)?;
     let region = Region::read(&volume);
     check_idle(volume.view(), &region, &Table::read(&volume))?;
     let before = *volume.state();
@@ -104,7 +104,7 @@ fn change(path: &Path, change: impl Fn(&mut SuperBlock)) -> Result<SuperBlock, C
 }
 
 /// Opens the device for writing, and locks out this host's nodes. Refuses a replica or a witness.
-pub(super) fn hold(path: &Path) -> Result<DeviceFile, ChangeError> {
+pub(super) fn open_locked(path: &Path) -> Result<DeviceFile, ChangeError> {
     super::witness::probe_if_known(path)?;
     let device = DeviceFile::open(path, Access::ReadWrite).map_err(OfflineError::Open)?;
     super::mirror::refuse(&device)?;

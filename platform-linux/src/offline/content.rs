@@ -41,9 +41,9 @@ pub fn names(path: &Path) -> Vec<String> {
     wipefs
         .args(["--noheadings", "--output", "TYPE,OFFSET", "--"])
         .arg(path);
-    let told = child::run(wipefs, "", WIPEFS_TIME).map_or_else(|_| Vec::new(), |output| output.stdout);
-    let told = String::from_utf8_lossy(&told);
-    let marks = told.lines().filter_map(|line| line.trim().split_once(' '));
+    let stdout = child::run(wipefs, "", WIPEFS_TIME).map_or_else(|_| Vec::new(), |output| output.stdout);
+    let stdout = String::from_utf8_lossy(&stdout);
+    let marks = stdout.lines().filter_map(|line| line.trim().split_once(' '));
     marks
         .map(|(name, at)| format!("{name} (its mark at byte {})", at.trim()))
         .collect()

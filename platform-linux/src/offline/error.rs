@@ -51,7 +51,7 @@ pub enum OfflineError {
 impl OfflineError {
     /// Whether the volume has an earlier format, which `ostrakon upgrade` converts.
     pub fn needs_upgrade(&self) -> bool {
-        matches!(self, Self::Super { error: SuperError::Invalid(copies), .. } if copies.iter().any(first_layout::is_its_super))
+        matches!(self, Self::Super { error: SuperError::Invalid(copies), .. } if copies.iter().any(first_layout::is_old_superblock))
     }
 }
 
@@ -124,13 +124,13 @@ fn super_error(error: SuperError, f: &mut fmt::Formatter<'_>) -> fmt::Result {
 
 /// A message that explains why the superblock could not be read.
 pub fn super_error_text(error: SuperError) -> String {
-    struct Words(SuperError);
-    impl fmt::Display for Words {
+    struct Message(SuperError);
+    impl fmt::Display for Message {
         fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
             super_error(self.0, f)
         }
     }
-    Words(error).to_string()
+    Message(error).to_string()
 }
 
 /// Whether an invalid block does not look like ostrakon's at all.

@@ -37,8 +37,8 @@ pub(super) fn write_all(
 pub(super) fn check_idle(volume: &Volume, region: &Region, table: &Table) -> Result<(), ChangeError> {
     let mut view = *volume.view();
     let has_same_stop = |copy: usize| {
-        let judge = |at, bytes: &[u8]| SuperBlock::decode(bytes, at, None, checksum);
-        volume.read_settled(SUPER_COPIES[copy], 1, judge)[0]
+        let decode = |at, bytes: &[u8]| SuperBlock::decode(bytes, at, None, checksum);
+        volume.read_with_retries(SUPER_COPIES[copy], 1, decode)[0]
             .is_ok_and(|older| older.silent_up_to == view.state.silent_up_to)
     };
     if !matches!(view.copies, Copies::Newer(newer) if !has_same_stop(1 - newer)) {

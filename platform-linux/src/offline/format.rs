@@ -395,7 +395,7 @@ fn inspect(device: &DeviceFile) -> Result<Vec<String>, IoError> {
         return Ok(Vec::new());
     };
     let mut found = Vec::new();
-    if bears_super(device)? {
+    if has_superblock(device)? {
         found.push(describe_volume(device));
     }
     found.extend(content::names(device.path()));
@@ -406,7 +406,7 @@ fn inspect(device: &DeviceFile) -> Result<Vec<String>, IoError> {
 }
 
 /// Whether either copy of an ostrakon superblock exists, even a corrupt one.
-fn bears_super(device: &DeviceFile) -> Result<bool, IoError> {
+fn has_superblock(device: &DeviceFile) -> Result<bool, IoError> {
     let mut buffer = AlignedBuffer::blocks(1);
     for at in SUPER_COPIES {
         device.read_at(at, buffer.bytes_mut())?;
@@ -456,7 +456,7 @@ fn lay_out(device: &DeviceFile, state: &SuperBlock, store: Option<Layout>) -> Re
         encode_empty(BlockNo(at), volume, checksum, buffer.bytes_mut());
         device.write_at(BlockNo(at), buffer.bytes(), false)?;
     }
-    lay_out_bell(device, geometry.doorbell, volume, &mut buffer)?;
+    lay_out_doorbell(device, geometry.doorbell, volume, &mut buffer)?;
     lay_out_table(device, &geometry, volume)?;
     device.flush()?;
     for at in SUPER_COPIES {
@@ -475,7 +475,7 @@ fn lay_out_store(device: &DeviceFile, store: &NewStore) -> Result<(), IoError> {
     })
 }
 
-fn lay_out_bell(
+fn lay_out_doorbell(
     device: &DeviceFile,
     at: BlockNo,
     volume: VolumeId,

@@ -61,7 +61,7 @@ impl From<OfflineError> for ClearError {
 /// Removes all entries but the highest, and returns their number. `wait` must sleep for the given
 /// time.
 pub(crate) fn clear(path: &Path, wait: impl FnOnce(Duration)) -> Result<usize, ClearError> {
-    let mut volume = Volume::on(change::hold(path)?)?;
+    let mut volume = Volume::on(change::open_locked(path)?)?;
     if volume.state().geometry.has_seats() {
         return Err(ClearError::HasSeats);
     }

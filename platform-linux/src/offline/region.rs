@@ -36,10 +36,10 @@ impl Region {
     pub fn read(volume: &Volume) -> Self {
         let first = volume.state().geometry.region;
         let id = volume.state().volume;
-        let judged = volume.read_settled(first, REGION_BLOCKS, |at, bytes| judge(bytes, at, id));
-        let blocks = judged
+        let decoded = volume.read_with_retries(first, REGION_BLOCKS, |at, bytes| decode(bytes, at, id));
+        let blocks = decoded
             .into_iter()
-            .map(|judged| judged.unwrap_or_else(RegionState::Damaged));
+            .map(|decoded| decoded.unwrap_or_else(RegionState::Damaged));
         Self {
             first,
             blocks: blocks.collect(),
@@ -99,7 +99,7 @@ impl Region {
     }
 }
 
-fn judge(bytes: &[u8], at: BlockNo, id: VolumeId) -> Result<RegionState, BlockError> {
+fn decode(bytes: &[u8], at: BlockNo, id: VolumeId) -> Result<RegionState, BlockError> {
     Ok(match RegionBlock::decode(bytes, at, id, checksum)? {
         RegionBlock::Empty => RegionState::Empty,
         RegionBlock::Written(head, entries) => RegionState::Written(head, entries.collect()),

@@ -61,10 +61,11 @@ impl Table {
     pub(super) fn translated(volume: &Volume, translate: Translation) -> Self {
         let (first, id) = (volume.state().geometry.clients, volume.state().volume);
         let count = volume.state().geometry.clients_blocks as usize;
-        let judged = volume.read_settled(first, 2 * count, |at, bytes| judge(&translate(bytes), at, id));
-        let copies: Vec<_> = judged
+        let decoded =
+            volume.read_with_retries(first, 2 * count, |at, bytes| decode(&translate(bytes), at, id));
+        let copies: Vec<_> = decoded
             .into_iter()
-            .map(|judged| judged.unwrap_or_else(CopyState::Damaged))
+            .map(|decoded| decoded.unwrap_or_else(CopyState::Damaged))
             .collect();
         let (ones, twos) = copies.split_at(count);
         let numbered = (first.0..).zip(ones.iter().zip(twos));
@@ -106,7 +107,7 @@ impl Table {
     }
 }
 
-fn judge(bytes: &[u8], at: BlockNo, id: VolumeId) -> Result<CopyState, BlockError> {
+fn decode(bytes: &[u8], at: BlockNo, id: VolumeId) -> Result<CopyState, BlockError> {
     let block = TableBlock::decode(bytes, at, id, checksum)?;
     let records = (0..CLIENTS_PER_BLOCK).map(|index| block.record(index)).collect();
     Ok(CopyState::Valid {

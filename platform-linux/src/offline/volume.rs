@@ -26,7 +26,7 @@ const SETTLE_TIME: Duration = Duration::from_millis(5);
 /// How often a block is read before it counts as invalid or unreadable (rule R10). Reads can
 /// overlap writes. On a healthy device, a write takes far less than this many times
 /// [`SETTLE_TIME`].
-const READINGS_MAX: usize = 20;
+const READ_ATTEMPTS: usize = 20;
 
 /// After this time without a response from the witness, a local replica is read instead.
 const WITNESS_TIME: Duration = Duration::from_millis(500);
@@ -58,7 +58,7 @@ impl Volume {
             let mut opened = replicas
                 .iter()
                 .filter_map(|replica| witness::open(replica, witness::TIMEOUT).ok());
-            match opened.find(|replica| replica.copy_label().is_some()) {
+            match opened.find(|replica| replica.replica_label().is_some()) {
                 Some(replica) => Ok(Self {
                     stands_in: true,
                     ..replica
@@ -180,44 +180,44 @@ impl Volume {
     }
 
     /// Reads and decodes blocks. A block counts as damaged only after `READ_ATTEMPTS` failures.
-    pub(super) fn read_settled<T>(
+    pub(super) fn read_with_retries<T>(
         &self,
         first: BlockNo,
         count: usize,
-        judge: impl Fn(BlockNo, &[u8]) -> Result<T, BlockError>,
+        decode: impl Fn(BlockNo, &[u8]) -> Result<T, BlockError>,
     ) -> Vec<Result<T, Damage>> {
-        let mut judged = Vec::with_capacity(count);
+        let mut decoded = Vec::with_capacity(count);
         let mut buffer = AlignedBuffer::blocks(TRANSFER_BLOCKS_MAX as usize);
-        while judged.len() < count {
-            let next = BlockNo(first.0 + judged.len() as u64);
-            let blocks = (count - judged.len()).min(TRANSFER_BLOCKS_MAX as usize);
+        while decoded.len() < count {
+            let next = BlockNo(first.0 + decoded.len() as u64);
+            let blocks = (count - decoded.len()).min(TRANSFER_BLOCKS_MAX as usize);
             let bytes = &mut buffer.bytes_mut()[..blocks * BLOCK_BYTES];
             match self.device.read_at(next, bytes) {
-                Ok(()) => judged.extend(
+                Ok(()) => decoded.extend(
                     (next.0..)
                         .zip(bytes.chunks(BLOCK_BYTES))
-                        .map(|(at, block)| judge(BlockNo(at), block).map_err(Damage::Invalid)),
+                        .map(|(at, block)| decode(BlockNo(at), block).map_err(Damage::Invalid)),
                 ),
                 // One of the blocks cannot be read. Reading each alone shows which one.
-                Err(error) => judged.extend((0..blocks).map(|_| Err(Damage::Unreadable(error)))),
+                Err(error) => decoded.extend((0..blocks).map(|_| Err(Damage::Unreadable(error)))),
             }
         }
-        for _ in 1..READINGS_MAX {
-            if judged.iter().all(Result::is_ok) {
+        for _ in 1..READ_ATTEMPTS {
+            if decoded.iter().all(Result::is_ok) {
                 break;
             }
             thread::sleep(SETTLE_TIME);
             for (at, state) in (first.0..)
                 .map(BlockNo)
-                .zip(&mut judged)
+                .zip(&mut decoded)
                 .filter(|(_, state)| state.is_err())
             {
                 let bytes = &mut buffer.bytes_mut()[..BLOCK_BYTES];
                 let read = self.device.read_at(at, bytes).map_err(Damage::Unreadable);
-                *state = read.and_then(|()| judge(at, bytes).map_err(Damage::Invalid));
+                *state = read.and_then(|()| decode(at, bytes).map_err(Damage::Invalid));
             }
         }
-        judged
+        decoded
     }
 }
 
@@ -250,9 +250,9 @@ fn read_super(device: &DeviceFile, translate: Translation) -> Result<SuperView, 
             Ok(()) => DiskOutcome::Read(&block),
             Err(error) => DiskOutcome::Failed(error.class()),
         };
-        let judged = reader.handle_disk(id, outcome, checksum);
+        let result = reader.handle_disk(id, outcome, checksum);
         reads += 1;
-        match (judged, read) {
+        match (result, read) {
             (Some(Ok(reading)), _) => return Ok(*reading),
             (Some(Err(SuperError::Io(_))), Err(error)) => {
                 return Err(OfflineError::Io {

@@ -25,7 +25,7 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 ///
 /// A second lookup of an uncached name waits for the first in uninterruptible sleep, and its process
 /// cannot even exit meanwhile. A wait for a file lock ends with the process.
-pub(crate) fn look_up(path: &Path) {
+pub(crate) fn prime_name_cache(path: &Path) {
     if !cached_path::is_cached(path)
         && let Ok(_lock) = lock_lookups(path)
     {
@@ -55,7 +55,7 @@ pub(crate) fn call<T: Send + 'static>(
     work: impl FnOnce(&Path) -> T + Send + 'static,
 ) -> io::Result<T> {
     bounded::call(path, limit, |path| {
-        look_up(path);
+        prime_name_cache(path);
         work(path)
     })
 }

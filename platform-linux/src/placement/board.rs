@@ -12,12 +12,12 @@ use ostrakon_core::format::wire::{Command, Status};
 use ostrakon_core::platform::time::{Duration, Instant};
 use ostrakon_core::server::service::{Reply, Request, Service};
 
-use super::clients::{Known, NEXT_CLIENT};
-use super::edition::{Annex, AnnexMessage};
-use super::pieces::{Arrival, Commands, HOSTS_MAX, Inbox, Published, Question};
-use super::roster::{self, Desk};
-use super::write_times::{Register, WRITE_TIME};
-use super::{Bulletin, ClusterView, Edition, Message, MountId};
+use super::chunks::{Arrival, Commands, GetRequest, HOSTS_MAX, Inbox, Published};
+use super::clients::{NEXT_CLIENT, SharedConnections};
+use super::roster::{self, RosterServer};
+use super::snapshot::{BulletinExtras, ExtendedMessage};
+use super::write_times::{WRITE_TIME, WriteTimeTable};
+use super::{Bulletin, ClusterView, Message, MountId, ServiceSnapshot};
 use crate::clock;
 
 pub(super) const COMMANDS: Commands = Commands {
@@ -30,10 +30,10 @@ const ABSENT_TIME: Duration = Duration::from_secs(3);
 
 /// The last request of a host.
 #[derive(Debug)]
-struct Heard {
+struct LastPoll {
     at: Instant,
     /// The bulletin version that the host has fetched completely.
-    edition: u64,
+    version: u64,
 }
 
 /// Runs on the leader: collects the hosts' reports, and publishes the service status ([`Bulletin`]).
@@ -41,16 +41,16 @@ struct Heard {
 #[derive(Debug, Default)]
 pub struct Board {
     /// `None` for a service without addresses.
-    pub(super) clients: Option<Arc<Known>>,
+    pub(super) clients: Option<Arc<SharedConnections>>,
     term: u64,
     bulletin: Bulletin,
-    annex: Annex,
-    register: Register,
+    extras: BulletinExtras,
+    write_times: WriteTimeTable,
     /// The `ServiceSnapshot` as JSON.
     published: Published,
-    heard: BTreeMap<MountId, Heard>,
+    last_polls: BTreeMap<MountId, LastPoll>,
     inbox: Inbox,
-    desk: Desk,
+    roster_server: RosterServer,
 }
 
 impl Board {
@@ -59,20 +59,20 @@ impl Board {
         &self.bulletin
     }
 
-    pub(super) const fn desk(&mut self) -> &mut Desk {
-        &mut self.desk
+    pub(super) const fn roster_server(&mut self) -> &mut RosterServer {
+        &mut self.roster_server
     }
 
-    pub(super) const fn register(&mut self) -> &mut Register {
-        &mut self.register
+    pub(super) const fn write_times(&mut self) -> &mut WriteTimeTable {
+        &mut self.write_times
     }
 
     /// The switchover target, once every host has fetched the bulletin that names it.
-    pub(super) fn known_heir(&self) -> Option<&str> {
+    pub(super) fn announced_target(&self) -> Option<&str> {
         let all_know = self
-            .heard
+            .last_polls
             .values()
-            .all(|heard| heard.edition == self.published.edition);
+            .all(|poll| poll.version == self.published.version);
         let heir = self.bulletin.heir().filter(|_| all_know)?;
         Some(&self.bulletin.hosts.get(&heir)?.node)
     }
@@ -83,23 +83,23 @@ impl Board {
             return Some(());
         };
         match serde_json::from_slice(&message) {
-            Ok(AnnexMessage::Report { report, profile }) => {
-                self.annex.profiles.insert(from, profile);
-                self.take(now, from, Message::Report(*report));
+            Ok(ExtendedMessage::Report { report, profile }) => {
+                self.extras.profiles.insert(from, profile);
+                self.handle_message(now, from, Message::Report(*report));
             }
-            Ok(AnnexMessage::Standby(order)) => {
-                self.annex.orders.insert(order.host, order);
+            Ok(ExtendedMessage::Standby(order)) => {
+                self.extras.orders.insert(order.host, order);
                 self.publish();
             }
             Err(_) => {
-                self.annex.profiles.remove(&from);
-                self.take(now, from, serde_json::from_slice(&message).ok()?);
+                self.extras.profiles.remove(&from);
+                self.handle_message(now, from, serde_json::from_slice(&message).ok()?);
             }
         }
         Some(())
     }
 
-    fn take(&mut self, now: Instant, from: MountId, message: Message) {
+    fn handle_message(&mut self, now: Instant, from: MountId, message: Message) {
         let Bulletin {
             directives,
             hosts,
@@ -117,7 +117,7 @@ impl Board {
                 }
                 if hosts.len() < HOSTS_MAX || hosts.contains_key(&from) {
                     hosts.insert(from, report);
-                    self.heard.insert(from, Heard { at: now, edition: 0 });
+                    self.last_polls.insert(from, LastPoll { at: now, version: 0 });
                 }
             }
             Message::Move(to) => *target = Some(to),
@@ -128,20 +128,22 @@ impl Board {
     }
 
     fn get(&mut self, now: Instant, from: MountId, body: &[u8]) -> Option<Vec<u8>> {
-        let question = Question::parse(body)?;
-        if let Some(heard) = self.heard.get_mut(&from) {
-            heard.at = now;
-            heard.edition = self.published.confirmed_by(&question).unwrap_or(heard.edition);
+        let request = GetRequest::parse(body)?;
+        if let Some(poll) = self.last_polls.get_mut(&from) {
+            poll.at = now;
+            poll.version = self.published.confirmed_by(&request).unwrap_or(poll.version);
         }
-        self.keep_hosts(|_, heard| now.since(heard.at) < ABSENT_TIME);
-        self.published.answer(&question)
+        self.keep_hosts(|_, poll| now.since(poll.at) < ABSENT_TIME);
+        self.published.answer(&request)
     }
 
-    fn keep_hosts(&mut self, keeps: impl Fn(MountId, &Heard) -> bool) {
-        let before = self.heard.len();
-        self.heard.retain(|&id, heard| keeps(id, heard));
-        if self.heard.len() < before {
-            self.bulletin.hosts.retain(|id, _| self.heard.contains_key(id));
+    fn keep_hosts(&mut self, keeps: impl Fn(MountId, &LastPoll) -> bool) {
+        let before = self.last_polls.len();
+        self.last_polls.retain(|&id, poll| keeps(id, poll));
+        if self.last_polls.len() < before {
+            self.bulletin
+                .hosts
+                .retain(|id, _| self.last_polls.contains_key(id));
             self.publish();
         }
     }
@@ -156,29 +158,31 @@ impl Board {
         } = &mut self.bulletin;
         let may_run = |id| hosts.get(&id).is_some_and(|host| host.obstacle.is_none());
         target.take_if(|&mut id| id == *leader || !may_run(id) || directives.maintenance);
-        let Annex {
+        let BulletinExtras {
             profiles,
             orders,
             mere_voters,
-        } = &mut self.annex;
+        } = &mut self.extras;
         profiles.retain(|id, _| hosts.contains_key(id));
         orders.retain(|id, order| {
             profiles
                 .get(id)
                 .is_some_and(|host| !matches!(host.obeyed, Some((number, _)) if number == order.number))
         });
-        hosts.keys().for_each(|&id| self.register.note_no_mere_voter(id));
-        *mere_voters = self.register.mere_voters();
-        let (bulletin, annex) = (self.bulletin.clone(), self.annex.clone());
-        let mut edition = Edition { bulletin, annex };
+        hosts
+            .keys()
+            .for_each(|&id| self.write_times.unmark_plain_voter(id));
+        *mere_voters = self.write_times.plain_voters();
+        let (bulletin, annex) = (self.bulletin.clone(), self.extras.clone());
+        let mut snapshot = ServiceSnapshot { bulletin, annex };
         // The bulletin's own choice ignores health. Hosts of every release obey an explicit target.
         if let (None, Some(default)) = (self.bulletin.target, self.bulletin.heir()) {
-            self.bulletin.target = ClusterView::new(0, None, Some(&edition))
-                .heir()
+            self.bulletin.target = ClusterView::new(0, None, Some(&snapshot))
+                .best_successor()
                 .filter(|&id| id != default);
-            edition.bulletin.target = self.bulletin.target;
+            snapshot.bulletin.target = self.bulletin.target;
         }
-        self.published.set(&edition);
+        self.published.set(&snapshot);
     }
 }
 
@@ -186,7 +190,7 @@ impl Service for Board {
     fn started(&mut self, server: Ballot) {
         *self = Self::default();
         (self.term, self.published) = (server.term.0, Published::begin());
-        self.desk = Desk::of(server.rid.value());
+        self.roster_server = RosterServer::of(server.rid.value());
         self.bulletin.leader = server.rid.value();
         self.publish();
     }
@@ -200,11 +204,14 @@ impl Service for Board {
         let answered = match request.command {
             put if put == COMMANDS.put => self.put(now, from, request.body).map(|()| Vec::new()),
             get if get == COMMANDS.get => self.get(now, from, request.body),
-            put if put == roster::COMMANDS.put => self.desk.put(now, from, request.body).map(|()| Vec::new()),
-            get if get == roster::COMMANDS.get => self.desk.get(now, from, request.body),
+            put if put == roster::COMMANDS.put => self
+                .roster_server
+                .put(now, from, request.body)
+                .map(|()| Vec::new()),
+            get if get == roster::COMMANDS.get => self.roster_server.get(now, from, request.body),
             NEXT_CLIENT => self.clients.as_ref().and_then(|known| known.answer(request.body)),
             WRITE_TIME => self
-                .register
+                .write_times
                 .answer(from, request.body)
                 .inspect(|_| self.publish()),
             _ => return Reply::Unknown,
@@ -218,10 +225,10 @@ impl Service for Board {
 
     fn client_gone(&mut self, client: Rid) {
         self.inbox.0.remove(&client.value());
-        self.desk.client_gone(client.value());
+        self.roster_server.client_gone(client.value());
         self.keep_hosts(|id, _| id != client.value());
-        self.register.note_no_mere_voter(client.value());
-        if self.annex.mere_voters != self.register.mere_voters() {
+        self.write_times.unmark_plain_voter(client.value());
+        if self.extras.mere_voters != self.write_times.plain_voters() {
             self.publish();
         }
     }
@@ -253,13 +260,13 @@ mod tests {
             directives,
             ..HostReport::default()
         };
-        board.take(NOW, id, Message::Report(report));
+        board.handle_message(NOW, id, Message::Report(report));
     }
 
     /// The host acknowledges the whole current version.
     fn confirm(board: &mut Board, now: Instant, id: MountId) {
         let body = [
-            &board.published.edition.to_le_bytes()[..],
+            &board.published.version.to_le_bytes()[..],
             &(board.published.text.len() as u16).to_le_bytes(),
         ]
         .concat();
@@ -269,14 +276,14 @@ mod tests {
     #[test]
     fn a_move_waits_until_every_host_knows_of_it_or_is_absent() {
         let mut board = board();
-        board.take(NOW, 9, Message::Move(2));
+        board.handle_message(NOW, 9, Message::Move(2));
         let soon = NOW + Duration::from_secs(1);
         [1, 2].into_iter().for_each(|id| confirm(&mut board, soon, id));
-        assert_eq!(board.known_heir(), None);
+        assert_eq!(board.announced_target(), None);
         [1, 2, 1]
             .into_iter()
             .for_each(|id| confirm(&mut board, NOW + ABSENT_TIME, id));
-        assert_eq!(board.known_heir(), Some("2"));
+        assert_eq!(board.announced_target(), Some("2"));
         board.client_gone(Rid::new(2).unwrap());
         assert_eq!(board.bulletin.target, None);
     }
@@ -286,7 +293,7 @@ mod tests {
         for (faulty, heir) in [(&[][..], 2), (&[2], 3), (&[2, 3], 2)] {
             let mut board = board();
             for &id in faulty {
-                let profile = board.annex.profiles.entry(id).or_default();
+                let profile = board.extras.profiles.entry(id).or_default();
                 (profile.unfit, profile.cannot_run) = (Some("no disk".to_owned()), true);
             }
             board.bulletin.hosts.entry(1).or_default().obstacle = Some(Obstacle::Standby);
@@ -307,7 +314,7 @@ mod tests {
         assert!(!board.bulletin.directives.maintenance, "a forged term");
         report(&mut board, 2, on((4, 7)));
         assert!(board.bulletin.directives.maintenance);
-        board.take(NOW, 9, Message::Maintenance(false));
+        board.handle_message(NOW, 9, Message::Maintenance(false));
         report(&mut board, 3, on((4, 100)));
         assert!(!board.bulletin.directives.maintenance);
     }
@@ -323,7 +330,7 @@ mod tests {
         ] {
             assert_eq!(board.put(NOW, 7, body), None, "{body:?}");
         }
-        let beyond = [&board.published.edition.to_le_bytes()[..], &[255, 255]].concat();
+        let beyond = [&board.published.version.to_le_bytes()[..], &[255, 255]].concat();
         assert_eq!((board.get(NOW, 7, &[]), board.get(NOW, 7, &beyond)), (None, None));
         for id in 10..100 {
             board.put(NOW, id, &[0, 0, 9, 0, b'"']).unwrap();

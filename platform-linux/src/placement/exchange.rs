@@ -8,9 +8,9 @@ use ostrakon_core::platform::event::Event;
 use ostrakon_core::platform::time::{Duration, Instant};
 use ostrakon_core::server::service::Service;
 
-use super::Edition;
+use super::ServiceSnapshot;
 use super::board;
-use super::pieces::{Commands, PUT_PIECE_BYTES};
+use super::chunks::{Commands, PUT_CHUNK_BYTES};
 use crate::host::{HeapMemory, HostEvent};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -24,14 +24,14 @@ enum Request {
 pub(super) struct Exchange {
     commands: Commands,
     /// Whether the server has said that it does not know the commands.
-    is_unknown: bool,
+    is_unsupported: bool,
     /// The poll interval.
     interval: Duration,
     request: Request,
     next_at: Instant,
     /// The message that is being sent, and how many of its bytes the server has.
     outgoing: Option<(Vec<u8>, usize)>,
-    edition: u64,
+    version: u64,
     /// The part of this version that has arrived.
     incoming: Vec<u8>,
 }
@@ -45,18 +45,18 @@ impl Exchange {
     pub(super) const fn of(commands: Commands, interval: Duration) -> Self {
         Self {
             commands,
-            is_unknown: false,
+            is_unsupported: false,
             interval,
             request: Request::None,
             next_at: Instant(0),
             outgoing: None,
-            edition: 0,
+            version: 0,
             incoming: Vec::new(),
         }
     }
 
     /// Returns whether the event is the response to our request, and records it if so.
-    pub(super) fn hear(&mut self, event: &HostEvent) -> bool {
+    pub(super) fn handle_event(&mut self, event: &HostEvent) -> bool {
         let HostEvent::Mount(Event::Answered { id, status, .. }) = *event else {
             return false;
         };
@@ -67,12 +67,12 @@ impl Exchange {
         is_own
     }
 
-    pub(super) const fn is_unknown(&self) -> bool {
-        self.is_unknown
+    pub(super) const fn is_unsupported(&self) -> bool {
+        self.is_unsupported
     }
 
-    pub(super) const fn meet_new_server(&mut self) {
-        (self.is_unknown, self.next_at) = (false, Instant(0));
+    pub(super) const fn on_new_leader(&mut self) {
+        (self.is_unsupported, self.next_at) = (false, Instant(0));
     }
 
     /// Processes a pending response. Returns the service snapshot if a new one is complete.
@@ -80,8 +80,8 @@ impl Exchange {
         &mut self,
         now: Instant,
         mount: &Mount<HeapMemory, S>,
-    ) -> Option<Edition> {
-        Edition::parse(&self.receive_text(now, mount)?)
+    ) -> Option<ServiceSnapshot> {
+        ServiceSnapshot::parse(&self.receive_text(now, mount)?)
     }
 
     /// Processes a pending response. Returns the document if a new one is complete.
@@ -94,13 +94,13 @@ impl Exchange {
             return None;
         };
         (self.request, self.next_at) = (Request::None, now);
-        self.is_unknown = status == Status::UnknownCommand;
+        self.is_unsupported = status == Status::UnknownCommand;
         match (&mut self.outgoing, status) {
             (Some((_, sent)), Status::Ok) => {
-                *sent += PUT_PIECE_BYTES;
+                *sent += PUT_CHUNK_BYTES;
                 self.outgoing.take_if(|(message, sent)| *sent >= message.len());
             }
-            (None, Status::Ok) => return self.take_piece(now, mount.answer(id)),
+            (None, Status::Ok) => return self.receive_chunk(now, mount.answer(id)),
             // Start over: a new leader lacks the earlier chunks.
             (Some((_, sent)), _) => (*sent, self.next_at) = (0, now + self.interval),
             (None, _) => self.next_at = now + self.interval,
@@ -108,18 +108,18 @@ impl Exchange {
         None
     }
 
-    fn take_piece(&mut self, now: Instant, answer: &[u8]) -> Option<Vec<u8>> {
+    fn receive_chunk(&mut self, now: Instant, answer: &[u8]) -> Option<Vec<u8>> {
         self.next_at = now + self.interval;
-        let (&edition, rest) = answer.split_first_chunk()?;
-        let (&total, piece) = rest.split_first_chunk().filter(|(_, piece)| !piece.is_empty())?;
-        let (edition, total) = (
-            u64::from_le_bytes(edition),
+        let (&version, rest) = answer.split_first_chunk()?;
+        let (&total, chunk) = rest.split_first_chunk().filter(|(_, piece)| !piece.is_empty())?;
+        let (version, total) = (
+            u64::from_le_bytes(version),
             usize::from(u16::from_le_bytes(total)),
         );
-        if std::mem::replace(&mut self.edition, edition) != edition || self.incoming.len() >= total {
+        if std::mem::replace(&mut self.version, version) != version || self.incoming.len() >= total {
             self.incoming.clear();
         }
-        self.incoming.extend(piece);
+        self.incoming.extend(chunk);
         // Poll again at once, even after the last chunk: the next request acknowledges it.
         self.next_at = now;
         (self.incoming.len() == total).then(|| self.incoming.clone())
@@ -146,18 +146,18 @@ impl Exchange {
         if self.request != Request::None || now < self.next_at {
             return (self.request == Request::None).then_some(self.next_at);
         }
-        let half = |number: usize| (number as u16).to_le_bytes();
+        let encode_u16 = |number: usize| (number as u16).to_le_bytes();
         let id = match &self.outgoing {
             Some((message, sent)) => {
-                let piece = message[*sent..].chunks(PUT_PIECE_BYTES).next()?;
+                let chunk = message[*sent..].chunks(PUT_CHUNK_BYTES).next()?;
                 mount.submit(
                     self.commands.put,
-                    &[&half(*sent), &half(message.len()), piece].concat(),
+                    &[&encode_u16(*sent), &encode_u16(message.len()), chunk].concat(),
                 )
             }
             None => mount.submit(
                 self.commands.get,
-                &[&self.edition.to_le_bytes()[..], &half(self.incoming.len())].concat(),
+                &[&self.version.to_le_bytes()[..], &encode_u16(self.incoming.len())].concat(),
             ),
         };
         // `submit` fails while the node is unmounting.

@@ -10,18 +10,18 @@ use ostrakon_core::mount::{Leadership, Mount};
 use ostrakon_core::platform::event::Event;
 use ostrakon_core::platform::time::{Duration, Instant, earliest};
 
-use super::annex::AnnexClient;
 use super::bulletin::eagerness;
-use super::clients::Clients;
-use super::edition::AnnexMessage;
+use super::chunks::MESSAGE_BYTES_MAX;
+use super::clients::ConnectionTracker;
 use super::exchange::Exchange;
+use super::local_monitor::LocalMonitor;
 use super::network::{Loss, Network};
-use super::pieces::MESSAGE_BYTES_MAX;
+use super::profile::ProfileReporter;
 use super::roster::Roster;
+use super::snapshot::ExtendedMessage;
 use super::successors::SuccessorWatch;
-use super::surroundings::Surroundings;
 use super::{
-    Activity, Board, Bulletin, ClusterView, Edition, HostReport, Message, MountId, Obstacle, Profile,
+    Activity, Board, Bulletin, ClusterView, HostReport, Message, MountId, Obstacle, Profile, ServiceSnapshot,
     StateDir, VoterMount,
 };
 use crate::clock;
@@ -55,11 +55,11 @@ pub struct Policy {
 pub struct Member {
     policy: Policy,
     service: Service,
-    surroundings: Surroundings,
+    local_monitor: LocalMonitor,
     exchange: Exchange,
-    clients: Option<Clients>,
+    clients: Option<ConnectionTracker>,
     own: HostReport,
-    pub(super) annex: AnnexClient,
+    pub(super) reporter: ProfileReporter,
     network: Network,
     /// Only for a member that runs without a `HealthMonitor`.
     successors: SuccessorWatch,
@@ -73,7 +73,7 @@ pub struct Member {
     agent_starts: bool,
     /// The last report sent to the current leader.
     posted: Option<(HostReport, Profile)>,
-    pub(super) edition: Option<Edition>,
+    pub(super) snapshot: Option<ServiceSnapshot>,
     /// The time of this host's last failure, or of a later start on any host.
     failed_at: Instant,
 }
@@ -99,15 +99,15 @@ impl Member {
     ) -> io::Result<Self> {
         let rank = policy.preferred.iter().position(|node| *node == policy.node);
         Ok(Self {
-            annex: AnnexClient::new(profile, state.clone(), orders.clone()),
+            reporter: ProfileReporter::new(profile, state.clone(), orders.clone()),
             network,
             successors: SuccessorWatch::default(),
             wants_recheck: false,
             has_asked_to_move: false,
             best_standby: None,
             service: service.clone(),
-            surroundings: Surroundings::watch(state, service, orders)?,
-            clients: Clients::watch(&service.addresses)?,
+            local_monitor: LocalMonitor::watch(state, service, orders)?,
+            clients: ConnectionTracker::watch(&service.addresses)?,
             exchange: Exchange::new(POLL_INTERVAL),
             own: HostReport {
                 node: policy.node.clone(),
@@ -118,7 +118,7 @@ impl Member {
             program: Activity::Idle,
             agent_starts: false,
             posted: None,
-            edition: None,
+            snapshot: None,
             failed_at: Instant(0),
             policy,
         })
@@ -131,12 +131,12 @@ impl Member {
     }
 
     fn bulletin(&self) -> Option<&Bulletin> {
-        Some(&self.edition.as_ref()?.bulletin)
+        Some(&self.snapshot.as_ref()?.bulletin)
     }
 
     /// Whether this host would start the service if it were elected.
     pub(super) fn may_run(&self) -> bool {
-        self.own.obstacle.is_none() && !self.own.mounted_by_hand && !self.annex.profile.cannot_run
+        self.own.obstacle.is_none() && !self.own.mounted_by_hand && !self.reporter.profile.cannot_run
     }
 
     /// Whether this host keeps the service even if it loses its network.
@@ -147,20 +147,20 @@ impl Member {
 
     /// Sends the state of this host, if it has changed.
     fn post(&mut self) {
-        let is_known = |(report, profile): &(_, _)| *report == self.own && *profile == self.annex.profile;
+        let is_known = |(report, profile): &(_, _)| *report == self.own && *profile == self.reporter.profile;
         if !self.exchange.is_free() || self.posted.as_ref().is_some_and(is_known) {
             return;
         }
         let (report, profile) = self
             .posted
-            .insert((self.own.clone(), self.annex.profile.clone()))
+            .insert((self.own.clone(), self.reporter.profile.clone()))
             .clone();
-        let whole = AnnexMessage::Report {
+        let extended = ExtendedMessage::Report {
             report: Box::new(report),
             profile,
         };
-        match serde_json::to_vec(&whole) {
-            Ok(text) if text.len() <= MESSAGE_BYTES_MAX => self.exchange.post(&whole),
+        match serde_json::to_vec(&extended) {
+            Ok(text) if text.len() <= MESSAGE_BYTES_MAX => self.exchange.post(&extended),
             _ => self.exchange.post(&Message::Report(self.own.clone())),
         }
     }
@@ -171,7 +171,7 @@ impl Member {
             RunnerEvent::Condition(Condition::Healthy) if self.service.is_checked() => Activity::Healthy,
             RunnerEvent::Started(..) | RunnerEvent::Condition(Condition::Healthy) => Activity::Running,
             RunnerEvent::Condition(Condition::Failing(why) | Condition::Failed(why)) => {
-                Activity::Failing(short(why))
+                Activity::Failing(truncate_reason(why))
             }
             RunnerEvent::Stopping(_) | RunnerEvent::Ended(_) | RunnerEvent::Unmounting(_) => {
                 Activity::Stopping
@@ -201,21 +201,21 @@ impl Member {
         (self.own.failures, self.own.last_failure) = (0, None);
     }
 
-    fn take(&mut self, edition: Edition, id: u64, term: u64) {
-        let bulletin = &edition.bulletin;
+    fn handle_snapshot(&mut self, snapshot: ServiceSnapshot, id: u64, term: u64) {
+        let bulletin = &snapshot.bulletin;
         // A directive from a later term than the server's is forged, and would outrank all others.
         let version = bulletin.directives.version;
         if version > self.own.directives.version && version.0 <= term {
-            self.surroundings.set_directives(bulletin.directives);
+            self.local_monitor.set_directives(bulletin.directives);
         }
         // Report again if the leader has dropped this host as absent.
         self.posted.take_if(|_| !bulletin.hosts.contains_key(&id));
-        self.best_standby = ClusterView::new(0, None, Some(&edition)).heir();
-        (self.edition, self.has_asked_to_move) = (Some(edition), false);
+        self.best_standby = ClusterView::new(0, None, Some(&snapshot)).best_successor();
+        (self.snapshot, self.has_asked_to_move) = (Some(snapshot), false);
     }
 
     fn follow_directives(&mut self, notices: &mut Vec<Notice>) {
-        let (new, saving) = self.surroundings.directives();
+        let (new, saving) = self.local_monitor.directives();
         self.own.saving = saving;
         let old = std::mem::replace(&mut self.own.directives, new);
         notices.extend((new.maintenance != old.maintenance).then_some(Notice::Maintenance(new.maintenance)));
@@ -225,7 +225,7 @@ impl Member {
         }
     }
 
-    fn course(&self, board: &Board) -> Course {
+    fn service_action(&self, board: &Board) -> Course {
         let has_heir = self.bulletin().is_some_and(Bulletin::has_successor);
         match &self.own.obstacle {
             _ if self.own.directives.maintenance => Course::Keep,
@@ -245,7 +245,7 @@ impl Member {
     }
 
     /// Recomputes whether this host is eligible to run the service, and reports a change.
-    fn look_for_obstacle(&mut self, now: Instant, notices: &mut Vec<Notice>) {
+    fn update_obstacle(&mut self, now: Instant, notices: &mut Vec<Notice>) {
         // Failures do not expire during a start, or starts that fail slowly would never reach the limit.
         let leader = self.bulletin().and_then(Bulletin::leading);
         if leader
@@ -262,7 +262,7 @@ impl Member {
             .policy
             .failure_limit
             .is_some_and(|limit| self.own.failures >= limit);
-        let local = self.surroundings.local();
+        let local = self.local_monitor.local();
         self.own.mounted_by_hand = local.mounted_by_hand;
         let obstacle = match self.network.state().floating {
             Some((Loss::Dead, nic)) => Some(Obstacle::NoLink(nic)),
@@ -282,7 +282,7 @@ impl Member {
         let heir = mount
             .service()
             .service
-            .known_heir()
+            .announced_target()
             .or(is_cut_off.then_some("any other host"))?;
         let notice = Notice::HandOver(heir.to_owned());
         mount.resign(now);
@@ -297,7 +297,7 @@ impl Member {
             .floating
             .filter(|(loss, _)| *loss == Loss::Flapping)?;
         let quorum = mount.super_view()?.state.quorum_count;
-        let view = ClusterView::new(quorum.into(), roster, self.edition.as_ref());
+        let view = ClusterView::new(quorum.into(), roster, self.snapshot.as_ref());
         let target = view.move_target(None).ok().filter(|host| !host.is_checking())?;
         let is_due = view.leader()?.id == mount.rid().value() && view.target().is_none();
         // Only once per bulletin, which will show the target.
@@ -306,7 +306,7 @@ impl Member {
     }
 
     /// The first half of a loop iteration: acts on the bulletin.
-    pub(super) fn steer(
+    pub(super) fn decide(
         &mut self,
         now: Instant,
         mount: &mut VoterMount,
@@ -318,15 +318,15 @@ impl Member {
             clients.receive(now, mount);
             mount.service().service.clients = Some(clients.known());
         }
-        if let Some(edition) = self.exchange.receive(now, mount) {
+        if let Some(snapshot) = self.exchange.receive(now, mount) {
             let term = mount.connected_to().map_or(0, |(server, _)| server.term.0);
-            self.annex.read(&edition, id, &mut notices);
-            self.take(edition, id, term);
+            self.reporter.handle_snapshot(&snapshot, id, &mut notices);
+            self.handle_snapshot(snapshot, id, term);
         }
         self.follow_directives(&mut notices);
-        self.look_for_obstacle(now, &mut notices);
+        self.update_obstacle(now, &mut notices);
         mount.set_eagerness(eagerness(id, &self.own, self.bulletin(), self.best_standby));
-        let course = self.course(&mount.service().service);
+        let course = self.service_action(&mount.service().service);
         let leads = matches!(mount.leadership(now), Leadership::Lead { .. });
         if leads && course != Course::Run && self.program == Activity::Settling {
             self.program = Activity::Idle;
@@ -351,13 +351,13 @@ impl Member {
 
     /// The second half: sends this host's report. Returns the next deadline.
     pub(super) fn send_report(&mut self, now: Instant, mount: &mut VoterMount) -> Option<Instant> {
-        self.annex.collect_result();
+        self.reporter.collect_result();
         self.post();
         self.exchange.send(now, mount)
     }
 }
 
-fn short(why: &str) -> String {
+fn truncate_reason(why: &str) -> String {
     why.chars().take(REASON_CHARS_MAX).collect()
 }
 
@@ -377,7 +377,7 @@ impl Steer<WithStore<Board>> for Member {
                 self.own.is_unfenceable = true
             }
             HostEvent::Notice(Notice::ServiceFailed(why)) => {
-                (self.failed_at, self.own.last_failure) = (clock::now(), Some(short(why)));
+                (self.failed_at, self.own.last_failure) = (clock::now(), Some(truncate_reason(why)));
                 self.own.failures = self.own.failures.saturating_add(1);
             }
             HostEvent::Notice(Notice::Program(event)) => {
@@ -396,7 +396,10 @@ impl Steer<WithStore<Board>> for Member {
             }
             _ => {}
         }
-        self.clients.as_mut().is_some_and(|clients| clients.hear(event)) || self.exchange.hear(event)
+        self.clients
+            .as_mut()
+            .is_some_and(|clients| clients.handle_event(event))
+            || self.exchange.handle_event(event)
     }
 
     fn turn(
@@ -405,10 +408,10 @@ impl Steer<WithStore<Board>> for Member {
         mount: &mut Mount<HeapMemory, WithStore<Board>>,
         acts: bool,
     ) -> Steering {
-        let mut steering = self.steer(now, mount, acts, None);
+        let mut steering = self.decide(now, mount, acts, None);
         steering
             .notices
-            .extend(self.successors.turn(now, mount, None, self.edition.as_ref()));
+            .extend(self.successors.poll(now, mount, None, self.snapshot.as_ref()));
         steering.next_turn = earliest(&[steering.next_turn, self.send_report(now, mount)]);
         steering
     }

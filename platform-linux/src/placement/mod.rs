@@ -21,37 +21,37 @@
 //! - `local_monitor`: monitors a host's mount table and standby flag.
 //! - [`StateDir`]: state that survives a reboot.
 
-mod annex;
 mod background;
 mod board;
 mod bulletin;
+mod chunks;
 mod clients;
-mod edition;
 mod exchange;
-mod fitness;
+mod health;
+mod local_monitor;
 mod member;
 mod network;
-mod pieces;
+mod poller;
+mod profile;
 pub(crate) mod roster;
+mod self_check;
+mod snapshot;
 mod state;
 mod successors;
-mod surroundings;
 mod view;
-mod visitor;
-mod vitals;
 mod write_times;
 
 pub use board::Board;
 pub use bulletin::{Activity, Bulletin, Directives, HostReport, Message, MountId, Obstacle, Saving, Version};
-pub(crate) use edition::{Edition, Profile, StandbyOrder};
-pub(crate) use fitness::{Examination, Reason, Scope};
+pub(crate) use health::{Grower, HealthMonitor, VoterExtension};
 pub use member::{Member, Policy};
-pub(crate) use network::{Needs, Network};
+pub(crate) use network::{Network, NetworkNeeds};
+pub(crate) use poller::{LeaderReply, Subject};
+pub use poller::{Progress, Visitor};
+pub(crate) use self_check::{CheckScope, Reason, SelfCheckFn};
+pub(crate) use snapshot::{Profile, ServiceSnapshot, StandbyCommand};
 pub use state::StateDir;
 pub(crate) use view::{Blocker, ClusterView, HostView};
-pub(crate) use visitor::{LeaderReply, Subject};
-pub use visitor::{Progress, Visitor};
-pub(crate) use vitals::{Grower, Standing, Vitals};
 pub(crate) use write_times::WriteTimes;
 
 type VoterMount = ostrakon_core::Mount<crate::host::HeapMemory, crate::host::WithStore<Board>>;

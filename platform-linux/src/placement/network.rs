@@ -21,7 +21,7 @@ use crate::sys::echo::Echo;
 use crate::sys::netlink::{self, Link};
 
 /// The sampling interval. Link and address changes wake the thread at once.
-const LOOK_INTERVAL: Timespec = Timespec {
+const SAMPLE_INTERVAL: Timespec = Timespec {
     tv_sec: 0,
     tv_nsec: 200_000_000,
 };
@@ -29,7 +29,7 @@ const LOOK_INTERVAL: Timespec = Timespec {
 const PING_INTERVAL: Duration = Duration::from_millis(390);
 
 /// An address counts as unreachable after this many consecutive unanswered pings.
-const OPEN_PINGS_MAX: u32 = 3;
+const UNANSWERED_PINGS_MAX: u32 = 3;
 
 /// The longest time that one sample accounts for. After a longer gap, this host itself was paused.
 const STEP_MAX: Duration = Duration::from_millis(500);
@@ -39,7 +39,7 @@ const REPORT_TIME: Duration = Duration::from_secs(1);
 
 /// What to monitor.
 #[derive(Clone, Debug)]
-pub(crate) struct Needs {
+pub(crate) struct NetworkNeeds {
     pub(crate) own: IpAddr,
     pub(crate) must_reach: Vec<IpAddr>,
     /// How long those may fail.
@@ -77,7 +77,7 @@ pub(crate) struct Network(Arc<Mutex<NetworkState>>);
 
 struct Route {
     echo: Echo,
-    open_pings: u32,
+    unanswered_pings: u32,
     debouncer: LinkDebouncer,
 }
 
@@ -122,7 +122,7 @@ impl RunTime {
     }
 }
 
-struct Watch {
+struct Sampler {
     own: IpAddr,
     grace: Duration,
     changes: OwnedFd,
@@ -149,7 +149,7 @@ impl Network {
     pub(super) fn watch_floating(floating: Vec<Address>, orders: Orders) -> io::Result<Self> {
         let (own, must_reach, grace) = (Ipv4Addr::LOCALHOST.into(), Vec::new(), Address::CARRIER_DELAY);
         Self::watch(
-            Needs {
+            NetworkNeeds {
                 own,
                 must_reach,
                 grace,
@@ -160,7 +160,7 @@ impl Network {
     }
 
     /// `orders` wakes the loop after a change.
-    pub(crate) fn watch(needs: Needs, orders: Orders) -> io::Result<Self> {
+    pub(crate) fn watch(needs: NetworkNeeds, orders: Orders) -> io::Result<Self> {
         if needs.own.is_loopback() && needs.must_reach.is_empty() && needs.floating.is_empty() {
             return Ok(Self(Arc::default()));
         }
@@ -168,12 +168,12 @@ impl Network {
             Echo::open(ip).map(|echo| Route {
                 echo,
                 // Nothing is known before the first answer.
-                open_pings: OPEN_PINGS_MAX,
+                unanswered_pings: UNANSWERED_PINGS_MAX,
                 debouncer: LinkDebouncer::new(),
             })
         };
         let now = clock::now();
-        let mut watch = Watch {
+        let mut watch = Sampler {
             own: needs.own.to_canonical(),
             grace: span(needs.grace),
             changes: netlink::changes_of_links_and_addresses()?,
@@ -201,7 +201,7 @@ impl Network {
     }
 }
 
-impl Watch {
+impl Sampler {
     fn run(mut self, shared: &Weak<Mutex<NetworkState>>, orders: &Orders) {
         while let Some(shared) = shared.upgrade() {
             self.wait();
@@ -217,7 +217,7 @@ impl Watch {
 
     fn wait(&mut self) {
         let mut watched = [PollFd::new(&self.changes, PollFlags::IN)];
-        if rustix::event::poll(&mut watched, Some(&LOOK_INTERVAL)) == Ok(1) {
+        if rustix::event::poll(&mut watched, Some(&SAMPLE_INTERVAL)) == Ok(1) {
             // The messages themselves do not matter.
             while rustix::net::recv(&self.changes, &mut [0; 1], RecvFlags::DONTWAIT).is_ok() {}
             self.has_changed = true;
@@ -249,12 +249,13 @@ impl Watch {
     fn ping(&mut self, now: Instant, state: &mut NetworkState) {
         let is_due = now >= self.ping_at;
         for route in &mut self.routes {
-            if route.echo.has_answer() {
-                route.open_pings = 0;
+            if route.echo.has_reply() {
+                route.unanswered_pings = 0;
             }
-            let health = route
-                .debouncer
-                .sample(now, route.open_pings < OPEN_PINGS_MAX, self.grace);
+            let health =
+                route
+                    .debouncer
+                    .sample(now, route.unanswered_pings < UNANSWERED_PINGS_MAX, self.grace);
             state.is_route_unstable |= health != LinkHealth::Stable;
             if health == LinkHealth::Lost {
                 let why = format!("{} answers no ping (must-reach). Check the route", route.echo.to);
@@ -262,7 +263,7 @@ impl Watch {
             }
             if is_due {
                 route.echo.send();
-                route.open_pings = route.open_pings.saturating_add(1);
+                route.unanswered_pings = route.unanswered_pings.saturating_add(1);
                 self.ping_at = now + PING_INTERVAL;
             }
         }

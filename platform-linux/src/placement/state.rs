@@ -22,7 +22,7 @@ impl StateDir {
     /// `~/.local/state` for other users.
     pub fn of(volume: VolumeId, node: &str) -> Self {
         Self(
-            crate::machine::state_folder()
+            crate::machine::state_dir()
                 .join("ostrakon")
                 .join(format!("{volume}.{node}")),
         )
@@ -54,7 +54,7 @@ impl StateDir {
         serde_json::from_slice(&text).unwrap_or_default()
     }
 
-    pub(super) fn keep(&self, directives: &Directives) -> io::Result<()> {
+    pub(super) fn save_directives(&self, directives: &Directives) -> io::Result<()> {
         self.write("directives", &serde_json::to_vec(directives)?)
     }
 
@@ -63,7 +63,7 @@ impl StateDir {
         serde_json::from_slice(&text).ok().map(Duration::from_millis)
     }
 
-    pub(super) fn keep_longer_write_time(&self, time: Option<Duration>) -> io::Result<()> {
+    pub(super) fn save_longer_write_time(&self, time: Option<Duration>) -> io::Result<()> {
         self.write(
             "io-timeout-ms",
             &serde_json::to_vec(&time.map(Duration::as_millis_ceil))?,

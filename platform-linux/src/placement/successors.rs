@@ -5,7 +5,7 @@ use ostrakon_core::format::ids::Ballot;
 use ostrakon_core::platform::time::{Duration, Instant};
 
 use super::roster::Roster;
-use super::{ClusterView, Edition, VoterMount};
+use super::{ClusterView, ServiceSnapshot, VoterMount};
 use crate::host::Notice;
 
 /// The other voters get this long to reach a new leader before their absence is reported.
@@ -19,15 +19,15 @@ pub(super) struct SuccessorWatch {
 }
 
 impl SuccessorWatch {
-    pub(super) fn turn(
+    pub(super) fn poll(
         &mut self,
         now: Instant,
         mount: &VoterMount,
         roster: Option<&Roster>,
-        edition: Option<&Edition>,
+        snapshot: Option<&ServiceSnapshot>,
     ) -> Option<Notice> {
         let (leader, _) = mount.connected_to()?;
-        let view = ClusterView::new(mount.super_view()?.state.quorum_count.into(), roster, edition);
+        let view = ClusterView::new(mount.super_view()?.state.quorum_count.into(), roster, snapshot);
         view.leader().filter(|host| host.id == leader.rid.value())?;
         self.leader.take_if(|(known, _)| *known != leader);
         let is_early = now.since(self.leader.get_or_insert((leader, now)).1) < GATHERING_TIME;

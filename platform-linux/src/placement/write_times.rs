@@ -15,9 +15,9 @@ use ostrakon_core::platform::time::{Duration, Instant, earliest};
 
 use super::background::Background;
 use super::{Board, MountId, StateDir};
-use crate::complain::complain;
 use crate::host::{HeapMemory, HostEvent, Notice, Orders, Steer, Steering, WithStore};
 use crate::machine;
+use crate::stderr_log::log_error;
 
 /// Far from the first command codes, which a firmware leader may use for its own service.
 pub(super) const WRITE_TIME: Command = Command(0xf10e);
@@ -33,7 +33,7 @@ const TIME_MAX: Duration = Duration::from_secs(86_400);
 
 /// The leader's table of all voters' timeouts.
 #[derive(Debug, Default)]
-pub(super) struct Register {
+pub(super) struct WriteTimeTable {
     /// The server's own time, or that of a predecessor for which it still waits.
     own: Duration,
     /// By address hash: the node's id if it runs no service, and its timeout. A departed voter's timeout
@@ -41,7 +41,7 @@ pub(super) struct Register {
     voters: BTreeMap<[u8; 8], (Option<MountId>, Duration)>,
 }
 
-impl Register {
+impl WriteTimeTable {
     pub(super) fn answer(&mut self, from: MountId, body: &[u8]) -> Option<Vec<u8>> {
         let (&address, time) = body.split_first_chunk()?;
         self.voters.insert(address, (Some(from), decode(time)?));
@@ -60,12 +60,12 @@ impl Register {
     }
 
     /// The number of mounted voters that run no service.
-    pub(super) fn mere_voters(&self) -> usize {
+    pub(super) fn plain_voters(&self) -> usize {
         self.voters.values().filter(|(id, _)| id.is_some()).count()
     }
 
     /// Stops counting this node as a voter without a service: it has one, or has left.
-    pub(super) fn note_no_mere_voter(&mut self, mount: MountId) {
+    pub(super) fn unmark_plain_voter(&mut self, mount: MountId) {
         for (id, _) in self.voters.values_mut() {
             id.take_if(|id| *id == mount);
         }
@@ -84,7 +84,7 @@ pub(crate) struct WriteTimes {
     /// The longest timeout of all voters, if it exceeds ours.
     longer: Option<Duration>,
     /// The values of `longer` that were last reported, and last saved.
-    told: Option<Duration>,
+    reported: Option<Duration>,
     saved: Option<Duration>,
     state: StateDir,
     saving: Background<()>,
@@ -102,7 +102,7 @@ impl WriteTimes {
             address: machine::fnv1a(addr.to_string().as_bytes()),
             own,
             longer: saved.filter(|&time| own < time && time <= TIME_MAX),
-            told: None,
+            reported: None,
             saved,
             state,
             saving: Background::new(orders),
@@ -118,8 +118,8 @@ impl WriteTimes {
             let (state, longer) = (self.state.clone(), self.longer);
             self.saved = longer;
             self.saving.begin(move || {
-                if let Err(error) = state.keep_longer_write_time(longer) {
-                    complain(format_args!(
+                if let Err(error) = state.save_longer_write_time(longer) {
+                    log_error(format_args!(
                         "this host forgets the io-timeout of the others when it restarts: {error}"
                     ));
                 }
@@ -131,7 +131,9 @@ impl WriteTimes {
 impl Steer<WithStore<Board>> for WriteTimes {
     fn hear(&mut self, event: &HostEvent) -> bool {
         match *event {
-            HostEvent::Mount(Event::Started) => (self.asked, self.answered, self.told) = (None, None, None),
+            HostEvent::Mount(Event::Started) => {
+                (self.asked, self.answered, self.reported) = (None, None, None)
+            }
             HostEvent::Mount(Event::Connected { .. }) => self.next_at = Instant(0),
             HostEvent::Mount(Event::Answered { id, status, .. }) if self.asked == Some(id) => {
                 self.answered = self.asked.take().filter(|_| status == Status::Ok);
@@ -157,16 +159,16 @@ impl Steer<WithStore<Board>> for WriteTimes {
         let serves = matches!(mount.connected_to(), Some((_, None)));
         // A stopping leader clears its table before its connection to itself ends.
         let knows_voters = serves && mount.service().service.bulletin().leader == mount.rid().value();
-        let register = mount.service().service.register();
+        let table = mount.service().service.write_times();
         // If this server dies in its wait for a predecessor, the next one must wait too.
-        register.own = self.longer.filter(|_| settles).unwrap_or(self.own);
-        if let Some(longest) = knows_voters.then(|| register.longest()).or(answer) {
+        table.own = self.longer.filter(|_| settles).unwrap_or(self.own);
+        if let Some(longest) = knows_voters.then(|| table.longest()).or(answer) {
             self.longer = Some(longest).filter(|&time| time > self.own);
         }
         self.save();
         let mut steering = Steering::default();
         let (own, longest) = (self.own, self.longer.unwrap_or(self.own));
-        if std::mem::replace(&mut self.told, self.longer) != self.longer {
+        if std::mem::replace(&mut self.reported, self.longer) != self.longer {
             steering.notices.push(Notice::WriteTime { own, longest });
         }
         if self.asked.is_none() && mount.connected_to().is_some() && !serves {
@@ -184,23 +186,23 @@ impl Steer<WithStore<Board>> for WriteTimes {
 mod tests {
     use super::*;
 
-    fn ask(register: &mut Register, address: u64, time: u64) -> Option<u64> {
+    fn ask(register: &mut WriteTimeTable, address: u64, time: u64) -> Option<u64> {
         let answer = register.answer(address, &[address, time].map(u64::to_le_bytes).concat())?;
         Some(decode(&answer)?.0)
     }
 
     #[test]
     fn a_time_counts_until_its_host_names_another() {
-        let mut register = Register::default();
+        let mut register = WriteTimeTable::default();
         assert_eq!(ask(&mut register, 1, 20), Some(20));
-        register.note_no_mere_voter(1);
+        register.unmark_plain_voter(1);
         assert_eq!(ask(&mut register, 2, 5), Some(20));
         assert_eq!(ask(&mut register, 1, 4), Some(5));
     }
 
     #[test]
     fn nonsense_is_refused_and_a_crowd_does_not_push_the_longest_time_out() {
-        let mut register = Register::default();
+        let mut register = WriteTimeTable::default();
         assert_eq!(
             (ask(&mut register, 1, u64::MAX), register.answer(1, &[0; 9])),
             (None, None)

@@ -27,7 +27,7 @@
 //! - `wire`: the messages between node and supervisor.
 //! - [`namespace`]: the mount namespace, and what the program mounts in it.
 
-mod attendant;
+mod monitor;
 pub mod namespace;
 mod process;
 mod runner;
@@ -42,7 +42,7 @@ use std::path::{Path, PathBuf};
 use ostrakon_core::platform::time;
 use rustix::fs::Access;
 
-pub use crate::remains::{Added, Disks, NoStart, noted_disks, restore_link, still_in_use, unmount};
+pub use crate::leftovers::{Added, Disks, NoStart, noted_disks, restore_link, still_in_use, unmount};
 pub use crate::sys::environment::inherited_environment;
 pub(crate) use process::ProcessSettings;
 pub use runner::{End, Limit, Runner, RunnerEvent};
@@ -127,14 +127,14 @@ pub fn keep(mut arguments: impl Iterator<Item = OsString>) -> u8 {
 
 /// Looks the working directory up again, because a filesystem may have been mounted over it. A
 /// program would otherwise write its relative paths to the local disk.
-fn enter_folder_anew() -> Result<(), String> {
-    let Ok(folder) = std::env::current_dir() else {
+fn reenter_working_dir() -> Result<(), String> {
+    let Ok(dir) = std::env::current_dir() else {
         return Ok(());
     };
-    match std::env::set_current_dir(&folder) {
+    match std::env::set_current_dir(&dir) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Err(format!(
             "a mounted filesystem hides the working directory {}. Start ostrakon in another one",
-            folder.display()
+            dir.display()
         )),
         // The user may lack permission to traverse the working directory's parents.
         Ok(()) | Err(_) => Ok(()),
@@ -147,9 +147,9 @@ pub fn find_program(program: &Path) -> Option<PathBuf> {
     if program.components().count() > 1 || program.is_absolute() {
         return Some(program.to_owned()).filter(|path| executable(path));
     }
-    let folders = std::env::var_os("PATH")?;
-    std::env::split_paths(&folders)
-        .map(|folder| folder.join(program))
+    let search_path = std::env::var_os("PATH")?;
+    std::env::split_paths(&search_path)
+        .map(|dir| dir.join(program))
         .find(|path| executable(path))
 }
 

@@ -37,7 +37,7 @@ const TO_MOUNT: [CapabilitySet; 2] = [CapabilitySet::SYS_ADMIN, CapabilitySet::M
 pub fn are_granted() -> io::Result<bool> {
     let try_all = || -> io::Result<()> {
         kernel::unshare(UnshareFlags::NEWPID)?;
-        own_mounts(false)
+        enter_mount_namespace(false)
     };
     // The namespaces are removed when the thread ends.
     let tried = std::thread::Builder::new().spawn(try_all)?.join();
@@ -56,7 +56,7 @@ pub fn are_granted() -> io::Result<bool> {
 
 /// Moves this thread to a new mount namespace. Without `block_devices`, processes that it starts
 /// can neither open nor mount any.
-pub(super) fn own_mounts(block_devices: bool) -> io::Result<()> {
+pub(super) fn enter_mount_namespace(block_devices: bool) -> io::Result<()> {
     kernel::unshare(UnshareFlags::NEWNS)?;
     // Later mounts of the host appear here too. Mounts made here are not visible on the host.
     let downstream = MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC;
@@ -142,7 +142,7 @@ pub(super) struct Mounts {
     /// written to.
     seen: BTreeSet<Device>,
     /// How many of them `scan` has returned.
-    told: usize,
+    reported: usize,
     /// Network filesystems that were mounted before the program started.
     pub(super) shares_before: BTreeSet<PathBuf>,
 }
@@ -153,7 +153,7 @@ impl Mounts {
             table: MountWatch::open()?,
             before: BTreeSet::new(),
             seen: BTreeSet::new(),
-            told: 0,
+            reported: 0,
             shares_before: shares(),
         };
         mounts.before = mounts.all()?.into_iter().map(|mounted| mounted.device).collect();
@@ -176,16 +176,16 @@ impl Mounts {
     }
 
     /// Checks the mounts again. Returns every device seen so far, if there are new ones.
-    pub(super) fn look(&mut self) -> io::Result<Option<&BTreeSet<Device>>> {
+    pub(super) fn scan(&mut self) -> io::Result<Option<&BTreeSet<Device>>> {
         let now = self.now()?;
         self.seen.extend(now.into_iter().map(|mounted| mounted.device));
-        let told = std::mem::replace(&mut self.told, self.seen.len());
-        Ok((self.seen.len() > told).then_some(&self.seen))
+        let reported = std::mem::replace(&mut self.reported, self.seen.len());
+        Ok((self.seen.len() > reported).then_some(&self.seen))
     }
 
     /// Checks the mount namespaces that processes of the program have made for themselves. No event
     /// reports their changes.
-    pub(super) fn look_within(&mut self) -> io::Result<()> {
+    pub(super) fn scan_nested_namespaces(&mut self) -> io::Result<()> {
         let here: BTreeSet<Device> = self.all()?.into_iter().map(|mounted| mounted.device).collect();
         self.seen.extend(mounted_anywhere().difference(&here));
         Ok(())

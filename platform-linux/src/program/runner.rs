@@ -15,11 +15,11 @@ use ostrakon_core::format::ids::Ballot;
 use ostrakon_core::platform::time::{Duration, Instant};
 use rustix::net::SendFlags;
 
-use super::attendant::Attendant;
+use super::monitor::RunMonitor;
 use super::service::Launch;
-use super::wire::{Condition, Ending, Order, Right};
+use super::wire::{Condition, Ending, RunDeadline, SupervisorCommand};
 use super::{OnExit, ProcessSettings, ProgramOptions, SUPERVISOR_ARGUMENT, WITH_BLOCK_DEVICES, process};
-use crate::remains::DiskErrors;
+use crate::leftovers::DiskErrors;
 use crate::runtime::MountLock;
 
 /// A process that still exists this long after its kill counts as stuck in the kernel.
@@ -37,7 +37,7 @@ const RESTART_PAUSE_MIN: Duration = Duration::from_secs(1);
 const RESTART_PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// A run of this length resets the restart backoff.
-const RAN_WELL: Duration = Duration::from_secs(60);
+const BACKOFF_RESET_TIME: Duration = Duration::from_secs(60);
 
 /// An event of the program.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -111,8 +111,8 @@ impl fmt::Display for End {
 struct Run {
     ballot: Ballot,
     /// Connection to the supervisor.
-    orders: UnixStream,
-    right: Right,
+    socket: UnixStream,
+    deadline: RunDeadline,
     since: Instant,
     /// The kill deadline, once the program was asked to stop.
     stop_by: Option<Instant>,
@@ -120,7 +120,7 @@ struct Run {
     is_over: Arc<AtomicBool>,
 }
 
-pub(super) type Tell = Arc<dyn Fn(RunnerEvent) + Send + Sync>;
+pub(super) type EventSink = Arc<dyn Fn(RunnerEvent) + Send + Sync>;
 
 /// Runs a program while its mount leads.
 ///
@@ -135,7 +135,7 @@ pub struct Runner {
     /// The longest time that a write can stay in flight.
     write_time_max: Duration,
     lock: Arc<MountLock>,
-    tell: Tell,
+    emit: EventSink,
     events: mpsc::Receiver<RunnerEvent>,
     run: Option<Run>,
     /// Whether the disks were purged since the service began on this host.
@@ -156,16 +156,16 @@ impl Runner {
         wake: Arc<dyn Fn() + Send + Sync>,
     ) -> Self {
         let (send, events) = mpsc::channel();
-        let tell = move |event| {
+        let emit = move |event| {
             // Fails if the mount is gone.
             let _ = send.send(event);
             wake();
         };
         // A unit runs outside the namespaces anyway.
         if !options.namespaces && !matches!(options.service.launch, Launch::Unit(_)) {
-            tell(RunnerEvent::Limited(Limit::NoNamespaces));
+            emit(RunnerEvent::Limited(Limit::NoNamespaces));
         } else if !options.block_devices {
-            tell(RunnerEvent::Limited(Limit::NoBlockDevices));
+            emit(RunnerEvent::Limited(Limit::NoBlockDevices));
         }
         Self {
             options,
@@ -174,7 +174,7 @@ impl Runner {
             lease,
             write_time_max,
             lock,
-            tell: Arc::new(tell),
+            emit: Arc::new(emit),
             events,
             run: None,
             is_purged: Arc::default(),
@@ -228,7 +228,7 @@ impl Runner {
     fn ended(&mut self, now: Instant) -> bool {
         let Some(run) = &mut self.run else { return false };
         // The exit was requested, either explicitly or because the lease was about to expire.
-        if run.stop_by.is_some() || now >= run.right.warn_at() {
+        if run.stop_by.is_some() || now >= run.deadline.warn_at() {
             return false;
         }
         run.stop_by = Some(now);
@@ -240,7 +240,7 @@ impl Runner {
         if self
             .run
             .as_ref()
-            .is_some_and(|run| now.since(run.since) >= RAN_WELL)
+            .is_some_and(|run| now.since(run.since) >= BACKOFF_RESET_TIME)
         {
             self.restart_pause = RESTART_PAUSE_MIN;
         }
@@ -267,20 +267,20 @@ impl Runner {
 
     /// Starts the program or extends its deadline, as this host leads under `ballot` until `until`.
     pub fn lead(&mut self, now: Instant, ballot: Ballot, until: Instant) {
-        let right = self.right(until);
+        let deadline = self.run_deadline(until);
         match &mut self.run {
             Some(run) if run.ballot != ballot => self.stop(now, now),
             // The lease nearly expired, so the supervisor has already sent the stop signal. Let the
             // program exit, and then restart it.
-            Some(run) if run.stop_by.is_none() && now >= run.right.warn_at() => {
+            Some(run) if run.stop_by.is_none() && now >= run.deadline.warn_at() => {
                 self.renew(until);
                 self.stop(now, Instant::NEVER);
             }
             Some(_) => self.renew(until),
-            None if now < self.restart_at || now >= right.warn_at() => {}
+            None if now < self.restart_at || now >= deadline.warn_at() => {}
             None => {
-                if let Err(error) = self.start(now, ballot, right) {
-                    (self.tell)(RunnerEvent::Failed(error.to_string()));
+                if let Err(error) = self.start(now, ballot, deadline) {
+                    (self.emit)(RunnerEvent::Failed(error.to_string()));
                     self.restart_at = now + self.restart_pause;
                 }
             }
@@ -289,20 +289,20 @@ impl Runner {
 
     /// Lets the program run until `until`, but not longer.
     pub fn renew(&mut self, until: Instant) {
-        let right = self.right(until);
-        if let Some(run) = self.run.as_mut().filter(|run| run.right != right) {
-            run.right = right;
-            order(&run.orders, Order::Right(right));
+        let deadline = self.run_deadline(until);
+        if let Some(run) = self.run.as_mut().filter(|run| run.deadline != deadline) {
+            run.deadline = deadline;
+            send_command(&run.socket, SupervisorCommand::Deadline(deadline));
         }
     }
 
-    fn right(&self, until: Instant) -> Right {
+    fn run_deadline(&self, until: Instant) -> RunDeadline {
         match self.lease {
-            None => Right {
+            None => RunDeadline {
                 until,
-                ..Right::ENDLESS
+                ..RunDeadline::ENDLESS
             },
-            Some(lease) => Right {
+            Some(lease) => RunDeadline {
                 until,
                 warn: Duration(lease.0 / WARN_PART),
                 kill: Duration(lease.0 / KILL_PART),
@@ -318,18 +318,18 @@ impl Runner {
             Some(before) if by >= before => return,
             Some(_) => by,
             None => {
-                (self.tell)(RunnerEvent::Stopping(run.ballot));
+                (self.emit)(RunnerEvent::Stopping(run.ballot));
                 by.min(now + stop_time)
             }
         };
         run.stop_by = Some(by);
-        order(&run.orders, Order::Stop(by.since(now)));
+        send_command(&run.socket, SupervisorCommand::Stop(by.since(now)));
     }
 
     /// Passes a signal on to the program.
     pub fn signal(&self, signal: i32) {
         if let Some(run) = &self.run {
-            order(&run.orders, Order::Signal(signal));
+            send_command(&run.socket, SupervisorCommand::Signal(signal));
         }
     }
 
@@ -344,9 +344,9 @@ impl Runner {
         restart_at.or(self.stuck_at()).filter(|&at| at > now)
     }
 
-    fn start(&mut self, now: Instant, ballot: Ballot, right: Right) -> io::Result<()> {
-        let (orders, theirs) = UnixStream::pair()?;
-        order(&orders, Order::Right(right));
+    fn start(&mut self, now: Instant, ballot: Ballot, deadline: RunDeadline) -> io::Result<()> {
+        let (socket, theirs) = UnixStream::pair()?;
+        send_command(&socket, SupervisorCommand::Deadline(deadline));
         let stop_signal = self.process.stop_signal(&self.options.service);
         let (program, signal) = self.options.service.command(&self.options.command, stop_signal);
         let mut command = Command::new("/proc/self/exe");
@@ -371,25 +371,25 @@ impl Runner {
             .stdin(Stdio::from(std::os::fd::OwnedFd::from(theirs)))
             .process_group(0);
         let is_over = Arc::new(AtomicBool::new(false));
-        let attendant = Attendant {
+        let monitor = RunMonitor {
             is_over: Arc::clone(&is_over),
             options: self.options.clone(),
             stop_signal: stop_signal.signal(),
             write_time_max: self.write_time_max,
-            orders: orders.try_clone()?,
+            socket: socket.try_clone()?,
             ballot,
             is_purged: Arc::clone(&self.is_purged),
             lock: Arc::clone(&self.lock),
             disk_errors: self.options.block_devices.then(DiskErrors::watch),
-            tell: Arc::clone(&self.tell),
+            emit: Arc::clone(&self.emit),
         };
         std::thread::Builder::new()
             .name("ostrakon-program".to_owned())
-            .spawn(move || attendant.run(command))?;
+            .spawn(move || monitor.run(command))?;
         self.run = Some(Run {
             ballot,
-            orders,
-            right,
+            socket,
+            deadline,
             since: now,
             stop_by: None,
             is_over,
@@ -402,17 +402,17 @@ impl Drop for Runner {
     /// The supervisor notices that the connection is closed, and kills what is left.
     fn drop(&mut self) {
         if let Some(run) = &self.run {
-            let _ = run.orders.shutdown(std::net::Shutdown::Both);
+            let _ = run.socket.shutdown(std::net::Shutdown::Both);
         }
     }
 }
 
 /// Sends a command without blocking. It is lost if the supervisor is frozen and its buffer is full. That
 /// is safe: when the supervisor resumes, its last deadline has passed, so it kills the program.
-pub(super) fn order(orders: &UnixStream, order: Order) {
+pub(super) fn send_command(socket: &UnixStream, order: SupervisorCommand) {
     let line = format!("{order}\n");
     let flags = SendFlags::NOSIGNAL | SendFlags::DONTWAIT;
-    let _ = rustix::net::send(orders, line.as_bytes(), flags);
+    let _ = rustix::net::send(socket, line.as_bytes(), flags);
 }
 
 #[cfg(test)]
@@ -448,7 +448,7 @@ mod tests {
         let lock = Arc::new(lock.unwrap());
         let mut runner = Runner::new(options, None, Duration::ZERO, lock, Vec::new(), Arc::new(|| ()));
         let failed = RunnerEvent::Failed("no thread".to_owned());
-        (runner.tell)(failed.clone());
+        (runner.emit)(failed.clone());
         assert_eq!(
             runner.next_event(Instant(1), false),
             Some((failed, Some("no thread".to_owned())))

@@ -27,11 +27,11 @@ use rustix::thread::ClockId;
 use signal_hook::consts;
 
 use super::namespace::{self, Mounts};
-use super::wire::{Ending, Lines, Order, Report, Right};
+use super::wire::{Ending, Lines, Report, RunDeadline, SupervisorCommand};
 use super::{ProcessSettings, service};
-use crate::complain::complain;
-use crate::remains;
-use crate::remains::claims::{BUSY_INTERVAL, BUSY_TIME};
+use crate::leftovers;
+use crate::leftovers::claims::{BUSY_INTERVAL, BUSY_TIME};
+use crate::stderr_log::log_error;
 use crate::sys::{kernel, memory_lock};
 use crate::{clock, runtime};
 
@@ -55,7 +55,7 @@ const WAIT_MAX: Duration = Duration::from_secs(3600);
 const OOM_SCORE: &str = "/proc/self/oom_score_adj";
 
 /// Signals that the supervisor ignores, because only the node may end it.
-const OUTLIVED: [i32; 6] = [
+const IGNORED_SIGNALS: [i32; 6] = [
     consts::SIGTERM,
     consts::SIGINT,
     consts::SIGHUP,
@@ -68,19 +68,19 @@ struct Supervisor {
     command: Vec<OsString>,
     /// Asks the program to end.
     signal: Signal,
-    orders: OwnedFd,
+    socket: OwnedFd,
     lines: Lines,
     signals: UnixStream,
     /// `None` if the program has no namespaces, or may not mount block devices.
     mounts: Option<Mounts>,
     /// Whether the program may have mounted a device that `mounts` does not know, or a network
     /// filesystem that does not answer.
-    unseen: bool,
-    right: Right,
+    has_unseen_mounts: bool,
+    deadline: RunDeadline,
     /// The program's first process, which leads its process group. `None` once it was reaped.
     program: Option<Pid>,
     /// Whether the program was asked to end.
-    asked: bool,
+    stop_requested: bool,
     /// When the program is killed, unless `deadline` comes first.
     stop_at: Instant,
     /// The earlier of `stop_at` and the kill time of `deadline`, shared with the killer thread.
@@ -89,70 +89,71 @@ struct Supervisor {
 
 /// Supervises one run of a program. Stdin is the socket to the node. Returns the exit code.
 pub(super) fn run(lock: &Path, block_devices: bool, signal: Signal, command: Vec<OsString>) -> u8 {
-    match Supervisor::start(lock, block_devices, signal, command).and_then(|mut supervisor| supervisor.keep())
+    match Supervisor::start(lock, block_devices, signal, command)
+        .and_then(|mut supervisor| supervisor.supervise())
     {
         Ok(code) => code,
         Err(error) => {
             // The program may have filled the pipe that this process reports to.
             kill_others();
-            complain(format_args!("the supervisor of the program fails: {error}"));
+            log_error(format_args!("the supervisor of the program fails: {error}"));
             1
         }
     }
 }
 
 /// Whether this process is the first of its pid namespace.
-fn is_first() -> bool {
+fn is_pid_one() -> bool {
     rustix::process::getpid() == Pid::INIT
 }
 
 impl Supervisor {
     fn start(lock: &Path, block_devices: bool, signal: Signal, command: Vec<OsString>) -> io::Result<Self> {
         runtime::hold_as_supervisor(lock)?;
-        let orders = rustix::io::fcntl_dupfd_cloexec(rustix::stdio::stdin(), 3)?;
+        let socket = rustix::io::fcntl_dupfd_cloexec(rustix::stdio::stdin(), 3)?;
         let (signals, written) = UnixStream::pair()?;
         signals.set_nonblocking(true)?;
-        for signal in OUTLIVED.into_iter().chain([consts::SIGCHLD]) {
+        for signal in IGNORED_SIGNALS.into_iter().chain([consts::SIGCHLD]) {
             signal_hook::low_level::pipe::register(signal, written.try_clone()?)?;
         }
-        let mounts = if is_first() {
+        let mounts = if is_pid_one() {
             // If the node dies, the kernel kills this process, and with it the whole namespace.
             rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
-            namespace::own_mounts(block_devices)?;
+            namespace::enter_mount_namespace(block_devices)?;
             block_devices.then(Mounts::of_this_namespace).transpose()?
         } else {
             rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
             None
         };
         let kill_at = Arc::new(AtomicU64::new(Instant::NEVER.0));
-        if is_first() {
+        if is_pid_one() {
             let kill_at = Arc::clone(&kill_at);
             std::thread::Builder::new().spawn(move || kill_in_time(&kill_at))?;
         }
         Ok(Self {
             command,
             signal,
-            orders,
+            socket,
             lines: Lines::default(),
             signals,
             mounts,
-            unseen: false,
-            right: Right::ENDLESS,
+            has_unseen_mounts: false,
+            deadline: RunDeadline::ENDLESS,
             program: None,
-            asked: false,
+            stop_requested: false,
             stop_at: Instant::NEVER,
             kill_at,
         })
     }
 
     fn kill_at(&self) -> Instant {
-        self.stop_at.min(self.right.kill_at())
+        self.stop_at.min(self.deadline.kill_at())
     }
 
     /// Runs until no process of the program is left.
-    fn keep(&mut self) -> io::Result<u8> {
+    fn supervise(&mut self) -> io::Result<u8> {
         loop {
-            self.take_orders();
+            self.read_commands();
             self.kill_at.store(self.kill_at().0, Ordering::Relaxed);
             // One child in each round, because the program may create orphans faster than this loop
             // reaps them.
@@ -163,20 +164,20 @@ impl Supervisor {
             if ended || late {
                 let killed = late && (ended || self.program.is_some());
                 if !late {
-                    self.look_within();
+                    self.scan_nested_namespaces();
                 }
                 // A kill without a prior stop request means that nested namespaces were never scanned.
-                self.unseen |= killed && !self.asked && self.mounts.is_some();
+                self.has_unseen_mounts |= killed && !self.stop_requested && self.mounts.is_some();
                 self.kill_all()?;
                 return Ok(match killed {
                     _ if self.mounts.is_some() && !await_closed_devices() => STILL_OPEN,
-                    _ if self.unseen => UNSEEN,
+                    _ if self.has_unseen_mounts => UNSEEN,
                     true => KILLED,
                     false => IN_TIME,
                 });
             }
-            if now >= self.right.warn_at() {
-                self.ask();
+            if now >= self.deadline.warn_at() {
+                self.request_stop();
             }
             self.wait(now, child.is_some())?;
         }
@@ -202,14 +203,14 @@ impl Supervisor {
     fn kill_all(&mut self) -> io::Result<()> {
         kill_others();
         if let Some(mounts) = &mut self.mounts
-            && clock::now() >= self.right.kill_at()
+            && clock::now() >= self.deadline.kill_at()
         {
             // Discard dirty data: writing it back could outlast the lease.
             mounts.shut_down()?;
         }
         // In a namespace no process can escape. Otherwise new children may appear until the last
         // one is dead.
-        let options = if is_first() {
+        let options = if is_pid_one() {
             WaitOptions::empty()
         } else {
             WaitOptions::NOHANG
@@ -229,7 +230,7 @@ impl Supervisor {
         self.report_mounts()?;
         // Only this process sees the network filesystems that the program has mounted.
         if let Some(mounts) = &self.mounts {
-            self.unseen |= remains::write_out_shares(&mounts.shares_before).is_some();
+            self.has_unseen_mounts |= leftovers::write_out_shares(&mounts.shares_before).is_some();
         }
         Ok(())
     }
@@ -237,7 +238,7 @@ impl Supervisor {
     /// Reports what the program has mounted so far, if there is something new.
     fn report_mounts(&mut self) -> io::Result<()> {
         if let Some(mounts) = &mut self.mounts
-            && let Some(devices) = mounts.look()?.cloned()
+            && let Some(devices) = mounts.scan()?.cloned()
         {
             self.report(&Report::Mounted(devices));
         }
@@ -246,16 +247,16 @@ impl Supervisor {
 
     /// Waits for commands, signals, mount table changes or the next deadline. If `busy`, only polls.
     fn wait(&mut self, now: Instant, busy: bool) -> io::Result<()> {
-        let warn_at = if self.asked {
+        let warn_at = if self.stop_requested {
             Instant::NEVER
         } else {
-            self.right.warn_at()
+            self.deadline.warn_at()
         };
         let due = if busy { now } else { self.kill_at().min(warn_at) };
         let timeout = timespec(due.since(now).min(WAIT_MAX));
         let mut fds = vec![
             PollFd::new(&self.signals, PollFlags::IN),
-            PollFd::new(&self.orders, PollFlags::IN),
+            PollFd::new(&self.socket, PollFlags::IN),
         ];
         fds.extend(self.mounts.iter().map(|mounts| mounts.table().changes()));
         match rustix::event::poll(&mut fds, Some(&timeout)) {
@@ -272,10 +273,10 @@ impl Supervisor {
         Ok(())
     }
 
-    fn take_orders(&mut self) {
+    fn read_commands(&mut self) {
         let mut bytes = [0; 1024];
         loop {
-            match rustix::net::recv(&self.orders, &mut bytes[..], RecvFlags::DONTWAIT) {
+            match rustix::net::recv(&self.socket, &mut bytes[..], RecvFlags::DONTWAIT) {
                 Ok((length @ 1.., _)) => self.lines.add(&bytes[..length]),
                 Err(Errno::AGAIN) => break,
                 Err(Errno::INTR) => {}
@@ -288,28 +289,30 @@ impl Supervisor {
         }
         while let Some(line) = self.lines.next_line() {
             match line.parse() {
-                Ok(order) => self.obey(order),
+                Ok(command) => self.execute(command),
                 // Fail safe: the unreadable line may have been a stop command.
                 Err(_) => self.stop_at = Instant(0),
             }
         }
     }
 
-    fn obey(&mut self, order: Order) {
-        match order {
-            Order::Right(right) => self.right = right,
+    fn execute(&mut self, command: SupervisorCommand) {
+        match command {
+            SupervisorCommand::Deadline(deadline) => self.deadline = deadline,
             // Dropping the disk caches may have taken so long that the node has lost its leadership.
-            Order::Start if self.asked || clock::now() >= self.right.warn_at() => self.stop_at = Instant(0),
-            Order::Start => {
+            SupervisorCommand::Start if self.stop_requested || clock::now() >= self.deadline.warn_at() => {
+                self.stop_at = Instant(0)
+            }
+            SupervisorCommand::Start => {
                 self.kill_at.store(self.kill_at().0, Ordering::Relaxed);
                 self.start_program();
             }
-            Order::Stop(grace) => {
+            SupervisorCommand::Stop(grace) => {
                 let stop_at = clock::now() + grace;
-                self.ask();
+                self.request_stop();
                 self.stop_at = self.stop_at.min(stop_at);
             }
-            Order::Signal(signal) => {
+            SupervisorCommand::Signal(signal) => {
                 if let (Some(program), Some(signal)) = (self.program, Signal::from_named_raw(signal)) {
                     // Fails if the program has ended, which the next round notices.
                     let _ = rustix::process::kill_process(program, signal);
@@ -328,12 +331,12 @@ impl Supervisor {
             false => (ProcessSettings::inherited().command(program), Stdio::null()),
         };
         command.args(arguments).stdin(input);
-        let refused = kernel::refuse_io_uring().map_err(|error| {
+        let refused = kernel::disable_io_uring().map_err(|error| {
             io::Error::other(format!(
                 "a sandbox does not let ostrakon refuse io_uring to the program: {error}"
             ))
         });
-        let refused = refused.and_then(|()| super::enter_folder_anew().map_err(io::Error::other));
+        let refused = refused.and_then(|()| super::reenter_working_dir().map_err(io::Error::other));
         // The program must not inherit the protection from the out-of-memory killer. If it leaked
         // memory, the kernel would kill everything else first.
         let protection = fs::read_to_string(OOM_SCORE).unwrap_or_default();
@@ -352,30 +355,30 @@ impl Supervisor {
     }
 
     /// Asks the program to end, if it was not asked before.
-    fn ask(&mut self) {
-        if !std::mem::replace(&mut self.asked, true)
+    fn request_stop(&mut self) {
+        if !std::mem::replace(&mut self.stop_requested, true)
             && let Some(program) = self.program
         {
-            self.look_within();
+            self.scan_nested_namespaces();
             // Fails if the program has ended, which the next round notices.
             let _ = rustix::process::kill_process_group(program, self.signal);
         }
     }
 
     /// Must run before the processes end, because their namespaces may then be out of reach.
-    fn look_within(&mut self) {
+    fn scan_nested_namespaces(&mut self) {
         if let Some(mounts) = &mut self.mounts {
-            let looked = mounts.look_within();
-            self.unseen |= looked.is_err() || clock::now() >= self.kill_at();
+            let scanned = mounts.scan_nested_namespaces();
+            self.has_unseen_mounts |= scanned.is_err() || clock::now() >= self.kill_at();
         }
     }
 
     fn report(&mut self, report: &Report) {
         let line = format!("{report}\n");
         let flags = SendFlags::NOSIGNAL | SendFlags::DONTWAIT;
-        let sent = rustix::net::send(&self.orders, line.as_bytes(), flags);
+        let sent = rustix::net::send(&self.socket, line.as_bytes(), flags);
         // Never block, because the node may be frozen. But a lost report may have named a device.
-        self.unseen |= sent != Ok(line.len());
+        self.has_unseen_mounts |= sent != Ok(line.len());
     }
 }
 
@@ -398,9 +401,9 @@ fn await_closed_devices() -> bool {
 fn kill_in_time(kill_at: &AtomicU64) {
     // A container may forbid it. The program can then delay the kill by keeping all processors
     // busy.
-    let _ = kernel::run_before_others(kernel::Priority::Guard);
+    let _ = kernel::set_realtime_priority(kernel::Priority::Guard);
     // A hostile program can make this process allocate a lot.
-    let _ = memory_lock::stay_in_memory(false);
+    let _ = memory_lock::lock_memory(false);
     loop {
         let (now, kill_at) = (clock::now(), Instant(kill_at.load(Ordering::Relaxed)));
         let next = if now >= kill_at {
@@ -423,7 +426,7 @@ const fn timespec(span: Duration) -> Timespec {
 
 /// Kills every other process of the namespace, or every child if there is no namespace.
 fn kill_others() {
-    if is_first() {
+    if is_pid_one() {
         // For the system call, "group 1" means every process that the caller can see, except
         // itself.
         let _ = rustix::process::kill_process_group(Pid::INIT, Signal::KILL);

@@ -12,11 +12,11 @@ use crate::sys::devices::{Device, number};
 
 /// A message from the node to the supervisor.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Order {
+pub(super) enum SupervisorCommand {
     /// Start the program.
     Start,
     /// Sets the deadline, which the supervisor enforces without a further command.
-    Right(Right),
+    Deadline(RunDeadline),
     /// Ask the program to end with its stop signal, and kill it after this time.
     Stop(Duration),
     /// Pass this signal on to the program.
@@ -25,13 +25,13 @@ pub(super) enum Order {
 
 /// When the leadership expires, and how long before that the program is signalled and killed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Right {
+pub(super) struct RunDeadline {
     pub(super) until: Instant,
     pub(super) warn: Duration,
     pub(super) kill: Duration,
 }
 
-impl Right {
+impl RunDeadline {
     /// No deadline: the program runs until it is stopped.
     pub(super) const ENDLESS: Self = Self {
         until: Instant::NEVER,
@@ -111,11 +111,11 @@ impl fmt::Display for Ending {
     }
 }
 
-impl fmt::Display for Order {
+impl fmt::Display for SupervisorCommand {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Start => f.write_str("start"),
-            Self::Right(right) => {
+            Self::Deadline(right) => {
                 write!(f, "right {} {} {}", right.until.0, right.warn.0, right.kill.0)
             }
             Self::Stop(grace) => write!(f, "stop {}", grace.0),
@@ -124,7 +124,7 @@ impl fmt::Display for Order {
     }
 }
 
-impl FromStr for Order {
+impl FromStr for SupervisorCommand {
     type Err = String;
 
     fn from_str(line: &str) -> Result<Self, String> {
@@ -135,7 +135,7 @@ impl FromStr for Order {
         let numbers = numbers.map_err(|_| unknown())?;
         match (verb, numbers[..].as_ref()) {
             ("start", &[]) => Ok(Self::Start),
-            ("right", &[until, warn, kill]) => Ok(Self::Right(Right {
+            ("right", &[until, warn, kill]) => Ok(Self::Deadline(RunDeadline {
                 until: Instant(until),
                 warn: Duration(warn),
                 kill: Duration(kill),
@@ -227,17 +227,17 @@ mod tests {
 
     #[test]
     fn what_is_said_is_understood() {
-        let right = Right {
+        let right = RunDeadline {
             until: Instant(1_000),
             warn: Duration(300),
             kill: Duration(10),
         };
         for order in [
-            Order::Start,
-            Order::Right(right),
-            Order::Right(Right::ENDLESS),
-            Order::Stop(Duration(5)),
-            Order::Signal(1),
+            SupervisorCommand::Start,
+            SupervisorCommand::Deadline(right),
+            SupervisorCommand::Deadline(RunDeadline::ENDLESS),
+            SupervisorCommand::Stop(Duration(5)),
+            SupervisorCommand::Signal(1),
         ] {
             assert_eq!(order.to_string().parse(), Ok(order));
         }
@@ -265,7 +265,12 @@ mod tests {
             "signal 99999999999",
             "dance 1",
         ] {
-            assert!(line.parse::<Order>().unwrap_err().contains("expected"), "{line}");
+            assert!(
+                line.parse::<SupervisorCommand>()
+                    .unwrap_err()
+                    .contains("expected"),
+                "{line}"
+            );
         }
         for line in ["", "gone", "ended 3", "ended code x", "ended by 3", "mounted 7"] {
             assert!(line.parse::<Report>().unwrap_err().contains("expected"), "{line}");
@@ -274,13 +279,13 @@ mod tests {
 
     #[test]
     fn a_right_ends_in_two_steps() {
-        let right = Right {
+        let right = RunDeadline {
             until: Instant(1_000),
             warn: Duration(300),
             kill: Duration(2_000),
         };
         assert_eq!((right.warn_at(), right.kill_at()), (Instant(700), Instant(0)));
-        assert_eq!(Right::ENDLESS.kill_at(), Instant::NEVER);
+        assert_eq!(RunDeadline::ENDLESS.kill_at(), Instant::NEVER);
     }
 
     #[test]

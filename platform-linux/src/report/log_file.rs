@@ -36,7 +36,7 @@ impl LogFile {
     }
 
     /// The old file stays in use until a new one can be opened.
-    fn follow(&mut self) {
+    fn reopen_if_rotated(&mut self) {
         let identity = |found: io::Result<Metadata>| found.ok().map(|file| (file.dev(), file.ino()));
         if let Some(path) = &self.path
             && identity(path.metadata()) != identity(self.file.metadata())
@@ -52,7 +52,7 @@ impl LogFile {
 impl Write for LogFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if !std::mem::take(&mut self.is_within_line) {
-            self.follow();
+            self.reopen_if_rotated();
         }
         let written = self.file.write(bytes)?;
         self.is_within_line = written < bytes.len();

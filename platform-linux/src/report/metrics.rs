@@ -15,13 +15,13 @@ use ostrakon_core::format::ids::{Rid, VolumeId};
 use ostrakon_core::platform::event::Event;
 use ostrakon_core::store;
 
-use super::narrate::fault_words;
+use super::describe::kind_and_message;
 use super::service_gauges::ServiceGauges;
 use super::voter_gauges::VoterGauges;
-use crate::complain::complain;
 use crate::host::{Fill, HostEvent, Notice};
 use crate::program::RunnerEvent;
 use crate::program::service::Service;
+use crate::stderr_log::log_error;
 
 /// How often the file is rewritten even without a change, so that a stale file reveals a dead process.
 const REFRESH: Duration = Duration::from_secs(15);
@@ -71,7 +71,7 @@ impl Metrics {
                     ends = changes.recv_timeout(REFRESH) == Err(RecvTimeoutError::Disconnected);
                     let state = shared.lock().unwrap_or_else(PoisonError::into_inner).clone();
                     if let Err(error) = write(&path, &state) {
-                        complain(format_args!("{}: {error}", path.display()));
+                        log_error(format_args!("{}: {error}", path.display()));
                     }
                 }
                 // The receiver is gone if this took too long.
@@ -141,7 +141,7 @@ impl Metrics {
                 Event::Serving { ballot, .. } => (self.leads, self.term) = (true, ballot.term.0),
                 Event::Recovered { clients } => self.clients = (*clients).into(),
                 Event::StoppedServing { .. } => self.leads = false,
-                Event::Fault(fault) => *self.errors.entry(fault_words(fault).0).or_default() += 1,
+                Event::Fault(fault) => *self.errors.entry(kind_and_message(fault).0).or_default() += 1,
                 _ => {}
             },
             HostEvent::Notice(notice) => match notice {
@@ -157,10 +157,10 @@ impl Metrics {
             },
         }
         if let Some(service) = &mut self.service {
-            service.hear(event);
+            service.update(event);
         }
         if let Some(voter) = &mut self.voter {
-            voter.hear(event);
+            voter.update(event);
         }
         self.publish();
     }

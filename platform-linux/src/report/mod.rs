@@ -2,10 +2,10 @@
 //! The event loop passes each event to [`Reporter`]. File and log I/O happens on other threads, because a
 //! leader that stalls is fenced.
 
+mod describe;
 mod log_file;
 mod metrics;
 mod names;
-mod narrate;
 pub(crate) mod notify;
 mod printer;
 mod priority;
@@ -13,9 +13,9 @@ mod reporter;
 mod service_gauges;
 mod voter_gauges;
 
+pub(crate) use describe::ballot;
+pub use describe::{Description, Narrator};
 pub(crate) use metrics::Metrics;
-pub(crate) use narrate::ballot;
-pub use narrate::{Description, Narrator};
 pub(crate) use notify::Notify;
 pub(crate) use printer::Printer;
 pub(crate) use reporter::Reporter;

@@ -33,7 +33,7 @@ impl Notify {
 
     /// Sends a message, and returns `false` only if the manager's queue is full. Never blocks, because
     /// any user can fill that queue.
-    pub(crate) fn tell(&self, text: &str) -> bool {
+    pub(crate) fn send(&self, text: &str) -> bool {
         let full = |error: std::io::Error| error.kind() == ErrorKind::WouldBlock;
         !self
             .0
@@ -66,7 +66,7 @@ impl Notify {
             _ => (status, 0),
         };
         let mut tries = 0..tries;
-        while !self.tell(&text) && tries.next().is_some() {
+        while !self.send(&text) && tries.next().is_some() {
             std::thread::sleep(RETRY_PAUSE);
         }
     }
@@ -153,9 +153,9 @@ mod tests {
         let name = format!("ostrakon-full-{}", std::process::id());
         let manager = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name).unwrap()).unwrap();
         let notify = Notify(connect(format!("@{name}").into()));
-        assert!((0..100_000).any(|_| !notify.tell("WATCHDOG=1")));
+        assert!((0..100_000).any(|_| !notify.send("WATCHDOG=1")));
         manager.recv(&mut [0; 100]).unwrap();
-        assert!(notify.tell("WATCHDOG=1"));
-        assert!(Notify(None).tell("nobody listens"));
+        assert!(notify.send("WATCHDOG=1"));
+        assert!(Notify(None).send("nobody listens"));
     }
 }

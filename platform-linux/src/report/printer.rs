@@ -7,13 +7,13 @@ use std::sync::mpsc::{self, RecvTimeoutError, SyncSender, TrySendError};
 use std::time::Duration;
 
 use super::log_file::LogFile;
-use crate::complain::{complain, is_journal};
+use crate::stderr_log::{is_journal, log_error};
 
 /// The queue's capacity. Further lines are dropped and counted.
 const LINES_MAX: usize = 4096;
 
 /// How long shutdown waits for the queue to drain.
-const LAST_WORDS: Duration = Duration::from_secs(1);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The retry interval if the output would block.
 const FULL_PAUSE: Duration = Duration::from_millis(10);
@@ -61,7 +61,7 @@ impl Printer {
                 let mut begins = "";
                 for (line, lost) in waiting {
                     if lost > 0 {
-                        complain(format_args!("{lost} events were lost: nobody read them"));
+                        log_error(format_args!("{lost} events were lost: nobody read them"));
                     }
                     let written = write_all(&mut out, &format!("{begins}{line}\n"));
                     // A failed write may have left half a line.
@@ -115,10 +115,10 @@ fn write_all(out: &mut impl Write, text: &str) -> io::Result<()> {
 impl Drop for Printer {
     fn drop(&mut self) {
         self.lines = None;
-        match self.done.recv_timeout(LAST_WORDS) {
+        match self.done.recv_timeout(DRAIN_TIMEOUT) {
             Ok(()) | Err(RecvTimeoutError::Disconnected) => {}
             Err(RecvTimeoutError::Timeout) => {
-                complain("nobody reads the events; their end is lost");
+                log_error("nobody reads the events; their end is lost");
             }
         }
     }

@@ -4,7 +4,7 @@
 use serde_json::Value;
 
 use super::Description;
-use crate::complain::Priority;
+use crate::stderr_log::Priority;
 
 /// The service has stopped, or data is in danger.
 const ERRORS: [&str; 8] = [

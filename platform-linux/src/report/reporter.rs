@@ -28,7 +28,7 @@ pub(crate) struct Reporter {
     stop_time: Option<Duration>,
     narrator: Option<Narrator>,
     /// The last replica state that was logged, to suppress near-identical lines.
-    copies: Option<Copies>,
+    logged_replicas: Option<Copies>,
 }
 
 impl Reporter {
@@ -44,7 +44,7 @@ impl Reporter {
             names: Names::default(),
             stop_time: None,
             narrator: None,
-            copies: None,
+            logged_replicas: None,
         }
     }
 
@@ -71,7 +71,7 @@ impl Reporter {
     }
 
     /// Reports an event, without waiting for the log or the metrics file.
-    pub(crate) fn tell(&mut self, event: &HostEvent) {
+    pub(crate) fn emit(&mut self, event: &HostEvent) {
         if let HostEvent::Notice(Notice::StoreFill(fill)) = *event {
             // Store usage changes too often to log, so it only updates the metrics.
             return self.metrics.iter_mut().for_each(|metrics| metrics.set_fill(fill));
@@ -90,14 +90,14 @@ impl Reporter {
         if let (HostEvent::Mount(Event::Unmounting), true, Some(time)) = (event, is_ending, self.stop_time) {
             // If the manager killed a leader during a slow stop, the next one would fence this host.
             self.notify
-                .tell(&format!("EXTEND_TIMEOUT_USEC={}", (time + LEAVE_TIME).0));
+                .send(&format!("EXTEND_TIMEOUT_USEC={}", (time + LEAVE_TIME).0));
         }
         if let Some(metrics) = &mut self.metrics {
             metrics.count(event, description.event);
         }
         if let HostEvent::Notice(Notice::Copies(copies)) = event {
             let coarse = Some(copies.coarse());
-            if std::mem::replace(&mut self.copies, coarse.clone()) == coarse {
+            if std::mem::replace(&mut self.logged_replicas, coarse.clone()) == coarse {
                 return;
             }
         }

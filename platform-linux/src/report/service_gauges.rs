@@ -31,7 +31,7 @@ impl ServiceGauges {
         }
     }
 
-    pub(super) fn hear(&mut self, event: &HostEvent) {
+    pub(super) fn update(&mut self, event: &HostEvent) {
         match event {
             HostEvent::Notice(Notice::Program(event)) => self.health = self.health_after(event),
             HostEvent::Notice(Notice::Maintenance(on)) => self.maintenance = *on,
@@ -96,7 +96,7 @@ mod tests {
             (failing(), (1, 0)),
             (RunnerEvent::Gone(End::InTime), (0, 0)),
         ] {
-            service.hear(&HostEvent::Notice(Notice::Program(event)));
+            service.update(&HostEvent::Notice(Notice::Program(event)));
             let [ready, healthy, ..] = service.gauges();
             assert_eq!((ready.2, healthy.2), expected);
         }

@@ -12,13 +12,13 @@ pub(super) struct VoterGauges {
     successors: usize,
     young_revisions_dropped: u64,
     /// `None` on a volume with one disk.
-    copies: Option<Copies>,
+    replicas: Option<Copies>,
     /// `None` unless the store serves on this host.
     pub(super) fill: Option<Fill>,
 }
 
 impl VoterGauges {
-    pub(super) fn hear(&mut self, event: &HostEvent) {
+    pub(super) fn update(&mut self, event: &HostEvent) {
         let HostEvent::Notice(notice) = event else { return };
         match notice {
             Notice::Impaired(part, Some(_)) => drop(self.impaired.insert(*part)),
@@ -26,7 +26,7 @@ impl VoterGauges {
             Notice::Fitness(reasons) => self.is_unfit = !reasons.is_empty(),
             Notice::Successors(nodes) => self.successors = nodes.len(),
             Notice::HistoryDropped(revisions) => self.young_revisions_dropped += revisions,
-            Notice::Copies(copies) => self.copies = Some(copies.clone()),
+            Notice::Copies(copies) => self.replicas = Some(copies.clone()),
             _ => {}
         }
     }
@@ -64,7 +64,7 @@ impl VoterGauges {
                 ),
             ]);
         }
-        if let Some(copies) = &self.copies {
+        if let Some(copies) = &self.replicas {
             let swept = copies
                 .swept_percent
                 .unwrap_or(if copies.count == 2 { 100 } else { 0 });
@@ -104,7 +104,7 @@ impl VoterGauges {
                     # TYPE ostrakon_impaired gauge\n";
         let parts = Part::WATCHED
             .into_iter()
-            .filter(|part| self.copies.is_some() || !part.is_of_mirror());
+            .filter(|part| self.replicas.is_some() || !part.is_of_mirror());
         let series = parts.map(|part| {
             let value = u8::from(self.impaired.contains(&part));
             format!("ostrakon_impaired{{{labels},part=\"{}\"}} {value}\n", part.name())

@@ -34,10 +34,10 @@ use rustix::process::{Pid, PidfdFlags};
 pub(crate) use note::{Note, write_note};
 pub(crate) use seat::{LastMount, SeatLock};
 
-use crate::complain::complain;
 use crate::machine;
+use crate::stderr_log::log_error;
 use crate::sys::inspect::{self, entries};
-use crate::sys::processes::{group_lives, start_of};
+use crate::sys::processes::{is_group_alive, start_ticks};
 
 /// Longest valid lock file, in bytes.
 const LOCK_FILE_BYTES_MAX: u64 = 256;
@@ -90,7 +90,7 @@ pub struct Holder {
 impl Holder {
     /// Whether the process still exists. Another process with its pid does not count.
     pub fn is_there(&self) -> bool {
-        self.same_namespace && start_of(self.pid) == Some(self.started)
+        self.same_namespace && start_ticks(self.pid) == Some(self.started)
     }
 }
 
@@ -153,7 +153,7 @@ impl RuntimeDir {
             .map_err(|errno| named(errno.into()))?;
         let pid = std::process::id() as i32;
         let started =
-            start_of(pid).ok_or_else(|| named(io::Error::other("/proc does not show this process")))?;
+            start_ticks(pid).ok_or_else(|| named(io::Error::other("/proc does not show this process")))?;
         let text = format!("{pid}\n{}\n{started}\n{}\n", pid_namespace(), machine::boot_id());
         file.write_all(text.as_bytes()).map_err(named)?;
         let own_bytes = text.len() as u64;
@@ -166,7 +166,7 @@ impl RuntimeDir {
 
     /// The directory of a volume's locks, created if necessary.
     fn make_dir(&self, volume: VolumeId) -> io::Result<PathBuf> {
-        make_own(self.volume_dir(volume))
+        create_private_dir(self.volume_dir(volume))
     }
 
     /// The path of the note for the watchdog with this number. Creates its directory.
@@ -174,7 +174,7 @@ impl RuntimeDir {
     /// # Errors
     /// On an I/O error, or if others can write to the directory.
     pub fn watchdog_note(&self, number: u64) -> io::Result<PathBuf> {
-        make_own(self.0.join("ostrakon")).map(|_| self.watchdog_note_path(number))
+        create_private_dir(self.0.join("ostrakon")).map(|_| self.watchdog_note_path(number))
     }
 
     /// The same, without making anything.
@@ -184,7 +184,7 @@ impl RuntimeDir {
 
     /// The path of a note about a disk, by kind and a hash of the disk's name. Creates its directory.
     pub(crate) fn disk_note(&self, kind: &str, hash: u64) -> io::Result<PathBuf> {
-        make_own(self.0.join("ostrakon"))?;
+        create_private_dir(self.0.join("ostrakon"))?;
         Ok(self.disk_note_path(kind, hash))
     }
 
@@ -306,7 +306,7 @@ impl RuntimeDir {
     /// Looks up whether a node of this volume is alive.
     #[doc(alias = "lookup")]
     pub fn look(&self, volume: VolumeId, rid: Rid) -> Found {
-        look_at(&self.volume_dir(volume).join(format!("{rid}.lock")))
+        probe_lock(&self.volume_dir(volume).join(format!("{rid}.lock")))
     }
 
     /// Another mount of this volume that lives on this host.
@@ -314,14 +314,14 @@ impl RuntimeDir {
         let own = format!("{own}.lock");
         self.files(volume, "lock")
             .filter(|path| !path.ends_with(&own))
-            .find(|path| matches!(look_at(path), Found::Alive(_)))
+            .find(|path| matches!(probe_lock(path), Found::Alive(_)))
             .and_then(|path| path.file_stem().map(|stem| stem.to_string_lossy().into_owned()))
     }
 
     /// Like [`look`](Self::look), in all volumes. Rids are random, and so unique across volumes.
     pub fn look_everywhere(&self, rid: Rid) -> Found {
         entries(&self.0.join("ostrakon"))
-            .map(|volume| look_at(&volume.join(format!("{rid}.lock"))))
+            .map(|volume| probe_lock(&volume.join(format!("{rid}.lock"))))
             .find(|found| !matches!(found, Found::Unknown))
             .unwrap_or(Found::Unknown)
     }
@@ -334,7 +334,7 @@ impl MountLock {
     /// # Errors
     /// If the supervisor has already exited, or the file cannot be written.
     pub fn add_supervisor(&self, pid: u32) -> io::Result<()> {
-        let started = start_of(pid as i32).ok_or_else(|| io::Error::other("the supervisor has ended"))?;
+        let started = start_ticks(pid as i32).ok_or_else(|| io::Error::other("the supervisor has ended"))?;
         let line = format!("{pid} {started}\n");
         self.file.write_all_at(line.as_bytes(), self.own_bytes)?;
         self.file.set_len(self.own_bytes + line.len() as u64)
@@ -362,8 +362,8 @@ impl MountLock {
         // First, because the process may end while it waits for a file descriptor.
         self.remove();
         let note = self.path.with_file_name(open_device_note());
-        if let Err(error) = inspect::outwait_shortage(&note, File::create) {
-            complain(format_args!("{}: {error}. Reboot this host", note.display()));
+        if let Err(error) = inspect::retry_on_shortage(&note, File::create) {
+            log_error(format_args!("{}: {error}. Reboot this host", note.display()));
         }
     }
 
@@ -381,7 +381,7 @@ impl MountLock {
         let path = self.path.with_extension(note.extension());
         // Without the note, the end of this process does not prove that nothing is left.
         if let Err(error) = write_note(&path, text) {
-            complain(format_args!(
+            log_error(format_args!(
                 "{}: {error}. If this process is killed, another host must fence this one",
                 path.display()
             ));
@@ -400,7 +400,7 @@ fn open_device_note() -> String {
 /// # Errors
 /// If the child is gone, or the file cannot be written.
 pub(crate) fn note_process(path: &Path, pid: u32) -> io::Result<()> {
-    let started = start_of(pid as i32).ok_or_else(|| io::Error::other("/proc does not show it"))?;
+    let started = start_ticks(pid as i32).ok_or_else(|| io::Error::other("/proc does not show it"))?;
     fs::write(path, format!("{pid} {started}"))
         .map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))
 }
@@ -416,12 +416,12 @@ pub(crate) fn noted_process(path: &Path) -> Option<i32> {
         is_supervisor: false,
     };
     // The kernel does not reuse a pid while a process group with that id exists.
-    let is_another = start_of(process.pid).is_some_and(|started| started != process.started);
-    (!is_another && group_lives(process.pid)).then_some(process.pid)
+    let is_another = start_ticks(process.pid).is_some_and(|started| started != process.started);
+    (!is_another && is_group_alive(process.pid)).then_some(process.pid)
 }
 
 /// Creates a directory to which nobody else can write.
-fn make_own(dir: PathBuf) -> io::Result<PathBuf> {
+fn create_private_dir(dir: PathBuf) -> io::Result<PathBuf> {
     let refused = |why: String| {
         let remedy = "set OSTRAKON_RUNTIME_DIR to a directory that only this user can write to";
         io::Error::new(io::ErrorKind::PermissionDenied, format!("{why}; {remedy}"))
@@ -461,7 +461,7 @@ fn check(path: &Path) -> Result<(), String> {
     Ok(())
 }
 
-fn look_at(path: &Path) -> Found {
+fn probe_lock(path: &Path) -> Found {
     if path.parent().is_none_or(|dir| check(dir).is_err()) {
         return Found::Unknown;
     }
@@ -491,7 +491,7 @@ fn is_settled(note: &Path) -> bool {
     let written = |file: &Path| inspect::metadata(file).and_then(|file| file.modified()).ok();
     // A mount may lead again after a confirmation.
     written(&note.with_extension("fenced")) >= written(note)
-        && !matches!(look_at(&note.with_extension("lock")), Found::Alive(_))
+        && !matches!(probe_lock(&note.with_extension("lock")), Found::Alive(_))
 }
 
 /// The file on which the supervisor of a mount's program holds a lock.

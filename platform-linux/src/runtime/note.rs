@@ -9,7 +9,7 @@ use std::path::Path;
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Note {
     /// The node has a program or hooks, which may leave writes in the kernel's caches.
-    Duties,
+    HasService,
     /// The program exited while a write was still in flight.
     Writes,
     /// An OCF agent was started, and has not confirmed its stop.
@@ -26,7 +26,7 @@ impl Note {
     /// The notes that are removed with the lock file. [`Self::Agent`] stays, to explain to the next node
     /// why the resource is running.
     pub(super) const OF_LOCK: [Self; 5] = [
-        Self::Duties,
+        Self::HasService,
         Self::Writes,
         Self::Addresses,
         Self::Mounted,
@@ -35,7 +35,7 @@ impl Note {
 
     pub(crate) const fn extension(self) -> &'static str {
         match self {
-            Self::Duties => "duties",
+            Self::HasService => "duties",
             Self::Writes => "writes",
             Self::Agent => "agent",
             Self::Addresses => "addresses",

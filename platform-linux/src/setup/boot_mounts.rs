@@ -11,7 +11,7 @@ use crate::untrusted::shell_line;
 
 pub(super) fn examine(options: &Options, findings: &mut Findings) {
     let (root, disks) = (&options.root, options.data_disks());
-    if disks.is_empty() || !options.has_duties() {
+    if disks.is_empty() || !options.has_workload() {
         return;
     }
     let mut about = findings.about(Topic::BootMount);
@@ -59,7 +59,7 @@ pub(super) fn is_on(root: &Root, source: &str, disk: &Path) -> bool {
         return node == disk;
     }
     match (root.disk(&node), root.disk(disk), tag) {
-        (Some(upper), Some(lower), _) => upper.lies_on(&lower),
+        (Some(upper), Some(lower), _) => upper.is_stacked_on(&lower),
         // Without udev there are no symlinks for tags such as UUID=, so read the tag from the disk.
         (None, Some(_), Some((tag, value))) if !root.has(device_tag::UDEV) => {
             let arguments = [
@@ -71,7 +71,8 @@ pub(super) fn is_on(root: &Root, source: &str, disk: &Path) -> bool {
                 tag,
                 &disk.to_string_lossy(),
             ];
-            root.ask("blkid", &arguments).is_ok_and(|found| found.0 == value)
+            root.query("blkid", &arguments)
+                .is_ok_and(|found| found.0 == value)
         }
         _ => node == disk,
     }

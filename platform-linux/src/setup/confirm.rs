@@ -61,7 +61,7 @@ pub(crate) fn left_to_operator(options: &Options) -> Vec<&'static str> {
             "No leader is frozen or paused for longer than the lease.",
         ),
         (
-            options.has_duties(),
+            options.has_workload(),
             "The service writes only to the named shared disks, its stop ends all that it has started, and only ostrakon starts it (docs/clean-stop.md).",
         ),
         (

@@ -9,7 +9,7 @@ use std::time::Instant;
 use ostrakon_core::format::LogEntry;
 use ostrakon_core::platform::time::Duration;
 
-use super::{Cause, Failure, Findings, Options, Pretence, Setup, Topic, advice};
+use super::{Cause, Failure, Findings, Options, Setup, TestDeviceOptions, Topic, advice};
 use crate::clock;
 use crate::disk::{Access, DeviceFile, Disk, Hold, Stack};
 use crate::host::Notice;
@@ -20,7 +20,7 @@ use crate::program::Disks;
 const OPEN_TIMEOUTS: u32 = 8;
 
 /// How often the caller is polled for cancellation.
-const ASK_INTERVAL: std::time::Duration = std::time::Duration::from_millis(50);
+const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(50);
 
 /// The remedy for a disk that is missing.
 pub(super) const FIND_DISK: &str =
@@ -37,7 +37,7 @@ impl Options {
         access: Access,
         waits: impl Fn() -> bool,
     ) -> Result<Option<(Volume, Stack)>, Failure> {
-        if let Some(copy) = &self.copy {
+        if let Some(copy) = &self.replica {
             return super::mirror::open_either(self, copy).map(|volume| Some((volume, Stack::default())));
         }
         if self.has_witness()
@@ -47,10 +47,10 @@ impl Options {
             return Ok(Some((volume, Stack::default())));
         }
         let (send, opened) = mpsc::channel();
-        let (path, pretence) = (self.device.clone(), self.pretence.clone());
+        let (path, test_device) = (self.device.clone(), self.test_device.clone());
         let started = std::thread::Builder::new().spawn(move || {
             // The receiver is gone once the limit has passed.
-            let _ = send.send(open_now(&path, access, pretence));
+            let _ = send.send(open_now(&path, access, test_device));
         });
         started.map_err(|error| {
             Cause::Host.because(format_args!(
@@ -60,7 +60,7 @@ impl Options {
         let limit = clock::std_duration(self.io_timeout) * OPEN_TIMEOUTS;
         let begun = Instant::now();
         loop {
-            match opened.recv_timeout(ASK_INTERVAL) {
+            match opened.recv_timeout(POLL_INTERVAL) {
                 Ok(opened) => return opened.map(Some),
                 Err(RecvTimeoutError::Timeout) if !waits() => return Ok(None),
                 Err(RecvTimeoutError::Timeout) if begun.elapsed() < limit => {}
@@ -120,11 +120,11 @@ impl Cause {
 }
 
 /// Takes the shared lock on the device before reading, so that no local offline tool rewrites it meanwhile.
-fn open_now(path: &Path, access: Access, pretence: Pretence) -> Result<(Volume, Stack), Failure> {
+fn open_now(path: &Path, access: Access, test_device: TestDeviceOptions) -> Result<(Volume, Stack), Failure> {
     let failed = |error: OfflineError| Cause::of(&error).because(error);
     let mut device = DeviceFile::open(path, access).map_err(|error| failed(error.into()))?;
-    device.set_delay(pretence.io_delay);
-    device.set_stall(pretence.io_stall_file);
+    device.set_delay(test_device.io_delay);
+    device.set_stall(test_device.io_stall_file);
     // A replica is locked exclusively by its voter, so failing to lock one is no error.
     let is_copy = || crate::offline::mirror::identify(&device).is_some();
     let held = device
@@ -141,8 +141,8 @@ fn open_now(path: &Path, access: Access, pretence: Pretence) -> Result<(Volume, 
             path.display()
         )));
     }
-    let stack = match pretence.sysfs {
-        Some(folder) => Stack::read(&folder),
+    let stack = match test_device.sysfs {
+        Some(directory) => Stack::read(&directory),
         None => device.stack().unwrap_or_default(),
     };
     let volume = Volume::on(device).map_err(failed)?;
@@ -199,7 +199,7 @@ fn sysfs(options: &Options, findings: &mut Findings) {
         || !options.root.has("/proc/partitions") || options.root.text("/proc/partitions").lines().count() > 1;
     let is_needed = match options.disks() {
         _ if !options.is_on_image() => true,
-        _ if !options.has_duties() => false,
+        _ if !options.has_workload() => false,
         Disks::Named(named) => !named.is_empty(),
         Disks::All => has_disks(),
     };
@@ -243,7 +243,7 @@ fn write_time(options: &Options, stack: &Stack, findings: &mut Findings) {
                 format!("--fence lease may not hold on {}: {}", disk.name, disk.patience()),
                 "Limit the time of a write on the machine that provides the disk, or give --watchdog too",
             );
-            return about.tell_as(Notice::SlowDisk {
+            return about.log_as(Notice::SlowDisk {
                 disk: disk.clone(),
                 limit,
             });
@@ -274,7 +274,7 @@ fn write_time(options: &Options, stack: &Stack, findings: &mut Findings) {
         text,
         "Nothing, if you accept that a write that hangs has this host fenced or reset: see docs/storage.md",
     );
-    about.tell_as(Notice::SlowDisk {
+    about.log_as(Notice::SlowDisk {
         disk: disk.clone(),
         limit,
     });
@@ -292,9 +292,9 @@ fn data_disks_under_lease(options: &Options, findings: &mut Findings) {
         .flatten()
         .filter_map(|node| options.root.disk(node))
     {
-        let stack = Stack::read(device.folder());
+        let stack = Stack::read(device.sysfs_dir());
         let on = |disk: &Disk| format!("the data disk {}: {}", disk.name, disk.patience());
-        if let Some(disk) = stack.disks.iter().find(|disk| disk.never_gives_up()) {
+        if let Some(disk) = stack.disks.iter().find(|disk| disk.never_times_out()) {
             about.refuse(
                 Cause::Host,
                 format!("--fence lease cannot hold on {}", on(disk)),
@@ -310,7 +310,7 @@ fn data_disks_under_lease(options: &Options, findings: &mut Findings) {
 }
 
 fn shorter_writes(stack: &Stack, disk: &Disk, limit: Duration) -> String {
-    if stack.disks.iter().any(Disk::never_gives_up) {
+    if stack.disks.iter().any(Disk::never_times_out) {
         return NO_SETTING.to_owned();
     }
     if stack.disks.iter().any(|disk| disk.needs_long_waits) {

@@ -12,7 +12,7 @@ use ostrakon_core::format::ids::VolumeId;
 
 use super::{Finding, Findings, Options, Setup, Topic};
 use super::{
-    advice, boot_mounts, device, fence, head, mirror, network, power, rehearsal, rules, seat, service,
+    advice, boot_mounts, device, disk_probe, dry_run, fence, mirror, network, power, rules, seat, service,
     store_cache,
 };
 use crate::disk::Access;
@@ -26,7 +26,7 @@ impl Setup {
     /// Checks everything except the volume. The setup is usable only if no finding is a refusal.
     pub(crate) fn examine(mut options: Options) -> (Self, Findings) {
         let mut findings = Findings::default();
-        options.lacks_fence = seat::is_meant_to_lack_a_fence(&options);
+        options.lacks_fence = seat::runs_without_fence(&options);
         rules::apply(&options, &mut findings);
         let service = options.service.as_ref();
         let mut program = service.map(|service| service::examine(&options, service, &mut findings));
@@ -68,8 +68,8 @@ impl Setup {
         let (options, opened) = (&setup.options, setup.options.open(Access::Read, || true));
         let volume = opened.as_ref().ok().and_then(Option::as_ref);
         let id = volume.map_or(ANY_VOLUME, |(volume, _)| volume.state().volume);
-        let runs_here = rehearsal::runs_here(options, id);
-        rehearsal::before_volume(options, runs_here, &mut findings);
+        let runs_here = dry_run::runs_here(options, id);
+        dry_run::before_volume(options, runs_here, &mut findings);
         if let Err(failure) = &opened {
             let device = options.device.to_string_lossy();
             let format = shell_line(&["ostrakon", "format", &device, "--quorum-count", "1"]);
@@ -88,30 +88,30 @@ impl Setup {
                 .about(Topic::Volume)
                 .good(format!("{holder} holds the volume {id}"));
             findings.append(setup.examine_device(volume, stack));
-            rehearsal::after_volume(&setup, id, runs_here, &mut findings);
+            dry_run::after_volume(&setup, id, runs_here, &mut findings);
         }
         network::examine(options, &mut findings);
         match volume {
             Some((volume, _)) if volume.mirror().is_some() => {
-                mirror::examine_more(options, volume, runs_here, &mut findings)
+                mirror::examine_for_check(options, volume, runs_here, &mut findings)
             }
-            Some((volume, _)) => network::leader(options, volume, &mut findings),
+            Some((volume, _)) => network::examine_shared_disk(options, volume, &mut findings),
             None => {}
         }
         let leader = volume.and_then(|(volume, _)| device::leader(volume));
         if volume.is_some() && leader.is_none() {
-            advice::rivals(options, &mut findings);
+            advice::address_conflicts(options, &mut findings);
         }
         // If the fence map failed to load, agents would contact their default devices.
         let has_map = options.fence_map.is_some() == setup.map.is_some();
-        if let Some(means) = setup.means(id, entropy::rid()).filter(|_| has_map) {
-            power::of_all(options, &means, &mut findings);
+        if let Some(means) = setup.fence_config(id, entropy::rid()).filter(|_| has_map) {
+            power::query_all(options, &means, &mut findings);
             if let Some(leader) = leader {
                 power::is_in_map(options, &means, &leader, &mut findings);
             }
         }
         advice::from_settings(options, &mut findings);
-        advice::from_inquiries(&setup, &mut findings);
+        advice::from_probes(&setup, &mut findings);
         (setup, findings)
     }
 
@@ -123,23 +123,23 @@ impl Setup {
             service::examine(options, service, &mut findings);
         }
         device::examine_data_disks(options, &mut findings);
-        rehearsal::mounted_disks(options, &mut findings);
+        dry_run::mounted_disks(options, &mut findings);
         advice::tools(options, &mut findings);
         let mut disks = options.data_disks();
         disks.retain(|disk| options.root.disk(disk).is_some());
         for disk in &disks {
-            head::read(options, disk, &mut findings);
+            disk_probe::read(options, disk, &mut findings);
         }
         // The mirror probes its replica and witness itself.
-        if options.copy.is_none() {
+        if options.replica.is_none() {
             self.trial_write.examine(options, &mut findings);
         }
-        if let Some((leader, means)) = leader.zip(self.means(ANY_VOLUME, entropy::rid())) {
-            power::of_leader(options, &means, leader, &mut findings);
+        if let Some((leader, means)) = leader.zip(self.fence_config(ANY_VOLUME, entropy::rid())) {
+            power::query_leader(options, &means, leader, &mut findings);
         }
         findings
             .iter()
-            .filter(|finding| finding.level.blocks_fail_over())
+            .filter(|finding| finding.level.blocks_failover())
             .cloned()
             .collect()
     }

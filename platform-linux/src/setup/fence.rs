@@ -41,8 +41,8 @@ pub(super) fn examine_chain(options: &Options, map: Option<&FenceMap>, findings:
     }
     let needed = || Duration::from_secs(chain.time_needed().as_secs());
     let time = options.fence_timeout.unwrap_or_else(needed);
-    for doubt in chain.doubts(clock::std_duration(time)) {
-        about.warn(doubt.text, doubt.remedy);
+    for warning in chain.warnings(clock::std_duration(time)) {
+        about.warn(warning.text, warning.remedy);
     }
     time
 }
@@ -61,11 +61,11 @@ pub(super) fn examine_reservations(options: &Options, findings: &mut Findings) {
             Volatile::Refused => covered.volatile_unit(limit),
         }
     });
-    judge_reservations(volatile, findings);
+    report_reservations(volatile, findings);
 }
 
 /// `volatile` describes a disk that may forget a fence.
-fn judge_reservations(volatile: Result<Option<String>, String>, findings: &mut Findings) {
+fn report_reservations(volatile: Result<Option<String>, String>, findings: &mut Findings) {
     let mut about = findings.about(Topic::Reservations);
     match volatile {
         Ok(None) => about.good("a reservation can cover each disk"),
@@ -94,7 +94,7 @@ mod tests {
     fn a_disk_that_may_forget_a_fence_is_refused() {
         let refusal = |volatile| {
             let mut findings = Findings::default();
-            judge_reservations(Ok(volatile), &mut findings);
+            report_reservations(Ok(volatile), &mut findings);
             findings.accept().err()
         };
         let refused = refusal(Some("sda may forget".to_owned())).unwrap();

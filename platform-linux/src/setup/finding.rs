@@ -84,13 +84,13 @@ pub(crate) enum Level {
     Warning,
     /// A warning that failover would not work. The node still starts, because its vote counts and the
     /// fault may clear.
-    NoFailOver,
+    NoFailover,
     Refusal(Cause),
 }
 
 impl Level {
-    pub(crate) const fn blocks_fail_over(self) -> bool {
-        matches!(self, Self::NoFailOver | Self::Refusal(_))
+    pub(crate) const fn blocks_failover(self) -> bool {
+        matches!(self, Self::NoFailover | Self::Refusal(_))
     }
 }
 
@@ -129,7 +129,7 @@ impl Findings {
     pub(crate) fn accept(&self) -> Result<Vec<Notice>, Failure> {
         let notices = self.iter().filter_map(|finding| match finding.level {
             Level::Good => None,
-            Level::Warning | Level::NoFailOver => {
+            Level::Warning | Level::NoFailover => {
                 let general = || Notice::SetUp(finding.to_string());
                 Some(Ok(finding.notice.clone().unwrap_or_else(general)))
             }
@@ -143,8 +143,8 @@ impl Findings {
     }
 
     /// Adds findings about one topic.
-    pub(super) const fn about(&mut self, topic: Topic) -> About<'_> {
-        About {
+    pub(super) const fn about(&mut self, topic: Topic) -> TopicFindings<'_> {
+        TopicFindings {
             findings: self,
             is_empty: true,
             topic,
@@ -153,13 +153,13 @@ impl Findings {
 }
 
 /// Adds findings under one topic. Returned by [`Findings::about`].
-pub(super) struct About<'a> {
+pub(super) struct TopicFindings<'a> {
     findings: &'a mut Findings,
     topic: Topic,
     is_empty: bool,
 }
 
-impl About<'_> {
+impl TopicFindings<'_> {
     pub(super) fn good(&mut self, text: impl Display) {
         self.add(Level::Good, text, None);
     }
@@ -171,8 +171,8 @@ impl About<'_> {
         }
     }
 
-    pub(super) fn no_fail_over(&mut self, text: impl Display, remedy: impl Display) {
-        self.add(Level::NoFailOver, text, Some(remedy.to_string()));
+    pub(super) fn no_failover(&mut self, text: impl Display, remedy: impl Display) {
+        self.add(Level::NoFailover, text, Some(remedy.to_string()));
     }
 
     pub(super) fn warn(&mut self, text: impl Display, remedy: impl Display) {
@@ -187,8 +187,8 @@ impl About<'_> {
         self.add_error(Level::Refusal(cause), &error.to_string(), &remedy.to_string());
     }
 
-    pub(super) fn no_fail_over_error(&mut self, error: impl Display, remedy: &str) {
-        self.add_error(Level::NoFailOver, &error.to_string(), remedy);
+    pub(super) fn no_failover_error(&mut self, error: impl Display, remedy: &str) {
+        self.add_error(Level::NoFailover, &error.to_string(), remedy);
     }
 
     pub(super) fn warn_error(&mut self, error: impl Display, remedy: &str) {
@@ -203,7 +203,7 @@ impl About<'_> {
     }
 
     /// Sets the event that is logged for the last finding.
-    pub(super) fn tell_as(&mut self, notice: Notice) {
+    pub(super) fn log_as(&mut self, notice: Notice) {
         if let Some(last) = self.findings.0.last_mut() {
             last.notice = Some(notice);
         }

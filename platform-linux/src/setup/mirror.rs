@@ -12,15 +12,15 @@ use std::time::Duration;
 use ostrakon_core::store::SeatNumber;
 use ostrakon_mirror::blocks::other;
 
-use super::rehearsal::may_write;
+use super::dry_run::may_write;
 use super::replica::{self, Expected};
-use super::{Cause, Failure, Findings, Options, Topic, head, hold_port_of};
+use super::{Cause, Failure, Findings, Options, Topic, disk_probe, hold_port_of};
 use crate::clock;
 use crate::offline::StoreHead;
 use crate::offline::Volume;
 use crate::offline::mirror::Location;
 use crate::offline::witness::{self, open};
-use crate::placement::roster::{Caller, Roster};
+use crate::placement::roster::{AdminClient, Roster};
 
 /// A voter that can read its replica waits only this long for the witness.
 const WITNESS_TIME: Duration = Duration::from_secs(1);
@@ -36,7 +36,7 @@ const SETTLING_TIME: ostrakon_core::Duration = ostrakon_core::Duration::from_sec
 impl Options {
     /// Whether the device is known to be a witness, without touching it.
     pub(super) fn has_witness(&self) -> bool {
-        self.copy.is_some() || !self.is_voter() && self.runtime().replicas_of(&self.device).is_some()
+        self.replica.is_some() || !self.is_voter() && self.runtime().replicas_of(&self.device).is_some()
     }
 
     /// Calls `inspect` with the device's path. `None` if that is a witness, and hangs.
@@ -56,10 +56,10 @@ pub(super) fn open_either(options: &Options, copy: &Path) -> Result<Volume, Fail
     let (witness, limit) = (&options.device, clock::std_duration(options.io_timeout));
     let own = open(copy, limit)
         .ok()
-        .filter(|volume| volume.copy_label().is_some());
+        .filter(|volume| volume.replica_label().is_some());
     match (open(witness, if own.is_some() { WITNESS_TIME } else { limit }), own) {
         (Ok(volume), _) if volume.is_witness() => Ok(volume),
-        (Ok(volume), _) if volume.copy_label().is_some() => Err(Cause::Options.because(format_args!(
+        (Ok(volume), _) if volume.replica_label().is_some() => Err(Cause::Options.because(format_args!(
             "{} is a replica; expected the witness. Name the witness first, and pass the replica to --copy",
             witness.display()
         ))),
@@ -84,7 +84,7 @@ pub(super) fn examine(options: &Options, volume: &Volume, findings: &mut Finding
     let Some((identity, _)) = volume.mirror() else {
         return false;
     };
-    match (&options.copy, options.seat) {
+    match (&options.replica, options.seat) {
         (Some(copy), Some(seat)) => {
             let cards = volume.cards();
             let (own, newest) = (
@@ -136,9 +136,9 @@ fn examine_replica(options: &Options, path: &Path, expected: Expected, findings:
         ));
     }
     let examine = move |path: &Path| Ok(replica::examine(path, expected)?);
-    match head::within(path.to_owned(), clock::std_duration(options.io_timeout), examine) {
+    match disk_probe::with_timeout(path.to_owned(), clock::std_duration(options.io_timeout), examine) {
         Ok(found) => findings.append(found),
-        Err(why) => findings.about(Topic::Copy).no_fail_over(
+        Err(why) => findings.about(Topic::Copy).no_failover(
             format!("{} cannot be read: {why}", path.display()),
             "Repair or replace its disk",
         ),
@@ -146,7 +146,7 @@ fn examine_replica(options: &Options, path: &Path, expected: Expected, findings:
 }
 
 /// The address of another running voter with this seat.
-fn rival(volume: &Volume, seat: SeatNumber, own: Option<SocketAddr>) -> Option<SocketAddr> {
+fn seat_conflict(volume: &Volume, seat: SeatNumber, own: Option<SocketAddr>) -> Option<SocketAddr> {
     let cards = volume.cards();
     let [last, peer] = [seat, other(seat)].map(|seat| cards[seat.index() as usize].map(|card| card.addr));
     let addr = last.filter(|_| last != own)?;
@@ -171,13 +171,13 @@ fn seat_of_unlinked(mut stream: TcpStream) -> Option<SeatNumber> {
 fn examine_witness(options: &Options, volume: &Volume, seat: SeatNumber, findings: &mut Findings) {
     let (mut about, path) = (findings.about(Topic::Witness), options.device.display());
     if !volume.is_witness() {
-        return about.no_fail_over(
+        return about.no_failover(
             format!("the witness {path} cannot be read, so the store needs both hosts"),
             "Restore access to it, or run `ostrakon mirror witness`",
         );
     }
     if let Some(Err(error)) = options.inspect_device(may_write) {
-        about.no_fail_over(
+        about.no_failover(
             format!("this user cannot write to the witness {path}: {error}"),
             "Check its owner and mode, and that it is mounted read-write. On NFS, root_squash maps root to the anonymous user",
         );
@@ -191,7 +191,7 @@ fn examine_witness(options: &Options, volume: &Volume, seat: SeatNumber, finding
             "Create one on a third machine with `ostrakon mirror witness`",
         );
     }
-    match rival(volume, seat, options.copy_addr()) {
+    match seat_conflict(volume, seat, options.replica_addr()) {
         Some(addr) => about.refuse(
             Cause::Unusable,
             format!("--seat {seat}: the running voter at {addr} already has this seat"),
@@ -207,14 +207,19 @@ fn examine_witness(options: &Options, volume: &Volume, seat: SeatNumber, finding
 
 /// The checks that only `ostrakon check` runs: the replication port, the devices' locations, and the
 /// running hosts' reports.
-pub(super) fn examine_more(options: &Options, volume: &Volume, runs_here: bool, findings: &mut Findings) {
-    if let (Some(copy), Some(addr)) = (&options.copy, options.copy_addr()) {
-        examine_places(options, volume, (copy, addr), runs_here, findings);
+pub(super) fn examine_for_check(
+    options: &Options,
+    volume: &Volume,
+    runs_here: bool,
+    findings: &mut Findings,
+) {
+    if let (Some(copy), Some(addr)) = (&options.replica, options.replica_addr()) {
+        examine_port_and_paths(options, volume, (copy, addr), runs_here, findings);
     }
     let has_settled = |roster: &Roster| roster.leading().is_some_and(|leader| leader.copies.is_some());
-    let seen = Caller::of(volume.device().path()).look_until(SETTLING_TIME, has_settled);
+    let seen = AdminClient::of(volume.device().path()).await_roster(SETTLING_TIME, has_settled);
     match seen.ok().flatten().and_then(|seen| seen.roster) {
-        Some(roster) => of_roster(&roster, options.server_addr, findings),
+        Some(roster) => examine_roster(&roster, options.server_addr, findings),
         None => findings.about(Topic::Copy).warn(
             "no leader answers, so this host cannot tell whether the replicas are in sync",
             "Start both voters, and check again",
@@ -222,7 +227,7 @@ pub(super) fn examine_more(options: &Options, volume: &Volume, runs_here: bool, 
     }
 }
 
-fn examine_places(
+fn examine_port_and_paths(
     options: &Options,
     volume: &Volume,
     (copy, addr): (&Path, SocketAddr),
@@ -257,11 +262,11 @@ fn examine_places(
     }
 }
 
-fn of_roster(roster: &Roster, own: Option<SocketAddr>, findings: &mut Findings) {
+fn examine_roster(roster: &Roster, own: Option<SocketAddr>, findings: &mut Findings) {
     let mut about = findings.about(Topic::Copy);
     match roster.leading().and_then(|leader| leader.copies.as_ref()) {
         Some(copies) if copies.count == 2 => about.good(copies),
-        Some(copies) => about.no_fail_over(
+        Some(copies) => about.no_failover(
             copies,
             "Check again when `ostrakon status` shows both replicas in sync",
         ),
@@ -285,7 +290,7 @@ fn of_roster(roster: &Roster, own: Option<SocketAddr>, findings: &mut Findings) 
         };
         for (_, why) in voter.impaired.iter().filter(|(part, _)| part.is_of_mirror()) {
             let (text, remedy) = why.split_once(". ").unwrap_or((why, "See its log"));
-            about.no_fail_over(format!("on {host}, {text}"), remedy);
+            about.no_failover(format!("on {host}, {text}"), remedy);
         }
     }
 }

@@ -8,18 +8,18 @@ mod advice;
 mod boot_mounts;
 mod confirm;
 mod device;
+mod disk_probe;
+mod dry_run;
 mod examine;
 mod fence;
 mod finding;
-mod front;
-mod head;
+mod gateway;
 mod mirror;
 mod network;
 mod options;
 mod own_unit;
 mod port;
 mod power;
-mod rehearsal;
 mod replica;
 mod rules;
 mod seat;
@@ -31,13 +31,13 @@ mod unit;
 pub(crate) use confirm::left_to_operator;
 pub(crate) use device::leader;
 pub(crate) use finding::{Cause, Failure, Finding, Findings, Level, Topic};
-pub(crate) use front::Front;
+pub(crate) use gateway::GatewaySetup;
 pub(crate) use mirror::COPY_ADDR;
-pub(crate) use options::{Fence, Options, Pretence, ServiceOptions};
-pub(crate) use own_unit::{Need, OwnUnit, UnitProblem, Usage};
+pub(crate) use options::{Fence, Options, ServiceOptions, TestDeviceOptions};
+pub(crate) use own_unit::{FileUsage, NeededFile, OwnUnit, UnitProblem};
 pub(crate) use port::{hold_port, hold_port_of};
 #[cfg(test)]
-pub(crate) use service::judge_namespaces;
+pub(crate) use service::report_namespaces;
 
 use ostrakon_core::format::LogEntry;
 use ostrakon_core::format::ids::{Ballot, Rid, Term, VolumeId};
@@ -63,7 +63,7 @@ pub(crate) struct Setup {
 
 impl Setup {
     /// The fencing configuration of a mount with this rid, without a reservation yet. `None` for a non-voter.
-    pub(crate) fn means(&self, volume: VolumeId, rid: Rid) -> Option<Means> {
+    pub(crate) fn fence_config(&self, volume: VolumeId, rid: Rid) -> Option<Means> {
         let (options, config) = (&self.options, self.options.config(rid));
         config.voter.map(|voter| Means {
             agents: options.agents(),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::{Cause, Findings, Options, Topic};
 use crate::host::Part;
 use crate::offline::Volume;
-use crate::placement::roster::{Caller, Silence, greets, rival};
+use crate::placement::roster::{AdminClient, NoReplyReason, rival, sends_challenge};
 use crate::sys::address::HostAddress;
 use crate::sys::echo::Echo;
 use crate::sys::netlink::Link;
@@ -39,7 +39,7 @@ fn answers(mut echo: Echo) -> bool {
     (0..PINGS).any(|_| {
         echo.send();
         std::thread::sleep(PING_PAUSE);
-        echo.has_answer()
+        echo.has_reply()
     })
 }
 
@@ -59,7 +59,7 @@ pub(super) fn examine(options: &Options, findings: &mut Findings) {
         .filter(|ip| !ip.is_loopback());
     match own.and_then(link_of) {
         Some(link) if link.has_carrier => about.good(format!("{} has a link", link.name)),
-        Some(link) => about.no_fail_over(
+        Some(link) => about.no_failover(
             format!("{}, the interface of --server-addr, has no link", link.name),
             "Check its cable and the switch",
         ),
@@ -69,7 +69,7 @@ pub(super) fn examine(options: &Options, findings: &mut Findings) {
         let option = format!("--must-reach {}", echo.to);
         match answers(echo) {
             true => about.good(format!("{option}: the address answers")),
-            false => about.no_fail_over(
+            false => about.no_failover(
                 format!("{option}: the address answers no ping"),
                 "Repair the way there, or name a machine that answers pings",
             ),
@@ -79,7 +79,7 @@ pub(super) fn examine(options: &Options, findings: &mut Findings) {
 
 /// Briefly joins the cluster. The leader then writes a client record, which this host sees only if they
 /// share the disk.
-pub(super) fn leader(options: &Options, volume: &Volume, findings: &mut Findings) {
+pub(super) fn examine_shared_disk(options: &Options, volume: &Volume, findings: &mut Findings) {
     let (mut about, device) = (findings.about(Topic::SharedDisk), options.device.display());
     if let Some(addr) = rival(&options.device, options.server_addr) {
         let why = format!(
@@ -91,7 +91,7 @@ pub(super) fn leader(options: &Options, volume: &Volume, findings: &mut Findings
     let named = volume.view().live_server().and(volume.state().server_addr);
     let Some(addr) = named.filter(|&addr| Some(addr) != options.server_addr) else {
         // Without a leader on another host there is no proof: a host sees its own writes on a clone too.
-        return match named.is_some_and(greets) {
+        return match named.is_some_and(sends_challenge) {
             true => about.good("this host leads, so only a check on another host can show that the disk is shared"),
             false => about.warn(
                 format!("no leader answers, so it was not checked that the hosts reach each other and share {device}"),
@@ -99,9 +99,9 @@ pub(super) fn leader(options: &Options, volume: &Volume, findings: &mut Findings
             ),
         };
     };
-    let caller = Caller::of(&options.device);
+    let caller = AdminClient::of(&options.device);
     let unknown = format!("so this host cannot tell whether {device} is the leader's disk or a copy");
-    match caller.look() {
+    match caller.query() {
         Ok(Some(seen)) => match seen.shares_disk {
             Some(true) => about.good(format!("the leader at {addr} answers, and {device} shows its writes")),
             Some(false) => about.refuse_error(Cause::Unusable, format!("{device}: {}", Part::COPIED_DISK), ""),
@@ -110,8 +110,8 @@ pub(super) fn leader(options: &Options, volume: &Volume, findings: &mut Findings
                 "`ostrakon dump` names the blocks. Check the device",
             ),
         },
-        Ok(None) if caller.silence.get() == Silence::TableFull => about.warn_error(
-            format!("the leader at {addr} cannot be asked, because {}", Silence::TABLE_FULL),
+        Ok(None) if caller.no_reply.get() == NoReplyReason::TableFull => about.warn_error(
+            format!("the leader at {addr} cannot be asked, because {}", NoReplyReason::TABLE_FULL),
             "",
         ),
         Ok(None) => about.warn(

@@ -32,8 +32,8 @@ pub(crate) struct Options {
     pub(crate) fences: Vec<Fence>,
     pub(crate) seat: Option<SeatNumber>,
     /// This host's replica. If it is set, `device` is the witness.
-    pub(crate) copy: Option<PathBuf>,
-    pub(crate) named_copy_addr: Option<SocketAddr>,
+    pub(crate) replica: Option<PathBuf>,
+    pub(crate) named_replica_addr: Option<SocketAddr>,
     /// Whether this is a voter of a `--no-fence` volume. Set by the preflight checks.
     pub(crate) lacks_fence: bool,
     pub(crate) fence_param: Option<FenceParam>,
@@ -60,7 +60,7 @@ pub(crate) struct Options {
     pub(crate) root: Root,
     /// For `check`: systemd creates these directories before it starts the unit.
     pub(crate) managed_directories: Vec<PathBuf>,
-    pub(crate) pretence: Pretence,
+    pub(crate) test_device: TestDeviceOptions,
 }
 
 /// The options that only `ostrakon run` has.
@@ -81,11 +81,11 @@ pub(crate) struct ServiceOptions {
 
 /// Hidden options with which tests simulate devices and their faults.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Pretence {
+pub(crate) struct TestDeviceOptions {
     pub(crate) watchdog_timeout: Option<Duration>,
     pub(crate) io_delay: std::time::Duration,
     pub(crate) io_stall_file: Option<PathBuf>,
-    pub(crate) copy_stall_file: Option<PathBuf>,
+    pub(crate) replica_stall_file: Option<PathBuf>,
     pub(crate) sysfs: Option<PathBuf>,
 }
 
@@ -123,10 +123,10 @@ impl Options {
 
     /// The listen address of the replication link. `None` without a replica, or if the default port would
     /// overflow.
-    pub(crate) fn copy_addr(&self) -> Option<SocketAddr> {
+    pub(crate) fn replica_addr(&self) -> Option<SocketAddr> {
         let above = |server: SocketAddr| Some(SocketAddr::new(server.ip(), server.port().checked_add(1)?));
-        self.copy.as_ref()?;
-        self.named_copy_addr.or_else(|| above(self.server_addr?))
+        self.replica.as_ref()?;
+        self.named_replica_addr.or_else(|| above(self.server_addr?))
     }
 
     /// Whether the volume is an image file and not a block device.
@@ -144,7 +144,7 @@ impl Options {
 
     /// Whether there is a service or an --on-deposed hook, so that a clean stop must verify that nothing
     /// is left behind.
-    pub(crate) const fn has_duties(&self) -> bool {
+    pub(crate) const fn has_workload(&self) -> bool {
         self.service.is_some() || self.on_deposed.is_some()
     }
 
@@ -181,7 +181,7 @@ impl Options {
 
     /// The methods that stop this node from writing after it has led. `None` for a non-voter, or without
     /// fencing.
-    pub(crate) fn silencing(&self) -> Option<Silencing> {
+    pub(crate) fn fence_methods(&self) -> Option<Silencing> {
         let agents = self.agents();
         (self.is_voter() && !self.lacks_fence).then(|| Silencing {
             agent: !agents.is_empty(),
@@ -253,11 +253,11 @@ impl Options {
         // A former leader on this host is not powered off. The fencer instead waits one I/O timeout, and
         // for a leader from an earlier boot to stay inactive. Core's fence timeout must cover that wait,
         // or core would repeat the request forever.
-        let outwait = self.io_timeout + DEAD_AFTER_MIN.times(2);
+        let local_wait = self.io_timeout + DEAD_AFTER_MIN.times(2);
         let voter = self.server_addr.map(|addr| VoterConfig {
             can_fence: !self.agents().is_empty() || self.is_scsi(),
             lease: self.lease(),
-            fence_time_max: self.fence_time().max(outwait),
+            fence_time_max: self.fence_time().max(local_wait),
             ..VoterConfig::fencing(addr, self.fence_param.unwrap_or_default())
         });
         Config {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use ostrakon_core::format::LogEntry;
 
-use super::finding::About;
+use super::finding::TopicFindings;
 use super::{Findings, Options, Topic};
 use crate::fence::{HostStatus, Means, Power};
 
@@ -13,7 +13,7 @@ const CORRECT_MAP: &str =
     "Give the right address, password and plug in a fence map (--fence-map), on all hosts";
 
 /// Queries the status of this host, and of each host in the fence map.
-pub(super) fn of_all(options: &Options, means: &Means, findings: &mut Findings) {
+pub(super) fn query_all(options: &Options, means: &Means, findings: &mut Findings) {
     // An agent that is missing has its own finding.
     if means.agents.iter().all(|agent| agent.check().is_err()) {
         return;
@@ -24,14 +24,14 @@ pub(super) fn of_all(options: &Options, means: &Means, findings: &mut Findings) 
     let own = chain.status_of(means.volume, &means.own, means.time_max);
     if let Some(line) = means.missing_line() {
         let text = "--fence-map lacks this host, so other hosts cannot fence it";
-        tell(
+        add_problem(
             &mut about,
             needs_agent && own.is_empty(),
             text,
             &format!("On all hosts, {line}"),
         );
     }
-    judge(&mut about, &own, Known::Runs, needs_agent);
+    evaluate(&mut about, &own, Known::Runs, needs_agent);
     // A map that cannot be read was refused when it was opened.
     let all = chain
         .status_of_all(means.volume, means.time_max)
@@ -46,7 +46,7 @@ pub(super) fn of_all(options: &Options, means: &Means, findings: &mut Findings) 
     // A plug that another host publishes is known only when that host leads.
     let map_has_plugs = options.fence_param.is_none();
     if others.is_empty() && means.map.is_some() && map_has_plugs {
-        tell(
+        add_problem(
             &mut about,
             needs_agent && has_lines,
             "--fence-map names no other host",
@@ -54,15 +54,15 @@ pub(super) fn of_all(options: &Options, means: &Means, findings: &mut Findings) 
         );
     }
     for answers in others.values() {
-        judge(&mut about, answers, Known::Nothing, needs_agent && map_has_plugs);
+        evaluate(&mut about, answers, Known::Nothing, needs_agent && map_has_plugs);
     }
 }
 
 /// Whether the agents could fence a leader that runs now.
-pub(super) fn of_leader(options: &Options, means: &Means, leader: &LogEntry, findings: &mut Findings) {
+pub(super) fn query_leader(options: &Options, means: &Means, leader: &LogEntry, findings: &mut Findings) {
     if is_in_map(options, means, leader, findings) {
         let answers = means.chain().status_of(means.volume, leader, means.time_max);
-        judge(
+        evaluate(
             &mut findings.about(Topic::FenceStatus),
             &answers,
             Known::Runs,
@@ -82,11 +82,15 @@ pub(super) fn is_in_map(
     if means.agents.is_empty() || options.lease().is_some() || leader.addr.ip() == means.own.addr.ip() {
         return false;
     }
-    let tell = |why| {
+    let report = |why| {
         let text = format!("this host cannot fence the leader at {}: {why}", leader.addr);
-        findings.about(Topic::FenceStatus).no_fail_over(text, CORRECT_MAP);
+        findings.about(Topic::FenceStatus).no_failover(text, CORRECT_MAP);
     };
-    means.chain().can_fence(&means.own, leader).map_err(tell).is_ok()
+    means
+        .chain()
+        .can_fence(&means.own, leader)
+        .map_err(report)
+        .is_ok()
 }
 
 /// What is known about a host's state, independently of the agents.
@@ -97,7 +101,7 @@ enum Known {
 }
 
 /// Evaluates all agents' responses for one host. One working agent is enough for a failover.
-fn judge(about: &mut About<'_>, answers: &[HostStatus], known: Known, needs_agent: bool) {
+fn evaluate(about: &mut TopicFindings<'_>, answers: &[HostStatus], known: Known, needs_agent: bool) {
     let all_fail = answers
         .iter()
         .all(|answer| matches!(answer.power, Power::Failed(_)));
@@ -109,7 +113,7 @@ fn judge(about: &mut About<'_>, answers: &[HostStatus], known: Known, needs_agen
             )),
             // This agent would falsely confirm a fence, even if the others work.
             Power::Off if known == Known::Runs => {
-                about.no_fail_over(
+                about.no_failover(
                     format!("{agent} says that {host} is off, but it runs"),
                     CORRECT_MAP,
                 );
@@ -118,7 +122,7 @@ fn judge(about: &mut About<'_>, answers: &[HostStatus], known: Known, needs_agen
                 format!("{agent} says that {host} is off"),
                 "If that host runs, correct its plug in the fence map, on all hosts",
             ),
-            Power::Failed(why) => tell(
+            Power::Failed(why) => add_problem(
                 about,
                 needs_agent && all_fail,
                 &format!("no status of {host}: {why}"),
@@ -128,9 +132,9 @@ fn judge(about: &mut About<'_>, answers: &[HostStatus], known: Known, needs_agen
     }
 }
 
-fn tell(about: &mut About<'_>, blocks: bool, text: &str, remedy: &str) {
+fn add_problem(about: &mut TopicFindings<'_>, blocks: bool, text: &str, remedy: &str) {
     match blocks {
-        true => about.no_fail_over(text, remedy),
+        true => about.no_failover(text, remedy),
         false => about.warn(text, remedy),
     }
 }

@@ -8,7 +8,7 @@ use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::store::SeatNumber;
 use ostrakon_mirror::blocks::{Identity, other};
 
-use super::rehearsal::may_write;
+use super::dry_run::may_write;
 use super::{Cause, Findings, Topic};
 use crate::disk::{Access, UndoFile};
 use crate::offline::Volume;
@@ -39,13 +39,15 @@ pub(super) fn examine(replica: &Path, expected: Expected) -> Result<Findings, St
     } = expected;
     let content = Content::of(replica, Some(identity.volume)).map_err(|error| error.to_string())?;
     let (mut findings, location) = (Findings::default(), Location::of(replica));
-    let (mut about, path, folder) = (
+    let (mut about, path, directory) = (
         findings.about(Topic::Copy),
         replica.display(),
         location.directory(),
     );
     let (is_missing, is_new) = (content == Content::Missing, content.is_vacant());
-    if is_missing && (!folder.is_dir() || folder.starts_with("/dev") && !folder.starts_with("/dev/shm")) {
+    if is_missing
+        && (!directory.is_dir() || directory.starts_with("/dev") && !directory.starts_with("/dev/shm"))
+    {
         about.refuse(
             Cause::Host,
             format!("--copy {path}: there is no such device, and no directory for such a file"),
@@ -54,7 +56,7 @@ pub(super) fn examine(replica: &Path, expected: Expected) -> Result<Findings, St
     } else if is_new && is_only_current {
         about.refuse(
             Cause::Unusable,
-            format!("seat {seat} has the only up-to-date replica, but {path} is {}", content.words()),
+            format!("seat {seat} has the only up-to-date replica, but {path} is {}", content.description()),
             format!(
                 "Correct --copy, or mount its filesystem. If its disk is now in the other host, use --seat {seat} there \
                  and --seat {} here. If it is permanently lost, see `ostrakon mirror promote --help`",
@@ -72,20 +74,20 @@ pub(super) fn examine(replica: &Path, expected: Expected) -> Result<Findings, St
     .and_then(|()| location.require_space(blocks * BLOCK_BYTES as u64))
     .and_then(|()| require_locks(replica))
     {
-        about.no_fail_over_error(error, "Repair or replace its disk");
+        about.no_failover_error(error, "Repair or replace its disk");
     } else if location.require_configured_mount().is_err() {
-        about.no_fail_over(
+        about.no_failover(
             format!("the replica {path} is below a mount point that is not mounted, so the next mount will hide it"),
             "Stop this voter, and move the replica onto that filesystem. Or remove its fstab entry or mount unit",
         );
-    } else if is_missing && let Err(error) = may_write(folder) {
-        about.no_fail_over(
+    } else if is_missing && let Err(error) = may_write(directory) {
+        about.no_failover(
             format!("the replica {path} cannot be created: {error}"),
             "Make its directory writable for this user",
         );
     }
-    if let Some(medium) = location.volatile_medium().filter(|_| folder.is_dir()) {
-        about.no_fail_over(
+    if let Some(medium) = location.volatile_medium().filter(|_| directory.is_dir()) {
+        about.no_failover(
             format!("the replica {path} is in memory ({medium}), so a reboot or power failure erases it"),
             "Stop this voter, move the replica to a persistent disk, and update --copy",
         );
@@ -101,7 +103,7 @@ pub(super) fn examine(replica: &Path, expected: Expected) -> Result<Findings, St
         .ok()
         .and_then(|volume| volume.inconsistency())
     {
-        about.no_fail_over_error(why, "Let the resync finish");
+        about.no_failover_error(why, "Let the resync finish");
     }
     let undo = UndoFile::of(replica, codec(identity), seat);
     let shortage: Option<String> = match undo.capacity_bytes() {
@@ -109,7 +111,7 @@ pub(super) fn examine(replica: &Path, expected: Expected) -> Result<Findings, St
         Ok(free) => Some(format!("can grow by only {} MiB", free >> 20)),
         Err(error) => Some(format!("cannot be created ({error})")),
     };
-    if let Some(shortage) = shortage.filter(|_| folder.is_dir()) {
+    if let Some(shortage) = shortage.filter(|_| directory.is_dir()) {
         about.warn(
             format!(
                 "the undo file {} {shortage}, so this replica may not be promotable during a resync",
@@ -122,7 +124,7 @@ pub(super) fn examine(replica: &Path, expected: Expected) -> Result<Findings, St
         );
     }
     about.otherwise(match is_new {
-        true => format!("{path} is {}, and a resync will fill it", content.words()),
+        true => format!("{path} is {}, and a resync will fill it", content.description()),
         false => format!("{path} is the replica of seat {seat}"),
     });
     Ok(findings)

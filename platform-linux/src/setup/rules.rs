@@ -141,7 +141,7 @@ impl Rules<'_> {
             addr.port() > 0 && !addr.ip().is_unspecified() && Some(addr) != options.server_addr
         };
         self.refuse_if(
-            options.copy.is_some() && !options.copy_addr().is_some_and(is_usable),
+            options.replica.is_some() && !options.replica_addr().is_some_and(is_usable),
             "the other replica needs an address and a port of its own to reach this one",
             "Give --copy-addr with an address of this host, and another port than that of --server-addr",
         );
@@ -149,7 +149,7 @@ impl Rules<'_> {
         let is_link_local =
             |addr: SocketAddr| matches!(addr.ip(), IpAddr::V6(ip) if ip.is_unicast_link_local());
         self.refuse_if(
-            options.copy_addr().is_some_and(is_link_local),
+            options.replica_addr().is_some_and(is_link_local),
             "the other replica cannot reach this one at a link-local address",
             "Give --copy-addr with another address of this host, such as one from fd00::/8",
         );

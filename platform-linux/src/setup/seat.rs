@@ -9,11 +9,11 @@ use ostrakon_core::store::{SeatHolder, SeatNumber};
 use super::{Cause, Findings, Options, Topic};
 use crate::disk::Access;
 use crate::offline::Volume;
-use crate::offline::seats::{Seats, Tenant};
+use crate::offline::seats::{SeatOwner, Seats};
 use crate::untrusted::shell_line;
 
 /// Whether this voter runs without fencing: it has a seat, or it only votes on a `--no-fence` volume.
-pub(super) fn is_meant_to_lack_a_fence(options: &Options) -> bool {
+pub(super) fn runs_without_fence(options: &Options) -> bool {
     let has_seats = |(volume, _): (Volume, _)| volume.state().geometry.has_seats();
     let may_only_vote = options.is_voter() && options.fences.is_empty();
     options.seat.is_some()
@@ -52,9 +52,9 @@ pub(super) fn examine(options: &Options, volume: &Volume, findings: &mut Finding
     }
     let Some((seat, holder)) = options.seat() else {
         const ONLY_VOTES: &str = "this voter has no seat, so it votes and never leads";
-        match Seats::tenants(volume) {
+        match Seats::owners(volume) {
             Ok(None) => {}
-            Ok(Some(tenants)) if !tenants.contains(&Tenant::Nobody) => about.good(ONLY_VOTES),
+            Ok(Some(tenants)) if !tenants.contains(&SeatOwner::Nobody) => about.good(ONLY_VOTES),
             _ => about.warn(
                 ONLY_VOTES,
                 "Give --seat 1 or --seat 2, unless two other hosts will have them",
@@ -62,7 +62,7 @@ pub(super) fn examine(options: &Options, volume: &Volume, findings: &mut Finding
         }
         return;
     };
-    let tenants = Seats::tenants(volume);
+    let tenants = Seats::owners(volume);
     let recorded: Option<SeatHolder> = tenants
         .as_ref()
         .ok()
@@ -109,9 +109,9 @@ fn seat_command(device: &Path, seat: SeatNumber, holder: SeatHolder) -> String {
 fn refusal(
     device: &Path,
     (seat, holder): (SeatNumber, SeatHolder),
-    tenants: [Tenant; 2],
+    tenants: [SeatOwner; 2],
 ) -> Option<(String, String)> {
-    let (own, index) = (Tenant::Host(holder), seat.index() as usize);
+    let (own, index) = (SeatOwner::Host(holder), seat.index() as usize);
     let other = SeatNumber::ALL[1 - index];
     let hand_over = format!(
         "switch the old host off, and run `{}` here",
@@ -123,8 +123,8 @@ fn refusal(
             format!("--seat {seat}: this host has seat {other} already"),
             format!("Give --seat {other}"),
         )),
-        (Tenant::Nobody, _) => None,
-        (Tenant::Host(recorded), _) if recorded.addr == holder.addr && holder.host == HostId(0) => Some((
+        (SeatOwner::Nobody, _) => None,
+        (SeatOwner::Host(recorded), _) if recorded.addr == holder.addr && holder.host == HostId(0) => Some((
             format!(
                 "--seat {seat}: this seat belongs to machine {}, but there is no ID in /etc/machine-id",
                 recorded.host
@@ -133,7 +133,7 @@ fn refusal(
                 "In a container, mount the host's /etc/machine-id. To replace a host instead, {hand_over}"
             ),
         )),
-        (tenant, Tenant::Nobody) => Some((
+        (tenant, SeatOwner::Nobody) => Some((
             format!("--seat {seat}: this seat belongs to {tenant}, but this host is {own}"),
             format!("Give --seat {other}, which is free. To replace a host instead, {hand_over}"),
         )),

@@ -15,15 +15,15 @@ pub(super) fn examine(
     findings: &mut Findings,
 ) -> ProgramOptions {
     // If ostrakon was killed, its unit and filesystems stay active until this host next leads.
-    let is_left = options.unit().is_some() && options.runtime().has_hooked();
-    filesystems(options, is_left, findings);
+    let has_leftovers = options.unit().is_some() && options.runtime().has_hooked();
+    filesystems(options, has_leftovers, findings);
     addresses(&service.parts, findings);
     let user = service.user.as_deref().and_then(|name| user(name, findings));
     let user = match &service.group {
         Some(name) => group(user, name, findings),
         None => user,
     };
-    program(options, service, is_left, findings);
+    program(options, service, has_leftovers, findings);
     ProgramOptions {
         command: service.command.clone(),
         on_exit: service.on_exit,
@@ -39,7 +39,7 @@ pub(super) fn examine(
     }
 }
 
-fn filesystems(options: &Options, is_left: bool, findings: &mut Findings) {
+fn filesystems(options: &Options, has_leftovers: bool, findings: &mut Findings) {
     let (all, volume) = (options.filesystems(), options.device.canonicalize().ok());
     for (index, filesystem) in all.iter().enumerate() {
         let (option, device) = (
@@ -53,7 +53,7 @@ fn filesystems(options: &Options, is_left: bool, findings: &mut Findings) {
         } else if options.on_elected.is_some() && !device.exists() {
             // The hook may activate a volume group.
             about.good(format!("{option}: the device is left to --on-elected"));
-        } else if !is_left {
+        } else if !has_leftovers {
             match filesystem.check_device() {
                 Ok(()) => about.good(format!("{option}: the device is there, and not mounted")),
                 Err(why) => {
@@ -116,7 +116,7 @@ fn group(user: Option<User>, name: &str, findings: &mut Findings) -> Option<User
     found.ok()
 }
 
-fn program(options: &Options, service: &ServiceOptions, is_left: bool, findings: &mut Findings) {
+fn program(options: &Options, service: &ServiceOptions, has_leftovers: bool, findings: &mut Findings) {
     let (mut about, filesystems) = (findings.about(Topic::Program), &service.parts.filesystems);
     match &service.parts.launch {
         Launch::Exec => {
@@ -148,7 +148,7 @@ fn program(options: &Options, service: &ServiceOptions, is_left: bool, findings:
                 "The package resource-agents has the usual ones",
             ),
         },
-        Launch::Unit(name) => unit::examine(options, name, is_left, findings),
+        Launch::Unit(name) => unit::examine(options, name, has_leftovers, findings),
     }
 }
 
@@ -159,11 +159,11 @@ pub(super) fn has_namespaces(options: &Options, service: &Service, findings: &mu
         return false;
     }
     let granted = namespace::are_granted();
-    judge_namespaces(options, &granted, findings);
+    report_namespaces(options, &granted, findings);
     granted.unwrap_or(false)
 }
 
-pub(crate) fn judge_namespaces(options: &Options, granted: &std::io::Result<bool>, findings: &mut Findings) {
+pub(crate) fn report_namespaces(options: &Options, granted: &std::io::Result<bool>, findings: &mut Findings) {
     const LACK: &str = "this user may not make namespaces";
     const AS_ROOT: &str = "Run ostrakon as root, and PROGRAM with --user";
     let mut about = findings.about(Topic::Namespaces);

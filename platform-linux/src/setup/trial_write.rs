@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use ostrakon_core::format::ids::BlockNo;
 
 use super::device::FIND_DISK;
-use super::{Findings, Options, Topic, head};
+use super::{Findings, Options, Topic, disk_probe};
 use crate::clock;
 use crate::disk::{Access, AlignedBuffer, DeviceFile};
 use crate::offline::Volume;
@@ -25,7 +25,7 @@ impl super::Setup {
     /// The part of [`obstacles`](Self::obstacles) that also keeps this host from voting.
     pub(crate) fn vote_obstacles(&self) -> Vec<super::Finding> {
         let mut findings = Findings::default();
-        if self.options.copy.is_none() {
+        if self.options.replica.is_none() {
             self.trial_write.examine(&self.options, &mut findings);
         }
         findings.iter().cloned().collect()
@@ -36,15 +36,16 @@ impl TrialWrite {
     pub(super) fn examine(&self, options: &Options, findings: &mut Findings) {
         let (mut about, path) = (findings.about(Topic::Volume), options.device.display());
         if !options.device.exists() {
-            return about.no_fail_over(format!("{path} is gone"), FIND_DISK);
+            return about.no_failover(format!("{path} is gone"), FIND_DISK);
         }
         let (trial, own, limit) = (
             self.clone(),
             options.clone(),
             clock::std_duration(options.io_timeout),
         );
-        if let Err(why) = head::within(options.device.clone(), limit, move |_| trial.write(&own)) {
-            about.no_fail_over(
+        if let Err(why) = disk_probe::with_timeout(options.device.clone(), limit, move |_| trial.write(&own))
+        {
+            about.no_failover(
                 format!("{path} cannot be written: {why}"),
                 "Repair the path to this disk, and let this host write to it. `dmesg` has the kernel's errors",
             );
@@ -58,7 +59,7 @@ impl TrialWrite {
             Some(mut volume) => volume.reread().map(|()| volume)?,
             None => {
                 let mut device = DeviceFile::open(&options.device, Access::ReadWrite)?;
-                device.set_stall(options.pretence.io_stall_file.clone());
+                device.set_stall(options.test_device.io_stall_file.clone());
                 Volume::on(device)?
             }
         };

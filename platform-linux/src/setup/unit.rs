@@ -3,7 +3,7 @@
 
 use super::{Cause, Findings, Options, Topic};
 use crate::program::service::{Filesystem, STOP_UNIT, Service};
-use crate::sys::root::{Answer, Root};
+use crate::sys::root::{CommandOutput, Root};
 use crate::untrusted::shell_line;
 
 const PROPERTIES: &str = "--property=Id,LoadState,UnitFileState,KillMode,CollectMode,ConsistsOf,PropagatesStopTo,\
@@ -11,7 +11,7 @@ const PROPERTIES: &str = "--property=Id,LoadState,UnitFileState,KillMode,Collect
 
 /// Checks that only ostrakon starts this unit, and that its stop ends all that it has started.
 /// `has_leftovers` means that another mount on this host may have started it.
-pub(super) fn examine(options: &Options, unit: &str, is_left: bool, findings: &mut Findings) {
+pub(super) fn examine(options: &Options, unit: &str, has_leftovers: bool, findings: &mut Findings) {
     let mut about = findings.about(Topic::Unit);
     if !options.filesystems().is_empty() && has_own_mounts(&options.root) {
         about.refuse(
@@ -24,7 +24,7 @@ pub(super) fn examine(options: &Options, unit: &str, is_left: bool, findings: &m
 
     let mut refuse =
         |why: &str, remedy: &str| about.refuse(Cause::Host, format!("--unit {unit}: {why}"), remedy);
-    let shown = match options.root.ask("systemctl", &["show", PROPERTIES, "--", unit]) {
+    let shown = match options.root.query("systemctl", &["show", PROPERTIES, "--", unit]) {
         Ok(shown) if shown.value("LoadState") == "loaded" => shown,
         Ok(_) => {
             return refuse(
@@ -45,7 +45,7 @@ pub(super) fn examine(options: &Options, unit: &str, is_left: bool, findings: &m
         );
     }
     examine_stop(&shown, &mut refuse);
-    if !is_left && !["inactive", "failed"].contains(&shown.value("ActiveState")) {
+    if !has_leftovers && !["inactive", "failed"].contains(&shown.value("ActiveState")) {
         refuse(
             "it already runs on this host, so it could run on two hosts",
             &format!("Unless ostrakon has started it, run `systemctl stop {quoted}`"),
@@ -61,7 +61,7 @@ pub(super) fn examine(options: &Options, unit: &str, is_left: bool, findings: &m
     about.otherwise(format!("{unit} is disabled, and its stop ends its processes"));
 }
 
-fn examine_stop(shown: &Answer, mut refuse: impl FnMut(&str, &str)) {
+fn examine_stop(shown: &CommandOutput, mut refuse: impl FnMut(&str, &str)) {
     let of = |key| shown.value(key);
     if !of("Id").ends_with(".service") {
         refuse(
@@ -97,7 +97,7 @@ fn examine_stop(shown: &Answer, mut refuse: impl FnMut(&str, &str)) {
 }
 
 /// The units that these properties list.
-fn units(shown: &Answer, keys: &[&'static str]) -> String {
+fn units(shown: &CommandOutput, keys: &[&'static str]) -> String {
     Vec::from_iter(keys.iter().flat_map(|key| shown.value(key).split_whitespace())).join(" ")
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use rustix::io::Errno;
 use rustix::net::AddressFamily;
 
-use super::netlink::{self, Link, attribute, number};
+use super::netlink::{self, Link, attribute, u32_at};
 
 /// Size of an address message before its attributes: family, prefix length, flags, scope and
 /// interface.
@@ -66,14 +66,14 @@ impl HostAddress {
     fn parse(message: &[u8]) -> Option<Self> {
         let (&[_, prefix, flags, scope, ..], attributes) = message.split_first_chunk::<ADDRESS_BYTES>()?;
         let find = |kind| netlink::find_attribute(attributes, kind);
-        let seconds = find(LIFETIMES).and_then(|lifetimes| number(lifetimes, 4));
+        let seconds = find(LIFETIMES).and_then(|lifetimes| u32_at(lifetimes, 4));
         Some(Self {
-            interface: number(message, 4)?,
+            interface: u32_at(message, 4)?,
             ip: from_octets(find(LOCAL).or(find(ADDRESS))?)?,
             lifetime: Duration::from_secs(seconds.unwrap_or(u32::MAX).into()),
             prefix,
             scope,
-            flags: find(FLAGS).map_or(Some(flags.into()), |all| number(all, 0))?,
+            flags: find(FLAGS).map_or(Some(flags.into()), |all| u32_at(all, 0))?,
             protocol: find(PROTOCOL).and_then(|value| value.first().copied()),
         })
     }

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use super::mount_table::unescape;
-use super::root::{Answer, Root};
+use super::root::{CommandOutput, Root};
 
 /// A filesystem that is mounted at boot, or automounted on first use.
 pub(crate) struct BootMount {
@@ -22,20 +22,20 @@ pub(crate) enum Origin {
 
 pub(crate) fn all(root: &Root) -> Vec<BootMount> {
     let table = root.text("/etc/fstab");
-    let lines = table.lines().zip(1..).filter_map(of_line);
-    let is_list = |folder: &PathBuf| {
-        folder
+    let lines = table.lines().zip(1..).filter_map(from_fstab_line);
+    let is_list = |directory: &PathBuf| {
+        directory
             .extension()
             .is_some_and(|end| end == "wants" || end == "requires")
     };
     let lists = root.entries("/etc/systemd/system").into_iter().filter(is_list);
     let units = lists.flat_map(|list| root.entries(list));
     lines
-        .chain(units.filter_map(|link| of_unit(root, link)))
+        .chain(units.filter_map(|link| from_unit(root, link)))
         .collect()
 }
 
-fn of_line((line, number): (&str, usize)) -> Option<BootMount> {
+fn from_fstab_line((line, number): (&str, usize)) -> Option<BootMount> {
     let mut fields = line.split_whitespace();
     let (source, directory) = (
         fields.next().filter(|first| !first.starts_with('#'))?,
@@ -59,10 +59,10 @@ fn of_line((line, number): (&str, usize)) -> Option<BootMount> {
     })
 }
 
-fn of_unit(root: &Root, link: PathBuf) -> Option<BootMount> {
+fn from_unit(root: &Root, link: PathBuf) -> Option<BootMount> {
     link.extension()
         .filter(|&end| end == "mount" || end == "automount")?;
-    let unit = Answer(root.text(link.canonicalize().ok()?.with_extension("mount")));
+    let unit = CommandOutput(root.text(link.canonicalize().ok()?.with_extension("mount")));
     Some(BootMount {
         source: unit.values("What").last()?.to_owned(),
         directory: unit.value("Where").into(),

@@ -10,7 +10,7 @@ use super::address::family;
 use crate::entropy;
 
 /// Type, code, checksum, identifier and sequence number.
-const HEAD_BYTES: usize = 8;
+const HEADER_BYTES: usize = 8;
 
 /// Limits the packets read per poll, because a raw socket receives all of the host's ICMP traffic.
 const PACKETS_MAX: usize = 1_024;
@@ -73,7 +73,7 @@ impl Echo {
     }
 
     /// Whether any reply has arrived since the last call.
-    pub(crate) fn has_answer(&self) -> bool {
+    pub(crate) fn has_reply(&self) -> bool {
         let (mut packet, mut found) = ([0; 128], false);
         for _ in 0..PACKETS_MAX {
             let Ok((length, _)) = rustix::net::recv(&self.socket, &mut packet, RecvFlags::empty()) else {
@@ -86,7 +86,7 @@ impl Echo {
             };
             let message = packet.get(start..length).unwrap_or_default();
             found |=
-                message.first() == Some(&self.types().1) && message.get(HEAD_BYTES..) == Some(&self.token);
+                message.first() == Some(&self.types().1) && message.get(HEADER_BYTES..) == Some(&self.token);
         }
         found
     }

@@ -123,7 +123,7 @@ pub(crate) fn write_out(disk: &OwnedFd) -> Result<(), Errno> {
 /// Disables io_uring for this thread and its future descendants, with a seccomp filter. An io_uring write
 /// can outlive its process, and there is no way to see whether one is still waiting for a path to the
 /// disk.
-pub(crate) fn refuse_io_uring() -> io::Result<()> {
+pub(crate) fn disable_io_uring() -> io::Result<()> {
     let step = |code, jt, jf, k| libc::sock_filter {
         code: code as u16,
         jt,
@@ -335,16 +335,16 @@ struct MountAttributes {
 const MOUNT_ATTR_NODEV: u64 = 4;
 
 /// Forbids opening devices on this mount and on all mounts below it. Needs Linux 5.12.
-pub(crate) fn forbid_devices(place: &CStr) -> io::Result<()> {
-    set_mount(place, libc::AT_RECURSIVE, MOUNT_ATTR_NODEV, 0)
+pub(crate) fn forbid_devices(mount_point: &CStr) -> io::Result<()> {
+    set_mount(mount_point, libc::AT_RECURSIVE, MOUNT_ATTR_NODEV, 0)
 }
 
 /// Allows opening devices on this mount, but not on the mounts below it.
-pub(crate) fn allow_devices(place: &CStr) -> io::Result<()> {
-    set_mount(place, 0, 0, MOUNT_ATTR_NODEV)
+pub(crate) fn allow_devices(mount_point: &CStr) -> io::Result<()> {
+    set_mount(mount_point, 0, 0, MOUNT_ATTR_NODEV)
 }
 
-fn set_mount(place: &CStr, flags: i32, set: u64, clear: u64) -> io::Result<()> {
+fn set_mount(mount_point: &CStr, flags: i32, set: u64, clear: u64) -> io::Result<()> {
     let attributes = MountAttributes {
         set,
         clear,
@@ -357,7 +357,7 @@ fn set_mount(place: &CStr, flags: i32, set: u64, clear: u64) -> io::Result<()> {
         libc::syscall(
             libc::SYS_mount_setattr,
             libc::AT_FDCWD,
-            place.as_ptr(),
+            mount_point.as_ptr(),
             flags,
             &raw const attributes,
             size,
@@ -371,7 +371,7 @@ fn set_mount(place: &CStr, flags: i32, set: u64, clear: u64) -> io::Result<()> {
 
 /// `struct prctl_mm_map` of linux/prctl.h: the memory layout of a process.
 #[repr(C)]
-struct Parts {
+struct MemoryLayout {
     code: [u64; 2],
     data: [u64; 2],
     heap: [u64; 2],
@@ -401,7 +401,7 @@ pub(crate) fn hide_arguments() -> io::Result<()> {
     let field = |number: usize| fields.get(number - 3).copied().unwrap_or(0);
     // SAFETY: brk(0) changes nothing, and returns the current break.
     let heap_end = unsafe { libc::syscall(libc::SYS_brk, 0_usize) } as usize as u64;
-    let parts = Parts {
+    let layout = MemoryLayout {
         code: [field(26), field(27)],
         data: [field(45), field(46)],
         heap: [field(47), heap_end],
@@ -412,10 +412,10 @@ pub(crate) fn hide_arguments() -> io::Result<()> {
         auxiliary_size: 0,
         executable: -1,
     };
-    let size = size_of::<Parts>();
+    let size = size_of::<MemoryLayout>();
     // SAFETY: the call reads the struct, which lives until it returns. It only changes what the
     // kernel reports to others, because the heap end is the current one.
-    match unsafe { libc::prctl(PR_SET_MM, PR_SET_MM_MAP, &raw const parts, size, 0_usize) } {
+    match unsafe { libc::prctl(PR_SET_MM, PR_SET_MM_MAP, &raw const layout, size, 0_usize) } {
         0 => Ok(()),
         _ => Err(io::Error::last_os_error()),
     }

@@ -10,23 +10,23 @@ use rustix::process::{Resource, getrlimit};
 use super::kernel;
 
 /// Headroom for the main thread's stack, whose growth counts against the lock limit.
-const STACK_ROOM_BYTES: u64 = 8 << 20;
+const STACK_HEADROOM_BYTES: u64 = 8 << 20;
 
 /// Locks each page once it is faulted in. Otherwise another user's memory pressure could evict our code,
 /// and the process would wait for the root disk. `lock_future` also covers future mappings.
 ///
 /// That is ignored if `RLIMIT_MEMLOCK` applies: the kernel would fail allocations beyond the limit, and a
 /// voter allocates most just when it takes over.
-pub(crate) fn stay_in_memory(later: bool) -> io::Result<()> {
-    let flags = flags(later, binding_limit(), mapped_bytes).ok_or(Errno::NOMEM)?;
+pub(crate) fn lock_memory(lock_future: bool) -> io::Result<()> {
+    let flags = flags(lock_future, binding_limit(), mapped_bytes).ok_or(Errno::NOMEM)?;
     Ok(rustix::mm::mlockall(flags)?)
 }
 
-fn flags(later: bool, limit: Option<u64>, mapped: impl Fn() -> Option<u64>) -> Option<MlockAllFlags> {
+fn flags(lock_future: bool, limit: Option<u64>, mapped: impl Fn() -> Option<u64>) -> Option<MlockAllFlags> {
     let present = MlockAllFlags::CURRENT | MlockAllFlags::ONFAULT;
     match limit {
-        Some(limit) => (mapped()? + STACK_ROOM_BYTES <= limit).then_some(present),
-        None if later => Some(present | MlockAllFlags::FUTURE),
+        Some(limit) => (mapped()? + STACK_HEADROOM_BYTES <= limit).then_some(present),
+        None if lock_future => Some(present | MlockAllFlags::FUTURE),
         None => Some(present),
     }
 }

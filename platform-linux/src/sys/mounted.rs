@@ -11,7 +11,7 @@ use super::mount_table::{Mount, MountTable, unescape};
 /// Filesystems whose device number is not that of their disk, so the source in the mount table
 /// names the disk. The source of other types is not trusted: any user can mount a tmpfs with any
 /// source.
-const NUMBERED: [&str; 2] = ["btrfs", "bcachefs"];
+const ANONYMOUS_DEVICE_TYPES: [&str; 2] = ["btrfs", "bcachefs"];
 
 /// Filesystems that several hosts mount at once. FUSE is excluded, because any user can mount one that hangs.
 const SHARED: [&str; 10] = [
@@ -66,11 +66,11 @@ fn swaps_in(table: &[u8]) -> impl Iterator<Item = PathBuf> {
         .map(unescape)
 }
 
-fn mounted_in(process: &Path, left_out: &[&str]) -> BTreeSet<Device> {
+fn mounted_in(process: &Path, excluded_types: &[&str]) -> BTreeSet<Device> {
     let table = MountTable::of(process).unwrap_or_default();
     table
         .iter()
-        .filter(|mount| !left_out.contains(&&*mount.kind))
+        .filter(|mount| !excluded_types.contains(&&*mount.kind))
         .filter_map(on_disk)
         .map(|mounted| mounted.device)
         .collect()
@@ -111,7 +111,7 @@ fn first_mount(process: &Path) -> Option<Vec<u8>> {
 /// `None` if the filesystem is not on a block device.
 pub(crate) fn on_disk(mount: &Mount) -> Option<Mounted> {
     let device = match mount.device {
-        (0, _) if NUMBERED.contains(&&*mount.kind) => block_device(&mount.source)?,
+        (0, _) if ANONYMOUS_DEVICE_TYPES.contains(&&*mount.kind) => block_device(&mount.source)?,
         (0, _) => return None,
         device => device,
     };

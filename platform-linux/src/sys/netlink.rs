@@ -37,7 +37,7 @@ const DUMP_TRIES_MAX: usize = 100;
 const DUMP_PAUSE: Duration = Duration::from_millis(5);
 
 /// Size of a message's header: length, type, flags, sequence number and port.
-const HEAD_BYTES: usize = 16;
+const HEADER_BYTES: usize = 16;
 
 /// Size of a link message before its attributes: family, type, index, flags and a mask.
 const LINK_BYTES: usize = 16;
@@ -95,11 +95,11 @@ impl Link {
             .split(|&byte| byte == 0)
             .next()?;
         let settings = IPV4_SETTINGS.into_iter().try_fold(attributes, find_attribute);
-        let promotes = settings.and_then(|all| number(all, 4 * usize::from(PROMOTE_SECONDARIES - 1)));
+        let promotes = settings.and_then(|all| u32_at(all, 4 * usize::from(PROMOTE_SECONDARIES - 1)));
         Some(Self {
-            index: number(message, 4)?,
+            index: u32_at(message, 4)?,
             name: String::from_utf8_lossy(name).into_owned(),
-            has_carrier: number(message, 8)? & UP_WITH_CARRIER == UP_WITH_CARRIER,
+            has_carrier: u32_at(message, 8)? & UP_WITH_CARRIER == UP_WITH_CARRIER,
             mac: find_attribute(attributes, HARDWARE_ADDRESS).and_then(|mac| mac.try_into().ok()),
             promotes_secondaries: promotes.is_some_and(|value| value != 0),
         })
@@ -131,7 +131,7 @@ pub(crate) fn changes_of_links_and_addresses() -> io::Result<OwnedFd> {
 }
 
 /// The reply messages to one request, without their headers.
-type Answers = Vec<Vec<u8>>;
+type Replies = Vec<Vec<u8>>;
 
 fn open(protocol: Option<Protocol>) -> Result<OwnedFd, Errno> {
     rustix::net::socket_with(
@@ -143,16 +143,16 @@ fn open(protocol: Option<Protocol>) -> Result<OwnedFd, Errno> {
 }
 
 /// Requests all objects of a type. The result is complete, or an error.
-pub(crate) fn dump(kind: u16) -> io::Result<Answers> {
+pub(crate) fn dump(kind: u16) -> io::Result<Replies> {
     repeat_if_interrupted(|| exchange(ROUTE, kind, DUMP, &[0; LINK_BYTES]))
 }
 
 /// Requests the sockets that match a request of linux/inet_diag.h.
-pub(crate) fn dump_sockets(request: &[u8]) -> io::Result<Answers> {
+pub(crate) fn dump_sockets(request: &[u8]) -> io::Result<Replies> {
     repeat_if_interrupted(|| exchange(Some(SOCK_DIAG), SOCKETS_BY_FAMILY, DUMP, request))
 }
 
-fn repeat_if_interrupted(mut dump: impl FnMut() -> Result<Answers, Errno>) -> io::Result<Answers> {
+fn repeat_if_interrupted(mut dump: impl FnMut() -> Result<Replies, Errno>) -> io::Result<Replies> {
     for _ in 0..DUMP_TRIES_MAX {
         match dump() {
             Err(Errno::INTR) => std::thread::sleep(DUMP_PAUSE),
@@ -169,21 +169,21 @@ pub(crate) fn change(kind: u16, flags: u16, body: &[u8]) -> Result<(), Errno> {
     exchange(ROUTE, kind, ACKNOWLEDGED | flags, body).map(drop)
 }
 
-fn exchange(protocol: Option<Protocol>, kind: u16, flags: u16, body: &[u8]) -> Result<Answers, Errno> {
+fn exchange(protocol: Option<Protocol>, kind: u16, flags: u16, body: &[u8]) -> Result<Replies, Errno> {
     let socket = open(protocol)?;
     rustix::net::send(&socket, &message(kind, flags, body), SendFlags::empty())?;
-    let (mut bytes, mut answers) = (vec![0; 64 * 1024], Vec::new());
+    let (mut bytes, mut replies) = (vec![0; 64 * 1024], Vec::new());
     loop {
         let receive = || rustix::net::recv(&socket, &mut bytes[..], RecvFlags::TRUNC);
         let (_, length) = rustix::io::retry_on_intr(receive)?;
-        if take_answers(bytes.get(..length).ok_or(Errno::MSGSIZE)?, &mut answers)? {
-            return Ok(answers);
+        if parse_replies(bytes.get(..length).ok_or(Errno::MSGSIZE)?, &mut replies)? {
+            return Ok(replies);
         }
     }
 }
 
 fn message(kind: u16, flags: u16, body: &[u8]) -> Vec<u8> {
-    let length = ((HEAD_BYTES + body.len()) as u32).to_ne_bytes();
+    let length = ((HEADER_BYTES + body.len()) as u32).to_ne_bytes();
     [
         &length[..],
         &kind.to_ne_bytes(),
@@ -195,17 +195,17 @@ fn message(kind: u16, flags: u16, body: &[u8]) -> Vec<u8> {
 }
 
 /// Appends one datagram's messages to `replies`. Returns whether the response is complete.
-fn take_answers(mut rest: &[u8], answers: &mut Answers) -> Result<bool, Errno> {
-    while let Some(length) = number(rest, 0).map(|length| length as usize) {
-        let body = rest.get(HEAD_BYTES..length).ok_or(Errno::BADMSG)?;
-        if half(rest, 6).is_some_and(|flags| flags & INTERRUPTED != 0) {
+fn parse_replies(mut rest: &[u8], replies: &mut Replies) -> Result<bool, Errno> {
+    while let Some(length) = u32_at(rest, 0).map(|length| length as usize) {
+        let body = rest.get(HEADER_BYTES..length).ok_or(Errno::BADMSG)?;
+        if u16_at(rest, 6).is_some_and(|flags| flags & INTERRUPTED != 0) {
             return Err(Errno::INTR);
         }
         // A dump that fails half-way has its error in the last message.
-        match (half(rest, 4), number(body, 0).map(u32::cast_signed)) {
+        match (u16_at(rest, 4), u32_at(body, 0).map(u32::cast_signed)) {
             (Some(DONE | ERROR), Some(error @ ..0)) => return Err(Errno::from_raw_os_error(-error)),
             (Some(DONE | ERROR), _) => return Ok(true),
-            _ => answers.push(body.to_vec()),
+            _ => replies.push(body.to_vec()),
         }
         rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
     }
@@ -215,9 +215,9 @@ fn take_answers(mut rest: &[u8], answers: &mut Answers) -> Result<bool, Errno> {
 /// The value of the first attribute of this type.
 pub(crate) fn find_attribute(mut rest: &[u8], kind: u16) -> Option<&[u8]> {
     loop {
-        let length = usize::from(half(rest, 0)?);
+        let length = usize::from(u16_at(rest, 0)?);
         let value = rest.get(4..length)?;
-        if half(rest, 2)? & TYPE_MASK == kind {
+        if u16_at(rest, 2)? & TYPE_MASK == kind {
             return Some(value);
         }
         rest = rest.get(length.next_multiple_of(4)..)?;
@@ -234,11 +234,11 @@ pub(crate) fn attribute(kind: u16, value: &[u8]) -> Vec<u8> {
     .concat()
 }
 
-pub(crate) fn number(bytes: &[u8], at: usize) -> Option<u32> {
+pub(crate) fn u32_at(bytes: &[u8], at: usize) -> Option<u32> {
     Some(u32::from_ne_bytes(bytes.get(at..at + 4)?.try_into().ok()?))
 }
 
-fn half(bytes: &[u8], at: usize) -> Option<u16> {
+fn u16_at(bytes: &[u8], at: usize) -> Option<u16> {
     Some(u16::from_ne_bytes(bytes.get(at..at + 2)?.try_into().ok()?))
 }
 
@@ -247,11 +247,11 @@ mod tests {
     use super::*;
 
     /// A dump in which the kernel answers each try with the next of these datagrams.
-    fn dump_of(datagrams: &[Vec<u8>]) -> io::Result<Answers> {
+    fn dump_of(datagrams: &[Vec<u8>]) -> io::Result<Replies> {
         let mut datagrams = datagrams.iter().cycle();
         repeat_if_interrupted(|| {
             let mut answers = Vec::new();
-            assert!(take_answers(datagrams.next().unwrap(), &mut answers)?);
+            assert!(parse_replies(datagrams.next().unwrap(), &mut answers)?);
             Ok(answers)
         })
     }

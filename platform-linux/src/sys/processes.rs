@@ -16,14 +16,14 @@ pub(crate) fn groups_and_sessions() -> impl Iterator<Item = (i32, i32)> {
     })
 }
 
-pub(crate) fn group_lives(group: i32) -> bool {
+pub(crate) fn is_group_alive(group: i32) -> bool {
     groups_and_sessions().any(|(found, _)| found == group)
 }
 
 /// Kills a process group, and waits until all members have exited. Blocks indefinitely if one hangs in
 /// the kernel.
 pub(crate) fn end_group(group: u32) {
-    while group_lives(group as i32) {
+    while is_group_alive(group as i32) {
         let _ =
             Pid::from_raw(group as i32).map(|group| rustix::process::kill_process_group(group, Signal::KILL));
         std::thread::sleep(std::time::Duration::from_millis(10));
@@ -37,7 +37,7 @@ pub(crate) fn descends_from(pid: Pid, ancestor: Pid) -> bool {
 }
 
 /// Start time of a process, in ticks since the machine started.
-pub(crate) fn start_of(pid: i32) -> Option<u64> {
+pub(crate) fn start_ticks(pid: i32) -> Option<u64> {
     stat_of(pid)?.split_whitespace().nth(22 - 3)?.parse().ok()
 }
 
@@ -66,8 +66,8 @@ mod tests {
             .stdout(Stdio::piped());
         let mut child = shell.spawn().unwrap();
         child.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
-        assert!(group_lives(child.id() as i32));
+        assert!(is_group_alive(child.id() as i32));
         child.wait().unwrap();
-        assert!(!group_lives(child.id() as i32));
+        assert!(!is_group_alive(child.id() as i32));
     }
 }

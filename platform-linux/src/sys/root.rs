@@ -12,7 +12,7 @@ use super::mount_table::MountTable;
 use super::{child, devices, inspect};
 
 /// Timeout for a system tool. It exceeds systemd's own request timeout of 25 s.
-const ANSWER_TIME: Duration = Duration::from_secs(30);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// These directories are in a service's PATH, but not always in a user's.
 const SYSTEM_PROGRAMS: [&str; 2] = ["/usr/sbin", "/sbin"];
@@ -53,21 +53,21 @@ impl Root {
     }
 
     /// The paths in a directory, sorted.
-    pub(crate) fn entries(&self, folder: impl AsRef<Path>) -> Vec<PathBuf> {
-        let mut all = Vec::from_iter(inspect::entries(&self.path(folder)));
+    pub(crate) fn entries(&self, directory: impl AsRef<Path>) -> Vec<PathBuf> {
+        let mut all = Vec::from_iter(inspect::entries(&self.path(directory)));
         all.sort();
         all
     }
 
     /// The values of all `key value` lines in these configuration files. A directory stands for its
     /// `*.conf` files.
-    pub(crate) fn settings(&self, places: &[&str], key: &str) -> Vec<String> {
+    pub(crate) fn settings(&self, paths: &[&str], key: &str) -> Vec<String> {
         let is_read = |file: &PathBuf| file.extension().is_some_and(|end| end == "conf");
-        let files = |place: &&str| {
-            self.entries(place)
+        let files = |path: &&str| {
+            self.entries(path)
                 .into_iter()
                 .filter(is_read)
-                .chain([place.into()])
+                .chain([path.into()])
         };
         let value = |line: &str| {
             let (name, value) = line.split('#').next()?.trim().split_once(char::is_whitespace)?;
@@ -75,7 +75,7 @@ impl Root {
                 .then(|| value.trim().trim_matches('"').to_owned())
         };
         let values = |file| Vec::from_iter(self.text(file).lines().filter_map(value));
-        places.iter().flat_map(files).flat_map(values).collect()
+        paths.iter().flat_map(files).flat_map(values).collect()
     }
 
     /// The block device with this node. It has no attributes if sysfs is hidden.
@@ -101,8 +101,8 @@ impl Root {
 
     pub(crate) fn program(&self, name: &str) -> Option<PathBuf> {
         let searched = std::env::var_os("PATH").unwrap_or_default();
-        let folders = std::env::split_paths(&searched).chain(SYSTEM_PROGRAMS.map(PathBuf::from));
-        let mut paths = folders.map(|folder| self.path(folder).join(name));
+        let directories = std::env::split_paths(&searched).chain(SYSTEM_PROGRAMS.map(PathBuf::from));
+        let mut paths = directories.map(|directory| self.path(directory).join(name));
         paths.find(|path| path.is_file() && rustix::fs::access(path, Access::EXEC_OK).is_ok())
     }
 
@@ -110,26 +110,26 @@ impl Root {
     ///
     /// # Errors
     /// A message, if the command is missing, fails or times out.
-    pub(crate) fn ask(&self, name: &str, arguments: &[&str]) -> Result<Answer, String> {
+    pub(crate) fn query(&self, name: &str, arguments: &[&str]) -> Result<CommandOutput, String> {
         let mut command = Command::new(self.program(name).ok_or(format!("{name} is not installed"))?);
         command.args(arguments).env("LC_ALL", "C");
-        let output =
-            child::run(command, "", ANSWER_TIME).map_err(|error| format!("{name} cannot be run: {error}"))?;
+        let output = child::run(command, "", COMMAND_TIMEOUT)
+            .map_err(|error| format!("{name} cannot be run: {error}"))?;
         match output.status {
-            Some(status) if status.success() => {
-                Ok(Answer(String::from_utf8_lossy(&output.stdout).trim().to_owned()))
-            }
+            Some(status) if status.success() => Ok(CommandOutput(
+                String::from_utf8_lossy(&output.stdout).trim().to_owned(),
+            )),
             Some(_) => Err(format!("{name} fails: {}", output.message())),
-            None => Err(format!("{name} does not answer within {ANSWER_TIME:?}")),
+            None => Err(format!("{name} does not answer within {COMMAND_TIMEOUT:?}")),
         }
     }
 }
 
 /// A command's stdout, or other text with `key=value` lines.
 #[derive(Default)]
-pub(crate) struct Answer(pub(crate) String);
+pub(crate) struct CommandOutput(pub(crate) String);
 
-impl Answer {
+impl CommandOutput {
     /// The value of each line `key=value`.
     pub(crate) fn values(&self, key: &'static str) -> impl Iterator<Item = &str> {
         let pairs = self.0.lines().filter_map(|line| line.split_once('='));

@@ -15,25 +15,25 @@
 #![warn(missing_docs, unreachable_pub, rust_2018_idioms)]
 #![warn(clippy::undocumented_unsafe_blocks, clippy::missing_safety_doc)]
 
-#[cfg(feature = "network")]
-mod card;
 mod entropy;
 mod exit;
 mod hal;
-mod once;
 #[cfg(feature = "network")]
-mod place;
+mod net_config;
+#[cfg(feature = "network")]
+mod nic;
+mod once;
 mod slots;
 
-#[cfg(feature = "network")]
-pub use card::Card;
 pub use entropy::Entropy;
 pub use exit::Exit;
 pub use hal::IdentityMapped;
-pub use once::TakeOnce;
 #[cfg(feature = "network")]
-pub use place::Place;
-pub use slots::{Cable, Devices, Slot};
+pub use net_config::NetConfig;
+#[cfg(feature = "network")]
+pub use nic::Nic;
+pub use once::TakeOnce;
+pub use slots::{Devices, LinkStatus, Slot};
 
 /// The shared disk.
 pub type Disk =

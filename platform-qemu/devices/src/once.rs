@@ -8,7 +8,7 @@ use core::sync::atomic::{AtomicBool, Ordering};
 /// Static memory for one `T`, which is created when it is taken.
 pub struct TakeOnce<T> {
     taken: AtomicBool,
-    room: UnsafeCell<MaybeUninit<T>>,
+    storage: UnsafeCell<MaybeUninit<T>>,
 }
 
 // SAFETY: only `take` gives access to the memory, and only to its first caller.
@@ -25,14 +25,14 @@ impl<T> TakeOnce<T> {
     pub const fn new() -> Self {
         Self {
             taken: AtomicBool::new(false),
-            room: UnsafeCell::new(MaybeUninit::uninit()),
+            storage: UnsafeCell::new(MaybeUninit::uninit()),
         }
     }
 
     /// Returns the memory to the first caller. Later calls panic.
     fn take(&'static self) -> *mut MaybeUninit<T> {
         assert!(!self.taken.swap(true, Ordering::Relaxed), "taken twice");
-        self.room.get()
+        self.storage.get()
     }
 
     /// Takes the memory and creates the value, in place if the compiler can.
@@ -42,8 +42,8 @@ impl<T> TakeOnce<T> {
     #[allow(clippy::mut_from_ref, reason = "`take` lets one caller through, ever")]
     pub fn fill(&'static self, make: impl FnOnce() -> T) -> &'static mut T {
         // SAFETY: `take` returned the only pointer to this memory.
-        let room = unsafe { &mut *self.take() };
-        room.write(make())
+        let storage = unsafe { &mut *self.take() };
+        storage.write(make())
     }
 }
 
@@ -55,13 +55,13 @@ impl<T, const N: usize> TakeOnce<[T; N]> {
     /// If it was taken before.
     #[allow(clippy::mut_from_ref, reason = "`take` lets one caller through, ever")]
     pub fn fill_each(&'static self, mut make: impl FnMut() -> T) -> &'static mut [T; N] {
-        let room = self.take();
-        let first: *mut T = room.cast();
+        let storage = self.take();
+        let first: *mut T = storage.cast();
         for index in 0..N {
             // SAFETY: within the array, which nobody else can reach.
             unsafe { first.add(index).write(make()) };
         }
         // SAFETY: every element was just written, and `take` returned the only pointer.
-        unsafe { (*room).assume_init_mut() }
+        unsafe { (*storage).assume_init_mut() }
     }
 }

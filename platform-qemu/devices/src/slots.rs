@@ -23,7 +23,7 @@ pub struct Devices {
     /// A second disk, for the conformance test.
     pub other_disk: Option<Slot>,
     /// The network card.
-    pub net: Option<(Slot, Cable)>,
+    pub net: Option<(Slot, LinkStatus)>,
     /// The source of entropy.
     pub rng: Option<Slot>,
 }
@@ -46,7 +46,7 @@ impl Devices {
             let slot = Plain::new(slot);
             match slot.device_type() {
                 DeviceType::Block => devices.other_disk = devices.disk.replace(slot),
-                DeviceType::Network => devices.net = Some((slot, Cable(at + NET_STATUS))),
+                DeviceType::Network => devices.net = Some((slot, LinkStatus(at + NET_STATUS))),
                 DeviceType::EntropySource => devices.rng = Some(slot),
                 _ => {}
             }
@@ -56,11 +56,11 @@ impl Devices {
 }
 
 /// The address of a NIC's link status. It is read directly, because the driver reads it only at startup.
-pub struct Cable(usize);
+pub struct LinkStatus(usize);
 
-impl Cable {
+impl LinkStatus {
     /// Whether the link is up.
-    pub fn is_plugged_in(&self) -> bool {
+    pub fn is_up(&self) -> bool {
         // SAFETY: this is a read-only NIC configuration word, which may be read at any time.
         let word = unsafe { (self.0 as *const u32).read_volatile() };
         word & LINK_UP != 0

@@ -10,7 +10,7 @@ use ostrakon_core::{Duration, Unmounted};
 use ostrakon_devices::{Devices, Exit};
 use ostrakon_kit::Error;
 
-use crate::line::say;
+use crate::line::write_line;
 use crate::uart::Uart;
 
 /// QEMU's test finisher device, which exits with a status or resets the machine.
@@ -25,7 +25,7 @@ pub(crate) const COUNTER_HZ: u32 = 10_000_000;
 /// Interrupt controller (PLIC) registers: priorities, enable bits and claim/complete.
 const INTERRUPTS: usize = 0xc00_0000;
 const INTERRUPTS_ENABLED: usize = INTERRUPTS + 0x2000;
-const INTERRUPT_DUE: usize = INTERRUPTS + 0x20_0004;
+const INTERRUPT_CLAIM: usize = INTERRUPTS + 0x20_0004;
 /// Interrupt sources: the virtio slots have 1 to 8, the serial port 10, and PCI device 1 has 33.
 const SOURCES: [usize; 10] = [1, 2, 3, 4, 5, 6, 7, 8, 10, 33];
 
@@ -75,9 +75,9 @@ pub(crate) fn sleep(time_max: Duration) {
     riscv::asm::wfi();
     // Reading claims a source, and writing completes it. All sources are claimed before any is
     // completed. A device that still needs service is then pending again, and ends the next sleep.
-    let claimed = SOURCES.map(|_| read::<u32>(INTERRUPT_DUE));
+    let claimed = SOURCES.map(|_| read::<u32>(INTERRUPT_CLAIM));
     for source in claimed.into_iter().filter(|&source| source != 0) {
-        write(INTERRUPT_DUE, source);
+        write(INTERRUPT_CLAIM, source);
     }
 }
 
@@ -124,7 +124,7 @@ pub fn second_serial_port() -> Option<Uart> {
 
 /// Reports an error of the kit on the control line, and returns its exit code.
 pub fn report(error: Error) -> Exit {
-    say(format_args!("event error {error}"));
+    write_line(format_args!("event error {error}"));
     error.into()
 }
 
@@ -134,7 +134,7 @@ fn end(how: Exit) -> ! {
 }
 
 /// Exits QEMU with the node's result, or resets the board if the node should rejoin.
-pub fn end_as(outcome: Result<Unmounted, Exit>) -> ! {
+pub fn exit_or_reset(outcome: Result<Unmounted, Exit>) -> ! {
     match outcome.map_or_else(Some, Exit::after) {
         Some(exit) => end(exit),
         None => finish(FINISHER_RESET),
@@ -156,6 +156,6 @@ fn fault(_registers: &riscv_rt::TrapFrame) -> ! {
 
 #[panic_handler]
 fn panic(info: &PanicInfo<'_>) -> ! {
-    say(format_args!("event error {info}"));
+    write_line(format_args!("event error {info}"));
     end(Exit::Panic)
 }

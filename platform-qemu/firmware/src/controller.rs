@@ -12,7 +12,7 @@ use ostrakon_kit::{Board, Clock, CounterClock, Kit, Order};
 use static_cell::ConstStaticCell;
 
 use crate::board;
-use crate::line::{Line, say};
+use crate::line::{ControlLine, write_line};
 
 /// A single one-block request, to save RAM.
 static REQUESTS: ConstStaticCell<[RequestMemory<1>; 1]> = ConstStaticCell::new([RequestMemory::EMPTY]);
@@ -28,7 +28,7 @@ pub enum Identity {
 /// The `Board`. It remembers the last reported leadership, so that it reports only changes.
 pub struct Controller {
     entropy: Entropy,
-    line: Line,
+    line: ControlLine,
     identity: Identity,
     leads: bool,
     follows: Option<Ballot>,
@@ -50,7 +50,7 @@ impl Controller {
         let disk = Disk::new(devices.disk.ok_or(Exit::NoDevice)?, REQUESTS.take()).map_err(board::report)?;
         let controller = Self {
             entropy,
-            line: Line::new(fence_time_max),
+            line: ControlLine::new(fence_time_max),
             identity,
             leads: false,
             follows: None,
@@ -82,7 +82,7 @@ impl Board for Controller {
             // a reset.
             return Some(FenceOutcome::Drained);
         }
-        let asked = self.line.ask_for_fence(now, request);
+        let asked = self.line.request_fence(now, request);
         (!asked).then_some(FenceOutcome::Failed)
     }
 
@@ -91,9 +91,9 @@ impl Board for Controller {
     fn follow(&mut self, _now: Instant, leadership: Leadership) -> Option<Remains> {
         match leadership {
             Leadership::Lead { ballot, .. } if !self.leads => {
-                say(format_args!("event leading {}", ballot.term))
+                write_line(format_args!("event leading {}", ballot.term))
             }
-            Leadership::StepDown { .. } if self.leads => say(format_args!("event stepped_down")),
+            Leadership::StepDown { .. } if self.leads => write_line(format_args!("event stepped_down")),
             _ => return Some(Remains::Nothing),
         }
         self.leads = !self.leads;
@@ -105,19 +105,19 @@ impl Board for Controller {
     }
 
     fn next_order(&mut self, now: Instant) -> Option<Order> {
-        self.line.next_order(now)
+        self.line.next_kit_command(now)
     }
 
     /// QEMU's serial port never blocks. A real one needs a queue, or logging would delay the heartbeat.
     fn tell(&mut self, event: &Event) {
-        crate::line::tell(event);
+        crate::line::report_event(event);
     }
 
     fn hear(&mut self, leader: Option<Ballot>) {
         match leader {
             _ if core::mem::replace(&mut self.follows, leader) == leader => {}
-            Some(Ballot { term, rid }) => say(format_args!("event following {term} {rid}")),
-            None => say(format_args!("event no_heartbeat")),
+            Some(Ballot { term, rid }) => write_line(format_args!("event following {term} {rid}")),
+            None => write_line(format_args!("event no_heartbeat")),
         }
     }
 }

@@ -20,7 +20,7 @@ const LINE_BYTES: usize = 80;
 const FENCES: usize = 4;
 
 /// The control line's input buffer and pending fence requests.
-pub(crate) struct Line {
+pub(crate) struct ControlLine {
     bytes: [u8; LINE_BYTES],
     /// Length of the incoming line so far. It can exceed the buffer if the line is too long.
     length: usize,
@@ -42,12 +42,12 @@ impl Write for Serial {
 }
 
 /// Writes a line.
-pub fn say(words: fmt::Arguments<'_>) {
+pub fn write_line(message: fmt::Arguments<'_>) {
     // Writing to a serial port cannot fail.
-    let _ = writeln!(Serial, "{words}");
+    let _ = writeln!(Serial, "{message}");
 }
 
-impl Line {
+impl ControlLine {
     /// Fence requests time out after `fence_time_max`.
     pub(crate) const fn new(fence_time_max: Duration) -> Self {
         Self {
@@ -61,17 +61,17 @@ impl Line {
     }
 
     /// Sends a fence request. `false` if too many are pending.
-    pub(crate) fn ask_for_fence(&mut self, now: Instant, request: &FenceRequest) -> bool {
+    pub(crate) fn request_fence(&mut self, now: Instant, request: &FenceRequest) -> bool {
         let (victim, addr) = (request.victim.ballot, request.victim.addr);
         let same = self
             .fences
             .iter()
             .position(|fence| fence.is_some_and(|(other, _)| other == victim));
         let free = same.or_else(|| self.fences.iter().position(Option::is_none));
-        let Some(place) = free.map(|free| &mut self.fences[free]) else {
+        let Some(slot) = free.map(|free| &mut self.fences[free]) else {
             return false;
         };
-        *place = Some((victim, now + self.fence_time_max));
+        *slot = Some((victim, now + self.fence_time_max));
         let (term, rid, attempt) = (victim.term, victim.rid, request.attempt);
         let mut words = request
             .victim
@@ -82,7 +82,7 @@ impl Line {
             .next()
             .and_then(|word| core::str::from_utf8(word).ok())
             .unwrap_or_default();
-        say(format_args!("fence {term} {rid} {addr} {attempt} {plug}"));
+        write_line(format_args!("fence {term} {rid} {addr} {attempt} {plug}"));
         true
     }
 
@@ -93,12 +93,12 @@ impl Line {
     }
 
     /// The next command for the kit: one read from the line, or the failure of a timed-out fence.
-    pub(crate) fn next_order(&mut self, now: Instant) -> Option<Order> {
+    pub(crate) fn next_kit_command(&mut self, now: Instant) -> Option<Order> {
         self.read_at = now;
         while let Some(byte) = CONTROL.receive() {
             if byte != b'\n' {
-                if let Some(place) = self.bytes.get_mut(self.length) {
-                    *place = byte;
+                if let Some(slot) = self.bytes.get_mut(self.length) {
+                    *slot = byte;
                 }
                 self.length = (self.length + 1).min(LINE_BYTES + 1);
                 continue;
@@ -107,8 +107,8 @@ impl Line {
             let line = bytes
                 .get(..length)
                 .and_then(|line| core::str::from_utf8(line).ok());
-            if let Some(order) = line.and_then(|line| self.understand(line)) {
-                return Some(order);
+            if let Some(command) = line.and_then(|line| self.handle_line(line)) {
+                return Some(command);
             }
         }
         let late = self
@@ -126,7 +126,7 @@ impl Line {
         Some(command)
     }
 
-    fn understand(&mut self, line: &str) -> Option<Order> {
+    fn handle_line(&mut self, line: &str) -> Option<Order> {
         let mut words = line.trim().split(' ');
         let outcome = match words.next()? {
             "unmount" => return Some(Order::Unmount),
@@ -144,52 +144,52 @@ impl Line {
         let rid = Rid::new(u64::from_str_radix(words.next()?, 16).ok()?)?;
         let victim = Ballot { term, rid };
         // Ignore a result unless its fence is pending.
-        let asked = self
+        let pending = self
             .fences
             .iter_mut()
             .find(|fence| fence.is_some_and(|(other, _)| other == victim))?;
-        *asked = None;
+        *pending = None;
         Some(Order::Fenced(victim, outcome))
     }
 }
 
 /// Reports an event: its name, then its fields.
-pub(crate) fn tell(event: &Event) {
+pub(crate) fn report_event(event: &Event) {
     match event {
         Event::Connected {
             server,
             addr: Some(addr),
         } => {
-            say(format_args!(
+            write_line(format_args!(
                 "event connected {} {} {addr}",
                 server.term, server.rid
             ));
         }
         Event::Connected { server, addr: None } => {
-            say(format_args!(
+            write_line(format_args!(
                 "event connected {} {} itself",
                 server.term, server.rid
             ));
         }
         Event::Disconnected { server } => {
-            say(format_args!("event disconnected {} {}", server.term, server.rid));
+            write_line(format_args!("event disconnected {} {}", server.term, server.rid));
         }
-        Event::Elected(ballot) => say(format_args!("event elected {}", ballot.term)),
+        Event::Elected(ballot) => write_line(format_args!("event elected {}", ballot.term)),
         Event::Silenced { victim, how } => {
-            say(format_args!(
+            write_line(format_args!(
                 "event silenced {} {} {how:?}",
                 victim.term, victim.rid
             ));
         }
         Event::Serving { ballot, addr } => {
-            say(format_args!("event serving {} {addr}", ballot.term));
+            write_line(format_args!("event serving {} {addr}", ballot.term));
         }
         Event::StoppedServing { ballot, clean } => {
-            say(format_args!("event stopped_serving {} {clean}", ballot.term));
+            write_line(format_args!("event stopped_serving {} {clean}", ballot.term));
         }
-        Event::ClientEvicted(rid) => say(format_args!("event client_evicted {rid}")),
-        Event::Unmounted(how) => say(format_args!("event unmounted {how:?}")),
-        Event::Fault(fault) => say(format_args!("event error {fault:?}")),
+        Event::ClientEvicted(rid) => write_line(format_args!("event client_evicted {rid}")),
+        Event::Unmounted(how) => write_line(format_args!("event unmounted {how:?}")),
+        Event::Fault(fault) => write_line(format_args!("event error {fault:?}")),
         // The power switch does not need other events.
         _ => {}
     }

@@ -13,7 +13,7 @@ mod settings;
 
 use ostrakon_core::format::ids::BootId;
 use ostrakon_core::{FixedMemory, Instant, Mount, NoService, Unmounted};
-use ostrakon_devices::{Card, Devices, Entropy, Exit};
+use ostrakon_devices::{Devices, Entropy, Exit, Nic};
 use ostrakon_firmware::controller::{Controller, Identity};
 use ostrakon_firmware::{board, line, uart};
 use ostrakon_kit::Network;
@@ -32,8 +32,8 @@ static LINK: ConstStaticCell<LinkMemory> = ConstStaticCell::new(LinkMemory::EMPT
 #[riscv_rt::entry]
 fn main(_hart: usize, device_tree: usize) -> ! {
     // SAFETY: QEMU passes the address of its device tree, which is never written.
-    let words = unsafe { board::command_line(device_tree) };
-    board::end_as(words.and_then(Settings::parse).and_then(start))
+    let args = unsafe { board::command_line(device_tree) };
+    board::exit_or_reset(args.and_then(Settings::parse).and_then(start))
 }
 
 /// Initializes the devices, selects the network and runs the node.
@@ -44,9 +44,9 @@ fn start(settings: Settings) -> Result<Unmounted, Exit> {
         .take()
         .and_then(Entropy::start)
         .ok_or(Exit::NoDevice)?;
-    if let Some(card) = devices.net.take().and_then(Card::start) {
+    if let Some(nic) = devices.net.take().and_then(Nic::start) {
         let seed = entropy.draw().ok_or(Exit::NoDevice)?;
-        let network = settings.place.network(card, Instant(0), seed, SOCKETS.take());
+        let network = settings.net.network(nic, Instant(0), seed, SOCKETS.take());
         run(&settings, devices, entropy, network.map_err(board::report)?)
     } else {
         let port = board::second_serial_port().ok_or(Exit::NoDevice)?;
@@ -71,6 +71,6 @@ fn run(
         NoService
     });
     let mount = mount.map_err(board::report)?;
-    line::say(format_args!("hello {} {}", mount.rid(), settings.name));
+    line::write_line(format_args!("hello {} {}", mount.rid(), settings.name));
     kit.run_mount(mount).map_err(board::report)
 }

@@ -4,7 +4,7 @@
 use core::net::SocketAddr;
 
 use ostrakon_core::{Config, Duration};
-use ostrakon_devices::{Exit, Place};
+use ostrakon_devices::{Exit, NetConfig};
 
 /// Settings from the command line.
 pub(crate) struct Settings {
@@ -20,7 +20,7 @@ pub(crate) struct Settings {
     /// `fence-timeout-ms=`: the timeout of a fence request.
     pub(crate) fence_time_max: Duration,
     /// `network-cut-ms=`, and the addresses of QEMU's user network.
-    pub(crate) place: Place,
+    pub(crate) net: NetConfig,
 }
 
 impl Settings {
@@ -28,7 +28,7 @@ impl Settings {
     ///
     /// # Errors
     /// If an argument is unknown or invalid.
-    pub(crate) fn parse(words: &'static str) -> Result<Self, Exit> {
+    pub(crate) fn parse(args: &'static str) -> Result<Self, Exit> {
         let mut settings = Self {
             name: "",
             server: None,
@@ -36,15 +36,15 @@ impl Settings {
             silence_max: Duration::from_secs(4),
             recovery_time: Duration::from_secs(10),
             fence_time_max: Duration::from_secs(30),
-            place: Place::QEMU,
+            net: NetConfig::QEMU,
         };
-        for word in words.split_ascii_whitespace() {
-            settings.take(word).ok_or(Exit::CommandLine)?;
+        for word in args.split_ascii_whitespace() {
+            settings.parse_arg(word).ok_or(Exit::CommandLine)?;
         }
         Ok(settings)
     }
 
-    fn take(&mut self, word: &'static str) -> Option<()> {
+    fn parse_arg(&mut self, word: &'static str) -> Option<()> {
         let (key, value) = word.split_once('=')?;
         let ms = || value.parse().ok().map(Duration::from_millis);
         match key {
@@ -54,7 +54,7 @@ impl Settings {
             "silence-ms" => self.silence_max = ms()?,
             "recovery-ms" => self.recovery_time = ms()?,
             "fence-timeout-ms" => self.fence_time_max = ms()?,
-            "network-cut-ms" => self.place.cut_max = ms()?,
+            "network-cut-ms" => self.net.down_time_max = ms()?,
             _ => return None,
         }
         Some(())

@@ -7,14 +7,14 @@ use crate::board::{read, write};
 
 /// Offsets of the 8-bit registers: IER, FCR, LCR and LSR.
 const INTERRUPTS: usize = 1;
-const QUEUE: usize = 2;
+const FIFO_CONTROL: usize = 2;
 const LINE: usize = 3;
 const STATUS: usize = 5;
 
 const RECEIVED: u8 = 1;
-const ROOM_TO_SEND: u8 = 1 << 5;
+const TX_READY: u8 = 1 << 5;
 /// Enables the FIFOs. The port interrupts after 14 bytes, or when the line goes idle.
-const QUEUES_ON: u8 = 0xc1;
+const FIFOS_ON: u8 = 0xc1;
 /// DLAB: while it is set, the first two registers hold the baud rate divisor.
 const DIVISOR_ACCESS: u8 = 0x80;
 const EIGHT_BITS: u8 = 3;
@@ -35,7 +35,7 @@ impl Uart {
             (0, 1),
             (1, 0),
             (LINE, EIGHT_BITS),
-            (QUEUE, QUEUES_ON),
+            (FIFO_CONTROL, FIFOS_ON),
             (INTERRUPTS, RECEIVED),
         ];
         for (register, value) in settings {
@@ -55,7 +55,7 @@ impl Uart {
 
     /// Busy-waits for the transmitter, and sends a byte.
     pub(crate) fn send(self, byte: u8) {
-        while !self.has(ROOM_TO_SEND) {}
+        while !self.has(TX_READY) {}
         write(self.0, byte);
     }
 }
@@ -82,7 +82,7 @@ impl embedded_io::Read for Uart {
 
 impl embedded_io::WriteReady for Uart {
     fn write_ready(&mut self) -> Result<bool, Infallible> {
-        Ok(self.has(ROOM_TO_SEND))
+        Ok(self.has(TX_READY))
     }
 }
 
@@ -95,7 +95,7 @@ impl embedded_io::Write for Uart {
     }
 
     fn flush(&mut self) -> Result<(), Infallible> {
-        while !self.has(ROOM_TO_SEND) {}
+        while !self.has(TX_READY) {}
         Ok(())
     }
 }

@@ -1,7 +1,7 @@
 //! Runs the image's node (`Mount`): its static memory, its event loop, and the kit's `Board` trait on top
 //! of the control line and the watchdog. The CPU halts while idle.
 
-mod words;
+mod events;
 
 use heapless::Deque;
 use ostrakon_core::server::{ClientSlot, ConnSlot};
@@ -9,13 +9,13 @@ use ostrakon_core::{
     Config, Duration, Event, FenceOutcome, FenceParam, FenceRequest, Instant, Leadership, Memory, Mount,
     Platform, Remains, Unmounted, platform::time::earliest,
 };
-use ostrakon_devices::{Card, Disk, Entropy, Exit, TakeOnce};
+use ostrakon_devices::{Disk, Entropy, Exit, Nic, TakeOnce};
 use ostrakon_kit::tcp::{Tcp, TcpMemory};
 use ostrakon_kit::{Board, Kit, Order as KitOrder};
 use static_cell::{ConstStaticCell, StaticCell};
 
 use crate::command_line::Settings;
-use crate::control::{Control, Order};
+use crate::control::{Command, Control};
 use crate::fence::Fencer;
 use crate::log::{Debug, debug, info, warning};
 use crate::machine::boot::stack_used;
@@ -24,7 +24,7 @@ use crate::machine::exit::reset;
 use crate::machine::interrupts;
 use crate::machine::watchdog::Watchdog;
 use crate::report;
-use crate::store::{self, Ends, Job};
+use crate::store::{self, Job, StoreService};
 
 /// Largest number of clients. An appliance has few.
 pub(crate) const CLIENTS: usize = 64;
@@ -35,12 +35,12 @@ const CONNS: usize = CLIENTS + ostrakon_core::bounds::UNAUTHENTICATED_MAX;
 const SOCKETS: usize = CLIENTS + 8;
 
 /// How many times to poll the control line for its final output before an exit or reset.
-const LAST_WORDS_ATTEMPTS: u32 = 100_000;
+const DRAIN_ATTEMPTS: u32 = 100_000;
 
-pub(crate) static SOCKET_ROOM: ConstStaticCell<TcpMemory<SOCKETS>> = ConstStaticCell::new(TcpMemory::EMPTY);
+pub(crate) static SOCKET_MEMORY: ConstStaticCell<TcpMemory<SOCKETS>> = ConstStaticCell::new(TcpMemory::EMPTY);
 static CLIENT_SLOTS: TakeOnce<[ClientSlot; CLIENTS]> = TakeOnce::new();
 static CONN_SLOTS: TakeOnce<[ConnSlot; CONNS]> = TakeOnce::new();
-static MOUNT: StaticCell<Mount<StaticMemory, Ends>> = StaticCell::new();
+static MOUNT: StaticCell<Mount<StaticMemory, StoreService>> = StaticCell::new();
 
 /// The client and connection slots that this node needs as leader.
 struct StaticMemory {
@@ -64,12 +64,13 @@ impl Memory for StaticMemory {
 }
 
 /// Core's static memory: the mount and its slots. The store is counted in [`store::BYTES`].
-pub(crate) const CORE_BYTES: usize = size_of::<Mount<StaticMemory, Ends>>() - size_of::<Ends>()
+pub(crate) const CORE_BYTES: usize = size_of::<Mount<StaticMemory, StoreService>>()
+    - size_of::<StoreService>()
     + size_of::<[ClientSlot; CLIENTS]>()
     + size_of::<[ConnSlot; CONNS]>();
 
 /// The platform of the mount.
-pub(crate) type Machine = Kit<Clock, Disk, Host, Tcp<Card, SOCKETS>>;
+pub(crate) type Machine = Kit<Clock, Disk, Host, Tcp<Nic, SOCKETS>>;
 
 /// The `Board`: the devices for which the kit has no adapter.
 pub(crate) struct Host {
@@ -91,17 +92,17 @@ pub(crate) fn run(
 ) -> Result<Exit, Exit> {
     let mount = kit.start_mount(MOUNT.uninit(), settings.server.map(Into::into), |config| {
         adjust(config);
-        store::ends(store::take_areas(), config.rid)
+        store::new_service(store::take_areas(), config.rid)
     });
     let mount = mount.map_err(report)?;
     let (control, rid) = (&mut kit.board().control, mount.rid());
-    control.say(format_args!("hello {rid} {}", settings.name));
+    control.write_line(format_args!("hello {rid} {}", settings.name));
     info!("mount {}", rid);
     loop {
         let outcome = kit.turn_mount(mount);
         let host = kit.board();
         let jobs = core::iter::from_fn(|| host.jobs.pop_front());
-        let is_due = store::turn(mount.service(), jobs, &mut host.control);
+        let is_due = store::poll(mount.service(), jobs, &mut host.control);
         if let Some(outcome) = outcome {
             return Ok(host.end(outcome.map_err(report)));
         }
@@ -114,12 +115,13 @@ impl Host {
     fn end(&mut self, outcome: Result<Unmounted, Exit>) -> Exit {
         let Some(exit) = outcome.map_or_else(Some, Exit::after) else {
             info!("begins anew");
-            self.control.drain(LAST_WORDS_ATTEMPTS);
+            self.control.drain(DRAIN_ATTEMPTS);
             reset();
         };
         let stack = stack_used();
-        self.control.say(format_args!("event exit {exit:?} {stack}"));
-        self.control.drain(LAST_WORDS_ATTEMPTS);
+        self.control
+            .write_line(format_args!("event exit {exit:?} {stack}"));
+        self.control.drain(DRAIN_ATTEMPTS);
         info!(
             "ends: {}; {} bytes of stack were used at most",
             Debug(&exit),
@@ -150,55 +152,55 @@ impl Board for Host {
     }
 
     fn sleep(&mut self, time_max: Duration) {
-        self.control.pump();
-        let meal = self.watchdog.as_ref().map(Watchdog::next_deadline);
+        self.control.transmit();
+        let feed_at = self.watchdog.as_ref().map(Watchdog::next_deadline);
         let due = [
             Some(self.clock.now() + time_max),
             self.fencer.next_deadline(),
-            meal,
+            feed_at,
         ];
         interrupts::sleep_until(&self.clock, earliest(&due));
         // No decision is pending between loop iterations, so feeding the watchdog is safe even without a
         // valid lease. An iteration that hangs never gets here.
         if let Some(watchdog) = &mut self.watchdog {
-            watchdog.turn(self.clock.now());
+            watchdog.feed_if_due(self.clock.now());
         }
     }
 
     fn next_order(&mut self, now: Instant) -> Option<KitOrder> {
-        self.control.pump();
-        while let Some(order) = self.control.next_order() {
+        self.control.transmit();
+        while let Some(command) = self.control.next_command() {
             debug!("control: {}", Debug(&order));
-            let (victim, outcome) = match order {
+            let (victim, outcome) = match command {
                 // The victim's process has exited, so none of its writes is in flight.
-                Order::Done(victim) => (victim, FenceOutcome::Drained),
-                Order::Failed(victim) => (victim, FenceOutcome::Failed),
-                Order::Unmount => return Some(KitOrder::Unmount),
-                Order::Force => return Some(KitOrder::Force),
-                Order::Panic => panic!("ordered on the control line"),
-                Order::Hang => {
+                Command::Done(victim) => (victim, FenceOutcome::Drained),
+                Command::Failed(victim) => (victim, FenceOutcome::Failed),
+                Command::Unmount => return Some(KitOrder::Unmount),
+                Command::Force => return Some(KitOrder::Force),
+                Command::Panic => panic!("ordered on the control line"),
+                Command::Hang => {
                     warning!("stands still: ordered on the control line");
                     loop {
-                        interrupts::halt_for_good();
+                        interrupts::halt_forever();
                     }
                 }
-                Order::Store(job) => {
+                Command::Store(job) => {
                     if let Err(job) = self.jobs.push_back(job) {
                         self.control
-                            .say(format_args!("event store failed {} Busy", job.key()));
+                            .write_line(format_args!("event store failed {} Busy", job.key()));
                     }
                     continue;
                 }
             };
-            if self.fencer.take_answer(victim) {
+            if self.fencer.complete(victim) {
                 return Some(KitOrder::Fenced(victim, outcome));
             }
         }
-        let late = self.fencer.next_late(now)?;
+        let late = self.fencer.next_timed_out(now)?;
         Some(KitOrder::Fenced(late, FenceOutcome::Failed))
     }
 
     fn tell(&mut self, event: &Event) {
-        words::tell(event, &mut self.control);
+        events::report_event(event, &mut self.control);
     }
 }

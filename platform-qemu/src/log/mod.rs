@@ -66,7 +66,7 @@ pub(crate) fn set_level(level: Level) {
         Level::Trace => ::log::LevelFilter::Trace,
     });
     // Only fails if the logger was set before.
-    let _ = ::log::set_logger(&Drivers);
+    let _ = ::log::set_logger(&DriverLogger);
 }
 
 /// Sets the clock for timestamps.
@@ -76,9 +76,9 @@ pub(crate) fn set_clock(clock: Clock) {
 
 /// Forwards the drivers' messages from the `log` crate. For third-party crates, only warnings and errors
 /// are kept.
-struct Drivers;
+struct DriverLogger;
 
-impl ::log::Log for Drivers {
+impl ::log::Log for DriverLogger {
     fn enabled(&self, metadata: &::log::Metadata<'_>) -> bool {
         metadata.target().starts_with("ostrakon") || metadata.level() <= ::log::Level::Warn
     }

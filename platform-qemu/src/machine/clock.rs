@@ -6,10 +6,10 @@ use ostrakon_core::platform::time::{Duration, Instant};
 use super::interrupts;
 
 /// The APIC timer's frequency, which is the same with every QEMU accelerator.
-const LOCAL_HZ: u64 = 1_000_000_000;
+const APIC_TIMER_HZ: u64 = 1_000_000_000;
 
 /// Minimum calibration window, in APIC timer ticks: 10 ms.
-const WINDOW_TICKS: u64 = LOCAL_HZ / 100;
+const WINDOW_TICKS: u64 = APIC_TIMER_HZ / 100;
 
 /// Samples at each end of the window. The fastest is used, because the emulator may be preempted during
 /// the others.
@@ -17,7 +17,7 @@ const READINGS: usize = 8;
 
 /// The window must be this many times longer than its two samples took. That bounds the calibration error
 /// to 100 ppm, a fifth of the drift that core allows.
-const READINGS_PART: u64 = 10_000;
+const WINDOW_RATIO_MIN: u64 = 10_000;
 
 /// Longest sleep. It keeps the timer's 32 bits from overflowing.
 const SLEEP_MAX: Duration = Duration::from_secs(2);
@@ -34,7 +34,7 @@ pub(crate) struct Clock {
 #[derive(Clone, Copy)]
 struct Reading {
     counter: u64,
-    local: u32,
+    apic: u32,
     /// How long sampling took, in TSC ticks.
     took: u64,
 }
@@ -75,7 +75,7 @@ impl Clock {
 
     /// Converts `wait`, capped at [`SLEEP_MAX`], to APIC timer ticks.
     pub(super) fn timer_ticks(&self, wait: Duration) -> u32 {
-        let ticks = wait.min(SLEEP_MAX).0.saturating_mul(LOCAL_HZ / 1_000_000);
+        let ticks = wait.min(SLEEP_MAX).0.saturating_mul(APIC_TIMER_HZ / 1_000_000);
         u32::try_from(ticks).unwrap_or(u32::MAX)
     }
 }
@@ -88,23 +88,23 @@ impl ostrakon_kit::Clock for Clock {
 
 /// Measures the TSC frequency. `None` if the APIC timer expires before the result is precise enough.
 fn measure() -> Option<u64> {
-    let begin = quickest();
+    let begin = best_reading();
     loop {
-        let end = quickest();
-        if end.local == 0 {
+        let end = best_reading();
+        if end.apic == 0 {
             return None;
         }
-        let ticks = u64::from(begin.local.saturating_sub(end.local));
+        let ticks = u64::from(begin.apic.saturating_sub(end.apic));
         let counters = end.counter.saturating_sub(begin.counter);
-        if ticks >= WINDOW_TICKS && begin.took + end.took <= counters / READINGS_PART {
-            let hz = u128::from(counters) * u128::from(LOCAL_HZ) / u128::from(ticks);
+        if ticks >= WINDOW_TICKS && begin.took + end.took <= counters / WINDOW_RATIO_MIN {
+            let hz = u128::from(counters) * u128::from(APIC_TIMER_HZ) / u128::from(ticks);
             return u64::try_from(hz).ok();
         }
     }
 }
 
 /// The fastest of several samples, in which the two counters were read closest together.
-fn quickest() -> Reading {
+fn best_reading() -> Reading {
     let mut best = read();
     for _ in 1..READINGS {
         let reading = read();
@@ -117,11 +117,11 @@ fn quickest() -> Reading {
 
 fn read() -> Reading {
     let before = counter();
-    let local = interrupts::timer_left();
+    let apic = interrupts::timer_left();
     let took = counter().saturating_sub(before);
     Reading {
         counter: before + took / 2,
-        local,
+        apic,
         took,
     }
 }

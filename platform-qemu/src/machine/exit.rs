@@ -17,13 +17,13 @@ pub(crate) fn exit(how: Exit) -> ! {
     DEBUG_EXIT.write32(u32::from(how as u8));
     // Without the device, just halt.
     loop {
-        interrupts::halt_for_good();
+        interrupts::halt_forever();
     }
 }
 
 /// Resets the machine with a triple fault.
 pub(crate) fn reset() -> ! {
-    interrupts::forget_handlers_and_fault();
+    interrupts::triple_fault();
     // Never reached.
     exit(Exit::Fault)
 }

@@ -184,7 +184,7 @@ fn apic(register: usize) -> Register {
 
 /// Installs the handlers, masks the legacy PICs, and configures the local and I/O APICs.
 pub(crate) fn start() {
-    load_task();
+    load_tss();
     let gates = GATES.fill(gates);
     let pointer = TablePointer {
         limit: (size_of_val(gates) - 1) as u16,
@@ -216,7 +216,7 @@ fn io_apic(index: u32, value: u32) {
     window.write(value);
 }
 
-fn load_task() {
+fn load_tss() {
     let [stack] = STACK.fill_each(|| Stack([0; INTERRUPT_STACK_BYTES]));
     let top = &raw mut *stack as u64 + INTERRUPT_STACK_BYTES as u64;
     let task = TASK.fill(|| TaskState {
@@ -264,14 +264,14 @@ pub(crate) fn sleep_until(clock: &Clock, deadline: Option<Instant>) {
 }
 
 /// Resets the CPU by raising an exception with an empty IDT.
-pub(super) fn forget_handlers_and_fault() {
+pub(super) fn triple_fault() {
     let nothing = TablePointer { limit: 0, base: 0 };
     // SAFETY: nothing of this image runs after it.
     unsafe { asm!("lidt [{}]", "int3", in(reg) &raw const nothing, options(readonly, nostack)) };
 }
 
 /// Halts the CPU with interrupts disabled.
-pub(crate) fn halt_for_good() {
+pub(crate) fn halt_forever() {
     // SAFETY: interrupts are disabled, so nothing runs after this.
     unsafe { asm!("cli", "hlt", options(nomem, nostack)) };
 }

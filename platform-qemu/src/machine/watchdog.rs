@@ -17,10 +17,10 @@ const MODEL: Model = Model {
 const CONFIGURATION: usize = 0x60;
 /// Mode: the first stage does not interrupt, the second one resets, and a tick has [`TICK_PERIODS`]
 /// periods.
-const SILENT_THEN_RESET: u16 = 0b11;
+const MODE_RESET_ONLY: u16 = 0b11;
 /// Configuration register that starts the watchdog.
-const RUNS: usize = 0x68;
-const RUN: u8 = 1 << 1;
+const ENABLE_REGISTER: usize = 0x68;
+const ENABLE: u8 = 1 << 1;
 
 /// Memory registers: the timers of both stages, and the register that restarts them.
 const TIMERS: [usize; 2] = [0x00, 0x04];
@@ -36,7 +36,7 @@ const TICK_PERIODS: u64 = 1 << 15;
 const TICKS_MAX: u64 = (1 << 20) - 1;
 
 /// Feeds per timeout period, so that some may be late.
-const MEALS: u64 = 4;
+const FEEDS_PER_TIMEOUT: u64 = 4;
 
 /// A running watchdog. Only a reset stops it. If the image ends in another way, the machine is
 /// reset.
@@ -55,18 +55,18 @@ impl Watchdog {
             timeout,
             fed_at: now,
         };
-        function.configuration(CONFIGURATION).write16(SILENT_THEN_RESET);
+        function.configuration(CONFIGURATION).write16(MODE_RESET_ONLY);
         for timer in TIMERS {
             watchdog.unlock();
             watchdog.register(timer).write(stage_ticks(timeout));
         }
         watchdog.feed(now);
-        function.configuration(RUNS).write8(RUN);
+        function.configuration(ENABLE_REGISTER).write8(ENABLE);
         Some(watchdog)
     }
 
     /// Feeds the watchdog if its feed interval has elapsed.
-    pub(crate) fn turn(&mut self, now: Instant) {
+    pub(crate) fn feed_if_due(&mut self, now: Instant) {
         if now >= self.next_deadline() {
             self.feed(now);
         }
@@ -74,7 +74,7 @@ impl Watchdog {
 
     /// When the next feed is due.
     pub(crate) fn next_deadline(&self) -> Instant {
-        self.fed_at + Duration(self.timeout.0 / MEALS)
+        self.fed_at + Duration(self.timeout.0 / FEEDS_PER_TIMEOUT)
     }
 
     fn feed(&mut self, now: Instant) {

@@ -68,7 +68,7 @@ impl Job {
 
     /// The key, as the control line shows it.
     pub(crate) fn key(&self) -> impl Display {
-        Word(&self.key)
+        Printable(&self.key)
     }
 
     /// Encodes the current request and returns its length. `lease` is this node's lease.
@@ -206,8 +206,8 @@ impl Application for Jobs {
     }
 
     fn ended(&mut self, lane: Lane, result: Result<(), Failure>) {
-        let place = &mut self.lanes[usize::from(lane.0)];
-        let Some(Running { job, next, .. }) = place else {
+        let slot = &mut self.lanes[usize::from(lane.0)];
+        let Some(Running { job, next, .. }) = slot else {
             return;
         };
         match (&job.step, result) {
@@ -220,7 +220,7 @@ impl Application for Jobs {
             (_, Ok(())) => {}
         }
         if next.is_none() {
-            *place = None;
+            *slot = None;
         }
     }
 }
@@ -232,14 +232,14 @@ impl Reports {
     fn add(&mut self, verb: &str, key: &[u8], rest: impl Display) {
         let mut report = Report::new();
         // Only an error message can overflow, and truncating it is acceptable.
-        let _ = write!(report, "{verb} {} {rest}", Word(key));
+        let _ = write!(report, "{verb} {} {rest}", Printable(key));
         if let Err(report) = self.0.push_back(report) {
             warning!("store: no room to report: {}", report);
         }
     }
 
     fn add_item(&mut self, item: &Item<'_>) {
-        let (key, revision, value) = (item.key, item.modified, Word(item.value));
+        let (key, revision, value) = (item.key, item.modified, Printable(item.value));
         match item.role {
             Role::Found => self.add("found", key, format_args!("{revision} {value}")),
             Role::Put => self.add("changed", key, format_args!("{revision} {value}")),
@@ -250,9 +250,9 @@ impl Reports {
 }
 
 /// Displays a key or value, truncated, as one printable token. Other hosts may store arbitrary bytes.
-struct Word<'a>(&'a [u8]);
+struct Printable<'a>(&'a [u8]);
 
-impl Display for Word<'_> {
+impl Display for Printable<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let shown = |&byte: &u8| if byte.is_ascii_graphic() { byte.into() } else { '?' };
         let mut letters = self.0.iter().take(WORD_BYTES).map(shown);

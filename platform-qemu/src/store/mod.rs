@@ -20,10 +20,10 @@ pub(crate) use jobs::{Job, LANES};
 use sizes::{CALLS, LOG_BLOCKS, MAP_BYTES, PAGES, REQUEST_BYTES, STORE_BLOCKS_MAX};
 
 /// The mount's service: the store's server and client.
-pub(crate) type Ends = WithStreams<NoService, Store<Areas<'static>>, Client<Jobs, LANES>>;
+pub(crate) type StoreService = WithStreams<NoService, Store<Areas<'static>>, Client<Jobs, LANES>>;
 
 /// The store's memory outside the mount.
-struct Room {
+struct StoreMemory {
     pages: TakeOnce<[Block; PAGES]>,
     frames: TakeOnce<[Frame; PAGES]>,
     log: TakeOnce<[Block; LOG_BLOCKS]>,
@@ -33,7 +33,7 @@ struct Room {
     seats: TakeOnce<[SeatSlot; CLIENTS]>,
 }
 
-static ROOM: Room = Room {
+static MEMORY: StoreMemory = StoreMemory {
     pages: TakeOnce::new(),
     frames: TakeOnce::new(),
     log: TakeOnce::new(),
@@ -44,7 +44,7 @@ static ROOM: Room = Room {
 };
 
 /// All memory of the store and of its client.
-pub(crate) const BYTES: usize = size_of::<Room>() + size_of::<Ends>();
+pub(crate) const BYTES: usize = size_of::<StoreMemory>() + size_of::<StoreService>();
 
 const _: () = assert!(BYTES <= 256 * 1024, "the budget of the store in a bare image");
 
@@ -54,18 +54,18 @@ const _: () = assert!(BYTES <= 256 * 1024, "the budget of the store in a bare im
 /// If the memory was taken before.
 pub(crate) fn take_areas() -> Areas<'static> {
     Areas {
-        pages: ROOM.pages.fill_each(|| [0; BLOCK_BYTES]),
-        frames: ROOM.frames.fill_each(|| Frame::EMPTY),
-        log: ROOM.log.fill_each(|| [0; BLOCK_BYTES]),
-        maps: ROOM.maps.fill_each(|| 0),
-        requests: ROOM.requests.fill_each(|| 0),
-        calls: ROOM.calls.fill_each(|| CallSlot::EMPTY),
-        seats: ROOM.seats.fill_each(|| SeatSlot::EMPTY),
+        pages: MEMORY.pages.fill_each(|| [0; BLOCK_BYTES]),
+        frames: MEMORY.frames.fill_each(|| Frame::EMPTY),
+        log: MEMORY.log.fill_each(|| [0; BLOCK_BYTES]),
+        maps: MEMORY.maps.fill_each(|| 0),
+        requests: MEMORY.requests.fill_each(|| 0),
+        calls: MEMORY.calls.fill_each(|| CallSlot::EMPTY),
+        seats: MEMORY.seats.fill_each(|| SeatSlot::EMPTY),
     }
 }
 
 /// Creates the store's server and client for the node `rid`.
-pub(crate) fn ends(areas: Areas<'static>, rid: Rid) -> Ends {
+pub(crate) fn new_service(areas: Areas<'static>, rid: Rid) -> StoreService {
     WithStreams {
         service: NoService,
         // The disk has few buffers, and the election needs some of them.
@@ -86,17 +86,21 @@ pub(crate) fn plan(blocks: u64) -> Result<Layout, u64> {
 
 /// Logs server notices, starts `new_jobs`, and writes client results to the control line. Call it after
 /// each event loop iteration. Returns whether the loop must run again immediately.
-pub(crate) fn turn(ends: &mut Ends, ordered: impl Iterator<Item = Job>, control: &mut Control) -> bool {
-    while let Some(notice) = ends.backend.poll_notice() {
+pub(crate) fn poll(
+    service: &mut StoreService,
+    new_jobs: impl Iterator<Item = Job>,
+    control: &mut Control,
+) -> bool {
+    while let Some(notice) = service.backend.poll_notice() {
         match notice {
             Notice::Recovered { revision, .. } => info!("store: serves from revision {}", revision),
-            trouble => warning!("store: {}", Debug(&trouble)),
+            problem => warning!("store: {}", Debug(&problem)),
         }
     }
-    ordered.for_each(|job| ends.caller.application.add(job));
-    let has_begun = jobs::begin_due(&mut ends.caller);
-    while let Some(report) = ends.caller.application.next_report() {
-        control.say(format_args!("event store {report}"));
+    new_jobs.for_each(|job| service.caller.application.add(job));
+    let has_begun = jobs::begin_due(&mut service.caller);
+    while let Some(report) = service.caller.application.next_report() {
+        control.write_line(format_args!("event store {report}"));
     }
     has_begun
 }

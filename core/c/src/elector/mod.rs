@@ -9,20 +9,20 @@ use core::ffi::c_void;
 
 use ostrakon_core::{Config, Elector, Instant, IoId};
 
-use crate::convert::{ANY_RID, NO_PARAM, Outcome, check_pointer, put};
-use crate::guard::{self, Inside, Opaque, enter_body};
-use crate::input::{disk_answer, fence_outcome};
+use crate::convert::{ANY_RID, NO_PARAM, Outcome, check_pointer, write_out};
+use crate::guard::{self, Guarded, Opaque, enter_body};
+use crate::input::{disk_completion, fence_outcome};
 use crate::leadership::read_eagerness;
-use crate::status::or_none;
+use crate::status::ballot_or_zero;
 use crate::{OSTRAKON_BLOCK_BYTES, ostrakon_ballot, ostrakon_config, ostrakon_error, ostrakon_status};
-pub(crate) use platform::Port;
+pub(crate) use platform::ElectorAdapter;
 pub use platform::{ostrakon_elector_platform, ostrakon_elector_run, ostrakon_elector_turn};
 
 /// Bytes of memory for an elector, aligned to `OSTRAKON_MOUNT_ALIGN`.
 pub const OSTRAKON_ELECTOR_BYTES: usize = 11584;
 
 const _: () = assert!(
-    OSTRAKON_ELECTOR_BYTES - size_of::<Inside<ostrakon_elector>>() < 512,
+    OSTRAKON_ELECTOR_BYTES - size_of::<Guarded<ostrakon_elector>>() < 512,
     "the header promises enough, and wastes next to nothing"
 );
 
@@ -67,7 +67,7 @@ pub(crate) unsafe fn enter(
 pub unsafe extern "C" fn ostrakon_elector_config_default(config: *mut ostrakon_config) -> ostrakon_error {
     let defaults = const { ostrakon_config::with_times_of(&Config::elector(ANY_RID, NO_PARAM)) };
     // SAFETY: the caller guarantees the pointers.
-    unsafe { put(config, defaults) }
+    unsafe { write_out(config, defaults) }
         .err()
         .unwrap_or(ostrakon_error::None)
 }
@@ -101,7 +101,7 @@ pub unsafe extern "C" fn ostrakon_elector_start(
             Elector::new_in(place, Instant(now_us), config, seed);
             Ok(())
         })?;
-        put(elector, memory.cast())
+        write_out(elector, memory.cast())
     };
     start().err().unwrap_or(ostrakon_error::None)
 }
@@ -123,7 +123,11 @@ pub unsafe extern "C" fn ostrakon_elector_handle_disk(
     // SAFETY: the caller guarantees the pointers.
     unsafe {
         enter(elector, |elector| {
-            elector.handle_disk(Instant(now_us), IoId(id), disk_answer(outcome, bytes, length)?);
+            elector.handle_disk(
+                Instant(now_us),
+                IoId(id),
+                disk_completion(outcome, bytes, length)?,
+            );
             Ok(())
         })
     }
@@ -236,12 +240,12 @@ pub unsafe extern "C" fn ostrakon_elector_read_status(
             let found = ostrakon_status {
                 leadership: elector.leadership(now).into(),
                 writes_until_us: elector.writes_until(now).map_or(0, |(_, until)| until.0),
-                follows: or_none(elector.follows()),
+                follows: ballot_or_zero(elector.follows()),
                 volume: elector.super_view().map(Into::into).unwrap_or_default(),
                 clients_mounted: 0,
                 ended: elector.has_ended().into(),
             };
-            put(status, found)
+            write_out(status, found)
         })
     }
 }

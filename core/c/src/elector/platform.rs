@@ -11,9 +11,9 @@ use ostrakon_core::{
     Unmounted,
 };
 
-use crate::convert::{Outcome, put, read_functions};
+use crate::convert::{Outcome, read_callbacks, write_out};
 use crate::guard::enter_body;
-use crate::input::fence_answer;
+use crate::input::immediate_fence_outcome;
 use crate::leadership::read_remains;
 use crate::{
     ostrakon_detail, ostrakon_disk_request, ostrakon_elector, ostrakon_error, ostrakon_event,
@@ -70,7 +70,7 @@ impl ostrakon_elector_platform {
         // SAFETY: the caller guarantees the pointers.
         unsafe {
             enter_body(elector, |body| {
-                let ended = body.elector.turn(&mut Port {
+                let ended = body.elector.turn(&mut ElectorAdapter {
                     platform: self,
                     transfer_bytes: body.transfer_bytes,
                 });
@@ -83,12 +83,12 @@ impl ostrakon_elector_platform {
 
 /// Adapts an `ostrakon_elector_platform` to core. Calling the callbacks is sound because the C caller
 /// guarantees that structure's contract.
-pub(crate) struct Port<'a> {
+pub(crate) struct ElectorAdapter<'a> {
     pub(crate) platform: &'a ostrakon_elector_platform,
     pub(crate) transfer_bytes: usize,
 }
 
-impl ElectorPlatform for Port<'_> {
+impl ElectorPlatform for ElectorAdapter<'_> {
     fn now(&self) -> Instant {
         // SAFETY: see `ElectorAdapter`.
         Instant(unsafe { (self.platform.now)(self.platform.context) })
@@ -117,7 +117,7 @@ impl ElectorPlatform for Port<'_> {
 
     fn fence(&mut self, request: &FenceRequest) -> Option<FenceOutcome> {
         // SAFETY: see `ElectorAdapter`.
-        fence_answer(unsafe { (self.platform.fence)(self.platform.context, &request.into()) })
+        immediate_fence_outcome(unsafe { (self.platform.fence)(self.platform.context, &request.into()) })
     }
 
     fn disk_buffer(&mut self) -> Option<&mut [u8]> {
@@ -147,12 +147,12 @@ pub unsafe extern "C" fn ostrakon_elector_run(
 ) -> ostrakon_error {
     // SAFETY: the caller guarantees the pointers. The elector is not borrowed during `wait`.
     let run = || unsafe {
-        let platform = read_functions(platform, &REQUIRED)?;
+        let platform = read_callbacks(platform, &REQUIRED)?;
         let wait = platform.wait.ok_or(ostrakon_error::PlatformFunction)?;
         let mut deadline = 0;
         loop {
             match platform.turn(elector, &mut deadline)? {
-                Some(ended) if !how.is_null() => return put(how, ended.into()),
+                Some(ended) if !how.is_null() => return write_out(how, ended.into()),
                 Some(_) => return Ok(()),
                 None => wait(platform.context, elector, deadline),
             }
@@ -174,9 +174,9 @@ pub unsafe extern "C" fn ostrakon_elector_turn(
     // SAFETY: the caller guarantees the pointers.
     let turn = || unsafe {
         let mut deadline = 0;
-        put(deadline_us, deadline)?;
-        let ended = read_functions(platform, &REQUIRED)?.turn(elector, &mut deadline)?;
-        put(deadline_us, deadline)?;
+        write_out(deadline_us, deadline)?;
+        let ended = read_callbacks(platform, &REQUIRED)?.turn(elector, &mut deadline)?;
+        write_out(deadline_us, deadline)?;
         ended.map_or(Ok(()), |_| Err(ostrakon_error::Nothing))
     };
     turn().err().unwrap_or(ostrakon_error::None)

@@ -10,12 +10,12 @@ use ostrakon_core::{
     Leadership, PeerSignal, Remains,
 };
 
-use super::error::{Code, KitOutcome};
+use super::error::{ErrorCode, KitOutcome};
 use super::{ostrakon_link, ostrakon_link_state};
-use crate::convert::{Outcome, buffer, read_functions};
-use crate::input::{disk_outcome, fence_answer};
+use crate::convert::{Outcome, buffer, read_callbacks};
+use crate::input::{disk_outcome, immediate_fence_outcome};
 use crate::leadership::read_remains;
-use crate::status::or_none;
+use crate::status::ballot_or_zero;
 use crate::{
     OSTRAKON_BLOCK_BYTES, OSTRAKON_FENCE_PARAM_BYTES, ostrakon_ballot, ostrakon_event,
     ostrakon_fence_request, ostrakon_leadership,
@@ -119,7 +119,7 @@ impl ostrakon_board {
     /// `board` is null or valid, except that its callbacks may be null.
     pub(super) unsafe fn read(board: *const Self) -> Outcome<Self> {
         // SAFETY: the caller guarantees the pointer.
-        let board = unsafe { read_functions(board, &REQUIRED) }?;
+        let board = unsafe { read_callbacks(board, &REQUIRED) }?;
         (board.reserved == 0)
             .then_some(board)
             .ok_or(crate::ostrakon_error::UnknownValue)
@@ -235,7 +235,7 @@ impl Board for BoardCalls {
 
     fn fence(&mut self, now: Instant, request: &FenceRequest) -> Option<FenceOutcome> {
         // SAFETY: see `BoardCalls`.
-        fence_answer(unsafe { (self.board.fence)(self.board.context, now.0, &request.into()) })
+        immediate_fence_outcome(unsafe { (self.board.fence)(self.board.context, now.0, &request.into()) })
     }
 
     fn follow(&mut self, now: Instant, leadership: Leadership) -> Option<Remains> {
@@ -268,14 +268,14 @@ impl Board for BoardCalls {
     fn warn(&mut self, error: Error) {
         if let Some(warn) = self.board.warn {
             // SAFETY: see `BoardCalls`.
-            unsafe { warn(self.board.context, Code::from(error).0) }
+            unsafe { warn(self.board.context, ErrorCode::from(error).0) }
         }
     }
 
     fn hear(&mut self, leader: Option<Ballot>) {
         if let Some(hear) = self.board.hear {
             // SAFETY: see `BoardCalls`.
-            unsafe { hear(self.board.context, or_none(leader)) }
+            unsafe { hear(self.board.context, ballot_or_zero(leader)) }
         }
     }
 

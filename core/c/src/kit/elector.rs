@@ -8,8 +8,8 @@ use ostrakon_core::{Ballot, FenceOutcome, Instant};
 
 use super::board::{BoardCalls, BoardKit};
 use super::error::{KitOutcome, code};
-use super::{Controller, OSTRAKON_KIT_BASE_BYTES, Polled, adjust, completed, enter, init};
-use crate::convert::{Outcome, put};
+use super::{Controller, OSTRAKON_KIT_BASE_BYTES, PollResult, apply_config, enter, init, with_kit_defaults};
+use crate::convert::{Outcome, write_out};
 use crate::elector::ElectorBody;
 use crate::guard::{self, enter_body};
 use crate::{
@@ -36,14 +36,14 @@ impl<C: Clock> Controller for ElectorKit<C> {
     }
 
     unsafe fn start(&mut self, config: &ostrakon_config) -> KitOutcome {
-        let wanted = completed(config, &self.kit.board().board).read_elector()?;
+        let wanted = with_kit_defaults(config, &self.kit.board().board).read_elector()?;
         let build = |body: *mut ElectorBody| -> KitOutcome {
             // SAFETY: `guard::start` passes valid memory for a body. Both of its fields are written.
             unsafe {
                 (&raw mut (*body).transfer_bytes).write(OSTRAKON_BLOCK_BYTES);
                 self.kit
                     .start_elector(&mut *(&raw mut (*body).elector).cast(), |config| {
-                        adjust(config, wanted);
+                        apply_config(config, wanted);
                         (*body).transfer_bytes *= config.transfer_blocks as usize;
                     })?;
             }
@@ -56,7 +56,7 @@ impl<C: Clock> Controller for ElectorKit<C> {
         }
     }
 
-    fn poll(&mut self) -> Outcome<Polled> {
+    fn poll(&mut self) -> Outcome<PollResult> {
         // SAFETY: the kit owns this memory.
         unsafe { enter_body(self.elector, |body| self.kit.poll_elector(&mut body.elector)) }
     }
@@ -120,7 +120,7 @@ pub unsafe extern "C" fn ostrakon_kit_elector(
     code(unsafe {
         enter(kit, |body| {
             let found = body.controller.elector().ok_or(ostrakon_kit_error::WrongKind)?;
-            Ok(put(elector, found)?)
+            Ok(write_out(elector, found)?)
         })
     })
 }

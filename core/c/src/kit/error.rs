@@ -90,15 +90,15 @@ impl ostrakon_kit_error {
 
 /// An `ostrakon_error`, `ostrakon_kit_error` or `ostrakon_kv_error`.
 #[derive(Clone, Copy)]
-pub(super) struct Code(pub(super) i32);
+pub(super) struct ErrorCode(pub(super) i32);
 
-pub(super) type KitOutcome<T = ()> = Result<T, Code>;
+pub(super) type KitOutcome<T = ()> = Result<T, ErrorCode>;
 
 pub(super) fn code(outcome: KitOutcome) -> i32 {
     outcome.err().unwrap_or(ostrakon_error::None.into()).0
 }
 
-impl From<ostrakon_error> for Code {
+impl From<ostrakon_error> for ErrorCode {
     fn from(error: ostrakon_error) -> Self {
         match error {
             // The messages of these four would mislead a kit user.
@@ -111,13 +111,13 @@ impl From<ostrakon_error> for Code {
     }
 }
 
-impl From<ostrakon_kit_error> for Code {
+impl From<ostrakon_kit_error> for ErrorCode {
     fn from(error: ostrakon_kit_error) -> Self {
         Self(error as i32)
     }
 }
 
-impl From<Error> for Code {
+impl From<Error> for ErrorCode {
     fn from(error: Error) -> Self {
         use ostrakon_kit_error as Kit;
         Self::from(match error {

@@ -8,7 +8,7 @@ use ::ostrakon_kit::LinkState;
 use ::ostrakon_kit::link::Counters;
 use ::ostrakon_kit::link::embedded_io::{ErrorKind, ErrorType, Read, ReadReady, Write, WriteReady};
 
-use crate::convert::{Outcome, read_functions};
+use crate::convert::{Outcome, read_callbacks};
 
 /// The serial port to the other controller. The kit copies this structure. No callback may call into the kit.
 #[repr(C)]
@@ -88,7 +88,7 @@ impl ostrakon_link {
     /// `link` is null or valid, except that its callbacks may be null.
     pub(super) unsafe fn read(link: *const Self) -> Outcome<Self> {
         // SAFETY: the caller guarantees the pointer.
-        let link = unsafe { read_functions(link, &[offset_of!(Self, read), offset_of!(Self, write)]) }?;
+        let link = unsafe { read_callbacks(link, &[offset_of!(Self, read), offset_of!(Self, write)]) }?;
         (link.reserved == 0)
             .then_some(link)
             .ok_or(crate::ostrakon_error::UnknownValue)
@@ -100,7 +100,7 @@ impl ostrakon_link {
 pub(super) struct PortCalls(pub(super) ostrakon_link);
 
 /// Converts a callback's result to a byte count. A negative value or one above `length` is an error.
-fn moved(result: i32, length: usize) -> Result<usize, ErrorKind> {
+fn byte_count(result: i32, length: usize) -> Result<usize, ErrorKind> {
     let count = usize::try_from(result).ok().filter(|&count| count <= length);
     count.ok_or(ErrorKind::Other)
 }
@@ -125,7 +125,7 @@ impl Read for PortCalls {
     fn read(&mut self, bytes: &mut [u8]) -> Result<usize, ErrorKind> {
         // SAFETY: see `PortCalls`.
         let result = unsafe { (self.0.read)(self.0.context, bytes.as_mut_ptr(), bytes.len()) };
-        moved(result, bytes.len())
+        byte_count(result, bytes.len())
     }
 }
 
@@ -133,12 +133,12 @@ impl Write for PortCalls {
     fn write(&mut self, bytes: &[u8]) -> Result<usize, ErrorKind> {
         // SAFETY: see `PortCalls`.
         let result = unsafe { (self.0.write)(self.0.context, bytes.as_ptr(), bytes.len()) };
-        moved(result, bytes.len())
+        byte_count(result, bytes.len())
     }
 
     fn flush(&mut self) -> Result<(), ErrorKind> {
         // SAFETY: see `PortCalls`.
         let result = self.0.flush.map_or(0, |flush| unsafe { flush(self.0.context) });
-        moved(result, usize::MAX).map(drop)
+        byte_count(result, usize::MAX).map(drop)
     }
 }

@@ -19,15 +19,15 @@ use core::ops::ControlFlow;
 use ::ostrakon_kit::TickRate;
 use ostrakon_core::{Ballot, Config, Duration, FenceOutcome, Instant, Unmounted};
 
-use crate::convert::{Outcome, check_pointer, put};
-use crate::detection::read_signal;
-use crate::guard::{self, Inside, Opaque, enter_body};
+use crate::convert::{Outcome, check_pointer, write_out};
+use crate::guard::{self, Guarded, Opaque, enter_body};
 use crate::input::fence_outcome;
+use crate::peer_signal::read_signal;
 use crate::{OSTRAKON_MOUNT_ALIGN, ostrakon_ballot, ostrakon_config, ostrakon_detail, ostrakon_error};
 pub use board::ostrakon_board;
 pub use elector::*;
 pub use error::ostrakon_kit_error;
-use error::{Code, KitOutcome, code};
+use error::{ErrorCode, KitOutcome, code};
 #[cfg(feature = "store")]
 pub use kv::*;
 pub use link::{ostrakon_link, ostrakon_link_counters, ostrakon_link_state};
@@ -48,12 +48,12 @@ impl Opaque for ostrakon_kit {
     const BASE_BYTES: usize = OSTRAKON_KIT_BASE_BYTES;
 
     fn has_ended(body: &KitBody) -> bool {
-        !matches!(body.stage, Stage::Running)
+        !matches!(body.state, RunState::Running)
     }
 }
 
 /// The result of a turn: the run's final result, or the maximum time to sleep.
-type Polled = ControlFlow<Result<Unmounted, ::ostrakon_kit::Error>, Duration>;
+type PollResult = ControlFlow<Result<Unmounted, ::ostrakon_kit::Error>, Duration>;
 
 /// The operations that differ between elector, mount and key-value kits.
 trait Controller {
@@ -64,7 +64,7 @@ trait Controller {
     /// # Safety
     /// `service` of `config` is null or valid.
     unsafe fn start(&mut self, config: &ostrakon_config) -> KitOutcome;
-    fn poll(&mut self) -> Outcome<Polled>;
+    fn poll(&mut self) -> Outcome<PollResult>;
     fn handle_fence(&mut self, victim: Ballot, outcome: FenceOutcome) -> Outcome;
     fn unmount(&mut self) -> Outcome;
     fn elector(&self) -> Option<*mut crate::ostrakon_elector> {
@@ -86,14 +86,14 @@ trait Controller {
 }
 
 #[derive(Clone, Copy)]
-enum Stage {
+enum RunState {
     NotStarted,
     Running,
     Ended(KitOutcome<Unmounted>),
 }
 
 pub(crate) struct KitBody {
-    stage: Stage,
+    state: RunState,
     /// Stored after this body, in the same caller-provided memory.
     controller: &'static mut dyn Controller,
     context: *mut c_void,
@@ -103,14 +103,14 @@ pub(crate) struct KitBody {
 impl KitBody {
     /// Runs one turn. Once the run has ended, every call returns the same result.
     fn turn(&mut self) -> KitOutcome<ControlFlow<Unmounted, Duration>> {
-        let outcome = match self.stage {
-            Stage::NotStarted => Err(ostrakon_kit_error::NotStarted.into()),
-            Stage::Ended(outcome) => outcome,
-            Stage::Running => match self.controller.poll()? {
+        let outcome = match self.state {
+            RunState::NotStarted => Err(ostrakon_kit_error::NotStarted.into()),
+            RunState::Ended(outcome) => outcome,
+            RunState::Running => match self.controller.poll()? {
                 ControlFlow::Continue(sleep) => return Ok(ControlFlow::Continue(sleep)),
                 ControlFlow::Break(outcome) => {
-                    let outcome = outcome.map_err(Code::from);
-                    self.stage = Stage::Ended(outcome);
+                    let outcome = outcome.map_err(ErrorCode::from);
+                    self.state = RunState::Ended(outcome);
                     outcome
                 }
             },
@@ -120,7 +120,7 @@ impl KitBody {
 }
 
 /// Where the controller begins in a kit's memory.
-const CONTROLLER_OFFSET: usize = size_of::<Inside<ostrakon_kit>>();
+const CONTROLLER_OFFSET: usize = size_of::<Guarded<ostrakon_kit>>();
 
 /// Constructs a kit that needs `needed` bytes in total. `make` receives the address at offset `END`,
 /// where the elector or mount is stored.
@@ -154,7 +154,7 @@ unsafe fn init<const END: usize, C: Controller + 'static>(
             // Clear the magic, so that an elector or mount from before a warm restart is not seen as live.
             rest.cast::<u64>().write_volatile(0);
             body.write(KitBody {
-                stage: Stage::NotStarted,
+                state: RunState::NotStarted,
                 controller: &mut *controller,
                 context: board.context,
                 sleep: board.sleep,
@@ -165,7 +165,7 @@ unsafe fn init<const END: usize, C: Controller + 'static>(
     // SAFETY: the caller guarantees the pointers, and `build` writes the whole body.
     unsafe {
         guard::start(memory.cast::<ostrakon_kit>(), bytes, 0, build)?;
-        Ok(put(kit, memory.cast())?)
+        Ok(write_out(kit, memory.cast())?)
     }
 }
 
@@ -178,7 +178,7 @@ unsafe fn enter<R>(kit: *mut ostrakon_kit, act: impl FnOnce(&mut KitBody) -> Kit
 
 /// Fills in placeholders for the fields that the kit chooses, so that validation passes. The fence
 /// parameter defaults to the board's. The kit rejects any other later.
-fn completed(config: &ostrakon_config, board: &ostrakon_board) -> ostrakon_config {
+fn with_kit_defaults(config: &ostrakon_config, board: &ostrakon_board) -> ostrakon_config {
     let has_param = config.fence_param != [0; _];
     ostrakon_config {
         rid: 1,
@@ -194,7 +194,7 @@ fn completed(config: &ostrakon_config, board: &ostrakon_board) -> ostrakon_confi
 }
 
 /// Overwrites `config` with `wanted`, but keeps the rid and transfer size that the kit chose.
-fn adjust(config: &mut Config, wanted: Config) {
+fn apply_config(config: &mut Config, wanted: Config) {
     *config = Config {
         rid: config.rid,
         transfer_blocks: config.transfer_blocks,
@@ -220,7 +220,7 @@ pub unsafe extern "C" fn ostrakon_kit_start(kit: *mut ostrakon_kit, config: *con
                 return Err(ostrakon_error::AlreadyStarted.into());
             }
             body.controller.start(config)?;
-            body.stage = Stage::Running;
+            body.state = RunState::Running;
             Ok(())
         })
     })
@@ -228,12 +228,12 @@ pub unsafe extern "C" fn ostrakon_kit_start(kit: *mut ostrakon_kit, config: *con
 
 /// # Safety
 /// `how` is null or valid.
-unsafe fn put_end(how: *mut ostrakon_detail, ended: Unmounted) -> KitOutcome {
+unsafe fn write_end_reason(how: *mut ostrakon_detail, ended: Unmounted) -> KitOutcome {
     if how.is_null() {
         return Ok(());
     }
     // SAFETY: the caller guarantees the pointer.
-    Ok(unsafe { put(how, ended.into()) }?)
+    Ok(unsafe { write_out(how, ended.into()) }?)
 }
 
 /// Runs one event loop iteration, for firmware with its own loop or task. It never sleeps, but may block
@@ -253,10 +253,12 @@ pub unsafe extern "C" fn ostrakon_kit_turn(
 ) -> i32 {
     // SAFETY: the caller guarantees the pointers.
     let turn = || unsafe {
-        put(sleep_us, 0)?;
+        write_out(sleep_us, 0)?;
         match enter(kit, KitBody::turn)? {
-            ControlFlow::Continue(sleep) => Ok(put(sleep_us, sleep.0)?),
-            ControlFlow::Break(ended) => put_end(how, ended).and(Err(ostrakon_error::Nothing.into())),
+            ControlFlow::Continue(sleep) => Ok(write_out(sleep_us, sleep.0)?),
+            ControlFlow::Break(ended) => {
+                write_end_reason(how, ended).and(Err(ostrakon_error::Nothing.into()))
+            }
         }
     };
     code(turn())
@@ -273,7 +275,7 @@ pub unsafe extern "C" fn ostrakon_kit_run(kit: *mut ostrakon_kit, how: *mut ostr
     let run = || unsafe {
         loop {
             match enter(kit, |body| Ok((body.turn()?, body.sleep, body.context)))? {
-                (ControlFlow::Break(ended), ..) => return put_end(how, ended),
+                (ControlFlow::Break(ended), ..) => return write_end_reason(how, ended),
                 (ControlFlow::Continue(time), Some(sleep), context) => sleep(context, time.0),
                 (ControlFlow::Continue(_), None, _) => {}
             }
@@ -315,7 +317,7 @@ pub unsafe extern "C" fn ostrakon_kit_unmount(kit: *mut ostrakon_kit) -> i32 {
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ostrakon_kit_now(kit: *mut ostrakon_kit, now_us: *mut u64) -> i32 {
     // SAFETY: the caller guarantees the pointers.
-    code(unsafe { enter(kit, |body| Ok(put(now_us, body.controller.now().0)?)) })
+    code(unsafe { enter(kit, |body| Ok(write_out(now_us, body.controller.now().0)?)) })
 }
 
 /// Sets the `ostrakon_peer_signal` for the next turns, and for later starts. Call it between turns or

@@ -10,10 +10,10 @@ use ostrakon_core::{Ballot, FenceOutcome, Instant};
 use super::board::{BoardCalls, BoardKit};
 use super::error::{KitOutcome, code};
 use super::link::PortCalls;
-use super::{Controller, OSTRAKON_KIT_BASE_BYTES, Polled, adjust, completed, enter, init};
-use crate::convert::{Outcome, put};
+use super::{Controller, OSTRAKON_KIT_BASE_BYTES, PollResult, apply_config, enter, init, with_kit_defaults};
+use crate::convert::{Outcome, write_out};
 use crate::guard::{self, enter_body};
-use crate::service::Callbacks;
+use crate::service::ServiceCallbacks;
 use crate::{
     OSTRAKON_MOUNT_ALIGN, OSTRAKON_MOUNT_BASE_BYTES, OSTRAKON_MOUNT_CLIENT_BYTES, memory, ostrakon_board,
     ostrakon_config, ostrakon_error, ostrakon_kit, ostrakon_kit_error, ostrakon_link, ostrakon_link_counters,
@@ -45,19 +45,21 @@ impl<C: Clock> Controller for MountKit<C> {
     }
 
     unsafe fn start(&mut self, config: &ostrakon_config) -> KitOutcome {
-        let wanted = completed(config, &self.kit.board().board).read()?;
+        let wanted = with_kit_defaults(config, &self.kit.board().board).read()?;
         // SAFETY: the kit owns the memory, and the caller guarantees the service.
         unsafe {
-            let service = Callbacks::read(config.service)?;
+            let service = ServiceCallbacks::read(config.service)?;
             guard::discard(self.mount)?;
             memory::start(self.mount, self.bytes, self.clients, || {
-                let (config, seed, ()) = self.kit.prepare_mount(None, |config| adjust(config, wanted))?;
+                let (config, seed, ()) = self
+                    .kit
+                    .prepare_mount(None, |config| apply_config(config, wanted))?;
                 Ok((self.kit.now(), config, seed, service))
             })
         }
     }
 
-    fn poll(&mut self) -> Outcome<Polled> {
+    fn poll(&mut self) -> Outcome<PollResult> {
         // SAFETY: the kit owns this memory.
         unsafe {
             enter_body(self.mount, |body| {
@@ -115,7 +117,7 @@ pub unsafe extern "C" fn ostrakon_kit_init_mount(
             let buffers = memory.byte_add(BUFFERS_OFFSET).cast::<LinkMemory>();
             buffers.write(LinkMemory::EMPTY);
             let network = Link::new(PortCalls(link), link.bits_per_second, &mut *buffers)?;
-            Ok(before_the_buffers(MountKit {
+            Ok(assert_no_overlap(MountKit {
                 mount: rest.cast(),
                 bytes: needed - MOUNT_OFFSET,
                 clients,
@@ -127,7 +129,7 @@ pub unsafe extern "C" fn ostrakon_kit_init_mount(
 }
 
 /// Asserts at compile time that the controller and the link's buffers do not overlap.
-const fn before_the_buffers<T>(controller: T) -> T {
+const fn assert_no_overlap<T>(controller: T) -> T {
     const {
         assert!(super::CONTROLLER_OFFSET + size_of::<T>() <= BUFFERS_OFFSET);
         assert!(align_of::<LinkMemory>() <= OSTRAKON_MOUNT_ALIGN);
@@ -146,7 +148,7 @@ pub unsafe extern "C" fn ostrakon_kit_mount(kit: *mut ostrakon_kit, mount: *mut 
     code(unsafe {
         enter(kit, |body| {
             let found = body.controller.mount().ok_or(ostrakon_kit_error::WrongKind)?;
-            Ok(put(mount, found)?)
+            Ok(write_out(mount, found)?)
         })
     })
 }
@@ -167,7 +169,7 @@ pub unsafe extern "C" fn ostrakon_kit_link_counters(
                 .controller
                 .link_counters()
                 .ok_or(ostrakon_kit_error::WrongKind)?;
-            Ok(put(counters, found)?)
+            Ok(write_out(counters, found)?)
         })
     })
 }

@@ -3,20 +3,20 @@
 //!
 //! A *lane* is a slot for one outstanding request. A response arrives as a sequence of *pieces*.
 
-mod answer;
 mod request;
+mod response;
 
 use core::ffi::c_void;
 use core::mem::offset_of;
 
 use ostrakon_core::store::{Application, Client, Failure, Lane, LeaseId, Piece, WithStreams};
 
-use crate::convert::{Outcome, bytes, put, read_functions};
+use crate::convert::{Outcome, bytes, read_callbacks, write_out};
 use crate::memory::enter;
-use crate::service::Callbacks;
+use crate::service::ServiceCallbacks;
 use crate::{ostrakon_error, ostrakon_mount};
-pub use answer::*;
 pub use request::*;
+pub use response::*;
 
 /// Maximum number of outstanding store requests per mount. Each occupies a lane (request slot), numbered
 /// from 0.
@@ -39,14 +39,14 @@ pub struct ostrakon_store_user {
     pub has_room: unsafe extern "C" fn(context: *mut c_void, conn: u32) -> u32,
 }
 
-const NEEDED: [usize; 3] = [
+const REQUIRED: [usize; 3] = [
     offset_of!(ostrakon_store_user, piece),
     offset_of!(ostrakon_store_user, ended),
     offset_of!(ostrakon_store_user, has_room),
 ];
 
 /// The mount's service, combined with the store client.
-pub(crate) type Ends = WithStreams<Callbacks, (), Client<Requests, OSTRAKON_STORE_LANES>>;
+pub(crate) type MountService = WithStreams<ServiceCallbacks, (), Client<Requests, OSTRAKON_STORE_LANES>>;
 
 /// The application's callbacks, and each lane's encoded request in the application's memory.
 pub(crate) struct Requests {
@@ -55,7 +55,7 @@ pub(crate) struct Requests {
 }
 
 /// Adds a store client to `service`. It has no callbacks until `ostrakon_store_attach`.
-pub(crate) const fn ends(service: Callbacks) -> Ends {
+pub(crate) const fn mount_service(service: ServiceCallbacks) -> MountService {
     let none: &[u8] = &[];
     WithStreams {
         service,
@@ -111,7 +111,7 @@ pub unsafe extern "C" fn ostrakon_store_attach(
     // SAFETY: the caller guarantees the pointers.
     unsafe {
         enter(mount, |mount| {
-            mount.service().caller.application.user = Some(read_functions(user, &NEEDED)?);
+            mount.service().caller.application.user = Some(read_callbacks(user, &REQUIRED)?);
             Ok(())
         })
     }
@@ -176,5 +176,5 @@ pub unsafe extern "C" fn ostrakon_store_mount_lease(
     lease: *mut u64,
 ) -> ostrakon_error {
     // SAFETY: the caller guarantees the pointers.
-    unsafe { enter(mount, |mount| put(lease, LeaseId::of_mount(mount.rid()).0)) }
+    unsafe { enter(mount, |mount| write_out(lease, LeaseId::of_mount(mount.rid()).0)) }
 }

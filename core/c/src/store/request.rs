@@ -5,7 +5,7 @@ use ostrakon_core::store::{
     Compare, Control, Detail, Field, Keys, LeaseId, Op, Range, Relation, Request, Watch,
 };
 
-use crate::convert::{Outcome, buffer, bytes, check_pointer, put};
+use crate::convert::{Outcome, buffer, bytes, check_pointer, write_out};
 use crate::ostrakon_error;
 
 /// Maximum number of compares in a transaction, and of operations in each of its two branches.
@@ -237,26 +237,26 @@ impl ostrakon_store_op {
 unsafe fn read_list<'a, 'r, C: 'a, T>(
     list: *const C,
     count: usize,
-    room: &'r mut [T; OSTRAKON_STORE_LIST_LENGTH],
+    storage: &'r mut [T; OSTRAKON_STORE_LIST_LENGTH],
     read: impl Fn(&'a C) -> Outcome<T>,
 ) -> Outcome<&'r [T]> {
-    let room = room.get_mut(..count).ok_or(ostrakon_error::UnknownValue)?;
-    for (index, place) in room.iter_mut().enumerate() {
+    let storage = storage.get_mut(..count).ok_or(ostrakon_error::UnknownValue)?;
+    for (index, element) in storage.iter_mut().enumerate() {
         check_pointer(list)?;
         // SAFETY: not null, aligned, and as long as the caller promises.
-        *place = read(unsafe { &*list.add(index) })?;
+        *element = read(unsafe { &*list.add(index) })?;
     }
-    Ok(room)
+    Ok(storage)
 }
 
 /// # Safety
 /// As for `ostrakon_store_encode_control`.
-unsafe fn encode(request: &Request<'_>, to: *mut u8, room: usize, length: *mut usize) -> Outcome {
+unsafe fn encode(request: &Request<'_>, to: *mut u8, capacity: usize, length: *mut usize) -> Outcome {
     check_pointer(length)?;
     // SAFETY: the caller guarantees the pointers.
-    let encoded = request.encode(unsafe { buffer(to, room, room) }?);
+    let encoded = request.encode(unsafe { buffer(to, capacity, capacity) }?);
     // SAFETY: the caller guarantees the pointers.
-    unsafe { put(length, encoded.unwrap_or_else(|needed| needed)) }?;
+    unsafe { write_out(length, encoded.unwrap_or_else(|needed| needed)) }?;
     encoded.map(drop).map_err(|_| ostrakon_error::BufferTooSmall)
 }
 

@@ -32,7 +32,7 @@ static INCOMING: Wire = Pipe::new();
 static OUTGOING: Wire = Pipe::new();
 static INPUTS: Channel<CriticalSectionRawMutex, Input, 4> = Channel::new();
 static IS_FENCED: AtomicBool = AtomicBool::new(false);
-static HAS_ORDER: Signal<CriticalSectionRawMutex, ()> = Signal::new();
+static HAS_COMMAND: Signal<CriticalSectionRawMutex, ()> = Signal::new();
 
 fn name() -> char {
     match std::env::args().nth(1).as_deref() {
@@ -93,7 +93,7 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
 }
 
 pub(crate) async fn sleep(time: Duration) {
-    select(Timer::after_micros(time.0), HAS_ORDER.wait()).await;
+    select(Timer::after_micros(time.0), HAS_COMMAND.wait()).await;
 }
 
 pub(crate) struct SharedDisk(File);
@@ -193,7 +193,7 @@ fn read_console() {
             ["reset"] => block_on(INPUTS.send(Input::FactoryReset)),
             ["y"] => {
                 IS_FENCED.store(true, Ordering::SeqCst);
-                HAS_ORDER.signal(());
+                HAS_COMMAND.signal(());
             }
             _ => println!("expected `set KEY VALUE` or `reset`"),
         }

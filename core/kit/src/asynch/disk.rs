@@ -7,8 +7,8 @@ use core::convert::Infallible;
 
 use ostrakon_core::{DiskError, DiskOutcome, DiskRequest, Duration, Instant, IoId};
 
-use super::{Shared, until};
-use crate::sectors::{self, Action, Failures, Pending, sector_shift};
+use super::{RunState, poll_until};
+use crate::sectors::{self, DiskOp, FailureTracker, PendingRequest, sector_shift};
 use crate::{Clock, Disk, Error};
 
 /// An async driver for the shared disk.
@@ -49,24 +49,24 @@ pub trait AsyncDriver {
 }
 
 #[derive(Clone, Copy)]
-enum Step {
+enum RequestState {
     Idle,
-    Queued(Pending),
+    Queued(PendingRequest),
     /// The driver owns the buffer.
-    Runs(Pending),
+    InFlight(PendingRequest),
     /// The driver still owns the buffer, but core no longer waits: the request timed out, or predates a
     /// restart.
-    Hangs(Pending),
-    Ended(Pending, Result<usize, DiskError>),
+    Abandoned(PendingRequest),
+    Completed(PendingRequest, Result<usize, DiskError>),
 }
 
 /// A [`Disk`] backed by an [`AsyncDriver`]. It executes one request at a time, and works only inside the
 /// kit's async run loops.
 pub struct AsyncDisk<'a, D> {
-    step: Step,
-    failures: Failures,
+    state: RequestState,
+    failures: FailureTracker,
     /// A write that had to be durable has not been flushed, and may still be in the device's cache.
-    owes_flush: bool,
+    needs_flush: bool,
     transfer_blocks: u32,
     buffer: Option<&'a mut [u8]>,
     /// `None` during a run, and after a run that was dropped.
@@ -83,9 +83,9 @@ impl<'a, D: AsyncDriver> AsyncDisk<'a, D> {
     pub fn new(driver: D, buffer: &'a mut [u8]) -> Result<Self, Error> {
         sectors::check(driver.sector_bytes(), driver.sectors(), buffer)?;
         Ok(Self {
-            step: Step::Idle,
-            failures: Failures::new(Duration(u64::MAX)),
-            owes_flush: false,
+            state: RequestState::Idle,
+            failures: FailureTracker::new(Duration(u64::MAX)),
+            needs_flush: false,
             transfer_blocks: sectors::transfer_blocks(buffer),
             buffer: Some(buffer),
             driver: Some(driver),
@@ -99,24 +99,24 @@ impl<'a, D: AsyncDriver> AsyncDisk<'a, D> {
 
     /// Drops a request that has not reached the driver.
     pub(super) const fn cancel(&mut self) {
-        if let Step::Queued(_) = self.step {
-            self.step = Step::Idle;
+        if let RequestState::Queued(_) = self.state {
+            self.state = RequestState::Idle;
         }
     }
 
-    fn begin(&mut self) -> Option<(Pending, &'a mut [u8], bool)> {
-        let Step::Queued(request) = self.step else {
+    fn begin(&mut self) -> Option<(PendingRequest, &'a mut [u8], bool)> {
+        let RequestState::Queued(request) = self.state else {
             return None;
         };
-        self.step = Step::Runs(request);
-        Some((request, self.buffer.take()?, self.owes_flush))
+        self.state = RequestState::InFlight(request);
+        Some((request, self.buffer.take()?, self.needs_flush))
     }
 
-    fn end(&mut self, moved: Result<usize, DiskError>, buffer: &'a mut [u8], owes_flush: bool) {
-        (self.buffer, self.owes_flush) = (Some(buffer), owes_flush);
-        self.step = match self.step {
-            Step::Runs(request) => Step::Ended(request, moved),
-            _ => Step::Idle,
+    fn end(&mut self, transferred: Result<usize, DiskError>, buffer: &'a mut [u8], needs_flush: bool) {
+        (self.buffer, self.needs_flush) = (Some(buffer), needs_flush);
+        self.state = match self.state {
+            RequestState::InFlight(request) => RequestState::Completed(request, transferred),
+            _ => RequestState::Idle,
         };
     }
 }
@@ -132,99 +132,106 @@ impl<D: AsyncDriver> Disk for AsyncDisk<'_, D> {
     }
 
     fn restart(&mut self, write_time_max: Duration) {
-        self.failures = Failures::new(write_time_max);
-        self.step = match self.step {
+        self.failures = FailureTracker::new(write_time_max);
+        self.state = match self.state {
             // Discard its completion, but keep tracking it: if it never completes, the disk is lost.
-            Step::Runs(request) | Step::Hangs(request) => Step::Hangs(request),
-            _ => Step::Idle,
+            RequestState::InFlight(request) | RequestState::Abandoned(request) => {
+                RequestState::Abandoned(request)
+            }
+            _ => RequestState::Idle,
         };
     }
 
     fn buffer(&mut self) -> Option<&mut [u8]> {
         self.buffer
             .as_deref_mut()
-            .filter(|_| matches!(self.step, Step::Idle))
+            .filter(|_| matches!(self.state, RequestState::Idle))
     }
 
     fn submit(&mut self, now: Instant, request: DiskRequest) {
-        self.step = Step::Queued(Pending::new(now, request));
+        self.state = RequestState::Queued(PendingRequest::new(now, request));
     }
 
-    fn complete(&mut self, clock: &impl Clock, mut answer: impl FnMut(IoId, DiskOutcome<'_>)) {
-        let (request, moved, step) = match self.step {
-            Step::Ended(request, moved) => (request, moved, Step::Idle),
-            Step::Queued(request) if request.left(clock).is_err() => {
-                (request, Err(DiskError::TimedOut), Step::Idle)
+    fn complete(&mut self, clock: &impl Clock, mut on_complete: impl FnMut(IoId, DiskOutcome<'_>)) {
+        let (request, transferred, state) = match self.state {
+            RequestState::Completed(request, moved) => (request, moved, RequestState::Idle),
+            RequestState::Queued(request) if request.time_left(clock).is_err() => {
+                (request, Err(DiskError::TimedOut), RequestState::Idle)
             }
-            Step::Runs(request) if request.left(clock).is_err() => {
-                (request, Err(DiskError::TimedOut), Step::Hangs(request))
-            }
+            RequestState::InFlight(request) if request.time_left(clock).is_err() => (
+                request,
+                Err(DiskError::TimedOut),
+                RequestState::Abandoned(request),
+            ),
             _ => return,
         };
-        self.step = step;
+        self.state = state;
         let buffer = self.buffer.as_deref().unwrap_or_default();
-        answer(request.id, request.outcome(moved.map(|length| &buffer[..length])));
-        self.failures.note(clock, moved.err());
+        on_complete(
+            request.id,
+            request.outcome(transferred.map(|length| &buffer[..length])),
+        );
+        self.failures.record(clock, transferred.err());
     }
 
     fn next_deadline(&self) -> Option<Instant> {
-        match self.step {
-            Step::Idle => None,
-            Step::Queued(request) | Step::Runs(request) => Some(request.deadline),
-            Step::Hangs(request) => Some(request.deadline + self.failures.patience),
-            Step::Ended(..) => Some(Instant(0)),
+        match self.state {
+            RequestState::Idle => None,
+            RequestState::Queued(request) | RequestState::InFlight(request) => Some(request.deadline),
+            RequestState::Abandoned(request) => Some(request.deadline + self.failures.grace_period),
+            RequestState::Completed(..) => Some(Instant(0)),
         }
     }
 
     fn is_lost(&self, clock: &impl Clock) -> bool {
-        let hangs = matches!(self.step, Step::Hangs(request) if clock.now() >= request.deadline + self.failures.patience);
+        let hangs = matches!(self.state, RequestState::Abandoned(request) if clock.now() >= request.deadline + self.failures.grace_period);
         self.failures.is_lost || hangs
     }
 }
 
 /// Executes queued disk requests. Never returns.
 pub(super) async fn serve<C: Clock, D: AsyncDriver, B, N>(
-    shared: &Shared<'_, '_, C, D, B, N>,
+    shared: &RunState<'_, '_, C, D, B, N>,
     driver: &mut D,
 ) -> Infallible {
     loop {
-        let (request, buffer, mut owes_flush) = until(|| shared.with(|kit| kit.disk.begin())).await;
-        let left = || shared.with(|kit| request.left(&kit.clock));
-        let moved = carry_out(driver, &request, buffer, &mut owes_flush, left).await;
-        shared.with(|kit| kit.disk.end(moved, buffer, owes_flush));
-        shared.has_news.set(true);
+        let (request, buffer, mut needs_flush) = poll_until(|| shared.with(|kit| kit.disk.begin())).await;
+        let time_left = || shared.with(|kit| request.time_left(&kit.clock));
+        let transferred = execute(driver, &request, buffer, &mut needs_flush, time_left).await;
+        shared.with(|kit| kit.disk.end(transferred, buffer, needs_flush));
+        shared.has_input.set(true);
     }
 }
 
 /// Executes one request and returns the number of bytes transferred. A late success is a timeout.
-async fn carry_out(
+async fn execute(
     driver: &mut impl AsyncDriver,
-    request: &Pending,
+    request: &PendingRequest,
     buffer: &mut [u8],
-    owes_flush: &mut bool,
-    left: impl Fn() -> Result<Duration, DiskError>,
+    needs_flush: &mut bool,
+    time_left: impl Fn() -> Result<Duration, DiskError>,
 ) -> Result<usize, DiskError> {
     let shift = sector_shift(driver.sector_bytes());
-    let bytes = request.part(buffer, driver.sectors() >> shift)?;
+    let bytes = request.prepare_buffer(buffer, driver.sectors() >> shift)?;
     // Retry an outstanding flush first. The peer can already read the unflushed write, so a power failure
     // must not undo it.
-    if *owes_flush {
-        *owes_flush = driver.flush(left()?).await.is_err();
+    if *needs_flush {
+        *needs_flush = driver.flush(time_left()?).await.is_err();
     }
-    let (sector, limit) = (request.first << shift, left()?);
-    *owes_flush |= request.action == Action::WriteAndFlush;
+    let (sector, limit) = (request.first_block << shift, time_left()?);
+    *needs_flush |= request.action == DiskOp::WriteAndFlush;
     match request.action {
-        Action::Read => {
+        DiskOp::Read => {
             driver.read(sector, bytes, limit).await?;
             request.check_filled(bytes)?;
         }
-        Action::Write | Action::WriteAndFlush => driver.write(sector, bytes, limit).await?,
-        Action::Flush => {}
+        DiskOp::Write | DiskOp::WriteAndFlush => driver.write(sector, bytes, limit).await?,
+        DiskOp::Flush => {}
     }
-    if matches!(request.action, Action::WriteAndFlush | Action::Flush) {
-        driver.flush(left()?).await?;
-        *owes_flush = false;
+    if matches!(request.action, DiskOp::WriteAndFlush | DiskOp::Flush) {
+        driver.flush(time_left()?).await?;
+        *needs_flush = false;
     }
-    left()?;
+    time_left()?;
     Ok(bytes.len())
 }

@@ -29,17 +29,17 @@ type Outcome = Result<Unmounted, Error>;
 type AsyncKit<'a, C, D, B, N> = Kit<C, AsyncDisk<'a, D>, B, N>;
 
 /// State shared by the sub-futures of a run.
-struct Shared<'k, 'a, C, D, B, N> {
+struct RunState<'k, 'a, C, D, B, N> {
     kit: RefCell<&'k mut AsyncKit<'a, C, D, B, N>>,
     /// The disk or the port has input for the next turn.
-    has_news: Cell<bool>,
+    has_input: Cell<bool>,
 }
 
-impl<'k, 'a, C, D, B, N> Shared<'k, 'a, C, D, B, N> {
+impl<'k, 'a, C, D, B, N> RunState<'k, 'a, C, D, B, N> {
     const fn new(kit: &'k mut AsyncKit<'a, C, D, B, N>) -> Self {
         Self {
             kit: RefCell::new(kit),
-            has_news: Cell::new(false),
+            has_input: Cell::new(false),
         }
     }
 
@@ -49,10 +49,10 @@ impl<'k, 'a, C, D, B, N> Shared<'k, 'a, C, D, B, N> {
     }
 
     /// Waits for I/O input or the end of `sleep`. Yields to other tasks even if `sleep` is already ready.
-    async fn rest(&self, sleep: impl Future<Output = ()>) {
+    async fn wait_for_input(&self, sleep: impl Future<Output = ()>) {
         let (mut sleep, mut is_over) = (pin!(sleep), false);
         poll_fn(|context| {
-            if is_over || self.has_news.take() {
+            if is_over || self.has_input.take() {
                 return Poll::Ready(());
             }
             is_over = sleep.as_mut().poll(context).is_ready();
@@ -65,14 +65,14 @@ impl<'k, 'a, C, D, B, N> Shared<'k, 'a, C, D, B, N> {
     }
 }
 
-impl<C: Clock, D: AsyncDriver, B: Board, N> Shared<'_, '_, C, D, B, N> {
+impl<C: Clock, D: AsyncDriver, B: Board, N> RunState<'_, '_, C, D, B, N> {
     /// Polls `turns` to completion, concurrently with the disk and `port`.
     async fn drive(
         &self,
         turns: impl Future<Output = Outcome>,
         port: impl Future<Output = Infallible>,
     ) -> Outcome {
-        let _step_down = OnDrop(|| self.with(Kit::end));
+        let _step_down = OnDrop(|| self.with(Kit::final_step_down));
         let mut driver = self.with(|kit| kit.disk.driver.take()).ok_or(Error::DiskLost)?;
         let outcome = {
             let (mut turns, mut port) = (pin!(turns), pin!(port));
@@ -83,7 +83,7 @@ impl<C: Clock, D: AsyncDriver, B: Board, N> Shared<'_, '_, C, D, B, N> {
                 if outcome.is_pending() {
                     let (Poll::Pending, Poll::Pending) =
                         (disk.as_mut().poll(context), port.as_mut().poll(context));
-                    if self.has_news.get() {
+                    if self.has_input.get() {
                         context.waker().wake_by_ref();
                     }
                 }
@@ -98,7 +98,7 @@ impl<C: Clock, D: AsyncDriver, B: Board, N> Shared<'_, '_, C, D, B, N> {
 
     /// After the last turn, waits for the in-flight disk request, so that a write from this run cannot
     /// land during the next one. Also waits for as long as `port_until` returns a time to poll again.
-    async fn wind_up(
+    async fn drain_io(
         &self,
         sleep: &mut impl AsyncFnMut(Duration),
         port_until: impl Fn(&mut N, Instant) -> Option<Instant>,
@@ -114,7 +114,7 @@ impl<C: Clock, D: AsyncDriver, B: Board, N> Shared<'_, '_, C, D, B, N> {
                 }
             })?;
             let Some(time) = time else { return Ok(()) };
-            self.rest(sleep(time)).await;
+            self.wait_for_input(sleep(time)).await;
         }
     }
 }
@@ -135,15 +135,15 @@ impl<C: Clock, D: AsyncDriver, B: Board> Kit<C, AsyncDisk<'_, D>, B> {
         elector: &mut Elector,
         mut sleep: impl AsyncFnMut(Duration),
     ) -> Result<Unmounted, Error> {
-        let shared = Shared::new(self);
+        let shared = RunState::new(self);
         let turns = async {
             let how = loop {
                 match shared.with(|kit| kit.poll_elector(elector)) {
-                    ControlFlow::Continue(time) => shared.rest(sleep(time)).await,
+                    ControlFlow::Continue(time) => shared.wait_for_input(sleep(time)).await,
                     ControlFlow::Break(outcome) => break outcome?,
                 }
             };
-            shared.wind_up(&mut sleep, |(), _| None).await?;
+            shared.drain_io(&mut sleep, |(), _| None).await?;
             Ok(how)
         };
         shared.drive(turns, pending()).await
@@ -151,8 +151,8 @@ impl<C: Clock, D: AsyncDriver, B: Board> Kit<C, AsyncDisk<'_, D>, B> {
 }
 
 /// Waits until `check` returns `Some`. It registers no waker, so only a turn may change the condition.
-async fn until<T>(mut look: impl FnMut() -> Option<T>) -> T {
-    poll_fn(|_| look().map_or(Poll::Pending, Poll::Ready)).await
+async fn poll_until<T>(mut check: impl FnMut() -> Option<T>) -> T {
+    poll_fn(|_| check().map_or(Poll::Pending, Poll::Ready)).await
 }
 
 pub(crate) struct OnDrop<F: FnMut()>(pub(crate) F);

@@ -14,14 +14,14 @@ use embedded_io_async::{Read, Write};
 use heapless::Deque;
 use ostrakon_core::{Duration, Instant, Memory, Mount, Service, Unmounted};
 
-use super::{AsyncDisk, AsyncDriver, Shared, until};
+use super::{AsyncDisk, AsyncDriver, RunState, poll_until};
 use crate::link::Link;
 use crate::{Board, Clock, Error, Kit};
 
 /// Capacity of each queue: one window of frames, plus the acknowledgements for one.
 const QUEUE_BYTES: usize = 512;
 /// Maximum bytes per read or write on the port.
-const CALL_BYTES: usize = 64;
+const CHUNK_BYTES: usize = 64;
 /// Maximum wait for a mount's final output. The slowest supported line drains a full queue in this time.
 const LINGER: Duration = Duration::from_millis(600);
 /// Poll interval during that wait.
@@ -56,7 +56,7 @@ impl<R: Read, W: Write> AsyncPort<R, W> {
 }
 
 /// Returns the number of bytes dequeued.
-fn take(queue: &mut Deque<u8, QUEUE_BYTES>, bytes: &mut [u8]) -> usize {
+fn dequeue(queue: &mut Deque<u8, QUEUE_BYTES>, bytes: &mut [u8]) -> usize {
     bytes
         .iter_mut()
         .map_while(|byte| queue.pop_front().map(|next| *byte = next))
@@ -64,7 +64,7 @@ fn take(queue: &mut Deque<u8, QUEUE_BYTES>, bytes: &mut [u8]) -> usize {
 }
 
 /// Returns the number of bytes enqueued.
-fn give(queue: &mut Deque<u8, QUEUE_BYTES>, bytes: &[u8]) -> usize {
+fn enqueue(queue: &mut Deque<u8, QUEUE_BYTES>, bytes: &[u8]) -> usize {
     bytes
         .iter()
         .take_while(|&&byte| queue.push_back(byte).is_ok())
@@ -84,7 +84,7 @@ impl<R, W> ReadReady for AsyncPort<R, W> {
 /// Reads and writes cannot block, so they fail unless the port is ready.
 impl<R, W> embedded_io::Read for AsyncPort<R, W> {
     fn read(&mut self, bytes: &mut [u8]) -> Result<usize, ErrorKind> {
-        match take(&mut self.incoming, bytes) {
+        match dequeue(&mut self.incoming, bytes) {
             0 if !bytes.is_empty() => Err(self.error.take().unwrap_or(ErrorKind::Other)),
             length => Ok(length),
         }
@@ -99,7 +99,7 @@ impl<R, W> WriteReady for AsyncPort<R, W> {
 
 impl<R, W> embedded_io::Write for AsyncPort<R, W> {
     fn write(&mut self, bytes: &[u8]) -> Result<usize, ErrorKind> {
-        match give(&mut self.outgoing, bytes) {
+        match enqueue(&mut self.outgoing, bytes) {
             0 if !bytes.is_empty() => Err(ErrorKind::Other),
             length => Ok(length),
         }
@@ -112,21 +112,22 @@ impl<R, W> embedded_io::Write for AsyncPort<R, W> {
 }
 
 impl<C: Clock, D: AsyncDriver, B: Board, R: Read, W: Write>
-    Shared<'_, '_, C, D, B, Link<'_, AsyncPort<R, W>>>
+    RunState<'_, '_, C, D, B, Link<'_, AsyncPort<R, W>>>
 {
     fn port<T>(&self, work: impl FnOnce(&mut AsyncPort<R, W>) -> T) -> T {
         self.with(|kit| work(kit.network.port()))
     }
 
     async fn receive(&self, receiver: &mut R) -> Infallible {
-        let (mut bytes, mut has_failed) = ([0; CALL_BYTES], false);
+        let (mut bytes, mut has_failed) = ([0; CHUNK_BYTES], false);
         loop {
-            until(|| self.port(|port| (port.incoming.len() + CALL_BYTES <= QUEUE_BYTES).then_some(()))).await;
+            poll_until(|| self.port(|port| (port.incoming.len() + CHUNK_BYTES <= QUEUE_BYTES).then_some(())))
+                .await;
             let error = match receiver.read(&mut bytes).await {
                 Ok(0) => ErrorKind::BrokenPipe,
                 Ok(length) => {
-                    self.port(|port| give(&mut port.incoming, &bytes[..length.min(CALL_BYTES)]));
-                    self.has_news.set(true);
+                    self.port(|port| enqueue(&mut port.incoming, &bytes[..length.min(CHUNK_BYTES)]));
+                    self.has_input.set(true);
                     has_failed = false;
                     continue;
                 }
@@ -136,18 +137,19 @@ impl<C: Clock, D: AsyncDriver, B: Board, R: Read, W: Write>
             // After repeated errors, retry only once per event loop iteration. A broken port that fails
             // immediately would otherwise keep the task spinning.
             if core::mem::replace(&mut has_failed, true) {
-                until(|| self.port(|port| port.error.is_none().then_some(()))).await;
+                poll_until(|| self.port(|port| port.error.is_none().then_some(()))).await;
             }
         }
     }
 
     async fn send(&self, sender: &mut W) -> Infallible {
-        let mut bytes = [0; CALL_BYTES];
+        let mut bytes = [0; CHUNK_BYTES];
         loop {
-            until(|| self.port(|port| (!port.outgoing.is_empty()).then(|| port.is_sending = true))).await;
+            poll_until(|| self.port(|port| (!port.outgoing.is_empty()).then(|| port.is_sending = true)))
+                .await;
             let mut sent = Ok(());
             // The link retransmits any bytes that an error loses.
-            while let length @ 1.. = self.port(|port| take(&mut port.outgoing, &mut bytes)) {
+            while let length @ 1.. = self.port(|port| dequeue(&mut port.outgoing, &mut bytes)) {
                 sent = sent.and(write(sender, &bytes[..length]).await);
             }
             sent = sent.and(
@@ -199,11 +201,11 @@ impl<C: Clock, D: AsyncDriver, B: Board, R: Read, W: Write>
         mut poll: impl FnMut(&mut Self) -> ControlFlow<Result<Unmounted, Error>, Duration>,
     ) -> Result<Unmounted, Error> {
         let (mut receiver, mut sender) = self.network.port().halves.take().ok_or(Error::DiskLost)?;
-        let shared = Shared::new(self);
+        let shared = RunState::new(self);
         let turns = async {
             let how = loop {
                 match shared.with(&mut poll) {
-                    ControlFlow::Continue(time) => shared.rest(sleep(time)).await,
+                    ControlFlow::Continue(time) => shared.wait_for_input(sleep(time)).await,
                     ControlFlow::Break(outcome) => break outcome?,
                 }
             };
@@ -213,7 +215,7 @@ impl<C: Clock, D: AsyncDriver, B: Board, R: Read, W: Write>
                 let sends = port.is_sending || !port.outgoing.is_empty();
                 (sends && now < end).then(|| now + LINGER_STEP)
             };
-            shared.wind_up(&mut sleep, port_until).await?;
+            shared.drain_io(&mut sleep, port_until).await?;
             Ok(how)
         };
         let port = async {

@@ -20,14 +20,14 @@ use super::job::{Job, Progress};
 use super::jobs::{self, CALL, Call, Jobs, LANES};
 use super::memory::{CLIENTS, Sizes};
 use super::{Error, Options};
-use crate::kit::{Random, is_empty};
+use crate::kit::{StartEntropy, is_empty};
 use crate::{Board, Clock, Disk, Kit, Network, Order};
 
 /// Delay before retrying a volume that failed to open.
-const REOPEN_PAUSE: Duration = Duration::from_secs(1);
+const REOPEN_DELAY: Duration = Duration::from_secs(1);
 
 /// The four extra connection slots are for peers that have not authenticated yet.
-pub(super) type StoreMount = Mount<FixedMemory<CLIENTS, { CLIENTS + 4 }>, Ends>;
+pub(super) type StoreMount = Mount<FixedMemory<CLIENTS, { CLIENTS + 4 }>, StoreService>;
 
 /// Selects the backend with maintenance support. It is a function pointer, so that the linker drops the
 /// maintenance code unless the firmware enables it.
@@ -35,7 +35,7 @@ pub(super) type PickBackend = for<'a> fn(&'a mut Maintained<Areas<'static>>) -> 
 
 /// The mount's service: the store client, and the store server that runs while this node leads.
 #[repr(C)]
-pub(super) struct Ends {
+pub(super) struct StoreService {
     maintenance: Option<PickBackend>,
     /// The leader of the last connection.
     leader: Option<Ballot>,
@@ -46,22 +46,22 @@ pub(super) struct Ends {
     server: Maintained<Areas<'static>>,
 }
 
-impl Ends {
+impl StoreService {
     /// Aborts an in-flight factory reset if the leader has changed. Only the leader that executed it can
     /// deduplicate it: a successor would repeat it, and erase writes acknowledged in between. Returns
     /// whether this released a held stream.
     fn check_leader(&mut self, leader: Ballot) -> bool {
         let call = &mut self.client.application.lanes[CALL];
-        if self.leader.replace(leader) != Some(leader) && call.is_sent_reset() {
+        if self.leader.replace(leader) != Some(leader) && call.is_reset_in_flight() {
             call.abort(Error::OutcomeUnknown);
         }
         take(&mut self.is_stream_held)
     }
 }
 
-impl Caller for Ends {
+impl Caller for StoreService {
     fn begin_stream(&mut self) {
-        self.is_stream_held = self.client.application.lanes[CALL].is_sent_reset();
+        self.is_stream_held = self.client.application.lanes[CALL].is_reset_in_flight();
         self.client.begin_stream();
     }
 
@@ -81,7 +81,7 @@ impl Caller for Ends {
     }
 }
 
-impl Service for Ends {
+impl Service for StoreService {
     fn started(&mut self, _: Ballot) {}
 
     fn stopped(&mut self) {}
@@ -120,7 +120,7 @@ pub struct Engine {
     mount: &'static mut Option<StoreMount>,
     polled_at: Instant,
     /// Set by a reformat: the next open may fence this peer and erase an unusable disk.
-    erases: Option<FenceParam>,
+    reformat_peer: Option<FenceParam>,
     options: Options,
     sizes: Sizes,
     config: Config,
@@ -128,7 +128,7 @@ pub struct Engine {
 }
 
 #[inline(never)]
-fn built(mount: &mut Option<StoreMount>) -> &mut StoreMount {
+fn expect_mount(mount: &mut Option<StoreMount>) -> &mut StoreMount {
     mount.as_mut().expect("an engine has a mount")
 }
 
@@ -145,7 +145,7 @@ impl Engine {
         let engine = place.write(Self {
             mount: mount.write(None),
             polled_at: Instant(0),
-            erases: None,
+            reformat_peer: None,
             options,
             sizes,
             config,
@@ -163,24 +163,30 @@ impl Engine {
             forget(place.replace(make()));
         }
         build(self.mount, || {
-            let ends = Ends {
+            let service = StoreService {
                 maintenance: self.options.maintenance,
                 leader: None,
                 is_stream_held: false,
                 client: Client::new(jobs).renewing_sessions(),
                 server: Maintained::new(Store::new(areas, Parallel::ONE), self.sizes.layout),
             };
-            Mount::new(self.polled_at, self.config, *seed, FixedMemory::default(), ends)
+            Mount::new(
+                self.polled_at,
+                self.config,
+                *seed,
+                FixedMemory::default(),
+                service,
+            )
         });
     }
 
     fn jobs(&mut self) -> &mut Jobs {
-        &mut built(self.mount).service().client.application
+        &mut expect_mount(self.mount).service().client.application
     }
 
     /// The store's format version, if this node leads and does not support it.
     fn unsupported_format(&mut self) -> Option<u32> {
-        let mount: &mut StoreMount = built(self.mount);
+        let mount: &mut StoreMount = expect_mount(self.mount);
         mount
             .connected_to()
             .filter(|(leader, _)| leader.rid == self.config.rid)?;
@@ -238,10 +244,10 @@ impl Engine {
         if let Some(format) = self.unsupported_format() {
             self.abort_jobs(Error::StoreFormat(format));
         }
-        let mount = built(self.mount);
-        let (leader, ends) = (mount.connected_to(), mount.service());
-        let is_released = leader.is_some_and(|(leader, _)| ends.check_leader(leader));
-        let due = jobs::drive(&mut ends.client, now, self.options.timeout, leader.is_some());
+        let mount = expect_mount(self.mount);
+        let (leader, service) = (mount.connected_to(), mount.service());
+        let is_released = leader.is_some_and(|(leader, _)| service.check_leader(leader));
+        let due = jobs::drive(&mut service.client, now, self.options.timeout, leader.is_some());
         if is_released { now } else { due }
     }
 
@@ -249,7 +255,7 @@ impl Engine {
         &mut self,
         kit: &mut Kit<impl Clock, impl Disk, impl Board, impl Network>,
     ) -> Result<Duration, crate::Error> {
-        let mount = built(self.mount);
+        let mount = expect_mount(self.mount);
         let polled = kit.poll_mount(mount);
         let store: &mut Store<Areas<'static>> = mount.service().server.as_mut();
         while let Some(notice) = &store.poll_notice() {
@@ -263,7 +269,7 @@ impl Engine {
         }
         match polled {
             ControlFlow::Continue(sleep) => return Ok(sleep),
-            ControlFlow::Break(Ok(Unmounted::Evicted | Unmounted::Superseded)) if !kit.is_leaving => {
+            ControlFlow::Break(Ok(Unmounted::Evicted | Unmounted::Superseded)) if !kit.is_unmounting => {
                 self.remount(kit)?
             }
             ControlFlow::Break(outcome) => self.end(outcome),
@@ -273,12 +279,12 @@ impl Engine {
 
     /// Generates a new node ID (rid), and resets the disk and the network. Returns a new seed.
     #[inline(never)]
-    fn renew(
+    fn renew_identity(
         &mut self,
         kit: &mut Kit<impl Clock, impl Disk, impl Board, impl Network>,
     ) -> Result<[u8; SEED_BYTES], crate::Error> {
-        let mut random = Random::default();
-        self.config.rid = kit.draw(&mut random)?;
+        let mut random = StartEntropy::default();
+        self.config.rid = kit.generate_rid(&mut random)?;
         kit.begin_mount(&self.config, &random)?;
         Ok(crate::mount::seed(&random))
     }
@@ -289,10 +295,10 @@ impl Engine {
         &mut self,
         kit: &mut Kit<impl Clock, impl Disk, impl Board, impl Network>,
     ) -> Result<(), crate::Error> {
-        let seed = self.renew(kit)?;
+        let seed = self.renew_identity(kit)?;
         self.jobs().lanes.iter_mut().for_each(Job::interrupt);
         let jobs = take(self.jobs());
-        let old = built(self.mount).service().server.as_mut().memory();
+        let old = expect_mount(self.mount).service().server.as_mut().memory();
         let areas = Areas {
             pages: take(&mut old.pages),
             frames: take(&mut old.frames),
@@ -312,7 +318,7 @@ impl Engine {
         &mut self,
         kit: &mut Kit<impl Clock, impl Disk, impl Board, impl Network>,
     ) -> Result<(), crate::Error> {
-        let (key, mut id) = (VolumeKey(self.renew(kit)?), VolumeId([0; _]));
+        let (key, mut id) = (VolumeKey(self.renew_identity(kit)?), VolumeId([0; _]));
         if !kit.board.random(&mut id.0) {
             return Err(crate::Error::Entropy);
         }
@@ -320,7 +326,7 @@ impl Engine {
         if !self.options.formats_blank {
             opener.forbid_formatting();
         }
-        self.phase = Phase::Opening(match self.erases.take() {
+        self.phase = Phase::Opening(match self.reformat_peer.take() {
             Some(peer) => {
                 self.jobs().lanes[CALL].begin_erasure();
                 opener.erasing(peer)
@@ -336,7 +342,7 @@ impl Engine {
         &mut self,
         kit: &mut Kit<impl Clock, impl Disk, impl Board, impl Network>,
     ) -> Result<Duration, crate::Error> {
-        self.feed_unmounted(kit);
+        self.deliver_unmounted_input(kit);
         let now = kit.now();
         if kit.clock.has_failed() {
             return Err(crate::Error::ClockLost);
@@ -365,10 +371,10 @@ impl Engine {
             Step::Done(result) => {
                 kit.board.warn(crate::Error::NoVolume);
                 self.phase = Phase::Closed {
-                    until: now + REOPEN_PAUSE,
+                    until: now + REOPEN_DELAY,
                 };
                 // A pending reformat survives this failure, because the next attempt performs it.
-                if self.erases.is_none() {
+                if self.reformat_peer.is_none() {
                     self.abort_jobs(
                         result
                             .as_ref()
@@ -382,22 +388,22 @@ impl Engine {
         Ok(Duration::ZERO)
     }
 
-    fn feed_unmounted(&mut self, kit: &mut Kit<impl Clock, impl Disk, impl Board, impl Network>) {
+    fn deliver_unmounted_input(&mut self, kit: &mut Kit<impl Clock, impl Disk, impl Board, impl Network>) {
         let clock = &kit.clock;
         kit.disk.complete(clock, |id, outcome| {
             if let Phase::Opening(opener) = &mut self.phase {
                 opener.handle_disk(clock.now(), id, outcome);
             }
         });
-        while let Some(order) = kit.board.next_order(clock.now()) {
-            match order {
+        while let Some(command) = kit.board.next_order(clock.now()) {
+            match command {
                 Order::Fenced(victim, outcome) => self.handle_fence(clock.now(), victim, outcome),
                 Order::Unmount | Order::Force => self.unmount(),
                 Order::Reachable(is_reachable) => kit.is_reachable = is_reachable,
             }
         }
         // There is no connection yet, but unread input would prevent the board from sleeping.
-        kit.network.receive(clock.now(), built(self.mount));
+        kit.network.receive(clock.now(), expect_mount(self.mount));
     }
 
     fn has_memory_for(&self, found: &Geometry) -> bool {
@@ -410,21 +416,21 @@ impl Engine {
     pub fn handle_fence(&mut self, now: Instant, victim: Ballot, outcome: FenceOutcome) {
         match &mut self.phase {
             Phase::Opening(opener) => opener.handle_fence(now, victim, outcome),
-            _ => built(self.mount).handle_fence(now, victim, outcome),
+            _ => expect_mount(self.mount).handle_fence(now, victim, outcome),
         }
     }
 
     /// Starts a clean shutdown.
     pub fn unmount(&mut self) {
         match self.phase {
-            Phase::Mounted => built(self.mount).unmount(self.polled_at),
+            Phase::Mounted => expect_mount(self.mount).unmount(self.polled_at),
             _ => self.end(Ok(Unmounted::NeverMounted)),
         }
     }
 
     /// Gives up leadership, if this node leads.
     pub fn resign(&mut self) {
-        built(self.mount).resign(self.polled_at);
+        expect_mount(self.mount).resign(self.polled_at);
     }
 
     /// See [`Options::with_maintenance`]. Fails once the volume is open.
@@ -455,7 +461,7 @@ impl Engine {
             return Err(Error::Busy);
         }
         if let Call::Reformat(peer) = call {
-            self.erases = Some(**peer);
+            self.reformat_peer = Some(**peer);
         }
         self.jobs().begin(call);
         Ok(())
@@ -494,7 +500,7 @@ impl Engine {
 
     /// Ends the call or the watch of a lane.
     pub fn free(&mut self, lane: usize) {
-        self.erases.take_if(|_| lane == CALL);
+        self.reformat_peer.take_if(|_| lane == CALL);
         self.jobs().lanes[lane].free();
     }
 
@@ -523,7 +529,7 @@ impl Engine {
         loop {
             match self.progress(CALL) {
                 Ok(Progress::Pending) => return None,
-                Ok(Progress::Done(has_held)) => return Some(Ok(has_held)),
+                Ok(Progress::Done(succeeded)) => return Some(Ok(succeeded)),
                 Ok(progress) => visit(progress),
                 Err(error) => return Some(Err(error)),
             }

@@ -16,7 +16,7 @@ use ostrakon_core::{Duration, FenceParam, Unmounted};
 use super::engine::Engine;
 use super::job::Progress;
 use super::jobs::{CALL, Call, LANES};
-use super::results::{Value, damage, entries};
+use super::results::{ValueBuffer, damage_visitor, entry_visitor};
 use super::{Change, Damage, Error, Node};
 use crate::asynch::{AsyncDisk, AsyncDriver, AsyncPort, OnDrop};
 use crate::link::Link;
@@ -27,7 +27,7 @@ pub const WAITING_CALLS_MAX: usize = 16;
 
 /// State shared by the runner and the handles. Only `engine` is borrowed during application callbacks, so
 /// a callback may drop a call or a watch.
-pub(super) struct Hub {
+pub(super) struct SharedEngine {
     engine: RefCell<&'static mut Engine>,
     /// Tickets of the pending calls, in arrival order. The first one owns lane `CALL`.
     calls: RefCell<heapless::Vec<(u32, Waker), WAITING_CALLS_MAX>>,
@@ -66,7 +66,7 @@ async fn yield_on_error<T>(result: Result<T, Error>) -> Result<T, Error> {
     result
 }
 
-impl Hub {
+impl SharedEngine {
     fn with<R>(&self, work: impl FnOnce(&mut Engine) -> R) -> R {
         let mut engine = self.engine.borrow_mut();
         (0..LANES)
@@ -76,19 +76,19 @@ impl Hub {
     }
 
     /// Like `with`, and also wakes the runner for a turn.
-    fn change<R>(&self, work: impl FnOnce(&mut Engine) -> R) -> R {
-        self.ask_for_turn();
+    fn with_and_wake<R>(&self, work: impl FnOnce(&mut Engine) -> R) -> R {
+        self.wake_runner();
         self.with(work)
     }
 
-    fn ask_for_turn(&self) {
+    fn wake_runner(&self) {
         self.is_turn_due.set(true);
         wake(&self.runner);
     }
 
     fn abandon(&self, lane: usize) {
         self.abandoned[lane].set(true);
-        self.ask_for_turn();
+        self.wake_runner();
     }
 
     fn wake_readers(&self) {
@@ -146,10 +146,10 @@ impl Hub {
             .map_err(|_| Error::Busy)?;
         let _return = OnDrop(|| self.return_ticket(ticket));
         poll_fn(|context| self.poll_ticket(ticket, context)).await;
-        self.change(|engine| engine.begin(&call))?;
+        self.with_and_wake(|engine| engine.begin(&call))?;
         loop {
             self.until_progress(CALL).await;
-            if let Some(result) = self.change(|engine| engine.collect(visit)) {
+            if let Some(result) = self.with_and_wake(|engine| engine.collect(visit)) {
                 return result;
             }
         }
@@ -165,14 +165,14 @@ impl Hub {
 /// The methods match those of [`Node`]. Calls run one at a time in arrival order, and time spent queued
 /// does not count towards the timeout. A write whose future is dropped may still be applied.
 #[derive(Clone, Copy)]
-pub struct Handle(&'static Hub);
+pub struct Handle(&'static SharedEngine);
 
 impl Handle {
     /// See [`Node::get`].
     pub async fn get<'a>(self, key: &[u8], buffer: &'a mut [u8]) -> Result<Option<&'a [u8]>, Error> {
-        let mut found = Value::new(buffer);
+        let mut found = ValueBuffer::new(buffer);
         self.0
-            .call(Call::Get(key), &mut entries(|_, value| found.set(value)))
+            .call(Call::Get(key), &mut entry_visitor(|_, value| found.set(value)))
             .await?;
         found.finish()
     }
@@ -205,28 +205,28 @@ impl Handle {
     /// See [`Node::list`].
     pub async fn list(self, prefix: &[u8], visit: impl FnMut(&[u8], &[u8])) -> Result<(), Error> {
         self.0
-            .call(Call::List(prefix), &mut entries(visit))
+            .call(Call::List(prefix), &mut entry_visitor(visit))
             .await
             .map(drop)
     }
 
     /// See [`Node::watch`]. The watch ends when it is dropped.
     pub async fn watch(self, prefix: &[u8]) -> Result<AsyncWatch, Error> {
-        let lane = yield_on_error(self.0.change(|engine| engine.watch(prefix))).await?;
-        Ok(AsyncWatch { hub: self.0, lane })
+        let lane = yield_on_error(self.0.with_and_wake(|engine| engine.watch(prefix))).await?;
+        Ok(AsyncWatch { shared: self.0, lane })
     }
 
     /// See [`Node::verify`].
     pub async fn verify(self, report: impl FnMut(Damage<'_>)) -> Result<bool, Error> {
         self.0
-            .call(Call::Maintain(Maintenance::Verify), &mut damage(report))
+            .call(Call::Maintain(Maintenance::Verify), &mut damage_visitor(report))
             .await
     }
 
     /// See [`Node::repair`].
     pub async fn repair(self, report: impl FnMut(Damage<'_>)) -> Result<(), Error> {
         self.0
-            .call(Call::Maintain(Maintenance::Repair), &mut damage(report))
+            .call(Call::Maintain(Maintenance::Repair), &mut damage_visitor(report))
             .await
             .map(drop)
     }
@@ -246,18 +246,18 @@ impl Handle {
 
     /// See [`Node::resign`].
     pub async fn resign(self) {
-        self.0.change(Engine::resign);
+        self.0.with_and_wake(Engine::resign);
     }
 
     /// Starts a clean shutdown. [`Runner::run`] returns when it completes.
     pub async fn unmount(self) {
-        self.0.change(Engine::unmount);
+        self.0.with_and_wake(Engine::unmount);
     }
 }
 
 /// A watch created by [`Handle::watch`].
 pub struct AsyncWatch {
-    hub: &'static Hub,
+    shared: &'static SharedEngine,
     lane: usize,
 }
 
@@ -272,15 +272,15 @@ impl AsyncWatch {
     pub async fn next<'a>(&mut self, buffer: &'a mut [u8]) -> Result<Change<'a>, Error> {
         // Yield, so that a loop that only logs a persistent error cannot starve the runner.
         yield_now().await;
-        self.hub.until_progress(self.lane).await;
-        self.hub.change(|engine| {
+        self.shared.until_progress(self.lane).await;
+        self.shared.with_and_wake(|engine| {
             let progress = engine.progress(self.lane)?;
             let copy = move |key: &[u8], value: &[u8]| -> Result<(&'a [u8], &'a [u8]), Error> {
                 let needed = key.len() + value.len();
-                let room = { buffer }
+                let target = { buffer }
                     .get_mut(..needed)
                     .ok_or(Error::BufferTooSmall { needed })?;
-                let (key_copy, value_copy) = room.split_at_mut(key.len());
+                let (key_copy, value_copy) = target.split_at_mut(key.len());
                 key_copy.copy_from_slice(key);
                 value_copy.copy_from_slice(value);
                 Ok((key_copy, value_copy))
@@ -303,21 +303,21 @@ impl AsyncWatch {
 
 impl Drop for AsyncWatch {
     fn drop(&mut self) {
-        self.hub.abandon(self.lane);
+        self.shared.abandon(self.lane);
     }
 }
 
 /// Runs a node for its [`Handle`]s. If it is dropped, their calls fail with [`Error::Stopped`].
 #[must_use]
 pub struct Runner<C, D, B, N> {
-    hub: &'static Hub,
+    shared: &'static SharedEngine,
     kit: Kit<C, D, B, N>,
 }
 
 impl<C, D, B, N> Node<C, D, B, N> {
     /// Splits a node with async drivers into a handle for the application, and the runner.
     pub fn split(self) -> (Handle, Runner<C, D, B, N>) {
-        let hub: &'static Hub = self.hub.write(Hub {
+        let shared: &'static SharedEngine = self.shared.write(SharedEngine {
             engine: RefCell::new(self.engine),
             calls: RefCell::default(),
             next_ticket: Cell::new(0),
@@ -326,7 +326,13 @@ impl<C, D, B, N> Node<C, D, B, N> {
             runner: Cell::new(None),
             is_turn_due: Cell::new(false),
         });
-        (Handle(hub), Runner { hub, kit: self.kit })
+        (
+            Handle(shared),
+            Runner {
+                shared,
+                kit: self.kit,
+            },
+        )
     }
 }
 
@@ -339,12 +345,12 @@ impl<C: Clock, D: AsyncDriver, B: Board, R: Read, W: Write>
     /// # Errors
     /// If the disk or the clock has failed. Reset the machine.
     pub async fn run(mut self, mut sleep: impl AsyncFnMut(Duration)) -> Result<Unmounted, Error> {
-        let hub = self.hub;
+        let shared = self.shared;
         let sleep_until_call = async |time: Duration| {
             let mut sleep = pin!(sleep(time));
             poll_fn(|context| {
-                hub.runner.set(Some(context.waker().clone()));
-                if hub.is_turn_due.take() {
+                shared.runner.set(Some(context.waker().clone()));
+                if shared.is_turn_due.take() {
                     Poll::Ready(())
                 } else {
                     sleep.as_mut().poll(context)
@@ -353,8 +359,8 @@ impl<C: Clock, D: AsyncDriver, B: Board, R: Read, W: Write>
             .await;
         };
         let run = self.kit.run_with_link(sleep_until_call, |kit| {
-            let polled = hub.with(|engine| engine.poll(kit));
-            hub.wake_readers();
+            let polled = shared.with(|engine| engine.poll(kit));
+            shared.wake_readers();
             polled
         });
         Ok(run.await?)
@@ -363,7 +369,7 @@ impl<C: Clock, D: AsyncDriver, B: Board, R: Read, W: Write>
 
 impl<C, D, B, N> Drop for Runner<C, D, B, N> {
     fn drop(&mut self) {
-        self.hub.with(|engine| engine.end(Ok(Unmounted::Forced)));
-        self.hub.wake_readers();
+        self.shared.with(|engine| engine.end(Ok(Unmounted::Forced)));
+        self.shared.wake_readers();
     }
 }

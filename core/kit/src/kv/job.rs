@@ -12,20 +12,20 @@ use ostrakon_core::store::{
 };
 use ostrakon_core::{Duration, Instant};
 
-use super::queue::{Kind, Queue};
+use super::queue::{RecordKind, ResultQueue};
 use super::{Change, Damage, Error, KEY_BYTES_MAX};
 
 /// Page size of a listing. Entries that overflow the queue are requested again.
 const PAGE_ENTRIES: u64 = 16;
 
 /// Delay before retrying a request that the leader could not serve yet.
-const RETRY_PAUSE: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Delay before a watch reloads its keys after reporting an error.
-const ERROR_PAUSE: Duration = Duration::from_secs(5);
+const ERROR_DELAY: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
-pub(super) enum Task {
+pub(super) enum Operation {
     #[default]
     None,
     Write,
@@ -37,15 +37,15 @@ pub(super) enum Task {
     Get,
     List,
     /// A watch first lists the existing keys, and then streams the changes after that revision.
-    Load,
-    Follow,
+    WatchLoad,
+    WatchStream,
     Verify,
     /// A repair or a factory reset.
     Rebuild,
     /// A reformat. The engine does the work, and the job only waits for the store to respond.
-    Probe,
+    Reformat,
     /// A reformat that may already have erased the disk.
-    ProbeErased,
+    ReformatErased,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
@@ -73,8 +73,8 @@ pub enum Progress<'a> {
 }
 
 #[derive(Clone, Copy, Default)]
-struct State {
-    task: Task,
+struct JobState {
+    operation: Operation,
     stage: Stage,
     not_before: Instant,
     /// Set by the first `tick`, and restarted after each entry of a listing.
@@ -83,7 +83,7 @@ struct State {
     /// and maintenance it is the encoded request itself.
     subject_end: usize,
     request_end: usize,
-    queue: Queue,
+    queue: ResultQueue,
     /// A listing's snapshot revision, or the revision where a watch resumes. 0 before the first response.
     revision: u64,
     /// Number of changes in `revision` that a watch has already queued.
@@ -91,79 +91,89 @@ struct State {
     /// Number of leading response items to drop, because an earlier request delivered them.
     skip: u32,
     /// Events without a payload, which `progress` emits in addition to the queue.
-    owes_reset: bool,
-    owes_synced: bool,
-    owes_unlisted: bool,
+    reset_pending: bool,
+    synced_pending: bool,
+    unlisted_pending: bool,
 }
 
 #[derive(Default)]
 pub(super) struct Job {
-    state: State,
+    state: JobState,
     buffer: &'static mut [u8],
 }
 
 impl Job {
     pub(super) fn new(buffer: &'static mut [u8]) -> Self {
-        let state = State::default();
+        let state = JobState::default();
         Self { state, buffer }
     }
 
     pub(super) fn is_free(&self) -> bool {
-        self.state.task == Task::None && !self.buffer.is_empty()
+        self.state.operation == Operation::None && !self.buffer.is_empty()
     }
 
     pub(super) const fn is_watch(&self) -> bool {
-        matches!(self.state.task, Task::Load | Task::Follow)
+        matches!(
+            self.state.operation,
+            Operation::WatchLoad | Operation::WatchStream
+        )
     }
 
     pub(super) const fn is_sent(&self) -> bool {
         matches!(self.state.stage, Stage::Sent)
     }
 
-    pub(super) fn is_sent_reset(&self) -> bool {
+    pub(super) fn is_reset_in_flight(&self) -> bool {
         self.is_sent() && self.request() == Maintenance::FactoryReset.to_bytes()
     }
 
     const fn is_write(&self) -> bool {
-        matches!(self.state.task, Task::Write | Task::WriteAgain | Task::Rebuild)
+        matches!(
+            self.state.operation,
+            Operation::Write | Operation::WriteAgain | Operation::Rebuild
+        )
     }
 
     const fn is_maintenance(&self) -> bool {
-        matches!(self.state.task, Task::Verify | Task::Rebuild)
+        matches!(self.state.operation, Operation::Verify | Operation::Rebuild)
     }
 
-    const fn is_under_way(&self) -> bool {
-        !matches!(self.state.task, Task::None) && !matches!(self.state.stage, Stage::Ended(_))
+    const fn is_active(&self) -> bool {
+        !matches!(self.state.operation, Operation::None) && !matches!(self.state.stage, Stage::Ended(_))
     }
 
     pub(super) fn free(&mut self) {
-        self.start(Task::None, 0);
+        self.start(Operation::None, 0);
     }
 
     #[inline(never)]
-    fn start(&mut self, task: Task, subject_end: usize) {
-        self.state = State {
-            task,
+    fn start(&mut self, operation: Operation, subject_end: usize) {
+        self.state = JobState {
+            operation,
             subject_end,
-            ..State::default()
+            ..JobState::default()
         };
     }
 
-    pub(super) fn start_with(&mut self, task: Task, subject: &[u8]) {
+    pub(super) fn start_with(&mut self, operation: Operation, subject: &[u8]) {
         self.buffer[..subject.len()].copy_from_slice(subject);
-        self.start(task, subject.len());
+        self.start(operation, subject.len());
     }
 
     pub(super) fn start_write(&mut self, request: &Request<'_>) {
         let length = encode(request, self.buffer);
-        self.start(Task::Write, length);
+        self.start(Operation::Write, length);
     }
 
     /// Reads from the first key again.
     fn start_over(&mut self) {
-        let (task, deadline) = (self.state.task, self.state.deadline);
+        let (operation, deadline) = (self.state.operation, self.state.deadline);
         self.start(
-            if self.is_watch() { Task::Load } else { task },
+            if self.is_watch() {
+                Operation::WatchLoad
+            } else {
+                operation
+            },
             self.state.subject_end,
         );
         self.state.deadline = deadline;
@@ -171,9 +181,9 @@ impl Job {
 
     /// Fails the job with `error`, or with `OutcomeUnknown` if it may already have modified the store.
     pub(super) fn abort(&mut self, error: Error) {
-        if self.is_under_way() {
-            let is_in_doubt = match self.state.task {
-                Task::ProbeErased => !matches!(error, Error::Volume(_) | Error::VolumeMismatch),
+        if self.is_active() {
+            let is_in_doubt = match self.state.operation {
+                Operation::ReformatErased => !matches!(error, Error::Volume(_) | Error::VolumeMismatch),
                 _ => self.is_write() && self.is_sent(),
             };
             self.state.stage = Stage::Ended(Err(if is_in_doubt { Error::OutcomeUnknown } else { error }));
@@ -183,35 +193,43 @@ impl Job {
     /// Handles a remount, a stopped store or an unavailable revision. Requests and revisions from before
     /// are no longer valid, so the job restarts if that is safe, and fails otherwise.
     pub(super) fn interrupt(&mut self) {
-        match self.state.task {
-            _ if !self.is_under_way() => {}
-            Task::Write | Task::WriteAgain | Task::Verify | Task::Rebuild if !self.is_sent() => {}
-            Task::FindRevision | Task::Compact => self.go_on_with(Task::Write),
-            Task::List if self.state.revision == 0 => self.start_over(),
-            Task::Get | Task::Probe | Task::ProbeErased | Task::Load | Task::Follow => self.start_over(),
+        match self.state.operation {
+            _ if !self.is_active() => {}
+            Operation::Write | Operation::WriteAgain | Operation::Verify | Operation::Rebuild
+                if !self.is_sent() => {}
+            Operation::FindRevision | Operation::Compact => self.advance_to(Operation::Write),
+            Operation::List if self.state.revision == 0 => self.start_over(),
+            Operation::Get
+            | Operation::Reformat
+            | Operation::ReformatErased
+            | Operation::WatchLoad
+            | Operation::WatchStream => self.start_over(),
             _ => self.abort(Error::Interrupted),
         }
     }
 
-    const fn go_on_with(&mut self, task: Task) {
-        (self.state.task, self.state.stage) = (task, Stage::Due);
+    const fn advance_to(&mut self, task: Operation) {
+        (self.state.operation, self.state.stage) = (task, Stage::Due);
     }
 
     /// Records that this reformat may erase the disk from now on.
     pub(super) const fn begin_erasure(&mut self) {
-        self.go_on_with(Task::ProbeErased);
+        self.advance_to(Operation::ReformatErased);
     }
 
     /// Suspends a reformat's timeout until the volume is open, because the time depends on the disk.
     pub(super) const fn wait_for_volume(&mut self) {
-        if matches!(self.state.task, Task::Probe | Task::ProbeErased) {
+        if matches!(
+            self.state.operation,
+            Operation::Reformat | Operation::ReformatErased
+        ) {
             self.state.deadline = None;
         }
     }
 
     /// Applies the retry delay and the timeout. Returns the next deadline.
     pub(super) fn tick(&mut self, now: Instant, timeout: Duration, is_connected: bool) -> Instant {
-        if !self.is_under_way() {
+        if !self.is_active() {
             return Instant::NEVER;
         }
         if let Stage::Pausing(pause) = self.state.stage {
@@ -236,7 +254,7 @@ impl Job {
 
     /// Encodes the next request if one is due. The caller must then send it.
     pub(super) fn prepare(&mut self, now: Instant) -> bool {
-        let is_due = self.is_under_way() && matches!(self.state.stage, Stage::Due);
+        let is_due = self.is_active() && matches!(self.state.stage, Stage::Due);
         if !is_due || self.has_progress() || now < self.state.not_before {
             return false;
         }
@@ -244,14 +262,14 @@ impl Job {
         let (mut cursor, mut end) = ([0; store::KEY_BYTES_MAX], [0; KEY_BYTES_MAX]);
         let mut from: &[u8] = &[];
         // Resume a listing at the last queued key. Copy it, because the new request overwrites the queue.
-        if matches!(state.task, Task::List | Task::Load) && !state.queue.is_unused() {
+        if matches!(state.operation, Operation::List | Operation::WatchLoad) && !state.queue.is_unused() {
             let key = state.queue.last_key(&self.buffer[state.request_end..]);
             cursor[..key.len()].copy_from_slice(key);
             from = &cursor[..key.len()];
         }
         let (subject, rest) = self.buffer.split_at_mut(state.subject_end);
-        let keys = match state.task {
-            Task::Get => Keys::One(subject),
+        let keys = match state.operation {
+            Operation::Get => Keys::One(subject),
             _ if from.is_empty() => Keys::Prefix(subject),
             _ => prefix_end(subject, &mut end).map_or(Keys::From(from), |end| Keys::Between(from, end)),
         };
@@ -260,12 +278,18 @@ impl Job {
             limit: PAGE_ENTRIES,
             ..Range::of(keys)
         })];
-        let request = match state.task {
-            Task::None | Task::Write | Task::WriteAgain | Task::Verify | Task::Rebuild => None,
-            Task::FindRevision | Task::Probe | Task::ProbeErased => Some(Request::Control(Control::Usage)),
-            Task::Compact => Some(Request::Control(Control::Compact(state.revision))),
-            Task::Get | Task::List | Task::Load => Some(Request::of(&page)),
-            Task::Follow => Some(Request::Watch(Watch {
+        let request = match state.operation {
+            Operation::None
+            | Operation::Write
+            | Operation::WriteAgain
+            | Operation::Verify
+            | Operation::Rebuild => None,
+            Operation::FindRevision | Operation::Reformat | Operation::ReformatErased => {
+                Some(Request::Control(Control::Usage))
+            }
+            Operation::Compact => Some(Request::Control(Control::Compact(state.revision))),
+            Operation::Get | Operation::List | Operation::WatchLoad => Some(Request::of(&page)),
+            Operation::WatchStream => Some(Request::Watch(Watch {
                 keys,
                 from: state.revision,
                 previous: false,
@@ -275,7 +299,7 @@ impl Job {
         // Skip what was already delivered. A page starts with the previous page's last key, which still
         // exists because both read the same revision.
         state.skip = state.queued + u32::from(!from.is_empty());
-        (state.queue, state.stage) = (Queue::default(), Stage::Sent);
+        (state.queue, state.stage) = (ResultQueue::default(), Stage::Sent);
         true
     }
 
@@ -288,23 +312,26 @@ impl Job {
         self.buffer.get(start..self.state.request_end).unwrap_or_default()
     }
 
-    pub(super) fn take_piece(&mut self, piece: &Piece<'_>) {
+    pub(super) fn handle_piece(&mut self, piece: &Piece<'_>) {
         let state = &mut self.state;
-        match (piece, state.task) {
+        match (piece, state.operation) {
             // The write is durable, even if the rest of the response is lost.
-            (&Piece::Outcome { succeeded, .. }, Task::Write | Task::WriteAgain | Task::Verify) => {
+            (
+                &Piece::Outcome { succeeded, .. },
+                Operation::Write | Operation::WriteAgain | Operation::Verify,
+            ) => {
                 state.stage = Stage::Ended(Ok(succeeded));
             }
-            (&Piece::Outcome { succeeded, .. }, Task::Rebuild) => {
+            (&Piece::Outcome { succeeded, .. }, Operation::Rebuild) => {
                 state.stage = Stage::Ended(succeeded.then_some(true).ok_or(Error::Damaged));
             }
-            (_, Task::Verify | Task::Rebuild) => self.take_finding(piece),
-            (&Piece::Outcome { revision, .. }, Task::FindRevision) => state.revision = revision,
-            (&Piece::Outcome { revision, .. }, task) if state.revision == 0 => {
-                (state.revision, state.owes_reset) = (revision, task == Task::Load);
+            (_, Operation::Verify | Operation::Rebuild) => self.handle_finding(piece),
+            (&Piece::Outcome { revision, .. }, Operation::FindRevision) => state.revision = revision,
+            (&Piece::Outcome { revision, .. }, operation) if state.revision == 0 => {
+                (state.revision, state.reset_pending) = (revision, operation == Operation::WatchLoad);
             }
-            (Piece::Item(item), _) => self.take_item(item),
-            (Piece::Value(bytes), _) if state.queue.awaits_value() => self.take_value(bytes),
+            (Piece::Item(item), _) => self.handle_item(item),
+            (Piece::Value(bytes), _) if state.queue.awaits_value() => self.handle_value(bytes),
             (&Piece::Through(revision), _) if revision >= state.revision => {
                 (state.revision, state.queued, state.skip) = (revision.saturating_add(1), 0, 0);
             }
@@ -313,41 +340,41 @@ impl Job {
         }
     }
 
-    fn take_finding(&mut self, piece: &Piece<'_>) {
+    fn handle_finding(&mut self, piece: &Piece<'_>) {
         let (state, number) = (&mut self.state, &mut [0; 8]);
-        let (kind, key, value): (Kind, &[u8], &[u8]) = match Finding::of(piece) {
+        let (kind, key, value): (RecordKind, &[u8], &[u8]) = match Finding::of(piece) {
             Some(Finding::Block(block) | Finding::Unrepairable(block)) => {
                 *number = block.0.to_le_bytes();
-                (Kind::DamagedBlock, &[], number)
+                (RecordKind::DamagedBlock, &[], number)
             }
             Some(Finding::Keys {
                 from,
                 below: Some(below),
-            }) => (Kind::LostRange, from, below),
-            Some(Finding::Keys { from, below: None }) => (Kind::LostTail, from, &[]),
-            Some(Finding::Value(key)) => (Kind::LostKey, key, &[]),
-            other => return state.owes_unlisted |= other.is_some(),
+            }) => (RecordKind::LostRange, from, below),
+            Some(Finding::Keys { from, below: None }) => (RecordKind::LostTail, from, &[]),
+            Some(Finding::Value(key)) => (RecordKind::LostKey, key, &[]),
+            other => return state.unlisted_pending |= other.is_some(),
         };
-        state.owes_unlisted |= !state
+        state.unlisted_pending |= !state
             .queue
             .push(&mut self.buffer[state.request_end..], kind, key, value);
     }
 
     /// Queues one key. If the queue is full, the job becomes `Due`, which cancels the request. An entry
     /// too large for an empty queue means that the volume was formatted with larger limits.
-    fn take_item(&mut self, item: &Item<'_>) {
+    fn handle_item(&mut self, item: &Item<'_>) {
         let state = &mut self.state;
         let records = &mut self.buffer[state.request_end..];
-        if state.task == Task::Follow {
+        if state.operation == Operation::WatchStream {
             state.queue.reclaim(records);
             if item.modified != state.revision {
                 (state.revision, state.queued, state.skip) = (item.modified, 0, 0);
             }
         }
         let kind = if item.role == Role::Deleted {
-            Kind::Delete
+            RecordKind::Delete
         } else {
-            Kind::Put
+            RecordKind::Put
         };
         if state.skip > 0 {
             state.skip -= 1;
@@ -357,7 +384,7 @@ impl Job {
                 .begin(records, kind, item.key, item.value_bytes)
                 .is_some()
         {
-            self.take_value(item.value);
+            self.handle_value(item.value);
         } else if state.queue.is_unused() {
             self.abort(Error::VolumeMismatch);
         } else {
@@ -365,34 +392,37 @@ impl Job {
         }
     }
 
-    fn take_value(&mut self, bytes: &[u8]) {
+    fn handle_value(&mut self, bytes: &[u8]) {
         let state = &mut self.state;
         if state.queue.extend(&mut self.buffer[state.request_end..], bytes) {
-            state.queued += u32::from(state.task == Task::Follow);
+            state.queued += u32::from(state.operation == Operation::WatchStream);
             state.deadline = None;
         }
     }
 
     /// Handles the end of a response: advances to the next operation, schedules a retry, or finishes.
-    pub(super) fn take_end(&mut self, result: Result<(), Failure>) {
-        let end = match (result, self.state.task) {
-            (Err(Failure::Full), Task::Write) => return self.go_on_with(Task::FindRevision),
-            (Ok(()), Task::FindRevision) => return self.go_on_with(Task::Compact),
-            (_, Task::FindRevision | Task::Compact) => return self.go_on_with(Task::WriteAgain),
-            (Ok(()), Task::Load) => {
-                (self.state.revision, self.state.owes_synced) = (self.state.revision.saturating_add(1), true);
-                return self.go_on_with(Task::Follow);
+    pub(super) fn handle_end(&mut self, result: Result<(), Failure>) {
+        let end = match (result, self.state.operation) {
+            (Err(Failure::Full), Operation::Write) => return self.advance_to(Operation::FindRevision),
+            (Ok(()), Operation::FindRevision) => return self.advance_to(Operation::Compact),
+            (_, Operation::FindRevision | Operation::Compact) => {
+                return self.advance_to(Operation::WriteAgain);
+            }
+            (Ok(()), Operation::WatchLoad) => {
+                (self.state.revision, self.state.synced_pending) =
+                    (self.state.revision.saturating_add(1), true);
+                return self.advance_to(Operation::WatchStream);
             }
             (Ok(()), _) => Ok(true),
-            (Err(Failure::TooManyWatches), _) => return self.state.stage = Stage::Pausing(RETRY_PAUSE),
+            (Err(Failure::TooManyWatches), _) => return self.state.stage = Stage::Pausing(RETRY_DELAY),
             (Err(Failure::NoStore | Failure::Compacted(_) | Failure::Future(_)), _) => {
                 self.interrupt();
-                if self.is_under_way() {
-                    self.state.stage = Stage::Pausing(RETRY_PAUSE);
+                if self.is_active() {
+                    self.state.stage = Stage::Pausing(RETRY_DELAY);
                 }
                 return;
             }
-            (Err(Failure::Malformed), Task::Verify | Task::Rebuild) => Err(Error::NoMaintenance),
+            (Err(Failure::Malformed), Operation::Verify | Operation::Rebuild) => Err(Error::NoMaintenance),
             (Err(Failure::Full), _) => Err(Error::Full),
             (Err(Failure::Damaged(_) | Failure::Stuck { .. }), _) => Err(Error::Damaged),
             (Err(Failure::TooLong(_) | Failure::Malformed | Failure::NoSuchLease), _) => {
@@ -405,24 +435,24 @@ impl Job {
     /// Whether [`progress`](Self::progress) has something for the application.
     pub(super) const fn has_progress(&self) -> bool {
         let state = &self.state;
-        state.owes_reset
-            || state.owes_synced
+        state.reset_pending
+            || state.synced_pending
             || !state.queue.is_empty()
             || matches!(state.stage, Stage::Ended(_))
     }
 
     /// Takes the next result.
     pub(super) fn progress(&mut self) -> Result<Progress<'_>, Error> {
-        if take(&mut self.state.owes_reset) {
+        if take(&mut self.state.reset_pending) {
             return Ok(Progress::Next(Change::Reset));
         }
         if !self.state.queue.is_empty() {
             return Ok(self.state.queue.pop(&self.buffer[self.state.request_end..]));
         }
-        if take(&mut self.state.owes_unlisted) {
+        if take(&mut self.state.unlisted_pending) {
             return Ok(Progress::Found(Damage::Unlisted));
         }
-        if take(&mut self.state.owes_synced) {
+        if take(&mut self.state.synced_pending) {
             return Ok(Progress::Next(Change::Synced));
         }
         let Stage::Ended(result) = self.state.stage else {
@@ -430,7 +460,7 @@ impl Job {
         };
         if self.is_watch() {
             self.start_over();
-            self.state.stage = Stage::Pausing(ERROR_PAUSE);
+            self.state.stage = Stage::Pausing(ERROR_DELAY);
         }
         result.map(Progress::Done)
     }

@@ -9,7 +9,7 @@ use ostrakon_core::store::{
 };
 use ostrakon_core::{Duration, FenceParam, Instant};
 
-use super::job::{Job, Task};
+use super::job::{Job, Operation};
 use super::{Error, KEY_BYTES_MAX, WATCHES_MAX};
 
 /// The lane (request slot) for calls. Each further lane holds one watch.
@@ -69,13 +69,13 @@ impl Jobs {
     pub(super) fn begin(&mut self, call: &Call<'_>) {
         let job = &mut self.lanes[CALL];
         let (keys, condition, value) = match *call {
-            Call::Get(key) => return job.start_with(Task::Get, key),
-            Call::List(prefix) => return job.start_with(Task::List, prefix),
+            Call::Get(key) => return job.start_with(Operation::Get, key),
+            Call::List(prefix) => return job.start_with(Operation::List, prefix),
             Call::Maintain(work @ Maintenance::Verify) => {
-                return job.start_with(Task::Verify, &work.to_bytes());
+                return job.start_with(Operation::Verify, &work.to_bytes());
             }
-            Call::Maintain(work) => return job.start_with(Task::Rebuild, &work.to_bytes()),
-            Call::Reformat(_) => return job.start_with(Task::Probe, &[]),
+            Call::Maintain(work) => return job.start_with(Operation::Rebuild, &work.to_bytes()),
+            Call::Reformat(_) => return job.start_with(Operation::Reformat, &[]),
             Call::Put(key, value) => (Keys::One(key), None, Some(value)),
             Call::Delete(key) => (Keys::One(key), Some((Relation::Greater, Field::Version(0))), None),
             Call::DeletePrefix(prefix) => (Keys::Prefix(prefix), None, None),
@@ -103,12 +103,12 @@ impl Jobs {
     pub(super) fn watch(&mut self, prefix: &[u8]) -> Result<usize, Error> {
         let lane = (CALL + 1..LANES).find(|&lane| self.lanes[lane].is_free());
         let lane = lane.ok_or(Error::TooManyWatches)?;
-        self.lanes[lane].start_with(Task::Load, prefix);
+        self.lanes[lane].start_with(Operation::WatchLoad, prefix);
         Ok(lane)
     }
 
     /// The lane's job, unless it has abandoned its request, in which case the response is dropped.
-    fn awaiting(&mut self, lane: Lane) -> Option<&mut Job> {
+    fn awaiting_response(&mut self, lane: Lane) -> Option<&mut Job> {
         self.lanes
             .get_mut(usize::from(lane.0))
             .filter(|job| job.is_sent())
@@ -148,14 +148,14 @@ impl Application for Jobs {
     }
 
     fn piece(&mut self, lane: Lane, piece: Piece<'_>) {
-        if let Some(job) = self.awaiting(lane) {
-            job.take_piece(&piece);
+        if let Some(job) = self.awaiting_response(lane) {
+            job.handle_piece(&piece);
         }
     }
 
     fn ended(&mut self, lane: Lane, result: Result<(), Failure>) {
-        if let Some(job) = self.awaiting(lane) {
-            job.take_end(result);
+        if let Some(job) = self.awaiting_response(lane) {
+            job.handle_end(result);
         }
     }
 }

@@ -125,7 +125,7 @@ impl Sizes {
 pub struct Fixed {
     pub(super) engine: MaybeUninit<Engine>,
     #[cfg(feature = "async-link")]
-    pub(super) hub: MaybeUninit<super::handle::Hub>,
+    pub(super) shared: MaybeUninit<super::handle::SharedEngine>,
     pub(super) seats: MaybeUninit<[SeatSlot; CLIENTS]>,
     pub(super) mount: MaybeUninit<Option<StoreMount>>,
 }
@@ -175,7 +175,7 @@ impl<
         fixed: Fixed {
             engine: MaybeUninit::uninit(),
             #[cfg(feature = "async-link")]
-            hub: MaybeUninit::uninit(),
+            shared: MaybeUninit::uninit(),
             seats: MaybeUninit::uninit(),
             mount: MaybeUninit::uninit(),
         },

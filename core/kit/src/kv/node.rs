@@ -10,7 +10,7 @@ use super::engine::Engine;
 use super::job::Progress;
 use super::jobs::{CALL, Call, Jobs};
 use super::memory::Parts;
-use super::results::{Value, damage, entries};
+use super::results::{ValueBuffer, damage_visitor, entry_visitor};
 use super::{Change, Damage, Error, Options};
 use crate::{Board, Clock, Disk, Kit, Network};
 
@@ -22,7 +22,7 @@ use crate::{Board, Clock, Disk, Kit, Network};
 pub struct Node<C, D, B, N> {
     pub(super) engine: &'static mut Engine,
     #[cfg(feature = "async-link")]
-    pub(super) hub: &'static mut core::mem::MaybeUninit<super::handle::Hub>,
+    pub(super) shared: &'static mut core::mem::MaybeUninit<super::handle::SharedEngine>,
     pub(super) kit: Kit<C, D, B, N>,
 }
 
@@ -86,15 +86,15 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Node<C, D, B, N> {
         Ok(Self {
             engine: Engine::new_in(places, (options, sizes), (config, &seed), (areas, jobs)),
             #[cfg(feature = "async-link")]
-            hub: &mut fixed.hub,
+            shared: &mut fixed.shared,
             kit,
         })
     }
 
     /// Reads the value of a key into `buffer`. `None` if the key does not exist.
     pub fn get<'a>(&mut self, key: &[u8], buffer: &'a mut [u8]) -> Result<Option<&'a [u8]>, Error> {
-        let mut found = Value::new(buffer);
-        self.call(&Call::Get(key), &mut entries(|_, value| found.set(value)))?;
+        let mut found = ValueBuffer::new(buffer);
+        self.call(&Call::Get(key), &mut entry_visitor(|_, value| found.set(value)))?;
         found.finish()
     }
 
@@ -127,7 +127,8 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Node<C, D, B, N> {
     /// Calls `visit` with each key that begins with `prefix`, and its value. The keys come in byte
     /// order, from one snapshot.
     pub fn list(&mut self, prefix: &[u8], visit: impl FnMut(&[u8], &[u8])) -> Result<(), Error> {
-        self.call(&Call::List(prefix), &mut entries(visit)).map(drop)
+        self.call(&Call::List(prefix), &mut entry_visitor(visit))
+            .map(drop)
     }
 
     /// Starts watching the keys with this prefix, without blocking. The watch reports the existing keys,
@@ -153,7 +154,7 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Node<C, D, B, N> {
     /// Reads the entire store from disk, passes any corruption to `report`, and returns whether the store
     /// is intact. Requires [`Options::with_maintenance`], as do `repair` and `factory_reset`.
     pub fn verify(&mut self, report: impl FnMut(Damage<'_>)) -> Result<bool, Error> {
-        self.call(&Call::Maintain(Maintenance::Verify), &mut damage(report))
+        self.call(&Call::Maintain(Maintenance::Verify), &mut damage_visitor(report))
     }
 
     /// Drops the corrupt keys, passes them to `report`, and keeps all others.
@@ -161,7 +162,7 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Node<C, D, B, N> {
     /// # Errors
     /// [`Error::Damaged`] if the store cannot be repaired this way.
     pub fn repair(&mut self, report: impl FnMut(Damage<'_>)) -> Result<(), Error> {
-        self.call(&Call::Maintain(Maintenance::Repair), &mut damage(report))
+        self.call(&Call::Maintain(Maintenance::Repair), &mut damage_visitor(report))
             .map(drop)
     }
 

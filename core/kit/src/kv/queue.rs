@@ -7,13 +7,13 @@ use super::job::Progress;
 use super::{Change, Damage};
 
 /// The header: kind (1 byte), key length (2) and value length (4).
-const HEAD_BYTES: usize = 7;
+const HEADER_BYTES: usize = 7;
 
 /// The header, plus the NUL terminators that make the key and the value C strings.
-const RECORD_OVERHEAD_BYTES: usize = HEAD_BYTES + 2;
+const RECORD_OVERHEAD_BYTES: usize = HEADER_BYTES + 2;
 
 #[derive(Clone, Copy)]
-pub(super) enum Kind {
+pub(super) enum RecordKind {
     Put,
     Delete,
     DamagedBlock,
@@ -22,7 +22,7 @@ pub(super) enum Kind {
     LostTail,
 }
 
-impl Kind {
+impl RecordKind {
     const ALL: [Self; 6] = [
         Self::Put,
         Self::Delete,
@@ -35,7 +35,7 @@ impl Kind {
 
 /// Offsets into a buffer of records. The owner passes the same buffer to each call.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Queue {
+pub(super) struct ResultQueue {
     /// Start of the first unread record.
     next: usize,
     /// Start and end of the last complete record.
@@ -46,7 +46,7 @@ pub(super) struct Queue {
     missing: usize,
 }
 
-impl Queue {
+impl ResultQueue {
     pub(super) const fn is_empty(&self) -> bool {
         self.next == self.complete
     }
@@ -64,7 +64,7 @@ impl Queue {
     pub(super) fn begin(
         &mut self,
         buffer: &mut [u8],
-        kind: Kind,
+        kind: RecordKind,
         key: &[u8],
         value_bytes: u32,
     ) -> Option<()> {
@@ -73,9 +73,9 @@ impl Queue {
         record.fill(0);
         record[0] = kind as u8;
         record[1..3].copy_from_slice(&(key.len() as u16).to_le_bytes());
-        record[3..HEAD_BYTES].copy_from_slice(&value_bytes.to_le_bytes());
-        record[HEAD_BYTES..][..key.len()].copy_from_slice(key);
-        (self.end, self.missing) = (self.complete + HEAD_BYTES + key.len() + 1, value_bytes as usize);
+        record[3..HEADER_BYTES].copy_from_slice(&value_bytes.to_le_bytes());
+        record[HEADER_BYTES..][..key.len()].copy_from_slice(key);
+        (self.end, self.missing) = (self.complete + HEADER_BYTES + key.len() + 1, value_bytes as usize);
         Some(())
     }
 
@@ -105,7 +105,7 @@ impl Queue {
     }
 
     /// Appends a complete record. Returns `false` if it does not fit.
-    pub(super) fn push(&mut self, buffer: &mut [u8], kind: Kind, key: &[u8], value: &[u8]) -> bool {
+    pub(super) fn push(&mut self, buffer: &mut [u8], kind: RecordKind, key: &[u8], value: &[u8]) -> bool {
         self.reclaim(buffer);
         self.begin(buffer, kind, key, value.len() as u32).is_some() && self.extend(buffer, value)
     }
@@ -116,18 +116,18 @@ impl Queue {
         let (key, value) = key_and_value(record);
 
         self.next += RECORD_OVERHEAD_BYTES + key.len() + value.len();
-        match Kind::ALL[usize::from(record[0])] {
-            Kind::Put => Progress::Next(Change::Put { key, value }),
-            Kind::Delete => Progress::Next(Change::Delete { key }),
-            Kind::DamagedBlock => {
+        match RecordKind::ALL[usize::from(record[0])] {
+            RecordKind::Put => Progress::Next(Change::Put { key, value }),
+            RecordKind::Delete => Progress::Next(Change::Delete { key }),
+            RecordKind::DamagedBlock => {
                 Progress::Found(Damage::Block(value.try_into().map_or(0, u64::from_le_bytes)))
             }
-            Kind::LostKey => Progress::Found(Damage::Key(key)),
-            Kind::LostRange => Progress::Found(Damage::Keys {
+            RecordKind::LostKey => Progress::Found(Damage::Key(key)),
+            RecordKind::LostRange => Progress::Found(Damage::Keys {
                 from: key,
                 below: Some(value),
             }),
-            Kind::LostTail => Progress::Found(Damage::Keys {
+            RecordKind::LostTail => Progress::Found(Damage::Keys {
                 from: key,
                 below: None,
             }),
@@ -136,8 +136,8 @@ impl Queue {
 }
 
 fn key_and_value(record: &[u8]) -> (&[u8], &[u8]) {
-    let (head, rest) = record.split_at(HEAD_BYTES);
-    let (key, rest) = rest.split_at(u16::from_le_bytes([head[1], head[2]]).into());
-    let value_bytes = u32::from_le_bytes([head[3], head[4], head[5], head[6]]) as usize;
+    let (header, rest) = record.split_at(HEADER_BYTES);
+    let (key, rest) = rest.split_at(u16::from_le_bytes([header[1], header[2]]).into());
+    let value_bytes = u32::from_le_bytes([header[3], header[4], header[5], header[6]]) as usize;
     (key, &rest[1..][..value_bytes])
 }

@@ -4,7 +4,7 @@
 use super::job::Progress;
 use super::{Change, Damage, Error};
 
-pub(super) fn entries(mut visit: impl FnMut(&[u8], &[u8])) -> impl FnMut(Progress<'_>) {
+pub(super) fn entry_visitor(mut visit: impl FnMut(&[u8], &[u8])) -> impl FnMut(Progress<'_>) {
     move |progress| {
         if let Progress::Next(Change::Put { key, value }) = progress {
             visit(key, value);
@@ -12,7 +12,7 @@ pub(super) fn entries(mut visit: impl FnMut(&[u8], &[u8])) -> impl FnMut(Progres
     }
 }
 
-pub(super) fn damage(mut visit: impl FnMut(Damage<'_>)) -> impl FnMut(Progress<'_>) {
+pub(super) fn damage_visitor(mut visit: impl FnMut(Damage<'_>)) -> impl FnMut(Progress<'_>) {
     move |progress| {
         if let Progress::Found(damage) = progress {
             visit(damage);
@@ -21,20 +21,20 @@ pub(super) fn damage(mut visit: impl FnMut(Damage<'_>)) -> impl FnMut(Progress<'
 }
 
 /// Copies the result of a get into the caller's buffer, and records its length even if it does not fit.
-pub(super) struct Value<'a> {
+pub(super) struct ValueBuffer<'a> {
     buffer: &'a mut [u8],
     length: Option<usize>,
 }
 
-impl<'a> Value<'a> {
+impl<'a> ValueBuffer<'a> {
     pub(super) const fn new(buffer: &'a mut [u8]) -> Self {
         Self { buffer, length: None }
     }
 
     pub(super) fn set(&mut self, value: &[u8]) {
         self.length = Some(value.len());
-        if let Some(place) = self.buffer.get_mut(..value.len()) {
-            place.copy_from_slice(value);
+        if let Some(target) = self.buffer.get_mut(..value.len()) {
+            target.copy_from_slice(value);
         }
     }
 

@@ -10,7 +10,7 @@ use ostrakon_core::platform::net::NetSink;
 use ostrakon_core::platform::time::earliest;
 use ostrakon_core::{Closed, ConnId, Duration, Instant};
 
-use super::frame::{Frame, Kind, PAYLOAD_BYTES_MAX, Role, Wire};
+use super::frame::{EncodedFrame, Frame, FrameKind, PAYLOAD_BYTES_MAX, Role};
 
 /// The send window: the maximum number of unacknowledged bytes in flight.
 pub(super) const WINDOW_BYTES: usize = 4 * PAYLOAD_BYTES_MAX;
@@ -20,7 +20,7 @@ const INCOMING_BYTES: usize = MESSAGE_BYTES_MAX + PAYLOAD_BYTES_MAX;
 const OUTGOING_BYTES: usize = 4 * MESSAGE_BYTES_MAX;
 
 /// Keep-alive interval of an idle connection. A peer that has restarted responds with a reset.
-const PROBE_INTERVAL: Duration = Duration::from_millis(500);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(500);
 /// A closed connection drops its output if the peer has acknowledged nothing for this long.
 const LINGER: Duration = Duration::from_secs(3);
 /// Retry interval for an incoming connection that core cannot accept yet.
@@ -46,7 +46,7 @@ enum State {
     /// The client waits for the server's first frame.
     Connecting(ConnId),
     /// The server waits for core to accept the connection.
-    Arrived,
+    AwaitingAccept,
     Open(ConnId),
     /// Core has closed the connection, and the remaining output is draining.
     Closing,
@@ -66,23 +66,23 @@ pub(super) struct Channel<'a> {
     /// Stream offset of the next expected input byte.
     received: u16,
     /// A frame must be sent even without payload, as an acknowledgement or for the handshake.
-    owes_frame: bool,
+    frame_pending: bool,
     /// The connection number for which a reset must be sent.
-    owes_reset: Option<u32>,
+    pending_reset: Option<u32>,
     /// The number in the last reset that was sent.
     last_reset: u32,
     sent_at: Instant,
     /// When the peer last acknowledged something, or the output began.
     progress_at: Instant,
     /// When the retransmission timer expires.
-    repeat_at: Option<Instant>,
-    patience: Duration,
-    pub(super) repeats: u32,
+    retransmit_at: Option<Instant>,
+    ack_timeout: Duration,
+    pub(super) retransmissions: u32,
     buffers: &'a mut Buffers,
 }
 
 impl<'a> Channel<'a> {
-    pub(super) const fn new(role: Role, patience: Duration, buffers: &'a mut Buffers) -> Self {
+    pub(super) const fn new(role: Role, ack_timeout: Duration, buffers: &'a mut Buffers) -> Self {
         Self {
             role,
             state: State::Idle,
@@ -91,31 +91,31 @@ impl<'a> Channel<'a> {
             acknowledged: 0,
             sent: 0,
             received: 0,
-            owes_frame: false,
-            owes_reset: None,
+            frame_pending: false,
+            pending_reset: None,
             last_reset: 0,
             sent_at: Instant(0),
             progress_at: Instant(0),
-            repeat_at: None,
-            patience,
-            repeats: 0,
+            retransmit_at: None,
+            ack_timeout,
+            retransmissions: 0,
             buffers,
         }
     }
 
-    pub(super) fn bears(&self, conn: ConnId) -> bool {
+    pub(super) fn carries(&self, conn: ConnId) -> bool {
         self.state == State::Open(conn) || self.state == State::Connecting(conn)
     }
 
     /// Whether this endpoint sends frames with this number, for echo detection. The peer's endpoint of
     /// the same role does not, because each client counts from a random start.
-    pub(super) const fn sends(&self, number: u32) -> bool {
+    pub(super) const fn uses_number(&self, number: u32) -> bool {
         number == self.number || number == self.last_reset
     }
 
     /// Whether this is data on the current connection, which shows that the peer receives our frames.
-    pub(super) fn is_answered_by(&self, frame: &Frame<'_>) -> bool {
-        frame.kind == Kind::Data && frame.number == self.number && self.state != State::Idle
+    pub(super) fn is_peer_response(&self, frame: &Frame<'_>) -> bool {
+        frame.kind == FrameKind::Data && frame.number == self.number && self.state != State::Idle
     }
 
     pub(super) fn is_backed_up(&self) -> bool {
@@ -123,8 +123,8 @@ impl<'a> Channel<'a> {
     }
 
     fn begin(&mut self, state: State, number: u32) {
-        (self.state, self.number, self.owes_frame) = (state, number, true);
-        (self.acknowledged, self.sent, self.received, self.repeat_at) = (0, 0, 0, None);
+        (self.state, self.number, self.frame_pending) = (state, number, true);
+        (self.acknowledged, self.sent, self.received, self.retransmit_at) = (0, 0, 0, None);
         self.buffers.incoming.clear();
         self.buffers.outgoing.clear();
     }
@@ -157,13 +157,13 @@ impl<'a> Channel<'a> {
     /// Resets the connection immediately, without notifying core.
     fn abort(&mut self) {
         if core::mem::replace(&mut self.state, State::Idle) != State::Idle {
-            self.owes_reset = Some(self.number);
+            self.pending_reset = Some(self.number);
         }
     }
 
     /// Rejects a connection that core has not accepted yet.
-    pub(super) fn turn_away(&mut self) {
-        if self.state == State::Arrived {
+    pub(super) fn reject_pending(&mut self) {
+        if self.state == State::AwaitingAccept {
             self.abort();
         }
     }
@@ -174,48 +174,54 @@ impl<'a> Channel<'a> {
     }
 
     /// Handles a frame from the peer.
-    pub(super) fn take(&mut self, now: Instant, frame: &Frame<'_>, listens: bool, sink: &mut impl NetSink) {
+    pub(super) fn handle_frame(
+        &mut self,
+        now: Instant,
+        frame: &Frame<'_>,
+        is_listening: bool,
+        sink: &mut impl NetSink,
+    ) {
         let is_known = frame.number == self.number && self.state != State::Idle;
         match frame.kind {
-            Kind::Reset if is_known => self.end(now, sink),
-            Kind::Reset => {}
-            Kind::Data if is_known => self.take_data(now, frame, sink),
+            FrameKind::Reset if is_known => self.handle_peer_close(now, sink),
+            FrameKind::Reset => {}
+            FrameKind::Data if is_known => self.handle_data(now, frame, sink),
             // A duplicate open: our response was lost, so send another.
-            Kind::Open if is_known => self.owes_frame = true,
-            Kind::Open if self.role == Role::Server && frame.number != self.number => {
+            FrameKind::Open if is_known => self.frame_pending = true,
+            FrameKind::Open if self.role == Role::Server && frame.number != self.number => {
                 // A client has only one connection, so it has abandoned the previous one.
-                self.end(now, sink);
-                self.begin(State::Arrived, frame.number);
-                if !listens {
+                self.handle_peer_close(now, sink);
+                self.begin(State::AwaitingAccept, frame.number);
+                if !is_listening {
                     self.abort();
                 }
             }
-            Kind::Open | Kind::Data => self.owes_reset = Some(frame.number),
+            FrameKind::Open | FrameKind::Data => self.pending_reset = Some(frame.number),
         }
     }
 
     /// The peer has dropped the connection. Delivers the remaining input, and then reports the close.
-    fn end(&mut self, now: Instant, sink: &mut impl NetSink) {
+    fn handle_peer_close(&mut self, now: Instant, sink: &mut impl NetSink) {
         if let State::Open(conn) | State::Connecting(conn) = self.state {
             self.buffers.outgoing.clear();
-            self.offer(now, sink);
+            self.deliver(now, sink);
             sink.closed(now, conn);
         }
         self.state = State::Idle;
     }
 
-    fn take_data(&mut self, now: Instant, frame: &Frame<'_>, sink: &mut impl NetSink) {
+    fn handle_data(&mut self, now: Instant, frame: &Frame<'_>, sink: &mut impl NetSink) {
         if let State::Connecting(conn) = self.state {
-            (self.state, self.repeat_at) = (State::Open(conn), None);
+            (self.state, self.retransmit_at) = (State::Open(conn), None);
             sink.connected(now, conn);
         }
         let Buffers { incoming, outgoing } = &mut *self.buffers;
-        let arrived = usize::from(frame.received.wrapping_sub(self.acknowledged));
-        if (1..=outgoing.len().min(WINDOW_BYTES)).contains(&arrived) {
-            outgoing.drain(..arrived);
-            (self.acknowledged, self.sent) = (frame.received, self.sent.saturating_sub(arrived));
+        let newly_acked = usize::from(frame.received.wrapping_sub(self.acknowledged));
+        if (1..=outgoing.len().min(WINDOW_BYTES)).contains(&newly_acked) {
+            outgoing.drain(..newly_acked);
+            (self.acknowledged, self.sent) = (frame.received, self.sent.saturating_sub(newly_acked));
             self.progress_at = now;
-            self.repeat_at = (self.sent > 0).then(|| now + self.patience);
+            self.retransmit_at = (self.sent > 0).then(|| now + self.ack_timeout);
         }
         // Skip the bytes of a retransmission that we already have. For a frame after a gap, the
         // subtraction wraps to a large value, so the entire payload is skipped.
@@ -225,13 +231,13 @@ impl<'a> Channel<'a> {
         if self.state == State::Closing || incoming.extend_from_slice(new).is_ok() {
             self.received = self.received.wrapping_add(new.len() as u16);
         }
-        self.owes_frame |= !frame.payload.is_empty();
-        self.offer(now, sink);
+        self.frame_pending |= !frame.payload.is_empty();
+        self.deliver(now, sink);
     }
 
     /// Delivers a pending connection and any unconsumed input to core.
-    pub(super) fn offer(&mut self, now: Instant, sink: &mut impl NetSink) {
-        if self.state == State::Arrived && sink.may_accept(now) {
+    pub(super) fn deliver(&mut self, now: Instant, sink: &mut impl NetSink) {
+        if self.state == State::AwaitingAccept && sink.may_accept(now) {
             match sink.accept(now) {
                 Some(conn) => self.state = State::Open(conn),
                 None => self.abort(),
@@ -250,9 +256,9 @@ impl<'a> Channel<'a> {
     }
 
     /// Applies the timers and returns the next frame, if one is due. A pending reset goes first.
-    pub(super) fn next_frame(&mut self, now: Instant) -> Option<Wire> {
+    pub(super) fn next_frame(&mut self, now: Instant) -> Option<EncodedFrame> {
         let is_sent = self.buffers.outgoing.is_empty();
-        if self.repeat_at.is_none() {
+        if self.retransmit_at.is_none() {
             self.progress_at = now;
         }
         if self.state == State::Closing && (is_sent || now >= self.progress_at + LINGER) {
@@ -261,42 +267,42 @@ impl<'a> Channel<'a> {
         if let Some((conn, number)) = self.next.take_if(|_| self.state == State::Idle) {
             self.begin(State::Connecting(conn), number);
         }
-        if let Some(number) = self.owes_reset.take() {
+        if let Some(number) = self.pending_reset.take() {
             self.last_reset = number;
             return Some(
                 Frame {
                     number,
-                    ..self.frame(Kind::Reset, &[])
+                    ..self.frame(FrameKind::Reset, &[])
                 }
                 .encode(),
             );
         }
         let kind = match self.state {
-            State::Idle | State::Arrived => return None,
-            State::Connecting(_) => Kind::Open,
-            State::Open(_) | State::Closing => Kind::Data,
+            State::Idle | State::AwaitingAccept => return None,
+            State::Connecting(_) => FrameKind::Open,
+            State::Open(_) | State::Closing => FrameKind::Data,
         };
-        if self.repeat_at.is_some_and(|at| now >= at) {
-            (self.sent, self.owes_frame, self.repeat_at) = (0, true, Some(now + self.patience));
-            self.repeats = self.repeats.wrapping_add(1);
+        if self.retransmit_at.is_some_and(|at| now >= at) {
+            (self.sent, self.frame_pending, self.retransmit_at) = (0, true, Some(now + self.ack_timeout));
+            self.retransmissions = self.retransmissions.wrapping_add(1);
         }
         let end = match kind {
-            Kind::Data => (self.sent + PAYLOAD_BYTES_MAX).min(WINDOW_BYTES),
-            Kind::Open | Kind::Reset => 0,
+            FrameKind::Data => (self.sent + PAYLOAD_BYTES_MAX).min(WINDOW_BYTES),
+            FrameKind::Open | FrameKind::Reset => 0,
         };
         let payload = &self.buffers.outgoing[self.sent..end.min(self.buffers.outgoing.len())];
-        if payload.is_empty() && !self.owes_frame && now < self.sent_at + PROBE_INTERVAL {
+        if payload.is_empty() && !self.frame_pending && now < self.sent_at + KEEPALIVE_INTERVAL {
             return None;
         }
         let wire = self.frame(kind, payload).encode();
-        if kind == Kind::Open || !payload.is_empty() {
-            self.repeat_at = Some(now + self.patience);
+        if kind == FrameKind::Open || !payload.is_empty() {
+            self.retransmit_at = Some(now + self.ack_timeout);
         }
-        (self.sent, self.owes_frame, self.sent_at) = (self.sent + payload.len(), false, now);
+        (self.sent, self.frame_pending, self.sent_at) = (self.sent + payload.len(), false, now);
         Some(wire)
     }
 
-    const fn frame<'p>(&self, kind: Kind, payload: &'p [u8]) -> Frame<'p> {
+    const fn frame<'p>(&self, kind: FrameKind, payload: &'p [u8]) -> Frame<'p> {
         Frame {
             kind,
             from: self.role,
@@ -311,8 +317,8 @@ impl<'a> Channel<'a> {
     pub(super) fn next_deadline(&self, now: Instant) -> Option<Instant> {
         match self.state {
             State::Idle => None,
-            State::Arrived => Some(now + ACCEPT_INTERVAL),
-            _ => earliest(&[self.repeat_at, Some(self.sent_at + PROBE_INTERVAL)]),
+            State::AwaitingAccept => Some(now + ACCEPT_INTERVAL),
+            _ => earliest(&[self.retransmit_at, Some(self.sent_at + KEEPALIVE_INTERVAL)]),
         }
     }
 }

@@ -9,9 +9,9 @@ use ostrakon_core::platform::checksum;
 
 /// Kept small, because a single bit error loses the entire frame.
 pub(super) const PAYLOAD_BYTES_MAX: usize = 64;
-const HEAD_BYTES: usize = 9;
+const HEADER_BYTES: usize = 9;
 const CHECKSUM_BYTES: usize = 4;
-const PLAIN_BYTES_MAX: usize = HEAD_BYTES + PAYLOAD_BYTES_MAX + CHECKSUM_BYTES;
+const PLAIN_BYTES_MAX: usize = HEADER_BYTES + PAYLOAD_BYTES_MAX + CHECKSUM_BYTES;
 /// Maximum encoded frame size, including both delimiters.
 pub(super) const WIRE_BYTES_MAX: usize = cobs::max_encoding_length(PLAIN_BYTES_MAX) + 2;
 
@@ -19,7 +19,7 @@ pub(super) const WIRE_BYTES_MAX: usize = cobs::max_encoding_length(PLAIN_BYTES_M
 const VERSION: u8 = 1;
 
 /// An encoded frame, or part of one.
-pub(super) type Wire = Vec<u8, WIRE_BYTES_MAX>;
+pub(super) type EncodedFrame = Vec<u8, WIRE_BYTES_MAX>;
 
 /// A controller's role in a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -29,7 +29,7 @@ pub(super) enum Role {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Kind {
+pub(super) enum FrameKind {
     /// The client asks for a connection.
     Open = 0,
     /// Carries bytes and an acknowledgement. The server's first one accepts the connection.
@@ -40,7 +40,7 @@ pub(super) enum Kind {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Frame<'a> {
-    pub(super) kind: Kind,
+    pub(super) kind: FrameKind,
     pub(super) from: Role,
     /// The connection number, chosen by the client.
     pub(super) number: u32,
@@ -53,17 +53,17 @@ pub(super) struct Frame<'a> {
 
 impl<'a> Frame<'a> {
     /// The leading zero separates the frame from any preceding line noise.
-    pub(super) fn encode(&self) -> Wire {
+    pub(super) fn encode(&self) -> EncodedFrame {
         let mut plain = [0; PLAIN_BYTES_MAX];
         plain[0] = VERSION << 4 | (self.kind as u8) << 1 | self.from as u8;
         plain[1..5].copy_from_slice(&self.number.to_le_bytes());
         plain[5..7].copy_from_slice(&self.position.to_le_bytes());
         plain[7..9].copy_from_slice(&self.received.to_le_bytes());
-        let end = HEAD_BYTES + self.payload.len();
-        plain[HEAD_BYTES..end].copy_from_slice(self.payload);
+        let end = HEADER_BYTES + self.payload.len();
+        plain[HEADER_BYTES..end].copy_from_slice(self.payload);
         let sum = checksum::compact(&plain[..end]);
         plain[end..][..CHECKSUM_BYTES].copy_from_slice(&sum.to_le_bytes());
-        let mut wire = Wire::from_array([0; WIRE_BYTES_MAX]);
+        let mut wire = EncodedFrame::from_array([0; WIRE_BYTES_MAX]);
         let length = cobs::encode(&plain[..end + CHECKSUM_BYTES], &mut wire[1..]);
         wire.truncate(length + 2);
         wire
@@ -73,17 +73,17 @@ impl<'a> Frame<'a> {
     pub(super) fn decode(wire: &'a mut [u8]) -> Option<Self> {
         let length = cobs::decode_in_place(wire).ok()?;
         let (plain, sum) = wire.get(..length)?.split_last_chunk::<CHECKSUM_BYTES>()?;
-        let (head, payload) = plain.split_first_chunk::<HEAD_BYTES>()?;
-        if checksum::compact(plain) != u32::from_le_bytes(*sum) || head[0] >> 4 != VERSION {
+        let (header, payload) = plain.split_first_chunk::<HEADER_BYTES>()?;
+        if checksum::compact(plain) != u32::from_le_bytes(*sum) || header[0] >> 4 != VERSION {
             return None;
         }
-        let kinds = [Kind::Open, Kind::Data, Kind::Reset];
+        let kinds = [FrameKind::Open, FrameKind::Data, FrameKind::Reset];
         Some(Self {
-            kind: *kinds.get(usize::from(head[0] >> 1 & 7))?,
-            from: [Role::Client, Role::Server][usize::from(head[0] & 1)],
-            number: u32::from_le_bytes([head[1], head[2], head[3], head[4]]),
-            position: u16::from_le_bytes([head[5], head[6]]),
-            received: u16::from_le_bytes([head[7], head[8]]),
+            kind: *kinds.get(usize::from(header[0] >> 1 & 7))?,
+            from: [Role::Client, Role::Server][usize::from(header[0] & 1)],
+            number: u32::from_le_bytes([header[1], header[2], header[3], header[4]]),
+            position: u16::from_le_bytes([header[5], header[6]]),
+            received: u16::from_le_bytes([header[7], header[8]]),
             payload,
         })
     }
@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     const FRAME: Frame<'_> = Frame {
-        kind: Kind::Data,
+        kind: FrameKind::Data,
         from: Role::Server,
         number: 0x0403_0201,
         position: 5,
@@ -116,7 +116,7 @@ mod tests {
             ..FRAME
         }
         .encode();
-        let inner = Wire::from_slice(&wire[1..wire.len() - 1]).unwrap();
+        let inner = EncodedFrame::from_slice(&wire[1..wire.len() - 1]).unwrap();
         assert!(Frame::decode(&mut inner.clone()).is_some());
         for index in 0..inner.len() {
             for bit in 0..8 {

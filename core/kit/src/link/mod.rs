@@ -6,7 +6,7 @@
 
 mod channel;
 mod frame;
-mod watch;
+mod monitor;
 
 /// The version of `embedded-io` whose traits a port must implement.
 pub use embedded_io;
@@ -18,8 +18,8 @@ use ostrakon_core::{Closed, ConnId, Duration, Instant, NetRequest};
 
 use crate::{Error, LinkState, Network};
 use channel::{Buffers, Channel, WINDOW_BYTES};
-use frame::{Frame, PAYLOAD_BYTES_MAX, Role, WIRE_BYTES_MAX, Wire};
-use watch::Watch;
+use frame::{EncodedFrame, Frame, PAYLOAD_BYTES_MAX, Role, WIRE_BYTES_MAX};
+use monitor::LinkMonitor;
 
 /// Minimum line speed. On a slower line, a handshake comes too close to core's timeouts.
 pub const BITS_PER_SECOND_MIN: u32 = 9_600;
@@ -27,7 +27,7 @@ pub const BITS_PER_SECOND_MIN: u32 = 9_600;
 const BITS_PER_BYTE: u32 = 10;
 
 /// Allowance for the peer to process a frame, on top of the transmission time.
-const ANSWER_TIME: Duration = Duration::from_millis(30);
+const RESPONSE_TIME: Duration = Duration::from_millis(30);
 /// Bytes that may cross the line before an acknowledgement arrives: one window, plus one peer frame.
 const ROUND_TRIP_BYTES: usize = (WINDOW_BYTES / PAYLOAD_BYTES_MAX + 1) * WIRE_BYTES_MAX;
 /// Initial retry delay for a full or failing port, in byte times.
@@ -81,24 +81,24 @@ pub struct Link<'a, P> {
     /// The client and server channels, indexed by `Role`.
     channels: [Channel<'a>; 2],
     message: &'a mut [u8],
-    listens: bool,
+    is_listening: bool,
     /// The latest outgoing connection number. It starts at random, so that it differs after a restart.
     number: u32,
     /// Bytes received since the last zero delimiter. `None` while discarding an oversized frame.
-    incoming: Option<Wire>,
+    incoming: Option<EncodedFrame>,
     /// The part of the current frame that the port has not accepted yet.
-    outgoing: Wire,
+    outgoing: EncodedFrame,
     /// When to read again, if the last read hit its limit or failed.
     read_at: Option<Instant>,
     /// Round-robin state: whether the server channel was the last one polled for a frame.
     servers_turn: bool,
     /// Whether the port needs `flush` at all, and whether it holds unflushed bytes.
-    flushes: bool,
-    owes_flush: bool,
+    is_flush_enabled: bool,
+    needs_flush: bool,
     /// The current backoff for a full or failing port.
     retry: Duration,
     byte_time: Duration,
-    watch: Watch,
+    monitor: LinkMonitor,
     counters: Counters,
 }
 
@@ -115,26 +115,26 @@ impl<'a, P: Read + ReadReady + Write + WriteReady> Link<'a, P> {
             return Err(Error::LineSpeed(bits_per_second));
         }
         let byte_time = Duration((BITS_PER_BYTE * 1_000_000).div_ceil(bits_per_second).into());
-        let patience = ANSWER_TIME + byte_time.times(ROUND_TRIP_BYTES as u64);
+        let ack_timeout = RESPONSE_TIME + byte_time.times(ROUND_TRIP_BYTES as u64);
         let [client, server] = &mut memory.buffers;
         Ok(Self {
             port,
             channels: [
-                Channel::new(Role::Client, patience, client),
-                Channel::new(Role::Server, patience, server),
+                Channel::new(Role::Client, ack_timeout, client),
+                Channel::new(Role::Server, ack_timeout, server),
             ],
             message: &mut memory.message,
-            listens: false,
+            is_listening: false,
             number: 0,
-            incoming: Some(Wire::new()),
-            outgoing: Wire::new(),
+            incoming: Some(EncodedFrame::new()),
+            outgoing: EncodedFrame::new(),
             read_at: None,
             servers_turn: false,
-            flushes: true,
-            owes_flush: false,
+            is_flush_enabled: true,
+            needs_flush: false,
             retry: Duration::ZERO,
             byte_time,
-            watch: Watch::NEW,
+            monitor: LinkMonitor::NEW,
             counters: Counters::default(),
         })
     }
@@ -143,7 +143,7 @@ impl<'a, P: Read + ReadReady + Write + WriteReady> Link<'a, P> {
     /// long, for example because of flow control.
     #[must_use]
     pub const fn without_flush(mut self) -> Self {
-        self.flushes = false;
+        self.is_flush_enabled = false;
         self
     }
 
@@ -156,47 +156,48 @@ impl<'a, P: Read + ReadReady + Write + WriteReady> Link<'a, P> {
     pub const fn counters(&self) -> Counters {
         let [client, server] = &self.channels;
         Counters {
-            repeats: client.repeats.wrapping_add(server.repeats),
+            repeats: client.retransmissions.wrapping_add(server.retransmissions),
             ..self.counters
         }
     }
 
     fn find(&mut self, conn: ConnId) -> Option<&mut Channel<'a>> {
-        self.channels.iter_mut().find(|channel| channel.bears(conn))
+        self.channels.iter_mut().find(|channel| channel.carries(conn))
     }
 
     /// Accumulates a frame. At the zero delimiter, decodes it, updates the link state, and passes it to
     /// the channel with the opposite role.
-    fn take_byte(&mut self, now: Instant, byte: u8, sink: &mut impl NetSink) {
+    fn handle_byte(&mut self, now: Instant, byte: u8, sink: &mut impl NetSink) {
         if byte != 0 {
             self.incoming.take_if(|wire| wire.push(byte).is_err());
             return;
         }
-        let mut wire = self.incoming.replace(Wire::new());
+        let mut wire = self.incoming.replace(EncodedFrame::new());
         if wire.as_ref().is_some_and(|wire| wire.is_empty()) {
             return;
         }
         let Some(frame) = wire.as_mut().and_then(|wire| Frame::decode(wire)) else {
-            return count(&mut self.counters.damaged_frames);
+            return increment(&mut self.counters.damaged_frames);
         };
         let to = match frame.from {
             Role::Client => Role::Server,
             Role::Server => Role::Client,
         };
-        let is_probe = self.watch.owns(&frame);
-        if (is_probe && frame.from == Role::Client) || self.channels[frame.from as usize].sends(frame.number)
+        let is_probe = self.monitor.matches_probe(&frame);
+        if (is_probe && frame.from == Role::Client)
+            || self.channels[frame.from as usize].uses_number(frame.number)
         {
-            count(&mut self.counters.echoed_frames);
-            self.watch.note_echo(now);
+            increment(&mut self.counters.echoed_frames);
+            self.monitor.record_echo(now);
         } else {
-            count(&mut self.counters.good_frames);
-            if is_probe || self.channels[to as usize].is_answered_by(&frame) {
-                self.watch.note_answer(now);
+            increment(&mut self.counters.good_frames);
+            if is_probe || self.channels[to as usize].is_peer_response(&frame) {
+                self.monitor.record_response(now);
             }
         }
         // Deliver apparent echoes too: a peer that drew the same seed is indistinguishable from one.
         if !is_probe {
-            self.channels[to as usize].take(now, &frame, self.listens, sink);
+            self.channels[to as usize].handle_frame(now, &frame, self.is_listening, sink);
         }
     }
 
@@ -210,11 +211,11 @@ impl<'a, P: Read + ReadReady + Write + WriteReady> Link<'a, P> {
                 Ok(length) => {
                     self.retry = Duration::ZERO;
                     for &byte in bytes.iter().take(length) {
-                        self.take_byte(now, byte, sink);
+                        self.handle_byte(now, byte, sink);
                     }
                 }
                 Err(_) => {
-                    count(&mut self.counters.port_errors);
+                    increment(&mut self.counters.port_errors);
                     return Some(self.retry_at(now));
                 }
             }
@@ -233,12 +234,12 @@ impl<'a, P: Read + ReadReady + Write + WriteReady> Link<'a, P> {
             }
         });
         let length = written.unwrap_or_else(|_| {
-            count(&mut self.counters.port_errors);
+            increment(&mut self.counters.port_errors);
             0
         });
         self.outgoing.drain(..length.min(self.outgoing.len()));
         if length > 0 {
-            (self.owes_flush, self.retry) = (self.flushes, Duration::ZERO);
+            (self.needs_flush, self.retry) = (self.is_flush_enabled, Duration::ZERO);
         }
         length > 0
     }
@@ -265,32 +266,32 @@ impl<'a, P: Read + ReadReady + Write + WriteReady> Link<'a, P> {
         now + self.retry
     }
 
-    fn next_frame(&mut self, now: Instant) -> Option<Wire> {
+    fn next_frame(&mut self, now: Instant) -> Option<EncodedFrame> {
         let frame = (0..self.channels.len()).find_map(|_| {
             self.servers_turn = !self.servers_turn;
             self.channels[usize::from(self.servers_turn)].next_frame(now)
         });
-        frame.or_else(|| self.watch.next_frame())
+        frame.or_else(|| self.monitor.next_frame())
     }
 }
 
-const fn count(counter: &mut u32) {
+const fn increment(counter: &mut u32) {
     *counter = counter.wrapping_add(1);
 }
 
 impl<P: Read + ReadReady + Write + WriteReady> Network for Link<'_, P> {
     fn restart(&mut self, seed: u64) {
-        (self.listens, self.number) = (false, seed as u32);
-        self.watch.restart(self.number);
+        (self.is_listening, self.number) = (false, seed as u32);
+        self.monitor.restart(self.number);
         self.channels.iter_mut().for_each(Channel::restart);
     }
 
     fn request(&mut self, request: NetRequest) -> Result<(), Closed> {
         match request {
-            NetRequest::Listen(_) => self.listens = true,
+            NetRequest::Listen(_) => self.is_listening = true,
             NetRequest::Unlisten => {
-                self.listens = false;
-                self.channels[Role::Server as usize].turn_away();
+                self.is_listening = false;
+                self.channels[Role::Server as usize].reject_pending();
             }
             NetRequest::Connect(conn, _) => {
                 // Skip 0, which an unused server channel would mistake for its previous connection.
@@ -307,7 +308,7 @@ impl<P: Read + ReadReady + Write + WriteReady> Network for Link<'_, P> {
     }
 
     fn send(&mut self, conn: ConnId, length: usize) -> Result<(), Closed> {
-        let channel = self.channels.iter_mut().find(|channel| channel.bears(conn));
+        let channel = self.channels.iter_mut().find(|channel| channel.carries(conn));
         let message = self.message.get(..length).ok_or(Closed)?;
         channel.map_or(Ok(()), |channel| channel.queue(message))
     }
@@ -320,28 +321,28 @@ impl<P: Read + ReadReady + Write + WriteReady> Network for Link<'_, P> {
         let more = self.read_at;
         let is_written = self.write_frames(now);
         // Flush even after a partial frame, because a full port may drain only in `flush`.
-        if self.owes_flush {
-            self.owes_flush = self.port.flush().is_err();
-            if self.owes_flush {
-                count(&mut self.counters.port_errors);
+        if self.needs_flush {
+            self.needs_flush = self.port.flush().is_err();
+            if self.needs_flush {
+                increment(&mut self.counters.port_errors);
             }
         }
-        if !is_written || self.owes_flush {
+        if !is_written || self.needs_flush {
             return more.or_else(|| Some(self.retry_at(now)));
         }
-        let ([client, server], probe) = (&self.channels, Some(self.watch.probe_at));
+        let ([client, server], probe) = (&self.channels, Some(self.monitor.probe_at));
         earliest(&[more, probe, client.next_deadline(now), server.next_deadline(now)])
     }
 
     fn receive(&mut self, now: Instant, sink: &mut impl NetSink) {
         self.read_at = self.read(now, sink);
         for channel in &mut self.channels {
-            channel.offer(now, sink);
+            channel.deliver(now, sink);
         }
-        self.watch.poll(now);
+        self.monitor.poll(now);
     }
 
     fn link_state(&self) -> Option<LinkState> {
-        self.watch.state
+        self.monitor.state
     }
 }

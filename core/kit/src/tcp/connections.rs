@@ -64,7 +64,7 @@ impl<const SOCKETS: usize> TcpMemory<SOCKETS> {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Use {
+enum SocketRole {
     Free,
     Listening,
     Connecting(ConnId),
@@ -75,10 +75,10 @@ enum Use {
 
 /// What is lost by reclaiming a socket, cheapest first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-enum Loss {
+enum ReclaimCost {
     Nothing,
     /// Only the TCP teardown of a closed connection whose output was delivered.
-    Waiting,
+    Teardown,
     Listener,
     /// Undelivered output of a closed connection.
     Output,
@@ -86,13 +86,13 @@ enum Loss {
 
 /// The socket state that a received frame can change. `SharedTcp` compares it to detect activity.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct Sight {
+pub(super) struct SocketSnapshot {
     state: State,
     input_bytes: usize,
     is_backed_up: bool,
 }
 
-impl Sight {
+impl SocketSnapshot {
     pub(super) const CLOSED: Self = Self {
         state: State::Closed,
         input_bytes: 0,
@@ -101,9 +101,9 @@ impl Sight {
 }
 
 /// The sockets that belong to ostrakon, and the role of each.
-pub(super) struct Table<'a, const SOCKETS: usize> {
+pub(super) struct SocketTable<'a, const SOCKETS: usize> {
     handles: [SocketHandle; SOCKETS],
-    uses: [Use; SOCKETS],
+    roles: [SocketRole; SOCKETS],
     pub(super) message: &'a mut [u8],
     /// A contiguous copy of a socket's input, which smoltcp keeps in a ring buffer.
     scratch: &'a mut [u8],
@@ -113,7 +113,7 @@ pub(super) struct Table<'a, const SOCKETS: usize> {
     pub(super) due: Option<Instant>,
 }
 
-impl<'a, const SOCKETS: usize> Table<'a, SOCKETS> {
+impl<'a, const SOCKETS: usize> SocketTable<'a, SOCKETS> {
     /// Adds core's sockets to the set.
     pub(super) fn new(sockets: &mut SocketSet<'a>, buffers: &'a mut Buffers<SOCKETS>) -> Self {
         const { assert!(SOCKETS >= 2, "a network needs at least two sockets") };
@@ -129,7 +129,7 @@ impl<'a, const SOCKETS: usize> Table<'a, SOCKETS> {
         });
         Self {
             handles,
-            uses: [Use::Free; SOCKETS],
+            roles: [SocketRole::Free; SOCKETS],
             message: &mut buffers.message,
             scratch: &mut buffers.scratch,
             listen: None,
@@ -138,7 +138,10 @@ impl<'a, const SOCKETS: usize> Table<'a, SOCKETS> {
         }
     }
 
-    pub(super) const fn of<'r>(&'r mut self, sockets: &'r mut SocketSet<'a>) -> Connections<'r, 'a, SOCKETS> {
+    pub(super) const fn with_sockets<'r>(
+        &'r mut self,
+        sockets: &'r mut SocketSet<'a>,
+    ) -> Connections<'r, 'a, SOCKETS> {
         Connections { table: self, sockets }
     }
 }
@@ -150,7 +153,7 @@ fn is_backed_up(socket: &Socket<'_>) -> bool {
 
 /// A `SocketTable`, borrowed together with the set that holds its sockets.
 pub(super) struct Connections<'r, 'a, const SOCKETS: usize> {
-    table: &'r mut Table<'a, SOCKETS>,
+    table: &'r mut SocketTable<'a, SOCKETS>,
     sockets: &'r mut SocketSet<'a>,
 }
 
@@ -160,38 +163,41 @@ impl<'a, const SOCKETS: usize> Connections<'_, 'a, SOCKETS> {
     }
 
     /// The cost of reclaiming this socket. `None` if it is in use.
-    fn loss(&self, index: usize) -> Option<Loss> {
+    fn reclaim_cost(&self, index: usize) -> Option<ReclaimCost> {
         let state = self.sockets.get::<Socket<'_>>(self.table.handles[index]).state();
-        match (self.table.uses[index], state) {
-            (Use::Free, _) => Some(Loss::Nothing),
-            (Use::Lingering, State::FinWait2 | State::TimeWait | State::Closed) => Some(Loss::Waiting),
-            (Use::Listening, State::Listen) => Some(Loss::Listener),
-            (Use::Lingering, _) => Some(Loss::Output),
+        match (self.table.roles[index], state) {
+            (SocketRole::Free, _) => Some(ReclaimCost::Nothing),
+            (SocketRole::Lingering, State::FinWait2 | State::TimeWait | State::Closed) => {
+                Some(ReclaimCost::Teardown)
+            }
+            (SocketRole::Listening, State::Listen) => Some(ReclaimCost::Listener),
+            (SocketRole::Lingering, _) => Some(ReclaimCost::Output),
             _ => None,
         }
     }
 
     /// Aborts the cheapest socket and returns its index, unless that costs more than `cost_max`.
-    fn free(&mut self, loss_max: Loss) -> Option<usize> {
-        let losses = (0..SOCKETS).filter_map(|index| Some((self.loss(index)?, index)));
-        let (_, index) = losses.min().filter(|&(loss, _)| loss <= loss_max)?;
+    fn reclaim(&mut self, cost_max: ReclaimCost) -> Option<usize> {
+        let costs = (0..SOCKETS).filter_map(|index| Some((self.reclaim_cost(index)?, index)));
+        let (_, index) = costs.min().filter(|&(cost, _)| cost <= cost_max)?;
         self.socket(index).abort();
         self.socket(index).set_timeout(None);
-        self.table.uses[index] = Use::Free;
+        self.table.roles[index] = SocketRole::Free;
         Some(index)
     }
 
     fn find(&self, conn: ConnId) -> Option<usize> {
-        let bears = |&used: &Use| used == Use::Open(conn) || used == Use::Connecting(conn);
-        self.table.uses.iter().position(bears)
+        let carries =
+            |&used: &SocketRole| used == SocketRole::Open(conn) || used == SocketRole::Connecting(conn);
+        self.table.roles.iter().position(carries)
     }
 
     /// Closes a socket. Its queued output is still sent.
-    fn let_go(&mut self, index: usize) {
+    fn close(&mut self, index: usize) {
         let socket = self.socket(index);
         socket.set_timeout(Some(LINGER));
         socket.close();
-        self.table.uses[index] = Use::Lingering;
+        self.table.roles[index] = SocketRole::Lingering;
     }
 
     fn connect(&mut self, interface: &mut Interface, conn: ConnId, addr: SocketAddr) -> Result<(), Closed> {
@@ -205,22 +211,22 @@ impl<'a, const SOCKETS: usize> Connections<'_, 'a, SOCKETS> {
                 return Err(Closed);
             }
         };
-        let index = self.free(Loss::Output).ok_or(Closed)?;
+        let index = self.reclaim(ReclaimCost::Output).ok_or(Closed)?;
         let port = PORTS_FROM + self.table.next_port;
         self.table.next_port = (self.table.next_port + 1) % PORTS;
         let context = interface.context();
         let socket = self.sockets.get_mut::<Socket<'_>>(self.table.handles[index]);
         let to = IpEndpoint::new(ip, addr.port());
         socket.connect(context, to, port).map_err(|_| Closed)?;
-        self.table.uses[index] = Use::Connecting(conn);
+        self.table.roles[index] = SocketRole::Connecting(conn);
         Ok(())
     }
 
-    fn look_listening(&mut self, now: Instant, index: usize, sink: &mut impl NetSink) {
+    fn poll_listening(&mut self, now: Instant, index: usize, sink: &mut impl NetSink) {
         let socket = self.socket(index);
         match socket.state() {
             State::Listen | State::SynReceived => {}
-            State::Closed => self.table.uses[index] = Use::Free,
+            State::Closed => self.table.roles[index] = SocketRole::Free,
             // Leave the established connection pending until core can accept it.
             _ if !sink.may_accept(now) => {
                 socket.set_timeout(None);
@@ -229,28 +235,28 @@ impl<'a, const SOCKETS: usize> Connections<'_, 'a, SOCKETS> {
             _ => match sink.accept(now) {
                 Some(conn) => {
                     self.socket(index).set_timeout(None);
-                    self.table.uses[index] = Use::Open(conn);
+                    self.table.roles[index] = SocketRole::Open(conn);
                 }
-                None => self.let_go(index),
+                None => self.close(index),
             },
         }
     }
 
-    fn look_connecting(&mut self, now: Instant, index: usize, conn: ConnId, sink: &mut impl NetSink) {
+    fn poll_connecting(&mut self, now: Instant, index: usize, conn: ConnId, sink: &mut impl NetSink) {
         match self.socket(index).state() {
             State::SynSent | State::SynReceived => {}
             State::Closed => {
-                self.table.uses[index] = Use::Free;
+                self.table.roles[index] = SocketRole::Free;
                 sink.closed(now, conn);
             }
             _ => {
-                self.table.uses[index] = Use::Open(conn);
+                self.table.roles[index] = SocketRole::Open(conn);
                 sink.connected(now, conn);
             }
         }
     }
 
-    fn look_open(&mut self, now: Instant, index: usize, conn: ConnId, sink: &mut impl NetSink) {
+    fn poll_open(&mut self, now: Instant, index: usize, conn: ConnId, sink: &mut impl NetSink) {
         let socket = self.sockets.get_mut::<Socket<'_>>(self.table.handles[index]);
         let scratch = &mut *self.table.scratch;
         // Backpressure: a server gets no input while its output is backed up. A client always does, or
@@ -265,9 +271,9 @@ impl<'a, const SOCKETS: usize> Connections<'_, 'a, SOCKETS> {
                 break;
             }
         }
-        let over = !socket.is_active() || (!socket.may_recv() && socket.send_queue() == 0);
-        if over {
-            self.let_go(index);
+        let is_closed = !socket.is_active() || (!socket.may_recv() && socket.send_queue() == 0);
+        if is_closed {
+            self.close(index);
             sink.closed(now, conn);
         }
     }
@@ -281,21 +287,27 @@ impl<'a, const SOCKETS: usize> Connections<'_, 'a, SOCKETS> {
         // A socket in the middle of a TCP handshake does not count.
         let listens = |index: &usize| {
             let socket = self.sockets.get::<Socket<'_>>(self.table.handles[*index]);
-            self.table.uses[*index] == Use::Listening && socket.state() == State::Listen
+            self.table.roles[*index] == SocketRole::Listening && socket.state() == State::Listen
         };
         let listening = (0..SOCKETS).filter(listens).count();
-        let mut stands = listening > 0;
+        let mut has_listener = listening > 0;
         for _ in listening..LISTENERS {
-            let loss_max = if stands { Loss::Waiting } else { Loss::Output };
-            let Some(index) = self.free(loss_max) else { break };
+            let cost_max = if has_listener {
+                ReclaimCost::Teardown
+            } else {
+                ReclaimCost::Output
+            };
+            let Some(index) = self.reclaim(cost_max) else {
+                break;
+            };
             if self.socket(index).listen(addr.port()).is_err() {
                 break;
             }
             self.socket(index).set_timeout(Some(HANDSHAKE));
-            self.table.uses[index] = Use::Listening;
-            stands = true;
+            self.table.roles[index] = SocketRole::Listening;
+            has_listener = true;
         }
-        stands
+        has_listener
     }
 
     pub(super) fn restart(&mut self, seed: u64) {
@@ -303,7 +315,7 @@ impl<'a, const SOCKETS: usize> Connections<'_, 'a, SOCKETS> {
         self.table.next_port = seed as u16 % PORTS;
         for index in 0..SOCKETS {
             self.socket(index).abort();
-            self.table.uses[index] = Use::Free;
+            self.table.roles[index] = SocketRole::Free;
         }
     }
 
@@ -317,16 +329,16 @@ impl<'a, const SOCKETS: usize> Connections<'_, 'a, SOCKETS> {
             NetRequest::Unlisten => {
                 self.table.listen = None;
                 for index in 0..SOCKETS {
-                    if self.table.uses[index] == Use::Listening {
+                    if self.table.roles[index] == SocketRole::Listening {
                         self.socket(index).abort();
-                        self.table.uses[index] = Use::Free;
+                        self.table.roles[index] = SocketRole::Free;
                     }
                 }
             }
             NetRequest::Connect(conn, addr) => return self.connect(interface, conn, addr),
             NetRequest::Close(conn) => {
                 if let Some(index) = self.find(conn) {
-                    self.let_go(index);
+                    self.close(index);
                 }
             }
         }
@@ -341,13 +353,13 @@ impl<'a, const SOCKETS: usize> Connections<'_, 'a, SOCKETS> {
         };
         let socket = self.sockets.get_mut::<Socket<'_>>(self.table.handles[index]);
         let message = self.table.message.get(..length).ok_or(Closed)?;
-        let room = socket.send_capacity() - socket.send_queue();
-        if !socket.may_send() || (room >= message.len() && socket.send_slice(message).is_ok()) {
+        let free_bytes = socket.send_capacity() - socket.send_queue();
+        if !socket.may_send() || (free_bytes >= message.len() && socket.send_slice(message).is_ok()) {
             return Ok(());
         }
         warn!("net: {conn:?} takes nothing any more");
         socket.abort();
-        self.table.uses[index] = Use::Lingering;
+        self.table.roles[index] = SocketRole::Lingering;
         Err(Closed)
     }
 
@@ -356,17 +368,17 @@ impl<'a, const SOCKETS: usize> Connections<'_, 'a, SOCKETS> {
     ///
     /// The threshold is the same as for input backpressure. A stream therefore cannot starve the peer's
     /// messages, and half of the buffer stays free for short messages.
-    pub(super) fn has_room(&mut self, conn: ConnId) -> bool {
+    pub(super) fn can_send_frame(&mut self, conn: ConnId) -> bool {
         self.find(conn).is_some_and(|index| {
             let socket = self.socket(index);
             socket.may_send() && !is_backed_up(socket)
         })
     }
 
-    pub(super) fn sight(&self) -> [Sight; SOCKETS] {
+    pub(super) fn snapshot(&self) -> [SocketSnapshot; SOCKETS] {
         self.table.handles.map(|handle| {
             let socket = self.sockets.get::<Socket<'_>>(handle);
-            Sight {
+            SocketSnapshot {
                 state: socket.state(),
                 input_bytes: socket.recv_queue(),
                 is_backed_up: is_backed_up(socket),
@@ -378,14 +390,14 @@ impl<'a, const SOCKETS: usize> Connections<'_, 'a, SOCKETS> {
     pub(super) fn receive(&mut self, now: Instant, sink: &mut impl NetSink) {
         self.table.due = None;
         for index in 0..SOCKETS {
-            match self.table.uses[index] {
-                Use::Free => {}
-                Use::Listening => self.look_listening(now, index, sink),
-                Use::Connecting(conn) => self.look_connecting(now, index, conn, sink),
-                Use::Open(conn) => self.look_open(now, index, conn, sink),
-                Use::Lingering => {
+            match self.table.roles[index] {
+                SocketRole::Free => {}
+                SocketRole::Listening => self.poll_listening(now, index, sink),
+                SocketRole::Connecting(conn) => self.poll_connecting(now, index, conn, sink),
+                SocketRole::Open(conn) => self.poll_open(now, index, conn, sink),
+                SocketRole::Lingering => {
                     if self.socket(index).state() == State::Closed {
-                        self.table.uses[index] = Use::Free;
+                        self.table.roles[index] = SocketRole::Free;
                     }
                 }
             }

@@ -14,7 +14,7 @@ use smoltcp::iface::{Interface, PollIngressSingleResult, PollResult, SocketSet, 
 use smoltcp::phy::Device;
 
 use crate::{Clock, LinkState, Network};
-use connections::Table;
+use connections::SocketTable;
 pub use connections::TcpMemory;
 pub use interface::Ethernet;
 pub use shared::{SharedTcp, Stack};
@@ -24,30 +24,30 @@ pub use shared::{SharedTcp, Stack};
 const FRAMES_PER_TURN: usize = 32;
 
 /// Retry interval while the NIC accepts no frames. Without a carrier, it may never interrupt.
-const FULL_CARD_INTERVAL: Duration = Duration::from_millis(2);
+const TX_RETRY_INTERVAL: Duration = Duration::from_millis(2);
 
 /// A [`Network`] on any smoltcp [`Device`]. A received frame must wake [`Board::sleep`](crate::Board::sleep).
 pub struct Tcp<D, const SOCKETS: usize> {
     device: D,
     interface: Interface,
     sockets: SocketSet<'static>,
-    table: Table<'static, SOCKETS>,
+    table: SocketTable<'static, SOCKETS>,
     /// When to receive again, if the last poll hit its frame limit.
     due: Option<Instant>,
-    works: Option<fn(&mut D) -> bool>,
+    link_check: Option<fn(&mut D) -> bool>,
     /// The last result of `link_check`.
     state: Option<LinkState>,
-    cut_since: Option<Instant>,
+    down_since: Option<Instant>,
     /// How long the link may stay down before the network counts as lost.
-    cut_max: Duration,
+    down_time_max: Duration,
 }
 
 fn time(now: Instant) -> smoltcp::time::Instant {
     smoltcp::time::Instant::from_micros(now.0 as i64)
 }
 
-const fn link_state(works: bool) -> LinkState {
-    if works { LinkState::Up } else { LinkState::Down }
+const fn link_state(is_up: bool) -> LinkState {
+    if is_up { LinkState::Up } else { LinkState::Down }
 }
 
 impl<D: Device, const SOCKETS: usize> Tcp<D, SOCKETS> {
@@ -58,13 +58,13 @@ impl<D: Device, const SOCKETS: usize> Tcp<D, SOCKETS> {
         Self {
             device,
             interface,
-            table: Table::new(&mut sockets, &mut memory.buffers),
+            table: SocketTable::new(&mut sockets, &mut memory.buffers),
             sockets,
             due: None,
-            works: None,
+            link_check: None,
             state: None,
-            cut_since: None,
-            cut_max: Duration::ZERO,
+            down_since: None,
+            down_time_max: Duration::ZERO,
         }
     }
 
@@ -73,7 +73,7 @@ impl<D: Device, const SOCKETS: usize> Tcp<D, SOCKETS> {
     /// over earlier if another voter has a link.
     #[doc(alias = "monitor_link")]
     pub fn watch(&mut self, works: fn(&mut D) -> bool, cut_max: Duration) {
-        (self.works, self.cut_max) = (Some(works), cut_max);
+        (self.link_check, self.down_time_max) = (Some(works), cut_max);
     }
 
     /// The device.
@@ -86,17 +86,17 @@ impl<D: Device, const SOCKETS: usize> Tcp<D, SOCKETS> {
         &mut self.interface
     }
 
-    fn look_at_card(&mut self, now: Instant) {
-        let Some(works) = self.works.map(|works| works(&mut self.device)) else {
+    fn check_link(&mut self, now: Instant) {
+        let Some(works) = self.link_check.map(|works| works(&mut self.device)) else {
             return;
         };
         self.state = Some(link_state(works));
-        match (works, self.cut_since) {
+        match (works, self.down_since) {
             (false, None) => warn!("net: the card does not work"),
             (true, Some(_)) => info!("net: the card works again"),
             _ => {}
         }
-        self.cut_since = (!works).then(|| self.cut_since.unwrap_or(now));
+        self.down_since = (!works).then(|| self.down_since.unwrap_or(now));
     }
 
     /// Returns whether smoltcp has sent everything that the NIC accepts. Each `poll_egress` sends at most
@@ -110,18 +110,18 @@ impl<D: Device, const SOCKETS: usize> Tcp<D, SOCKETS> {
     }
 
     fn lost_at(&self) -> Option<Instant> {
-        Some(self.cut_since? + self.cut_max)
+        Some(self.down_since? + self.down_time_max)
     }
 }
 
 impl<D: Device, const SOCKETS: usize> Network for Tcp<D, SOCKETS> {
     fn restart(&mut self, seed: u64) {
-        self.table.of(&mut self.sockets).restart(seed);
+        self.table.with_sockets(&mut self.sockets).restart(seed);
     }
 
     fn request(&mut self, request: NetRequest) -> Result<(), Closed> {
         self.table
-            .of(&mut self.sockets)
+            .with_sockets(&mut self.sockets)
             .request(&mut self.interface, request)
     }
 
@@ -130,11 +130,11 @@ impl<D: Device, const SOCKETS: usize> Network for Tcp<D, SOCKETS> {
     }
 
     fn send(&mut self, conn: ConnId, length: usize) -> Result<(), Closed> {
-        self.table.of(&mut self.sockets).send(conn, length)
+        self.table.with_sockets(&mut self.sockets).send(conn, length)
     }
 
     fn has_room(&mut self, conn: ConnId) -> bool {
-        self.table.of(&mut self.sockets).has_room(conn)
+        self.table.with_sockets(&mut self.sockets).can_send_frame(conn)
     }
 
     fn flush(&mut self, now: Instant) -> Option<Instant> {
@@ -142,7 +142,7 @@ impl<D: Device, const SOCKETS: usize> Network for Tcp<D, SOCKETS> {
         let due = self.interface.poll_at(time(now), &self.sockets);
         let due = match due.map(|due| Instant(due.total_micros().max(0) as u64)) {
             // smoltcp has more to send, but the NIC is full.
-            Some(due) if due <= now && is_sent => Some(now + FULL_CARD_INTERVAL),
+            Some(due) if due <= now && is_sent => Some(now + TX_RETRY_INTERVAL),
             due => due,
         };
         earliest(&[due, self.due, self.table.due, self.lost_at()])
@@ -157,8 +157,8 @@ impl<D: Device, const SOCKETS: usize> Network for Tcp<D, SOCKETS> {
         let nothing = |_: &usize| receive() == PollIngressSingleResult::None;
         self.due = (0..FRAMES_PER_TURN).find(nothing).is_none().then_some(now);
         self.send_frames(now);
-        self.table.of(&mut self.sockets).receive(now, sink);
-        self.look_at_card(now);
+        self.table.with_sockets(&mut self.sockets).receive(now, sink);
+        self.check_link(now);
     }
 
     fn link_state(&self) -> Option<LinkState> {
@@ -166,7 +166,7 @@ impl<D: Device, const SOCKETS: usize> Network for Tcp<D, SOCKETS> {
     }
 
     fn cut_since(&self) -> Option<Instant> {
-        self.cut_since
+        self.down_since
     }
 
     fn is_lost(&self, clock: &impl Clock) -> bool {

@@ -7,8 +7,8 @@ use ostrakon_core::platform::net::{Closed, ConnId, NetRequest, NetSink};
 use ostrakon_core::platform::time::{Duration, Instant, earliest};
 use smoltcp::iface::{Interface, SocketSet};
 
-use super::connections::{Sight, Table};
-use super::{FULL_CARD_INTERVAL, TcpMemory, link_state};
+use super::connections::{SocketSnapshot, SocketTable};
+use super::{TX_RETRY_INTERVAL, TcpMemory, link_state};
 use crate::{LinkState, Network};
 
 /// Your firmware's smoltcp stack: the NIC, the interface, and a socket set whose buffers live for `'a`.
@@ -61,11 +61,11 @@ impl<'a, S: Stack<'a>> Stack<'a> for &RefCell<S> {
 /// The link is down while the NIC has no carrier or the interface has no address. A leader then hands over.
 pub struct SharedTcp<'a, S, const SOCKETS: usize> {
     stack: S,
-    table: Table<'a, SOCKETS>,
+    table: SocketTable<'a, SOCKETS>,
     /// The socket states at the end of the last `receive`.
-    seen: [Sight; SOCKETS],
+    seen: [SocketSnapshot; SOCKETS],
     state: Option<LinkState>,
-    cut_since: Option<Instant>,
+    down_since: Option<Instant>,
 }
 
 impl<'a, S: Stack<'a>, const SOCKETS: usize> SharedTcp<'a, S, SOCKETS> {
@@ -76,11 +76,11 @@ impl<'a, S: Stack<'a>, const SOCKETS: usize> SharedTcp<'a, S, SOCKETS> {
     /// If the socket set cannot hold them.
     pub fn new(mut stack: S, memory: &'a mut TcpMemory<SOCKETS>) -> Self {
         Self {
-            table: stack.lend(|_, sockets| Table::new(sockets, &mut memory.buffers)),
+            table: stack.lend(|_, sockets| SocketTable::new(sockets, &mut memory.buffers)),
             stack,
-            seen: [Sight::CLOSED; SOCKETS],
+            seen: [SocketSnapshot::CLOSED; SOCKETS],
             state: None,
-            cut_since: None,
+            down_since: None,
         }
     }
 
@@ -89,25 +89,26 @@ impl<'a, S: Stack<'a>, const SOCKETS: usize> SharedTcp<'a, S, SOCKETS> {
         &mut self.stack
     }
 
-    fn look_at_link(&mut self, now: Instant) {
+    fn check_link(&mut self, now: Instant) {
         let has_address = self.stack.lend(|interface, _| {
             let mut addresses = interface.ip_addrs().iter();
             addresses.any(|cidr| cidr.address().is_unicast())
         });
-        let works = has_address && self.stack.has_carrier();
-        self.state = Some(link_state(works));
-        self.cut_since = (!works).then(|| self.cut_since.unwrap_or(now));
+        let is_up = has_address && self.stack.has_carrier();
+        self.state = Some(link_state(is_up));
+        self.down_since = (!is_up).then(|| self.down_since.unwrap_or(now));
     }
 }
 
 impl<'a, S: Stack<'a>, const SOCKETS: usize> Network for SharedTcp<'a, S, SOCKETS> {
     fn restart(&mut self, seed: u64) {
-        self.stack.lend(|_, sockets| self.table.of(sockets).restart(seed));
+        self.stack
+            .lend(|_, sockets| self.table.with_sockets(sockets).restart(seed));
     }
 
     fn request(&mut self, request: NetRequest) -> Result<(), Closed> {
         self.stack
-            .lend(|interface, sockets| self.table.of(sockets).request(interface, request))
+            .lend(|interface, sockets| self.table.with_sockets(sockets).request(interface, request))
     }
 
     fn message_buffer(&mut self) -> &mut [u8] {
@@ -116,44 +117,48 @@ impl<'a, S: Stack<'a>, const SOCKETS: usize> Network for SharedTcp<'a, S, SOCKET
 
     fn send(&mut self, conn: ConnId, length: usize) -> Result<(), Closed> {
         self.stack
-            .lend(|_, sockets| self.table.of(sockets).send(conn, length))
+            .lend(|_, sockets| self.table.with_sockets(sockets).send(conn, length))
     }
 
     fn has_room(&mut self, conn: ConnId) -> bool {
         self.stack
-            .lend(|_, sockets| self.table.of(sockets).has_room(conn))
+            .lend(|_, sockets| self.table.with_sockets(sockets).can_send_frame(conn))
     }
 
     fn flush(&mut self, now: Instant) -> Option<Instant> {
-        let before = self.stack.lend(|_, sockets| self.table.of(sockets).sight());
+        let before = self
+            .stack
+            .lend(|_, sockets| self.table.with_sockets(sockets).snapshot());
         let delay = self.stack.poll().map(|delay| match delay.total_micros() {
             // Work remains after a full poll only if the NIC accepts no frames.
-            0 => FULL_CARD_INTERVAL,
+            0 => TX_RETRY_INTERVAL,
             micros => Duration(micros),
         });
         // Polling also receives frames, and those raise no further interrupt. So run again at once if any
         // socket has changed.
-        let after = self.stack.lend(|_, sockets| self.table.of(sockets).sight());
-        let has_news = after != before || after != self.seen;
+        let after = self
+            .stack
+            .lend(|_, sockets| self.table.with_sockets(sockets).snapshot());
+        let has_changed = after != before || after != self.seen;
         earliest(&[
             delay.map(|delay| now + delay),
             self.table.due,
-            has_news.then_some(now),
+            has_changed.then_some(now),
         ])
     }
 
     fn receive(&mut self, now: Instant, sink: &mut impl NetSink) {
         self.stack.poll();
         self.seen = self.stack.lend(|_, sockets| {
-            let mut connections = self.table.of(sockets);
+            let mut connections = self.table.with_sockets(sockets);
             connections.receive(now, sink);
-            connections.sight()
+            connections.snapshot()
         });
-        self.look_at_link(now);
+        self.check_link(now);
     }
 
     fn cut_since(&self) -> Option<Instant> {
-        self.cut_since
+        self.down_since
     }
 
     fn link_state(&self) -> Option<LinkState> {

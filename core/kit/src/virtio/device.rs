@@ -37,7 +37,7 @@ struct Slot {
     buffer: &'static mut [u8],
     head: &'static mut (BlkReq, BlkResp),
     /// The driver's token and the transfer, while the device owns this slot.
-    lent: Option<(u16, Transfer)>,
+    in_flight: Option<(u16, Transfer)>,
 }
 
 pub(super) struct Virtio<H: Hal, T: Transport> {
@@ -65,7 +65,7 @@ impl<H: Hal, T: Transport> Virtio<H, T> {
         let slots = memory.iter_mut().take(REQUESTS_MAX).map(|memory| Slot {
             buffer: memory.blocks.as_flattened_mut(),
             head: memory.head.write(Default::default()),
-            lent: None,
+            in_flight: None,
         });
         Ok(Self {
             driver,
@@ -90,7 +90,7 @@ impl<H: Hal, T: Transport> Device for Virtio<H, T> {
 
     fn buffer(&mut self, slot: usize) -> &mut [u8] {
         let slot = &mut self.slots[slot];
-        assert!(slot.lent.is_none(), "the device has returned the buffer");
+        assert!(slot.in_flight.is_none(), "the device has returned the buffer");
         slot.buffer
     }
 
@@ -99,7 +99,7 @@ impl<H: Hal, T: Transport> Device for Virtio<H, T> {
             return false;
         };
         let slot = &mut self.slots[slot];
-        assert!(slot.lent.is_none(), "the device has returned the buffer");
+        assert!(slot.in_flight.is_none(), "the device has returned the buffer");
         let ((header, response), bytes) = (&mut *slot.head, &mut slot.buffer[..transfer.bytes]);
         let token = if transfer.is_read {
             // SAFETY: the memory is static, and `in_flight` prevents access until `next_completed`.
@@ -108,19 +108,19 @@ impl<H: Hal, T: Transport> Device for Virtio<H, T> {
             // SAFETY: as for reading.
             unsafe { self.driver.write_blocks_nb(sector, header, bytes, response) }
         };
-        slot.lent = token.ok().map(|token| (token, transfer));
-        slot.lent.is_some()
+        slot.in_flight = token.ok().map(|token| (token, transfer));
+        slot.in_flight.is_some()
     }
 
-    fn next_ended(&mut self) -> Option<(usize, bool)> {
+    fn next_completed(&mut self) -> Option<(usize, bool)> {
         // Acknowledge first, so that a later completion raises a new interrupt.
         self.driver.ack_interrupt();
         let token = self.driver.peek_used()?;
         // An unknown token blocks the queue. The requests then time out, and the disk is lost.
-        let holds = |slot: &Slot| slot.lent.is_some_and(|(lent, _)| lent == token);
+        let holds = |slot: &Slot| slot.in_flight.is_some_and(|(lent, _)| lent == token);
         let index = self.slots.iter().position(holds)?;
         let slot = &mut self.slots[index];
-        let (_, transfer) = slot.lent.take()?;
+        let (_, transfer) = slot.in_flight.take()?;
         let ((header, response), bytes) = (&mut *slot.head, &mut slot.buffer[..transfer.bytes]);
         let ended = if transfer.is_read {
             // SAFETY: the same header, bytes and response that this token was given for.

@@ -2,10 +2,10 @@
 //! several can be in flight at once.
 
 mod device;
-mod plain;
 mod requests;
 #[cfg(test)]
 mod tests;
+mod transport;
 
 use ostrakon_core::{DiskOutcome, DiskRequest, Duration, Instant, IoId};
 /// The version of `virtio-drivers` whose `Hal` and transports the disk takes.
@@ -16,8 +16,8 @@ use virtio_drivers::transport::Transport;
 use crate::{Clock, Disk, Error};
 pub use device::RequestMemory;
 use device::Virtio;
-pub use plain::Plain;
 use requests::Requests;
+pub use transport::Plain;
 
 /// Maximum number of requests in flight. The virtqueue has 16 descriptors, and a request uses three.
 pub const REQUESTS_MAX: usize = 5;
@@ -65,8 +65,8 @@ impl<H: Hal, T: Transport> Disk for VirtioDisk<H, T> {
         self.0.submit(now, request);
     }
 
-    fn complete(&mut self, clock: &impl Clock, answer: impl FnMut(IoId, DiskOutcome<'_>)) {
-        self.0.complete(clock.now(), answer);
+    fn complete(&mut self, clock: &impl Clock, on_complete: impl FnMut(IoId, DiskOutcome<'_>)) {
+        self.0.complete(clock.now(), on_complete);
     }
 
     fn next_deadline(&self) -> Option<Instant> {

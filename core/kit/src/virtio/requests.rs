@@ -29,25 +29,25 @@ pub(super) trait Device {
     /// Returns whether the device accepted the request.
     fn begin(&mut self, slot: usize, transfer: Transfer) -> bool;
     /// The next slot whose request has completed, and whether it succeeded.
-    fn next_ended(&mut self) -> Option<(usize, bool)>;
+    fn next_completed(&mut self) -> Option<(usize, bool)>;
 }
 
 #[derive(Clone, Copy)]
 enum Slot {
     Free,
     /// Finished without I/O, and not yet reported: a flush, or a rejected request.
-    Answered(IoId, Result<(), DiskError>),
+    Completed(IoId, Result<(), DiskError>),
     /// The device owns the buffer. The ID is `None` once a timeout or restart has abandoned the request.
-    Lent(Option<IoId>, Transfer, Instant),
+    InFlight(Option<IoId>, Transfer, Instant),
 }
 
 pub(super) struct Requests<D> {
     slots: [Slot; REQUESTS_MAX],
     /// How long a request may hang past its deadline, or all requests may fail, before the disk is lost.
-    patience: Duration,
+    grace_period: Duration,
     /// The first and the last failure since the last success.
     failing: Option<(Instant, Instant)>,
-    read_at: Option<Instant>,
+    last_good_read: Option<Instant>,
     pub(super) device: D,
 }
 
@@ -55,9 +55,9 @@ impl<D: Device> Requests<D> {
     pub(super) const fn new(device: D) -> Self {
         Self {
             slots: [Slot::Free; REQUESTS_MAX],
-            patience: Duration(u64::MAX),
+            grace_period: Duration(u64::MAX),
             failing: None,
-            read_at: None,
+            last_good_read: None,
             device,
         }
     }
@@ -71,35 +71,36 @@ impl<D: Device> Requests<D> {
     }
 
     pub(super) fn restart(&mut self, write_time_max: Duration) {
-        (self.patience, self.failing) = (write_time_max, None);
+        (self.grace_period, self.failing) = (write_time_max, None);
         for slot in &mut self.slots {
             match slot {
-                Slot::Lent(id, ..) => *id = None,
-                Slot::Free | Slot::Answered(..) => *slot = Slot::Free,
+                Slot::InFlight(id, ..) => *id = None,
+                Slot::Free | Slot::Completed(..) => *slot = Slot::Free,
             }
         }
     }
 
     /// The slot for the next request. `None` while an abandoned write is in flight: the record of a clean
     /// stop must not overtake that write, because no successor fences after a clean stop.
-    fn free(&self) -> Option<usize> {
+    fn free_slot(&self) -> Option<usize> {
         let slots = &self.slots[..self.device.slots()];
-        let hangs = |slot: &Slot| matches!(slot, Slot::Lent(None, transfer, _) if !transfer.is_read);
+        let is_abandoned_write =
+            |slot: &Slot| matches!(slot, Slot::InFlight(None, transfer, _) if !transfer.is_read);
         let free = slots.iter().position(|slot| matches!(slot, Slot::Free));
-        free.filter(|_| !slots.iter().any(hangs))
+        free.filter(|_| !slots.iter().any(is_abandoned_write))
     }
 
     pub(super) fn buffer(&mut self) -> Option<&mut [u8]> {
-        self.free().map(|slot| self.device.buffer(slot))
+        self.free_slot().map(|slot| self.device.buffer(slot))
     }
 
     pub(super) fn submit(&mut self, now: Instant, request: DiskRequest) {
-        let Some(slot) = self.free() else {
+        let Some(slot) = self.free_slot() else {
             return log::warn!("disk: a request came without a buffer, and is dropped");
         };
         let id = request.id();
         self.slots[slot] = match request {
-            DiskRequest::Flush { .. } => Slot::Answered(id, Ok(())),
+            DiskRequest::Flush { .. } => Slot::Completed(id, Ok(())),
             DiskRequest::Read {
                 first, count, limit, ..
             }
@@ -114,47 +115,49 @@ impl<D: Device> Requests<D> {
                     bytes: (count as usize).saturating_mul(BLOCK_BYTES),
                 };
                 if fits && self.device.begin(slot, transfer) {
-                    Slot::Lent(Some(id), transfer, now + limit)
+                    Slot::InFlight(Some(id), transfer, now + limit)
                 } else {
-                    Slot::Answered(id, Err(DiskError::Failed))
+                    Slot::Completed(id, Err(DiskError::Failed))
                 }
             }
         };
     }
 
     /// Reports all completions, and then all timeouts.
-    pub(super) fn complete(&mut self, now: Instant, mut answer: impl FnMut(IoId, DiskOutcome<'_>)) {
-        while let Some((slot, succeeded)) = self.device.next_ended() {
+    pub(super) fn complete(&mut self, now: Instant, mut on_complete: impl FnMut(IoId, DiskOutcome<'_>)) {
+        while let Some((slot, succeeded)) = self.device.next_completed() {
             let since = self.failing.map_or(now, |(since, _)| since);
             self.failing = (!succeeded).then_some((since, now));
-            if let Slot::Lent(Some(id), transfer, _) = core::mem::replace(&mut self.slots[slot], Slot::Free) {
-                answer(id, self.outcome(now, slot, transfer, succeeded));
+            if let Slot::InFlight(Some(id), transfer, _) =
+                core::mem::replace(&mut self.slots[slot], Slot::Free)
+            {
+                on_complete(id, self.outcome(now, slot, transfer, succeeded));
             }
         }
         for slot in &mut self.slots {
             match *slot {
-                Slot::Answered(id, result) => {
+                Slot::Completed(id, result) => {
                     *slot = Slot::Free;
-                    answer(
+                    on_complete(
                         id,
                         result.map_or_else(DiskOutcome::Failed, |()| DiskOutcome::Done),
                     );
                 }
-                Slot::Lent(Some(id), transfer, deadline) if now >= deadline => {
+                Slot::InFlight(Some(id), transfer, deadline) if now >= deadline => {
                     log::warn!("disk: no answer in time for block {}", transfer.first);
-                    *slot = Slot::Lent(None, transfer, deadline);
-                    answer(id, DiskOutcome::Failed(DiskError::TimedOut));
+                    *slot = Slot::InFlight(None, transfer, deadline);
+                    on_complete(id, DiskOutcome::Failed(DiskError::TimedOut));
                 }
-                Slot::Free | Slot::Lent(..) => {}
+                Slot::Free | Slot::InFlight(..) => {}
             }
         }
     }
 
     fn outcome(&mut self, now: Instant, slot: usize, transfer: Transfer, succeeded: bool) -> DiskOutcome<'_> {
-        let is_present = self.read_at.is_some_and(|at| now.since(at) < PRESENT_TIME);
+        let is_present = self.last_good_read.is_some_and(|at| now.since(at) < PRESENT_TIME);
         match (succeeded, transfer.is_read) {
             (true, true) => {
-                self.read_at = Some(now);
+                self.last_good_read = Some(now);
                 DiskOutcome::Read(&self.device.buffer(slot)[..transfer.bytes])
             }
             (true, false) => DiskOutcome::Done,
@@ -166,16 +169,17 @@ impl<D: Device> Requests<D> {
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         let due = |slot: &Slot| match *slot {
             Slot::Free => None,
-            Slot::Answered(..) => Some(Instant(0)),
-            Slot::Lent(Some(_), _, deadline) => Some(deadline),
-            Slot::Lent(None, _, deadline) => Some(deadline + self.patience),
+            Slot::Completed(..) => Some(Instant(0)),
+            Slot::InFlight(Some(_), _, deadline) => Some(deadline),
+            Slot::InFlight(None, _, deadline) => Some(deadline + self.grace_period),
         };
         self.slots.iter().filter_map(due).min()
     }
 
     pub(super) fn is_lost(&self, now: Instant) -> bool {
-        let is_silent = |slot: &Slot| matches!(*slot, Slot::Lent(None, _, due) if now >= due + self.patience);
-        let only_fails = |(since, last): (Instant, Instant)| last.since(since) >= self.patience;
-        self.slots.iter().any(is_silent) || self.failing.is_some_and(only_fails)
+        let is_hung =
+            |slot: &Slot| matches!(*slot, Slot::InFlight(None, _, due) if now >= due + self.grace_period);
+        let only_fails = |(since, last): (Instant, Instant)| last.since(since) >= self.grace_period;
+        self.slots.iter().any(is_hung) || self.failing.is_some_and(only_fails)
     }
 }

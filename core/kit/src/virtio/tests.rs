@@ -35,7 +35,7 @@ impl Device for Played {
         self.begun.push(slot);
         true
     }
-    fn next_ended(&mut self) -> Option<(usize, bool)> {
+    fn next_completed(&mut self) -> Option<(usize, bool)> {
         self.ended.take()
     }
 }

@@ -7,7 +7,7 @@ use ostrakon_core::BlockNo;
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::store::Block;
 
-use super::{BitmapId, Codec, Kind, LABELS, fields_of, number};
+use super::{BitmapId, Codec, Kind, LABELS, encode_id, fields_of};
 use crate::regions::{REGIONS_MAX, Region, Regions};
 use crate::rules::SyncPointId;
 
@@ -28,7 +28,7 @@ pub(crate) struct Bitmap {
 
 impl Codec {
     pub(crate) fn bitmap(&self, id: BitmapId, bitmap: &Bitmap) -> Block {
-        let [older, newer] = bitmap.points.map(number);
+        let [older, newer] = bitmap.points.map(encode_id);
         let shared_root: u64 = bitmap.shared_root.map_or(0, |seq| seq + 1);
         let mut block: Block = self.write(Kind::Bitmap, BITMAP, &[id.get(), older, newer, shared_root]);
         for &region in &bitmap.marks {

@@ -100,7 +100,7 @@ pub(crate) const fn blocks_in(bytes: &[u8]) -> u32 {
 }
 
 /// The bytes of the block with this index.
-pub(crate) fn nth(bytes: &[u8], index: usize) -> &[u8] {
+pub(crate) fn nth_block(bytes: &[u8], index: usize) -> &[u8] {
     &bytes[index * BLOCK_BYTES..][..BLOCK_BYTES]
 }
 
@@ -280,7 +280,7 @@ impl Codec {
     /// Encodes one of the two [`LABELS`].
     pub fn label(&self, at: BlockNo, label: &Label) -> Block {
         match *label {
-            Label::Witness(id) => self.write(Kind::WitnessLabel, at, &[number(id)]),
+            Label::Witness(id) => self.write(Kind::WitnessLabel, at, &[encode_id(id)]),
             Label::Copy(CopyLabel {
                 seq,
                 seat,
@@ -293,9 +293,9 @@ impl Codec {
                 extent,
             }) => {
                 let flags: u64 = if has_diverged { DIVERGED_FLAG } else { 0 };
-                let state: u64 = u64::from(RESYNC_VERSION) | flags | number(undo) << UNDO_ID_SHIFT;
+                let state: u64 = u64::from(RESYNC_VERSION) | flags | encode_id(undo) << UNDO_ID_SHIFT;
                 let (seat, standing) = (seat.map_or(0, |seat| seat.index() + 1), head.standing as u64);
-                let (pair, witness) = (number(head.pair), number(head.witness));
+                let (pair, witness) = (encode_id(head.pair), encode_id(head.witness));
                 let fields = [
                     seq,
                     seat,
@@ -308,7 +308,12 @@ impl Codec {
                 self.write(
                     Kind::CopyLabel,
                     at,
-                    &[&fields[..], &of_addr(peer), &[state, number(bitmap), extent]].concat(),
+                    &[
+                        &fields[..],
+                        &encode_addr(peer),
+                        &[state, encode_id(bitmap), extent],
+                    ]
+                    .concat(),
                 )
             }
         }
@@ -336,16 +341,16 @@ impl Codec {
         ] = self.read(Kind::CopyLabel, at, bytes)?;
         let is_known: bool = u16::from(state as u8) == RESYNC_VERSION;
         Some(Label::Copy(CopyLabel {
-            seq: counter(seq)?,
+            seq: checked_counter(seq)?,
             seat: choose(seat, [None, Some(SeatNumber::One), Some(SeatNumber::Two)])?,
             head: Head {
                 standing: choose(standing, [Standing::Behind, Standing::Paired, Standing::Alone])?,
-                epoch: counter(epoch)?,
+                epoch: checked_counter(epoch)?,
                 pair: PairId::new(pair),
                 witness: WitnessId::new(witness),
             },
             is_consistent: choose(is_consistent, [false, true])?,
-            peer: to_addr([a, b, c]),
+            peer: decode_addr([a, b, c]),
             bitmap: BitmapId::new(bitmap).filter(|_| is_known),
             undo: UndoId::new(state >> UNDO_ID_SHIFT).filter(|_| is_known),
             has_diverged: is_known && state & DIVERGED_FLAG != 0,
@@ -355,8 +360,8 @@ impl Codec {
 
     /// Encodes a seat's status record.
     pub fn card(&self, seat: SeatNumber, card: &Card) -> Block {
-        let (own, newest) = (of_rank(card.own), of_rank(Some(card.newest)));
-        let fields = [&[card.stamp][..], &own, &newest, &of_addr(Some(card.addr))].concat();
+        let (own, newest) = (encode_rank(card.own), encode_rank(Some(card.newest)));
+        let fields = [&[card.stamp][..], &own, &newest, &encode_addr(Some(card.addr))].concat();
         self.write(Kind::Card, card_block(seat), &fields)
     }
 
@@ -366,9 +371,9 @@ impl Codec {
             self.read(Kind::Card, card_block(seat), bytes)?;
         Some(Card {
             stamp,
-            addr: to_addr([a, b, c])?,
-            own: to_rank(standing, epoch),
-            newest: to_rank(newest_standing, newest_epoch)?,
+            addr: decode_addr([a, b, c])?,
+            own: decode_rank(standing, epoch),
+            newest: decode_rank(newest_standing, newest_epoch)?,
         })
     }
 
@@ -400,12 +405,12 @@ impl Codec {
     }
 }
 
-fn number(id: Option<PairId>) -> u64 {
+fn encode_id(id: Option<PairId>) -> u64 {
     id.map_or(0, PairId::get)
 }
 
 /// Rejects an epoch or sequence number so large that incrementing it might overflow.
-pub(crate) fn counter(number: u64) -> Option<u64> {
+pub(crate) fn checked_counter(number: u64) -> Option<u64> {
     (number < 1 << 62).then_some(number)
 }
 
@@ -413,23 +418,23 @@ fn choose<T: Copy, const N: usize>(index: u64, from: [T; N]) -> Option<T> {
     from.get(usize::try_from(index).ok()?).copied()
 }
 
-fn of_rank(rank: Option<Rank>) -> [u64; 2] {
+fn encode_rank(rank: Option<Rank>) -> [u64; 2] {
     rank.map_or([0; 2], |rank| [1 + u64::from(rank.is_alone), rank.epoch])
 }
 
-fn to_rank(standing: u64, epoch: u64) -> Option<Rank> {
+fn decode_rank(standing: u64, epoch: u64) -> Option<Rank> {
     Some(Rank {
-        epoch: counter(epoch)?,
+        epoch: checked_counter(epoch)?,
         is_alone: choose(standing, [None, Some(false), Some(true)])??,
     })
 }
 
 /// The address as it would read back from disk.
-pub(crate) fn stored(addr: Option<SocketAddr>) -> Option<SocketAddr> {
-    to_addr(of_addr(addr))
+pub(crate) fn normalize_addr(addr: Option<SocketAddr>) -> Option<SocketAddr> {
+    decode_addr(encode_addr(addr))
 }
 
-fn of_addr(addr: Option<SocketAddr>) -> [u64; 3] {
+fn encode_addr(addr: Option<SocketAddr>) -> [u64; 3] {
     let Some(addr) = addr else { return [0; 3] };
     let ip = match addr.ip() {
         IpAddr::V4(ip) => ip.to_ipv6_mapped(),
@@ -442,7 +447,7 @@ fn of_addr(addr: Option<SocketAddr>) -> [u64; 3] {
     ]
 }
 
-fn to_addr([port, high, low]: [u64; 3]) -> Option<SocketAddr> {
+fn decode_addr([port, high, low]: [u64; 3]) -> Option<SocketAddr> {
     let ip = Ipv6Addr::from_bits(u128::from(high) << 64 | u128::from(low));
     let port = u16::try_from(port).ok().filter(|&port| port > 0)?;
     Some(SocketAddr::new(ip.to_canonical(), port))

@@ -17,16 +17,16 @@ use alloc::vec::Vec;
 use ostrakon_core::{Ballot, BlockNo, DiskRequest, Duration, Instant};
 
 use self::sync::Synchronizer;
-use self::task::{Context, Kind, Peer};
+use self::task::{Context, Peer, TaskKind};
 use self::tasks::Tasks;
 use crate::io::Io;
-use crate::message::{Body, Command, Opening, Reply, Ticket};
+use crate::message::{Body, Command, Reply, SessionRequest, Ticket};
 use crate::node::Node;
-use crate::replica::Finished;
+use crate::replica::Completion;
 use crate::report::Stall;
 use crate::rules::{Head, Invitation, Lineage, Occasion, PairId, Standing};
 use crate::stall::Progress;
-use crate::witness::{Claim, Verdict};
+use crate::witness::{Claim, ClaimOutcome};
 
 /// The store counts as busy for this long after a request.
 const STORE_IDLE_TIME: Duration = Duration::from_millis(20);
@@ -38,7 +38,7 @@ const TRY_TIME: Duration = Duration::from_millis(500);
 const CLAIM_PAUSE: Duration = Duration::from_millis(100);
 
 /// A leader that cannot go standalone resigns after this time.
-const STRANDED_TIME: Duration = Duration::from_secs(2);
+const STANDALONE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The peer's time to accept a session, in multiples of `write_time_max`.
 const INVITATION_WRITES: u64 = 3;
@@ -49,11 +49,11 @@ const INVITATION_PAUSE_MAX: Duration = Duration::from_secs(16);
 
 /// A store that has not written by this time is presumed unable to open. The peer may have the blocks
 /// that it lacks.
-const OPENING_TIME: Duration = Duration::from_secs(2);
+const STORE_OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Stage {
-    Asking,
+enum SessionStage {
+    AwaitingConsent,
     Consented,
     Inviting(Invitation),
     Resyncing(Invitation),
@@ -65,7 +65,7 @@ enum Stage {
 #[derive(Debug)]
 struct Session {
     id: Ticket,
-    stage: Stage,
+    stage: SessionStage,
     since: Instant,
     /// `None` until the peer has accepted an invitation.
     sync: Option<Synchronizer>,
@@ -73,7 +73,7 @@ struct Session {
 
 /// The leader cannot complete the store's requests.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Stranded;
+pub(crate) struct MustResign;
 
 #[derive(Debug)]
 pub(crate) struct Leader {
@@ -91,7 +91,7 @@ pub(crate) struct Leader {
     /// it (C16).
     invited: Option<(PairId, Lineage)>,
     /// Since when the leader has been trying to go standalone.
-    stranded_at: Option<Instant>,
+    blocked_since: Option<Instant>,
     ask_at: Instant,
     claim_at: Instant,
     invite_at: Instant,
@@ -117,7 +117,7 @@ impl Leader {
             tasks: Tasks::default(),
             progress: Progress::default(),
             invited: None,
-            stranded_at: None,
+            blocked_since: None,
             ask_at: now,
             claim_at: now,
             invite_at: now,
@@ -137,17 +137,17 @@ impl Leader {
     pub(crate) fn submit(&mut self, now: Instant, io: &mut Io, request: DiskRequest, bytes: Vec<u8>) {
         let blocks = |first: BlockNo, count: u32| first.0..first.0 + u64::from(count);
         let (blocks, kind) = match request {
-            DiskRequest::Read { id, first, count, .. } => (blocks(first, count), Kind::Read(id)),
+            DiskRequest::Read { id, first, count, .. } => (blocks(first, count), TaskKind::Read(id)),
             DiskRequest::Write {
                 id,
                 first,
                 count,
                 durable,
                 ..
-            } => (blocks(first, count), Kind::Write(id, bytes, durable)),
-            DiskRequest::Flush { id, .. } => (0..0, Kind::Flush(id)),
+            } => (blocks(first, count), TaskKind::Write(id, bytes, durable)),
+            DiskRequest::Flush { id, .. } => (0..0, TaskKind::Flush(id)),
         };
-        if matches!(kind, Kind::Write(..)) {
+        if matches!(kind, TaskKind::Write(..)) {
             self.has_written = true;
             if let Some(Session { sync: Some(sync), .. }) = &mut self.session {
                 sync.note_write(now, io.grid.covering(&blocks));
@@ -160,29 +160,31 @@ impl Leader {
     /// Compares a block that the store has rejected with the peer's, to repair it.
     pub(crate) fn suspect(&mut self, now: Instant, io: &mut Io, block: BlockNo) {
         if self.peer().is_some() {
-            self.tasks.add(now, io, block.0..block.0 + 1, Kind::Suspect);
+            self.tasks.add(now, io, block.0..block.0 + 1, TaskKind::Suspect);
         }
     }
 
-    pub(crate) fn finished(&mut self, now: Instant, finished: Finished) {
-        self.tasks.own_finished(now, finished);
+    pub(crate) fn handle_completion(&mut self, now: Instant, finished: Completion) {
+        self.tasks.local_finished(now, finished);
     }
 
     pub(crate) fn resync_percent(&self) -> Option<u8> {
         let session = self.session.as_ref()?;
         match session.stage {
-            Stage::Asking | Stage::Consented => None,
-            Stage::Inviting(_) | Stage::Resyncing(_) => Some(self.progress.percent()),
-            Stage::Pairing(_) | Stage::Paired(_) => Some(99),
+            SessionStage::AwaitingConsent | SessionStage::Consented => None,
+            SessionStage::Inviting(_) | SessionStage::Resyncing(_) => Some(self.progress.percent()),
+            SessionStage::Pairing(_) | SessionStage::Paired(_) => Some(99),
         }
     }
 
     fn peer(&self) -> Option<Peer> {
         let session = self.session.as_ref()?;
         let (invitation, is_in_sync) = match session.stage {
-            Stage::Asking | Stage::Consented | Stage::Inviting(_) => return None,
-            Stage::Resyncing(invitation) => (invitation, false),
-            Stage::Pairing(invitation) | Stage::Paired(invitation) => (invitation, true),
+            SessionStage::AwaitingConsent | SessionStage::Consented | SessionStage::Inviting(_) => {
+                return None;
+            }
+            SessionStage::Resyncing(invitation) => (invitation, false),
+            SessionStage::Pairing(invitation) | SessionStage::Paired(invitation) => (invitation, true),
         };
         let sync: &Synchronizer = session.sync.as_ref()?;
         Some(Peer {
@@ -197,11 +199,11 @@ impl Leader {
         })
     }
 
-    fn open(&mut self, now: Instant, io: &mut Io, opening: Opening) {
+    fn open(&mut self, now: Instant, io: &mut Io, opening: SessionRequest) {
         let stage = match opening {
-            Opening::AskConsent { .. } => Stage::Asking,
-            Opening::Invite(invitation) | Opening::InviteIncremental(invitation) => {
-                Stage::Inviting(invitation)
+            SessionRequest::AskConsent { .. } => SessionStage::AwaitingConsent,
+            SessionRequest::Invite(invitation) | SessionRequest::InviteIncremental(invitation) => {
+                SessionStage::Inviting(invitation)
             }
         };
         let id: Ticket = io.ticket();
@@ -229,8 +231,8 @@ impl Leader {
         self.tasks.lose_peer();
         self.claim_at = now + pause.max(CLAIM_PAUSE);
         match session.stage {
-            Stage::Asking => self.ask_at = now + TRY_TIME,
-            Stage::Consented => {}
+            SessionStage::AwaitingConsent => self.ask_at = now + TRY_TIME,
+            SessionStage::Consented => {}
             _ if now.since(session.since) > INVITATION_PAUSE_MAX.times(2) => {
                 self.invitation_pause = Duration::ZERO
             }
@@ -240,7 +242,7 @@ impl Leader {
 
     /// Handles a link timeout. A flapping link does not increase the backoff while resyncs make progress.
     pub(crate) fn lose_link(&mut self, now: Instant, node: &mut Node) {
-        if node.setbacks.recent(now).is_none() {
+        if node.resync_failures.recent(now).is_none() {
             self.invitation_pause = Duration::ZERO;
         }
         let pause: Duration = node.io.settings.cut_off_delay;
@@ -248,7 +250,7 @@ impl Leader {
     }
 
     fn abort_session(&mut self, now: Instant, node: &mut Node, cause: Stall) {
-        node.setbacks.add(now, cause);
+        node.resync_failures.add(now, cause);
         self.drop_peer(now, &mut node.io, CLAIM_PAUSE);
     }
 
@@ -256,7 +258,10 @@ impl Leader {
     fn drop_peer(&mut self, now: Instant, io: &mut Io, pause: Duration) {
         let Some(session) = &self.session else { return };
         io.send(Body::Command(session.id, Command::End));
-        let was_asking = matches!(session.stage, Stage::Asking | Stage::Consented);
+        let was_asking = matches!(
+            session.stage,
+            SessionStage::AwaitingConsent | SessionStage::Consented
+        );
         self.lose_session(now, pause);
         if !was_asking {
             self.invitation_pause = self
@@ -268,7 +273,7 @@ impl Leader {
     }
 
     /// Returns `None` on a protocol violation.
-    pub(crate) fn take_reply(
+    pub(crate) fn handle_reply(
         &mut self,
         now: Instant,
         node: &mut Node,
@@ -280,20 +285,20 @@ impl Leader {
         };
         match (reply, session.stage) {
             (Reply::End, stage) => {
-                if matches!(stage, Stage::Resyncing(_)) {
-                    node.setbacks.add(now, Stall::Peer);
+                if matches!(stage, SessionStage::Resyncing(_)) {
+                    node.resync_failures.add(now, Stall::Peer);
                 }
                 self.lose_session(now, CLAIM_PAUSE);
             }
-            (Reply::IsBehind, Stage::Asking) => session.stage = Stage::Consented,
-            (reply @ (Reply::IsBehind | Reply::Accepted(_)), Stage::Inviting(invitation)) => {
+            (Reply::IsBehind, SessionStage::AwaitingConsent) => session.stage = SessionStage::Consented,
+            (reply @ (Reply::IsBehind | Reply::Accepted(_)), SessionStage::Inviting(invitation)) => {
                 let changes = match &reply {
                     Reply::Accepted(changes) => Some(changes),
                     _ => None,
                 };
                 let sync = Synchronizer::begin(now, &mut node.io, &node.replica, changes);
 
-                (session.stage, session.sync) = (Stage::Resyncing(invitation), Some(sync));
+                (session.stage, session.sync) = (SessionStage::Resyncing(invitation), Some(sync));
             }
             (Reply::Done(ticket, found), _) => self.tasks.peer_finished(ticket, found)?,
             (Reply::IsBehind | Reply::Accepted(_), _) => return None,
@@ -303,26 +308,26 @@ impl Leader {
 
     /// Advances the role. State changes wait until the previous header write is durable, so that no
     /// decision rests on a header that a crash could undo.
-    pub(crate) fn poll(&mut self, now: Instant, node: &mut Node) -> Result<(), Stranded> {
+    pub(crate) fn poll(&mut self, now: Instant, node: &mut Node) -> Result<(), MustResign> {
         if self.tasks.is_peer_late(now, &node.io) {
             self.abort_session(now, node, Stall::Peer);
         }
         if !self.has_taken_role {
-            let Some(head) = node.replica.settled() else {
+            let Some(head) = node.replica.settled_head() else {
                 return Ok(());
             };
             // The replica may have consented to its peer while this leadership began (C2).
             if !node.io.rules().may_lead(&head) {
-                return Err(Stranded);
+                return Err(MustResign);
             }
-            node.replica.change(&mut node.io, head, Occasion::Role);
+            node.replica.write_head(&mut node.io, head, Occasion::Role);
             node.replica.forget_versions();
             self.has_taken_role = true;
         }
-        self.serves |= node.replica.settled().is_some() && node.replica.is_alone();
+        self.serves |= node.replica.settled_head().is_some() && node.replica.is_standalone();
         // Retire finished comparisons first, so that `poll_sync` can replace them in the same call.
         self.poll_tasks(now, node);
-        if let Some(head) = node.replica.settled() {
+        if let Some(head) = node.replica.settled_head() {
             match self.session {
                 Some(_) => self.poll_session(now, node, head),
                 None if head.standing == Standing::Alone => self.invite(now, node, head),
@@ -362,9 +367,9 @@ impl Leader {
         }
         let is_store_busy: bool = now.since(self.requested_at) < STORE_IDLE_TIME;
         match stage {
-            Stage::Resyncing(_) => {
+            SessionStage::Resyncing(_) => {
                 if self.progress.update(sync.regions_left(node.io.grid, &self.tasks)) {
-                    node.setbacks.clear();
+                    node.resync_failures.clear();
                 }
                 sync.poll_resync(now, &mut node.io, &mut self.tasks, is_store_busy);
             }
@@ -382,23 +387,25 @@ impl Leader {
         let Some(session) = &mut self.session else { return };
         let (age, witness) = (now.since(session.since), node.witness.id());
         match session.stage {
-            Stage::Consented => {
+            SessionStage::Consented => {
                 node.replica
-                    .change(&mut node.io, head.with(Standing::Alone), Occasion::Other);
+                    .write_head(&mut node.io, head.with(Standing::Alone), Occasion::Other);
                 self.close(now, &mut node.io);
             }
-            Stage::Asking if age > TRY_TIME && node.could_claim(&head) => {
+            SessionStage::AwaitingConsent if age > TRY_TIME && node.could_claim(&head) => {
                 self.drop_peer(now, &mut node.io, Duration::ZERO)
             }
-            Stage::Asking | Stage::Inviting(_)
+            SessionStage::AwaitingConsent | SessionStage::Inviting(_)
                 if age > node.io.settings.write_time_max.times(INVITATION_WRITES) =>
             {
                 self.abort_session(now, node, Stall::Peer);
             }
             // Closing makes the leader ask for consent, while the departing peer can still give it.
-            Stage::Paired(_) if node.is_peer_leaving() && !node.is_leaving => self.close(now, &mut node.io),
-            Stage::Resyncing(_) if node.is_peer_leaving() => self.close(now, &mut node.io),
-            Stage::Resyncing(invitation) => {
+            SessionStage::Paired(_) if node.is_peer_leaving() && !node.is_leaving => {
+                self.close(now, &mut node.io)
+            }
+            SessionStage::Resyncing(_) if node.is_peer_leaving() => self.close(now, &mut node.io),
+            SessionStage::Resyncing(invitation) => {
                 let has_resynced: bool = session
                     .sync
                     .as_ref()
@@ -407,40 +414,40 @@ impl Leader {
                 // the replica is still standalone (C3).
                 if has_resynced && self.tasks.are_all_forwarded() {
                     // Keep the previous witness if none is reachable: it may return.
-                    node.replica.change(
+                    node.replica.write_head(
                         &mut node.io,
                         invitation.paired(witness.or(head.witness)),
                         Occasion::Other,
                     );
-                    session.stage = Stage::Pairing(invitation);
+                    session.stage = SessionStage::Pairing(invitation);
                 }
             }
-            Stage::Pairing(invitation) => {
+            SessionStage::Pairing(invitation) => {
                 node.io
                     .send(Body::Command(session.id, Command::Pair(head.witness)));
-                (session.stage, self.progress) = (Stage::Paired(invitation), Progress::default());
+                (session.stage, self.progress) = (SessionStage::Paired(invitation), Progress::default());
                 for &block in &node.replica.corrupt {
                     self.suspect(now, &mut node.io, BlockNo(block));
                 }
             }
             // Only a new pairing can record a replaced witness.
-            Stage::Paired(_)
+            SessionStage::Paired(_)
                 if witness != head.witness && node.witness.is_shared == Some(true) && witness.is_some() =>
             {
                 self.close(now, &mut node.io);
             }
-            Stage::Asking | Stage::Inviting(_) | Stage::Paired(_) => {}
+            SessionStage::AwaitingConsent | SessionStage::Inviting(_) | SessionStage::Paired(_) => {}
         }
     }
 
     /// Offers a resync, if the peer is ready for one and the backoff has passed (C6).
     fn invite(&mut self, now: Instant, node: &mut Node, head: Head) {
-        self.stranded_at = None;
+        self.blocked_since = None;
         let is_fit = node.link.peer().is_some_and(|peer| {
             peer.head.is_some_and(|head| head.standing != Standing::Alone)
                 && (!peer.is_slow || node.replica.is_slow())
         });
-        let cannot_open = !self.has_written && now.since(self.since) > OPENING_TIME;
+        let cannot_open = !self.has_written && now.since(self.since) > STORE_OPEN_TIMEOUT;
         // A resync must cover all that either replica may hold (C15).
         let is_same_size: bool = node.peer_extent() == node.replica.extent();
         let may_pair: bool = is_fit && is_same_size && !node.is_split() && !node.is_peer_leaving();
@@ -457,17 +464,17 @@ impl Leader {
                 _ => Lineage::of_heads(&head, &theirs),
             };
             self.invited = Some((invitation.pair, lineage));
-            let opening: Opening = match node.link.peer().and_then(|peer| peer.extension) {
-                Some(_) => Opening::InviteIncremental(invitation),
-                None => Opening::Invite(invitation),
+            let opening: SessionRequest = match node.link.peer().and_then(|peer| peer.extension) {
+                Some(_) => SessionRequest::InviteIncremental(invitation),
+                None => SessionRequest::Invite(invitation),
             };
             self.open(now, &mut node.io, opening);
         }
     }
 
     /// Asks the peer for consent if it could give it (C5), and otherwise claims on the witness (C4).
-    fn try_standalone(&mut self, now: Instant, node: &mut Node, head: Head) -> Result<(), Stranded> {
-        let stranded_at = *self.stranded_at.get_or_insert(now);
+    fn try_standalone(&mut self, now: Instant, node: &mut Node, head: Head) -> Result<(), MustResign> {
+        let stranded_at = *self.blocked_since.get_or_insert(now);
         let pair = head
             .pair
             .filter(|_| now >= self.ask_at && node.link.is_responsive(now) && node.could_consent(&head));
@@ -475,25 +482,25 @@ impl Leader {
             self.claim.as_ref().map(|claim| (claim.verdict, claim.since)),
             pair,
         ) {
-            (Some((Some(Verdict::Won), _)), _) => {
+            (Some((Some(ClaimOutcome::Won), _)), _) => {
                 self.claim = None;
                 node.replica
-                    .change(&mut node.io, head.with(Standing::Alone), Occasion::Other);
+                    .write_head(&mut node.io, head.with(Standing::Alone), Occasion::Other);
             }
             (Some((Some(verdict), _)), _) => {
-                node.witness.outclaimed = (verdict == Verdict::Lost).then_some(head.epoch);
+                node.witness.outclaimed = (verdict == ClaimOutcome::Lost).then_some(head.epoch);
                 (self.claim, self.claim_at) = (None, now + TRY_TIME);
             }
             (Some((None, since)), pair) if pair.is_none() || now.since(since) < TRY_TIME => {}
-            (None, _) if now.since(stranded_at) > STRANDED_TIME + node.io.settings.cut_off_delay => {
-                return Err(Stranded);
+            (None, _) if now.since(stranded_at) > STANDALONE_TIMEOUT + node.io.settings.cut_off_delay => {
+                return Err(MustResign);
             }
             (_, Some(pair)) => {
                 let ballot = (self.ballot.term.0, self.ballot.rid.value());
-                (self.claim, node.link.asked) = (None, Some((pair, ballot)));
-                self.open(now, &mut node.io, Opening::AskConsent { pair, ballot });
+                (self.claim, node.link.consent_request) = (None, Some((pair, ballot)));
+                self.open(now, &mut node.io, SessionRequest::AskConsent { pair, ballot });
             }
-            (_, None) if node.yields(now) => return Err(Stranded),
+            (_, None) if node.yields(now) => return Err(MustResign),
             (_, None) => {
                 let witness = node
                     .witness

@@ -7,11 +7,11 @@ use core::ops::Range;
 
 use ostrakon_core::{Duration, Instant};
 
-use super::task::Kind;
+use super::task::TaskKind;
 use super::tasks::Tasks;
 use crate::io::Io;
 use crate::message::{Changes, SyncPoint};
-use crate::regions::{Grid, Region, Regions};
+use crate::regions::{Region, RegionMap, Regions};
 use crate::replica::Replica;
 use crate::rules::{Rule, SyncPointId};
 
@@ -20,7 +20,7 @@ const CHUNK_BLOCKS: u64 = 64;
 
 /// Concurrent comparisons in a resync. After `BURST_TIME`, the lower limit applies while the store is busy.
 const COMPARISONS_MAX: usize = 4;
-const COMPARISONS_BESIDE_STORE: usize = 1;
+const COMPARISONS_WHILE_BUSY: usize = 1;
 const BURST_TIME: Duration = Duration::from_secs(2);
 
 /// The scrub compares a chunk this often, or more often if a pass would not fit into half its period.
@@ -53,7 +53,7 @@ impl Scan {
         self.due.is_empty() && self.current.is_empty()
     }
 
-    fn next_chunk(&mut self, grid: Grid) -> Option<Range<u64>> {
+    fn next_chunk(&mut self, grid: RegionMap) -> Option<Range<u64>> {
         if self.current.is_empty() {
             self.cursor = *self.due.range(self.cursor..).next().or(self.due.first())?;
             let start: u64 = grid.blocks(self.cursor).start;
@@ -138,7 +138,7 @@ impl Synchronizer {
     }
 
     /// The regions whose comparison is in progress.
-    fn begun(&self, grid: Grid, tasks: &Tasks) -> Regions {
+    fn in_progress(&self, grid: RegionMap, tasks: &Tasks) -> Regions {
         tasks
             .comparisons()
             .chain([&self.resync.current])
@@ -146,8 +146,8 @@ impl Synchronizer {
             .collect()
     }
 
-    pub(super) fn regions_left(&self, grid: Grid, tasks: &Tasks) -> usize {
-        self.resync.due.len() + self.begun(grid, tasks).len()
+    pub(super) fn regions_left(&self, grid: RegionMap, tasks: &Tasks) -> usize {
+        self.resync.due.len() + self.in_progress(grid, tasks).len()
     }
 
     pub(super) fn has_resynced(&self, tasks: &Tasks) -> bool {
@@ -164,19 +164,19 @@ impl Synchronizer {
     pub(super) fn poll_resync(&mut self, now: Instant, io: &mut Io, tasks: &mut Tasks, is_store_busy: bool) {
         let yields: bool = is_store_busy && now.since(self.since) > BURST_TIME;
         let limit: usize = if yields {
-            COMPARISONS_BESIDE_STORE
+            COMPARISONS_WHILE_BUSY
         } else {
             COMPARISONS_MAX
         };
         while tasks.comparisons().count() < limit
             && let Some(chunk) = self.resync.next_chunk(io.grid)
         {
-            tasks.add(now, io, chunk, Kind::Compare);
+            tasks.add(now, io, chunk, TaskKind::Compare);
         }
         if now >= self.point_at && self.can_set_point(tasks) {
             // Regions not yet compared stay marked, so that an interrupted resync can resume from this point.
             let pending = self
-                .begun(io.grid, tasks)
+                .in_progress(io.grid, tasks)
                 .into_iter()
                 .chain(self.resync.due.iter().copied());
             let marks: Regions = pending
@@ -214,7 +214,7 @@ impl Synchronizer {
             &mut self.scrub
         };
         if let Some(chunk) = scan.next_chunk(io.grid) {
-            tasks.add(now, io, chunk, Kind::Compare);
+            tasks.add(now, io, chunk, TaskKind::Compare);
         }
     }
 
@@ -226,6 +226,11 @@ impl Synchronizer {
         let id: SyncPointId = io.random_id();
         let previous: Option<SyncPointId> = self.point.replace(id);
         self.point_at = now + POINT_INTERVAL;
-        tasks.add(now, io, 0..0, Kind::SyncPoint(SyncPoint { id, previous }, marks));
+        tasks.add(
+            now,
+            io,
+            0..0,
+            TaskKind::SyncPoint(SyncPoint { id, previous }, marks),
+        );
     }
 }

@@ -11,20 +11,20 @@ use core::ops::Range;
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::{DiskError, Instant, IoId};
 
-use crate::blocks::nth;
+use crate::blocks::nth_block;
 use crate::io::Io;
-use crate::message::{Blocks, Body, Command, Found, Mask, SyncPoint, Ticket, Work};
+use crate::message::{Blocks, Body, Command, Mask, SyncPoint, Ticket, Work, WorkResult};
 use crate::regions::Regions;
-use crate::replica::{Effort, Replica};
+use crate::replica::{ReadPolicy, Replica};
 use crate::rules::{Access, Condition, Confirmation, Lineage, Newer, Repair, Rules, Standing};
 
-use crate::version::{Roots, Version};
+use crate::version::{Checkpoints, Version};
 
 /// The limit on unresolved mismatches that are kept for the report.
 const MISMATCHED_MAX: usize = 256;
 
 #[derive(Debug)]
-pub(super) enum Kind {
+pub(super) enum TaskKind {
     /// The data, which is moved out when the task begins, and whether the write must be durable.
     Write(IoId, Vec<u8>, bool),
     Flush(IoId),
@@ -70,21 +70,21 @@ pub(super) struct Context<'a> {
 
 /// A local read has failed, so the resync cannot continue.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Failed;
+pub(super) struct ResyncFailed;
 
 #[derive(Debug)]
 pub(super) struct Task {
     ticket: Ticket,
     pub(super) blocks: Range<u64>,
-    kind: Kind,
+    kind: TaskKind,
     stage: Stage,
     /// When the task was created, entered its stage, or last completed a local I/O.
     pub(super) since: Instant,
-    own_open: u32,
-    peer_open: u32,
+    local_pending: u32,
+    peer_pending: u32,
     confirmation: Confirmation,
     ours: Result<Blocks, DiskError>,
-    theirs: Found,
+    theirs: WorkResult,
 }
 
 fn indices(mask: Mask) -> impl Iterator<Item = usize> {
@@ -106,39 +106,39 @@ fn runs(mut mask: Mask) -> impl Iterator<Item = Range<usize>> {
 }
 
 impl Task {
-    pub(super) fn new(now: Instant, ticket: Ticket, blocks: Range<u64>, kind: Kind) -> Self {
+    pub(super) fn new(now: Instant, ticket: Ticket, blocks: Range<u64>, kind: TaskKind) -> Self {
         Self {
             ticket,
             blocks,
             kind,
             stage: Stage::Waiting,
             since: now,
-            own_open: 0,
-            peer_open: 0,
+            local_pending: 0,
+            peer_pending: 0,
             confirmation: Confirmation::Unasked,
             ours: Ok(Blocks::default()),
-            theirs: Found::Nothing,
+            theirs: WorkResult::Nothing,
         }
     }
 
     /// The request of the store, if this is one.
     pub(super) const fn request_id(&self) -> Option<IoId> {
         match self.kind {
-            Kind::Write(id, ..) | Kind::Flush(id) | Kind::Read(id) => Some(id),
-            Kind::Compare | Kind::Suspect | Kind::SyncPoint(..) => None,
+            TaskKind::Write(id, ..) | TaskKind::Flush(id) | TaskKind::Read(id) => Some(id),
+            TaskKind::Compare | TaskKind::Suspect | TaskKind::SyncPoint(..) => None,
         }
     }
 
     pub(super) const fn is_comparison(&self) -> bool {
-        matches!(self.kind, Kind::Compare | Kind::Suspect)
+        matches!(self.kind, TaskKind::Compare | TaskKind::Suspect)
     }
 
     pub(super) const fn is_sync_point(&self) -> bool {
-        matches!(self.kind, Kind::SyncPoint(..))
+        matches!(self.kind, TaskKind::SyncPoint(..))
     }
 
     pub(super) const fn only_reads(&self) -> bool {
-        matches!(self.kind, Kind::Read(_))
+        matches!(self.kind, TaskKind::Read(_))
     }
 
     pub(super) fn is_waiting(&self) -> bool {
@@ -146,7 +146,7 @@ impl Task {
     }
 
     pub(super) const fn waits_only_for_peer(&self) -> bool {
-        self.own_open == 0 && self.peer_open > 0
+        self.local_pending == 0 && self.peer_pending > 0
     }
 
     /// Whether this is a request that has begun without the peer.
@@ -160,7 +160,7 @@ impl Task {
 
     fn command(&mut self, context: &mut Context<'_>, work: Work) {
         if let Some(peer) = context.peer {
-            self.peer_open += 1;
+            self.peer_pending += 1;
             context
                 .io
                 .send(Body::Command(peer.session, Command::Work(self.ticket, work)));
@@ -168,11 +168,11 @@ impl Task {
     }
 
     fn read(&mut self, context: &mut Context<'_>) {
-        self.own_open += 1;
-        let effort: Effort = match self.stage {
-            _ if !self.is_comparison() => Effort::FailFast,
-            Stage::Rereading(_) => Effort::Isolate,
-            _ => Effort::SkipKnownBad,
+        self.local_pending += 1;
+        let effort: ReadPolicy = match self.stage {
+            _ if !self.is_comparison() => ReadPolicy::FailFast,
+            Stage::Rereading(_) => ReadPolicy::Isolate,
+            _ => ReadPolicy::SkipKnownBad,
         };
         context
             .replica
@@ -180,7 +180,7 @@ impl Task {
     }
 
     fn write(&mut self, context: &mut Context<'_>, first: u64, bytes: Vec<u8>, durable: bool) {
-        self.own_open += 1;
+        self.local_pending += 1;
         context
             .replica
             .write(context.now, context.io, self.ticket, (first, bytes), durable);
@@ -188,9 +188,9 @@ impl Task {
 
     pub(super) fn begin(&mut self, context: &mut Context<'_>) {
         let (first, count) = (self.blocks.start, self.count());
-        let is_current: bool = context.replica.is_alone()
+        let is_current: bool = context.replica.is_standalone()
             || context.peer.is_some_and(|peer| peer.is_in_sync)
-                && context.replica.standing() > Some(Standing::Behind);
+                && context.replica.state() > Some(Standing::Behind);
         assert!(
             is_current || context.io.rules() != Rules::ALL,
             "C2: a leader works only on a standalone replica, or on both"
@@ -200,7 +200,7 @@ impl Task {
             .is_some_and(|peer| context.io.rules().forwards(peer.is_in_sync));
         (self.stage, self.since) = (Stage::Ending, context.now);
         let work = match &mut self.kind {
-            &mut Kind::Write(_, ref mut bytes, durable) => {
+            &mut TaskKind::Write(_, ref mut bytes, durable) => {
                 let bytes = core::mem::take(bytes);
                 let theirs = if is_forwarded { bytes.clone() } else { Vec::new() };
                 self.write(context, first, bytes, durable);
@@ -210,17 +210,17 @@ impl Task {
                     durable,
                 }
             }
-            Kind::Flush(_) => {
-                self.own_open += 1;
+            TaskKind::Flush(_) => {
+                self.local_pending += 1;
                 context.replica.flush(context.now, context.io, self.ticket);
                 Work::Flush
             }
-            Kind::Read(_) => {
+            TaskKind::Read(_) => {
                 self.stage = Stage::Reading;
                 self.read(context);
                 Work::Confirm
             }
-            Kind::Compare | Kind::Suspect => {
+            TaskKind::Compare | TaskKind::Suspect => {
                 let seed = context.peer.map_or(0, |peer| peer.seed);
                 self.stage = Stage::Reading;
                 self.read(context);
@@ -230,8 +230,8 @@ impl Task {
                 };
                 return self.command(context, work);
             }
-            &mut Kind::SyncPoint(point, ref mut marks) => {
-                self.own_open += 1;
+            &mut TaskKind::SyncPoint(point, ref mut marks) => {
+                self.local_pending += 1;
                 context.replica.set_sync_point(
                     context.now,
                     context.io,
@@ -248,26 +248,28 @@ impl Task {
         }
     }
 
-    pub(super) fn own_finished(&mut self, now: Instant, result: Result<Blocks, DiskError>) {
-        (self.own_open, self.since) = (self.own_open - 1, now);
+    pub(super) fn local_finished(&mut self, now: Instant, result: Result<Blocks, DiskError>) {
+        (self.local_pending, self.since) = (self.local_pending - 1, now);
         if !result.as_ref().is_ok_and(|blocks| blocks.bytes.is_empty()) {
             self.ours = result;
         }
     }
 
     /// Returns `None` on a protocol violation.
-    pub(super) fn peer_finished(&mut self, found: Found) -> Option<()> {
+    pub(super) fn peer_finished(&mut self, found: WorkResult) -> Option<()> {
         let count = self.count() as usize;
         let fits = match (&found, self.stage) {
-            (Found::Hashes(hashes), Stage::Reading) => self.request_id().is_none() && hashes.len() == count,
-            (Found::Digests(hashes, versions), Stage::Reading) => {
+            (WorkResult::Hashes(hashes), Stage::Reading) => {
+                self.request_id().is_none() && hashes.len() == count
+            }
+            (WorkResult::Digests(hashes, versions), Stage::Reading) => {
                 self.is_comparison() && [hashes.len(), versions.len()] == [count; 2]
             }
-            (Found::Blocks(blocks), Stage::Fetching(_)) => blocks.bytes.len() == count * BLOCK_BYTES,
-            (Found::Nothing, Stage::Reading) => self.request_id().is_some(),
-            (found, stage) => matches!((found, stage), (Found::Nothing, Stage::Ending)),
+            (WorkResult::Blocks(blocks), Stage::Fetching(_)) => blocks.bytes.len() == count * BLOCK_BYTES,
+            (WorkResult::Nothing, Stage::Reading) => self.request_id().is_some(),
+            (found, stage) => matches!((found, stage), (WorkResult::Nothing, Stage::Ending)),
         };
-        self.peer_open = self.peer_open.checked_sub(1).filter(|_| fits)?;
+        self.peer_pending = self.peer_pending.checked_sub(1).filter(|_| fits)?;
         if self.confirmation == Confirmation::Awaited {
             self.confirmation = Confirmation::Given;
         }
@@ -278,8 +280,8 @@ impl Task {
     /// Handles the end of the session, and returns whether to keep the task. A comparison is kept only to
     /// lock its blocks until its local writes complete.
     pub(super) fn lose_peer(&mut self) -> bool {
-        let stays = self.request_id().is_some() || self.stage == Stage::Ending && self.own_open > 0;
-        self.peer_open = 0;
+        let stays = self.request_id().is_some() || self.stage == Stage::Ending && self.local_pending > 0;
+        self.peer_pending = 0;
         if self.confirmation == Confirmation::Awaited {
             self.confirmation = Confirmation::Unasked;
         }
@@ -290,15 +292,15 @@ impl Task {
     }
 
     /// Advances as far as possible. Returns whether the task has finished.
-    pub(super) fn advance(&mut self, context: &mut Context<'_>) -> Result<bool, Failed> {
-        while self.own_open == 0 && self.peer_open == 0 {
+    pub(super) fn advance(&mut self, context: &mut Context<'_>) -> Result<bool, ResyncFailed> {
+        while self.local_pending == 0 && self.peer_pending == 0 {
             match (self.stage, context.peer) {
                 (Stage::Waiting, _) => break,
                 (Stage::Ending, _) => return Ok(self.end(context)),
                 (_, None) => self.stage = Stage::Ending,
                 // A transient read error must not let an out-of-date replica's blocks win.
                 (_, Some(peer)) if self.ours.is_err() && !peer.is_in_sync => {
-                    self.request_id().ok_or(Failed)?;
+                    self.request_id().ok_or(ResyncFailed)?;
                     self.stage = Stage::Ending;
                 }
                 (Stage::Reading, Some(peer)) => self.compare(context, peer),
@@ -327,7 +329,7 @@ impl Task {
 
     /// Chooses between an intact local block and the peer's differing one, by their versions (C13).
     fn arbitrate(&self, context: &Context<'_>, peer: Peer, index: usize, theirs: Option<Version>) -> Repair {
-        let roots = Roots {
+        let roots = Checkpoints {
             newest: context.replica.newest_root,
             shared: context
                 .replica
@@ -370,7 +372,7 @@ impl Task {
         let (all, io) = (0..self.count() as usize, &*context.io);
         let wanted =
             match &self.theirs {
-                Found::Hashes(theirs) | Found::Digests(theirs, _) => {
+                WorkResult::Hashes(theirs) | WorkResult::Digests(theirs, _) => {
                     let ours = self
                         .ours
                         .as_ref()
@@ -384,13 +386,13 @@ impl Task {
                 _ => mask_of(all.filter(|&index| io.rules().heals_read(self.own_condition(io, index)))),
             };
         if let (true, Ok(ours)) = (self.is_comparison(), &self.ours) {
-            let is_judged_again =
+            let is_rechecked =
                 |at: &u64| self.blocks.contains(at) && ours.get((at - self.blocks.start) as usize).is_some();
-            context.replica.mismatched.retain(|at| !is_judged_again(at));
+            context.replica.mismatched.retain(|at| !is_rechecked(at));
         }
         let is_ours_right = |index: usize| {
             let theirs: Option<Version> = match &self.theirs {
-                Found::Digests(_, versions) => versions[index],
+                WorkResult::Digests(_, versions) => versions[index],
                 _ => None,
             };
             self.own_condition(io, index) == Condition::Intact
@@ -400,7 +402,7 @@ impl Task {
         // Most comparisons of a resync need none of the peer's bytes.
         if wanted == 0 || !peer.is_in_sync && indices(wanted).all(is_ours_right) {
             self.stage = Stage::Ending;
-            return self.give(context, wanted, false);
+            return self.copy_to_peer(context, wanted, false);
         }
         let (first, count) = (self.blocks.start, self.count());
         self.stage = Stage::Fetching(wanted);
@@ -414,7 +416,7 @@ impl Task {
     /// 3. In a resync, read doubtful local blocks once more and start over, because the peer's may be stale.
     /// 4. Write the repairs, and record the mismatches that remain.
     fn repair(&mut self, context: &mut Context<'_>, peer: Peer, wanted: Mask) {
-        let Found::Blocks(theirs) = core::mem::replace(&mut self.theirs, Found::Nothing) else {
+        let WorkResult::Blocks(theirs) = core::mem::replace(&mut self.theirs, WorkResult::Nothing) else {
             return self.stage = Stage::Ending;
         };
         let (io, rules) = (&*context.io, context.io.rules());
@@ -438,7 +440,7 @@ impl Task {
             let confined: Repair = rules.confine(repair, peer.lineage, is_leap_ahead);
             has_refused |= repair == Repair::Take && confined != repair;
             match confined {
-                Repair::Leave if matches!(self.kind, Kind::Suspect) && other == Condition::Intact => {
+                Repair::Leave if matches!(self.kind, TaskKind::Suspect) && other == Condition::Intact => {
                     (takes, heals) = (takes | 1 << index, heals + 1);
                 }
                 Repair::Take
@@ -467,7 +469,7 @@ impl Task {
             && rules.reads_again(peer.is_in_sync)
             && self.stage == Stage::Fetching(wanted)
         {
-            (self.stage, self.theirs) = (Stage::Rereading(wanted), Found::Blocks(theirs));
+            (self.stage, self.theirs) = (Stage::Rereading(wanted), WorkResult::Blocks(theirs));
             return self.read(context);
         }
         let free: usize = MISMATCHED_MAX - context.replica.mismatched.len();
@@ -475,7 +477,7 @@ impl Task {
         context.replica.mismatched.extend(undecided.take(free));
         *context.healed += heals;
         self.stage = Stage::Ending;
-        self.give(context, gives, peer.is_in_sync);
+        self.copy_to_peer(context, gives, peer.is_in_sync);
         // The peer is in sync before the label says so.
         let was_paired: bool = context.replica.head().is_some_and(|head| head.pair.is_some());
         assert!(
@@ -485,10 +487,10 @@ impl Task {
                 || rules != Rules::ALL,
             "C16: a leader takes no block from a replica that may hold another history"
         );
-        self.take(context, takes, &theirs);
+        self.copy_from_peer(context, takes, &theirs);
     }
 
-    fn give(&mut self, context: &mut Context<'_>, mask: Mask, durable: bool) {
+    fn copy_to_peer(&mut self, context: &mut Context<'_>, mask: Mask, durable: bool) {
         for run in runs(mask) {
             let Ok(ours) = &self.ours else { return };
             let bytes = ours.bytes[run.start * BLOCK_BYTES..run.end * BLOCK_BYTES].to_vec();
@@ -505,13 +507,14 @@ impl Task {
     }
 
     /// Overwrites local blocks with the peer's, both on disk and in the result of this read.
-    fn take(&mut self, context: &mut Context<'_>, mask: Mask, theirs: &Blocks) {
+    fn copy_from_peer(&mut self, context: &mut Context<'_>, mask: Mask, theirs: &Blocks) {
         if mask != 0 && self.ours.is_err() {
             self.ours = Ok(Blocks::unreadable(self.count()));
         }
         if let Ok(ours) = &mut self.ours {
             for index in indices(mask) {
-                ours.bytes[index * BLOCK_BYTES..][..BLOCK_BYTES].copy_from_slice(nth(&theirs.bytes, index));
+                ours.bytes[index * BLOCK_BYTES..][..BLOCK_BYTES]
+                    .copy_from_slice(nth_block(&theirs.bytes, index));
             }
             ours.unreadable &= !mask;
         }
@@ -533,13 +536,13 @@ impl Task {
         if !context
             .io
             .rules()
-            .may_complete(access, self.confirmation, context.replica.is_alone())
+            .may_complete(access, self.confirmation, context.replica.is_standalone())
         {
             return false;
         }
         assert!(
             self.confirmation == Confirmation::Given
-                || context.replica.is_alone()
+                || context.replica.is_standalone()
                 || context.io.rules() != Rules::ALL,
             "C3: a request is acknowledged by both replicas, or by a standalone one"
         );
@@ -549,7 +552,7 @@ impl Task {
             Ok(blocks) => Ok(Some(core::mem::take(&mut blocks.bytes))),
             Err(error) => Err(*error),
         };
-        context.io.answer(id, outcome);
+        context.io.complete(id, outcome);
         true
     }
 }

@@ -9,10 +9,10 @@ use core::ops::Range;
 
 use ostrakon_core::{DiskError, Duration, Instant};
 
-use super::task::{Context, Failed, Kind, Task};
+use super::task::{Context, ResyncFailed, Task, TaskKind};
 use crate::io::Io;
-use crate::message::{Found, Ticket};
-use crate::replica::Finished;
+use crate::message::{Ticket, WorkResult};
+use crate::replica::Completion;
 
 /// How long a store request waits for the peer after the local disk has completed it.
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -21,7 +21,7 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) struct Tasks(BTreeMap<Ticket, Task>);
 
 impl Tasks {
-    pub(super) fn add(&mut self, now: Instant, io: &mut Io, blocks: Range<u64>, kind: Kind) {
+    pub(super) fn add(&mut self, now: Instant, io: &mut Io, blocks: Range<u64>, kind: TaskKind) {
         let ticket = io.ticket();
         self.0.insert(ticket, Task::new(now, ticket, blocks, kind));
     }
@@ -43,14 +43,14 @@ impl Tasks {
         !self.0.values().any(Task::is_unconfirmed)
     }
 
-    pub(super) fn own_finished(&mut self, now: Instant, (ticket, result): Finished) {
+    pub(super) fn local_finished(&mut self, now: Instant, (ticket, result): Completion) {
         if let Some(task) = self.0.get_mut(&ticket) {
-            task.own_finished(now, result);
+            task.local_finished(now, result);
         }
     }
 
     /// Returns `None` on a protocol violation.
-    pub(super) fn peer_finished(&mut self, ticket: Ticket, found: Found) -> Option<()> {
+    pub(super) fn peer_finished(&mut self, ticket: Ticket, found: WorkResult) -> Option<()> {
         self.0.get_mut(&ticket)?.peer_finished(found)
     }
 
@@ -60,7 +60,7 @@ impl Tasks {
 
     pub(super) fn fail_all(self, io: &mut Io) {
         for id in self.0.values().filter_map(Task::request_id) {
-            io.answer(id, Err(DiskError::Failed));
+            io.complete(id, Err(DiskError::Failed));
         }
     }
 
@@ -85,7 +85,7 @@ impl Tasks {
 
     /// Advances running tasks, then starts unblocked ones. Without a peer, tasks start only on a
     /// standalone replica (C2).
-    pub(super) fn poll(&mut self, context: &mut Context<'_>) -> Result<(), Failed> {
+    pub(super) fn poll(&mut self, context: &mut Context<'_>) -> Result<(), ResyncFailed> {
         let mut outcome = Ok(());
         self.0.retain(|_, task| {
             !task.advance(context).unwrap_or_else(|failed| {
@@ -93,7 +93,7 @@ impl Tasks {
                 false
             })
         });
-        if outcome.is_err() || context.peer.is_none() && !context.replica.is_alone() {
+        if outcome.is_err() || context.peer.is_none() && !context.replica.is_standalone() {
             return outcome;
         }
         let (rules, waiting) = (

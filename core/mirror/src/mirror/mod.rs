@@ -23,15 +23,15 @@ use crate::follower::Follower;
 use crate::io::{Device, Io, Output, Settings};
 use crate::leader::Leader;
 use crate::link::Link;
-use crate::message::{Body, Command, Extension, Message, Opening, Reply, Status, Ticket, Work};
+use crate::message::{Body, Command, Extension, Message, Reply, SessionRequest, Status, Ticket, Work};
 use crate::node::Node;
 use crate::promotion;
 use crate::replica::Replica;
 use crate::report::{ReplicaTrouble, Report, Stall};
 use crate::rules::{Head, Occasion, Rank, Standing};
 use crate::shadow::Shadow;
-use crate::stall::Setbacks;
-use crate::witness::{Facts, Witness};
+use crate::stall::ResyncFailures;
+use crate::witness::{ProbeInput, Witness};
 
 /// The longest time between two polls. No timeout in the mirror needs a finer resolution.
 const TICK: Duration = Duration::from_millis(50);
@@ -57,11 +57,11 @@ pub struct Mirror {
     shadow: Shadow,
     role: Role,
     /// The store requests submitted since the last call of `turn`.
-    arrivals: Vec<(DiskRequest, Vec<u8>)>,
+    new_requests: Vec<(DiskRequest, Vec<u8>)>,
     /// A session request that waits for a local header write to finish.
-    opening: Option<(Ticket, Opening)>,
+    pending_session: Option<(Ticket, SessionRequest)>,
     /// The last ballot that tried to take the leader role. A ballot gets only one attempt.
-    spent: Option<Ballot>,
+    used_ballot: Option<Ballot>,
     resigned: Option<Ballot>,
     was_willing: bool,
     shutdown: Shutdown,
@@ -71,25 +71,25 @@ pub struct Mirror {
 impl Mirror {
     /// Creates a mirror with both devices closed. `first_blocks` is the start of the witness or of the
     /// replica. `seed` must be fresh and random.
-    pub fn new(now: Instant, settings: Settings, front: &[u8], seed: [u8; SEED_BYTES]) -> Self {
+    pub fn new(now: Instant, settings: Settings, first_blocks: &[u8], seed: [u8; SEED_BYTES]) -> Self {
         let mut io = Io::new(settings, Entropy::new(seed));
         Self {
-            shadow: Shadow::new(&settings, front),
+            shadow: Shadow::new(&settings, first_blocks),
             node: Node {
                 replica: Replica::closed(ReplicaTrouble::Fails),
                 witness: Witness::new(now, io.random_id().get()),
                 io,
                 link: Link::new(now),
-                setbacks: Setbacks::default(),
+                resync_failures: ResyncFailures::default(),
                 is_leaving: false,
-                newest: Rank::default(),
+                highest_rank: Rank::default(),
                 is_cut_off: false,
                 healed: 0,
             },
             role: Role::Idle,
-            arrivals: Vec::new(),
-            opening: None,
-            spent: None,
+            new_requests: Vec::new(),
+            pending_session: None,
+            used_ballot: None,
             resigned: None,
             was_willing: true,
             shutdown: Shutdown::NotRequested,
@@ -100,7 +100,7 @@ impl Mirror {
     /// Submits a disk request of the `Mount`, with the data of a write. It may complete after its time limit.
     pub fn submit(&mut self, now: Instant, request: DiskRequest, bytes: &[u8]) {
         match request.id().is_of_backend() {
-            true => self.arrivals.push((request, bytes.to_vec())),
+            true => self.new_requests.push((request, bytes.to_vec())),
             false => self
                 .shadow
                 .submit(now, &mut self.node.io, &self.node.link, request, bytes),
@@ -125,7 +125,7 @@ impl Mirror {
                 }
             }
         }
-        self.take_completions(now);
+        self.dispatch_completions(now);
     }
 
     /// A device has been opened. The platform must not complete earlier transfers for it. It opens the
@@ -168,13 +168,13 @@ impl Mirror {
     /// The connection to the peer has closed.
     pub fn handle_unlinked(&mut self, now: Instant) {
         if self.node.link.is_up() && !self.node.is_peer_leaving() {
-            self.node.setbacks.add(now, Stall::Link);
+            self.node.resync_failures.add(now, Stall::Link);
         }
         match &mut self.role {
             Role::Leads(leader) => leader.lose_session(now, Duration::ZERO),
             Role::Follows(_) | Role::Idle => self.role = Role::Idle,
         }
-        self.opening = None;
+        self.pending_session = None;
         self.node.link.end(now);
         self.shadow.link_ended(&mut self.node.io);
         // Queued messages must not be sent on the next connection.
@@ -196,43 +196,45 @@ impl Mirror {
 
     /// A message has arrived.
     pub fn handle_message(&mut self, now: Instant, Message(body): Message) {
-        if self.node.link.is_up() && self.take(now, body).is_none() {
+        if self.node.link.is_up() && self.dispatch(now, body).is_none() {
             self.disconnect(now);
         }
     }
 
     /// Returns `None` on a protocol violation.
-    fn take(&mut self, now: Instant, body: Body) -> Option<()> {
+    fn dispatch(&mut self, now: Instant, body: Body) -> Option<()> {
         let Node {
             io,
             replica,
             link,
-            setbacks,
+            resync_failures,
             ..
         } = &mut self.node;
-        link.hear(now, Some(&body).filter(|body| body.has_valid_epoch())?);
+        link.note_message(now, Some(&body).filter(|body| body.has_valid_epoch())?);
         match (body, &mut self.role) {
-            (Body::Note(note), _) => self.shadow.take_note(io, &note)?,
-            (Body::Noted(ticket), _) => self.shadow.noted(io, ticket),
+            (Body::ShadowWrite(note), _) => self.shadow.handle_peer_write(io, &note)?,
+            (Body::ShadowAck(ticket), _) => self.shadow.handle_peer_ack(io, ticket),
             (Body::Reply(session, reply), Role::Leads(leader)) => {
-                leader.take_reply(now, &mut self.node, session, reply)?
+                leader.handle_reply(now, &mut self.node, session, reply)?
             }
-            (Body::Command(session, Command::Open(opening)), _) => self.opening = Some((session, opening)),
+            (Body::Command(session, Command::Open(opening)), _) => {
+                self.pending_session = Some((session, opening))
+            }
             (Body::Command(session, command), Role::Follows(follower)) if session == follower.session => {
                 match command {
                     Command::Work(ticket, work) => {
                         if matches!(work, Work::Write { .. }) {
-                            setbacks.clear();
+                            resync_failures.clear();
                         }
                         let leader: Option<Head> = link.peer().and_then(|peer| peer.head);
-                        follower.work(now, io, replica, leader, (ticket, work))?;
+                        follower.execute(now, io, replica, leader, (ticket, work))?;
                     }
                     Command::Pair(witness) => follower.pair(witness)?,
                     Command::Open(_) | Command::End => self.role = Role::Idle,
                 }
             }
             (Body::Command(session, Command::End), _) => {
-                _ = self.opening.take_if(|(open, _)| *open == session)
+                _ = self.pending_session.take_if(|(open, _)| *open == session)
             }
             // The rest belongs to a session that has ended here.
             (Body::Status(_) | Body::Command(..) | Body::Reply(..), _) => {}
@@ -257,14 +259,14 @@ impl Mirror {
     }
 
     /// Passes the replica's completions to the current role. Ends the role if the replica has failed.
-    fn take_completions(&mut self, now: Instant) {
+    fn dispatch_completions(&mut self, now: Instant) {
         if self.node.replica.head().is_none() {
             self.end_role(now);
         }
-        while let Some(finished) = self.node.replica.next_finished() {
+        while let Some(finished) = self.node.replica.next_completion() {
             match &mut self.role {
-                Role::Leads(leader) => leader.finished(now, finished),
-                Role::Follows(follower) => follower.finished(&mut self.node.io, finished),
+                Role::Leads(leader) => leader.handle_completion(now, finished),
+                Role::Follows(follower) => follower.handle_completion(&mut self.node.io, finished),
                 Role::Idle => {}
             }
         }
@@ -302,7 +304,7 @@ impl Mirror {
             });
         }
         let has_role = matches!(self.role, Role::Leads(_)) && !self.node.is_slower_than_peer();
-        if ballot.is_some() && ballot == self.spent && !has_role && self.resigned != ballot {
+        if ballot.is_some() && ballot == self.used_ballot && !has_role && self.resigned != ballot {
             self.resigned = ballot;
             mount.resign(now);
             self.due_at = now;
@@ -322,9 +324,9 @@ impl Mirror {
         self.node.replica.poll(now, &mut self.node.io);
         self.retire_stale_replica(now);
         self.record_split();
-        self.take_completions(now);
+        self.dispatch_completions(now);
         self.open_session(now);
-        self.take_arrivals(now, ballot);
+        self.dispatch_requests(now, ballot);
         let node = &mut self.node;
         match &mut self.role {
             Role::Leads(leader) => leader.poll(now, node).unwrap_or_else(|_| self.end_role(now)),
@@ -336,26 +338,26 @@ impl Mirror {
 
     /// Marks the replica out of date if a newer one is known (C10), and closes it if its file was deleted.
     fn retire_stale_replica(&mut self, now: Instant) {
-        self.node.hear_ranks();
-        let Some(head) = self.node.replica.settled() else {
+        self.node.update_highest_rank();
+        let Some(head) = self.node.replica.settled_head() else {
             return;
         };
         if self.node.is_protected(&head) {
             let peer: Option<Rank> = self.node.peer_head().and_then(|peer| peer.rank());
-            if let Some(next) = promotion::contest(head, self.node.newest, peer)
+            if let Some(next) = promotion::contest(head, self.node.highest_rank, peer)
                 && (next.rank() == head.rank() || self.node.witness.was_consulted(now))
             {
                 self.node.replica.set_diverged(&mut self.node.io, next, true);
             }
-        } else if let Some(behind) = self.node.io.rules().outranked(&head, self.node.newest) {
+        } else if let Some(behind) = self.node.io.rules().outranked(&head, self.node.highest_rank) {
             self.end_role(now);
             self.node
                 .replica
-                .change(&mut self.node.io, behind, Occasion::Other);
+                .write_head(&mut self.node.io, behind, Occasion::Other);
         }
         // A deleted file stays in use while it may be the only up-to-date replica.
-        let is_spare = head.standing == Standing::Behind || self.node.is_in_sync();
-        if self.node.replica.has_vanished && is_spare {
+        let is_redundant = head.standing == Standing::Behind || self.node.is_in_sync();
+        if self.node.replica.has_vanished && is_redundant {
             self.node
                 .replica
                 .fail(&mut self.node.io, ReplicaTrouble::Vanished);
@@ -365,16 +367,19 @@ impl Mirror {
     /// Records split brain in the label, because the evidence may be gone after a restart (C14).
     fn record_split(&mut self) {
         let (is_split, replica) = (self.node.is_split(), &mut self.node.replica);
-        if let Some(head) = replica.settled().filter(|_| is_split != replica.has_diverged()) {
+        if let Some(head) = replica
+            .settled_head()
+            .filter(|_| is_split != replica.has_diverged())
+        {
             replica.set_diverged(&mut self.node.io, head, is_split);
         }
     }
 
     /// Refuses the peer's session request, or ends the current role and becomes its follower (C5, C6).
     fn open_session(&mut self, now: Instant) {
-        let (head, rules) = (self.node.replica.settled(), self.node.io.rules());
+        let (head, rules) = (self.node.replica.settled_head(), self.node.io.rules());
         let is_due = head.is_some() || self.node.replica.head().is_none();
-        let Some((session, opening)) = self.opening.take_if(|_| is_due) else {
+        let Some((session, opening)) = self.pending_session.take_if(|_| is_due) else {
             return;
         };
         let own = match &self.role {
@@ -382,12 +387,12 @@ impl Mirror {
             Role::Follows(_) | Role::Idle => None,
         };
         let next = head.and_then(|head| match opening {
-            Opening::AskConsent { pair, ballot } => {
-                let asked = self.node.link.asked.filter(|&(of, _)| of == pair);
+            SessionRequest::AskConsent { pair, ballot } => {
+                let asked = self.node.link.consent_request.filter(|&(of, _)| of == pair);
                 let gives_way = rules.gives_way(own, asked.map(|(_, ballot)| ballot), ballot);
                 rules.consent(&head, pair).filter(|_| gives_way)
             }
-            Opening::Invite(invitation) | Opening::InviteIncremental(invitation) => {
+            SessionRequest::Invite(invitation) | SessionRequest::InviteIncremental(invitation) => {
                 rules.accept(&head, invitation)
             }
         });
@@ -395,27 +400,29 @@ impl Mirror {
             return self.node.io.send(Body::Reply(session, Reply::End));
         };
         self.end_role(now);
-        self.node.replica.change(&mut self.node.io, next, Occasion::Role);
+        self.node
+            .replica
+            .write_head(&mut self.node.io, next, Occasion::Role);
         self.role = Role::Follows(Follower::new(session, opening));
     }
 
     /// Passes new store requests to the leader role, or fails them. A ballot's first request starts that
     /// role, and losing the ballot ends it.
-    fn take_arrivals(&mut self, now: Instant, ballot: Option<Ballot>) {
+    fn dispatch_requests(&mut self, now: Instant, ballot: Option<Ballot>) {
         if matches!(&self.role, Role::Leads(leader) if Some(leader.ballot) != ballot) {
             self.end_role(now);
         }
-        if let Some(ballot) = ballot.filter(|_| !self.arrivals.is_empty() && self.spent != ballot) {
-            self.spent = Some(ballot);
+        if let Some(ballot) = ballot.filter(|_| !self.new_requests.is_empty() && self.used_ballot != ballot) {
+            self.used_ballot = Some(ballot);
             if self.node.obstacle(now).is_none() {
                 self.end_role(now);
                 self.role = Role::Leads(Box::new(Leader::new(now, ballot)));
             }
         }
-        for (request, bytes) in self.arrivals.drain(..) {
+        for (request, bytes) in self.new_requests.drain(..) {
             match &mut self.role {
                 Role::Leads(leader) => leader.submit(now, &mut self.node.io, request, bytes),
-                Role::Follows(_) | Role::Idle => self.node.io.answer(request.id(), Err(DiskError::Failed)),
+                Role::Follows(_) | Role::Idle => self.node.io.complete(request.id(), Err(DiskError::Failed)),
             }
         }
     }
@@ -436,10 +443,10 @@ impl Mirror {
             self.leader().is_some_and(|leader| leader.serves),
             self.resync_percent(),
         );
-        let (peer, newest) = (self.node.peer_addr(), self.node.newest);
+        let (peer, newest) = (self.node.peer_addr(), self.node.highest_rank);
         let (is_in_sync, is_leaving) = (self.node.is_in_sync(), self.node.is_leaving);
         if is_in_sync {
-            self.node.setbacks.clear();
+            self.node.resync_failures.clear();
         }
         let Node {
             io,
@@ -454,7 +461,7 @@ impl Mirror {
         witness.poll(
             now,
             io,
-            Facts {
+            ProbeInput {
                 head,
                 newest,
                 peer_card,

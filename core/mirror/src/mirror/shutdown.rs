@@ -35,7 +35,7 @@ impl Mirror {
             Shutdown::FinishingResync { since, until } => (since, until),
             Shutdown::Leaving { .. } => return true,
         };
-        let is_source: bool = self.leader().is_some() || self.node.replica.is_alone();
+        let is_source: bool = self.leader().is_some() || self.node.replica.is_standalone();
         let until: Instant = match self.report(now).replicas {
             _ if !is_source || self.node.is_peer_leaving() => now,
             Redundancy::Resyncing(_) | Redundancy::One(Degraded::Resync) => now + LINK_TIME,

@@ -20,7 +20,7 @@ struct OpenPoint {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Intent {
+pub(crate) struct IntentBitmap {
     /// `None` until the label was read.
     pub(super) id: Option<BitmapId>,
     /// The content of the next bitmap write.
@@ -41,7 +41,7 @@ pub(crate) struct Intent {
     last_root_written: Option<u64>,
 }
 
-impl Intent {
+impl IntentBitmap {
     /// Without a sync point, the next resync compares everything.
     pub(super) fn empty(id: BitmapId) -> Self {
         Self::load(id, Bitmap::default())
@@ -128,7 +128,7 @@ impl Intent {
         point
     }
 
-    pub(super) fn set_standing(&mut self, standing: Standing) {
+    pub(super) fn set_replica_state(&mut self, standing: Standing) {
         let is_paired: bool = standing == Standing::Paired;
         self.is_dirty |= core::mem::replace(&mut self.is_paired, is_paired) != is_paired;
         self.are_roots_shared = is_paired || self.are_roots_shared && standing == Standing::Alone;

@@ -8,11 +8,11 @@ use alloc::vec::Vec;
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::{BlockNo, Duration, Instant};
 
-use super::intent::Intent;
+use super::intent::IntentBitmap;
 use super::{Purpose, Replica};
 use crate::blocks::{self, BITMAP, CopyLabel, LABELS, Label, undo_id};
 use crate::io::{Device, Io, Settings};
-use crate::regions::Grid;
+use crate::regions::RegionMap;
 use crate::report::ReplicaTrouble;
 use crate::rules::{Head, Occasion, Rule, Standing};
 
@@ -38,20 +38,20 @@ enum Step {
 #[derive(Debug)]
 pub(super) struct LabelUpdate {
     step: Step,
-    open: usize,
+    in_flight: usize,
     /// The bytes of [`BLOCKS_READ`]. An unreadable block has none.
     found: [Vec<u8>; 3],
 }
 
 impl Replica {
     /// Schedules a header write. No other one may be pending: see `settled_head`.
-    pub(crate) fn change(&mut self, io: &mut Io, head: Head, occasion: Occasion) {
+    pub(crate) fn write_head(&mut self, io: &mut Io, head: Head, occasion: Occasion) {
         let Some(label) = self.label else { return };
         let is_behind: bool = head.standing == Standing::Behind;
         let is_invited: bool = head.pair.is_some() && head.pair != label.head.pair;
         if is_behind && label.head.standing == Standing::Alone {
             // Its history is abandoned, so no sync point relates it to the peer's.
-            self.intent = Intent::empty(io.random_id());
+            self.intent = IntentBitmap::empty(io.random_id());
         }
         if occasion == Occasion::Role {
             self.cancel_queued_writes();
@@ -62,7 +62,7 @@ impl Replica {
             head,
             is_consistent: !is_behind || label.is_consistent && !is_invited,
             // Normalized, because the next check compares this label with what it reads back.
-            peer: blocks::stored(self.peer),
+            peer: blocks::normalize_addr(self.peer),
             seat: Some(io.settings.seat),
             bitmap: self.intent.id,
             undo: match (is_behind, starts_undo) {
@@ -74,15 +74,15 @@ impl Replica {
             extent: label.extent.max(self.allocated),
         };
         assert!(
-            self.change.replace((next, occasion)).is_none(),
+            self.pending_label.replace((next, occasion)).is_none(),
             "one head at a time"
         );
     }
 
     /// Records split brain, or its end (C14). `head` must be the result of `settled_head`.
     pub(crate) fn set_diverged(&mut self, io: &mut Io, head: Head, has_diverged: bool) {
-        self.change(io, head, Occasion::Other);
-        if let Some((next, _)) = &mut self.change {
+        self.write_head(io, head, Occasion::Other);
+        if let Some((next, _)) = &mut self.pending_label {
             next.has_diverged = has_diverged;
         }
     }
@@ -95,24 +95,24 @@ impl Replica {
     }
 
     pub(super) fn label_step_done(&mut self) {
-        self.update.iter_mut().for_each(|update| update.open -= 1);
+        self.update.iter_mut().for_each(|update| update.in_flight -= 1);
     }
 
     pub(super) fn poll_label(&mut self, now: Instant, io: &mut Io) {
-        if let Some(update) = self.update.take_if(|update| update.open == 0) {
+        if let Some(update) = self.update.take_if(|update| update.in_flight == 0) {
             self.end_step(now, io, &update);
         }
         if self.update.is_some() || !self.is_open {
             return;
         }
         if let Some(head) = self
-            .settled()
+            .settled_head()
             .filter(|_| self.undo.has_failed && self.undo_id().is_some() || self.allocated > self.extent())
         {
-            self.change(io, head, Occasion::Other);
+            self.write_head(io, head, Occasion::Other);
         }
-        let step: Step = match self.change {
-            Some((_, Occasion::Role)) if !io.rules().may_take_role(self.has_open_writes()) => return,
+        let step: Step = match self.pending_label {
+            Some((_, Occasion::Role)) if !io.rules().may_take_role(self.has_writes_in_flight()) => return,
             Some((next, _)) if next.undo.is_some() && self.is_removing_undo() => return,
             Some((_, occasion)) if io.rules().flushes_for(occasion) => Step::Flush,
             Some(_) => self.step_after_flush(),
@@ -123,7 +123,7 @@ impl Replica {
     }
 
     fn step_after_flush(&self) -> Step {
-        match self.change.and_then(|(next, _)| next.undo) {
+        match self.pending_label.and_then(|(next, _)| next.undo) {
             Some(next) if Some(next) != self.undo_id() || !self.is_ready => Step::PrepareUndo,
             _ => Step::Check,
         }
@@ -131,7 +131,7 @@ impl Replica {
 
     fn begin_step(&mut self, now: Instant, io: &mut Io, step: Step) {
         let before: usize = self.transfers.len();
-        match (step, self.change) {
+        match (step, self.pending_label) {
             (Step::Flush, _) => self.track(now, io.flush(Device::Copy), Purpose::LabelStep),
             (Step::PrepareUndo, Some((CopyLabel { undo: Some(id), .. }, _))) => {
                 self.prepare_undo(now, io, id)
@@ -139,7 +139,7 @@ impl Replica {
             (Step::Write, Some((label, occasion))) => {
                 assert!(
                     occasion != Occasion::Role
-                        || !self.has_open_writes()
+                        || !self.has_writes_in_flight()
                         || !io.rules().hold(Rule::OwnWritesEnd),
                     "C1: a role begins when the writes of the last one have ended"
                 );
@@ -161,7 +161,7 @@ impl Replica {
         }
         self.update = Some(LabelUpdate {
             step,
-            open: self.transfers.len() - before,
+            in_flight: self.transfers.len() - before,
             found: Default::default(),
         });
     }
@@ -175,28 +175,28 @@ impl Replica {
         ) {
             (Step::Flush, ..) => self.begin_step(now, io, self.step_after_flush()),
             (Step::PrepareUndo, ..) => {
-                if let Some((next, _)) = self.change.as_mut().filter(|_| self.undo.has_failed) {
+                if let Some((next, _)) = self.pending_label.as_mut().filter(|_| self.undo.has_failed) {
                     next.undo = None;
                 }
                 self.begin_step(now, io, Step::Check);
             }
             (Step::Write, ..) => {
-                self.label = self.change.take().map(|(label, _)| label);
+                self.label = self.pending_label.take().map(|(label, _)| label);
                 (self.is_ready, self.trouble) = (true, None);
-                io.grid = Grid::of(blocks::store(&io.settings.state.geometry)).extended(self.extent());
+                io.grid = RegionMap::of(blocks::store(&io.settings.state.geometry)).extended(self.extent());
                 (self.probed_at, self.written_at) = (Some(now), Some(now));
-                self.intent.set_standing(self.standing().unwrap_or_default());
+                self.intent.set_replica_state(self.state().unwrap_or_default());
                 self.remove_unused_undo(now, io);
             }
             (_, None, Some(found)) => {
                 (self.label, self.peer) = (Some(found), self.peer.or(found.peer));
                 self.intent = match io.settings.codec.read_bitmap(bitmap) {
                     Some((id, bitmap)) if io.rules().trusts_bitmap(found.bitmap == Some(id)) => {
-                        Intent::load(id, bitmap)
+                        IntentBitmap::load(id, bitmap)
                     }
-                    _ => Intent::empty(io.random_id()),
+                    _ => IntentBitmap::empty(io.random_id()),
                 };
-                self.change(io, found.head, Occasion::Role);
+                self.write_head(io, found.head, Occasion::Role);
             }
             (_, None, None) => self.fail(io, ReplicaTrouble::Foreign),
             // A new label would hide that the replica was wiped or replaced.
@@ -204,9 +204,10 @@ impl Replica {
             (Step::Check, ..) => self.begin_step(now, io, Step::Write),
             (Step::Probe, Some(label), _) => {
                 self.probed_at = Some(now);
-                if self.change.is_none() && self.written_at.is_none_or(|at| now.since(at) >= REWRITE_INTERVAL)
+                if self.pending_label.is_none()
+                    && self.written_at.is_none_or(|at| now.since(at) >= REWRITE_INTERVAL)
                 {
-                    self.change(io, label.head, Occasion::Other);
+                    self.write_head(io, label.head, Occasion::Other);
                 }
             }
         }

@@ -21,9 +21,9 @@ use core::ops::Range;
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::{BlockNo, DiskError, DiskOutcome, Duration, Instant, IoId};
 
-pub(crate) use self::reads::Effort;
+pub(crate) use self::reads::ReadPolicy;
 
-use self::intent::Intent;
+use self::intent::IntentBitmap;
 use self::label::LabelUpdate;
 use self::reads::Read;
 use self::undo::{Undo, UndoStep};
@@ -42,7 +42,7 @@ const SLOW_AFTER: Duration = Duration::from_secs(1);
 const CALM_TIME: Duration = Duration::from_secs(10);
 
 /// The result of an I/O. Only a read carries blocks or an error.
-pub(crate) type Finished = (Ticket, Result<Blocks, DiskError>);
+pub(crate) type Completion = (Ticket, Result<Blocks, DiskError>);
 
 #[derive(Debug)]
 enum Purpose {
@@ -68,15 +68,15 @@ pub(crate) struct Replica {
     /// two copies.
     is_ready: bool,
     /// The label that is being written, or waits to be.
-    change: Option<(CopyLabel, Occasion)>,
+    pending_label: Option<(CopyLabel, Occasion)>,
     update: Option<LabelUpdate>,
     /// When the label was last probed, and last written.
     probed_at: Option<Instant>,
     written_at: Option<Instant>,
     transfers: BTreeMap<IoId, (Purpose, Instant)>,
     queue: BTreeMap<Ticket, QueuedWrite>,
-    finished: VecDeque<Finished>,
-    pub(crate) intent: Intent,
+    completions: VecDeque<Completion>,
+    pub(crate) intent: IntentBitmap,
     undo: Undo,
     /// Blocks whose reads fail slowly, and when that was found.
     slow_bad_blocks: BTreeMap<u64, Instant>,
@@ -142,29 +142,29 @@ impl Replica {
     }
 
     /// The header, or `None` while an update is pending. Every state change waits for this.
-    pub(crate) fn settled(&self) -> Option<Head> {
-        self.head().filter(|_| self.change.is_none())
+    pub(crate) fn settled_head(&self) -> Option<Head> {
+        self.head().filter(|_| self.pending_label.is_none())
     }
 
     pub(crate) fn extent(&self) -> u64 {
         self.label.map_or(0, |label| label.extent)
     }
 
-    pub(crate) fn standing(&self) -> Option<Standing> {
+    pub(crate) fn state(&self) -> Option<Standing> {
         self.head().map(|head| head.standing)
     }
 
     /// False as soon as a pairing starts to be written, because from then on requests need the peer (C3).
-    pub(crate) fn is_alone(&self) -> bool {
-        self.standing() == Some(Standing::Alone)
+    pub(crate) fn is_standalone(&self) -> bool {
+        self.state() == Some(Standing::Alone)
             && self
-                .change
+                .pending_label
                 .is_none_or(|(next, _)| next.head.standing == Standing::Alone)
     }
 
     /// Whether the label records split brain, or is about to (C14).
     pub(crate) fn has_diverged(&self) -> bool {
-        self.change
+        self.pending_label
             .map(|(next, _)| next)
             .or(self.label)
             .is_some_and(|label| label.has_diverged)
@@ -236,8 +236,8 @@ impl Replica {
         );
     }
 
-    pub(crate) fn next_finished(&mut self) -> Option<Finished> {
-        self.finished.pop_front()
+    pub(crate) fn next_completion(&mut self) -> Option<Completion> {
+        self.completions.pop_front()
     }
 
     /// Handles an I/O completion from the replica or its undo file.
@@ -273,12 +273,12 @@ impl Replica {
             (_, Err(_)) => self.fail(io, ReplicaTrouble::Fails),
             (Purpose::Write(ticket, blocks), _) => {
                 self.forget_bad_blocks(&blocks);
-                self.finished.push_back((ticket, Ok(Blocks::default())));
+                self.completions.push_back((ticket, Ok(Blocks::default())));
             }
             (Purpose::LabelStep, _) => self.label_step_done(),
             (Purpose::Bitmap, _) => {
                 let point: Option<Ticket> = self.intent.end_write();
-                self.finished
+                self.completions
                     .extend(point.map(|ticket| (ticket, Ok(Blocks::default()))));
             }
             (Purpose::SyncPointFlush(ticket), _) => self.intent.commit_point(ticket),

@@ -23,7 +23,7 @@ const BAD_BLOCK_TIME: Duration = Duration::from_secs(600);
 
 /// How a read handles a timeout, or any other error that is not a medium error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Effort {
+pub(crate) enum ReadPolicy {
     /// Fail the read. The store retries by itself.
     FailFast,
     /// Find the blocks that cause the error.
@@ -49,7 +49,7 @@ enum Step {
 pub(super) struct Read {
     reader: Reader,
     blocks: Range<u64>,
-    effort: Effort,
+    policy: ReadPolicy,
     step: Step,
     /// The result of the single reads.
     found: Blocks,
@@ -59,7 +59,7 @@ pub(super) struct Read {
 
 impl Read {
     pub(super) fn tolerates_bad_blocks(&self) -> bool {
-        self.effort != Effort::FailFast
+        self.policy != ReadPolicy::FailFast
     }
 
     const fn count(&self) -> u32 {
@@ -74,9 +74,9 @@ impl Replica {
         io: &mut Io,
         ticket: Ticket,
         blocks: Range<u64>,
-        effort: Effort,
+        policy: ReadPolicy,
     ) {
-        self.begin_read(now, io, Reader::Role(ticket), blocks, effort);
+        self.begin_read(now, io, Reader::Role(ticket), blocks, policy);
     }
 
     pub(super) fn begin_read(
@@ -85,13 +85,13 @@ impl Replica {
         io: &mut Io,
         reader: Reader,
         blocks: Range<u64>,
-        effort: Effort,
+        policy: ReadPolicy,
     ) {
         self.slow_bad_blocks
             .retain(|_, at| now.since(*at) < BAD_BLOCK_TIME);
         let has_known_bad: bool = self.slow_bad_blocks.range(blocks.clone()).next().is_some();
-        let step: Step = match effort {
-            Effort::SkipKnownBad if has_known_bad => Step::Control {
+        let step: Step = match policy {
+            ReadPolicy::SkipKnownBad if has_known_bad => Step::Control {
                 at: blocks.start,
                 failures: 0,
             },
@@ -100,7 +100,7 @@ impl Replica {
         let read = Read {
             reader,
             blocks,
-            effort,
+            policy,
             step,
             found: Blocks::default(),
             is_overwritten: false,
@@ -197,7 +197,8 @@ impl Replica {
         if read.found.bytes.is_empty() {
             read.found = Blocks::unreadable(read.count());
         }
-        let is_due = |at: &u64| read.effort != Effort::SkipKnownBad || !self.slow_bad_blocks.contains_key(at);
+        let is_due =
+            |at: &u64| read.policy != ReadPolicy::SkipKnownBad || !self.slow_bad_blocks.contains_key(at);
         match (from..read.blocks.end).find(is_due) {
             Some(at) => {
                 let failures: u8 = if at == from { failures } else { 0 };
@@ -219,7 +220,7 @@ impl Replica {
             }
         }
         match read.reader {
-            Reader::Role(ticket) => self.finished.push_back((ticket, result)),
+            Reader::Role(ticket) => self.completions.push_back((ticket, result)),
             Reader::Undo { key, is_repeated } => self.old_blocks_read(now, io, key, is_repeated, result),
         }
     }

@@ -13,7 +13,7 @@ use core::ops::Range;
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::{BlockNo, DiskError, Instant};
 
-use super::reads::{Effort, Reader};
+use super::reads::{ReadPolicy, Reader};
 use super::{Purpose, Replica};
 use crate::blocks::{UNDO_HEADER, UndoId};
 use crate::io::{Device, Io};
@@ -102,7 +102,7 @@ impl Replica {
                 key,
                 is_repeated: false,
             };
-            self.begin_read(now, io, reader, blocks.clone(), Effort::SkipKnownBad);
+            self.begin_read(now, io, reader, blocks.clone(), ReadPolicy::SkipKnownBad);
         }
         is_saved
     }
@@ -134,7 +134,7 @@ impl Replica {
                 key,
                 is_repeated: true,
             };
-            return self.begin_read(now, io, reader, blocks, Effort::SkipKnownBad);
+            return self.begin_read(now, io, reader, blocks, ReadPolicy::SkipKnownBad);
         }
         let id = io.read(Device::Undo, BlockNo(blocks.start), old.count() as u32);
         self.track(now, id, Purpose::Undo(UndoStep::Lookup(key, old)));

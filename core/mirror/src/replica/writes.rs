@@ -95,7 +95,7 @@ impl Replica {
         self.queue.clear();
     }
 
-    pub(super) fn has_open_writes(&self) -> bool {
+    pub(super) fn has_writes_in_flight(&self) -> bool {
         self.purposes()
             .any(|purpose| matches!(purpose, Purpose::Write(..) | Purpose::Undo(UndoStep::Save(_))))
     }

@@ -11,7 +11,7 @@ use crate::rules::{Head, Reading, Slot, WitnessId};
 
 /// How a claim has ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Verdict {
+pub(crate) enum ClaimOutcome {
     Won,
     /// The other seat has claimed too. It may have lost as well.
     Lost,
@@ -26,11 +26,11 @@ pub(crate) struct Claim {
     pub(crate) since: Instant,
     /// The I/O in flight: one of the two reads, or `None` for the write.
     transfer: (IoId, Option<Reading>),
-    pub(crate) verdict: Option<Verdict>,
+    pub(crate) verdict: Option<ClaimOutcome>,
 }
 
 /// The peer's claim slot for this header's epoch.
-pub(super) fn rival_slot(io: &Io, head: &Head) -> ostrakon_core::BlockNo {
+pub(super) fn peer_slot(io: &Io, head: &Head) -> ostrakon_core::BlockNo {
     let slot = io.rules().slot(head.epoch, SLOTS);
     slot_block(&io.settings.state.geometry, other(io.settings.seat), slot)
 }
@@ -42,7 +42,7 @@ impl Claim {
             witness,
             since: now,
             transfer: (
-                io.read(Device::Witness, rival_slot(io, &head), 1),
+                io.read(Device::Witness, peer_slot(io, &head), 1),
                 Some(Reading::Before),
             ),
             verdict: None,
@@ -51,14 +51,14 @@ impl Claim {
 
     /// Fails an undecided claim. All three transfers must succeed on the same device.
     pub(crate) fn interrupt(&mut self) {
-        self.verdict.get_or_insert(Verdict::Failed);
+        self.verdict.get_or_insert(ClaimOutcome::Failed);
     }
 
     pub(crate) fn handle(&mut self, io: &mut Io, id: IoId, outcome: DiskOutcome<'_>) {
         if id != self.transfer.0 || self.verdict.is_some() {
             return;
         }
-        let (settings, rival) = (io.settings, rival_slot(io, &self.head));
+        let (settings, rival) = (io.settings, peer_slot(io, &self.head));
         match (self.transfer.1, outcome) {
             (None, DiskOutcome::Done) => {
                 self.transfer = (io.read(Device::Witness, rival, 1), Some(Reading::After))
@@ -66,9 +66,9 @@ impl Claim {
             (Some(reading), DiskOutcome::Read(bytes)) => match settings.codec.read_slot(rival, bytes) {
                 Some(found) if found.witness != self.witness => self.interrupt(),
                 Some(found) if !settings.rules.passes(reading, &self.head, found) => {
-                    self.verdict = Some(Verdict::Lost);
+                    self.verdict = Some(ClaimOutcome::Lost);
                 }
-                Some(_) if reading == Reading::After => self.verdict = Some(Verdict::Won),
+                Some(_) if reading == Reading::After => self.verdict = Some(ClaimOutcome::Won),
                 Some(_) => self.write(io),
                 None => self.interrupt(),
             },

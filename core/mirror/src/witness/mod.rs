@@ -9,9 +9,9 @@ mod claim;
 use ostrakon_core::store::SeatNumber;
 use ostrakon_core::{DiskOutcome, Duration, Instant, IoId};
 
-pub(crate) use claim::{Claim, Verdict};
+pub(crate) use claim::{Claim, ClaimOutcome};
 
-use crate::blocks::{Card, LABELS, Label, card_block, nth, other};
+use crate::blocks::{Card, LABELS, Label, card_block, nth_block, other};
 use crate::io::{Device, Io};
 use crate::promotion::abandoned_rank;
 use crate::report::WitnessTrouble;
@@ -30,7 +30,7 @@ pub(crate) const SLOW_AFTER: Duration = Duration::from_millis(250);
 const CALM_TIME: Duration = Duration::from_secs(3);
 
 /// An election takes about 50 transfers. Above this mean latency, it uses the hosts' shadow copies instead.
-const QUICK_TIME: Duration = Duration::from_millis(20);
+const MEAN_LATENCY_MAX: Duration = Duration::from_millis(20);
 
 /// A standalone replica waits up to this long for the first probe, which could show that it is out of date.
 const FIRST_PROBE_TIME: Duration = Duration::from_secs(1);
@@ -42,7 +42,7 @@ const STAMPS_MAX: u64 = 1 << 32;
 const CONSULT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The id of a witness, and the stamp of a card on it.
-type Stamped = (WitnessId, u64);
+type CardStamp = (WitnessId, u64);
 
 #[derive(Clone, Copy, Debug)]
 enum Step {
@@ -57,7 +57,7 @@ struct Probe {
     transfer: IoId,
     since: Instant,
     /// The card that the peer reported having written before the probe began.
-    expected: Option<Stamped>,
+    expected: Option<CardStamp>,
 }
 
 /// What a probe does next.
@@ -68,10 +68,10 @@ enum Next {
 
 /// The host state that a probe depends on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Facts {
+pub(crate) struct ProbeInput {
     pub(crate) head: Option<Head>,
     pub(crate) newest: Rank,
-    pub(crate) peer_card: Option<Stamped>,
+    pub(crate) peer_card: Option<CardStamp>,
     pub(crate) is_in_sync: bool,
 }
 
@@ -83,7 +83,7 @@ pub(crate) struct Witness {
     probe: Option<Probe>,
     probe_at: Instant,
     /// The input of the last probe. A change triggers the next one.
-    facts: Facts,
+    input: ProbeInput,
     pub(crate) cards: [Option<Card>; 2],
     /// The local card, and when it was written.
     written: Option<(Card, Instant)>,
@@ -93,7 +93,7 @@ pub(crate) struct Witness {
     /// An epoch that the peer has claimed.
     pub(crate) outclaimed: Option<u64>,
     /// The witness counts as slow until then.
-    calm_at: Instant,
+    slow_until: Instant,
     /// An exponential moving average.
     mean_latency: Duration,
     /// The end of the wait for the first probe. Zero once a probe has finished.
@@ -108,13 +108,13 @@ impl Witness {
             state: Err(WitnessTrouble::Fails),
             probe: None,
             probe_at: now,
-            facts: Facts::default(),
+            input: ProbeInput::default(),
             cards: [None; 2],
             written: None,
             stamp,
             is_shared: None,
             outclaimed: None,
-            calm_at: now,
+            slow_until: now,
             mean_latency: Duration::ZERO,
             probed_by: now + FIRST_PROBE_TIME,
             consulted_by: now + CONSULT_TIMEOUT,
@@ -135,7 +135,7 @@ impl Witness {
         self.state.ok()
     }
 
-    pub(crate) fn own_card(&self) -> Option<Stamped> {
+    pub(crate) fn own_card(&self) -> Option<CardStamp> {
         Some((self.id()?, self.written?.0.stamp))
     }
 
@@ -154,34 +154,34 @@ impl Witness {
             .as_ref()
             .is_some_and(|probe| now.since(probe.since) > SLOW_AFTER);
         let not_shared = (self.is_shared == Some(false)).then_some(WitnessTrouble::NotShared);
-        let slow = (hangs || now < self.calm_at).then_some(WitnessTrouble::Slow);
+        let slow = (hangs || now < self.slow_until).then_some(WitnessTrouble::Slow);
         self.state.err().or(not_shared).or(slow)
     }
 
     /// Whether the election should use the witness, as far as this host can tell.
     pub(crate) fn is_usable(&self, now: Instant) -> bool {
-        self.trouble(now).is_none() && self.mean_latency <= QUICK_TIME
+        self.trouble(now).is_none() && self.mean_latency <= MEAN_LATENCY_MAX
     }
 
-    pub(crate) fn note_time(&mut self, took: Duration) {
+    pub(crate) fn record_latency(&mut self, took: Duration) {
         self.mean_latency = Duration((3 * self.mean_latency.0 + took.min(SLOW_AFTER).0) / 4);
     }
 
     /// A request of the election has failed, or takes too long.
     pub(crate) fn mark_slow(&mut self, now: Instant) {
-        (self.calm_at, self.probe_at) = (now + CALM_TIME, now);
+        (self.slow_until, self.probe_at) = (now + CALM_TIME, now);
     }
 
-    pub(crate) fn poll(&mut self, now: Instant, io: &mut Io, facts: Facts) {
-        let has_news = self.state.is_ok() && facts != self.facts;
-        if self.is_open && self.probe.is_none() && (now >= self.probe_at || has_news) {
+    pub(crate) fn poll(&mut self, now: Instant, io: &mut Io, input: ProbeInput) {
+        let has_changed = self.state.is_ok() && input != self.input;
+        if self.is_open && self.probe.is_none() && (now >= self.probe_at || has_changed) {
             let count = card_block(SeatNumber::Two).0 + 1 - LABELS[0].0;
-            self.facts = facts;
+            self.input = input;
             self.probe = Some(Probe {
                 step: Step::Header,
                 transfer: io.read(Device::Witness, LABELS[0], count as u32),
                 since: now,
-                expected: facts.peer_card,
+                expected: input.peer_card,
             });
         }
     }
@@ -190,14 +190,14 @@ impl Witness {
         let Some(probe) = self.probe.take_if(|probe| probe.transfer == id) else {
             return;
         };
-        self.note_time(now.since(probe.since));
+        self.record_latency(now.since(probe.since));
         if now.since(probe.since) > SLOW_AFTER {
-            self.calm_at = now + CALM_TIME;
+            self.slow_until = now + CALM_TIME;
         }
         let next = match (probe.step, outcome) {
             (Step::Header, DiskOutcome::Read(bytes)) => self.read_header(now, io, bytes, probe.expected),
             (Step::Slot(witness, head), DiskOutcome::Read(bytes)) => {
-                self.take_slot(now, io, bytes, witness, &head)
+                self.check_peer_slot(now, io, bytes, witness, &head)
             }
             (Step::Card(witness, card), DiskOutcome::Done) => {
                 self.written = Some((card, now));
@@ -218,7 +218,7 @@ impl Witness {
             Next::Ends(state) => {
                 self.written.take_if(|_| state.is_err());
                 let interval: Duration = match state {
-                    Ok(_) if self.facts.is_in_sync && self.is_usable(now) => IN_SYNC_PROBE_INTERVAL,
+                    Ok(_) if self.input.is_in_sync && self.is_usable(now) => IN_SYNC_PROBE_INTERVAL,
                     _ => PROBE_INTERVAL,
                 };
                 (self.state, self.probe_at, self.probed_by) = (state, now + interval, Instant(0));
@@ -226,28 +226,33 @@ impl Witness {
         }
     }
 
-    fn read_header(&mut self, now: Instant, io: &mut Io, bytes: &[u8], expected: Option<Stamped>) -> Next {
+    fn read_header(&mut self, now: Instant, io: &mut Io, bytes: &[u8], expected: Option<CardStamp>) -> Next {
         let codec = io.settings.codec;
-        let Some(Label::Witness(Some(witness))) = codec.read_label(LABELS[0], nth(bytes, 0)) else {
+        let Some(Label::Witness(Some(witness))) = codec.read_label(LABELS[0], nth_block(bytes, 0)) else {
             return Next::Ends(Err(WitnessTrouble::Invalid));
         };
-        let card = |seat| codec.read_card(seat, nth(bytes, (card_block(seat).0 - LABELS[0].0) as usize));
+        let card = |seat| {
+            codec.read_card(
+                seat,
+                nth_block(bytes, (card_block(seat).0 - LABELS[0].0) as usize),
+            )
+        };
         self.cards = SeatNumber::ALL.map(card);
         let theirs = self.cards[other(io.settings.seat).index() as usize];
         self.is_shared = expected.map(|(id, stamp)| {
             id == witness && theirs.is_some_and(|card| card.stamp.wrapping_sub(stamp) < STAMPS_MAX)
         });
         self.outclaimed.take_if(|_| self.state != Ok(witness));
-        match self.facts.head.filter(|head| head.standing == Standing::Paired) {
+        match self.input.head.filter(|head| head.standing == Standing::Paired) {
             Some(head) => {
-                let read = io.read(Device::Witness, claim::rival_slot(io, &head), 1);
+                let read = io.read(Device::Witness, claim::peer_slot(io, &head), 1);
                 Next::Step(Step::Slot(witness, head), read)
             }
             None => self.write_card(now, io, witness),
         }
     }
 
-    fn take_slot(
+    fn check_peer_slot(
         &mut self,
         now: Instant,
         io: &mut Io,
@@ -255,7 +260,7 @@ impl Witness {
         witness: WitnessId,
         head: &Head,
     ) -> Next {
-        let found = io.settings.codec.read_slot(claim::rival_slot(io, head), bytes);
+        let found = io.settings.codec.read_slot(claim::peer_slot(io, head), bytes);
         let Some(found) = found.filter(|found| found.witness == witness) else {
             return Next::Ends(Err(WitnessTrouble::Invalid));
         };
@@ -274,12 +279,12 @@ impl Witness {
         let mut card = Card {
             stamp: self.stamp,
             addr: io.settings.addr,
-            own: self.facts.head.as_ref().and_then(Head::rank),
-            newest: ranks.fold(self.facts.newest, Rank::max),
+            own: self.input.head.as_ref().and_then(Head::rank),
+            newest: ranks.fold(self.input.newest, Rank::max),
         };
         // The proof that this replica was abandoned must stay until its label records that (C18).
         let abandoned: Option<Rank> = self.cards[seat.index() as usize].and_then(abandoned_rank);
-        if abandoned.is_some() && (self.facts.head.is_none() || card.own == abandoned) {
+        if abandoned.is_some() && (self.input.head.is_none() || card.own == abandoned) {
             return Next::Ends(Ok(witness));
         }
         let is_fresh = self.written.is_some_and(|(_, at)| now.since(at) < CARD_INTERVAL);

@@ -335,11 +335,11 @@ fn the_refusal_of_an_earlier_server_is_no_answer_of_the_own_one() {
     let mut pair = Pair::new();
     for term in [1, 2] {
         pair.begin(term);
-        assert!(!pair.client.is_answered_here());
+        assert!(!pair.client.has_local_response());
         pair.answer(Command::GREETING, Status::Full, 0, &[]);
-        assert!(pair.client.is_answered_here());
+        assert!(pair.client.has_local_response());
         pair.client.set_local_server(pair.now, None);
-        assert!(!pair.client.is_answered_here());
+        assert!(!pair.client.has_local_response());
     }
 }
 

@@ -6,7 +6,7 @@ use std::vec::Vec;
 
 use super::ballot;
 use crate::bounds::{
-    LOST_TIME, LOST_WAIT_MAX, RECONNECT_WAIT_MAX, RECONNECT_WAIT_MIN, WELCOME_LOOKS_MAX, WELCOME_TIMEOUT,
+    LOST_TIME, LOST_WAIT_MAX, RECONNECT_WAIT_MAX, RECONNECT_WAIT_MIN, WELCOME_CHECKS_MAX, WELCOME_TIMEOUT,
 };
 use crate::client::Link;
 use crate::format::SUPER_COPIES;
@@ -90,12 +90,12 @@ fn whoever_waits_at_a_server_reads_once_at_a_time_and_not_while_it_is_fed() {
 fn whoever_has_looked_around_often_enough_comes_anew() {
     let (mut world, plain) = waiting(1);
     let first = world.place(plain);
-    world.pass(WELCOME_TIMEOUT.times(u64::from(WELCOME_LOOKS_MAX)));
+    world.pass(WELCOME_TIMEOUT.times(u64::from(WELCOME_CHECKS_MAX)));
     assert_eq!(world.place(plain), first, "it keeps its place");
     let Link::Seeking { failures, .. } = world.nodes[plain].client.link() else {
         panic!("nobody answered")
     };
-    assert_eq!(failures, u32::from(WELCOME_LOOKS_MAX), "each look counts");
+    assert_eq!(failures, u32::from(WELCOME_CHECKS_MAX), "each look counts");
     world.pass(WELCOME_TIMEOUT);
     assert_ne!(world.place(plain), first);
 }

@@ -28,7 +28,7 @@ pub struct Log {
     limit: u8,
     overflowed: bool,
     // Packed as in a block, which saves memory and conversions.
-    entries: heapless::Vec<PackedEntry, { Limits::ROOM.log_entries }>,
+    entries: heapless::Vec<PackedEntry, { Limits::CAPACITY.log_entries }>,
 }
 
 impl Default for Log {
@@ -40,21 +40,21 @@ impl Default for Log {
 impl Log {
     /// A log without entries.
     pub const fn new() -> Self {
-        Self::within(Limits::ROOM)
+        Self::with_limits(Limits::CAPACITY)
     }
 
     /// An empty log for at most `entries` entries, for the small regions of the model.
     pub fn with_limit(entries: usize) -> Self {
-        Self::within(Limits {
-            log_entries: entries.min(Limits::ROOM.log_entries),
-            ..Limits::ROOM
+        Self::with_limits(Limits {
+            log_entries: entries.min(Limits::CAPACITY.log_entries),
+            ..Limits::CAPACITY
         })
     }
 
     /// An empty log with these limits.
     // Inlined to build the value in place, like `Voter::new`.
     #[inline(always)]
-    pub(crate) const fn within(limits: Limits) -> Self {
+    pub(crate) const fn with_limits(limits: Limits) -> Self {
         Self {
             entries: heapless::Vec::new(),
             limit: limits.log_entries as u8,
@@ -86,7 +86,7 @@ impl Log {
 
     /// The entry of this rid.
     pub fn of_rid(&self, rid: Rid) -> Option<LogEntry> {
-        self.place(rid).map(|at| self.entries[at].unpack())
+        self.index_of(rid).map(|at| self.entries[at].unpack())
     }
 
     /// The highest ballot that is live: its fence was not confirmed.
@@ -114,7 +114,7 @@ impl Log {
     /// If P free entries were always required, some twenty failed elections would lock out even a
     /// lone voter that could fence them all.
     pub fn has_room_for(&self, rid: Rid, active: usize) -> bool {
-        self.entries.len() + active.clamp(1, VOTERS_MAX) <= self.limit.into() || self.place(rid).is_some()
+        self.entries.len() + active.clamp(1, VOTERS_MAX) <= self.limit.into() || self.index_of(rid).is_some()
     }
 
     /// Whether the log is so full that a winner fences its predecessors before it adds its own
@@ -150,7 +150,7 @@ impl Log {
         if !is_live(ballot, silent_up_to, void_term) {
             return true;
         }
-        match self.place(ballot.rid) {
+        match self.index_of(ballot.rid) {
             Some(at) if self.entries[at].ballot() < ballot => self.entries[at] = *entry,
             Some(at) if self.entries[at].ballot() == ballot && entry.fence_confirmed() => {
                 self.entries[at].confirm_fence()
@@ -159,7 +159,7 @@ impl Log {
             None => {
                 // Entries may have become obsolete since they were merged. Never drop a live one for space.
                 if self.is_full() {
-                    self.drop_gone(silent_up_to, void_term);
+                    self.drop_obsolete(silent_up_to, void_term);
                 }
                 if self.is_full() || self.entries.push(*entry).is_err() {
                     self.overflowed = true;
@@ -202,7 +202,7 @@ impl Log {
         void_term: Voids<'_>,
         own: Option<&LogEntry>,
     ) -> Result<(), LogFull> {
-        self.drop_gone(silent_up_to, void_term);
+        self.drop_obsolete(silent_up_to, void_term);
         if let Some(own) = own {
             self.add(&own.into(), silent_up_to, &|_| Term(0));
         }
@@ -216,11 +216,11 @@ impl Log {
         self.entries.len() >= self.limit.into()
     }
 
-    fn place(&self, rid: Rid) -> Option<usize> {
+    fn index_of(&self, rid: Rid) -> Option<usize> {
         self.entries.iter().position(|entry| entry.ballot().rid == rid)
     }
 
-    fn drop_gone(&mut self, silent_up_to: Mark, void_term: Voids<'_>) {
+    fn drop_obsolete(&mut self, silent_up_to: Mark, void_term: Voids<'_>) {
         self.retain(&|entry| is_live(entry.ballot(), silent_up_to, void_term));
     }
 

@@ -107,7 +107,7 @@ impl LastReadings {
     }
 
     /// Records an invalid block. Returns when these bytes were first seen in it.
-    fn spoil(&mut self, index: usize, fingerprint: u32, now: Instant) -> Instant {
+    fn record_invalid(&mut self, index: usize, fingerprint: u32, now: Instant) -> Instant {
         let fingerprint = u64::from(fingerprint);
         if self.bad.has(index) && self.of[index].0 == fingerprint {
             return Instant(self.of[index].1);
@@ -136,7 +136,7 @@ pub struct SealCheck {
     /// Blocks that this node wrote for its seal, and that no collect has found overwritten.
     spread: Blocks,
     /// The previous collect completed, and had the same target.
-    follows: bool,
+    is_consecutive: bool,
     completed: bool,
     /// The newest write of this node: block, writer and write number.
     own: Option<(usize, Rid, WriteNr)>,
@@ -155,7 +155,7 @@ impl SealCheck {
             damaged: Blocks::NONE,
             refused: Blocks::NONE,
             spread: Blocks::NONE,
-            follows: false,
+            is_consecutive: false,
             completed: false,
             own: None,
         }
@@ -171,8 +171,12 @@ impl SealCheck {
 
     /// Begins a collect that looks for blocks which carry `target`.
     pub fn begin(&mut self, target: Option<Ballot>) {
-        self.follows = self.completed && self.target == target;
-        self.carried = if self.follows { self.carries } else { Blocks::NONE };
+        self.is_consecutive = self.completed && self.target == target;
+        self.carried = if self.is_consecutive {
+            self.carries
+        } else {
+            Blocks::NONE
+        };
         self.target = target;
         self.completed = false;
         self.carries = Blocks::NONE;
@@ -213,7 +217,7 @@ impl SealCheck {
         read: Range<Instant>,
         write_time_max: Duration,
     ) -> bool {
-        let since = self.seen.spoil(index, fingerprint, read.end);
+        let since = self.seen.record_invalid(index, fingerprint, read.end);
         let damaged = read.start.since(since) > write_time_max;
         self.damaged.set(index, damaged);
         damaged
@@ -291,7 +295,7 @@ impl SealCheck {
         if !self.completed {
             return Blocks::NONE;
         }
-        if !self.follows {
+        if !self.is_consecutive {
             return self.spread;
         }
         let mut blocks = self.carries.and(self.carried).and(self.unchanged).or(self.spread);

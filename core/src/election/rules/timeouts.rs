@@ -103,7 +103,7 @@ impl Pace {
     }
 
     /// Limits a published interval to what a correct leader can publish.
-    fn believed(&self, interval: Option<Duration>) -> Duration {
+    fn clamp_published(&self, interval: Option<Duration>) -> Duration {
         interval
             .unwrap_or(Duration::ZERO)
             .min(ANSWER_INTERVAL_MIN.max(self.write_time_max.times(4)))
@@ -112,9 +112,9 @@ impl Pace {
     /// How long a leader may leave the doorbell unanswered before it is presumed dead. On a fast
     /// disk this is about `least`. `cycle` and `interval` are the times that the leader published.
     pub fn dead_after(&self, least: Duration, cycle: Duration, interval: Option<Duration>) -> Duration {
-        let leaders = self.cycle.max(self.believed(Some(cycle)));
+        let leaders = self.cycle.max(self.clamp_published(Some(cycle)));
         (least + (self.cycle + leaders).times(DEAD_CYCLES))
-            .max(self.believed(interval).times(2))
+            .max(self.clamp_published(interval).times(2))
             .max(self.longest_io().times(2))
     }
 }

@@ -55,7 +55,7 @@ const _: () = assert!(size_of::<Peer>() == 72, "firmware has room for that, 32 t
 pub(crate) const CYCLES_MAX: Duration = Duration::from_secs(20);
 
 /// Converts to 32 bits of microseconds. They hold 71 minutes, more than any time measured here.
-fn short(span: Duration) -> u32 {
+fn micros_u32(span: Duration) -> u32 {
     u32::try_from(span.0).unwrap_or(u32::MAX)
 }
 
@@ -71,8 +71,8 @@ impl Peer {
             own_term: head.own.map_or(Term(0), |own| own.term),
             advanced: Instant(0),
             round: head.round,
-            cycle_us: short(head.cycle),
-            answer_interval_us: head.answer.map_or(0, |answer| short(answer.interval)),
+            cycle_us: micros_u32(head.cycle),
+            answer_interval_us: head.answer.map_or(0, |answer| micros_u32(answer.interval)),
             answer_voters: head.answer.map_or(0, |answer| answer.voters),
             kind: head.kind,
             flags: head.doublings << DOUBLINGS_SHIFT
@@ -168,7 +168,7 @@ impl Peer {
 pub struct Peers {
     /// The most writers that this list takes.
     limit: usize,
-    peers: heapless::Vec<Peer, { Limits::ROOM.peers }>,
+    peers: heapless::Vec<Peer, { Limits::CAPACITY.peers }>,
 }
 
 impl Default for Peers {
@@ -180,13 +180,13 @@ impl Default for Peers {
 impl Peers {
     /// An empty list.
     pub const fn new() -> Self {
-        Self::within(Limits::ROOM)
+        Self::with_limits(Limits::CAPACITY)
     }
 
     /// An empty list with these limits.
     // Inlined to build the value in place, like `Voter::new`.
     #[inline(always)]
-    pub(crate) const fn within(limits: Limits) -> Self {
+    pub(crate) const fn with_limits(limits: Limits) -> Self {
         Self {
             peers: heapless::Vec::new(),
             limit: limits.peers,
@@ -200,7 +200,7 @@ impl Peers {
     }
 
     /// Whether recording this writer would displace another one.
-    pub(crate) fn lacks_room_for(&self, rid: Rid) -> bool {
+    pub(crate) fn is_full_for(&self, rid: Rid) -> bool {
         self.peers.len() >= self.limit && self.find(rid).is_none()
     }
 
@@ -213,7 +213,7 @@ impl Peers {
     pub fn note(&mut self, now: Instant, head: &QuorumHead) {
         let mut peer = Peer::new(head);
         let Some(before) = self.peers.iter_mut().find(|peer| peer.rid == head.writer) else {
-            return self.meet(peer);
+            return self.insert(peer);
         };
         if before.write_nr >= head.write_nr {
             return;
@@ -229,7 +229,7 @@ impl Peers {
         *before = peer;
     }
 
-    fn meet(&mut self, peer: Peer) {
+    fn insert(&mut self, peer: Peer) {
         if self.peers.len() >= self.limit
             && let Some((last, others)) = self.peers.split_last_mut()
         {
@@ -488,8 +488,8 @@ mod tests {
 
     #[test]
     fn where_there_is_no_room_those_never_seen_to_write_make_room() {
-        for limits in [Limits::ROOM, Limits::ELECTOR] {
-            let mut peers = Peers::within(limits);
+        for limits in [Limits::CAPACITY, Limits::ELECTOR] {
+            let mut peers = Peers::with_limits(limits);
             peers.note(Instant(0), &head(1, 1, 1, VoteKind::Vote, 0));
             peers.settle();
             peers.note(Instant(1), &head(1, 2, 1, VoteKind::Vote, 0));

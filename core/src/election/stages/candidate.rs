@@ -2,10 +2,10 @@
 //! winner adds its ballot to the election log, which starts the seal. If that log is crowded, it fences
 //! its predecessors first, so that their entries can be purged.
 
-use super::Stage;
+use super::VoterStage;
 use super::claim::Claim;
 use super::fence_predecessors::Silence;
-use super::follow::{Timer, TimerKind};
+use super::follow::{ElectionTimer, TimerKind};
 use crate::election::voter::Voter;
 use crate::format::PackedEntry;
 use crate::format::ids::Ballot;
@@ -15,7 +15,7 @@ use crate::platform::time::Instant;
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(in crate::election) struct Candidate {
     pub(super) ballot: Ballot,
-    timer: Timer,
+    timer: ElectionTimer,
 }
 
 impl Candidate {
@@ -24,15 +24,15 @@ impl Candidate {
     pub(super) fn begin(now: Instant, voter: &mut Voter) -> Option<Self> {
         let rid = voter.config.rid;
         // In a crowded log, a winner with a seat needs no entry, and one that can fence frees entries first.
-        let gets_room: bool = voter.seen.has_seats() || voter.settings.can_fence;
+        let can_free_log: bool = voter.seen.has_seats() || voter.settings.can_fence;
         let term = Some(voter.highest_term().next()).filter(|term| term.0 <= crate::bounds::TERM_MAX);
-        let Some(term) = term.filter(|_| gets_room || voter.has_room(now)) else {
-            voter.tell(Event::Fault(Fault::LogAlmostFull));
+        let Some(term) = term.filter(|_| can_free_log || voter.has_log_space(now)) else {
+            voter.emit(Event::Fault(Fault::LogAlmostFull));
             return None;
         };
         voter.published.term = term;
         voter.published.voted = Some(rid);
-        voter.only_votes.stands(now);
+        voter.holdoff.note_candidacy(now);
         Some(Self {
             ballot: Ballot { term, rid },
             timer: voter.timer(now, TimerKind::Plain),
@@ -40,7 +40,7 @@ impl Candidate {
     }
 
     /// Counts the votes. Returns the next stage if this candidate wins or gives up.
-    pub(super) fn count_votes(&self, now: Instant, voter: &mut Voter) -> Option<Stage> {
+    pub(super) fn count_votes(&self, now: Instant, voter: &mut Voter) -> Option<VoterStage> {
         let ballot = self.ballot;
         let votes = 1 + voter.seen.peers.votes(ballot.term, ballot.rid);
         let outdone = voter.seen.peers.candidates_term() > ballot.term;
@@ -49,14 +49,14 @@ impl Candidate {
         } else if votes >= voter.seen.quorum_count() {
             if voter.seen.has_seats() && voter.seen.log.is_crowded() {
                 // Only a claim empties the log, and with seats, safety does not depend on the seal.
-                voter.tell(Event::Elected(ballot));
-                Stage::Claim(Claim::begin(ballot))
+                voter.emit(Event::Elected(ballot));
+                VoterStage::Claim(Claim::begin(ballot))
             } else if voter.settings.can_fence && voter.seen.log.is_crowded() {
-                Stage::Silence(Silence::begin(now, ballot, false, voter))
+                VoterStage::Silence(Silence::begin(now, ballot, false, voter))
             } else {
                 voter.begin_seal(ballot)
             }
-        } else if outdone || voter.is_over(now, self.timer) {
+        } else if outdone || voter.has_expired(now, self.timer) {
             voter.give_up(now, ballot, false, GaveUp::TooFewVotes)
         } else {
             return None;
@@ -66,17 +66,17 @@ impl Candidate {
 
 impl Voter {
     /// Whether the log has a free entry for each active voter.
-    pub(super) fn has_room(&self, now: Instant) -> bool {
+    pub(super) fn has_log_space(&self, now: Instant) -> bool {
         let active = 1 + self.seen.peers.count_active(self.recently(now));
         self.seen.log.has_room_for(self.config.rid, active) && !self.seen.overflow.is_partial
     }
 
     /// Adds the ballot to the log, so that each later write carries it (R4).
-    pub(super) fn begin_seal(&mut self, ballot: Ballot) -> Stage {
+    pub(super) fn begin_seal(&mut self, ballot: Ballot) -> VoterStage {
         let entry = PackedEntry::from(&self.entry(ballot));
         self.seen.add_own(&entry);
         self.seen.seal.begin_spreading();
-        self.tell(Event::Elected(ballot));
-        Stage::Seal(ballot)
+        self.emit(Event::Elected(ballot));
+        VoterStage::Seal(ballot)
     }
 }

@@ -3,7 +3,7 @@
 //! silent.
 
 use super::lead::Lead;
-use super::{Next, Stage, Transition};
+use super::{Next, Transition, VoterStage};
 use crate::election::rules::succession;
 use crate::election::voter::Voter;
 use crate::format::ids::Ballot;
@@ -28,9 +28,9 @@ impl Claim {
     /// Decides on a fresh superblock read whose `silent_up_to` is below this ballot: leads if the claim
     /// is complete, seals again if an unknown server is named, waits for late writes, or else writes the
     /// claim.
-    pub(super) fn go_on(&self, now: Instant, reading: &Reading, voter: &mut Voter) -> Transition {
+    pub(super) fn advance(&self, now: Instant, reading: &Reading, voter: &mut Voter) -> Transition {
         let ballot = self.ballot;
-        voter.extend_right(succession::look_gives_right(&voter.seen.log, reading, ballot));
+        voter.renew_lease(succession::look_gives_right(&voter.seen.log, reading, ballot));
         let waits = match voter.failed_writes.refused_copy {
             // The claim will be in only one copy, where a fenced predecessor's late write would destroy it.
             Some(_) if self.issued => now < voter.victims_quiet_at,
@@ -49,7 +49,7 @@ impl Claim {
             }
             // The region did not list the named server. Its entry is in the log now, so it is
             // silenced after the next seal.
-            return (Some(Stage::Seal(ballot)), Next::Vote);
+            return (Some(VoterStage::Seal(ballot)), Next::Vote);
         }
         if waits {
             return (None, Next::Vote);

@@ -2,7 +2,7 @@
 //! that its successor need not fence it. It must therefore follow every other write of this leadership.
 //! `mount/leave.rs` lists all steps of a clean shutdown.
 
-use super::{Next, Stage, Transition};
+use super::{Next, Transition, VoterStage};
 use crate::bounds::{RETRY_PAUSE, STALLED_MIN};
 use crate::election::rules::succession::{self, Stopping};
 use crate::election::voter::Voter;
@@ -23,7 +23,7 @@ pub(in crate::election) struct Stop {
     /// Consecutive reads of both copies that do not name the ballot.
     unnamed: u8,
     /// The server is off, and all reads from now on begin after its last write.
-    pub(in crate::election) fresh: bool,
+    pub(in crate::election) drained: bool,
 }
 
 impl Stop {
@@ -32,7 +32,7 @@ impl Stop {
             ballot,
             since: now,
             unnamed: 0,
-            fresh: false,
+            drained: false,
         }
     }
 
@@ -44,9 +44,9 @@ impl Stop {
         if safety::left_out(Rule::OneBallot) && voter.disk_failing {
             return (Some(voter.stopped(now, self, false)), Next::AT_ONCE);
         }
-        let quiet = voter.told.server_off && now >= voter.victims_quiet_at;
+        let quiet = voter.inputs.server_off && now >= voter.victims_quiet_at;
         if quiet || safety::left_out(Rule::StopLast) {
-            self.fresh = true;
+            self.drained = true;
             return (None, Next::ReadSuper);
         }
         let next = if now.since(self.since) >= RETRY_PAUSE {
@@ -59,7 +59,7 @@ impl Stop {
     }
 
     /// Decides on the superblock, read before a collect or `after` it.
-    pub(in crate::election) fn go_on(
+    pub(in crate::election) fn advance(
         &mut self,
         now: Instant,
         reading: &Reading,
@@ -70,12 +70,12 @@ impl Stop {
         // Renew the lease while the superblock names this ballot, even if one copy already has the clean
         // stop: the second write needs a valid lease too.
         let leads = reading.names(ballot) && succession::aborts_for(&voter.seen.log, ballot).is_none();
-        voter.extend_right(after && leads);
+        voter.renew_lease(after && leads);
         // The clean stop must be the last write (R9), so its read must begin after all earlier
         // writes are over. That includes a failed write of the stop itself: if it lands late, the
         // stop is complete, and nobody fences this node. Meanwhile, writes to the region show that
         // this node is alive.
-        if !self.fresh || voter.failed_writes.may_outdate_reading() {
+        if !self.drained || voter.failed_writes.may_outdate_reading() {
             return (None, if after { Next::Vote } else { Next::Collect });
         }
         match succession::stopping(reading, ballot) {
@@ -123,25 +123,25 @@ impl Stop {
 impl Voter {
     /// Ends this node without a clean stop. The ballot stays in the log.
     fn abandon(&mut self, ballot: Ballot) -> Transition {
-        self.tell(Event::StoppedServing { ballot, clean: false });
-        (Some(Stage::Abandoned(ballot)), Next::Sleep)
+        self.emit(Event::StoppedServing { ballot, clean: false });
+        (Some(VoterStage::Abandoned(ballot)), Next::Sleep)
     }
 
     /// Reports the end of the leadership, and returns the next stage.
-    pub(in crate::election) fn stopped(&mut self, now: Instant, stop: &Stop, clean: bool) -> Stage {
+    pub(in crate::election) fn stopped(&mut self, now: Instant, stop: &Stop, clean: bool) -> VoterStage {
         let Stop { ballot, since, .. } = *stop;
-        if !self.only_votes.is_over(since) {
+        if !self.holdoff.is_over(since) {
             // This node could not serve. The others may fail too, and need as long to stop.
             self.let_others_try(now, now.since(since).min(STALLED_MIN));
         }
         self.disk_failing = false;
         self.drop_own_from_log();
-        self.tell(Event::StoppedServing { ballot, clean });
+        self.emit(Event::StoppedServing { ballot, clean });
         let stage = self.stand_back(now);
-        if self.told.wanted || self.published.void_due {
+        if self.inputs.wanted || self.published.void_due {
             stage
         } else {
-            Stage::Off
+            VoterStage::Off
         }
     }
 }

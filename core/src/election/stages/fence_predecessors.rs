@@ -5,7 +5,7 @@
 //! works, the candidate withdraws. W is the longest time that a write may take.
 
 use super::claim::Claim;
-use super::{Next, Stage, Transition};
+use super::{Next, Transition, VoterStage};
 use crate::bounds::{ASK_TIME, FENCE_RETRY_PAUSE, FENCE_TRIES, Limits, RING_PAUSE};
 use crate::election::rules::seal::Blocks;
 use crate::election::rules::succession;
@@ -51,13 +51,13 @@ pub(in crate::election) struct Victim {
 }
 
 /// The predecessors of this node's ballot. They are kept until the next `Silence` begins.
-pub(in crate::election) type Victims = heapless::Vec<Victim, { Limits::ROOM.log_entries }>;
+pub(in crate::election) type Victims = heapless::Vec<Victim, { Limits::CAPACITY.log_entries }>;
 
 /// How far a predecessor is silenced.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum VictimState {
     /// The victim has time to stop by itself.
-    Asked,
+    Grace,
     /// The victim must be fenced.
     FenceDue { attempt: u16 },
     /// A fence request is in flight.
@@ -96,19 +96,19 @@ impl Silence {
         voter.seen.overflow.evicting = Blocks::NONE;
         let mut longest = Duration::ZERO;
         for entry in succession::victims(&voter.seen.log, ballot) {
-            let asked = voter.ask_time(entry.ballot());
+            let asked = voter.grace_period(entry.ballot());
             longest = longest.max(asked);
             let victim = Victim {
                 ballot: entry.ballot(),
                 quiet_ms: entry.quiet_ms(),
-                state: VictimState::Asked,
+                state: VictimState::Grace,
                 due: now + asked,
             };
             // Cannot fail: this list is as large as the log.
             let _ = voter.victims.push(victim);
         }
         if sealed {
-            voter.tell(Event::Sealed(ballot));
+            voter.emit(Event::Sealed(ballot));
         }
         Self {
             ballot,
@@ -127,8 +127,8 @@ impl Silence {
 
     /// Advances every victim, and moves on when all are silent. Withdraws if a victim without a lease
     /// cannot be fenced in time, or its fence keeps failing while another voter could try.
-    pub(in crate::election) fn go_on(&self, now: Instant, voter: &mut Voter) -> Transition {
-        let in_company = voter.is_in_company(now);
+    pub(in crate::election) fn advance(&self, now: Instant, voter: &mut Voter) -> Transition {
+        let has_active_peer = voter.has_active_peer(now);
         let mut refused = None;
         for at in 0..voter.victims.len() {
             let mut victim = voter.victims[at];
@@ -136,7 +136,7 @@ impl Silence {
                 refused = Some(why);
             } else if !victim.is_silent()
                 && victim.quiet_ms == 0
-                && (self.until < now || victim.was_refused() && in_company)
+                && (self.until < now || victim.was_refused() && has_active_peer)
             {
                 refused = Some(GaveUp::FenceRefused(victim.ballot));
             }
@@ -149,8 +149,8 @@ impl Silence {
     }
 
     /// The stage that gives this ballot up when its fences are answered.
-    pub(super) const fn withdraw(&self, why: GaveUp) -> Stage {
-        Stage::Withdraw(Withdraw {
+    pub(super) const fn withdraw(&self, why: GaveUp) -> VoterStage {
+        VoterStage::Withdraw(Withdraw {
             ballot: self.ballot,
             in_log: self.sealed,
             why,
@@ -163,19 +163,19 @@ impl Silence {
         if voter.seen.overflow.is_evicting() {
             return (None, Next::Vote);
         }
-        if !self.sealed && !voter.has_room(now) {
+        if !self.sealed && !voter.has_log_space(now) {
             let is_new =
                 |entry: &PackedEntry| voter.victims.iter().all(|victim| victim.ballot != entry.ballot());
             if succession::victims(&voter.seen.log, self.ballot).any(is_new) {
                 // R12: more ballots now fit into the log, and must be fenced too.
                 let next_round: Self = Self::begin(now, self.ballot, false, voter);
-                return (Some(Stage::Silence(next_round)), Next::Vote);
+                return (Some(VoterStage::Silence(next_round)), Next::Vote);
             }
             if voter.seen.may_purge() && now < self.until {
                 return (None, Next::Vote);
             }
             // This voter continues to purge as a follower, if there is anything to purge.
-            voter.tell(Event::Fault(Fault::LogAlmostFull));
+            voter.emit(Event::Fault(Fault::LogAlmostFull));
             let stays = voter.victims.first().map_or(self.ballot, |victim| victim.ballot);
             return (Some(self.withdraw(GaveUp::FenceRefused(stays))), Next::Vote);
         }
@@ -184,14 +184,14 @@ impl Silence {
             return (Some(voter.begin_seal(self.ballot)), Next::Vote);
         }
         (
-            Some(Stage::Claim(Claim::begin(self.ballot))),
+            Some(VoterStage::Claim(Claim::begin(self.ballot))),
             Next::ReadSuperAgain,
         )
     }
 
     /// Whether the doorbell is to be rung for a predecessor that may still stop.
     pub(super) fn wants_to_ring(&self, now: Instant, voter: &Voter) -> bool {
-        let asked = |victim: &Victim| victim.state == VictimState::Asked;
+        let asked = |victim: &Victim| victim.state == VictimState::Grace;
         self.rang.is_none_or(|last| now.since(last) >= RING_PAUSE) && voter.victims.iter().any(asked)
     }
 
@@ -202,7 +202,7 @@ impl Silence {
 
 impl Withdraw {
     /// Gives up once all requested fences are answered.
-    pub(super) fn go_on(&self, now: Instant, voter: &mut Voter) -> Option<Stage> {
+    pub(super) fn advance(&self, now: Instant, voter: &mut Voter) -> Option<VoterStage> {
         let fencing = |victim: &Victim| matches!(victim.state, VictimState::Fencing { .. });
         if voter.victims.iter().any(fencing) {
             return None;
@@ -211,7 +211,7 @@ impl Withdraw {
     }
 }
 
-impl Stage {
+impl VoterStage {
     /// Whether fences of predecessors may still be in flight.
     const fn awaits_fences(&self) -> bool {
         matches!(self, Self::Silence(_) | Self::Withdraw(_))
@@ -226,7 +226,7 @@ impl Stage {
     /// The next predecessor to fence.
     pub(in crate::election) fn next_fence(&self, now: Instant, voter: &mut Voter) -> Option<FenceRequest> {
         // A candidate whose leader is back gives up after its next collect.
-        if !matches!(self, Self::Silence(_)) || !voter.told.wanted || voter.told.holds_back {
+        if !matches!(self, Self::Silence(_)) || !voter.inputs.wanted || voter.inputs.holds_back {
             return None;
         }
         // Retry a fence only after rereading the region. Another leader may have silenced the victim
@@ -246,7 +246,7 @@ impl Stage {
                 if safety::left_out(Rule::FenceConfirmed) {
                     log.confirm_fence(victim);
                 }
-                voter.tell(Event::Fencing { victim, attempt });
+                voter.emit(Event::Fencing { victim, attempt });
                 return Some(FenceRequest {
                     victim: LogEntry {
                         ballot: victim,
@@ -281,7 +281,7 @@ impl Stage {
                     voter.victims_quiet_at = voter.victims_quiet_at.max(now + voter.victims_write_time);
                 }
                 voter.seen.log.confirm_fence(ballot);
-                voter.seen.purge.has_news = true;
+                voter.seen.purge.has_new_fence = true;
                 Event::Silenced {
                     victim: ballot,
                     how: Silenced::Fenced,
@@ -298,7 +298,7 @@ impl Stage {
                 }
             }
         };
-        voter.tell(event);
+        voter.emit(event);
     }
 }
 
@@ -311,13 +311,13 @@ impl Voter {
         sealed_at: Instant,
         victim: &mut Victim,
     ) -> Result<(), GaveUp> {
-        if !self.can_tell_more() {
+        if !self.has_event_space() {
             return Ok(());
         }
         let ballot = victim.ballot;
-        if victim.state == VictimState::Asked {
+        if victim.state == VictimState::Grace {
             // `due` may be too late, if a jump of the clock was taken for a slow disk.
-            victim.due = victim.due.min(sealed_at + self.ask_time(ballot).times(2));
+            victim.due = victim.due.min(sealed_at + self.grace_period(ballot).times(2));
         }
         let silent = succession::is_silent(
             ballot,
@@ -332,8 +332,8 @@ impl Voter {
             (VictimState::Silent | VictimState::Fenced | VictimState::Fencing { .. }, _) => return Ok(()),
             (_, Some(how)) => how,
             _ if safety::left_out(Rule::Silence) => Silenced::Fenced,
-            (VictimState::Asked, None) if self.withdraws(now, sealed_at, victim) => return Ok(()),
-            (VictimState::Asked, None) if victim.due <= now => {
+            (VictimState::Grace, None) if self.is_withdrawing(now, sealed_at, victim) => return Ok(()),
+            (VictimState::Grace, None) if victim.due <= now => {
                 victim.due = now;
                 victim.state = match (self.settings.can_fence, victim.quiet_ms) {
                     (true, _) => VictimState::FenceDue { attempt: 1 },
@@ -351,12 +351,12 @@ impl Voter {
             }
             _ => VictimState::Silent,
         };
-        self.tell(Event::Silenced { victim: ballot, how });
+        self.emit(Event::Silenced { victim: ballot, how });
         Ok(())
     }
 
     /// How much time a predecessor gets to stop by itself.
-    fn ask_time(&self, ballot: Ballot) -> Duration {
+    fn grace_period(&self, ballot: Ballot) -> Duration {
         if self.is_dead(ballot) {
             Duration::ZERO
         } else if self.seen.server() == Some(ballot) {
@@ -382,21 +382,21 @@ impl Voter {
     ///   time more, whichever is longer.
     /// - A candidate may be waiting for its own fences, and gets half of `fence_time_max`. After a
     ///   write that stalled or failed it seems dead for W (R2), so it gets that long at least.
-    fn withdraws(&self, now: Instant, sealed_at: Instant, victim: &Victim) -> bool {
+    fn is_withdrawing(&self, now: Instant, sealed_at: Instant, victim: &Victim) -> bool {
         let ballot = victim.ballot;
         // This holds even if one copy of the superblock has the victim's clean stop already.
         let leads = self.seen.server() == Some(ballot);
-        let (since, patience) = if leads {
+        let (since, timeout) = if leads {
             let quiet = Duration::from_millis(victim.quiet_ms.into()).max(self.victims_write_time);
             (self.recently(now), ASK_TIME + quiet)
         } else {
-            let mute = self.config.write_time_max + self.ask_time(ballot);
+            let mute = self.config.write_time_max + self.grace_period(ballot);
             let since = now.back(mute);
             (since, mute.max(Duration(self.settings.fence_time_max.0 / 2)))
         };
         let owner = self.seen.peers.owner(ballot);
         owner.is_some_and(|peer| peer.is_active(since))
             && !self.is_dead(ballot)
-            && now.since(sealed_at) < patience
+            && now.since(sealed_at) < timeout
     }
 }

@@ -3,8 +3,8 @@
 //! expires, and then starts a pre-vote. Both decide after each collect (a read of the whole quorum
 //! region).
 
-use super::prevote::Ask;
-use super::{Next, Stage, Transition};
+use super::prevote::PreVote;
+use super::{Next, Transition, VoterStage};
 use crate::bounds::{
     BACKOFF_MIN, CROWDED_ENTRY_WAIT_MAX, ELECTION_TIMEOUT_MIN, ENTRY_WAIT_MAX, RELUCTANCE, VOTERS_MAX,
 };
@@ -26,7 +26,7 @@ pub(in crate::election) struct Entry {
 
 /// An election timer. Its length is computed at each check, because the speed of the disk changes.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(in crate::election) struct Timer {
+pub(in crate::election) struct ElectionTimer {
     pub(in crate::election) since: Instant,
     /// The random number that decides the length.
     pub(in crate::election) random: u32,
@@ -44,11 +44,11 @@ pub(in crate::election) enum TimerKind {
     StandsBack,
 }
 
-impl Stage {
+impl VoterStage {
     /// Begins to take part.
     pub(in crate::election) fn enter(now: Instant, voter: &mut Voter) -> Self {
         voter.seen.forget_region();
-        if voter.told.admitted {
+        if voter.inputs.admitted {
             Self::Follow(voter.timer(now, TimerKind::Fresh))
         } else {
             Self::Entry(Entry { wait_until: None })
@@ -57,28 +57,28 @@ impl Stage {
 
     /// Decides for a voter without a ballot.
     pub(super) fn follow(&mut self, now: Instant, voter: &mut Voter) -> Transition {
-        if !voter.told.wanted {
-            return self.take_leave(voter);
+        if !voter.inputs.wanted {
+            return self.leave_election(voter);
         }
-        voter.yielded.forget_in_time(now);
+        voter.yielded.expire(now);
         let on_disk = voter.highest_term();
         voter.published.abstain.get_or_insert(on_disk);
         let (voted, rival) = (voter.adopt_term_and_vote(), voter.seen.rival());
         let beaten = voted || rival.is_some();
         let is_unwilling = voter.eagerness() == Eagerness::Unwilling;
         let stage = match self {
-            Self::Entry(entry) => return entry.go_on(now, voter),
-            Self::Ask(_) | Self::BackOff(_) if is_unwilling => Some(voter.follow_anew(now)),
-            Self::Ask(ask) if !beaten || (!voted && rival == ask.leader) => {
+            Self::Entry(entry) => return entry.advance(now, voter),
+            Self::PreVote(_) | Self::BackOff(_) if is_unwilling => Some(voter.become_follower(now)),
+            Self::PreVote(ask) if !beaten || (!voted && rival == ask.leader) => {
                 if beaten {
                     ask.leader_wrote(now);
                 }
-                return ask.go_on(now, voter);
+                return ask.advance(now, voter);
             }
-            _ if beaten => Some(voter.follow_anew(now)),
-            Self::BackOff(back_off) => return back_off.go_on(now, voter),
-            Self::Follow(timer) if voter.may_ask(now, *timer) => {
-                Some(Self::Ask(Ask::begin(now, BACKOFF_MIN, voter)))
+            _ if beaten => Some(voter.become_follower(now)),
+            Self::BackOff(back_off) => return back_off.advance(now, voter),
+            Self::Follow(timer) if voter.may_prevote(now, *timer) => {
+                Some(Self::PreVote(PreVote::begin(now, BACKOFF_MIN, voter)))
             }
             _ => None,
         };
@@ -87,9 +87,9 @@ impl Stage {
 
     /// Leaves the election once this voter's void ballots are published. A voter that never wrote
     /// successfully has nothing to void. It leaves at once, because others may wait for that.
-    fn take_leave(&self, voter: &mut Voter) -> Transition {
-        let word_is_due = voter.published.void_due || voter.published.void_spreads.is_some();
-        if word_is_due && voter.published.wrote && !matches!(self, Self::Entry(_)) {
+    fn leave_election(&self, voter: &mut Voter) -> Transition {
+        let void_is_pending = voter.published.void_due || voter.published.void_to_erase.is_some();
+        if void_is_pending && voter.published.wrote && !matches!(self, Self::Entry(_)) {
             return (None, Next::Vote);
         }
         voter.dead = None;
@@ -98,7 +98,7 @@ impl Stage {
 }
 
 impl Entry {
-    fn go_on(&mut self, now: Instant, voter: &mut Voter) -> Transition {
+    fn advance(&mut self, now: Instant, voter: &mut Voter) -> Transition {
         let random = voter.random();
         let Some(until) = self.wait_until else {
             let crowded = voter.seen.peers.iter().count() > VOTERS_MAX / 2;
@@ -116,14 +116,14 @@ impl Entry {
         }
         let active = voter.seen.peers.count_active(Instant(0));
         if active >= VOTERS_MAX - 1 {
-            voter.tell(Event::Fault(Fault::TooManyVoters {
+            voter.emit(Event::Fault(Fault::TooManyVoters {
                 active: active as u16,
             }));
             voter.seen.peers.clear();
             self.wait_until = None;
             return (None, Next::Pause(CROWDED_ENTRY_WAIT_MAX));
         }
-        (Some(voter.follow_anew(now)), Next::Vote)
+        (Some(voter.become_follower(now)), Next::Vote)
     }
 }
 
@@ -131,10 +131,10 @@ impl Voter {
     /// Whether an election timer has expired. Its length follows the present cycle time, so one
     /// slow cycle or a jump of the clock does not delay a later election. The long timer applies
     /// only while another voter takes part.
-    pub(super) fn is_over(&self, now: Instant, timer: Timer) -> bool {
+    pub(super) fn has_expired(&self, now: Instant, timer: ElectionTimer) -> bool {
         let recently = self.recently(now);
         let slowest = self.seen.peers.slowest_cycle(recently);
-        let length = if timer.kind == TimerKind::StandsBack && self.is_in_company(now) {
+        let length = if timer.kind == TimerKind::StandsBack && self.has_active_peer(now) {
             self.pace.stand_back(slowest, timer.random)
         } else {
             self.pace.election_timeout(slowest, timer.random)
@@ -144,20 +144,20 @@ impl Voter {
 
     /// Whether this voter has a seat if it needs one, and has not just failed to serve.
     fn may_serve(&self, now: Instant) -> bool {
-        (!self.seen.has_seats() || self.told.may_use_seat) && self.only_votes.is_over(now)
+        (!self.seen.has_seats() || self.inputs.may_use_seat) && self.holdoff.is_over(now)
     }
 
     /// Whether to start a pre-vote. An overtaken leader only votes until its old leadership has ended on
     /// this host (R3).
-    fn may_ask(&self, now: Instant, timer: Timer) -> bool {
+    fn may_prevote(&self, now: Instant, timer: ElectionTimer) -> bool {
         let is_willing = match self.eagerness() {
             Eagerness::Invited | Eagerness::Usual => true,
             Eagerness::Reluctant => now.since(timer.since) >= RELUCTANCE,
             Eagerness::Unwilling => false,
         };
-        let may_stand = is_willing && self.told.server_off && self.may_serve(now);
+        let may_stand = is_willing && self.inputs.server_off && self.may_serve(now);
         may_stand
-            && (self.is_over(now, timer) || self.may_ask_at_once(now, timer))
+            && (self.has_expired(now, timer) || self.may_prevote_at_once(now, timer))
             && !self.awaits_sealed(now)
     }
 
@@ -165,35 +165,35 @@ impl Voter {
     /// lease or a slow fence, and a successor would have to start over. So it gets as long as a leader
     /// whose heartbeat has stopped.
     fn awaits_sealed(&self, now: Instant) -> bool {
-        let patience = self.detection.towards(Detection::default()).micros();
-        let (seen, lately) = (&self.seen, now.back(Duration(patience.into())));
+        let timeout = self.detection.for_leader(Detection::default()).micros();
+        let (seen, lately) = (&self.seen, now.back(Duration(timeout.into())));
         let is_above = |ballot| {
             !seen.silent_up_to().covers(ballot) && seen.server().is_none_or(|server| ballot > server)
         };
         let waits = |peer: &Peer| peer.sealed() && peer.taking_over().is_some_and(is_above);
-        self.told.has_heartbeat && seen.peers.active(lately).any(waits)
+        self.inputs.has_heartbeat && seen.peers.active(lately).any(waits)
     }
 
     /// Whether to skip the election timer: the server is dead, is unresponsive or has handed over to this
     /// voter, and this is the first timer since. All voters may do so together, because [`PreVote`] lets
     /// one of them go first.
-    fn may_ask_at_once(&self, now: Instant, timer: Timer) -> bool {
+    fn may_prevote_at_once(&self, now: Instant, timer: ElectionTimer) -> bool {
         let is_gone = match self.seen.live_server() {
             Some(server) => self.has_died(server) || self.suspects(now, server),
-            None => self.eagerness() == Eagerness::Invited || self.told.lost.is_some_and(|lost| lost.died),
+            None => self.eagerness() == Eagerness::Invited || self.inputs.lost.is_some_and(|lost| lost.died),
         };
         timer.kind == TimerKind::Fresh && is_gone && !self.yielded.is_fresh(now)
     }
 
     /// Whether this voter is invited, and expects the clean stop of the leader at any moment.
-    pub(in crate::election) fn awaits_hand_over(&self, now: Instant, timer: Timer) -> bool {
+    pub(in crate::election) fn awaits_hand_over(&self, now: Instant, timer: ElectionTimer) -> bool {
         let has_just_lost = timer.kind == TimerKind::Fresh && now.since(timer.since) < ELECTION_TIMEOUT_MIN;
         self.eagerness() == Eagerness::Invited && has_just_lost
     }
 
     /// Whether it is proven that this leader's process has died.
     pub(super) fn has_died(&self, leader: Ballot) -> bool {
-        self.told
+        self.inputs
             .lost
             .is_some_and(|lost| lost.died && lost.server == leader)
     }
@@ -203,7 +203,7 @@ impl Voter {
         let active = self.seen.peers.active(self.recently(now));
         let before = active.filter(|peer| peer.rid < self.config.rid).count();
         if before >= self.seen.peers.countable().min(VOTERS_MAX) {
-            self.tell(Event::Fault(Fault::TooManyVoters {
+            self.emit(Event::Fault(Fault::TooManyVoters {
                 active: before as u16,
             }));
             return Next::Pause(CROWDED_ENTRY_WAIT_MAX);

@@ -5,11 +5,11 @@
 //! writes when it cannot reach the leader. The leader *answers* with a region block that holds its voter
 //! count.
 
-use super::{Next, Stage, Transition};
+use super::{Next, Transition, VoterStage};
 use crate::bounds::{
-    ASKING_TIME, BACKOFF_MAX, BELL_INTERVAL, COMING_TIME, CYCLE_PAUSE, LEADER_READS_FAILED_MAX, LEFT_OUT_MAX,
-    LOOK_INTERVAL, PONG_TIME, RESEAL_INTERVAL, RINGING_TIME, SEAT_BELL_INTERVAL, SEAT_LOOK_INTERVAL,
-    STALLED_MIN, TURN_MAX, UNREACHABLE_AFTER, UNREACHABLE_FORGOTTEN,
+    ACTIVITY_WINDOW, BACKOFF_MAX, BELL_INTERVAL, CYCLE_PAUSE, LEADER_READS_FAILED_MAX, LEFT_OUT_MAX,
+    LOOK_INTERVAL, PONG_TIME, RESEAL_INTERVAL, RINGING_TIME, SEAT_BELL_INTERVAL, SEAT_CHECK_INTERVAL,
+    STALLED_MIN, TURN_MAX, UNREACHABLE_AFTER, VOTER_JOIN_TIME, YIELD_MEMORY_TIME,
 };
 use crate::election::LeaderFacts;
 use crate::election::rules::succession;
@@ -22,7 +22,7 @@ use crate::safety::{self, Rule};
 use crate::superblock::Reading;
 
 /// With three renewals per lease, a failed one can be retried before the lease expires.
-const LOOKS_PER_LEASE: u16 = 3;
+const RENEWALS_PER_LEASE: u16 = 3;
 
 /// A leader that has published high disk latencies measures again after this time, and then once per
 /// [`LOOK_INTERVAL`] while they stay high.
@@ -55,54 +55,54 @@ pub(in crate::election) struct Lead {
     /// The doorbell counts as ringing until this time.
     ringing_until: Instant,
     /// Since when the same voter has kept the doorbell ringing.
-    asker_since: Instant,
+    ringer_since: Instant,
     /// No write has followed the last ring yet.
     owes_answer: bool,
     /// When the doorbell was last read.
-    bell_looked: Instant,
+    bell_read_at: Instant,
     /// When the last cycle began.
-    looked: Instant,
+    checked_at: Instant,
     /// When the seal must be renewed.
     reseal_at: Instant,
     /// When this leader rewrites its block without being asked.
     pub(in crate::election) refresh_at: Instant,
     refresh: Refresh,
     /// This leader is cut off from the network, and the region shows a reachable voter that could win.
-    pub(in crate::election) has_heir: bool,
+    pub(in crate::election) has_successor: bool,
     /// Reads that failed in a row.
     reads_failed: u32,
     /// The superblock must be read now: the doorbell does not belong to this volume, which may have been
     /// reformatted, or a heartbeat has failed.
-    pub(in crate::election) doubts_volume: bool,
+    pub(in crate::election) check_due: bool,
     /// The lease has expired, and that was reported.
     lapsed: bool,
 }
 
 impl Lead {
-    pub(in crate::election) fn begin(now: Instant, ballot: Ballot, voter: &mut Voter) -> Stage {
-        voter.told.facts = LeaderFacts::default();
+    pub(in crate::election) fn begin(now: Instant, ballot: Ballot, voter: &mut Voter) -> VoterStage {
+        voter.inputs.facts = LeaderFacts::default();
         voter.yielded.has_helped = false;
-        let refresh_at = match voter.told.is_cut_off {
+        let refresh_at = match voter.inputs.is_cut_off {
             true => now,
             false => voter.first_refresh_at(now),
         };
-        Stage::Lead(Self {
+        VoterStage::Lead(Self {
             ballot,
             refresh_at,
             refresh: Refresh::Waits,
-            has_heir: false,
+            has_successor: false,
             since: now,
             counts_from: now,
             bell: None,
             bell_since: None,
             ringing_until: now,
-            asker_since: now,
+            ringer_since: now,
             owes_answer: false,
-            bell_looked: now,
-            looked: now,
+            bell_read_at: now,
+            checked_at: now,
             reseal_at: now + RESEAL_INTERVAL,
             reads_failed: 0,
-            doubts_volume: false,
+            check_due: false,
             lapsed: false,
         })
     }
@@ -112,36 +112,36 @@ impl Lead {
         self.since = now;
         // Each arriving voter waits for the write of its record. The time is fixed now, so a later
         // stall of the disk does not extend it.
-        self.counts_from = now + COMING_TIME + voter.pace.answer_interval();
+        self.counts_from = now + VOTER_JOIN_TIME + voter.pace.answer_interval();
     }
 
     /// Reports each lease expiry once, while the server is serving.
-    pub(in crate::election) fn tell_lapse(&mut self, now: Instant, voter: &mut Voter) {
-        let lapsed = voter.told.facts.serving && !voter.lease_holds(now);
+    pub(in crate::election) fn report_lease_expiry(&mut self, now: Instant, voter: &mut Voter) {
+        let lapsed = voter.inputs.facts.serving && !voter.lease_holds(now);
         if lapsed && !self.lapsed {
-            voter.tell(Event::Fault(Fault::LeaseRanOut));
+            voter.emit(Event::Fault(Fault::LeaseRanOut));
         }
         self.lapsed = lapsed;
     }
 
     /// Begins a full leadership check if one is due, and otherwise polls the doorbell.
-    pub(in crate::election) fn next_look(&mut self, now: Instant, voter: &mut Voter) -> Next {
+    pub(in crate::election) fn next_check(&mut self, now: Instant, voter: &mut Voter) -> Next {
         if self.refresh_at <= now && self.refresh == Refresh::Waits {
             voter.pace.forget_cycle();
             self.refresh = Refresh::Measures;
         }
         let interval = match voter.settings.lease {
-            Some(lease) => lease.divided(LOOKS_PER_LEASE),
+            Some(lease) => lease.divided(RENEWALS_PER_LEASE),
             // An elector has no address to lose, and a slow check would delay its heartbeat.
-            None if voter.told.has_heartbeat => RESEAL_INTERVAL,
-            None if voter.seen.has_seats() => SEAT_LOOK_INTERVAL,
+            None if voter.inputs.has_heartbeat => RESEAL_INTERVAL,
+            None if voter.seen.has_seats() => SEAT_CHECK_INTERVAL,
             None => LOOK_INTERVAL,
         };
-        if now.since(self.looked) >= interval || self.doubts_volume || self.shows_itself(now, voter) {
-            self.looked = now;
+        if now.since(self.checked_at) >= interval || self.check_due || self.must_write(now, voter) {
+            self.checked_at = now;
             Next::ReadSuper
         } else {
-            Next::Bell
+            Next::ReadBell
         }
     }
 
@@ -158,20 +158,20 @@ impl Lead {
 
     /// Whether this leader must write to the region: while it starts, answers the doorbell, or renews its
     /// seal or its published latencies.
-    fn shows_itself(&self, now: Instant, voter: &Voter) -> bool {
+    fn must_write(&self, now: Instant, voter: &Voter) -> bool {
         let age = now.since(self.since);
         // Region reads would delay the server's start, so defer them while no other voter is watching.
-        let is_watched = age >= BELL_INTERVAL || voter.settings.lease.is_some() || voter.is_in_company(now);
-        let starting = !voter.told.facts.serving && age < voter.settings.fence_time_max && is_watched;
+        let is_watched = age >= BELL_INTERVAL || voter.settings.lease.is_some() || voter.has_active_peer(now);
+        let starting = !voter.inputs.facts.serving && age < voter.settings.fence_time_max && is_watched;
         // A standby without a network rings for as long as the fault lasts. It gets one write per ring.
-        let is_routine = voter.one_voter_fences() && now.since(self.asker_since) >= STALLED_MIN;
+        let is_routine = voter.one_voter_fences() && now.since(self.ringer_since) >= STALLED_MIN;
         let answers = now < self.ringing_until && (self.owes_answer || !is_routine);
         starting || answers || self.reseal_at.min(self.refresh_at) <= now
     }
 
     /// The pause until the next doorbell poll or lease renewal.
     fn pause(&self, now: Instant, voter: &Voter) -> Next {
-        let unhurried = if now < self.ringing_until {
+        let base = if now < self.ringing_until {
             // After a disk stall the interval is long. Cap the pause, because pre-candidates learn the
             // interval only from the answer.
             let interval = Duration(voter.pace.answer_interval().0 / 4).min(BELL_INTERVAL);
@@ -180,29 +180,29 @@ impl Lead {
         } else {
             BELL_INTERVAL
         };
-        let pause = if !voter.told.facts.serving {
+        let pause = if !voter.inputs.facts.serving {
             CYCLE_PAUSE.times(2)
         } else if voter.seen.has_seats() {
-            unhurried.min(SEAT_BELL_INTERVAL)
+            base.min(SEAT_BELL_INTERVAL)
         } else {
-            unhurried
+            base
         };
         // Electors detect failure by the heartbeat, so they need no faster doorbell polls.
-        let pause = match voter.told.has_heartbeat {
+        let pause = match voter.inputs.has_heartbeat {
             true => pause,
             false => pause.min(voter.detection.scale(BELL_INTERVAL)),
         };
-        let look = voter.settings.lease.map(|lease| {
-            let look_at = self.looked + lease.divided(LOOKS_PER_LEASE);
-            look_at.since(now)
+        let renewal = voter.settings.lease.map(|lease| {
+            let renew_at = self.checked_at + lease.divided(RENEWALS_PER_LEASE);
+            renew_at.since(now)
         });
-        Next::Pause(look.map_or(pause, |look| pause.min(look)))
+        Next::Pause(renewal.map_or(pause, |look| pause.min(look)))
     }
 
     /// Decides after a read of the whole region. Reasons to stop come first. A lease is renewed only
     /// after the superblock was read too, because a successor's claim may be visible only there.
     pub(super) fn decide(&mut self, now: Instant, voter: &mut Voter) -> Transition {
-        (self.reads_failed, self.doubts_volume) = (0, false);
+        (self.reads_failed, self.check_due) = (0, false);
         let ballot = self.ballot;
         if let Some(by) = voter.successor(now, ballot) {
             if let Some(answer) = self.answer(voter) {
@@ -210,11 +210,11 @@ impl Lead {
             }
             return (Some(voter.stop_leading(now, ballot, Some(by))), Next::AT_ONCE);
         }
-        self.has_heir = voter.told.is_cut_off && voter.sees_heir();
+        self.has_successor = voter.inputs.is_cut_off && voter.sees_viable_successor();
         if self.yields(now, voter) || voter.seen.log.fence_confirmed(ballot) {
             return (Some(voter.stop_leading(now, ballot, None)), Next::AT_ONCE);
         }
-        voter.extend_right(safety::left_out(Rule::LookEndsWithSuper));
+        voter.renew_lease(safety::left_out(Rule::LookEndsWithSuper));
         if voter.settings.lease.is_some() {
             return (None, Next::ReadSuperAgain);
         }
@@ -228,8 +228,8 @@ impl Lead {
     /// - This leader has no quorum, but its voters and the pre-candidates together form one.
     /// - No remote client has reached this server, so its `server_addr` may be wrong.
     fn yields(&self, now: Instant, voter: &mut Voter) -> bool {
-        voter.yielded.forget_in_time(now);
-        let facts = voter.told.facts;
+        voter.yielded.expire(now);
+        let facts = voter.inputs.facts;
         if facts.remote_seen {
             voter.yielded.reached_others();
         }
@@ -266,27 +266,27 @@ impl Lead {
             return false;
         };
         let active = voter.seen.peers.active(voter.seen.collect_began);
-        let askers = active.filter(|peer| peer.kind == VoteKind::Ask).count();
-        let (quorum, in_reach) = (voter.seen.quorum_count(), voter.told.facts.in_reach.max(1));
-        let all = usize::from(in_reach) + askers;
+        let pre_candidates = active.filter(|peer| peer.kind == VoteKind::Ask).count();
+        let (quorum, in_reach) = (voter.seen.quorum_count(), voter.inputs.facts.in_reach.max(1));
+        let all = usize::from(in_reach) + pre_candidates;
         // A lone leader gains nothing from pre-candidates that reach nobody either.
-        let helps = askers > 0 && (in_reach > 1 || voter.has_reachable_asker());
+        let helps = pre_candidates > 0 && (in_reach > 1 || voter.has_reachable_pre_candidate());
         let lacks = in_reach < quorum && helps && all >= usize::from(quorum);
-        if !lacks || !voter.yielded.may_make_room(now) {
+        if !lacks || !voter.yielded.may_yield_for_quorum(now) {
             return false;
         }
         voter.remember_yield(now, answer.voters);
-        voter.yielded.made_room = true;
+        voter.yielded.for_quorum = true;
         // A voter waits one election timeout before its pre-vote, and one before its candidacy.
         let slowest = voter.seen.peers.slowest_cycle(voter.seen.collect_began);
         let turn = STALLED_MIN + voter.pace.election_timeout(slowest, 0).times(2);
-        voter.only_votes.let_others_try(now, all - 1, turn.min(TURN_MAX));
+        voter.holdoff.let_others_try(now, all - 1, turn.min(TURN_MAX));
         true
     }
 
     /// Completes a leadership check, and renews the lease if [`succession::look_gives_right`].
-    pub(super) fn look_ended(&mut self, now: Instant, reading: &Reading, voter: &mut Voter) -> Transition {
-        voter.extend_right(succession::look_gives_right(
+    pub(super) fn finish_check(&mut self, now: Instant, reading: &Reading, voter: &mut Voter) -> Transition {
+        voter.renew_lease(succession::look_gives_right(
             &voter.seen.log,
             reading,
             self.ballot,
@@ -303,17 +303,17 @@ impl Lead {
         if self.reseal_at <= now && voter.seen.seal.is_sealed() && !damaged {
             self.reseal_at = now + RESEAL_INTERVAL;
         }
-        if damaged || self.shows_itself(now, voter) {
+        if damaged || self.must_write(now, voter) {
             Next::Vote
         } else {
-            Next::Bell
+            Next::ReadBell
         }
     }
 
     /// The next step after a write to the region.
     pub(in crate::election) fn wrote(&self, now: Instant, voter: &Voter) -> Next {
-        if now.since(self.bell_looked) >= CYCLE_PAUSE.times(4) {
-            Next::Bell
+        if now.since(self.bell_read_at) >= CYCLE_PAUSE.times(4) {
+            Next::ReadBell
         } else {
             self.pause(now, voter)
         }
@@ -327,15 +327,15 @@ impl Lead {
         voter: &mut Voter,
     ) -> Next {
         self.reads_failed = 0;
-        self.bell_looked = now;
-        voter.yielded.has_helped |= now.since(self.ringing_until) >= UNREACHABLE_FORGOTTEN;
-        self.doubts_volume |= matches!(bell, Err(BlockError::Magic { .. } | BlockError::Volume { .. }));
+        self.bell_read_at = now;
+        voter.yielded.has_helped |= now.since(self.ringing_until) >= YIELD_MEMORY_TIME;
+        self.check_due |= matches!(bell, Err(BlockError::Magic { .. } | BlockError::Volume { .. }));
         // Ignore a corrupt doorbell: the voters will ring again.
         let ring = bell.ok().and_then(|bell| Some((bell.rid?, bell.ring)));
         let ring = ring.filter(|&(rid, _)| rid != voter.config.rid);
         if ring.is_some() && ring != self.bell {
             if self.ringing_until <= now || ring.map(|(rid, _)| rid) != self.bell.map(|(rid, _)| rid) {
-                self.asker_since = now;
+                self.ringer_since = now;
             }
             (self.bell, self.owes_answer) = (ring, true);
             self.bell_since.get_or_insert(now);
@@ -345,7 +345,7 @@ impl Lead {
             return Next::AT_ONCE;
         }
         // A lone leader keeps its count while the standby remounts, so each block has an answer.
-        let is_alone = voter.one_voter_fences() && voter.told.facts.in_reach <= 1;
+        let is_alone = voter.one_voter_fences() && voter.inputs.facts.in_reach <= 1;
         if self.ringing_until + BACKOFF_MAX.times(is_alone.into()) <= now {
             self.bell_since = None;
         }
@@ -360,7 +360,7 @@ impl Lead {
     /// The answer to the doorbell, once it is due.
     pub(in crate::election) fn answer(&self, voter: &Voter) -> Option<Answer> {
         let counted = self.answer_due()?;
-        let facts = voter.told.facts;
+        let facts = voter.inputs.facts;
         (facts.serving && voter.seen.collect_began >= counted).then(|| Answer {
             voters: facts.voters.max(1),
             interval: voter.pace.answer_interval(),
@@ -378,7 +378,7 @@ impl Voter {
     /// A short failure-detection time is announced again, because voters may have overwritten the
     /// leader's blocks.
     fn first_refresh_at(&self, now: Instant) -> Instant {
-        match self.detection.is_short() && !self.told.has_heartbeat {
+        match self.detection.is_short() && !self.inputs.has_heartbeat {
             true => now + ANNOUNCE_AFTER,
             false => self.refresh_at(now, REFRESH_AFTER),
         }
@@ -388,32 +388,32 @@ impl Voter {
     fn refresh_at(&self, now: Instant, wait: Duration) -> Instant {
         let is_stretched =
             self.pace.is_stretched() || self.pace.cycle() > self.detection.scale(BELL_INTERVAL);
-        match is_stretched && !self.told.has_heartbeat {
+        match is_stretched && !self.inputs.has_heartbeat {
             true => now + wait,
             false => Instant::NEVER,
         }
     }
 
-    fn has_reachable_asker(&self) -> bool {
+    fn has_reachable_pre_candidate(&self) -> bool {
         let mut active = self.seen.peers.active(self.seen.collect_began);
         active.any(|peer| peer.kind == VoteKind::Ask && !peer.unreachable())
     }
 
     /// Whether there is a reachable pre-candidate, and enough voters to elect it.
-    fn sees_heir(&self) -> bool {
+    fn sees_viable_successor(&self) -> bool {
         let others = self
             .seen
             .peers
-            .count_active(self.seen.collect_began.back(ASKING_TIME));
-        let votes = others + usize::from(self.told.facts.in_reach.max(1));
-        self.has_reachable_asker() && votes >= self.seen.quorum_count().into()
+            .count_active(self.seen.collect_began.back(ACTIVITY_WINDOW));
+        let votes = others + usize::from(self.inputs.facts.in_reach.max(1));
+        self.has_reachable_pre_candidate() && votes >= self.seen.quorum_count().into()
     }
 
     /// The higher ballot for which this leader stops. That ballot must be sealed and not fenced.
     /// Under a lease, any higher ballot counts once less than half of the lease is left.
     fn successor(&self, now: Instant, own: Ballot) -> Option<Ballot> {
         let higher = succession::aborts_for(&self.seen.log, own)?;
-        let half_over = |lease: Duration| self.right_until.since(now).0 < lease.0 / 2;
+        let half_over = |lease: Duration| self.lease_until.since(now).0 < lease.0 / 2;
         let lives = self.seen.is_sealed_elsewhere(higher) && !self.seen.log.fence_confirmed(higher);
         (lives || self.settings.lease.is_some_and(half_over)).then_some(higher)
     }

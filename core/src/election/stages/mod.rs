@@ -16,9 +16,9 @@ use candidate::Candidate;
 use claim::Claim;
 use clean_stop::Stop;
 use fence_predecessors::{Silence, Victim, Withdraw};
-use follow::{Entry, Timer};
+use follow::{ElectionTimer, Entry};
 use lead::Lead;
-use prevote::{Ask, BackOff};
+use prevote::{BackOff, PreVote};
 
 use crate::election::rules::succession;
 use crate::election::voter::Voter;
@@ -31,15 +31,15 @@ use crate::superblock::Reading;
 /// The stage of a voter. From `Candidate` on it has a ballot of its own.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[repr(u32)]
-pub(super) enum Stage {
+pub(super) enum VoterStage {
     /// Takes no part and does no I/O.
     Off,
     /// Waits before its first write, because no server has admitted it yet (A5).
     Entry(Entry),
     /// Takes part, and waits for its election timer.
-    Follow(Timer),
+    Follow(ElectionTimer),
     /// Asks whether a quorum would vote for it.
-    Ask(Ask),
+    PreVote(PreVote),
     /// Waits for a while, because the leader answers and this voter has too few votes.
     BackOff(BackOff),
     /// Raised the term and voted for itself.
@@ -77,7 +77,7 @@ pub(super) enum Next {
     /// Writes its vote to a block of the region.
     Vote,
     /// Reads the doorbell.
-    Bell,
+    ReadBell,
     /// Writes the claim or the clean stop, starting from the read that has just ended.
     Update,
     /// The read shows the claim complete. The server's updates start from that read.
@@ -85,18 +85,18 @@ pub(super) enum Next {
 }
 
 /// The next stage, and the next step. `None` keeps the stage, which takes less code than a move.
-pub(super) type Transition = (Option<Stage>, Next);
+pub(super) type Transition = (Option<VoterStage>, Next);
 
 impl Next {
     /// Starts a new cycle at once.
     pub(super) const AT_ONCE: Self = Self::Pause(Duration::ZERO);
 }
 
-impl Stage {
+impl VoterStage {
     /// The ballot of this node that is neither void nor stopped cleanly.
     pub(super) const fn ballot(&self) -> Option<Ballot> {
         match self {
-            Self::Off | Self::Entry(_) | Self::Follow(_) | Self::Ask(_) | Self::BackOff(_) => None,
+            Self::Off | Self::Entry(_) | Self::Follow(_) | Self::PreVote(_) | Self::BackOff(_) => None,
             Self::Candidate(Candidate { ballot, .. })
             | Self::Seal(ballot)
             | Self::Silence(Silence { ballot, .. })
@@ -153,7 +153,7 @@ impl Stage {
             Self::Lead(lead) => lead.decide(now, voter),
             Self::Stop(_) => (None, Next::ReadSuperAgain),
             _ => match self.ballot() {
-                Some(own) => self.stand(now, own, voter),
+                Some(own) => self.decide_with_ballot(now, own, voter),
                 None => self.follow(now, voter),
             },
         }
@@ -161,18 +161,18 @@ impl Stage {
 
     /// Decides for a ballot that does not lead yet. Every reason to give up is checked before the stage
     /// may advance. Once the claim was issued, the ballot must be stopped instead of voided (R3).
-    fn stand(&mut self, now: Instant, own: Ballot, voter: &mut Voter) -> Transition {
+    fn decide_with_ballot(&mut self, now: Instant, own: Ballot, voter: &mut Voter) -> Transition {
         let higher = succession::aborts_for(&voter.seen.log, own);
         // This node may have been fenced and still run. No successor will silence it again, so it
         // must end its ballot by itself.
         let fenced = voter.seen.log.fence_confirmed(own);
         // R12: a partial collect may have missed any ballot. With seats, a claim needs no seal.
-        let is_blind: bool = voter.seen.overflow.is_partial
+        let is_partial: bool = voter.seen.overflow.is_partial
             && self.ballot_in_log().is_some()
             && !(voter.seen.has_seats() && matches!(self, Self::Claim(_)));
         if self.is_claimed() {
             // Any higher ballot ends this one, even if the higher one is not sealed.
-            return match (fenced || is_blind, higher) {
+            return match (fenced || is_partial, higher) {
                 (true, _) => (Some(voter.stop_leading(now, own, None)), Next::AT_ONCE),
                 (false, Some(_)) => (Some(voter.stop_leading(now, own, higher)), Next::AT_ONCE),
                 (false, None) => (None, Next::ReadSuperAgain),
@@ -181,9 +181,9 @@ impl Stage {
         let why = match higher {
             _ if fenced => Some(GaveUp::Overtaken),
             Some(higher) => Some(GaveUp::Higher(higher)),
-            None if is_blind => Some(GaveUp::Overtaken),
-            None if voter.told.wanted => None,
-            None if voter.told.leaves => Some(GaveUp::Unmounting),
+            None if is_partial => Some(GaveUp::Overtaken),
+            None if voter.inputs.wanted => None,
+            None if voter.inputs.leaves => Some(GaveUp::Unmounting),
             None => Some(GaveUp::ServerReached),
         };
         if let Some(why) = why {
@@ -191,13 +191,13 @@ impl Stage {
         }
         match self {
             Self::Candidate(candidate) => (candidate.count_votes(now, voter), Next::Vote),
-            Self::Seal(_) if voter.told.holds_back => (None, Next::Vote),
+            Self::Seal(_) if voter.inputs.holds_back => (None, Next::Vote),
             Self::Seal(_) if voter.seen.seal.is_sealed() || safety::left_out(Rule::Seal) => {
                 (None, Next::ReadSuperAgain)
             }
-            Self::Silence(silence) => silence.go_on(now, voter),
+            Self::Silence(silence) => silence.advance(now, voter),
             Self::Claim(_) => (None, Next::ReadSuperAgain),
-            Self::Withdraw(withdraw) => (withdraw.go_on(now, voter), Next::Vote),
+            Self::Withdraw(withdraw) => (withdraw.advance(now, voter), Next::Vote),
             _ => (None, Next::Vote),
         }
     }
@@ -236,27 +236,32 @@ impl Stage {
         }
         // Nothing is left to void or to stop: a successor has silenced this ballot.
         if let Some(by) = voter.seen.server() {
-            voter.tell(Event::Superseded { ballot, by });
+            voter.emit(Event::Superseded { ballot, by });
         }
-        voter.tell(Event::StoppedServing { ballot, clean: false });
+        voter.emit(Event::StoppedServing { ballot, clean: false });
         *self = voter.stand_back(now);
     }
 
     /// Decides on a superblock read that follows a collect: after the seal (R6), before the claim (R8),
     /// or to complete a lease renewal.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
-    pub(super) fn look_again(&mut self, now: Instant, reading: &Reading, voter: &mut Voter) -> Transition {
+    pub(super) fn decide_on_superblock(
+        &mut self,
+        now: Instant,
+        reading: &Reading,
+        voter: &mut Voter,
+    ) -> Transition {
         match self {
             Self::Seal(ballot) if voter.seen.has_seats() => {
                 let (ballot, claim) = (*ballot, Claim::begin(*ballot));
                 *self = Self::Claim(claim);
-                voter.tell(Event::Sealed(ballot));
-                claim.go_on(now, reading, voter)
+                voter.emit(Event::Sealed(ballot));
+                claim.advance(now, reading, voter)
             }
             Self::Seal(ballot) => {
                 let silence = Silence::begin(now, *ballot, true, voter);
                 *self = Self::Silence(silence);
-                let (stage, next) = silence.go_on(now, voter);
+                let (stage, next) = silence.advance(now, voter);
                 // A fence is often faster than the next write, so wait for it. Its answer ends the
                 // pause.
                 let fences = stage.is_none() && voter.victims.iter().all(Victim::is_fence_due);
@@ -269,9 +274,9 @@ impl Stage {
                     },
                 )
             }
-            Self::Claim(claim) => claim.go_on(now, reading, voter),
-            Self::Lead(lead) => lead.look_ended(now, reading, voter),
-            Self::Stop(stop) => stop.go_on(now, reading, true, voter),
+            Self::Claim(claim) => claim.advance(now, reading, voter),
+            Self::Lead(lead) => lead.finish_check(now, reading, voter),
+            Self::Stop(stop) => stop.advance(now, reading, true, voter),
             _ => (None, Next::AT_ONCE),
         }
     }
@@ -279,15 +284,15 @@ impl Stage {
     /// Whether to ring the doorbell: in a pre-vote, or for a predecessor that may still stop.
     pub(super) fn wants_to_ring(&self, now: Instant, voter: &Voter) -> bool {
         match self {
-            Self::Ask(ask) => ask.wants_to_ring(now, voter),
-            Self::Silence(silence) => !voter.told.has_heartbeat && silence.wants_to_ring(now, voter),
+            Self::PreVote(ask) => ask.wants_to_ring(now, voter),
+            Self::Silence(silence) => !voter.inputs.has_heartbeat && silence.wants_to_ring(now, voter),
             _ => false,
         }
     }
 
     pub(super) fn has_rung(&mut self, now: Instant) {
         match self {
-            Self::Ask(ask) => ask.has_rung(now),
+            Self::PreVote(ask) => ask.has_rung(now),
             Self::Silence(silence) => silence.has_rung(now),
             _ => {}
         }

@@ -5,7 +5,7 @@
 //! voter count. `rules::prevote` makes the decision, and this file handles the timing.
 
 use super::candidate::Candidate;
-use super::{Next, Stage, Transition};
+use super::{Next, Transition, VoterStage};
 use crate::bounds::{
     ANSWER_INTERVAL_MIN, ANSWERING_STALLED_MIN, BACKOFF_MAX, BACKOFF_MIN, BELL_INTERVAL, DEAD_AFTER_MIN,
     MUCH_SLOWER, OUTVOTED_TIME, RING_PAUSE, RINGING_TIME, SEAT_DEAD_AFTER_MIN, SEAT_STALLED_MIN,
@@ -26,7 +26,7 @@ const CYCLES_PER_RING_MAX: u64 = 4;
 
 /// A pre-vote.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(in crate::election) struct Ask {
+pub(in crate::election) struct PreVote {
     /// When this pre-vote began, or `leader` last changed.
     pub(in crate::election) since: Instant,
     /// The leader that the superblock names.
@@ -55,13 +55,13 @@ pub(in crate::election) struct BackOff {
     leader: Ballot,
 }
 
-impl Ask {
+impl PreVote {
     pub(super) fn begin(now: Instant, backoff: Duration, voter: &mut Voter) -> Self {
         voter.published.round = voter.published.round.wrapping_add(1);
-        Self::about(now, voter.seen.live_server(), backoff, 0)
+        Self::new(now, voter.seen.live_server(), backoff, 0)
     }
 
-    const fn about(now: Instant, leader: Option<Ballot>, backoff: Duration, votes: u16) -> Self {
+    const fn new(now: Instant, leader: Option<Ballot>, backoff: Duration, votes: u16) -> Self {
         Self {
             since: now,
             leader,
@@ -101,10 +101,10 @@ impl Ask {
 
     /// Counts supporters and checks the leader. Then becomes a candidate, backs off, or keeps asking.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
-    pub(super) fn go_on(&mut self, now: Instant, voter: &mut Voter) -> Transition {
+    pub(super) fn advance(&mut self, now: Instant, voter: &mut Voter) -> Transition {
         let leader = voter.seen.live_server();
         if self.leader != leader {
-            *self = Self::about(now, leader, BACKOFF_MIN, self.votes);
+            *self = Self::new(now, leader, BACKOFF_MIN, self.votes);
         }
         // A leader answers only while the doorbell rings. A voter that could not ring for a while has
         // missed the answer, and must restart its timeout.
@@ -117,19 +117,19 @@ impl Ask {
             voter.seen.quorum_count(),
         );
         if votes != self.votes {
-            voter.tell(Event::Asking { votes, needed });
+            voter.emit(Event::Asking { votes, needed });
         }
         self.votes = votes;
-        let seen = self.look_at_leader(now, voter);
-        let likely = if voter.told.is_cut_off {
+        let seen = self.check_leader(now, voter);
+        let likely = if voter.inputs.is_cut_off {
             1
         } else {
-            voter.yielded.likely(votes)
+            voter.yielded.expected_voters(votes)
         };
         let verdict = judge(votes, likely, needed, seen);
         self.outvoted = (verdict == Verdict::Outvoted).then(|| self.outvoted.unwrap_or(now));
-        if verdict == Verdict::Stand && !self.lets_another_first(now, voter) {
-            if voter.told.is_evicted && leader.is_none() {
+        if verdict == Verdict::Stand && !self.defers_to_peer(now, voter) {
+            if voter.inputs.is_evicted && leader.is_none() {
                 // As leader it would only stop again.
                 voter.skips_candidacy = true;
                 return (None, Next::Pause(BELL_INTERVAL));
@@ -138,7 +138,7 @@ impl Ask {
                 // The candidate's own vote may be enough.
                 Some(candidate) => {
                     let stage = candidate.count_votes(now, voter);
-                    (stage.or(Some(Stage::Candidate(candidate))), Next::Vote)
+                    (stage.or(Some(VoterStage::Candidate(candidate))), Next::Vote)
                 }
                 None if voter.seen.blocks_to_purge().is_some() => (None, voter.vote_as_follower(now)),
                 None => (None, Next::Pause(Duration::from_secs(1))),
@@ -152,7 +152,7 @@ impl Ask {
                     backoff: self.backoff,
                     leader,
                 };
-                (Some(Stage::BackOff(back_off)), Next::Pause(BELL_INTERVAL))
+                (Some(VoterStage::BackOff(back_off)), Next::Pause(BELL_INTERVAL))
             }
             _ => (None, voter.vote_as_follower(now)),
         }
@@ -163,8 +163,8 @@ impl Ask {
     /// If all became candidates at once, each would vote for itself, and none would win. So the highest
     /// rid goes first, unless its disk is much slower or its host is cut off. The others wait for one
     /// election timeout.
-    fn lets_another_first(&mut self, now: Instant, voter: &Voter) -> bool {
-        if voter.only_votes.is_turn_of_others(now) && voter.is_in_company(now) {
+    fn defers_to_peer(&mut self, now: Instant, voter: &Voter) -> bool {
+        if voter.holdoff.is_turn_of_others(now) && voter.has_active_peer(now) {
             return true;
         }
         let (recently, own) = (voter.recently(now), voter.pace.cycle());
@@ -187,7 +187,7 @@ impl Ask {
 
     /// Checks the leader that the superblock names. It is dead if that is proven, or if it does not
     /// answer the doorbell in time.
-    fn look_at_leader(&mut self, now: Instant, voter: &mut Voter) -> LeaderSeen {
+    fn check_leader(&mut self, now: Instant, voter: &mut Voter) -> LeaderSeen {
         let Some(leader) = self.leader else {
             return LeaderSeen::None;
         };
@@ -201,23 +201,23 @@ impl Ask {
         {
             self.leader_wrote(now);
         }
-        let (answer, patience) = voter.patience(leader, self.since);
+        let (answer, timeout) = voter.answer_and_timeout(leader, self.since);
         self.is_answered |= answer.is_some()
             && voter.one_voter_fences()
             && voter.seen.wrote_since(leader.rid, voter.seen.collect_began);
-        let lately = self.since.max(now.back(patience));
+        let lately = self.since.max(now.back(timeout));
         if let (Some(answer), true) = (answer, voter.seen.wrote_since(leader.rid, lately)) {
             voter.dead = None;
             // The network may only be slow or briefly down, so a live leader gets `silence_max` to respond.
             let lost_lately = |lost: Lost| now.since(lost.heard) < voter.config.silence_max;
-            return if voter.told.lost.is_some_and(lost_lately) {
+            return if voter.inputs.lost.is_some_and(lost_lately) {
                 LeaderSeen::MayAnswer
             } else {
                 LeaderSeen::Answers(answer)
             };
         }
         match self.rang {
-            Some((first, _)) if now.since(first) > patience && !self.is_answered => {
+            Some((first, _)) if now.since(first) > timeout && !self.is_answered => {
                 // A leader that steps down still writes, but does not answer. It gets time to stop.
                 let writes = voter.seen.wrote_since(leader.rid, voter.recently(now));
                 voter.dead = Some((leader, now)).filter(|_| !writes);
@@ -231,8 +231,8 @@ impl Ask {
     /// such wait is running.
     pub(in crate::election) fn until_dead(&self, now: Instant, voter: &Voter) -> Duration {
         let over = self.leader.zip(self.rang).map(|(leader, (first, _))| {
-            let (_, patience) = voter.patience(leader, self.since);
-            first + patience + Duration(1)
+            let (_, timeout) = voter.answer_and_timeout(leader, self.since);
+            first + timeout + Duration(1)
         });
         match over.map_or(Duration::ZERO, |over| over.since(now)) {
             Duration::ZERO => Duration(u64::MAX),
@@ -249,10 +249,10 @@ impl Ask {
     }
 
     /// Whether this voter waits only for votes, which should come soon.
-    pub(in crate::election) fn is_in_haste(&self, now: Instant, voter: &Voter) -> bool {
+    pub(in crate::election) fn expects_votes(&self, now: Instant, voter: &Voter) -> bool {
         let died = self.leader.is_some_and(|leader| voter.has_died(leader));
-        let is_heir = self.leader.is_none() && voter.eagerness() == Eagerness::Invited;
-        let since = self.passed.or((died || is_heir).then_some(self.since));
+        let is_invited = self.leader.is_none() && voter.eagerness() == Eagerness::Invited;
+        let since = self.passed.or((died || is_invited).then_some(self.since));
         since.is_some_and(|since| since >= voter.recently(now))
     }
 
@@ -282,16 +282,16 @@ impl Ask {
 impl BackOff {
     /// Starts another pre-vote when the backoff ends, another voter starts one, or the leader reports
     /// that it is cut off.
-    pub(super) fn go_on(&self, now: Instant, voter: &mut Voter) -> Transition {
+    pub(super) fn advance(&self, now: Instant, voter: &mut Voter) -> Transition {
         if voter.seen.live_server() != Some(self.leader) {
-            let stage = voter.follow_anew(now);
+            let stage = voter.become_follower(now);
             return (Some(stage), voter.vote_as_follower(now));
         }
         let calls = |leader: &Peer| leader.unreachable() && leader.is_active(voter.seen.collect_began);
         let is_called = !voter.seems_unreachable() && voter.seen.peers.owner(self.leader).is_some_and(calls);
-        if self.until <= now || voter.seen.asker().is_some() || is_called {
+        if self.until <= now || voter.seen.pre_candidate().is_some() || is_called {
             let backoff = Duration(self.backoff.times(2).0.min(BACKOFF_MAX.0));
-            let stage = Stage::Ask(Ask::begin(now, backoff, voter));
+            let stage = VoterStage::PreVote(PreVote::begin(now, backoff, voter));
             return (Some(stage), voter.vote_as_follower(now));
         }
         let pause = self.until.since(now).min(BELL_INTERVAL);
@@ -302,12 +302,12 @@ impl BackOff {
 impl Voter {
     /// The newest answer of a leader, and how long it may leave the bell unanswered in a pre-vote
     /// that began at `since`.
-    fn patience(&self, leader: Ballot, since: Instant) -> (Option<Answer>, Duration) {
+    fn answer_and_timeout(&self, leader: Ballot, since: Instant) -> (Option<Answer>, Duration) {
         let peer = self.seen.peers.owner(leader);
         let answer = peer.and_then(Peer::answer);
         let wrote = peer.and_then(Peer::advanced);
         let announced = Detection::announced_in(peer.map_or(0, |peer| peer.write_nr.0));
-        let detection = self.detection.towards(announced);
+        let detection = self.detection.for_leader(announced);
         // Only an interval above the minimum indicates a slow disk.
         let interval = answer
             .map(|answer| answer.interval)
@@ -315,7 +315,7 @@ impl Voter {
         // If the leader has answered before, a stalled disk is more likely than its death.
         let stalls = wrote.is_some() && answer.is_some();
         // A standby that has just remounted finds the answer that its previous mount got.
-        let is_remount = self.told.lost.is_none() && answer.is_some_and(|answer| answer.voters == 1);
+        let is_remount = self.inputs.lost.is_none() && answer.is_some_and(|answer| answer.voters == 1);
         let is_answering =
             is_remount || stalls && peer.is_some_and(|peer| peer.is_active(since.back(RINGING_TIME)));
         let (usual, with_seats) = match stalls {

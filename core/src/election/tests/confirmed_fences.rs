@@ -10,7 +10,7 @@ fn dead_leader_and_candidate() -> (World, Ballot, usize) {
     world.hosts[first].alive = false;
     world.lose(first, true);
     world.fence = Some(FenceOutcome::Failed);
-    let sealed = |voter: &Voter| matches!(voter.election.stage, crate::election::stages::Stage::Seal(_));
+    let sealed = |voter: &Voter| matches!(voter.election.stage, crate::election::stages::VoterStage::Seal(_));
     world.expect(SECOND, |world| world.nodes.iter().any(sealed));
     let candidate = world.nodes.iter().position(sealed).unwrap();
     (world, ballot, candidate)

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::bounds::{LEFT_OUT_MAX, LOG_ENTRIES_MAX, TERM_MAX, VOTERS_MAX};
-use crate::election::cycle::Step;
-use crate::election::stages::Stage;
+use crate::election::cycle::CycleStep;
+use crate::election::stages::VoterStage;
 use crate::format::ids::{Term, WriteNr};
 use crate::format::{LogEntry, PackedEntry, QuorumHead, encode_quorum};
 use crate::platform::event::Fault;
@@ -161,7 +161,7 @@ fn a_vote_whose_write_did_not_end_as_a_write_is_outstanding_until_w_has_passed()
     for trouble in [Trouble::Confuses, Trouble::Fails(DiskError::TimedOut)] {
         let mut world = World::voters(1, 1);
         world.hosts[0].fault = trouble.on(|io| !io.is_read());
-        let held = |world: &World| matches!(world.nodes[0].election.step, Step::Hold(_));
+        let held = |world: &World| matches!(world.nodes[0].election.step, CycleStep::Hold(_));
         world.expect(SECOND, held);
         world.hosts[0].fault = None;
         let write_time_max = world.nodes[0].election.voter.config.write_time_max;
@@ -183,7 +183,7 @@ fn a_bell_that_cannot_be_rung_is_told_as_the_bells_fault_and_is_outstanding_like
     let bell = geometry().doorbell;
     world.hosts[asker].fault = FAILS.on(move |io| io.writes(bell));
     world.lose(leader, false);
-    let held = |world: &World| matches!(world.nodes[asker].election.step, Step::Hold(_));
+    let held = |world: &World| matches!(world.nodes[asker].election.step, CycleStep::Hold(_));
     world.expect(SECOND.times(3), held);
     assert_eq!(world.count(asker, |event| is_disk_fault(event, bell, true)), 1);
     // A voter that cannot ring must not conclude that the leader is dead.
@@ -306,7 +306,7 @@ fn a_merged_log_that_does_not_fit_is_reported_loses_no_entry_and_keeps_nobody_fr
 #[test]
 fn r12_a_candidate_gives_up_when_its_log_overflows_and_then_fences_every_leader() {
     let mut world = World::voters(2, 2);
-    let seals = |voter: &Voter| matches!(voter.election.stage, Stage::Seal(_));
+    let seals = |voter: &Voter| matches!(voter.election.stage, VoterStage::Seal(_));
     world.write_as(63, rid(40), |head| head.term = Term(9), &[]);
     world.expect(SECOND.times(5), |world| world.nodes.iter().any(seals));
     let first: Option<Ballot> = world.nodes.iter().find_map(|voter| voter.election.own());
@@ -348,17 +348,17 @@ fn r12_a_partial_collect_gives_no_right_to_act() {
     world.add(|voter| (voter.can_fence, voter.lease) = (false, Some(SECOND)));
     world.expect_leader(SECOND.times(5));
     let voter = &mut world.nodes[0].election.voter;
-    let before: Instant = voter.right_until;
+    let before: Instant = voter.lease_until;
     (voter.seen.collect_began, voter.seen.overflow.is_partial) = (before, true);
-    voter.extend_right(true);
-    assert_eq!(voter.right_until, before);
+    voter.renew_lease(true);
+    assert_eq!(voter.lease_until, before);
 }
 
 #[test]
 fn a_candidate_whose_log_does_not_fit_reads_what_is_fenced() {
     let mut world = World::voters(1, 1);
     world.write_as(63, rid(40), |head| head.term = Term(9), &[]);
-    let seals = |world: &World| matches!(world.nodes[0].election.stage, Stage::Seal(_));
+    let seals = |world: &World| matches!(world.nodes[0].election.stage, VoterStage::Seal(_));
     world.expect(SECOND.times(5), seals);
     let each = LOG_ENTRIES_MAX as u64;
     for block in 0..2 {
@@ -415,7 +415,7 @@ fn one_that_comes_late_to_a_crowd_waits_and_writes_nothing() {
     }
     assert!(crowded(&world));
     assert_eq!(world.hosts[0].writes, 0);
-    assert!(matches!(world.nodes[0].election.stage, Stage::Entry(_)));
+    assert!(matches!(world.nodes[0].election.stage, VoterStage::Entry(_)));
     // The other voters stop writing, but their blocks remain.
     world.expect(SECOND.times(5), |world| world.hosts[0].writes > 0);
 }

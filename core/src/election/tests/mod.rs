@@ -76,7 +76,7 @@ impl Node for Voter {
                     let read = core::mem::take(&mut self.collected);
                     let has_probed = read == 1
                         && self.last_read == Some(first)
-                        && matches!(election.stage, super::Stage::Seal(_));
+                        && matches!(election.stage, super::VoterStage::Seal(_));
                     assert!(
                         read >= 62 || has_probed,
                         "R2: a write after reading only {read} blocks"

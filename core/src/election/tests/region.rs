@@ -3,7 +3,7 @@
 use super::device::ballot;
 use super::*;
 use crate::bounds::{BELL_INTERVAL, COLLECT_AGE_MAX, RESEAL_INTERVAL};
-use crate::election::cycle::Step;
+use crate::election::cycle::CycleStep;
 use crate::election::voter::EVENTS_MAX;
 use crate::format::ids::{Term, WriteNr};
 use crate::format::{QuorumHead, VoteKind};
@@ -174,7 +174,7 @@ fn of_more_news_than_there_is_room_for_the_newest_are_kept() {
     for block in 0..EVENTS_MAX as u64 + 5 {
         election
             .voter
-            .tell(Event::Fault(Fault::DamagedBlock(BlockNo(block))));
+            .emit(Event::Fault(Fault::DamagedBlock(BlockNo(block))));
     }
     for block in 5..EVENTS_MAX as u64 + 5 {
         let kept = Event::Fault(Fault::DamagedBlock(BlockNo(block)));
@@ -191,12 +191,12 @@ fn a_voter_that_froze_between_its_collect_and_its_write_reads_again() {
     ] {
         let mut world = World::voters(2, 1);
         world.nodes[0].election.set_admitted(true);
-        let collects = |world: &World| world.nodes[0].election.step == Step::Collect;
+        let collects = |world: &World| world.nodes[0].election.step == CycleStep::Collect;
         world.expect(Duration::from_secs(1), collects);
         assert!(world.hosts[0].ios[0].reads(in_region(0)));
         world.complete(0, 0);
         let Voter { election, supers, .. } = &mut world.nodes[0];
-        assert!(matches!(election.step, Step::WriteDue(_)));
+        assert!(matches!(election.step, CycleStep::WriteDue(_)));
         let later = world.now + frozen;
         election.poll(later);
         let mut buffer = vec![0; BLOCK_BYTES];
@@ -220,15 +220,15 @@ fn r2_a_probe_that_finds_a_changed_or_invalid_block_leads_to_a_collect() {
     for is_valid in [true, false] {
         let mut world = World::voters(1, 1);
         let step = |world: &World| world.nodes[0].election.step;
-        world.expect(SECOND, |world| matches!(step(world), Step::Probe(..)));
-        let Step::Probe(_, index) = step(&world) else {
+        world.expect(SECOND, |world| matches!(step(world), CycleStep::Probe(..)));
+        let CycleStep::Probe(_, index) = step(&world) else {
             unreachable!()
         };
         let theirs = ballot(9, 40);
         world.write_as(index as u64, theirs.rid, |_| (), &[theirs]);
         world.disk.block(in_region(index as u64))[100] ^= u8::from(!is_valid);
-        world.expect(SECOND, |world| !matches!(step(world), Step::Probe(..)));
-        assert_eq!(step(&world), Step::Collect);
+        world.expect(SECOND, |world| !matches!(step(world), CycleStep::Probe(..)));
+        assert_eq!(step(&world), CycleStep::Collect);
     }
 }
 

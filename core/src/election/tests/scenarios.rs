@@ -1,8 +1,8 @@
 //! Elections and fail-overs from beginning to end.
 
 use super::*;
-use crate::bounds::{DEAD_AFTER_MIN, UNREACHABLE_FORGOTTEN};
-use crate::election::stages::Stage;
+use crate::bounds::{DEAD_AFTER_MIN, YIELD_MEMORY_TIME};
+use crate::election::stages::VoterStage;
 
 #[test]
 fn a_single_voter_elects_itself_and_then_only_looks_at_the_doorbell() {
@@ -248,7 +248,7 @@ fn hole_13_a_bad_server_address_yields_once_to_whom_it_keeps_out() {
     world.expect(SECOND.times(10), |world| world.leaders() == [other]);
     assert!(world.hosts[first].alive);
     world.nodes[other].facts.remote_seen = false;
-    world.pass(UNREACHABLE_FORGOTTEN - SECOND.times(5));
+    world.pass(YIELD_MEMORY_TIME - SECOND.times(5));
     assert_eq!(
         world.leaders(),
         [other],
@@ -263,7 +263,7 @@ fn a_voter_that_left_an_answering_leader_alone_goes_on_as_soon_as_that_one_leave
     let leader = world.establish_leader();
     world.lose(leader, false);
     let other = 1 - leader;
-    let rests = |world: &World| matches!(world.nodes[other].election.stage, Stage::BackOff(_));
+    let rests = |world: &World| matches!(world.nodes[other].election.stage, VoterStage::BackOff(_));
     // Wait until the voter's pauses are long.
     world.pass(SECOND.times(40));
     world.expect(SECOND.times(20), rests);
@@ -283,7 +283,7 @@ fn a_unreachable_voter_that_nobody_took_over_from_asks_again_after_a_minute() {
     let yielded = |world: &World| world.nodes[first].election.voter.yielded.was_alone();
     world.expect(SECOND.times(10), yielded);
     world.hosts[other].alive = false;
-    world.pass(UNREACHABLE_FORGOTTEN + SECOND.times(2));
+    world.pass(YIELD_MEMORY_TIME + SECOND.times(2));
     assert!(world.leaders().is_empty());
     assert!(!world.nodes[first].election.voter.yielded.was_alone());
 }
@@ -292,7 +292,7 @@ fn a_unreachable_voter_that_nobody_took_over_from_asks_again_after_a_minute() {
 fn a_clock_that_jumps_before_the_seal_does_not_put_the_fence_off() {
     let mut world = World::voters(2, 3);
     let elected = |world: &World, but: Option<usize>| {
-        let seals = |&n: &usize| matches!(world.nodes[n].election.stage, Stage::Seal(_));
+        let seals = |&n: &usize| matches!(world.nodes[n].election.stage, VoterStage::Seal(_));
         (0..3).filter(|&n| Some(n) != but).find(seals)
     };
     world.expect(SECOND.times(3), |world| elected(world, None).is_some());

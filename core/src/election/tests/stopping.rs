@@ -1,8 +1,8 @@
 //! How a leader or a candidate stops.
 
 use super::*;
-use crate::election::cycle::Step;
-use crate::election::stages::Stage;
+use crate::election::cycle::CycleStep;
+use crate::election::stages::VoterStage;
 
 fn fenced(world: &World) -> Mark {
     world.disk.supers()[0].unwrap().silent_up_to
@@ -23,9 +23,9 @@ fn leased() -> World {
 #[test]
 fn r9_the_clean_stop_waits_for_the_server_at_whatever_step_it_begins() {
     for step in [
-        Step::Collect,
-        Step::Super { after: false },
-        Step::Super { after: true },
+        CycleStep::Collect,
+        CycleStep::Super { after: false },
+        CycleStep::Super { after: true },
     ] {
         let mut world = World::voters(1, 0);
         world.add(|voter| voter.lease = Some(SECOND.times(3)));
@@ -159,7 +159,7 @@ fn a_look_that_shows_a_higher_ballot_gives_no_right_to_claim() {
     world.hosts[0].fault = FAILS.on(Io::is_write);
     let now = world.now;
     world.nodes[1].election.set_wanted(now, true, None);
-    let sealed = |world: &World| matches!(world.nodes[1].election.stage, Stage::Silence(_));
+    let sealed = |world: &World| matches!(world.nodes[1].election.stage, VoterStage::Silence(_));
     world.expect(SECOND.times(3), sealed);
     world.hosts[1].fault = FAILS.on(Io::is_write);
     world.pass(Duration::from_millis(6_500));
@@ -237,7 +237,7 @@ fn under_a_lease_a_leader_whose_successor_died_is_given_up_so_that_it_can_be_mou
     world.pass(SECOND.times(5));
     world.hosts[first].frozen = true;
     world.lose(first, false);
-    let sealed = |world: &World| matches!(world.nodes[other].election.stage, Stage::Silence(_));
+    let sealed = |world: &World| matches!(world.nodes[other].election.stage, VoterStage::Silence(_));
     world.expect(SECOND.times(20), sealed);
     world.pass(SECOND.times(3));
     world.hosts[other].alive = false;
@@ -261,7 +261,7 @@ fn half_sealed() -> (World, usize) {
     world.lose(first, false);
     let spreads = |world: &World| {
         let election = &world.nodes[other].election;
-        let seals = matches!(election.stage, Stage::Seal(_));
+        let seals = matches!(election.stage, VoterStage::Seal(_));
         seals
             && election.voter.seen.seal.target() == election.own()
             && election.voter.seen.seal.carriers().count() > 20
@@ -376,7 +376,7 @@ fn a_leader_whose_server_starts_slowly_is_neither_overtaken_nor_taken_for_one_th
     let first = world.expect_leader(SECOND.times(3));
     let fence_time = world.nodes[first].election.voter.settings.fence_time_max;
     let serves = |world: &World| {
-        let rests = |voter: &Voter| matches!(voter.election.stage, Stage::BackOff(_));
+        let rests = |voter: &Voter| matches!(voter.election.stage, VoterStage::BackOff(_));
         world.leaders() != [first] || world.nodes.iter().any(rests)
     };
     // The server makes several requests in a row, and each one may take W.
@@ -402,7 +402,7 @@ fn a_candidate_that_froze_while_another_led_and_stopped_soon_votes_again() {
             voter.lease = Some(SECOND.times(2));
         });
     }
-    let seals = |voter: &Voter| matches!(voter.election.stage, Stage::Seal(_));
+    let seals = |voter: &Voter| matches!(voter.election.stage, VoterStage::Seal(_));
     world.expect(SECOND.times(30), |world| world.nodes.iter().any(seals));
     let frozen = world.nodes.iter().position(seals).unwrap();
     world.hosts[frozen].frozen = true;
@@ -436,7 +436,7 @@ fn a_claim_that_failed_after_the_lease_is_not_void_before_w_has_passed() {
     world.pass(Duration::from_millis(1_990));
     world.latency = Duration::from_millis(10);
     world.nodes[other].election.set_wanted(world.now, true, None);
-    let seals = |world: &World| matches!(world.nodes[other].election.stage, Stage::Seal(_));
+    let seals = |world: &World| matches!(world.nodes[other].election.stage, VoterStage::Seal(_));
     world.expect(SECOND.times(5), seals);
     world.pass(Duration::from_millis(50));
     let failed = DiskOutcome::Failed(DiskError::Failed);

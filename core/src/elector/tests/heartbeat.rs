@@ -3,7 +3,7 @@
 use crate::bounds::BLOCK_BYTES;
 use crate::elector::heartbeat::{Heartbeat, Role};
 use crate::format::ids::Term;
-use crate::platform::config::Basics;
+use crate::platform::config::BaseConfig;
 use crate::testing::{Disk, SECOND, VOLUME, rid};
 use crate::{Ballot, Config, DiskError, DiskOutcome, DiskRequest, Duration, FenceParam, Instant, IoId};
 
@@ -32,7 +32,7 @@ fn is_taken_for_dead(
     let mut hosts = [(0, Role::Beats(leader)), (1, Role::Watches(leader))].map(|(n, role)| {
         let mut heartbeat = Heartbeat::new(Duration::from_millis(silence_ms));
         heartbeat.set_role(role);
-        let config = Basics::from(&Config::elector(rid(n), FenceParam::default()));
+        let config = BaseConfig::from(&Config::elector(rid(n), FenceParam::default()));
         (heartbeat, config, [0; BLOCK_BYTES], None)
     });
     (0..20_000).map(|ms| Instant(0) + MS.times(ms)).any(|now| {

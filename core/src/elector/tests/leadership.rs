@@ -210,7 +210,7 @@ fn a_leader_that_reads_of_its_own_fence_ends_without_a_clean_stop() {
     let own = world.disk.super_block().server.expect("it leads");
     let entry = LogEntry {
         fence_confirmed: true,
-        ..fencing(0).entry(&Basics::from(&Config::client(own.rid)), own)
+        ..fencing(0).entry(&BaseConfig::from(&Config::client(own.rid)), own)
     };
     let (head, at) = (QuorumHead::first_of(rid(9)), Disk::geometry(0).region);
     encode_quorum(&head, &[entry], at, VOLUME, portable, world.disk.block(at));

@@ -71,7 +71,8 @@ fn r12_a_full_log_and_a_named_server_that_it_lacks_are_all_fenced() {
     let mut world = World::electors(2, 2, |config| config.write_time_max = Duration::from_millis(250));
     let log: Vec<Ballot> = leftovers(ENTRIES + 1);
     (0..REGION_BLOCKS).for_each(|index| world.write_region(index, 1, &log[1..]));
-    let named: PackedEntry = (&fencing(0).entry(&Basics::from(&Config::client(log[0].rid)), log[0])).into();
+    let named: PackedEntry =
+        (&fencing(0).entry(&BaseConfig::from(&Config::client(log[0].rid)), log[0])).into();
     world.disk.change_super(|state| state.server = Some(log[0]));
     let state: SuperBlock = world.disk.super_block();
     for at in SUPER_COPIES {

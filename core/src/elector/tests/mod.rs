@@ -13,7 +13,7 @@ use crate::bounds::BLOCK_BYTES;
 use crate::format::ids::{Term, WriteNr};
 use crate::format::{LogEntry, QuorumHead, encode_quorum};
 use crate::platform::checksum::portable;
-use crate::platform::config::Basics;
+use crate::platform::config::BaseConfig;
 use crate::platform::event::Fault;
 use crate::testing::{Disk, Host, Node, SECOND, VOLUME, fencing, rid};
 use crate::{
@@ -129,7 +129,7 @@ impl World {
             write_nr: WriteNr(write_nr),
             ..QuorumHead::first_of(rid(200 + index))
         };
-        let basics = Basics::from(&Config::client(head.writer));
+        let basics = BaseConfig::from(&Config::client(head.writer));
         let entries: Vec<LogEntry> = log.iter().map(|&of| fencing(0).entry(&basics, of)).collect();
         let at = BlockNo(Disk::geometry(0).region.0 + index as u64);
         encode_quorum(&head, &entries, at, VOLUME, portable, self.disk.block(at));

@@ -1,7 +1,7 @@
 //! When a voter takes part in the election, and when it leaves that to others.
 
 use super::world::{World, connected, disconnected, elected, serving};
-use crate::bounds::{CONNECT_TIMEOUT, ONLY_VOTES_MIN};
+use crate::bounds::{CONNECT_TIMEOUT, HOLDOFF_MIN};
 use crate::client::{Link, Parting};
 use crate::format::ids::{Ballot, Rid, Term};
 use crate::platform::event::{Event, Fault};
@@ -176,7 +176,7 @@ fn a_leader_whose_death_is_proven_is_succeeded_sooner_than_one_that_is_silent() 
 fn after_it_resigned_a_voter_votes_and_stands_again_when_its_pause_is_over() {
     let mut world = World::with_voters(1, 1);
     world.nodes[0].resign(world.now);
-    let over = world.now + ONLY_VOTES_MIN;
+    let over = world.now + HOLDOFF_MIN;
     while world.now < over {
         assert_eq!(world.count(0, elected), 1);
         world.pass(Duration::from_millis(10));

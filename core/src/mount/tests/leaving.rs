@@ -2,7 +2,7 @@
 
 use super::world::{World, connected, serving, stopped};
 use crate::bounds::{DRAIN_TIME, RESIGNING_TIME};
-use crate::mount::Life;
+use crate::mount::Lifecycle;
 use crate::platform::event::{Event, Unmounted};
 use crate::platform::time::{Duration, Instant};
 use crate::testing::{FAILS, Port, SECOND, Trouble};
@@ -287,8 +287,10 @@ fn a_leader_that_cannot_stop_in_time_does_not_say_that_it_left_cleanly() {
     let time = SECOND.times(2);
     let mut world = impatient(time);
     world.nodes[0].unmount(world.now);
-    world.run_until(time, |world| world.nodes[0].life != Life::Mounted);
-    assert!(matches!(world.nodes[0].life, Life::WindingUp { how, .. } if how == Unmounted::Farewell));
+    world.run_until(time, |world| world.nodes[0].lifecycle != Lifecycle::Mounted);
+    assert!(
+        matches!(world.nodes[0].lifecycle, Lifecycle::ShuttingDown { how, .. } if how == Unmounted::Farewell)
+    );
     world.disk.hung = true;
     world.until(0, time + WRITE_TIME_MAX + SECOND, |event| {
         matches!(event, Event::Unmounted(_))
@@ -303,7 +305,8 @@ fn a_leader_that_cannot_stop_in_time_does_not_say_that_it_left_cleanly() {
 fn a_leader_that_is_forced_out_of_its_stop_was_forced() {
     let mut world = impatient(SECOND.times(20));
     world.nodes[0].unmount(world.now);
-    let stops = |world: &World| world.nodes[0].life != Life::Mounted && world.nodes[0].served.is_none();
+    let stops =
+        |world: &World| world.nodes[0].lifecycle != Lifecycle::Mounted && world.nodes[0].served.is_none();
     assert!(world.run_until(SECOND, stops));
     let led = world.disk.super_block().server;
     assert!(led.is_some_and(|led| !world.disk.super_block().silent_up_to.covers(led)));

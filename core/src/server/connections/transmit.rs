@@ -26,7 +26,7 @@ const fn frame(command: Command) -> Message<'static> {
     }
 }
 
-pub(in crate::server) const fn answer(
+pub(in crate::server) const fn response(
     command: Command,
     status: Status,
     id: RequestId,
@@ -51,9 +51,9 @@ impl<S: Service> Parts<'_, S> {
                 continue;
             }
             let more = sent.is_some() && self.slots[slot as usize].due != Due::default();
-            self.conns.had_its_turn(self.slots, slot, more);
+            self.conns.rotate(self.slots, slot, more);
             if let Some(length) = sent {
-                return Some((slots::name(slot, self.slots.len()), length));
+                return Some((slots::conn_id(slot, self.slots.len()), length));
             }
         }
         None
@@ -64,18 +64,18 @@ impl<S: Service> Parts<'_, S> {
     fn send_from(&mut self, now: Instant, slot: u32, buffer: &mut [u8]) -> Option<usize> {
         let conn = &mut self.slots[slot as usize];
         if core::mem::take(&mut conn.due.challenge) {
-            return conn.line.challenge(self.entropy, buffer);
+            return conn.crypto.challenge(self.entropy, buffer);
         }
         if core::mem::take(&mut conn.due.reply) {
-            conn.heard = now;
-            return self.send_reply(slot, buffer);
+            conn.last_seen = now;
+            return self.send_handshake_reply(slot, buffer);
         }
         if conn.due.welcome {
             // The client was waiting for its record to be committed, so restart its idle timeout.
-            conn.heard = now;
+            conn.last_seen = now;
         }
         let length = self.next_message(slot, buffer)?;
-        let encrypted = self.slots[slot as usize].line.encrypt(buffer, length);
+        let encrypted = self.slots[slot as usize].crypto.encrypt(buffer, length);
         if encrypted.is_none() {
             // The keys have reached their frame limit. The client reconnects, and gets new ones.
             self.close(now, slot);
@@ -83,12 +83,12 @@ impl<S: Service> Parts<'_, S> {
         encrypted
     }
 
-    fn send_reply(&mut self, slot: u32, buffer: &mut [u8]) -> Option<usize> {
-        let line = &mut self.slots[slot as usize].line;
+    fn send_handshake_reply(&mut self, slot: u32, buffer: &mut [u8]) -> Option<usize> {
+        let line = &mut self.slots[slot as usize].crypto;
         let (secret, identity) = (self.run.publisher.secret(), &self.run.publisher.identity);
-        let (length, strange) = line.reply(&secret, identity, Offer::OURS, self.entropy, buffer)?;
-        if let Some(offer) = strange {
-            self.tell_if_there_is_room(Event::Fault(Fault::PeerSpeaks(offer)));
+        let (length, incompatible) = line.reply(&secret, identity, Offer::OURS, self.entropy, buffer)?;
+        if let Some(offer) = incompatible {
+            self.try_emit(Event::Fault(Fault::PeerSpeaks(offer)));
         }
         Some(length)
     }
@@ -98,16 +98,16 @@ impl<S: Service> Parts<'_, S> {
         let due = &mut conn.due;
         if core::mem::take(&mut due.refusal) {
             let status = conn.refusal.unwrap_or(Status::Malformed);
-            return answer(Command::GREETING, status, RequestId(0), &[]).encode(buffer);
+            return response(Command::GREETING, status, RequestId(0), &[]).encode(buffer);
         }
         if core::mem::take(&mut due.welcome) {
             return self.send_welcome(slot, buffer);
         }
         if core::mem::take(&mut due.farewell) {
-            return answer(Command::FAREWELL, Status::Ok, conn.farewell, &[]).encode(buffer);
+            return response(Command::FAREWELL, Status::Ok, conn.farewell, &[]).encode(buffer);
         }
         if due.answers {
-            let sent = self.send_answer(slot, buffer);
+            let sent = self.send_response(slot, buffer);
             if sent.is_some() {
                 return sent;
             }
@@ -116,14 +116,14 @@ impl<S: Service> Parts<'_, S> {
         due.answers = false;
         #[cfg(feature = "store")]
         if core::mem::take(&mut due.no_backend) {
-            return answer(Command::STREAM, Status::UnknownCommand, RequestId(0), &[]).encode(buffer);
+            return response(Command::STREAM, Status::UnknownCommand, RequestId(0), &[]).encode(buffer);
         }
         if core::mem::take(&mut due.ping) {
             return frame(Command::PING).encode(buffer);
         }
         if core::mem::take(&mut due.pong) {
             let body = encode_pong(self.next_ping(slot));
-            return answer(Command::PING, Status::Ok, RequestId(0), &body).encode(buffer);
+            return response(Command::PING, Status::Ok, RequestId(0), &body).encode(buffer);
         }
         if core::mem::take(&mut due.resigning) {
             return frame(Command::RESIGNING).encode(buffer);
@@ -150,10 +150,10 @@ impl<S: Service> Parts<'_, S> {
         };
         let mut body = [0; Welcome::BYTES];
         welcome.encode(&mut body);
-        answer(Command::GREETING, Status::Ok, RequestId(0), &body).encode(buffer)
+        response(Command::GREETING, Status::Ok, RequestId(0), &body).encode(buffer)
     }
 
-    fn send_answer(&mut self, slot: u32, buffer: &mut [u8]) -> Option<usize> {
+    fn send_response(&mut self, slot: u32, buffer: &mut [u8]) -> Option<usize> {
         let client = match self.slots[slot as usize].client {
             NONE => return None,
             client => &mut self.clients[client as usize],
@@ -161,7 +161,7 @@ impl<S: Service> Parts<'_, S> {
         let (rid, mounted) = (client.record?.rid, client.is_mounted());
         match client.window.next_due(self.state == State::Serving)? {
             session::Due::Answer(id, command, status, body) => {
-                let length = answer(command, status, id, body).encode(buffer);
+                let length = response(command, status, id, body).encode(buffer);
                 client.window.sent(id);
                 length
             }
@@ -181,8 +181,8 @@ impl<S: Service> Parts<'_, S> {
                     // nothing.
                     (Status::Evicted, 0)
                 };
-                client.window.answered(id, status, &out[..length]);
-                answer(command, status, id, &out[..length]).encode(buffer)
+                client.window.cache_response(id, status, &out[..length]);
+                response(command, status, id, &out[..length]).encode(buffer)
             }
         }
     }

@@ -4,7 +4,7 @@
 //! server sends a *welcome* once the client's record is durable. Pings and requests follow, and finally a
 //! *farewell*, the request to leave.
 
-use super::greeting::{self, Verdict};
+use super::greeting::{self, Admission};
 use super::index;
 use crate::bounds::VOTERS_MAX;
 use crate::format::ids::{Fingerprint, Rid};
@@ -15,43 +15,43 @@ use crate::platform::net::ConnId;
 use crate::platform::time::Instant;
 use crate::server::Parts;
 use crate::server::connections::slots;
-use crate::server::memory::{NONE, Role, Standing};
+use crate::server::memory::{MemberState, NONE, Role};
 use crate::server::service::Service;
 use crate::session::handshake::{Arrived, Broken};
 use crate::session::{Arrival, Violation, Window};
 
 impl<S: Service> Parts<'_, S> {
     /// Handles the first message in `bytes`. Returns its length, or 0 if it is incomplete.
-    pub(crate) fn take_first(
+    pub(crate) fn receive_one(
         &mut self,
         now: Instant,
         slot: u32,
         bytes: &mut [u8],
     ) -> Result<usize, Violation> {
-        let line = &mut self.slots[slot as usize].line;
+        let line = &mut self.slots[slot as usize].crypto;
         let (arrived, length) = line
             .take(&self.run.publisher.secret(), bytes)
             .map_err(|Broken| Violation)?;
         match arrived {
             Arrived::Nothing => {}
-            Arrived::Hello => self.take_in(now, slot),
+            Arrived::Hello => self.mark_authenticated(now, slot),
             Arrived::Frame(frame) => {
                 let message = Message::decode(frame);
-                self.take(now, slot, message.as_ref().map_err(|_| Violation)?)?;
+                self.handle_message(now, slot, message.as_ref().map_err(|_| Violation)?)?;
             }
         }
         Ok(length)
     }
 
     /// Marks a connection as authenticated, so that a connection flood no longer displaces it.
-    fn take_in(&mut self, now: Instant, slot: u32) {
+    fn mark_authenticated(&mut self, now: Instant, slot: u32) {
         let conn = &mut self.slots[slot as usize];
-        conn.heard = now;
-        self.conns.introduced(self.slots, slot);
+        conn.last_seen = now;
+        self.conns.remove_unauthenticated(self.slots, slot);
         self.conns.mark(self.slots, slot, |due| due.reply = true);
     }
 
-    fn take(&mut self, now: Instant, slot: u32, message: &Message<'_>) -> Result<(), Violation> {
+    fn handle_message(&mut self, now: Instant, slot: u32, message: &Message<'_>) -> Result<(), Violation> {
         match self.slots[slot as usize].role {
             // A refused client must disconnect: it may not try one rid after another.
             Role::Authenticated
@@ -59,15 +59,15 @@ impl<S: Service> Parts<'_, S> {
                     && !message.answer
                     && self.slots[slot as usize].refusal.is_none() =>
             {
-                self.greet(now, slot, message.body)
+                self.handle_greeting(now, slot, message.body)
             }
-            Role::Client => self.take_from_client(now, slot, message),
-            Role::Departing => self.take_from_departing(slot, message),
+            Role::Client => self.handle_client_message(now, slot, message),
+            Role::Departing => self.handle_departing_message(slot, message),
             Role::Unauthenticated | Role::Authenticated | Role::Free | Role::Closing => Err(Violation),
         }
     }
 
-    fn greet(&mut self, now: Instant, slot: u32, body: &[u8]) -> Result<(), Violation> {
+    fn handle_greeting(&mut self, now: Instant, slot: u32, body: &[u8]) -> Result<(), Violation> {
         let Ok(greeting) = &Greeting::decode(body) else {
             return Err(Violation);
         };
@@ -85,55 +85,55 @@ impl<S: Service> Parts<'_, S> {
             return Ok(());
         }
         let client = self.find(greeting.rid);
-        let Some(&fingerprint) = self.slots[slot as usize].line.peer() else {
+        let Some(&fingerprint) = self.slots[slot as usize].crypto.peer() else {
             return Err(Violation);
         };
-        if !self.is_its_own(slot, greeting.rid, client, fingerprint) {
-            self.tell_if_there_is_room(Event::Fault(Fault::Impostor(greeting.rid)));
+        if !self.owns_rid(slot, greeting.rid, client, fingerprint) {
+            self.try_emit(Event::Fault(Fault::Impostor(greeting.rid)));
             self.refuse(slot, Status::Taken);
             return Ok(());
         }
         // A refused client counts too: it proves that this server is reachable, and another server would
         // have no more capacity.
-        self.run.remote_seen |= slots::name(slot, self.slots.len()) != ConnId::LOCAL;
-        let standing = client.map_or(Standing::Free, |client| self.clients[client as usize].standing);
-        let forgiven = self.forgives(now);
-        let met = greeting
+        self.run.remote_seen |= slots::conn_id(slot, self.slots.len()) != ConnId::LOCAL;
+        let member_state = client.map_or(MemberState::Free, |client| self.clients[client as usize].state);
+        let readmits = self.readmits_unknown(now);
+        let last_server = greeting
             .server
-            .filter(|&server| !forgiven || standing != Standing::Free || server == self.run.ballot);
-        let verdict = greeting::decide(standing, met, self.run.ballot, greeting.farewell);
+            .filter(|&server| !readmits || member_state != MemberState::Free || server == self.run.ballot);
+        let verdict = greeting::decide(member_state, last_server, self.run.ballot, greeting.farewell);
         match (verdict, client) {
-            (Verdict::Admit, _) if self.leaves_nobody_behind(slot) => self.refuse(slot, Status::Stopping),
-            (Verdict::Admit, _) => self.admit(now, slot, greeting, fingerprint),
-            (Verdict::Resume, Some(client)) => self.welcome_back(now, slot, client),
-            (Verdict::Renew, Some(client)) => {
+            (Admission::Admit, _) if self.would_strand(slot) => self.refuse(slot, Status::Stopping),
+            (Admission::Admit, _) => self.admit(now, slot, greeting, fingerprint),
+            (Admission::Resume, Some(client)) => self.welcome_back(now, slot, client),
+            (Admission::Renew, Some(client)) => {
                 self.clients[client as usize].window = Window::default();
                 self.clients[client as usize].farewell = RequestId(0);
                 self.welcome_back(now, slot, client);
             }
-            (Verdict::Evicted, _) => self.refuse(slot, Status::Evicted),
-            (Verdict::Forgotten, _) => {
+            (Admission::Evicted, _) => self.refuse(slot, Status::Evicted),
+            (Admission::Forgotten, _) => {
                 // The connection may stay as long as any authenticated one.
                 self.slots[slot as usize].role = Role::Departing;
                 self.conns.mark(self.slots, slot, |due| due.welcome = true);
             }
-            (Verdict::Later | Verdict::Resume | Verdict::Renew, _) => return Err(Violation),
+            (Admission::Later | Admission::Resume | Admission::Renew, _) => return Err(Violation),
         }
         Ok(())
     }
 
     /// During recovery, a client whose record may have been lost is admitted as new, and not treated as
     /// evicted.
-    pub(crate) fn forgives(&self, now: Instant) -> bool {
+    pub(crate) fn readmits_unknown(&self, now: Instant) -> bool {
         self.run.recovery.records_lost && now < self.recovery_end()
     }
 
     /// Whether all clients are leaving through the unmount barrier, so that a new remote client would be
     /// left without a server. The leader's own client is always admitted.
-    fn leaves_nobody_behind(&self, slot: u32) -> bool {
-        let local = slots::name(slot, self.slots.len()) == ConnId::LOCAL;
+    fn would_strand(&self, slot: u32) -> bool {
+        let local = slots::conn_id(slot, self.slots.len()) == ConnId::LOCAL;
         let nobody_stays = || {
-            let census = self.census();
+            let census = self.member_counts();
             census.mounted == census.leaving
         };
         self.run.releases_all() && !local && nobody_stays()
@@ -142,9 +142,9 @@ impl<S: Service> Parts<'_, S> {
     /// Whether the peer with this fingerprint may use `rid`. A recorded rid belongs to the node that
     /// created the record, and an unknown one to the first peer that presents it. The leader's own client
     /// uses only the local connection.
-    fn is_its_own(&self, slot: u32, rid: Rid, client: Option<u32>, fingerprint: Fingerprint) -> bool {
+    fn owns_rid(&self, slot: u32, rid: Rid, client: Option<u32>, fingerprint: Fingerprint) -> bool {
         let record = client.and_then(|client| self.clients[client as usize].record.as_ref());
-        let local = slots::name(slot, self.slots.len()) == ConnId::LOCAL;
+        let local = slots::conn_id(slot, self.slots.len()) == ConnId::LOCAL;
         record.map_or(local || rid != self.config.rid, |record| {
             record.fingerprint == fingerprint
         })
@@ -165,7 +165,7 @@ impl<S: Service> Parts<'_, S> {
             } else {
                 &None
             };
-            self.replace_earlier_start(now, greeting.host, &greeting.boot, addr);
+            self.replace_evicted_voter(now, greeting.host, &greeting.boot, addr);
         }
         let Some(client) = self.free_slot() else {
             self.replace_earlier_boots(now);
@@ -176,8 +176,8 @@ impl<S: Service> Parts<'_, S> {
             return;
         };
         self.run.refused.forget(greeting.rid);
-        let own = slots::name(slot, self.slots.len()) == ConnId::LOCAL;
-        let voter = greeting.voter && self.take_place(client as u32, own);
+        let own = slots::conn_id(slot, self.slots.len()) == ConnId::LOCAL;
+        let voter = greeting.voter && self.take_voter_slot(client as u32, own);
         let record = ClientRecord {
             rid: greeting.rid,
             barrier: self.run.publisher.barrier,
@@ -188,16 +188,16 @@ impl<S: Service> Parts<'_, S> {
             addr: greeting.addr,
             fingerprint,
         };
-        self.clients[client].fill(Some(record), Standing::Arriving);
+        self.clients[client].fill(Some(record), MemberState::Arriving);
         index::insert(self.clients, client as u32);
-        self.run.mark(client as u32, self.clients);
-        self.meet(now, slot, client as u32);
+        self.run.mark_dirty(client as u32, self.clients);
+        self.attach(now, slot, client as u32);
     }
 
     /// The first free slot. The search resumes where the last one ended.
     fn free_slot(&mut self) -> Option<usize> {
         let from = self.run.free_from;
-        let free = |slot: &usize| self.clients[*slot].standing == Standing::Free;
+        let free = |slot: &usize| self.clients[*slot].state == MemberState::Free;
         let found = (from..self.clients.len()).find(free);
         self.run.free_from = found.unwrap_or(self.clients.len());
         found
@@ -205,25 +205,25 @@ impl<S: Service> Parts<'_, S> {
 
     /// Allocates one of the [`VOTERS_MAX`] voter slots. The leader's own client is exempt from that
     /// limit, because it already takes part in the election.
-    pub(crate) fn take_place(&mut self, client: u32, own: bool) -> bool {
-        let free = own || self.run.places.len() < VOTERS_MAX;
-        free && self.run.places.push(client).is_ok()
+    pub(crate) fn take_voter_slot(&mut self, client: u32, own: bool) -> bool {
+        let free = own || self.run.voter_slots.len() < VOTERS_MAX;
+        free && self.run.voter_slots.push(client).is_ok()
     }
 
     /// Reconnects a client whose record exists, or is being written.
     fn welcome_back(&mut self, now: Instant, slot: u32, client: u32) {
-        self.meet(now, slot, client);
+        self.attach(now, slot, client);
         // A record that is still being written counts, because a leaving client must delete it.
         self.slots[slot as usize].known = true;
         let client = &mut self.clients[client as usize];
         self.run.recovery.stop_expecting(client);
-        if client.standing != Standing::Arriving {
+        if client.state != MemberState::Arriving {
             self.welcome(slot, true);
         }
     }
 
     /// Attaches a connection to a client, and closes the client's previous connection.
-    fn meet(&mut self, now: Instant, slot: u32, client: u32) {
+    fn attach(&mut self, now: Instant, slot: u32, client: u32) {
         #[cfg(feature = "store")]
         self.end_stream(client);
         let older = core::mem::replace(&mut self.clients[client as usize].conn, slot);
@@ -232,7 +232,7 @@ impl<S: Service> Parts<'_, S> {
             self.conns.close(self.slots, older);
         }
         let conn = &mut self.slots[slot as usize];
-        (conn.role, conn.client, conn.heard) = (Role::Client, client, now);
+        (conn.role, conn.client, conn.last_seen) = (Role::Client, client, now);
         conn.readiness = Readiness::Unfit;
         self.run.farewells.changed = true;
     }
@@ -242,15 +242,20 @@ impl<S: Service> Parts<'_, S> {
         self.conns.mark(self.slots, slot, |due| due.welcome = true);
     }
 
-    fn take_from_client(&mut self, now: Instant, slot: u32, message: &Message<'_>) -> Result<(), Violation> {
+    fn handle_client_message(
+        &mut self,
+        now: Instant,
+        slot: u32,
+        message: &Message<'_>,
+    ) -> Result<(), Violation> {
         let conn = &mut self.slots[slot as usize];
-        conn.heard = now;
+        conn.last_seen = now;
         let index = conn.client;
         let client = &mut self.clients[index as usize];
         match message.command {
             Command::GREETING if !message.answer => return self.greet_again(slot, index, message.body),
             #[cfg(feature = "store")]
-            Command::STREAM if !message.answer => return self.take_stream(slot, index, message.body),
+            Command::STREAM if !message.answer => return self.handle_stream_frame(slot, index, message.body),
             Command::PING => {
                 client.window.release(message.released);
                 if message.answer {
@@ -265,7 +270,7 @@ impl<S: Service> Parts<'_, S> {
             _ => {}
         }
         // A client sends no request before its welcome, and responds only to pings.
-        let welcomed = client.standing != Standing::Arriving;
+        let welcomed = client.state != MemberState::Arriving;
         if message.answer || message.id == RequestId(0) || !welcomed {
             return Err(Violation);
         }
@@ -275,8 +280,8 @@ impl<S: Service> Parts<'_, S> {
                 let is_first = core::mem::replace(&mut client.farewell, message.id) == RequestId(0);
                 (self.run.farewells.changed, self.run.farewells.waiting) = (true, true);
                 // `probe_voters` visits every client, so skip it for repeated and simultaneous farewells.
-                if is_first && client.is_elector() && self.run.farewells.asked != now {
-                    self.ask_who_stays(now);
+                if is_first && client.is_elector() && self.run.farewells.probed_at != now {
+                    self.probe_voters(now);
                 }
             }
             return Ok(());
@@ -300,14 +305,14 @@ impl<S: Service> Parts<'_, S> {
         if client.record.is_none_or(|record| record.rid != greeting.rid) {
             return Err(Violation);
         }
-        if client.standing != Standing::Arriving {
+        if client.state != MemberState::Arriving {
             self.welcome(slot, true);
         }
         Ok(())
     }
 
     /// Handles a client without a record. It may only ping and say farewell.
-    fn take_from_departing(&mut self, slot: u32, message: &Message<'_>) -> Result<(), Violation> {
+    fn handle_departing_message(&mut self, slot: u32, message: &Message<'_>) -> Result<(), Violation> {
         match message.command {
             Command::FAREWELL if !message.answer && message.id != RequestId(0) => {
                 self.slots[slot as usize].farewell = message.id;

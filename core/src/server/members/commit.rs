@@ -49,13 +49,13 @@ struct Issued {
 
 /// What a disk completion means for the group.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Committing {
+pub(crate) enum CommitProgress {
     /// There is more to write.
     More,
     /// Every change of the group is durable.
     Done,
     /// The write to one copy failed. Nothing is lost.
-    Refused(DiskFault),
+    OneCopyFailed(DiskFault),
     /// A change may be missing from both copies.
     Failed(DiskFault),
 }
@@ -118,7 +118,7 @@ impl Committer {
     pub(crate) fn mark(&mut self, slot: u32, clients: &mut [ClientSlot]) {
         clients[slot as usize].in_next_group = true;
         self.layout
-            .head(clients, Layout::block_of(slot))
+            .first_slot(clients, Layout::block_of(slot))
             .block
             .in_next_group = true;
         self.waiting = true;
@@ -126,9 +126,9 @@ impl Committer {
 
     /// Writes every block again. A late write of a fenced predecessor may have changed any block,
     /// even an empty one.
-    pub(crate) fn renew(&mut self, clients: &mut [ClientSlot]) {
+    pub(crate) fn rewrite_all(&mut self, clients: &mut [ClientSlot]) {
         for block in 0..self.layout.blocks() {
-            self.layout.head(clients, block).block.in_next_group = true;
+            self.layout.first_slot(clients, block).block.in_next_group = true;
         }
         self.waiting = true;
     }
@@ -207,9 +207,9 @@ impl Committer {
         clients: &mut [ClientSlot],
     ) -> Option<(u32, u32, usize)> {
         let mut copy_of = |block: u32| {
-            let marks = self.layout.head(clients, block).block;
+            let marks = self.layout.first_slot(clients, block).block;
             let copy = usize::from(marks.second_first) ^ usize::from(pass == 1);
-            (marks.in_this_group && !matches!(marks.refused, Some(OtherCopy::Spared))).then_some(copy)
+            (marks.in_this_group && !matches!(marks.refused, Some(OtherCopy::Skipped))).then_some(copy)
         };
         let blocks = self.layout.blocks();
         let (first, copy) = (next..blocks).find_map(|block| Some((block, copy_of(block)?)))?;
@@ -254,10 +254,10 @@ impl Committer {
         id: IoId,
         outcome: DiskOutcome<'_>,
         clients: &mut [ClientSlot],
-    ) -> Option<Committing> {
+    ) -> Option<CommitProgress> {
         let issued = self.issued.take_if(|issued| issued.id == id)?;
         if let Some(error) = outcome.write_error() {
-            return Some(self.refused(&issued, error, clients));
+            return Some(self.handle_write_error(&issued, error, clients));
         }
         self.step = match self.step {
             Step::Writing { pass, .. } => Step::Writing {
@@ -270,10 +270,10 @@ impl Committer {
             }
             Step::Flushing { .. } | Step::Idle => {
                 self.end(clients);
-                return Some(Committing::Done);
+                return Some(CommitProgress::Done);
             }
         };
-        Some(Committing::More)
+        Some(CommitProgress::More)
     }
 
     /// Handles a failed write. The block relies on its other copy until the server retries. The write may
@@ -281,14 +281,19 @@ impl Committer {
     ///
     /// While a fenced predecessor's write may also land, one copy is not enough, so the block's changes
     /// wait for a later group. A failed flush fails the group, because it may affect any block.
-    fn refused(&mut self, issued: &Issued, error: DiskError, clients: &mut [ClientSlot]) -> Committing {
+    fn handle_write_error(
+        &mut self,
+        issued: &Issued,
+        error: DiskError,
+        clients: &mut [ClientSlot],
+    ) -> CommitProgress {
         let fault = DiskFault {
             first: issued.at,
             write: true,
             error,
         };
         let Step::Writing { pass, .. } = self.step else {
-            return Committing::Failed(fault);
+            return CommitProgress::Failed(fault);
         };
         let next = issued.blocks.end;
         if issued.blocks.len() > 1 {
@@ -311,24 +316,24 @@ impl Committer {
             let other_too = marks.refused.is_some() || marks.late[1 - copy];
             marks.late[copy] = true;
             // Without a change, do not risk a torn write on the only good copy.
-            let spares = !changes && issued.blocks.len() == 1;
-            marks.refused = Some(if spares {
-                OtherCopy::Spared
+            let skips_other = !changes && issued.blocks.len() == 1;
+            marks.refused = Some(if skips_other {
+                OtherCopy::Skipped
             } else {
                 OtherCopy::Written
             });
             if other_too && changes && !self.predecessor_writes {
-                return Committing::Failed(fault);
+                return CommitProgress::Failed(fault);
             }
         }
         self.step = Step::Writing { pass, next };
-        Committing::Refused(fault)
+        CommitProgress::OneCopyFailed(fault)
     }
 
     /// Call this once every failed write has either landed or never will.
     pub(crate) fn settle(&self, clients: &mut [ClientSlot]) {
         for block in 0..self.layout.blocks() {
-            self.layout.head(clients, block).block.late = [false; 2];
+            self.layout.first_slot(clients, block).block.late = [false; 2];
         }
     }
 
@@ -336,7 +341,7 @@ impl Committer {
     fn end(&mut self, clients: &mut [ClientSlot]) {
         self.step = Step::Idle;
         for block in 0..self.layout.blocks() {
-            let marks = &mut self.layout.head(clients, block).block;
+            let marks = &mut self.layout.first_slot(clients, block).block;
             marks.in_doubt &= marks.in_next_group;
             (marks.in_this_group, marks.refused) = (false, None);
         }

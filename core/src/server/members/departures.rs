@@ -4,7 +4,7 @@
 //! durably deleted, and delays a voter's while the others need its vote. The last voters leave together,
 //! when the server raises the *unmount barrier* in the superblock, which invalidates all records.
 
-use super::farewell::{Census, Decision, Who, decide};
+use super::farewell::{ClientKind, Decision, MemberCounts, decide};
 use super::index;
 use crate::bounds::DRAIN_TIME;
 use crate::format::wire::RequestId;
@@ -13,7 +13,7 @@ use crate::platform::net::ConnId;
 use crate::platform::time::Instant;
 use crate::server::Parts;
 use crate::server::connections::slots;
-use crate::server::memory::{ClientSlot, NONE, Role, Standing};
+use crate::server::memory::{ClientSlot, MemberState, NONE, Role};
 use crate::server::publisher::Update;
 use crate::server::service::Service;
 use crate::server::timers::Timer;
@@ -26,7 +26,7 @@ pub(crate) struct Farewells {
     /// Something that the decisions depend on has changed.
     pub(crate) changed: bool,
     /// When the voters were last pinged because one of them wants to leave.
-    pub(crate) asked: Instant,
+    pub(crate) probed_at: Instant,
 }
 
 impl Farewells {
@@ -34,7 +34,7 @@ impl Farewells {
         Self {
             waiting: false,
             changed: false,
-            asked: now,
+            probed_at: now,
         }
     }
 
@@ -50,12 +50,12 @@ impl Farewells {
 impl<S: Service> Parts<'_, S> {
     /// Closes a connection, and marks its client as disconnected.
     pub(crate) fn close(&mut self, now: Instant, slot: u32) {
-        self.part_from_client(now, slot);
+        self.detach_client(now, slot);
         self.conns.close(self.slots, slot);
     }
 
     /// Marks the client of a closing connection as disconnected.
-    pub(crate) fn part_from_client(&mut self, now: Instant, slot: u32) {
+    pub(crate) fn detach_client(&mut self, now: Instant, slot: u32) {
         let conn = &mut self.slots[slot as usize];
         if conn.role != Role::Client {
             return;
@@ -67,13 +67,13 @@ impl<S: Service> Parts<'_, S> {
             return;
         };
         client.conn = NONE;
-        client.away_since = now;
+        client.disconnected_at = now;
     }
 
     /// Pings all voters because one leaves. An open connection proves nothing: its host may have
     /// lost power.
-    pub(crate) fn ask_who_stays(&mut self, now: Instant) {
-        self.run.farewells.asked = now;
+    pub(crate) fn probe_voters(&mut self, now: Instant) {
+        self.run.farewells.probed_at = now;
         for client in &*self.clients {
             if client.conn != NONE && client.is_elector() {
                 self.conns.mark(self.slots, client.conn, |due| due.ping = true);
@@ -82,62 +82,62 @@ impl<S: Service> Parts<'_, S> {
     }
 
     /// Whether this connection has been active at `since` or later. The local connection always counts.
-    pub(crate) fn is_heard(&self, conn: u32, since: Instant) -> bool {
-        let local = || slots::name(conn, self.slots.len()) == ConnId::LOCAL;
-        conn != NONE && (self.slots[conn as usize].heard >= since || local())
+    pub(crate) fn is_active_since(&self, conn: u32, since: Instant) -> bool {
+        let local = || slots::conn_id(conn, self.slots.len()) == ConnId::LOCAL;
+        conn != NONE && (self.slots[conn as usize].last_seen >= since || local())
     }
 
     /// The mounted voters.
     pub(crate) fn voters(&self) -> impl Iterator<Item = &ClientSlot> {
-        let places = self.run.places.iter();
+        let places = self.run.voter_slots.iter();
         places
             .map(|&place| &self.clients[place as usize])
             .filter(|client| client.is_mounted())
     }
 
     /// Counts who is mounted and who wants to leave.
-    pub(crate) fn census(&self) -> Census {
-        let mut census = Census {
+    pub(crate) fn member_counts(&self) -> MemberCounts {
+        let mut census = MemberCounts {
             quorum_count: self.run.publisher.quorum_count,
-            ..Census::default()
+            ..MemberCounts::default()
         };
         for client in self.clients.iter().filter(|client| client.is_mounted()) {
             let leaving = client.farewell != RequestId(0);
             census.mounted += 1;
             census.leaving += u32::from(leaving);
             // Only voters that have been active since the last probe count towards a quorum.
-            let there = self.is_heard(client.conn, self.run.farewells.asked);
+            let there = self.is_active_since(client.conn, self.run.farewells.probed_at);
             // A voter that was not welcomed yet does not know of its record, and may just leave.
-            let votes = there && client.is_elector() && client.standing == Standing::Mounted;
-            census.voters_there += u32::from(votes);
+            let votes = there && client.is_elector() && client.state == MemberState::Mounted;
+            census.voters_connected += u32::from(votes);
             census.voters_staying += u32::from(votes && !leaving);
         }
         census
     }
 
     /// Starts to release the clients that may leave, if anything relevant has changed.
-    pub(crate) fn judge_farewells(&mut self) {
+    pub(crate) fn process_farewells(&mut self) {
         if !self.run.farewells.begin() {
             return;
         }
-        let census = self.census();
+        let census = self.member_counts();
         let mut barrier = false;
         // Release the leader's own client first, because nothing runs on its host any more.
         let own = self.find(self.config.rid);
         let mut one = None;
         for slot in 0..self.clients.len() {
             let client = &self.clients[slot];
-            let who = match client.standing {
-                Standing::EvictedVoter => Who::Evicted,
-                Standing::Mounted if client.is_elector() => Who::Voter,
-                Standing::Mounted => Who::Plain,
-                Standing::Free | Standing::Arriving | Standing::Leaving => continue,
+            let who = match client.state {
+                MemberState::EvictedVoter => ClientKind::Evicted,
+                MemberState::Mounted if client.is_elector() => ClientKind::Voter,
+                MemberState::Mounted => ClientKind::Plain,
+                MemberState::Free | MemberState::Arriving | MemberState::Leaving => continue,
             };
             if client.farewell == RequestId(0) {
                 continue;
             }
             match decide(&census, who) {
-                Decision::Now => self.let_go(slot as u32),
+                Decision::Now => self.begin_removal(slot as u32),
                 Decision::One => {
                     self.run.farewells.waiting = true;
                     one = one.filter(|_| own != Some(slot as u32)).or(Some(slot as u32));
@@ -147,7 +147,7 @@ impl<S: Service> Parts<'_, S> {
             }
         }
         if let Some(slot) = one {
-            self.let_go(slot);
+            self.begin_removal(slot);
         }
         if barrier {
             self.run.farewells.waiting = true;
@@ -156,15 +156,15 @@ impl<S: Service> Parts<'_, S> {
     }
 
     /// Begins to delete a client's record. `depart` follows when the deletion is durable.
-    pub(crate) fn let_go(&mut self, slot: u32) {
-        self.clients[slot as usize].standing = Standing::Leaving;
+    pub(crate) fn begin_removal(&mut self, slot: u32) {
+        self.clients[slot as usize].state = MemberState::Leaving;
         self.run.recovery.stop_expecting(&mut self.clients[slot as usize]);
-        self.run.mark(slot, self.clients);
+        self.run.mark_dirty(slot, self.clients);
     }
 
     /// Notifies the service, once, that a client is gone. The change must be durable, so that no later
     /// leader counts the client as mounted.
-    pub(crate) fn tell_service(&mut self, slot: u32) {
+    pub(crate) fn notify_client_gone(&mut self, slot: u32) {
         let client = &mut self.clients[slot as usize];
         if let (true, Some(record)) = (core::mem::take(&mut client.in_service), client.record) {
             self.service.client_gone(record.rid);
@@ -183,12 +183,12 @@ impl<S: Service> Parts<'_, S> {
         let rid = record.rid;
         if record.voter {
             record.evicted = true;
-            self.clients[slot as usize].standing = Standing::EvictedVoter;
+            self.clients[slot as usize].state = MemberState::EvictedVoter;
             self.clients[slot as usize].farewell = RequestId(0);
             self.run.recovery.stop_expecting(&mut self.clients[slot as usize]);
-            self.run.mark(slot, self.clients);
+            self.run.mark_dirty(slot, self.clients);
         } else {
-            self.let_go(slot);
+            self.begin_removal(slot);
         }
         self.run.farewells.changed = true;
         // The caller has checked that the queue is not full.
@@ -200,7 +200,7 @@ impl<S: Service> Parts<'_, S> {
     pub(crate) fn close_abandoned(&mut self, conn: u32) {
         for slot in 0..self.slots.len() {
             let (own, other) = (&self.slots[conn as usize], &self.slots[slot]);
-            if other.role == Role::Authenticated && other.line.peer() == own.line.peer() {
+            if other.role == Role::Authenticated && other.crypto.peer() == own.crypto.peer() {
                 self.conns.close(self.slots, slot as u32);
             }
         }
@@ -208,20 +208,20 @@ impl<S: Service> Parts<'_, S> {
 
     /// Acknowledges the farewell of a client whose record is deleted, and frees its slot.
     pub(crate) fn depart(&mut self, now: Instant, slot: u32) {
-        self.tell_service(slot);
+        self.notify_client_gone(slot);
         let client = &self.clients[slot as usize];
         let (conn, farewell) = (client.conn, client.farewell);
         index::remove(self.clients, slot);
         self.clients[slot as usize].clear();
         self.run.free_from = self.run.free_from.min(slot as usize);
-        self.run.places.retain(|&place| place != slot);
+        self.run.voter_slots.retain(|&place| place != slot);
         if conn == NONE {
             return;
         }
         let departing = &mut self.slots[conn as usize];
         departing.role = Role::Departing;
         departing.client = NONE;
-        departing.heard = now;
+        departing.last_seen = now;
         departing.farewell = farewell;
         if farewell != RequestId(0) {
             self.conns.mark(self.slots, conn, |due| due.farewell = true);
@@ -229,7 +229,7 @@ impl<S: Service> Parts<'_, S> {
     }
 
     /// Releases all clients with an older barrier, now that the new one is in the superblock.
-    pub(crate) fn released(&mut self, now: Instant) {
+    pub(crate) fn barrier_raised(&mut self, now: Instant) {
         self.run.released_all = true;
         self.run.timers.set(Timer::Drain, now + DRAIN_TIME);
         self.run.farewells.changed = true;
@@ -245,11 +245,11 @@ impl<S: Service> Parts<'_, S> {
     }
 
     /// Reports once that all clients of the previous server are back or evicted.
-    pub(crate) fn tell_recovered(&mut self) {
+    pub(crate) fn report_recovered(&mut self) {
         if self.run.recovery.reported || self.run.recovery.expects_clients() {
             return;
         }
-        let clients = self.census().mounted;
+        let clients = self.member_counts().mounted;
         if self.events.push_back(Event::Recovered { clients }).is_ok() {
             self.run.recovery.reported = true;
         }

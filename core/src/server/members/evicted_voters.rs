@@ -11,7 +11,7 @@ use crate::format::ClientRecord;
 use crate::format::ids::{BootId, HostId, Rid};
 use crate::platform::event::Event;
 use crate::platform::time::Instant;
-use crate::server::memory::{NONE, Standing};
+use crate::server::memory::{MemberState, NONE};
 use crate::server::service::Service;
 use crate::server::{Memory, Parts, Server};
 
@@ -22,7 +22,7 @@ impl<S: Service> Parts<'_, S> {
     ///
     /// A full table that is smaller than [`VOTERS_MAX`] drops any evicted voter. Only its size, and not
     /// A5, would refuse the newcomer, which writes to the quorum region whether or not it is admitted.
-    pub(crate) fn replace_earlier_start(
+    pub(crate) fn replace_evicted_voter(
         &mut self,
         now: Instant,
         host: HostId,
@@ -34,40 +34,44 @@ impl<S: Service> Parts<'_, S> {
             let has_rebooted = host.0 != 0 && evicted.boot.differs_from(boot);
             is_cramped || evicted.host == host && (has_rebooted || addr.is_some() && evicted.addr == *addr)
         };
-        let gone = self.run.places.iter().copied().find(|&slot| {
+        let gone = self.run.voter_slots.iter().copied().find(|&slot| {
             let client = &self.clients[slot as usize];
-            client.standing == Standing::EvictedVoter && client.record.as_ref().is_some_and(is_gone)
+            client.state == MemberState::EvictedVoter && client.record.as_ref().is_some_and(is_gone)
         });
         if let Some(slot) = gone {
-            self.run.mark(slot, self.clients);
+            self.run.mark_dirty(slot, self.clients);
             self.depart(now, slot);
         }
     }
 
     /// Frees records in a full table. A voter that rebooted and rejoined before its eviction has two.
     pub(crate) fn replace_earlier_boots(&mut self, now: Instant) {
-        for at in 0..self.run.places.len() {
-            let client = self.run.places.get(at).map(|&slot| &self.clients[slot as usize]);
+        for at in 0..self.run.voter_slots.len() {
+            let client = self
+                .run
+                .voter_slots
+                .get(at)
+                .map(|&slot| &self.clients[slot as usize]);
             let connected = client.filter(|client| client.conn != NONE);
             if let Some(record) = connected.and_then(|client| client.record) {
-                self.replace_earlier_start(now, record.host, &record.boot, &None);
+                self.replace_evicted_voter(now, record.host, &record.boot, &None);
             }
         }
     }
 
     /// Gives free voter slots to waiting voters. Each is notified when its record is durable.
-    pub(crate) fn offer_places(&mut self) {
+    pub(crate) fn assign_voter_slots(&mut self) {
         for slot in 0..self.clients.len() {
-            if !self.clients[slot].was_turned_down() {
+            if !self.clients[slot].awaits_voter_slot() {
                 continue;
             }
-            if !self.take_place(slot as u32, false) {
+            if !self.take_voter_slot(slot as u32, false) {
                 return;
             }
             if let Some(record) = &mut self.clients[slot].record {
                 record.voter = true;
             }
-            self.run.mark(slot as u32, self.clients);
+            self.run.mark_dirty(slot as u32, self.clients);
         }
     }
 }
@@ -87,15 +91,15 @@ impl<M: Memory, S: Service> Server<M, S> {
         if parts.run.recovery.absence_counts_from > since {
             return;
         }
-        let silent = parts.run.places.iter().copied().find(|&slot| {
+        let silent = parts.run.voter_slots.iter().copied().find(|&slot| {
             let client = &parts.clients[slot as usize];
             let rid = client.record.map(|record| record.rid);
-            client.standing == Standing::EvictedVoter
-                && client.away_since <= since
+            client.state == MemberState::EvictedVoter
+                && client.disconnected_at <= since
                 && rid.is_some_and(|rid| !wrote_since(rid, since))
         });
         if let Some(slot) = silent {
-            parts.let_go(slot);
+            parts.begin_removal(slot);
         }
     }
 
@@ -110,8 +114,8 @@ impl<M: Memory, S: Service> Server<M, S> {
             && let Some(slot) = parts.find(rid)
             && parts.clients[slot as usize].conn == NONE
         {
-            parts.let_go(slot);
-            self.tell(Event::ClientEvicted(rid));
+            parts.begin_removal(slot);
+            self.emit(Event::ClientEvicted(rid));
         }
     }
 }

@@ -4,7 +4,7 @@
 
 /// Counts of mounted and of leaving clients.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Census {
+pub(crate) struct MemberCounts {
     /// All clients, including those that are disconnected or being admitted, but not evicted ones.
     pub(crate) mounted: u32,
     /// Mounted clients that said farewell.
@@ -12,14 +12,14 @@ pub(crate) struct Census {
     /// Connected voters that did not say farewell.
     pub(crate) voters_staying: u32,
     /// Connected voters, whether they said farewell or not.
-    pub(crate) voters_there: u32,
+    pub(crate) voters_connected: u32,
     /// The number of votes that elect a leader.
     pub(crate) quorum_count: u16,
 }
 
 /// The kind of client that wants to leave.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Who {
+pub(crate) enum ClientKind {
     /// A client that does not vote.
     Plain,
     Voter,
@@ -41,13 +41,13 @@ pub(crate) enum Decision {
 
 /// A voter stays while the remaining clients need it to elect a server. A voter still votes while
 /// its farewell waits. So if there are more voters than a quorum, one can always go.
-pub(crate) const fn decide(census: &Census, who: Who) -> Decision {
+pub(crate) const fn decide(census: &MemberCounts, who: ClientKind) -> Decision {
     match who {
-        Who::Plain | Who::Evicted => Decision::Now,
-        Who::Voter if census.voters_staying >= census.quorum_count as u32 => Decision::Now,
-        Who::Voter if census.leaving == census.mounted => Decision::Barrier,
-        Who::Voter if census.voters_there > census.quorum_count as u32 => Decision::One,
-        Who::Voter => Decision::Hold,
+        ClientKind::Plain | ClientKind::Evicted => Decision::Now,
+        ClientKind::Voter if census.voters_staying >= census.quorum_count as u32 => Decision::Now,
+        ClientKind::Voter if census.leaving == census.mounted => Decision::Barrier,
+        ClientKind::Voter if census.voters_connected > census.quorum_count as u32 => Decision::One,
+        ClientKind::Voter => Decision::Hold,
     }
 }
 
@@ -57,8 +57,8 @@ mod tests {
 
     #[test]
     fn hole_11_every_client_counts_before_the_last_quorum_is_released() {
+        use ClientKind::{Evicted, Plain, Voter};
         use Decision::{Barrier, Hold, Now, One};
-        use Who::{Evicted, Plain, Voter};
         // who, quorum, voters staying, voters there, mounted, leaving (of these) => decision
         let table = [
             // A quorum stays behind.
@@ -84,12 +84,12 @@ mod tests {
             (Plain, 2, 0, 0, 1, 1, Now),
             (Evicted, 2, 0, 0, 3, 0, Now),
         ];
-        for (who, quorum_count, voters_staying, voters_there, mounted, leaving, expected) in table {
-            let census = Census {
+        for (who, quorum_count, voters_staying, voters_connected, mounted, leaving, expected) in table {
+            let census = MemberCounts {
                 mounted,
                 leaving,
                 voters_staying,
-                voters_there,
+                voters_connected,
                 quorum_count,
             };
             assert_eq!(decide(&census, who), expected, "{who:?} with {census:?}");

@@ -3,11 +3,11 @@
 //! This is a pure function. `arrivals.rs` acts on its result.
 
 use crate::format::ids::Ballot;
-use crate::server::memory::Standing;
+use crate::server::memory::MemberState;
 
 /// What to do with a greeting.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Verdict {
+pub(crate) enum Admission {
     /// A new client: write its record, then accept it.
     Admit,
     /// A reconnect to this server: the session continues.
@@ -24,19 +24,24 @@ pub(crate) enum Verdict {
 
 /// `last_server` last accepted the client, and `farewell` says whether the client wants to leave. A
 /// repeated greeting succeeds.
-pub(crate) fn decide(standing: Standing, met: Option<Ballot>, this: Ballot, farewell: bool) -> Verdict {
-    let known = match met {
-        Some(server) if server != this => Verdict::Renew,
-        _ => Verdict::Resume,
+pub(crate) fn decide(
+    state: MemberState,
+    last_server: Option<Ballot>,
+    this: Ballot,
+    farewell: bool,
+) -> Admission {
+    let known = match last_server {
+        Some(server) if server != this => Admission::Renew,
+        _ => Admission::Resume,
     };
-    match (standing, farewell, met.is_some()) {
-        (Standing::Arriving | Standing::Mounted, _, _) => known,
-        (Standing::EvictedVoter | Standing::Leaving, true, _) => known,
-        (Standing::Free, true, _) => Verdict::Forgotten,
-        (Standing::Free, false, false) => Verdict::Admit,
-        (Standing::Leaving, false, false) => Verdict::Later,
-        (Standing::EvictedVoter, false, _) | (Standing::Free | Standing::Leaving, false, true) => {
-            Verdict::Evicted
+    match (state, farewell, last_server.is_some()) {
+        (MemberState::Arriving | MemberState::Mounted, _, _) => known,
+        (MemberState::EvictedVoter | MemberState::Leaving, true, _) => known,
+        (MemberState::Free, true, _) => Admission::Forgotten,
+        (MemberState::Free, false, false) => Admission::Admit,
+        (MemberState::Leaving, false, false) => Admission::Later,
+        (MemberState::EvictedVoter, false, _) | (MemberState::Free | MemberState::Leaving, false, true) => {
+            Admission::Evicted
         }
     }
 }
@@ -48,8 +53,8 @@ mod tests {
 
     #[test]
     fn every_greeting_has_its_answer() {
-        use Standing::{Arriving, EvictedVoter, Free, Leaving, Mounted};
-        use Verdict::{Admit, Evicted, Forgotten, Later, Renew, Resume};
+        use Admission::{Admit, Evicted, Forgotten, Later, Renew, Resume};
+        use MemberState::{Arriving, EvictedVoter, Free, Leaving, Mounted};
         let ballot = |term| Ballot {
             term: Term(term),
             rid: Rid::new(7).unwrap(),

@@ -4,7 +4,7 @@
 //! The hash table's buckets and chains are embedded in the client slots, so it needs no other memory.
 
 use crate::format::ids::Rid;
-use crate::server::memory::{ClientSlot, Links, NONE, Standing};
+use crate::server::memory::{ClientSlot, Links, MemberState, NONE};
 
 /// The bucket of a rid. Rids are random, and only peers with the volume's key can choose them.
 fn bucket(rid: Rid, slots: usize) -> Option<usize> {
@@ -26,7 +26,7 @@ pub(crate) fn build(clients: &mut [ClientSlot]) {
 /// Adds the client in `slot`, if there is one.
 pub(crate) fn insert(clients: &mut [ClientSlot], slot: u32) {
     let client = &clients[slot as usize];
-    let Some(record) = client.record.filter(|_| client.standing != Standing::Free) else {
+    let Some(record) = client.record.filter(|_| client.state != MemberState::Free) else {
         return;
     };
     let Some(bucket) = bucket(record.rid, clients.len()) else {
@@ -92,7 +92,7 @@ mod tests {
             addr: None,
             fingerprint: Fingerprint::default(),
         };
-        clients[slot as usize].fill(Some(record), Standing::Mounted);
+        clients[slot as usize].fill(Some(record), MemberState::Mounted);
         insert(clients, slot);
     }
 

@@ -9,7 +9,7 @@ use crate::format::ids::BlockNo;
 use crate::format::{ClientRecord, TableBlock};
 use crate::platform::disk::{DiskError, DiskOutcome, DiskRequest, IoId};
 use crate::platform::time::{Duration, Instant};
-use crate::server::memory::{BlockMarks, ClientSlot, Standing};
+use crate::server::memory::{BlockMarks, ClientSlot, MemberState};
 use crate::server::run::DiskFault;
 
 /// The rank of an invalid copy. The rank of a valid copy is its sequence number plus 1.
@@ -17,7 +17,7 @@ const INVALID: u64 = 0;
 
 /// The progress of loading.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Loading {
+pub(crate) enum LoadProgress {
     /// There is more to read.
     More,
     /// Everything is in the slots.
@@ -35,7 +35,7 @@ pub(crate) enum Loading {
 
 /// The progress of reading one copy of the current chunk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Part {
+enum ChunkRead {
     Due,
     Issued(IoId),
     Taken,
@@ -50,7 +50,7 @@ pub(crate) struct Loader {
     first: u32,
     count: u32,
     /// Both copies of the current chunk are read in parallel.
-    copies: [Part; 2],
+    copies: [ChunkRead; 2],
     tries: u32,
     /// The earliest time of the next request, after a read has failed.
     wait_until: Option<Instant>,
@@ -68,7 +68,7 @@ impl Loader {
             barrier,
             first: 0,
             count: 0,
-            copies: [Part::Due, Part::Due],
+            copies: [ChunkRead::Due, ChunkRead::Due],
             tries: 0,
             wait_until: None,
             single_before: 0,
@@ -76,13 +76,13 @@ impl Loader {
             repair: false,
             lost: None,
         };
-        loader.measure(transfer_blocks);
+        loader.begin_chunk(transfer_blocks);
         loader
     }
 
     /// Starts the chunk at `first`, and chooses its length. Outstanding reads are ignored.
-    fn measure(&mut self, transfer_blocks: u32) {
-        self.copies = [Part::Due, Part::Due];
+    fn begin_chunk(&mut self, transfer_blocks: u32) {
+        self.copies = [ChunkRead::Due, ChunkRead::Due];
         let left = self.layout.blocks() - self.first;
         let most = if self.first < self.single_before {
             1
@@ -98,16 +98,18 @@ impl Loader {
     }
 
     pub(crate) fn is_outstanding(&self) -> bool {
-        self.copies.iter().any(|copy| matches!(copy, Part::Issued(_)))
+        self.copies
+            .iter()
+            .any(|copy| matches!(copy, ChunkRead::Issued(_)))
     }
 
     pub(crate) fn poll_disk(&mut self, now: Instant, id: IoId, limit: Duration) -> Option<DiskRequest> {
         if self.wait_until.is_some_and(|until| now < until) {
             return None;
         }
-        let copy = self.copies.iter().position(|&copy| copy == Part::Due)?;
+        let copy = self.copies.iter().position(|&copy| copy == ChunkRead::Due)?;
         self.wait_until = None;
-        self.copies[copy] = Part::Issued(id);
+        self.copies[copy] = ChunkRead::Issued(id);
         Some(DiskRequest::Read {
             id,
             first: self.layout.at(self.first, copy),
@@ -124,77 +126,77 @@ impl Loader {
         outcome: DiskOutcome<'_>,
         transfer_blocks: u32,
         clients: &mut [ClientSlot],
-    ) -> Option<Loading> {
-        let issued = |&copy: &Part| copy == Part::Issued(id);
+    ) -> Option<LoadProgress> {
+        let issued = |&copy: &ChunkRead| copy == ChunkRead::Issued(id);
         let copy = self.copies.iter().position(issued)?;
         Some(match outcome {
             DiskOutcome::Read(bytes) if bytes.len() == self.count as usize * BLOCK_BYTES => {
-                self.take(copy, Some(bytes), transfer_blocks, clients)
+                self.load_chunk(copy, Some(bytes), transfer_blocks, clients)
             }
             DiskOutcome::Failed(DiskError::Medium) if self.count > 1 => {
                 self.single_before = self.first + self.count;
-                self.measure(transfer_blocks);
-                Loading::More
+                self.begin_chunk(transfer_blocks);
+                LoadProgress::More
             }
-            DiskOutcome::Failed(DiskError::Medium) => self.take(copy, None, transfer_blocks, clients),
-            DiskOutcome::Failed(error) => self.again(now, copy, error),
-            DiskOutcome::Read(_) | DiskOutcome::Done => self.again(now, copy, DiskError::Failed),
+            DiskOutcome::Failed(DiskError::Medium) => self.load_chunk(copy, None, transfer_blocks, clients),
+            DiskOutcome::Failed(error) => self.retry(now, copy, error),
+            DiskOutcome::Read(_) | DiskOutcome::Done => self.retry(now, copy, DiskError::Failed),
         })
     }
 
-    fn again(&mut self, now: Instant, copy: usize, error: DiskError) -> Loading {
-        self.copies[copy] = Part::Due;
+    fn retry(&mut self, now: Instant, copy: usize, error: DiskError) -> LoadProgress {
+        self.copies[copy] = ChunkRead::Due;
         self.tries += 1;
         if self.tries == LOAD_TRIES_MAX {
-            return Loading::Failed(DiskFault {
+            return LoadProgress::Failed(DiskFault {
                 first: self.layout.at(self.first, copy),
                 write: false,
                 error,
             });
         }
         self.wait_until = Some(now + LOAD_RETRY_WAIT);
-        Loading::More
+        LoadProgress::More
     }
 
     /// Handles one copy of the current chunk. `bytes` is `None` after a medium error.
-    fn take(
+    fn load_chunk(
         &mut self,
         copy: usize,
         bytes: Option<&[u8]>,
         transfer_blocks: u32,
         clients: &mut [ClientSlot],
-    ) -> Loading {
+    ) -> LoadProgress {
         self.tries = 0;
-        self.copies[copy] = Part::Taken;
-        let both = self.copies == [Part::Taken; 2];
+        self.copies[copy] = ChunkRead::Taken;
+        let both = self.copies == [ChunkRead::Taken; 2];
         for index in 0..self.count {
             let block = bytes.map_or(&[][..], |bytes| {
                 let from = index as usize * BLOCK_BYTES;
                 &bytes[from..from + BLOCK_BYTES]
             });
             if both {
-                self.take_later(copy, index, block, clients);
+                self.merge_later(copy, index, block, clients);
             } else {
-                self.take_earlier(copy, index, block, clients);
+                self.load_earlier(copy, index, block, clients);
             }
         }
         if !both {
-            return Loading::More;
+            return LoadProgress::More;
         }
         self.first += self.count;
         if self.first >= self.layout.blocks() {
-            return Loading::Done {
+            return LoadProgress::Done {
                 seq: self.seq_max,
                 repair: self.repair,
                 lost: self.lost,
             };
         }
-        self.measure(transfer_blocks);
-        Loading::More
+        self.begin_chunk(transfer_blocks);
+        LoadProgress::More
     }
 
     /// Loads whichever copy of a block arrived first.
-    fn take_earlier(&mut self, copy: usize, index: u32, bytes: &[u8], clients: &mut [ClientSlot]) {
+    fn load_earlier(&mut self, copy: usize, index: u32, bytes: &[u8], clients: &mut [ClientSlot]) {
         let block = self.first + index;
         let found = self.layout.decode(bytes, block, copy);
         self.fill(block, found.as_ref(), clients);
@@ -203,7 +205,7 @@ impl Loader {
 
     /// Loads the other copy if it is newer. The block is lost if neither copy is valid, or if they
     /// have the same sequence number and different records.
-    fn take_later(&mut self, copy: usize, index: u32, bytes: &[u8], clients: &mut [ClientSlot]) {
+    fn merge_later(&mut self, copy: usize, index: u32, bytes: &[u8], clients: &mut [ClientSlot]) {
         let block = self.first + index;
         let found = self.layout.decode(bytes, block, copy);
         let earlier = core::mem::take(self.earlier_seq(block, clients));
@@ -224,7 +226,7 @@ impl Loader {
         } else {
             later > earlier
         };
-        self.layout.head(clients, block).block = BlockMarks {
+        self.layout.first_slot(clients, block).block = BlockMarks {
             second_first: first_is_newer,
             // If only one copy has this state, it may or may not have been acknowledged. The server
             // writes the other copy before it acknowledges anything that depends on it.
@@ -237,7 +239,7 @@ impl Loader {
     /// The rank of the copy that arrived first. To save memory it is kept in `disconnected_at`, which is
     /// unused until the table is loaded.
     fn earlier_seq<'a>(&self, block: u32, clients: &'a mut [ClientSlot]) -> &'a mut u64 {
-        &mut self.layout.head(clients, block).away_since.0
+        &mut self.layout.first_slot(clients, block).disconnected_at.0
     }
 
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
@@ -259,12 +261,12 @@ impl Loader {
         for (index, client) in self.layout.slots(clients, block).iter_mut().enumerate() {
             let record = found.and_then(|found| self.record(found, index));
             let standing = match record {
-                None => Standing::Free,
-                Some(record) if record.evicted => Standing::EvictedVoter,
-                Some(_) => Standing::Mounted,
+                None => MemberState::Free,
+                Some(record) if record.evicted => MemberState::EvictedVoter,
+                Some(_) => MemberState::Mounted,
             };
             client.fill(record, standing);
-            client.expected = standing == Standing::Mounted;
+            client.expected = standing == MemberState::Mounted;
         }
     }
 }

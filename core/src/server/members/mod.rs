@@ -18,5 +18,5 @@ pub(crate) mod index;
 pub(crate) mod load;
 pub(crate) mod reach;
 pub(crate) mod recovery;
-pub(crate) mod sweep;
 pub(crate) mod table;
+pub(crate) mod timeouts;

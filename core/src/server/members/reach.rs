@@ -2,7 +2,7 @@
 //!
 //! The election compares leaders by these counts. They also show whether a standby could take over.
 
-use crate::bounds::{COMING_TIME, RECONNECT_WAIT_MAX, VOTERS_MAX};
+use crate::bounds::{RECONNECT_WAIT_MAX, VOTER_JOIN_TIME, VOTERS_MAX};
 use crate::format::ClientRecord;
 use crate::format::ids::Rid;
 use crate::platform::event::Spares;
@@ -22,7 +22,7 @@ impl RefusedVoters {
     pub(super) fn note(&mut self, now: Instant, rid: Rid) {
         self.forget(rid);
         if let Some(free) = self.0.iter_mut().find(|(_, back_by)| *back_by <= now) {
-            *free = (Some(rid), now + RECONNECT_WAIT_MAX.times(2) + COMING_TIME);
+            *free = (Some(rid), now + RECONNECT_WAIT_MAX.times(2) + VOTER_JOIN_TIME);
         }
     }
 
@@ -47,10 +47,12 @@ impl<M: Memory, S: Service> Server<M, S> {
     pub fn voters_heard(&mut self, since: Instant, wrote: impl Fn(Rid) -> bool) -> u16 {
         let own = self.config.rid;
         let Some(parts) = self.parts() else { return 0 };
-        let heard = parts.run.places.iter().filter(|&&place| {
+        let heard = parts.run.voter_slots.iter().filter(|&&place| {
             let client = &parts.clients[place as usize];
             let votes = |record: ClientRecord| record.rid == own || wrote(record.rid);
-            client.is_mounted() && parts.is_heard(client.conn, since) && client.record.is_some_and(votes)
+            client.is_mounted()
+                && parts.is_active_since(client.conn, since)
+                && client.record.is_some_and(votes)
         });
         // At most VOTERS_MAX.
         heard.count() as u16
@@ -58,12 +60,12 @@ impl<M: Memory, S: Service> Server<M, S> {
 
     /// Counts the other voters that were active at `since` or later, by the readiness that they last
     /// reported. Those without a voter slot count too, because they take part in the next election.
-    pub(crate) fn spares(&mut self, since: Instant, needed: u16) -> Spares {
+    pub(crate) fn count_standbys(&mut self, since: Instant, needed: u16) -> Spares {
         let mut counts = [0_u16; 4];
         // The last connection is the local one. Non-voters are always `Unfit`.
         if let Some((_, others)) = self.parts().and_then(|parts| parts.slots.split_last()) {
             for conn in others {
-                if conn.role == Role::Client && conn.heard >= since {
+                if conn.role == Role::Client && conn.last_seen >= since {
                     let count = &mut counts[conn.readiness as usize];
                     *count = count.saturating_add(1);
                 }
@@ -88,12 +90,12 @@ impl<M: Memory, S: Service> Server<M, S> {
         if parts.run.refused.waiting(now).next().is_some() {
             return u16::MAX;
         }
-        let full = parts.run.places.len() >= VOTERS_MAX;
+        let full = parts.run.voter_slots.len() >= VOTERS_MAX;
         let connected = parts.voters().filter(|client| client.conn != NONE);
         let turned_down = parts
             .clients
             .iter()
-            .filter(|client| full && client.was_turned_down());
+            .filter(|client| full && client.awaits_voter_slot());
         u16::try_from(connected.count() + turned_down.count()).unwrap_or(u16::MAX)
     }
 

@@ -48,32 +48,32 @@ impl Recovery {
 
 /// How many clients are mounted.
 #[derive(Clone, Debug)]
-pub(crate) struct Crowd {
-    pub(crate) now: u32,
+pub(crate) struct ClientCounts {
+    pub(crate) current: u32,
     /// Decays slowly, because clients may still use the longer ping interval of a larger cluster.
-    pub(crate) lately: u32,
+    pub(crate) recent_peak: u32,
     /// When `recent_peak` last decayed.
-    fell: Instant,
+    decayed_at: Instant,
 }
 
-impl Crowd {
+impl ClientCounts {
     pub(crate) const fn new(now: Instant) -> Self {
         Self {
-            now: 0,
-            lately: 0,
-            fell: now,
+            current: 0,
+            recent_peak: 0,
+            decayed_at: now,
         }
     }
 
     /// Records a new count. `recent_peak` decays once per `interval`, and not once per call, because a
     /// mass eviction runs many timeout scans at the same instant.
-    pub(crate) fn count(&mut self, now: Instant, mounted: u32, interval: Duration) {
-        let falls = now.since(self.fell) >= interval;
+    pub(crate) fn update(&mut self, now: Instant, mounted: u32, interval: Duration) {
+        let falls = now.since(self.decayed_at) >= interval;
         if falls {
-            self.fell = now;
+            self.decayed_at = now;
         }
-        let fall = if falls { self.lately / 64 + 1 } else { 0 };
-        self.now = mounted;
-        self.lately = mounted.max(self.lately.saturating_sub(fall));
+        let fall = if falls { self.recent_peak / 64 + 1 } else { 0 };
+        self.current = mounted;
+        self.recent_peak = mounted.max(self.recent_peak.saturating_sub(fall));
     }
 }

@@ -59,7 +59,7 @@ impl Layout {
 
     /// The first slot of a logical block, which also holds the block's commit state.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
-    pub(crate) fn head<'a>(&self, clients: &'a mut [ClientSlot], block: u32) -> &'a mut ClientSlot {
+    pub(crate) fn first_slot<'a>(&self, clients: &'a mut [ClientSlot], block: u32) -> &'a mut ClientSlot {
         &mut clients[block as usize * CLIENTS_PER_BLOCK]
     }
 

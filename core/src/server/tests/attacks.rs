@@ -10,7 +10,7 @@ use crate::format::hello::{CHALLENGE_BYTES, Offer};
 use crate::format::wire::Command;
 use crate::platform::event::{Event, Fault};
 use crate::platform::time::Duration;
-use crate::server::members::sweep::EVENTS_SPARE;
+use crate::server::members::timeouts::EVENTS_RESERVED;
 use crate::testing::sessions::{ADD, World};
 
 /// Records the encrypted messages of a client in a short session.
@@ -177,7 +177,7 @@ fn a_flood_of_other_releases_pushes_no_other_news_out() {
     world.pass(Duration::from_secs(4));
     // All attempts came at the same instant.
     let faults = world.hosts[0].events[told..].len();
-    assert_eq!(faults, EVENTS_MAX - EVENTS_SPARE);
+    assert_eq!(faults, EVENTS_MAX - EVENTS_RESERVED);
     undisturbed(&mut world);
 }
 

@@ -5,7 +5,9 @@ extern crate std;
 use std::vec::Vec;
 
 use super::hostile::hello;
-use crate::bounds::{AUTHENTICATED_TIMEOUT, PING_SHARE, UNAUTHENTICATED_LIMIT, UNAUTHENTICATED_MAX};
+use crate::bounds::{
+    AUTHENTICATED_TIMEOUT, PING_INTERVAL_PER_CLIENT, UNAUTHENTICATED_LIMIT, UNAUTHENTICATED_MAX,
+};
 use crate::format::FenceParam;
 use crate::format::hello::REPLY_BYTES;
 use crate::platform::config::VoterConfig;
@@ -43,7 +45,7 @@ fn an_idle_crowd_pings_as_rarely_as_it_is_told_and_nobody_is_taken_for_lost() {
     let mut world = crowded();
     let told: Vec<_> = world.hosts.iter().map(|host| host.events.len()).collect();
     world.pass(Duration::from_secs(5));
-    let share = PING_SHARE.times(CROWD as u64);
+    let share = PING_INTERVAL_PER_CLIENT.times(CROWD as u64);
     assert!(share > SILENCE, "as often as before would be too rare");
     let latest = (1..=CROWD).filter_map(|node| world.nodes[node].client.next_deadline());
     let rarest = latest.map(|at| at.since(world.now)).max().unwrap();
@@ -76,7 +78,7 @@ fn those_who_are_away_are_waited_for_the_longer_the_more_of_them_there_are() {
         world.kill(node);
     }
     world.serve(0, 2);
-    let share = crate::bounds::RETURN_SHARE.times(CROWD as u64);
+    let share = crate::bounds::RETURN_TIME_PER_CLIENT.times(CROWD as u64);
     world.pass(Duration::from_secs(10) + share - Duration::from_millis(1));
     let gone = |world: &World| (1..=CROWD).any(|node| world.told(0, &Event::ClientEvicted(rid(node))));
     assert!(!gone(&world));
@@ -91,7 +93,13 @@ fn a_crowd_that_is_evicted_at_one_moment_leaves_the_others_as_much_time_as_it_ha
     for node in 1..=CROWD {
         world.kill(node);
     }
-    let lately = |world: &mut World| world.server(0).run.as_ref().map(|run| run.crowd.lately);
+    let lately = |world: &mut World| {
+        world
+            .server(0)
+            .run
+            .as_ref()
+            .map(|run| run.client_counts.recent_peak)
+    };
     world.pass(Duration::from_secs(12));
     assert_eq!(world.server(0).mounted(), 1, "all of them are gone");
     let left = lately(&mut world).unwrap();

@@ -2,11 +2,11 @@
 
 extern crate std;
 
-use crate::bounds::{EVENTS_MAX, RETURN_SHARE, VOTERS_MAX};
+use crate::bounds::{EVENTS_MAX, RETURN_TIME_PER_CLIENT, VOTERS_MAX};
 use crate::format::ids::BlockNo;
 use crate::platform::event::{Event, Unmounted};
 use crate::platform::time::Duration;
-use crate::server::members::sweep::EVENTS_SPARE;
+use crate::server::members::timeouts::EVENTS_RESERVED;
 use crate::testing::rid;
 use crate::testing::sessions::{STRANGERS, World};
 
@@ -47,7 +47,7 @@ fn those_known_from_before_are_waited_for_so_long_and_not_until_the_next_sweep()
     world.serve(0, 2);
     world.settle();
     let recovery_time = world.nodes[0].config.recovery_time;
-    let end = world.now + recovery_time + RETURN_SHARE.times(2);
+    let end = world.now + recovery_time + RETURN_TIME_PER_CLIENT.times(2);
     while !world.told(0, &Event::ClientEvicted(rid(1))) {
         assert!(world.now < end);
         let next = world.server(0).next_deadline().unwrap();
@@ -93,7 +93,7 @@ fn many_evictions_leave_room_for_other_news_and_go_on_at_once() {
             assert_eq!(world.server(0).next_deadline(), Some(at));
         }
     }
-    assert_eq!(evicted.len(), EVENTS_MAX - EVENTS_SPARE);
+    assert_eq!(evicted.len(), EVENTS_MAX - EVENTS_RESERVED);
 }
 
 #[test]

@@ -13,7 +13,7 @@ use crate::platform::net::ProofOfDeath;
 
 /// The frame number of the proof of death. All other frames have lower numbers, and Noise reserves
 /// `u64::MAX`.
-const LAST: u64 = u64::MAX - 1;
+const PROOF_OF_DEATH_NUMBER: u64 = u64::MAX - 1;
 
 /// The keys of one connection, and how many frames were encrypted with each.
 pub(crate) struct Channel {
@@ -68,13 +68,17 @@ impl Channel {
     pub(super) fn proof_of_death(&self) -> ProofOfDeath {
         let mut frame = [0; FRAME_BYTES];
         put_length(&mut frame, FRAME_BYTES);
-        seal(&self.outgoing, LAST, &mut frame[LENGTH_BYTES..]);
+        seal(&self.outgoing, PROOF_OF_DEATH_NUMBER, &mut frame[LENGTH_BYTES..]);
         ProofOfDeath(frame)
     }
 
     /// Verifies the proof that the peer's process has died.
-    pub(super) fn take_death(&self, frame: &mut [u8]) -> Result<(), Broken> {
-        open(&self.incoming, LAST, &mut frame[LENGTH_BYTES..FRAME_BYTES])
+    pub(super) fn verify_proof_of_death(&self, frame: &mut [u8]) -> Result<(), Broken> {
+        open(
+            &self.incoming,
+            PROOF_OF_DEATH_NUMBER,
+            &mut frame[LENGTH_BYTES..FRAME_BYTES],
+        )
     }
 
     /// Decrypts a complete frame in place, and returns it without its tag.

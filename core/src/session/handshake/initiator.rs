@@ -21,10 +21,10 @@ pub struct Initiator {
 enum State {
     /// A connection within one node, which is not encrypted.
     Plain,
-    Waits,
+    AwaitingChallenge,
     /// The hello is due.
     Challenged(Challenge),
-    Asked {
+    AwaitingReply {
         challenge: Challenge,
         ephemeral: KeyPair,
     },
@@ -51,7 +51,7 @@ impl Initiator {
     /// A connection to another node. The hello will contain `offer`.
     pub const fn new(offer: Offer) -> Self {
         Self {
-            state: State::Waits,
+            state: State::AwaitingChallenge,
             offer,
         }
     }
@@ -89,7 +89,7 @@ impl Initiator {
             identity: Some(identity),
         };
         write(&mut secret.handshake(true, &challenge, &keys), self.offer, shake).ok()?;
-        self.state = State::Asked { challenge, ephemeral };
+        self.state = State::AwaitingReply { challenge, ephemeral };
         Some(HELLO_BYTES)
     }
 
@@ -105,27 +105,27 @@ impl Initiator {
         bytes: &'a mut [u8],
     ) -> Result<(Heard<'a>, usize), Broken> {
         match &mut self.state {
-            State::Waits => Ok(self.take_challenge(bytes)),
+            State::AwaitingChallenge => Ok(self.handle_challenge(bytes)),
             // The server must wait for the hello before it sends more.
             State::Challenged(_) if !bytes.is_empty() => Err(Broken),
             State::Challenged(_) => Ok((Heard::Nothing, 0)),
-            State::Asked { challenge, ephemeral } => {
+            State::AwaitingReply { challenge, ephemeral } => {
                 let (challenge, ephemeral) = (*challenge, ephemeral.clone());
                 let keys = Keys {
                     ephemeral: Some(&ephemeral),
                     identity: Some(identity),
                 };
-                self.take_reply(secret, &challenge, &keys, bytes)
+                self.handle_reply(secret, &challenge, &keys, bytes)
             }
             State::Plain => first(None, bytes),
-            State::Open(channel) if frame_length(bytes) == Ok(Some(FRAME_BYTES)) => {
-                channel.take_death(bytes).map(|()| (Heard::Death, FRAME_BYTES))
-            }
+            State::Open(channel) if frame_length(bytes) == Ok(Some(FRAME_BYTES)) => channel
+                .verify_proof_of_death(bytes)
+                .map(|()| (Heard::Death, FRAME_BYTES)),
             State::Open(channel) => first(Some(channel), bytes),
         }
     }
 
-    fn take_challenge<'a>(&mut self, bytes: &[u8]) -> (Heard<'a>, usize) {
+    fn handle_challenge<'a>(&mut self, bytes: &[u8]) -> (Heard<'a>, usize) {
         match bytes.first_chunk() {
             Some(&challenge) => {
                 self.state = State::Challenged(challenge);
@@ -135,7 +135,7 @@ impl Initiator {
         }
     }
 
-    fn take_reply<'a>(
+    fn handle_reply<'a>(
         &mut self,
         secret: &Secret<'_>,
         challenge: &Challenge,
@@ -173,7 +173,7 @@ impl Initiator {
         match &mut self.state {
             State::Plain => Some(length),
             State::Open(channel) => channel.encrypt(buffer, length),
-            State::Waits | State::Challenged(_) | State::Asked { .. } => None,
+            State::AwaitingChallenge | State::Challenged(_) | State::AwaitingReply { .. } => None,
         }
     }
 }

@@ -91,7 +91,7 @@ impl Responder {
         bytes: &'a mut [u8],
     ) -> Result<(Arrived<'a>, usize), Broken> {
         match self {
-            &mut Self::Challenged(challenge) => self.take_hello(secret, challenge, bytes),
+            &mut Self::Challenged(challenge) => self.handle_hello(secret, challenge, bytes),
             // The peer must wait for the challenge, and later for the reply.
             Self::Silent | Self::Proven(_) | Self::Strange if bytes.is_empty() => Ok((Arrived::Nothing, 0)),
             Self::Silent | Self::Proven(_) | Self::Strange => Err(Broken),
@@ -100,7 +100,7 @@ impl Responder {
         }
     }
 
-    fn take_hello<'a>(
+    fn handle_hello<'a>(
         &mut self,
         secret: &Secret<'_>,
         challenge: Challenge,

@@ -77,7 +77,7 @@ impl KeyPair {
     }
 
     /// The pair in `place`, which is generated on first use.
-    pub(crate) fn kept<'a>(place: &'a mut Option<Self>, entropy: &mut Entropy) -> &'a Self {
+    pub(crate) fn get_or_generate<'a>(place: &'a mut Option<Self>, entropy: &mut Entropy) -> &'a Self {
         place.get_or_insert_with(|| Self::draw(entropy))
     }
 

@@ -7,17 +7,17 @@
 
 use super::long::names;
 use super::private::GUARD_SLOT;
-use super::rows::{self, Change, Kept, Lease, Stamp, Table, VERSION_BYTES_MAX, Version};
+use super::rows::{self, Change, Lease, SavedResult, Stamp, Table, VERSION_BYTES_MAX, Version};
 use super::{Data, revoked};
 use crate::store::disk::RecordHead;
 use crate::store::limits::{CHUNK_BYTES, Format, LEASES_PER_REVISION, SERVES_LARGE};
 use crate::store::protocol::bytes::Output;
 use crate::store::protocol::extension::Extension;
-use crate::store::protocol::request::{Chore, Control, Keys, LeaseId, Op, Parsed};
-use crate::store::tree::{End, Flow, RowKey, Scanned, Stall, pass};
+use crate::store::protocol::request::{Control, InternalRequest, Keys, LeaseId, Op, Parsed};
+use crate::store::tree::{Flow, RowKey, Scanned, Stall, ZoneEnd, skip_row};
 
 #[derive(Clone, Copy, Debug)]
-enum Deed<'a> {
+enum KeyMutation<'a> {
     Put(&'a [u8], LeaseId),
     Delete,
     /// Deletes the key if it has this lease.
@@ -26,7 +26,7 @@ enum Deed<'a> {
 
 /// The next row that a key mutation touches, in order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-enum Row {
+enum NextRow {
     /// Reads the current version, and skips a mutation that is already applied.
     #[default]
     Old,
@@ -42,7 +42,7 @@ enum Row {
 /// The progress of one key mutation.
 #[derive(Clone, Debug, Default)]
 struct KeyChange {
-    next: Row,
+    next: NextRow,
     /// For a long key: the trie levels still to be linked or unlinked above the row just changed.
     branches: u8,
     /// The version before the change. It is empty if there is none.
@@ -51,7 +51,7 @@ struct KeyChange {
 
 impl KeyChange {
     fn is_done(&self) -> bool {
-        self.next == Row::Old && !(SERVES_LARGE && self.branches > 0)
+        self.next == NextRow::Old && !(SERVES_LARGE && self.branches > 0)
     }
 
     /// Returns whether the change is done.
@@ -60,21 +60,21 @@ impl KeyChange {
         data: &mut Data<'_, '_>,
         key: &[u8],
         stamp: Stamp,
-        deed: Deed<'_>,
+        mutation: KeyMutation<'_>,
     ) -> Result<bool, Stall> {
         if self.is_done() {
             let read = |value: &[u8]| Version::of_key(value).and_then(|_| value.try_into().ok());
             self.old = data.row(&Table::Keys.key(&[key]), read)?.unwrap_or_default();
         }
         let old = Version::of_key(&self.old).unwrap_or_default();
-        let (new, value) = successor(&old, stamp, deed);
+        let (new, value) = next_version(&old, stamp, mutation);
         let attachment = |lease: LeaseId, key: &[u8]| Table::Attached.key(&[&lease.0.to_be_bytes(), key]);
         if SERVES_LARGE && let Some(level) = self.branches.checked_sub(1) {
             match self.next {
-                Row::History => data.link(&attachment(new.lease, &[]), key, level)?,
-                Row::Key => data.link(&stamp.history(&[]), key, level)?,
-                Row::Detach => data.link(Table::KEYS, key, level)?,
-                Row::Old | Row::Chunk(_) => data.unlink(&attachment(old.lease, &[]), key, level)?,
+                NextRow::History => data.link(&attachment(new.lease, &[]), key, level)?,
+                NextRow::Key => data.link(&stamp.history(&[]), key, level)?,
+                NextRow::Detach => data.link(Table::KEYS, key, level)?,
+                NextRow::Old | NextRow::Chunk(_) => data.unlink(&attachment(old.lease, &[]), key, level)?,
             }
             self.branches = level;
             return Ok(self.is_done());
@@ -82,64 +82,64 @@ impl KeyChange {
         let levels: u8 = names::levels(key.len());
         self.next = match self.next {
             // The checkpoint may have captured the key's row, but not yet its branches.
-            Row::Old if levels > 0 && old.stamp == stamp && old.number == 1 => {
+            NextRow::Old if levels > 0 && old.stamp == stamp && old.number == 1 => {
                 self.branches = levels;
-                Row::Detach
+                NextRow::Detach
             }
-            Row::Old if old.stamp >= stamp || !applies(deed, &old) => return Ok(true),
-            Row::Old => Row::Chunk(0),
-            Row::Chunk(index) if index < new.chunks() => {
+            NextRow::Old if old.stamp >= stamp || !applies(mutation, &old) => return Ok(true),
+            NextRow::Old => NextRow::Chunk(0),
+            NextRow::Chunk(index) if index < new.chunks() => {
                 let chunk =
                     &value[usize::from(index) * CHUNK_BYTES..][..rows::chunk_bytes(new.value_bytes, index)];
                 data.tree.put(&stamp.chunk(index), chunk)?;
-                Row::Chunk(index + 1)
+                NextRow::Chunk(index + 1)
             }
-            Row::Chunk(_) => {
+            NextRow::Chunk(_) => {
                 if new.lease != LeaseId::NONE && new.lease != old.lease {
                     data.tree.put(&attachment(new.lease, key), &[])?;
                     self.branches = levels;
                 }
-                Row::History
+                NextRow::History
             }
-            Row::History => {
-                if put_versions(data, End::High, &stamp.history(key), &[new, old])? {
+            NextRow::History => {
+                if put_versions(data, ZoneEnd::High, &stamp.history(key), &[new, old])? {
                     data.counters.history_bytes += Change { key, new, old }.history_bytes();
                 }
                 self.branches = levels;
-                Row::Key
+                NextRow::Key
             }
-            Row::Key => {
-                if put_versions(data, End::Low, &Table::Keys.key(&[key]), &[new])? {
+            NextRow::Key => {
+                if put_versions(data, ZoneEnd::Low, &Table::Keys.key(&[key]), &[new])? {
                     self.branches = levels;
                 }
                 if let Some(ledger) = data.tree.space.ledger().filter(|_| !new.exists()) {
                     ledger.deletions.add_key(stamp.revision, stamp.op);
                 }
-                Row::Detach
+                NextRow::Detach
             }
-            Row::Detach => {
+            NextRow::Detach => {
                 if old.lease != LeaseId::NONE && old.lease != new.lease {
                     data.tree.remove(&attachment(old.lease, key))?;
                     self.branches = levels;
                 }
-                Row::Old
+                NextRow::Old
             }
         };
         Ok(self.is_done())
     }
 }
 
-fn applies(deed: Deed<'_>, old: &Version<'_>) -> bool {
-    match deed {
-        Deed::Put(..) => true,
-        Deed::Delete => old.exists(),
-        Deed::Revoke(lease) => old.exists() && old.lease == lease,
+fn applies(mutation: KeyMutation<'_>, old: &Version<'_>) -> bool {
+    match mutation {
+        KeyMutation::Put(..) => true,
+        KeyMutation::Delete => old.exists(),
+        KeyMutation::Revoke(lease) => old.exists() && old.lease == lease,
     }
 }
 
 /// The new version of a key, and its whole value.
-fn successor<'a>(old: &Version<'_>, stamp: Stamp, deed: Deed<'a>) -> (Version<'a>, &'a [u8]) {
-    let Deed::Put(value, lease) = deed else {
+fn next_version<'a>(old: &Version<'_>, stamp: Stamp, mutation: KeyMutation<'a>) -> (Version<'a>, &'a [u8]) {
+    let KeyMutation::Put(value, lease) = mutation else {
         return (
             Version {
                 stamp,
@@ -166,7 +166,7 @@ fn successor<'a>(old: &Version<'_>, stamp: Stamp, deed: Deed<'a>) -> (Version<'a
 
 fn put_versions(
     data: &mut Data<'_, '_>,
-    end: End,
+    end: ZoneEnd,
     row: &[u8],
     versions: &[Version<'_>],
 ) -> Result<bool, Stall> {
@@ -223,13 +223,13 @@ impl Applier {
             op: self.op,
         };
         if self.stage == Stage::Result {
-            return keep_result(data, head, request).map(|()| true);
+            return save_result(data, head, request).map(|()| true);
         }
         self.stage = match (*request, revoked(request)) {
             (_, Some(lease)) => self.revoke(data, stamp, lease, request)?,
             (Parsed::Txn(txn), _) => match txn.ops(head.outcome.succeeded).at(self.offset) {
                 None => Stage::Result,
-                Some((op, next)) => self.carry_out(data, stamp, op)?.unwrap_or_else(|| {
+                Some((op, next)) => self.apply_op(data, stamp, op)?.unwrap_or_else(|| {
                     (self.offset, self.op) = (next, self.op + 1);
                     Stage::Begin
                 }),
@@ -269,7 +269,7 @@ impl Applier {
     }
 
     /// Returns the next stage, or `None` if the operation is done.
-    fn carry_out(
+    fn apply_op(
         &mut self,
         data: &mut Data<'_, '_>,
         stamp: Stamp,
@@ -280,7 +280,9 @@ impl Applier {
             Op::Put {
                 key, value, lease, ..
             } => {
-                let is_done = self.change.step(data, key, stamp, Deed::Put(value, lease))?;
+                let is_done = self
+                    .change
+                    .step(data, key, stamp, KeyMutation::Put(value, lease))?;
                 Ok((!is_done).then_some(Stage::Begin))
             }
             Op::Delete { keys, .. } => self.delete(data, stamp, keys),
@@ -306,7 +308,9 @@ impl Applier {
                     Scanned::End => return Ok(None),
                 }
             }
-            _ if self.change_at_cursor(data, Table::KEYS, stamp, Deed::Delete)? => pass(&mut self.cursor),
+            _ if self.change_at_cursor(data, Table::KEYS, stamp, KeyMutation::Delete)? => {
+                skip_row(&mut self.cursor)
+            }
             _ => return Ok(Some(Stage::Delete)),
         }
         Ok(Some(Stage::Find))
@@ -317,10 +321,10 @@ impl Applier {
         data: &mut Data<'_, '_>,
         prefix: &[u8],
         stamp: Stamp,
-        deed: Deed<'_>,
+        mutation: KeyMutation<'_>,
     ) -> Result<bool, Stall> {
         data.with_row(&self.cursor, |data, row| {
-            self.change.step(data, &row[prefix.len()..], stamp, deed)
+            self.change.step(data, &row[prefix.len()..], stamp, mutation)
         })
     }
 
@@ -349,12 +353,14 @@ impl Applier {
                     Stage::Owner
                 }
             },
-            (Stage::Delete, _) => match self.change_at_cursor(data, &prefix, stamp, Deed::Revoke(lease))? {
-                true => Stage::Detach,
-                false => Stage::Delete,
-            },
+            (Stage::Delete, _) => {
+                match self.change_at_cursor(data, &prefix, stamp, KeyMutation::Revoke(lease))? {
+                    true => Stage::Detach,
+                    false => Stage::Delete,
+                }
+            }
             (Stage::Detach, _) => data.tree.remove(&self.cursor).map(|_| Stage::Find)?,
-            (_, Parsed::Chore(Chore::Forget(rid))) => self.forget(data, rid.value())?,
+            (_, Parsed::Internal(InternalRequest::Forget(rid))) => self.forget(data, rid.value())?,
             _ => data.tree.remove(&Lease::key(lease)).map(|_| Stage::Result)?,
         })
     }
@@ -374,19 +380,19 @@ impl Applier {
 }
 
 /// The last step of a record: saves the result for deduplication (S6), and advances the counters.
-fn keep_result(data: &mut Data<'_, '_>, head: &RecordHead, request: &Parsed<'_>) -> Result<(), Stall> {
+fn save_result(data: &mut Data<'_, '_>, head: &RecordHead, request: &Parsed<'_>) -> Result<(), Stall> {
     let RecordHead { ticket, outcome, .. } = *head;
     let index = request.granted_ms().map_or(head.index, |_| head.lease.0);
-    let kept = Kept {
+    let saved = SavedResult {
         ticket,
         index,
         outcome,
     }
     .to_bytes();
     match request {
-        Parsed::Chore(_) | Parsed::Control(Control::KeepAlive(_)) => {}
-        Parsed::Open => _ = data.tree.put(&Kept::session_key(head.client), &kept)?,
-        _ => _ = data.tree.put(&Kept::key(head.client, head.lane), &kept)?,
+        Parsed::Internal(_) | Parsed::Control(Control::KeepAlive(_)) => {}
+        Parsed::Open => _ = data.tree.put(&SavedResult::session_key(head.client), &saved)?,
+        _ => _ = data.tree.put(&SavedResult::key(head.client, head.lane), &saved)?,
     }
     let counters = &mut *data.counters;
     if let Parsed::Extension(Extension::Advance(revision)) = *request {

@@ -8,7 +8,7 @@ use super::long::names::{NODE_BYTES, Tail, branch_bytes, levels, stem_bytes};
 use super::rows::{self, FIELDS_BYTES, Table, Version};
 use crate::bounds::BLOCK_BYTES;
 use crate::store::protocol::request::LeaseId;
-use crate::store::tree::{ROOM, row_bytes};
+use crate::store::tree::{PAGE_CAPACITY, row_bytes};
 
 /// The charge of a long key's trie branch: a sixth of a leaf, plus a share of the inner pages.
 const BRANCH_CHARGE: u64 = 832;
@@ -30,7 +30,7 @@ pub fn put_charge(key_bytes: usize, value_bytes: u32, lease: LeaseId) -> u64 {
 /// The charge of a row. Chunks are charged to their live key, so anything that compaction frees costs
 /// nothing.
 pub fn row_charge(row: &[u8], value: &[u8]) -> u64 {
-    match unfolded(row) {
+    match table_and_key_bytes(row) {
         Some((table, key_bytes)) if table == Table::Keys as u8 => Version::of_key(value)
             .filter(Version::exists)
             .map_or(0, |version| key_charge(key_bytes, version.value_bytes)),
@@ -48,7 +48,7 @@ pub(super) fn may_be_charged(row: &[u8]) -> bool {
 }
 
 /// A row's table byte, and the length of the rest of its full key. `None` for a trie branch.
-fn unfolded(row: &[u8]) -> Option<(u8, usize)> {
+fn table_and_key_bytes(row: &[u8]) -> Option<(u8, usize)> {
     match Tail::of(row) {
         Some(tail) => Some((*tail.prefix.first()?, tail.prefix.len() - 1 + tail.key_bytes()?)),
         None if branch_bytes(row).is_some() => None,
@@ -79,8 +79,8 @@ fn keyed_rows(prefix_bytes: usize, key_bytes: usize, value_bytes: usize) -> u64 
 
 /// A row's share of its leaf, and of half-full inner pages whose separators are as long as its key.
 const fn leaf_share(key_bytes: usize, value_bytes: usize) -> u64 {
-    let rows_per_leaf: usize = ROOM / row_bytes(key_bytes, value_bytes);
-    (BLOCK_BYTES * ROOM).div_ceil(rows_per_leaf * (ROOM - key_bytes * 5 / 2)) as u64
+    let rows_per_leaf: usize = PAGE_CAPACITY / row_bytes(key_bytes, value_bytes);
+    (BLOCK_BYTES * PAGE_CAPACITY).div_ceil(rows_per_leaf * (PAGE_CAPACITY - key_bytes * 5 / 2)) as u64
 }
 
 /// Simulates filling some leaves with such values, because a short last chunk can displace a full one.
@@ -88,7 +88,7 @@ fn chunks_charge(value_bytes: u32, chunks: u16) -> u64 {
     const LEAVES: u64 = 12;
     let (mut index, mut placed): (u16, u64) = (0, 0);
     for _ in 0..LEAVES {
-        let mut free: usize = ROOM;
+        let mut free: usize = PAGE_CAPACITY;
         while let Some(left) =
             free.checked_sub(row_bytes(CHUNK_KEY_BYTES, rows::chunk_bytes(value_bytes, index)))
         {

@@ -8,7 +8,7 @@ use super::Data;
 use super::rows::{self, Stamp, Table, Version};
 use crate::store::limits::CHUNK_BYTES;
 use crate::store::protocol::request::{Compare, Field};
-use crate::store::tree::{Flow, RowKey, Scanned, Stall, pass};
+use crate::store::tree::{Flow, RowKey, Scanned, Stall, skip_row};
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) enum Comparer {
@@ -54,7 +54,7 @@ impl Comparer {
                     .relation
                     .holds(order.then((value.1 as usize).cmp(&operand.len())))
                 {
-                    pass(cursor);
+                    skip_row(cursor);
                     *self = Self::Scan { has_seen_a_key: true };
                 } else {
                     return Ok(Some(false));

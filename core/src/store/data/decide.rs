@@ -4,26 +4,26 @@
 //! A logged record can no longer be rejected, so all checks happen here. This also reads every leaf whose
 //! keys the request changes, so that a corrupt page fails only this request, and not the store.
 
-use super::answer::Answer;
 use super::compare::Comparer;
 use super::long::{is_long, names};
 use super::private::GUARD_SLOT;
 use super::quota::Demand;
-use super::rows::{Kept, Lease, Stamp, Table, Version};
-use super::{Data, Halt, revoked};
+use super::response::ResponseCursor;
+use super::rows::{Lease, SavedResult, Stamp, Table, Version};
+use super::{Data, StepError, revoked};
 use crate::bounds::BLOCK_BYTES;
 use crate::format::ids::Rid;
 use crate::store::limits::Format;
-use crate::store::protocol::answer::{Failure, Piece, Role};
 use crate::store::protocol::extension::{Extension, StoreStatus};
 use crate::store::protocol::frames::Outcome;
-use crate::store::protocol::request::{Chore, Control, LeaseId, Op, Parsed, Txn, Watch};
+use crate::store::protocol::request::{Control, InternalRequest, LeaseId, Op, Parsed, Txn, Watch};
+use crate::store::protocol::response::{Failure, Piece, Role};
 use crate::store::rules::Rule;
-use crate::store::tree::{Flow, RowKey, Scanned, pass};
+use crate::store::tree::{Flow, RowKey, Scanned, skip_row};
 
 /// Identifies a request across retries: its client, session, request slot and sequence number.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::store) struct Asker {
+pub(in crate::store) struct CallId {
     /// `None` for the server itself.
     pub(in crate::store) client: Option<Rid>,
     /// 0 if the client has no session.
@@ -36,7 +36,7 @@ pub(in crate::store) struct Asker {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::store) enum Verdict {
     /// Respond without logging: the request needs no log record, or already has one.
-    Answer,
+    Respond,
     /// Log and apply the request, then respond.
     Record,
 }
@@ -57,7 +57,7 @@ enum Stage {
     /// Checks whether that key still has the lease.
     Attachment(LeaseId),
     /// Checks the quota and the free space.
-    Room,
+    Space,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -84,7 +84,7 @@ pub(in crate::store) struct Decider {
     cursor: RowKey,
 }
 
-type Decided = Result<Option<Verdict>, Halt>;
+type Decided = Result<Option<Verdict>, StepError>;
 
 impl Decider {
     pub(in crate::store) fn new(precondition: Option<u64>) -> Self {
@@ -99,27 +99,27 @@ impl Decider {
     pub(in crate::store) fn step(
         &mut self,
         data: &mut Data<'_, '_>,
-        (asker, request): (Asker, &Parsed<'_>),
-        answer: &mut Answer,
+        (call_id, request): (CallId, &Parsed<'_>),
+        response: &mut ResponseCursor,
     ) -> Decided {
         let decided = match (self.stage, request) {
-            (Stage::Result, _) => return self.find_result(data, (asker, request), answer),
-            (Stage::Room, _) => self.check_room(data, asker),
+            (Stage::Result, _) => return self.find_result(data, (call_id, request), response),
+            (Stage::Space, _) => self.check_space(data, call_id),
             (Stage::Attached(lease), _) => self.find_attached(data, lease),
             (Stage::Attachment(lease), _) => self.check_attachment(data, lease),
             (Stage::Compare(offset, comparer), Parsed::Txn(txn)) => self.compare(data, txn, offset, comparer),
-            (Stage::Op(offset), Parsed::Txn(txn)) => self.check_op(data, (asker, txn), offset),
+            (Stage::Op(offset), Parsed::Txn(txn)) => self.check_op(data, (call_id, txn), offset),
             (_, Parsed::Txn(_)) => self.go_to(Stage::Compare(0, Comparer::Begin)),
-            (_, Parsed::Watch(watch)) => return begin_watch(data, watch, answer),
-            (_, &Parsed::Control(control)) => self.control(data, control, answer),
-            (_, &Parsed::Extension(extension)) => self.extension(data, (asker, extension), answer),
-            (_, Parsed::Open) => self.open_session(data, asker, answer),
-            (_, Parsed::Chore(Chore::Tick)) => Ok(Some(Verdict::Record)),
-            (_, &Parsed::Chore(chore)) => self.chore(data, chore, request),
+            (_, Parsed::Watch(watch)) => return begin_watch(data, watch, response),
+            (_, &Parsed::Control(control)) => self.control(data, control, response),
+            (_, &Parsed::Extension(extension)) => self.extension(data, (call_id, extension), response),
+            (_, Parsed::Open) => self.open_session(data, call_id, response),
+            (_, Parsed::Internal(InternalRequest::Tick)) => Ok(Some(Verdict::Record)),
+            (_, &Parsed::Internal(internal)) => self.internal(data, internal, request),
         }?;
         if decided.is_some() {
-            answer.deleted = Some(self.first_change);
-            answer.begin(Outcome {
+            response.deleted = Some(self.first_change);
+            response.begin(Outcome {
                 revision: (data.counters.revision + u64::from(self.changes)).max(self.advance),
                 succeeded: self.succeeded,
                 changed: self.changes,
@@ -137,31 +137,34 @@ impl Decider {
     fn find_result(
         &mut self,
         data: &mut Data<'_, '_>,
-        (asker, request): (Asker, &Parsed<'_>),
-        answer: &mut Answer,
+        (call_id, request): (CallId, &Parsed<'_>),
+        response: &mut ResponseCursor,
     ) -> Decided {
         self.succeeded = true;
-        let Some(client) = asker
+        let Some(client) = call_id
             .client
-            .filter(|_| request.happens_once() && data.context.rules.hold(Rule::KeepResult))
+            .filter(|_| request.needs_dedup() && data.context.rules.hold(Rule::KeepResult))
         else {
             return self.check_precondition(data);
         };
-        if asker.session != 0 && session_of(data, client)? != Some(asker.session) {
+        if call_id.session != 0 && session_of(data, client)? != Some(call_id.session) {
             // An ended session's results are deleted, so a retry could not be recognized (S8).
             return Err(Failure::NoStore.into());
         }
-        match data.row(&Kept::key(client.value(), asker.lane), Kept::decode)? {
-            Some(kept) if kept.ticket == asker.ticket => {
+        match data.row(
+            &SavedResult::key(client.value(), call_id.lane),
+            SavedResult::decode,
+        )? {
+            Some(saved) if saved.ticket == call_id.ticket => {
                 if let Some(time_ms) = request.granted_ms() {
-                    answer.add(&whole_lease(LeaseId(kept.index), time_ms));
+                    response.add(&fresh_lease(LeaseId(saved.index), time_ms));
                 }
-                answer.begin(kept.outcome);
-                Ok(Some(Verdict::Answer))
+                response.begin(saved.outcome);
+                Ok(Some(Verdict::Respond))
             }
-            Some(kept) if kept.ticket > asker.ticket => Err(Failure::Malformed.into()),
-            kept => {
-                self.adds_result = kept.is_none();
+            Some(saved) if saved.ticket > call_id.ticket => Err(Failure::Malformed.into()),
+            saved => {
+                self.adds_result = saved.is_none();
                 self.check_precondition(data)
             }
         }
@@ -192,12 +195,17 @@ impl Decider {
         self.go_to(Stage::Op(0))
     }
 
-    fn check_op(&mut self, data: &mut Data<'_, '_>, (asker, txn): (Asker, &Txn<'_>), offset: u32) -> Decided {
+    fn check_op(
+        &mut self,
+        data: &mut Data<'_, '_>,
+        (call_id, txn): (CallId, &Txn<'_>),
+        offset: u32,
+    ) -> Decided {
         let Some((op, next)) = txn.ops(self.succeeded).at(offset) else {
             return if self.changes {
-                self.go_to(Stage::Room)
+                self.go_to(Stage::Space)
             } else {
-                Ok(Some(Verdict::Answer))
+                Ok(Some(Verdict::Respond))
             };
         };
         if !self.changes {
@@ -209,7 +217,7 @@ impl Decider {
             Op::Put {
                 key, value, lease, ..
             } => {
-                let is_own = asker.client.map(LeaseId::of_mount) == Some(lease);
+                let is_own = call_id.client.map(LeaseId::of_mount) == Some(lease);
                 if lease != LeaseId::NONE && !is_own {
                     data.lease(lease)?.ok_or(Failure::NoSuchLease)?;
                 }
@@ -244,10 +252,10 @@ impl Decider {
         self.go_to(Stage::Op(next))
     }
 
-    fn check_room(&mut self, data: &mut Data<'_, '_>, asker: Asker) -> Decided {
+    fn check_space(&mut self, data: &mut Data<'_, '_>, call_id: CallId) -> Decided {
         let depth: usize = data.tree.depth()?;
-        let is_full: bool =
-            !data.has_room_for(&mut self.demand, asker.client, depth as u32) || data.tree.is_too_deep(depth);
+        let is_full: bool = !data.has_space_for(&mut self.demand, call_id.client, depth as u32)
+            || data.tree.is_too_deep(depth);
         // Garbage collection never frees saved results, so very many mounts could overfill the tree.
         let is_overfull: bool = data.tree.space.state.used > data.context.layout.admitted_pages_max();
         if is_full && self.demand.pages > 0 || is_overfull && self.adds_result {
@@ -267,7 +275,12 @@ impl Decider {
         Ok(Some(Verdict::Record))
     }
 
-    fn control(&mut self, data: &mut Data<'_, '_>, control: Control, answer: &mut Answer) -> Decided {
+    fn control(
+        &mut self,
+        data: &mut Data<'_, '_>,
+        control: Control,
+        response: &mut ResponseCursor,
+    ) -> Decided {
         match control {
             Control::Grant(time_ms) => {
                 let id = LeaseId(
@@ -282,7 +295,7 @@ impl Decider {
                     self.lease = id;
                     return Ok(None);
                 }
-                return self.grant(id, time_ms, answer);
+                return self.grant(id, time_ms, response);
             }
             Control::Revoke(id) => {
                 data.lease(id)?.ok_or(Failure::NoSuchLease)?;
@@ -294,48 +307,48 @@ impl Decider {
                 if !(data.counters.compacted..=data.counters.revision).contains(&revision) {
                     check_revision(data, revision)?;
                 }
-                return self.go_to(Stage::Room);
+                return self.go_to(Stage::Space);
             }
             Control::KeepAlive(id) => {
                 let lease = data.lease(id)?.ok_or(Failure::NoSuchLease)?;
                 let verdict = match data.format() {
-                    Format::One => data.renew(id, lease.time_ms, 0).map(|()| Verdict::Answer)?,
+                    Format::One => data.renew(id, lease.time_ms, 0).map(|()| Verdict::Respond)?,
                     _ => Verdict::Record,
                 };
-                answer.add(&whole_lease(id, lease.time_ms));
+                response.add(&fresh_lease(id, lease.time_ms));
                 return Ok(Some(verdict));
             }
-            Control::Leases(above) => return self.list_leases(data, above, answer),
-            Control::Usage => _ = answer.add(&Piece::Usage(data.usage())),
+            Control::Leases(above) => return self.list_leases(data, above, response),
+            Control::Usage => _ = response.add(&Piece::Usage(data.usage())),
         }
-        Ok(Some(Verdict::Answer))
+        Ok(Some(Verdict::Respond))
     }
 
-    fn grant(&mut self, id: LeaseId, time_ms: u64, answer: &mut Answer) -> Decided {
-        answer.add(&whole_lease(id, time_ms));
+    fn grant(&mut self, id: LeaseId, time_ms: u64, response: &mut ResponseCursor) -> Decided {
+        response.add(&fresh_lease(id, time_ms));
         (self.lease, self.demand.pages) = (id, 1);
-        self.go_to(Stage::Room)
+        self.go_to(Stage::Space)
     }
 
     fn extension(
         &mut self,
         data: &mut Data<'_, '_>,
-        (asker, extension): (Asker, Extension<'_>),
-        answer: &mut Answer,
+        (call_id, extension): (CallId, Extension<'_>),
+        response: &mut ResponseCursor,
     ) -> Decided {
         match extension {
             Extension::Grant { id, time_ms } if data.lease(id)?.is_none() => {
-                return self.grant(id, time_ms, answer);
+                return self.grant(id, time_ms, response);
             }
             Extension::Grant { .. } => self.succeeded = false,
-            Extension::KeysOf { lease, above } => return self.list_keys(data, (lease, above), answer),
+            Extension::KeysOf { lease, above } => return self.list_keys(data, (lease, above), response),
             Extension::Advance(revision) if revision > data.counters.revision => {
                 self.advance = revision;
-                return self.go_to(Stage::Room);
+                return self.go_to(Stage::Space);
             }
             Extension::Advance(_) => {}
             Extension::UseReserve => {
-                if let Some((ledger, client)) = data.tree.space.ledger().zip(asker.client) {
+                if let Some((ledger, client)) = data.tree.space.ledger().zip(call_id.client) {
                     ledger.restorer.set(client.value());
                 }
             }
@@ -346,14 +359,14 @@ impl Decider {
                     inline: &status,
                     ..Version::default()
                 };
-                answer.add(&Piece::Item(version.item(Role::Found, &[], true)));
-                answer.add(&Piece::Usage(data.usage()));
+                response.add(&Piece::Item(version.item(Role::Found, &[], true)));
+                response.add(&Piece::Usage(data.usage()));
             }
-            Extension::GetPrivate { .. } => answer.note_private_version(data.counters.private_version),
+            Extension::GetPrivate { .. } => response.note_private_version(data.counters.private_version),
             Extension::SetPrivate { slot, value } => return self.check_private(data, slot, value),
             Extension::Guard(_) => return self.check_private(data, GUARD_SLOT, &[]),
         }
-        Ok(Some(Verdict::Answer))
+        Ok(Some(Verdict::Respond))
     }
 
     /// The etcd gateway must be able to start on a full store, so a private value may use part of the
@@ -368,18 +381,23 @@ impl Decider {
             uses_reserve: true,
             ..Demand::default()
         };
-        self.go_to(Stage::Room)
+        self.go_to(Stage::Space)
     }
 
     /// A session's number is the index of the log record that opens it. It is returned as a lease id.
-    fn open_session(&mut self, data: &mut Data<'_, '_>, asker: Asker, answer: &mut Answer) -> Decided {
-        let found = session_of(data, asker.client.ok_or(Failure::Malformed)?)?;
-        answer.add(&whole_lease(
+    fn open_session(
+        &mut self,
+        data: &mut Data<'_, '_>,
+        call_id: CallId,
+        response: &mut ResponseCursor,
+    ) -> Decided {
+        let found = session_of(data, call_id.client.ok_or(Failure::Malformed)?)?;
+        response.add(&fresh_lease(
             LeaseId(found.unwrap_or(data.counters.applied + 1)),
             0,
         ));
         self.adds_result = found.is_none();
-        found.map_or_else(|| self.go_to(Stage::Room), |_| Ok(Some(Verdict::Answer)))
+        found.map_or_else(|| self.go_to(Stage::Space), |_| Ok(Some(Verdict::Respond)))
     }
 
     /// Lists a lease's keys, one per step.
@@ -387,7 +405,7 @@ impl Decider {
         &mut self,
         data: &mut Data<'_, '_>,
         (lease, above): (LeaseId, &[u8]),
-        answer: &mut Answer,
+        response: &mut ResponseCursor,
     ) -> Decided {
         let prefix = Table::Attached.key(&[&lease.0.to_be_bytes()]);
         if self.cursor.is_empty() {
@@ -395,35 +413,40 @@ impl Decider {
                 data.lease(lease)?.ok_or(Failure::NoSuchLease)?;
             }
             data.start_at(&mut self.cursor, &prefix, above);
-            pass(&mut self.cursor);
+            skip_row(&mut self.cursor);
         }
         match data.seek(&mut self.cursor, &prefix)? {
             Scanned::More => {}
-            Scanned::End => return Ok(Some(Verdict::Answer)),
-            Scanned::Stopped if !self.has_lease(data, lease)? => pass(&mut self.cursor),
+            Scanned::End => return Ok(Some(Verdict::Respond)),
+            Scanned::Stopped if !self.has_lease(data, lease)? => skip_row(&mut self.cursor),
             Scanned::Stopped if data.tail_at(&self.cursor).is_some() => {
-                answer.end_at_long_key(&self.cursor);
-                return Ok(Some(Verdict::Answer));
+                response.end_at_long_key(&self.cursor);
+                return Ok(Some(Verdict::Respond));
             }
-            Scanned::Stopped if !answer.add_key(&self.cursor[prefix.len()..]) => {
-                return Ok(Some(Verdict::Answer));
+            Scanned::Stopped if !response.add_key(&self.cursor[prefix.len()..]) => {
+                return Ok(Some(Verdict::Respond));
             }
-            Scanned::Stopped => pass(&mut self.cursor),
+            Scanned::Stopped => skip_row(&mut self.cursor),
         }
         Ok(None)
     }
 
-    fn list_leases(&mut self, data: &mut Data<'_, '_>, above: LeaseId, answer: &mut Answer) -> Decided {
+    fn list_leases(
+        &mut self,
+        data: &mut Data<'_, '_>,
+        above: LeaseId,
+        response: &mut ResponseCursor,
+    ) -> Decided {
         if self.cursor.is_empty() {
             self.cursor = Lease::key(above);
-            pass(&mut self.cursor);
+            skip_row(&mut self.cursor);
         }
         let (ends, now) = (data.lease_ends(), data.times.now);
         let is_lease = |row: &[u8]| Table::Leases.within(row).is_some();
         let scanned = data.scan_while(&mut self.cursor, is_lease, |row, value| {
             let (id, lease) = (LeaseId(Table::Leases.number(row)?.0), Lease::decode(value)?);
             let (time_ms, left_ms) = (lease.time_ms, ends(&lease).since(now).as_millis_ceil());
-            Some(if answer.add(&Piece::Lease { id, time_ms, left_ms }) {
+            Some(if response.add(&Piece::Lease { id, time_ms, left_ms }) {
                 Flow::Next
             } else {
                 Flow::Stop
@@ -432,18 +455,23 @@ impl Decider {
         if scanned == Scanned::More {
             return Ok(None);
         }
-        answer.end_list(scanned == Scanned::Stopped);
-        Ok(Some(Verdict::Answer))
+        response.end_list(scanned == Scanned::Stopped);
+        Ok(Some(Verdict::Respond))
     }
 
     /// Decides an expiry or a mount cleanup. A lease may have been renewed or revoked since the scan.
-    fn chore(&mut self, data: &mut Data<'_, '_>, chore: Chore, request: &Parsed<'_>) -> Decided {
-        if let Chore::Expire(id) = chore
+    fn internal(
+        &mut self,
+        data: &mut Data<'_, '_>,
+        internal: InternalRequest,
+        request: &Parsed<'_>,
+    ) -> Decided {
+        if let InternalRequest::Expire(id) = internal
             && data
                 .lease(id)?
                 .is_none_or(|lease| data.lease_ends()(&lease) > data.times.now)
         {
-            return Ok(Some(Verdict::Answer));
+            return Ok(Some(Verdict::Respond));
         }
         self.revoke(revoked(request).unwrap_or_default())
     }
@@ -457,12 +485,12 @@ impl Decider {
         match data.seek(&mut self.cursor, &Table::Attached.key(&[&lease.0.to_be_bytes()]))? {
             Scanned::Stopped => self.go_to(Stage::Attachment(lease)),
             Scanned::More => Ok(None),
-            Scanned::End => self.go_to(Stage::Room),
+            Scanned::End => self.go_to(Stage::Space),
         }
     }
 
     /// Whether the key in the attachment row at the cursor still has this lease.
-    fn has_lease(&self, data: &mut Data<'_, '_>, lease: LeaseId) -> Result<bool, Halt> {
+    fn has_lease(&self, data: &mut Data<'_, '_>, lease: LeaseId) -> Result<bool, StepError> {
         data.with_row(&self.cursor, |data, row| {
             let (_, key) = Table::Attached.number(row).unwrap_or_default();
             Ok(data.newest(key, |version| version.exists() && version.lease == lease)? == Some(true))
@@ -472,23 +500,23 @@ impl Decider {
     fn check_attachment(&mut self, data: &mut Data<'_, '_>, lease: LeaseId) -> Decided {
         self.changes |= self.has_lease(data, lease)?;
         self.changes_long_key |= data.tail_at(&self.cursor).is_some();
-        pass(&mut self.cursor);
+        skip_row(&mut self.cursor);
         self.go_to(Stage::Attached(lease))
     }
 }
 
-fn session_of(data: &mut Data<'_, '_>, client: Rid) -> Result<Option<u64>, Halt> {
+fn session_of(data: &mut Data<'_, '_>, client: Rid) -> Result<Option<u64>, StepError> {
     Ok(data
-        .row(&Kept::session_key(client.value()), Kept::decode)?
+        .row(&SavedResult::session_key(client.value()), SavedResult::decode)?
         .map(|opened| opened.index))
 }
 
-const fn whole_lease(id: LeaseId, time_ms: u64) -> Piece<'static> {
+const fn fresh_lease(id: LeaseId, time_ms: u64) -> Piece<'static> {
     let left_ms = time_ms;
     Piece::Lease { id, time_ms, left_ms }
 }
 
-fn check_revision(data: &Data<'_, '_>, revision: u64) -> Result<(), Halt> {
+fn check_revision(data: &Data<'_, '_>, revision: u64) -> Result<(), StepError> {
     let (oldest, newest) = (data.counters.oldest(), data.counters.revision);
     if revision > newest {
         Err(Failure::Future(newest).into())
@@ -499,7 +527,7 @@ fn check_revision(data: &Data<'_, '_>, revision: u64) -> Result<(), Halt> {
     }
 }
 
-fn begin_watch(data: &Data<'_, '_>, watch: &Watch<'_>, answer: &mut Answer) -> Decided {
+fn begin_watch(data: &Data<'_, '_>, watch: &Watch<'_>, response: &mut ResponseCursor) -> Decided {
     let revision = if watch.from == 0 {
         data.counters.revision + 1
     } else {
@@ -509,12 +537,12 @@ fn begin_watch(data: &Data<'_, '_>, watch: &Watch<'_>, answer: &mut Answer) -> D
         return Err(Failure::Compacted(data.counters.oldest_change()).into());
     }
     // `changed` pins the history from this revision on, as for a transaction that created it.
-    answer.begin(Outcome {
+    response.begin(Outcome {
         revision,
         succeeded: true,
         changed: true,
     });
-    Ok(Some(Verdict::Answer))
+    Ok(Some(Verdict::Respond))
 }
 
 fn status(data: &Data<'_, '_>) -> StoreStatus {

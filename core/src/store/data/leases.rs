@@ -13,14 +13,14 @@ use crate::store::tree::Stall;
 
 /// Maps between the platform's time and the lease clock.
 #[derive(Clone, Copy, Debug, Default)]
-pub(in crate::store) struct Times {
+pub(in crate::store) struct LeaseClock {
     pub(in crate::store) now: Instant,
     /// When the lease clock last resumed, and its value at that moment.
     pub(in crate::store) since: Instant,
     pub(in crate::store) clock_then: u64,
 }
 
-impl Times {
+impl LeaseClock {
     /// The lease clock, in microseconds.
     pub(in crate::store) fn clock(&self) -> u64 {
         self.clock_then.saturating_add(self.now.since(self.since).0)

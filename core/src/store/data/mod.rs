@@ -15,38 +15,38 @@
 //! - `gc`: garbage collection of history.
 //! - `row_repair`, `tools`: consistency repair after data loss, and row decoding for offline tools.
 
-mod ahead;
-mod answer;
 mod apply;
+mod change_filter;
 mod charge;
-mod chores;
 mod compare;
 mod decide;
+mod expiry;
+mod gc;
 mod leases;
 mod long;
-pub(super) mod mend;
 mod private;
 mod quota;
+mod read_ahead;
+mod response;
+pub(super) mod row_repair;
 mod rows;
 mod shortcut;
-mod sieve;
-mod sweep;
 pub(super) mod tools;
 
-pub(super) use answer::{Answer, Read};
 pub(super) use apply::Applier;
+pub(super) use change_filter::{ChangeFilter, FilterBit};
 pub(super) use charge::row_charge;
-pub(super) use chores::Chores;
-pub(super) use decide::{Asker, Decider, Verdict};
-pub(super) use leases::Times;
-pub(super) use sieve::{Mesh, Sieve};
-pub(super) use sweep::Sweeper;
+pub(super) use decide::{CallId, Decider, Verdict};
+pub(super) use expiry::ExpiryScan;
+pub(super) use gc::HistoryGc;
+pub(super) use leases::LeaseClock;
+pub(super) use response::{Progress, ResponseCursor};
 
 use super::counters::Counters;
 use super::disk::{Context, Disk};
 use super::limits::{Format, SERVES_LARGE};
-use super::protocol::answer::Failure;
 use super::protocol::request::{Keys, LeaseId, Parsed};
+use super::protocol::response::Failure;
 use super::tree::{Flow, RowKey, Scanned, Stall, Tree};
 use long::names::{Tail, branch_bytes};
 use rows::{Stamp, Table, Version};
@@ -56,7 +56,7 @@ pub(super) struct Data<'a, 'b> {
     tree: &'a mut Tree<'b>,
     counters: &'a mut Counters,
     context: &'a Context,
-    times: Times,
+    times: LeaseClock,
     /// The number of a page that is known to be corrupt, or 0.
     damaged: u32,
     /// Reassembles long keys. If it is empty, scans do not descend into their tries.
@@ -65,30 +65,30 @@ pub(super) struct Data<'a, 'b> {
 
 /// Why a request's step made no progress.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Halt {
+pub(super) enum StepError {
     Stall(Stall),
     Failure(Failure),
 }
 
-impl From<Stall> for Halt {
+impl From<Stall> for StepError {
     fn from(stall: Stall) -> Self {
         Self::Stall(stall)
     }
 }
 
-impl From<Failure> for Halt {
+impl From<Failure> for StepError {
     fn from(failure: Failure) -> Self {
         Self::Failure(failure)
     }
 }
 
 /// Prefetches the first leaf that a request needs. Returns `false` if this should be called again later.
-pub(super) fn read_ahead(tree: &mut Tree<'_>, request: &[u8]) -> bool {
+pub(super) fn prefetch_leaf(tree: &mut Tree<'_>, request: &[u8]) -> bool {
     Parsed::first_key(request).is_none_or(|key| tree.read_ahead(&Table::Keys.key(&[key])))
 }
 
 impl<'a, 'b> Data<'a, 'b> {
-    pub(super) const fn new(disk: &'a mut Disk<'b>, counters: &'a mut Counters, times: Times) -> Self {
+    pub(super) const fn new(disk: &'a mut Disk<'b>, counters: &'a mut Counters, times: LeaseClock) -> Self {
         let damaged = disk.checkpoint.damaged;
         let (tree, context) = (&mut disk.tree, disk.context);
         Self {
@@ -104,19 +104,21 @@ impl<'a, 'b> Data<'a, 'b> {
     /// Looks up a row and decodes it with `read`. If that returns `None`, the leaf counts as corrupt.
     fn row<T>(&mut self, key: &[u8], read: impl FnOnce(&[u8]) -> Option<T>) -> Result<Option<T>, Stall> {
         match self.tree.get(key)?.map(read) {
-            Some(None) => Err(self.tree.blame(key)),
+            Some(None) => Err(self.tree.corrupt_leaf(key)),
             found => Ok(found.flatten()),
         }
     }
 
     /// Like [`row`](Self::row), for a row that must exist.
     fn needed_row<T>(&mut self, key: &[u8], read: impl FnOnce(&[u8]) -> Option<T>) -> Result<T, Stall> {
-        self.row(key, read)?.ok_or_else(|| self.tree.blame(key))
+        self.row(key, read)?.ok_or_else(|| self.tree.corrupt_leaf(key))
     }
 
     /// Visits the newest version of a key, which may be a tombstone.
-    fn newest<T>(&mut self, key: &[u8], look: impl FnOnce(Version<'_>) -> T) -> Result<Option<T>, Stall> {
-        self.row(&Table::Keys.key(&[key]), |value| Version::of_key(value).map(look))
+    fn newest<T>(&mut self, key: &[u8], visit: impl FnOnce(Version<'_>) -> T) -> Result<Option<T>, Stall> {
+        self.row(&Table::Keys.key(&[key]), |value| {
+            Version::of_key(value).map(visit)
+        })
     }
 
     /// Visits one chunk of the value that was put at this stamp.
@@ -124,10 +126,10 @@ impl<'a, 'b> Data<'a, 'b> {
         &mut self,
         (stamp, value_bytes): (Stamp, u32),
         index: u16,
-        look: impl FnOnce(&[u8]) -> T,
+        visit: impl FnOnce(&[u8]) -> T,
     ) -> Result<T, Stall> {
         let is_whole = |chunk: &[u8]| chunk.len() == rows::chunk_bytes(value_bytes, index);
-        self.needed_row(&stamp.chunk(index), |chunk| is_whole(chunk).then(|| look(chunk)))
+        self.needed_row(&stamp.chunk(index), |chunk| is_whole(chunk).then(|| visit(chunk)))
     }
 
     /// Visits the newest versions of these keys in one leaf, from the cursor on.
@@ -218,10 +220,12 @@ impl<'a, 'b> Data<'a, 'b> {
 
 /// The lease whose keys a request deletes.
 pub(super) fn revoked(request: &Parsed<'_>) -> Option<LeaseId> {
-    use super::protocol::request::{Chore, Control};
+    use super::protocol::request::{Control, InternalRequest};
     match *request {
-        Parsed::Control(Control::Revoke(lease)) | Parsed::Chore(Chore::Expire(lease)) => Some(lease),
-        Parsed::Chore(Chore::Forget(rid)) => Some(LeaseId::of_mount(rid)),
+        Parsed::Control(Control::Revoke(lease)) | Parsed::Internal(InternalRequest::Expire(lease)) => {
+            Some(lease)
+        }
+        Parsed::Internal(InternalRequest::Forget(rid)) => Some(LeaseId::of_mount(rid)),
         _ => None,
     }
 }

@@ -5,13 +5,13 @@
 
 use super::Data;
 use super::charge::{may_be_charged, put_charge, row_charge};
+use super::gc::LEAVES_AHEAD;
 use super::long::names::levels;
-use super::sweep::LEAVES_AHEAD;
 use crate::bounds::BLOCK_BYTES;
 use crate::format::ids::Rid;
 use crate::store::limits::SERVES_LARGE;
-use crate::store::protocol::answer::Usage;
 use crate::store::protocol::request::LeaseId;
+use crate::store::protocol::response::Usage;
 use crate::store::rules::Rule;
 use crate::store::tree::{Flow, RowKey, Scanned, Stall, set_key};
 
@@ -55,7 +55,7 @@ impl Demand {
 impl Data<'_, '_> {
     /// Whether a request is within the limits on usage and pages, and its record can be applied to a
     /// tree of this `depth` (S10).
-    pub(super) fn has_room_for(&mut self, demand: &mut Demand, client: Option<Rid>, depth: u32) -> bool {
+    pub(super) fn has_space_for(&mut self, demand: &mut Demand, client: Option<Rid>, depth: u32) -> bool {
         let (layout, used) = (&self.context.layout, self.tree.space.state.used);
         // The margin is the smaller of two bounds: every row splits a page on every level, or the tree is
         // repacked while the record is applied, and ends up less dense than now.
@@ -65,12 +65,13 @@ impl Data<'_, '_> {
         };
         let charged: u32 = demand.bytes.div_ceil(BLOCK_BYTES as u32).max(PUT_PAGES_MIN);
         let Some(ledger) = self.tree.space.ledger() else {
-            let reserve: u32 = u32::from(demand.uses_reserve) * ((layout.room() - layout.used_max()) / 2);
+            let reserve: u32 =
+                u32::from(demand.uses_reserve) * ((layout.tree_capacity() - layout.used_max()) / 2);
             return used + demand.pages <= layout.used_max() + reserve
                 && fits(used + charged, REPACK_DIVISOR);
         };
         // Reclaim only this many pages up front. A record that needs more drops history as it is applied.
-        let new_pages: u32 = demand.pages.min(2 * charged + layout.room() / 10);
+        let new_pages: u32 = demand.pages.min(2 * charged + layout.tree_capacity() / 10);
         if demand.uses_reserve || client.is_some_and(|rid| ledger.restorer == rid.value()) {
             return used + new_pages <= layout.reserve_pages_max() && fits(used + charged, REPACK_DIVISOR);
         }

@@ -6,10 +6,10 @@
 
 use super::long::{is_long, names};
 use crate::store::limits::{CHUNK_BYTES, INLINE_BYTES_MAX, ROW_KEY_BYTES_MAX, SERVES_LARGE};
-use crate::store::protocol::answer::{Item, Role};
 use crate::store::protocol::bytes::{Input, Output};
 use crate::store::protocol::frames::Outcome;
 use crate::store::protocol::request::LeaseId;
+use crate::store::protocol::response::{Item, Role};
 use crate::store::tree::{ROW_BYTES_MAX, RowKey, row_bytes, set_key};
 
 /// The tables, each described as "row key: value". History sorts last, because it grows by appending.
@@ -281,14 +281,14 @@ impl Lease {
 
 /// A row of [`Table::Results`]: the result of a request slot's last write, to deduplicate retries (S6).
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Kept {
+pub(super) struct SavedResult {
     pub(super) ticket: u64,
     /// The index of the record. For a grant, the id of its lease.
     pub(super) index: u64,
     pub(super) outcome: Outcome,
 }
 
-impl Kept {
+impl SavedResult {
     pub(super) fn session_key(client: u64) -> RowKey {
         Table::Results.key(&[&client.to_be_bytes()])
     }

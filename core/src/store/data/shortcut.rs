@@ -21,21 +21,21 @@ const FINDS_MAX: usize = 32;
 
 /// A key range as it was just before a stamp.
 #[derive(Clone, Copy)]
-pub(super) struct Past<'a> {
+pub(super) struct Snapshot<'a> {
     pub(super) keys: Keys<'a>,
     pub(super) before: Stamp,
 }
 
 /// A change of a key, at or after the stamp of a [`Snapshot`].
 #[derive(Clone, Copy)]
-pub(super) struct Reached {
+pub(super) struct FoundChange {
     pub(super) stamp: Stamp,
     /// If it is known to be the first such change: the stamp and length of the value that it replaced.
     pub(super) replaced: Option<(Stamp, u32)>,
 }
 
-impl Past<'_> {
-    fn name(&self, parts: &[&[u8]]) -> u64 {
+impl Snapshot<'_> {
+    fn hint_key(&self, parts: &[&[u8]]) -> u64 {
         let mix = |hash: u64, word: u64| {
             let product = (hash ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15);
             product ^ (product >> 32)
@@ -48,20 +48,25 @@ impl Past<'_> {
     }
 
     /// The hint key under which the forward scan saves its position.
-    fn scan_name(&self) -> u64 {
+    fn scan_hint_key(&self) -> u64 {
         match self.keys {
-            Keys::One(key) => self.name(&[key, key]),
-            Keys::Between(start, end) => self.name(&[start, end]),
-            Keys::From(start) => self.name(&[start, &[]]),
-            Keys::Prefix(prefix) => self.name(&[&[], prefix]),
+            Keys::One(key) => self.hint_key(&[key, key]),
+            Keys::Between(start, end) => self.hint_key(&[start, end]),
+            Keys::From(start) => self.hint_key(&[start, &[]]),
+            Keys::Prefix(prefix) => self.hint_key(&[&[], prefix]),
         }
     }
 }
 
 impl Data<'_, '_> {
     /// Hops back from the change at `stamp`, towards this key's first change after the snapshot.
-    pub(super) fn shortcut(&mut self, past: Past<'_>, row: &[u8], stamp: Stamp) -> Result<Reached, Stall> {
-        let unknown = |stamp: Stamp| Reached {
+    pub(super) fn shortcut(
+        &mut self,
+        past: Snapshot<'_>,
+        row: &[u8],
+        stamp: Stamp,
+    ) -> Result<FoundChange, Stall> {
+        let unknown = |stamp: Stamp| FoundChange {
             stamp,
             replaced: None,
         };
@@ -69,7 +74,7 @@ impl Data<'_, '_> {
         let (Some(_), Some(key)) = (self.tree.cache.hints(), key) else {
             return Ok(unknown(stamp));
         };
-        let name = past.name(&[key]);
+        let name = past.hint_key(&[key]);
         let hint = self.hint(name).filter(|hint| (past.before..stamp).contains(hint));
         let nearest = hint.unwrap_or(stamp);
         let row = nearest.history(key);
@@ -82,7 +87,7 @@ impl Data<'_, '_> {
                 self.scan_forward(past);
                 Ok(unknown(earlier))
             }
-            Ok(replaced @ Some(_)) => Ok(Reached {
+            Ok(replaced @ Some(_)) => Ok(FoundChange {
                 stamp: nearest,
                 replaced,
             }),
@@ -93,8 +98,8 @@ impl Data<'_, '_> {
         }
     }
 
-    fn scan_forward(&mut self, past: Past<'_>) {
-        let name = past.scan_name();
+    fn scan_forward(&mut self, past: Snapshot<'_>) {
+        let name = past.scan_hint_key();
         let from = self
             .hint(name)
             .map_or(past.before, |stamp| stamp.max(past.before));
@@ -108,7 +113,7 @@ impl Data<'_, '_> {
                 };
                 position = new.stamp;
                 let is_first = old.stamp < past.before && past.keys.contains(key);
-                let is_full = is_first && finds.push((past.name(&[key]), new.stamp)).is_err();
+                let is_full = is_first && finds.push((past.hint_key(&[key]), new.stamp)).is_err();
                 Some(if is_full { Flow::Stop } else { Flow::Next })
             });
             for (name, stamp) in finds {

@@ -6,12 +6,12 @@ pub use super::charge::{LEASE_CHARGE, put_charge, row_charge};
 pub use super::long::names::{COPIES, NODES, Tail, attachment_rows, branch_bytes, copy_of, node_below};
 use super::long::names::{NODE_BYTES, levels, stem_bytes};
 pub use super::private::{GUARD_SLOT, PrivatePart};
-use super::rows::{self, Change, FIELDS_BYTES, Kept, Lease, Stamp, Table, Version};
+use super::rows::{self, Change, FIELDS_BYTES, Lease, SavedResult, Stamp, Table, Version};
 use crate::bounds::BLOCK_BYTES;
 use crate::store::limits::{ROW_KEY_BYTES_MAX, SERVES_LARGE};
-use crate::store::protocol::answer::{Item, Role};
 use crate::store::protocol::request::LeaseId;
-use crate::store::tree::{ROOM, RowKey, row_bytes};
+use crate::store::protocol::response::{Item, Role};
+use crate::store::tree::{PAGE_CAPACITY, RowKey, row_bytes};
 
 /// Identifies a value that is split into chunks.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
@@ -70,7 +70,7 @@ impl<'a> Row<'a> {
             let index = u16::from_be_bytes([high, low]);
             Self::Private(slot, index, PrivatePart::decode(index, value)?)
         } else if Table::Results.number(key).is_some() {
-            Kept::decode(value).map(|_| Self::Other)?
+            SavedResult::decode(value).map(|_| Self::Other)?
         } else if Table::Attached.number(key).is_some() {
             Self::Other
         } else {
@@ -173,7 +173,7 @@ impl Packing {
 
     fn add_row(&mut self, table: usize, bytes: usize, separator_bytes: usize) {
         if self.free[table] < bytes {
-            (self.free[table], self.leaves) = (ROOM, self.leaves + 1);
+            (self.free[table], self.leaves) = (PAGE_CAPACITY, self.leaves + 1);
             self.inner_bytes += row_bytes(separator_bytes, size_of::<u64>()) as u64;
         }
         self.free[table] -= bytes;

@@ -21,7 +21,7 @@ use crate::store::rules::RootName;
 use crate::store::tree::Page;
 
 /// The minimum batch per log write, so that a checkpoint finishes under any load.
-const WAVE_BLOCKS_MIN: usize = 8;
+const BATCH_BLOCKS_MIN: usize = 8;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[repr(u8)]
@@ -38,12 +38,12 @@ enum Stage {
     /// The checkpoint record is durable, and needs a leadership check.
     Durable,
     /// That check is in progress.
-    Looking,
+    Confirming,
 }
 
 /// The budget for checkpoint writes that are in flight together. The log gets the device between batches.
 #[derive(Clone, Copy, Debug, Default)]
-pub(in crate::store) struct Wave {
+pub(in crate::store) struct WriteBatch {
     pub(in crate::store) writes: usize,
     pub(in crate::store) blocks: usize,
 }
@@ -58,7 +58,7 @@ pub(in crate::store) struct Checkpoint {
     /// Transfers in flight.
     writes: usize,
     /// The remaining budget of the current batch.
-    wave: Wave,
+    batch: WriteBatch,
     /// Page and map blocks issued so far.
     written: usize,
     /// The end of the issued log at the last poll, to detect a new log write.
@@ -76,13 +76,13 @@ impl Checkpoint {
         self.damaged == Root::UNDER_REPAIR
     }
 
-    pub(super) fn needs_look(&self) -> bool {
+    pub(super) fn needs_check(&self) -> bool {
         self.stage == Stage::Durable
     }
 
-    pub(super) fn begin_look(&mut self) {
-        if self.needs_look() {
-            self.stage = Stage::Looking;
+    pub(super) fn begin_check(&mut self) {
+        if self.needs_check() {
+            self.stage = Stage::Confirming;
         }
     }
 }
@@ -92,7 +92,7 @@ pub(super) const SEQ_BITS: u32 = 22;
 
 /// The tag (`Link::birth`) of the pages that this checkpoint writes. It combines the low bits of the
 /// generation (leader epoch) and of the sequence number.
-pub(super) const fn birth(root: RootName) -> u32 {
+pub(super) const fn checkpoint_tag(root: RootName) -> u32 {
     (root.generation.number as u32) << SEQ_BITS ^ root.seq as u32
 }
 
@@ -102,10 +102,10 @@ impl Disk<'_> {
     pub(in crate::store) fn is_checkpoint_due(&self, log_from: u64) -> bool {
         let (cache, log, layout) = (&self.tree.cache.state, &self.log.state, &self.context.layout);
         let frees_log = log_from > log.from && log.end - log.from >= layout.tail_blocks();
-        let has_news = self.checkpoint.damaged != self.checkpoint.root.damaged;
+        let damage_changed = self.checkpoint.damaged != self.checkpoint.root.damaged;
         self.recovery.allows_checkpoints()
             && self.checkpoint.is_settled()
-            && (frees_log || has_news || cache.lacks_room && cache.changed_pages() > 0)
+            && (frees_log || damage_changed || cache.needs_checkpoint && cache.changed_pages() > 0)
     }
 
     /// Whether a checkpoint could start now, and would shorten the log to replay.
@@ -130,9 +130,9 @@ impl Disk<'_> {
             "a root has all records of the one before, and a log that exists"
         );
         let (generation, seq) = (self.context.generation, self.checkpoint.root.name.seq + 1);
-        self.tree.cut(
+        self.tree.freeze(
             self.context.turn(),
-            birth(RootName {
+            checkpoint_tag(RootName {
                 generation,
                 seq: seq + 1,
             }),
@@ -179,11 +179,11 @@ impl Disk<'_> {
         let log_end = self.log.writing().end;
         let log_has_begun = replace(&mut self.checkpoint.log_seen, log_end) != log_end;
         if is_idle {
-            self.checkpoint.wave = self.next_wave(log_has_begun);
+            self.checkpoint.batch = self.next_batch(log_has_begun);
         }
         let transfer = match self.checkpoint.stage {
             Stage::Pages { map_next } if map_next < self.context.layout.map_blocks() => {
-                self.write_in_wave(map_next, out)?
+                self.write_in_batch(map_next, out)?
             }
             // Skips the flush. Only a test that disables `RootAfterPages` gets here.
             Stage::Pages { .. } if is_idle && may_write_root(false) => {
@@ -205,19 +205,19 @@ impl Disk<'_> {
     /// Paces the checkpoint. A durable log write also waits for any batch issued before its flush. So
     /// while the log is busy, a batch starts only together with a log write, and is just large enough to
     /// stay ahead of the newly dirtied pages.
-    fn next_wave(&self, log_has_begun: bool) -> Wave {
-        let (most, changed) = (self.context.wave, self.tree.cache.state.changed_pages());
+    fn next_batch(&self, log_has_begun: bool) -> WriteBatch {
+        let (most, changed) = (self.context.batch, self.tree.cache.state.changed_pages());
         let behind = (changed + changed / 4).saturating_sub(self.checkpoint.written);
         let blocks = match self.log.writing().is_empty() {
             true => most.blocks,
-            false if log_has_begun => behind.max(WAVE_BLOCKS_MIN).min(most.blocks),
+            false if log_has_begun => behind.max(BATCH_BLOCKS_MIN).min(most.blocks),
             false => 0,
         };
-        Wave { blocks, ..most }
+        WriteBatch { blocks, ..most }
     }
 
-    fn write_in_wave(&mut self, map_next: u64, out: &mut [Block]) -> Option<Transfer> {
-        let Wave { writes, blocks } = self.checkpoint.wave;
+    fn write_in_batch(&mut self, map_next: u64, out: &mut [Block]) -> Option<Transfer> {
+        let WriteBatch { writes, blocks } = self.checkpoint.batch;
         let writes = writes.checked_sub(1).filter(|_| blocks > 0)?;
         let length = out.len().min(blocks);
         let out = &mut out[..length];
@@ -226,17 +226,17 @@ impl Disk<'_> {
             .unwrap_or_else(|| self.write_map(map_next, out));
         let blocks = blocks - transfer.count as usize;
         self.checkpoint.written += transfer.count as usize;
-        self.checkpoint.wave = Wave { writes, blocks };
+        self.checkpoint.batch = WriteBatch { writes, blocks };
         Some(transfer)
     }
 
     fn write_pages(&mut self, out: &mut [Block]) -> Option<Transfer> {
         let (place, count) = self.tree.cache.next_write(out)?;
         let first = self.context.layout.page(place);
-        let places = self.context.layout.first_place()..=self.context.layout.pages - count as u32;
+        let places = self.context.layout.first_page()..=self.context.layout.pages - count as u32;
         assert!(places.contains(&place), "pages go to the places of pages");
         for (block, at) in out[..count].iter_mut().zip(first..) {
-            let is_new = Page::of(block).birth == birth(self.checkpoint.root.name);
+            let is_new = Page::of(block).birth == checkpoint_tag(self.checkpoint.root.name);
             assert!(is_new, "a checkpoint writes only the pages that were born for it");
             self.context.headers.finish(block, Kind::StorePage, at);
         }
@@ -260,7 +260,7 @@ impl Disk<'_> {
     fn write_root(&mut self, copy: u64, out: &mut [Block]) -> Transfer {
         let (context, root) = (self.context, &self.checkpoint.root);
         let first = context.root_copies(root.name)[copy as usize];
-        let count = match context.layout.has_parted_copies() {
+        let count = match context.layout.has_distant_copies() {
             true => 1,
             false => (COPIES - copy).min(out.len() as u64),
         };
@@ -288,14 +288,14 @@ impl Disk<'_> {
     }
 
     /// Step 5: a leadership check has passed. It counts only if it started after the record was durable.
-    pub(super) fn checkpoint_looked(&mut self) {
-        if self.checkpoint.stage == Stage::Looking {
+    pub(super) fn confirm_checkpoint(&mut self) {
+        if self.checkpoint.stage == Stage::Confirming {
             self.settle(true);
         }
     }
 
-    fn settle(&mut self, has_looked: bool) {
-        if self.context.rules.is_settled(has_looked) {
+    fn settle(&mut self, is_confirmed: bool) {
+        if self.context.rules.is_settled(is_confirmed) {
             self.checkpoint.stage = Stage::Settled;
             self.log.state.from = self.checkpoint.root.log_from;
         }

@@ -3,7 +3,7 @@
 
 use super::blocks::{Label, MAP_BYTES, Root};
 use super::layout::Layout;
-use super::recovery::Stage;
+use super::recovery::RecoveryStage;
 use super::{Context, Disk, GROWTH_TAG};
 use crate::server::stream::{Action, Transfer};
 use crate::store::limits::Block;
@@ -54,7 +54,7 @@ impl Disk<'_> {
     /// The layout with which recovery must restart, if the label was outdated (G3).
     pub(in crate::store) fn needed_layout(&self) -> Option<Layout> {
         match self.recovery.stage {
-            Stage::OtherLayout => self.context.other_layout(self.recovery.roots.newest.as_ref()?),
+            RecoveryStage::OtherLayout => self.context.other_layout(self.recovery.roots.newest.as_ref()?),
             _ => None,
         }
     }

@@ -220,7 +220,7 @@ impl Layout {
 
     const fn default_history_bytes(&self) -> u64 {
         // The same in each format, so that an upgraded store still has the default.
-        let share = self.in_second_format().room() as u64 * BLOCK_BYTES as u64 / 8;
+        let share = self.in_second_format().tree_capacity() as u64 * BLOCK_BYTES as u64 / 8;
         clamp(share, 0, HISTORY_BYTES_DEFAULT_MAX)
     }
 
@@ -328,7 +328,7 @@ impl Layout {
         // With the longest keys, an inner page splits at its seventh child, and each half keeps at
         // least three. So a sixth level needs 7 subtrees of 1 + 3 + 9 + 27 pages.
         let (mut levels, mut subtree_pages) = (5, 40);
-        while levels < DEPTH_LIMIT && 7 * subtree_pages < self.room() {
+        while levels < DEPTH_LIMIT && 7 * subtree_pages < self.tree_capacity() {
             (levels, subtree_pages) = (levels + 1, 3 * subtree_pages + 1);
         }
         cache_pages_for(levels) * if self.is_large() { LONG_KEY_CACHE_FACTOR } else { 1 }
@@ -380,13 +380,13 @@ impl Layout {
     }
 
     /// Whether the copies of labels, checkpoint records and log blocks lie far apart.
-    pub(super) const fn has_parted_copies(&self) -> bool {
+    pub(super) const fn has_distant_copies(&self) -> bool {
         self.version() >= Format::Three as u32
     }
 
     /// The lowest page number for the tree. From format 3 on, lower ones hold label and checkpoint copies.
-    pub(in crate::store) const fn first_place(&self) -> u32 {
-        1 + if self.has_parted_copies() {
+    pub(in crate::store) const fn first_page(&self) -> u32 {
+        1 + if self.has_distant_copies() {
             ROOT_SLOTS as u32
         } else {
             0
@@ -395,7 +395,7 @@ impl Layout {
 
     /// The copies of the label. A leader reads only those among the first blocks.
     pub(super) fn labels(&self) -> impl Iterator<Item = u64> + use<> {
-        let count = if self.has_parted_copies() { 4 } else { 2 };
+        let count = if self.has_distant_copies() { 4 } else { 2 };
         [0, OLD_LABEL, LAST_LABEL, self.page(0)].into_iter().take(count)
     }
 
@@ -414,7 +414,7 @@ impl Layout {
     /// The blocks of a checkpoint record's copies. Slots are numbered across all block sets.
     pub(super) const fn root_copies(&self, slot: u64) -> [u64; COPIES as usize] {
         let first = ROOTS + slot * COPIES;
-        match self.has_parted_copies() {
+        match self.has_distant_copies() {
             true => [first, self.page(1 + slot as u32)],
             false => [first, first + 1],
         }
@@ -422,20 +422,21 @@ impl Layout {
 
     /// The tree's capacity in pages. It excludes the four allocation zones, and a fifth for the pages
     /// that the next checkpoint frees.
-    pub(in crate::store) const fn room(&self) -> u32 {
-        self.pages
-            .saturating_sub((TURNS as u32 + 1) * self.zone_pages + self.first_place() + self.retired.places())
+    pub(in crate::store) const fn tree_capacity(&self) -> u32 {
+        self.pages.saturating_sub(
+            (TURNS as u32 + 1) * self.zone_pages + self.first_page() + self.retired.page_count(),
+        )
     }
 
     /// No request is logged that may leave a larger tree (S10). That leaves a zone and a half for copied
     /// pages, for the record's result, and for the history of the key that it is changing.
     pub(in crate::store) const fn admitted_pages_max(&self) -> u32 {
-        self.room() + self.zone_pages / 2
+        self.tree_capacity() + self.zone_pages / 2
     }
 
     /// The quota in pages, above which puts are refused. Deletions need the rest for their history.
     pub(in crate::store) const fn used_max(&self) -> u32 {
-        self.room() / 5 * 4
+        self.tree_capacity() / 5 * 4
     }
 
     /// Copies of each log block.
@@ -473,7 +474,7 @@ impl Layout {
     /// The distance from a log block to the next one of the same copy. In format 2, the copies of a
     /// block are neighbours.
     pub(super) const fn log_stride(&self) -> u64 {
-        if self.has_parted_copies() {
+        if self.has_distant_copies() {
             1
         } else {
             self.log_copies()
@@ -484,7 +485,7 @@ impl Layout {
     /// copies, the first copies of all four rings precede the second copies.
     pub(super) const fn log(&self, turn: u64, number: u64, copy: u64) -> (u64, u64) {
         let index = number % self.ring();
-        let offset = match self.has_parted_copies() {
+        let offset = match self.has_distant_copies() {
             true => (copy * TURNS + turn) * self.ring() + index,
             false => turn * self.ring_blocks as u64 + index * self.log_copies() + copy,
         };

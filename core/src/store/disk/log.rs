@@ -116,7 +116,7 @@ impl Log<'_> {
     }
 
     /// How many more blocks fit in both the buffer and the ring.
-    pub(in crate::store) fn room(&self, context: &Context) -> u64 {
+    pub(in crate::store) fn free_blocks(&self, context: &Context) -> u64 {
         let in_buffer = self.buffer.len() as u64 - (self.state.end - self.state.copied);
         in_buffer.min(context.layout.ring() - (self.state.end - self.state.from))
     }
@@ -149,7 +149,7 @@ impl Log<'_> {
         while *done < total {
             let block = match self.open() {
                 Some(open) => LogBlock::of_mut(&mut self.buffer[self.slot(open)]),
-                None if self.room(context) == 0 => return false,
+                None if self.free_blocks(context) == 0 => return false,
                 None => self.add_block(if *done == 0 { 0 } else { total - *done }),
             };
             let rest = done
@@ -168,15 +168,15 @@ impl Log<'_> {
     /// writes, unless they are adjacent and the platform allows multi-block transfers.
     pub(super) fn poll_disk(&mut self, context: &Context, out: &mut [Block]) -> Option<Transfer> {
         let (state, layout) = (&mut *self.state, &context.layout);
-        let (from, room) = (state.copied, out.len() as u64);
+        let (from, blocks_max) = (state.copied, out.len() as u64);
         let (copies, count) = if state.copied < state.issued {
-            (1..2, (state.issued - from).min(room))
+            (1..2, (state.issued - from).min(blocks_max))
         } else if state.issued < state.end && state.durable == state.issued {
-            let together = layout.log_stride().min(room);
+            let together = layout.log_stride().min(blocks_max);
             let count = (state.end - from)
                 .min(layout.log(context.turn(), from, 0).1)
                 .min(layout.batch_blocks())
-                .min(room / together);
+                .min(blocks_max / together);
             state.issued += count;
             (0..together, count)
         } else {

@@ -23,7 +23,7 @@ pub(super) struct LogScan {
     /// prove that it was once durable.
     end: Option<u64>,
     /// This block seemed corrupt, and is re-read once, because a predecessor may have just written it (S7).
-    doubted: Option<u64>,
+    suspect: Option<u64>,
     /// Every copy of the current block so far was unreadable.
     is_unreadable: bool,
 }
@@ -50,7 +50,7 @@ impl LogScan {
             next: root.log_from * context.layout.log_copies(),
             preferred: 0,
             end: None,
-            doubted: None,
+            suspect: None,
             is_unreadable: false,
         }
     }
@@ -62,7 +62,7 @@ impl LogScan {
     }
 
     /// The address of a log block's first copy.
-    pub(super) fn place(&self, context: &Context, number: u64) -> u64 {
+    pub(super) fn address(&self, context: &Context, number: u64) -> u64 {
         context.layout.log(self.turn(context), number, 0).0
     }
 
@@ -71,13 +71,13 @@ impl LogScan {
     }
 
     /// The first block and length of the next read. The caller can accept `capacity` log blocks.
-    pub(super) fn next_read(&self, context: &Context, room: u64) -> (u64, u64) {
+    pub(super) fn next_read(&self, context: &Context, capacity: u64) -> (u64, u64) {
         let layout = &context.layout;
         let (number, tried) = (self.next / layout.log_copies(), self.next % layout.log_copies());
         let (first, to_ring_end) = layout.log(self.turn(context), number, tried ^ self.preferred);
         let wanted = self
             .end
-            .map_or(room, |end| end + Self::overshoot(context) + 1 - number);
+            .map_or(capacity, |end| end + Self::overshoot(context) + 1 - number);
         let count = wanted.min(to_ring_end) * layout.log_stride();
         (first, if tried == 0 { count } else { count.min(1) })
     }
@@ -96,13 +96,13 @@ impl LogScan {
         );
         let continues = |block: &&LogBlock| context.rules.continues_log(expected, block.name());
         if let Some(block) = block.filter(continues).filter(|_| self.end.is_none()) {
-            self.preferred ^= copy * u64::from(context.layout.has_parted_copies());
+            self.preferred ^= copy * u64::from(context.layout.has_distant_copies());
             let fills_ring = number + 1 - self.from == context.layout.ring();
             (self.next, self.end) = ((number + 1) * copies, fills_ring.then_some(number + 1));
             return LogStep::Block(block);
         }
         // Past the end, one of two distant copies is enough, because they do not fail together.
-        self.next += if self.end.is_some() && context.layout.has_parted_copies() {
+        self.next += if self.end.is_some() && context.layout.has_distant_copies() {
             copies
         } else {
             1
@@ -118,12 +118,12 @@ impl LogScan {
             end => end.unwrap_or(number),
         };
         if end < known_durable {
-            let was_doubted = self.doubted.take() == Some(end);
-            self.doubted = (!was_doubted).then_some(end);
+            let was_reread = self.suspect.take() == Some(end);
+            self.suspect = (!was_reread).then_some(end);
             return self.go_back(
                 end,
                 copies,
-                if was_doubted {
+                if was_reread {
                     LogStep::Broken(end)
                 } else {
                     LogStep::Again

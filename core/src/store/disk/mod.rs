@@ -18,13 +18,12 @@ mod checkpoint;
 mod growth;
 mod head;
 mod layout;
+mod leadership_check;
 mod log;
 mod log_scan;
-mod looks;
 mod new_store;
 mod opening;
 mod origin;
-mod patrol;
 mod probe;
 mod reader;
 mod recovery;
@@ -32,19 +31,20 @@ mod replay;
 mod reset;
 mod retired;
 mod root_scan;
+mod scrub;
 mod seat;
 mod seat_steps;
 pub(super) mod tools;
 
 pub(super) use blocks::Headers;
-pub(super) use checkpoint::{Checkpoint, Wave};
+pub(super) use checkpoint::{Checkpoint, WriteBatch};
 pub use head::{HeadBlock, RootSummary};
 pub use layout::Layout;
 pub(super) use log::{Log, LogState, RecordHead};
 pub use new_store::NewStore;
 pub(super) use opening::Opening;
 pub(super) use probe::{Probe, Target};
-pub(super) use recovery::{Recovered, Recovery};
+pub(super) use recovery::{Recovery, RecoveryProgress};
 pub(super) use reset::Reset;
 pub(super) use seat::OwnSeat;
 pub use seat::{SeatHolder, SeatNumber};
@@ -59,7 +59,7 @@ use crate::platform::disk::{DiskError, DiskOutcome};
 use crate::platform::event::Fault;
 use crate::platform::time::{Instant, earliest};
 use crate::server::stream::{Action, Transfer};
-use looks::{Doubt, Look, Looks};
+use leadership_check::{CheckState, LeadershipChecks, RequiredCheck};
 
 /// A generation's parameters. They are constant once recovery has chosen its number.
 #[derive(Clone, Copy, Debug)]
@@ -68,7 +68,7 @@ pub(super) struct Context {
     pub(super) layout: Layout,
     pub(super) generation: Generation,
     pub(super) rules: Rules,
-    pub(super) wave: Wave,
+    pub(super) batch: WriteBatch,
     /// `None` in a store with a fence.
     pub(super) seat: Option<OwnSeat>,
 }
@@ -101,21 +101,21 @@ pub(super) const GROWTH_TAG: u8 = MAINTENANCE_TAG - 1;
 enum Tag {
     Log = READS_LIMIT as u8,
     Checkpoint,
-    Look,
+    LeadershipCheck,
     /// A write that precedes the log copy: the epoch record, or a checkpoint record that lacks a copy.
     Marker,
     Recovery,
-    Patrol,
+    Scrub,
 }
 
 impl Tag {
     const ALL: [Self; 6] = [
         Self::Log,
         Self::Checkpoint,
-        Self::Look,
+        Self::LeadershipCheck,
         Self::Marker,
         Self::Recovery,
-        Self::Patrol,
+        Self::Scrub,
     ];
 
     const fn transfer(self, action: Action, first: u64, count: u64) -> Transfer {
@@ -132,24 +132,24 @@ impl Tag {
 /// The state of leadership checks, failed page reads and the scrub.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Reads {
-    looks: Looks,
+    checks: LeadershipChecks,
     /// Reads the epoch records for leadership checks.
     markers: seat_steps::MarkerReader,
     /// One bit per read that returned an invalid page, and the check that will confirm the corruption (S7).
-    doubted: Option<(u64, Doubt)>,
+    suspect_reads: Option<(u64, RequiredCheck)>,
     /// After an error, no page is read before this time.
     retry_at: Option<Instant>,
     /// A block was unreadable since the last `try_again`.
     pub(super) has_failed: bool,
-    pub(super) patrol: patrol::Patrol,
+    pub(super) scrub: scrub::Scrub,
 }
 
 /// What a completed transfer means for the rest of the store.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[repr(u8)]
-pub(super) enum News {
+pub(super) enum DiskEvent {
     /// A leadership check found no successor.
-    Looked,
+    StillLeader,
     /// A leadership check found a successor, or a corrupt epoch record.
     Superseded,
     /// Recovery restarts under this generation number (S1).
@@ -177,7 +177,7 @@ impl Reads {
             self.retry_at,
             recovery.reader.retry_at,
             self.markers.reader.retry_at,
-            self.patrol.next_deadline(),
+            self.scrub.next_deadline(),
         ])
     }
 }
@@ -190,15 +190,15 @@ impl Disk<'_> {
     }
 
     /// Whether no leadership check is queued or in flight.
-    pub(super) fn may_begin_look(&self) -> bool {
-        self.reads.looks.present == Look::None
+    pub(super) fn may_begin_check(&self) -> bool {
+        self.reads.checks.current == CheckState::None
     }
 
     /// Queues a leadership check, if a response, the checkpoint or a `RequiredCheck` is waiting for one.
-    pub(super) fn begin_look(&mut self, answers_wait: bool) {
-        if answers_wait || self.checkpoint.needs_look() || self.reads.looks.has_doubts() {
-            self.reads.looks.present = Look::Due;
-            self.checkpoint.begin_look();
+    pub(super) fn begin_check(&mut self, responses_wait: bool) {
+        if responses_wait || self.checkpoint.needs_check() || self.reads.checks.is_required() {
+            self.reads.checks.current = CheckState::Due;
+            self.checkpoint.begin_check();
         }
     }
 
@@ -209,7 +209,7 @@ impl Disk<'_> {
             .or_else(|| self.poll_read(now, out.len()))
             .or_else(|| self.poll_recovery(now, out))
             .or_else(|| self.poll_checkpoint(out))
-            .or_else(|| self.poll_patrol())
+            .or_else(|| self.poll_scrub())
     }
 
     fn next_marker(&self) -> u64 {
@@ -217,15 +217,15 @@ impl Disk<'_> {
     }
 
     fn poll_read(&mut self, now: Instant, blocks_max: usize) -> Option<Transfer> {
-        if self.reads.looks.present != Look::None {
-            self.reads.looks.present = Look::Issued;
+        if self.reads.checks.current != CheckState::None {
+            self.reads.checks.current = CheckState::Issued;
             let (next_marker, markers) = (self.next_marker(), &mut self.reads.markers);
             let read = match self.context.seat {
                 Some(_) => markers.poll(now, blocks_max as u64),
                 None => markers.reader.read(now, next_marker, 1),
             };
             if let Some(read) = read {
-                return Some(Tag::Look.transfer(Action::Read, read.first, read.count.into()));
+                return Some(Tag::LeadershipCheck.transfer(Action::Read, read.first, read.count.into()));
             }
         }
         if self.reads.retry_at.is_some() {
@@ -246,21 +246,25 @@ impl Disk<'_> {
         now: Instant,
         (tag, outcome): (u8, DiskOutcome<'_>),
         counters: &mut Counters,
-    ) -> Option<News> {
+    ) -> Option<DiskEvent> {
         let Some(purpose) = Tag::ALL.into_iter().find(|&purpose| purpose as u8 == tag) else {
             self.pages_read(now, tag, outcome);
             return None;
         };
         let at = match purpose {
-            Tag::Look => {
+            Tag::LeadershipCheck => {
                 return match &self.context.seat {
-                    Some(seat) => self.seat_looked(now, (seat, outcome), counters),
-                    None => self.looked(now, outcome),
+                    Some(seat) => self.handle_seat_check(now, (seat, outcome), counters),
+                    None => self.handle_check(now, outcome),
                 };
             }
-            Tag::Recovery => return self.handle_recovery(now, outcome, counters).map(News::Renumbered),
-            Tag::Patrol => {
-                self.patrol_read(outcome);
+            Tag::Recovery => {
+                return self
+                    .handle_recovery(now, outcome, counters)
+                    .map(DiskEvent::Renumbered);
+            }
+            Tag::Scrub => {
+                self.handle_scrub_read(outcome);
                 return None;
             }
             Tag::Log => {
@@ -271,7 +275,7 @@ impl Disk<'_> {
             }
             Tag::Checkpoint => self.checkpoint.last_at,
             Tag::Marker => match self.recovery.stage {
-                recovery::Stage::CompleteRoot { copy, .. } => self.found_root_block(copy),
+                recovery::RecoveryStage::CompleteRoot { copy, .. } => self.found_root_block(copy),
                 _ => self.own_marker(),
             },
         };
@@ -280,9 +284,9 @@ impl Disk<'_> {
             // With a seat there is no retry: the leader stops, and waits out the failed write (F2).
             if purpose == Tag::Marker && error != DiskError::TimedOut && self.context.seat.is_none() {
                 self.marker_refused(now);
-                return Some(News::Unwritable(first));
+                return Some(DiskEvent::Unwritable(first));
             }
-            return Some(News::Failed(Fault::Disk { first, write, error }));
+            return Some(DiskEvent::Failed(Fault::Disk { first, write, error }));
         }
         match purpose {
             Tag::Log => self.log.wrote(),
@@ -319,8 +323,8 @@ impl Disk<'_> {
 
     /// Counts a failed page read. A leadership check between attempts proves that the device still responds.
     fn has_failed_often(&mut self, tag: u8) -> bool {
-        self.reads.looks.doubt();
-        self.tree.cache.count_failure(tag, self.reads.looks.passed as u8) >= reader::TRIES
+        self.reads.checks.require();
+        self.tree.cache.count_failure(tag, self.reads.checks.passed as u8) >= reader::TRIES
     }
 
     /// `bytes` is empty if the device cannot read the page.
@@ -331,8 +335,8 @@ impl Disk<'_> {
         if let Some(block) = self.verify_page(bytes, link) {
             self.tree.cache.end_read(tag, Some(block));
         } else {
-            let others = self.reads.doubted.map_or(0, |(reads, _)| reads);
-            self.reads.doubted = Some((others | 1 << tag, self.reads.looks.doubt()));
+            let others = self.reads.suspect_reads.map_or(0, |(reads, _)| reads);
+            self.reads.suspect_reads = Some((others | 1 << tag, self.reads.checks.require()));
         }
     }
 
@@ -351,18 +355,18 @@ impl Disk<'_> {
 
     /// Completes a read whose corruption a leadership check has confirmed (S7). Returns the page number.
     pub(super) fn next_damaged(&mut self) -> Option<u32> {
-        let (reads, doubt) = self
+        let (reads, check) = self
             .reads
-            .doubted
-            .filter(|&(_, doubt)| self.reads.looks.confirms(doubt))?;
+            .suspect_reads
+            .filter(|&(_, check)| self.reads.checks.confirms(check))?;
         let (tag, others) = (reads.trailing_zeros() as u8, reads & (reads - 1));
-        self.reads.doubted = (others != 0).then_some((others, doubt));
+        self.reads.suspect_reads = (others != 0).then_some((others, check));
         let link = self.tree.cache.link_of_read(tag)?;
         self.tree.cache.end_read(tag, None);
         Some(link.place)
     }
 
-    fn looked(&mut self, now: Instant, outcome: DiskOutcome<'_>) -> Option<News> {
+    fn handle_check(&mut self, now: Instant, outcome: DiskOutcome<'_>) -> Option<DiskEvent> {
         let (at, bytes) = self.reads.markers.reader.blocks(now, outcome).next()?;
         let marker = self.context.headers.read_marker(bytes, at);
         if !self
@@ -370,10 +374,10 @@ impl Disk<'_> {
             .rules
             .look_succeeds(self.context.generation.number, marker)
         {
-            return Some(News::Superseded);
+            return Some(DiskEvent::Superseded);
         }
-        self.reads.looks.pass();
-        self.checkpoint_looked();
-        Some(News::Looked)
+        self.reads.checks.pass();
+        self.confirm_checkpoint();
+        Some(DiskEvent::StillLeader)
     }
 }

@@ -2,7 +2,7 @@
 //! checkpoint record with its allocation map, an empty B+tree leaf, and the labels.
 
 use super::blocks::{Headers, Label, MAP_BYTES, Root};
-use super::checkpoint::birth;
+use super::checkpoint::checkpoint_tag;
 use super::layout::{Layout, MARKERS, ROOTS, SEAT_MARKERS, SEATS_END};
 use crate::format::ids::BlockNo;
 use crate::format::{Kind, SuperBlock};
@@ -64,7 +64,7 @@ impl NewStore {
     /// Puts the block of this step into `block`, and returns its number. `None` after the last step.
     pub(crate) fn write(&self, step: u64, block: &mut Block) -> Option<BlockNo> {
         let (layout, mut step) = (&self.layout, step);
-        let ([root, copy], leaf) = (layout.root_copies(0), layout.page(layout.first_place()));
+        let ([root, copy], leaf) = (layout.root_copies(0), layout.page(layout.first_page()));
         let runs = [
             MARKERS..ROOTS,
             root..root + 1,
@@ -87,8 +87,8 @@ impl NewStore {
     /// A checkpoint record for the empty store.
     pub(super) fn root(&self, name: RootName, counters: Counters) -> Root {
         let tree = Link {
-            place: self.layout.first_place(),
-            birth: birth(name),
+            place: self.layout.first_page(),
+            birth: checkpoint_tag(name),
         };
         Root {
             name,

@@ -81,7 +81,7 @@ impl Opening {
         }
         let is_unreadable = |at: u64| self.unreadable >> at & 1 == 1;
         // From format 3 on, recovery itself checks for unreadable checkpoint records.
-        let adjacent = self.layout.filter(|layout| !layout.has_parted_copies());
+        let adjacent = self.layout.filter(|layout| !layout.has_distant_copies());
         let lacks_root = |turn, slot| {
             adjacent.is_some_and(|layout| {
                 layout
@@ -125,12 +125,12 @@ impl Opening {
     /// Whether to step down over an unreadable block, so that the other seat can try. With a fence, the
     /// leader stays: it cannot tell whether others have already tried, and every election moves the
     /// service.
-    pub(in crate::store) fn should_give_way(&self) -> bool {
+    pub(in crate::store) fn should_step_down(&self) -> bool {
         let has_failed = self.reader.has_failed || self.seat_reader.reader.has_failed;
         self.seat.is_some() && has_failed && self.reader.pause >= Some(LAST_PAUSE)
     }
 
-    pub(in crate::store) fn is_repeated(&self) -> bool {
+    pub(in crate::store) fn is_retry(&self) -> bool {
         self.reader.pause.is_some()
     }
 

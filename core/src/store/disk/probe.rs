@@ -5,10 +5,10 @@
 
 use super::blocks::{Label, Root};
 use super::layout::COPIES;
+use super::leadership_check::RequiredCheck;
 use super::log_scan::LogScan;
-use super::looks::Doubt;
 use super::reader::BlockReader;
-use super::recovery::Stage;
+use super::recovery::RecoveryStage;
 use super::{Disk, MAINTENANCE_TAG};
 use crate::format::Kind;
 use crate::platform::disk::DiskOutcome;
@@ -42,8 +42,8 @@ enum State {
     },
     Read(u64, Target),
     /// Holds a page's checkpoint tag, or 0.
-    Sound(u32),
-    Doubted(Doubt),
+    Intact(u32),
+    Suspect(RequiredCheck),
 }
 
 #[derive(Clone, Debug)]
@@ -78,8 +78,8 @@ impl Probe {
                 (State::Write { at, is_issued: false }, Err(Stall::Wait))
             }
             State::Idle => (State::Read(at, target), Err(Stall::Wait)),
-            State::Sound(birth) => (State::Idle, Ok(Some(birth))),
-            State::Doubted(doubt) if disk.reads.looks.confirms(doubt) => (State::Idle, Ok(None)),
+            State::Intact(birth) => (State::Idle, Ok(Some(birth))),
+            State::Suspect(check) if disk.reads.checks.confirms(check) => (State::Idle, Ok(None)),
             state => (state, Err(Stall::Wait)),
         };
         self.state = state;
@@ -132,15 +132,16 @@ impl Probe {
             State::Write { at, .. } => self.state = State::Read(at, Target::Label),
             State::Read(_, target) => {
                 for (at, bytes) in self.reader.blocks(now, outcome) {
-                    let found = self.judge(disk, at, bytes, target);
-                    self.state = found.map_or_else(|| State::Doubted(disk.reads.looks.doubt()), State::Sound);
+                    let found = self.validate(disk, at, bytes, target);
+                    self.state =
+                        found.map_or_else(|| State::Suspect(disk.reads.checks.require()), State::Intact);
                 }
             }
             _ => {}
         }
     }
 
-    fn judge(&self, disk: &Disk<'_>, at: u64, bytes: &[u8], target: Target) -> Option<u32> {
+    fn validate(&self, disk: &Disk<'_>, at: u64, bytes: &[u8], target: Target) -> Option<u32> {
         let (headers, name, generation) = (
             &disk.context.headers,
             disk.checkpoint.root.name,
@@ -189,9 +190,11 @@ impl Disk<'_> {
     }
 
     /// Whether this leader's checkpoint is settled, its log is durable, and no page is being read.
-    pub(in crate::store) fn is_at_rest(&self) -> bool {
-        matches!(self.recovery.stage, Stage::Replay(_) | Stage::Done)
-            && self.checkpoint.is_settled()
+    pub(in crate::store) fn is_quiescent(&self) -> bool {
+        matches!(
+            self.recovery.stage,
+            RecoveryStage::Replay(_) | RecoveryStage::Done
+        ) && self.checkpoint.is_settled()
             && self.log.state.durable == self.log.state.end
             && !self.tree.cache.state.is_loading()
     }
@@ -205,7 +208,7 @@ impl Disk<'_> {
     /// Continues recovery with the rebuilt map in memory.
     pub(in crate::store) const fn accept_map(&mut self) {
         self.recovery.stuck = None;
-        self.recovery.stage = Stage::Copy(LogScan::new(self.context, &self.checkpoint.root));
+        self.recovery.stage = RecoveryStage::Copy(LogScan::new(self.context, &self.checkpoint.root));
     }
 
     /// Sets whether later checkpoint records flag an unfinished repair.

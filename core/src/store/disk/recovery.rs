@@ -14,12 +14,12 @@
 
 use super::blocks::MAP_BYTES;
 use super::layout::{COPIES, MARKERS, ROOTS};
+use super::leadership_check::RequiredCheck;
 use super::log_scan::{LogScan, LogStep};
-use super::looks::Doubt;
 use super::reader::BlockReader;
 use super::replay::Replay;
 use super::root_scan::{LossScan, RootScan};
-use super::seat_steps::{SeatRecovery, TakenTurn};
+use super::seat_steps::{BlockSetClaim, SeatRecovery};
 use super::{Disk, Tag};
 use crate::platform::disk::DiskOutcome;
 use crate::platform::time::Instant;
@@ -31,7 +31,7 @@ use crate::store::tree::Link;
 
 #[derive(Clone, Debug)]
 #[repr(u8)]
-pub(super) enum Stage {
+pub(super) enum RecoveryStage {
     Marker {
         is_issued: bool,
     },
@@ -39,7 +39,7 @@ pub(super) enum Stage {
     /// The newest checkpoint record names another layout, so the store must resize its memory (G3).
     OtherLayout,
     /// Seats only: waits for this leadership check (F4).
-    LookBeforeCopy(Doubt),
+    CheckBeforeCopy(RequiredCheck),
     /// Seats only: rewrites this copy of the newest checkpoint record (F1).
     CompleteRoot {
         copy: u64,
@@ -51,7 +51,7 @@ pub(super) enum Stage {
     },
     Copy(LogScan),
     /// Seats only: waits for this leadership check (F5).
-    LookBeforeRoot(Doubt),
+    CheckBeforeRoot(RequiredCheck),
     FirstRoot,
     Replay(Replay),
     Done,
@@ -60,26 +60,30 @@ pub(super) enum Stage {
 #[derive(Clone, Debug)]
 pub(in crate::store) struct Recovery {
     /// While recovery is stuck, this is the stage at which it will retry.
-    pub(super) stage: Stage,
+    pub(super) stage: RecoveryStage,
     pub(super) reader: BlockReader,
     pub(super) roots: RootScan,
     /// The corrupt block that has halted recovery, and the leadership check that must confirm it (S7).
-    pub(super) stuck: Option<(u64, Doubt)>,
+    pub(super) stuck: Option<(u64, RequiredCheck)>,
     pub(super) seat: SeatRecovery,
 }
 
 impl Recovery {
     /// Whether recovery has reached step 5, and is not stuck.
     pub(super) const fn allows_checkpoints(&self) -> bool {
-        self.stuck.is_none() && matches!(self.stage, Stage::FirstRoot | Stage::Replay(_) | Stage::Done)
+        self.stuck.is_none()
+            && matches!(
+                self.stage,
+                RecoveryStage::FirstRoot | RecoveryStage::Replay(_) | RecoveryStage::Done
+            )
     }
 
-    pub(in crate::store) fn new(turn: Option<TakenTurn>) -> Self {
+    pub(in crate::store) fn new(turn: Option<BlockSetClaim>) -> Self {
         let mut seat = SeatRecovery::default();
         seat.marker_copies = turn.map_or(&[], |turn| turn.copies);
         Self {
             seat,
-            stage: Stage::Marker { is_issued: false },
+            stage: RecoveryStage::Marker { is_issued: false },
             reader: BlockReader::default(),
             roots: RootScan::NEW,
             stuck: None,
@@ -89,19 +93,19 @@ impl Recovery {
     /// Starts at step 2, for a generation whose epoch record is already durable.
     pub(in crate::store) fn after_marker() -> Self {
         Self {
-            stage: Stage::Roots,
+            stage: RecoveryStage::Roots,
             ..Self::new(None)
         }
     }
 
-    fn read_roots(&mut self) -> Stage {
+    fn read_roots(&mut self) -> RecoveryStage {
         self.roots = RootScan::NEW;
-        Stage::Roots
+        RecoveryStage::Roots
     }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in crate::store) enum Recovered {
+pub(in crate::store) enum RecoveryProgress {
     NotYet,
     /// The caller must now replay the log. Returned once.
     ReplayBegins,
@@ -112,25 +116,26 @@ pub(in crate::store) enum Recovered {
 
 impl Disk<'_> {
     /// Reports progress, and starts the replay once the copied log is durable and step 5 has settled (S2).
-    pub(in crate::store) fn recovered(&mut self) -> Recovered {
+    pub(in crate::store) fn recovery_progress(&mut self) -> RecoveryProgress {
         let is_copied = self.log.state.durable == self.log.state.end;
         match (self.recovery.stuck, &self.recovery.stage) {
-            (Some((at, doubt)), _) if self.reads.looks.confirms(doubt) => Recovered::Stuck(at),
-            (Some(_), _) => Recovered::NotYet,
-            (_, Stage::FirstRoot)
+            (Some((at, check)), _) if self.reads.checks.confirms(check) => RecoveryProgress::Stuck(at),
+            (Some(_), _) => RecoveryProgress::NotYet,
+            (_, RecoveryStage::FirstRoot)
                 if is_copied && self.context.rules.may_serve(self.checkpoint.is_settled()) =>
             {
-                self.recovery.stage = Stage::Replay(Replay::new(&self.log, self.context.layout.format));
+                self.recovery.stage =
+                    RecoveryStage::Replay(Replay::new(&self.log, self.context.layout.format));
                 self.log.state.has_root = true;
-                Recovered::ReplayBegins
+                RecoveryProgress::ReplayBegins
             }
-            (_, Stage::Done) => Recovered::Done,
-            _ => Recovered::NotYet,
+            (_, RecoveryStage::Done) => RecoveryProgress::Done,
+            _ => RecoveryProgress::NotYet,
         }
     }
 
     pub(super) fn get_stuck(&mut self, at: u64) {
-        self.recovery.stuck = Some((at, self.reads.looks.doubt()));
+        self.recovery.stuck = Some((at, self.reads.checks.require()));
     }
 
     /// The block set of the checkpoint being recovered.
@@ -153,8 +158,8 @@ impl Disk<'_> {
         let context = self.context;
         let (first, count) = match self.recovery.stage {
             _ if self.recovery.stuck.is_some() => return None,
-            Stage::Marker { is_issued: false } if self.recovery.reader.retry_at.is_none() => {
-                self.recovery.stage = Stage::Marker { is_issued: true };
+            RecoveryStage::Marker { is_issued: false } if self.recovery.reader.retry_at.is_none() => {
+                self.recovery.stage = RecoveryStage::Marker { is_issued: true };
                 if let Some(seat) = &context.seat {
                     return Some(self.write_seat_marker(seat, &mut out[0]));
                 }
@@ -164,23 +169,23 @@ impl Disk<'_> {
                     .write_marker(&mut out[0], at, context.generation.number);
                 return Some(Tag::Marker.transfer(Action::WriteDurably, at, 1));
             }
-            Stage::CompleteRoot {
+            RecoveryStage::CompleteRoot {
                 copy,
                 is_issued: false,
             } => {
                 let at = self.found_root_block(copy);
                 context.headers.write_root(&mut out[0], at, &self.checkpoint.root);
-                self.recovery.stage = Stage::CompleteRoot {
+                self.recovery.stage = RecoveryStage::CompleteRoot {
                     copy,
                     is_issued: true,
                 };
                 return Some(Tag::Marker.transfer(Action::WriteDurably, at, 1));
             }
-            Stage::Roots => self.recovery.roots.next_read(context),
-            Stage::LostRoot(ref scan) => scan.next_read(context),
-            Stage::Map { next } => (self.old_map() + next, context.layout.map_blocks() - next),
-            Stage::Copy(ref scan) => scan.next_read(context, self.log.room(context)),
-            Stage::Replay(ref replay) => replay.next_read(context, &self.log),
+            RecoveryStage::Roots => self.recovery.roots.next_read(context),
+            RecoveryStage::LostRoot(ref scan) => scan.next_read(context),
+            RecoveryStage::Map { next } => (self.old_map() + next, context.layout.map_blocks() - next),
+            RecoveryStage::Copy(ref scan) => scan.next_read(context, self.log.free_blocks(context)),
+            RecoveryStage::Replay(ref replay) => replay.next_read(context, &self.log),
             _ => return None,
         };
         self.recovery.reader.read(now, first, count.min(out.len() as u64))
@@ -189,7 +194,7 @@ impl Disk<'_> {
     /// Retries a rejected epoch record. Stepping down would not help, because every successor needs the
     /// same block. The failed write may still land, but it has the same bytes.
     pub(super) fn marker_refused(&mut self, now: Instant) {
-        self.recovery.stage = Stage::Marker { is_issued: false };
+        self.recovery.stage = RecoveryStage::Marker { is_issued: false };
         self.recovery.reader.back_off(now);
     }
 
@@ -197,11 +202,11 @@ impl Disk<'_> {
         let copies = &mut self.recovery.seat.marker_copies;
         copies.split_off_first();
         self.recovery.stage = match self.recovery.stage {
-            Stage::CompleteRoot { copy, .. } if copy + 1 < COPIES => Stage::CompleteRoot {
+            RecoveryStage::CompleteRoot { copy, .. } if copy + 1 < COPIES => RecoveryStage::CompleteRoot {
                 copy: copy + 1,
                 is_issued: false,
             },
-            _ if !copies.is_empty() => Stage::Marker { is_issued: false },
+            _ if !copies.is_empty() => RecoveryStage::Marker { is_issued: false },
             _ => self.recovery.read_roots(),
         };
     }
@@ -217,24 +222,24 @@ impl Disk<'_> {
         for (at, bytes) in self.recovery.reader.blocks(now, outcome) {
             self.reads.has_failed |= bytes.is_empty();
             // Whether the next block of this read belongs to the same step.
-            let goes_on = match self.recovery.stage {
+            let continues = match self.recovery.stage {
                 _ if self.recovery.stuck.is_some() => false,
-                Stage::Roots => match self.recovery.roots.take(context, at, bytes) {
-                    true => return self.take_root(counters),
+                RecoveryStage::Roots => match self.recovery.roots.take(context, at, bytes) {
+                    true => return self.adopt_root(counters),
                     false => true,
                 },
-                Stage::LostRoot(ref mut scan) => {
+                RecoveryStage::LostRoot(ref mut scan) => {
                     let verdict = scan.take(context, &self.checkpoint.root, (at, bytes));
                     match verdict {
-                        Some(Ok(())) => self.recovery.stage = Stage::Map { next: 0 },
+                        Some(Ok(())) => self.recovery.stage = RecoveryStage::Map { next: 0 },
                         Some(Err(lost)) => self.get_stuck_before_copy(lost.at),
                         None => {}
                     }
                     verdict.is_none()
                 }
-                Stage::Map { next } => self.take_map(next, at, bytes),
-                Stage::Copy(_) => self.take_log(at, bytes, counters),
-                Stage::Replay(ref mut replay) => {
+                RecoveryStage::Map { next } => self.load_map_block(next, at, bytes),
+                RecoveryStage::Copy(_) => self.copy_log_block(at, bytes, counters),
+                RecoveryStage::Replay(ref mut replay) => {
                     if !replay.load(context, &mut self.log, at, bytes) {
                         self.get_stuck(at);
                     }
@@ -242,7 +247,7 @@ impl Disk<'_> {
                 }
                 _ => false,
             };
-            if !goes_on {
+            if !continues {
                 break;
             }
         }
@@ -251,7 +256,7 @@ impl Disk<'_> {
 
     /// Nothing has been copied yet, so the retry restarts at step 2.
     fn get_stuck_before_copy(&mut self, at: u64) {
-        self.recovery.stage = Stage::Roots;
+        self.recovery.stage = RecoveryStage::Roots;
         self.get_stuck(at);
     }
 
@@ -260,8 +265,8 @@ impl Disk<'_> {
         self.tree.cache.forget_damage();
         (self.recovery.stuck, self.reads.has_failed) = (None, false);
         match &mut self.recovery.stage {
-            Stage::Roots => self.recovery.roots = RootScan::NEW,
-            Stage::Replay(replay) => {
+            RecoveryStage::Roots => self.recovery.roots = RootScan::NEW,
+            RecoveryStage::Replay(replay) => {
                 *replay = Replay::new(&self.log, self.context.layout.format);
                 self.recovery.reader.ignore_read();
             }
@@ -271,7 +276,7 @@ impl Disk<'_> {
 
     /// Whether the recovery has ended.
     pub(in crate::store) const fn is_recovered(&self) -> bool {
-        matches!(self.recovery.stage, Stage::Done)
+        matches!(self.recovery.stage, RecoveryStage::Done)
     }
 
     /// Whether earlier leaders seem to have hit this corruption too: the checkpoint notes it, or is more
@@ -284,7 +289,7 @@ impl Disk<'_> {
 
     /// Adopts the newest checkpoint record. Returns a new generation number if this one must not be used
     /// (S1).
-    fn take_root(&mut self, counters: &mut Counters) -> Option<u64> {
+    fn adopt_root(&mut self, counters: &mut Counters) -> Option<u64> {
         let roots = &self.recovery.roots;
         // `Store::open` refuses a record with member devices, but one may have landed since.
         let Some(root) = roots.newest.filter(|root| !root.has_mirror) else {
@@ -292,7 +297,7 @@ impl Disk<'_> {
             return None;
         };
         if self.context.other_layout(&root).is_some() {
-            self.recovery.stage = Stage::OtherLayout;
+            self.recovery.stage = RecoveryStage::OtherLayout;
             return None;
         }
         // While stuck, this leader may have served reads from a different tree. Drop its cached pages first.
@@ -310,15 +315,17 @@ impl Disk<'_> {
         let charged_bytes: Option<u64> = root.charged_bytes.checked_sub(1);
         self.tree.space.reset_meter(charged_bytes, counters.revision);
         self.recovery.stage = match number {
-            Some(_) => Stage::Marker { is_issued: false },
-            None if self.context.seat.is_some() => Stage::LookBeforeCopy(self.reads.looks.doubt()),
-            None => Stage::LostRoot(LossScan::new(roots)),
+            Some(_) => RecoveryStage::Marker { is_issued: false },
+            None if self.context.seat.is_some() => {
+                RecoveryStage::CheckBeforeCopy(self.reads.checks.require())
+            }
+            None => RecoveryStage::LostRoot(LossScan::new(roots)),
         };
         number
     }
 
     /// Loads one block of the allocation map. Returns whether more are needed.
-    fn take_map(&mut self, index: u64, at: u64, bytes: &[u8]) -> bool {
+    fn load_map_block(&mut self, index: u64, at: u64, bytes: &[u8]) -> bool {
         let map = self.context.headers.read_map(bytes, at);
         let Some((_, part)) = map.filter(|&(name, _)| name == self.checkpoint.root.name) else {
             self.get_stuck_before_copy(at);
@@ -328,21 +335,21 @@ impl Disk<'_> {
         let length = rest.len().min(MAP_BYTES);
         rest[..length].copy_from_slice(&part[..length]);
         if rest.len() > MAP_BYTES {
-            self.recovery.stage = Stage::Map { next: index + 1 };
+            self.recovery.stage = RecoveryStage::Map { next: index + 1 };
             return true;
         }
         self.tree.space.resume_search(self.old_turn());
         if !self.context.rules.hold(Rule::KeepZones) {
             self.tree.space.forget_zones();
         }
-        self.recovery.stage = Stage::Copy(LogScan::new(self.context, &self.checkpoint.root));
+        self.recovery.stage = RecoveryStage::Copy(LogScan::new(self.context, &self.checkpoint.root));
         false
     }
 
     /// Copies one log block, and moves towards step 5 at the log's end. Returns `false` if a new read is
     /// needed.
-    fn take_log(&mut self, at: u64, bytes: &[u8], counters: &Counters) -> bool {
-        let (context, Stage::Copy(scan)) = (self.context, &mut self.recovery.stage) else {
+    fn copy_log_block(&mut self, at: u64, bytes: &[u8], counters: &Counters) -> bool {
+        let (context, RecoveryStage::Copy(scan)) = (self.context, &mut self.recovery.stage) else {
             return false;
         };
         match scan.take(context, at, bytes) {
@@ -350,15 +357,15 @@ impl Disk<'_> {
             LogStep::Nothing => {}
             LogStep::Again => return false,
             LogStep::Broken(number) => {
-                let at = scan.place(context, number);
+                let at = scan.address(context, number);
                 self.get_stuck(at);
             }
             LogStep::Ends(_) if context.seat.is_some() && !context.rules.may_begin_first_root(false) => {
-                self.recovery.stage = Stage::LookBeforeRoot(self.reads.looks.doubt());
+                self.recovery.stage = RecoveryStage::CheckBeforeRoot(self.reads.checks.require());
             }
             LogStep::Ends(_) => {
                 self.begin_checkpoint(counters, 0);
-                self.recovery.stage = Stage::FirstRoot;
+                self.recovery.stage = RecoveryStage::FirstRoot;
             }
         }
         true

@@ -4,7 +4,7 @@
 //! If the whole log fits in the log buffer, it is still there and needs no reads.
 
 use super::log::{Log, RecordHead};
-use super::recovery::Stage;
+use super::recovery::RecoveryStage;
 use super::{Context, Disk};
 use crate::store::limits::{Format, SERVES_LARGE};
 use crate::store::protocol::bytes::Input;
@@ -112,7 +112,7 @@ impl Disk<'_> {
     /// Returns the record after index `applied` and its first block, and copies its body into `request`.
     /// `None` if a block must be read first, or recovery has ended. A gap in the indexes is corruption.
     pub(in crate::store) fn replay(&mut self, applied: u64, request: &mut [u8]) -> Option<(RecordHead, u64)> {
-        let (Stage::Replay(replay), None) = (&mut self.recovery.stage, self.recovery.stuck) else {
+        let (RecoveryStage::Replay(replay), None) = (&mut self.recovery.stage, self.recovery.stuck) else {
             return None;
         };
         loop {
@@ -122,7 +122,7 @@ impl Disk<'_> {
                     return Some((head, replay.begins));
                 }
                 Ok(None) if replay.block < self.log.state.end => {}
-                Ok(None) => self.recovery.stage = Stage::Done,
+                Ok(None) => self.recovery.stage = RecoveryStage::Done,
                 Ok(Some(_)) | Err(()) => {
                     let (at, _) = self.context.layout.log(self.context.turn(), replay.begins, 0);
                     self.get_stuck(at);
@@ -135,7 +135,7 @@ impl Disk<'_> {
     /// The log block in which the next record begins, or an earlier one.
     pub(in crate::store) fn log_position(&self) -> u64 {
         match &self.recovery.stage {
-            Stage::Replay(replay) => replay.begins,
+            RecoveryStage::Replay(replay) => replay.begins,
             _ => self.log.position(),
         }
     }
@@ -146,7 +146,7 @@ impl Disk<'_> {
         records: usize,
         read_for: impl Fn(&mut Tree<'_>, &[u8]) -> bool,
     ) {
-        let Stage::Replay(replay) = &self.recovery.stage else {
+        let RecoveryStage::Replay(replay) = &self.recovery.stage else {
             return;
         };
         let heads = (replay.block..replay.loaded).flat_map(|number| {

@@ -8,7 +8,7 @@
 
 use super::blocks::Root;
 use super::layout::COPIES;
-use super::recovery::Stage;
+use super::recovery::RecoveryStage;
 use super::{Context, Disk, MAINTENANCE_TAG, NewStore};
 use crate::format::ids::BlockNo;
 use crate::platform::disk::{DiskError, DiskOutcome};
@@ -57,7 +57,7 @@ impl Disk<'_> {
         let has_turn = self.recovery.stuck.is_some()
             || !matches!(
                 self.recovery.stage,
-                Stage::Marker { .. } | Stage::Roots | Stage::OtherLayout
+                RecoveryStage::Marker { .. } | RecoveryStage::Roots | RecoveryStage::OtherLayout
             );
         has_turn && self.checkpoint.is_settled()
     }

@@ -17,7 +17,7 @@ pub(super) struct RootScan {
     pub(super) newest: Option<Root>,
     /// The number of valid copies of `newest`, and the next newest record.
     copies: u64,
-    before: Option<RootName>,
+    previous: Option<RootName>,
     /// For each slot, the copies that the device cannot read.
     unreadable: [u8; ROOT_SLOTS as usize],
 }
@@ -27,7 +27,7 @@ impl RootScan {
         next: ROOTS,
         newest: None,
         copies: 0,
-        before: None,
+        previous: None,
         unreadable: [0; _],
     };
 
@@ -35,7 +35,7 @@ impl RootScan {
     pub(super) const fn next_read(&self, context: &Context) -> (u64, u64) {
         let end = match self.next < MAPS {
             true => MAPS,
-            false => context.layout.page(context.layout.first_place()),
+            false => context.layout.page(context.layout.first_page()),
         };
         (self.next, end - self.next)
     }
@@ -63,16 +63,16 @@ impl RootScan {
             }
         };
         let is_nearer = |older: &RootName| {
-            self.before
+            self.previous
                 .is_none_or(|before| context.rules.is_newer(*older, before))
         };
-        self.before = older.map(|root| root.name).filter(is_nearer).or(self.before);
+        self.previous = older.map(|root| root.name).filter(is_nearer).or(self.previous);
     }
 
     pub(super) fn found(&self) -> FoundRoots {
         FoundRoots {
             newest: self.newest.map_or(0, |root| root.name.generation.number),
-            fallback: (self.before.filter(|_| self.copies < COPIES)).map(|name| name.generation.number),
+            fallback: (self.previous.filter(|_| self.copies < COPIES)).map(|name| name.generation.number),
         }
     }
 }
@@ -109,10 +109,10 @@ const UNKNOWN: Generation = Generation { number: 0, term: 0 };
 pub(super) struct LossScan {
     stage: Stage,
     /// Per block set, the generation that started the checkpoint following the newest valid one.
-    heirs: [Option<Generation>; TURNS as usize],
+    successors: [Option<Generation>; TURNS as usize],
     unreadable: [u8; ROOT_SLOTS as usize],
     /// Another record shares the newest one's sequence number, so a successor may have copied another log.
-    has_rival: bool,
+    has_duplicate_seq: bool,
     /// Every copy of the current successor's log block so far was unreadable.
     is_ring_unreadable: bool,
 }
@@ -121,10 +121,10 @@ impl LossScan {
     pub(super) fn new(roots: &RootScan) -> Self {
         Self {
             stage: Stage::Map(0),
-            heirs: [None; _],
+            successors: [None; _],
             is_ring_unreadable: false,
             unreadable: roots.unreadable,
-            has_rival: roots.before.map(|name| name.seq) == roots.newest.map(|root| root.name.seq),
+            has_duplicate_seq: roots.previous.map(|name| name.seq) == roots.newest.map(|root| root.name.seq),
         }
     }
 
@@ -150,23 +150,23 @@ impl LossScan {
         match self.stage {
             Stage::Map(slot) => {
                 let map = context.headers.read_map(bytes, at).map(|(name, _)| name);
-                if let Some(slot) = self.take_map(context, newest.name, slot, map, bytes.is_empty()) {
+                if let Some(slot) = self.check_map(context, newest.name, slot, map, bytes.is_empty()) {
                     let ([at, _], content) = (context.layout.root_copies(slot), None);
                     return Some(Err(LostRoot { at, content }));
                 }
                 self.stage = match slot + 1 {
-                    ROOT_SLOTS if self.heirs == [None; TURNS as usize] => return Some(Ok(())),
+                    ROOT_SLOTS if self.successors == [None; TURNS as usize] => return Some(Ok(())),
                     ROOT_SLOTS => Stage::Log(LogScan::new(context, newest)),
                     slot => Stage::Map(slot),
                 };
                 None
             }
             Stage::Log(ref mut scan) => match scan.take(context, at, bytes) {
-                LogStep::Ends(end) => self.ask_heir(0, end - newest.log_from),
+                LogStep::Ends(end) => self.next_successor(0, end - newest.log_from),
                 // Fail here: if the block became readable for the log copy, this check would have been
                 // skipped.
                 LogStep::Broken(end) => Some(Err(LostRoot {
-                    at: scan.place(context, end),
+                    at: scan.address(context, end),
                     content: None,
                 })),
                 _ => None,
@@ -177,7 +177,7 @@ impl LossScan {
                 let block = context.headers.read_log(bytes, at).filter(is_own);
                 let later = block.map(|block| block.name().generation);
                 let later = later.filter(|later| later.number > newest.name.generation.number);
-                let known = self.heirs[turn as usize].filter(|&heir| heir != UNKNOWN);
+                let known = self.successors[turn as usize].filter(|&successor| successor != UNKNOWN);
                 let generation = known.or(later).unwrap_or(UNKNOWN);
                 self.is_ring_unreadable = bytes.is_empty() && (self.is_ring_unreadable || copy == 0);
                 if block.is_some_and(|block| context.rules.has_served(generation, copied, block.name())) {
@@ -193,7 +193,7 @@ impl LossScan {
                 } else if copy + 1 == context.layout.log_copies() {
                     return match self.is_ring_unreadable {
                         true => Some(Err(LostRoot { at, content: None })),
-                        false => self.ask_heir(turn + 1, copied),
+                        false => self.next_successor(turn + 1, copied),
                     };
                 }
                 let copy = copy + 1;
@@ -204,7 +204,7 @@ impl LossScan {
     }
 
     /// Examines one slot's allocation map, and notes a successor. Returns the slot of a lost record, if any.
-    fn take_map(
+    fn check_map(
         &mut self,
         context: &Context,
         newest: RootName,
@@ -218,27 +218,27 @@ impl LossScan {
         if is_of_later
             && is_map_unreadable
             && slot % SLOTS == context.rules.slot(newest.seq + 1)
-            && !self.has_rival
+            && !self.has_duplicate_seq
         {
-            self.heirs[(slot / SLOTS) as usize] = Some(UNKNOWN);
+            self.successors[(slot / SLOTS) as usize] = Some(UNKNOWN);
         }
         let may_have_root = is_of_later
             // Distant copies rarely both fail permanently, so a retry may read them.
-            || is_newer && context.layout.has_parted_copies();
+            || is_newer && context.layout.has_distant_copies();
         if may_have_root && u64::from(self.unreadable[slot as usize]) == COPIES {
             return Some(slot);
         }
         let map = map.filter(|map| map.generation.number > newest.generation.number)?;
-        if map.seq == newest.seq + 1 && !self.has_rival {
-            self.heirs[(slot / SLOTS) as usize] = Some(map.generation);
+        if map.seq == newest.seq + 1 && !self.has_duplicate_seq {
+            self.successors[(slot / SLOTS) as usize] = Some(map.generation);
         }
         // The checkpoint record before that map was in the other slot of the same block set.
         (map.seq >= newest.seq + 2).then_some(slot ^ 1)
     }
 
     /// Moves to the next successor's ring, from block set `from` on. If there is none, nothing was lost.
-    fn ask_heir(&mut self, from: u64, copied: u64) -> Option<Result<(), LostRoot>> {
-        let Some(turn) = (from..TURNS).find(|&turn| self.heirs[turn as usize].is_some()) else {
+    fn next_successor(&mut self, from: u64, copied: u64) -> Option<Result<(), LostRoot>> {
+        let Some(turn) = (from..TURNS).find(|&turn| self.successors[turn as usize].is_some()) else {
             return Some(Ok(()));
         };
         self.stage = Stage::Ring {

@@ -87,7 +87,7 @@ impl Headers {
         self.read(bytes, (Kind::StoreMarker, at), |input| {
             let (number, host) = (counter(input)?, HostId(input.u64()?));
             let addr = AddrBytes::ref_from_bytes(input.bytes(size_of::<AddrBytes>())?).ok()?;
-            addr.judge().ok()?;
+            addr.validate().ok()?;
             let host = addr.get().map(|addr| SeatHolder { host, addr });
             Some(Marker { number, host })
         })

@@ -7,10 +7,10 @@
 use super::blocks::Headers;
 use super::layout::{COPIES, SEAT_CLAIMS, SEAT_MARKERS};
 use super::reader::BlockReader;
-use super::recovery::Stage;
+use super::recovery::RecoveryStage;
 use super::root_scan::LossScan;
 use super::seat::{OwnSeat, marker_block};
-use super::{Disk, News, Tag};
+use super::{Disk, DiskEvent, Tag};
 use crate::platform::disk::DiskOutcome;
 use crate::platform::time::Instant;
 use crate::server::stream::{Action, Transfer};
@@ -61,11 +61,11 @@ impl MarkerReader {
             self.failed |= u8::from(bytes.is_empty()) << self.done;
             self.done += 1;
         }
-        self.pass_unreadable();
+        self.skip_unreadable();
         if self.done < TURNS * COPIES {
             return None;
         }
-        let (markers, has_passed_some) = (self.markers, self.unreadable != 0);
+        let (markers, has_skipped) = (self.markers, self.unreadable != 0);
         let lacks_marker = markers.contains(&[None, None]);
         self.unreadable = if lacks_marker {
             0
@@ -73,11 +73,11 @@ impl MarkerReader {
             self.unreadable | self.failed
         };
         (self.done, self.failed) = (0, 0);
-        self.pass_unreadable();
-        (!lacks_marker || !has_passed_some).then_some(markers)
+        self.skip_unreadable();
+        (!lacks_marker || !has_skipped).then_some(markers)
     }
 
-    fn pass_unreadable(&mut self) {
+    fn skip_unreadable(&mut self) {
         while u64::from(self.unreadable) >> self.done & 1 == 1 {
             self.markers.as_flattened_mut()[self.done as usize] = None;
             self.done += 1;
@@ -87,7 +87,7 @@ impl MarkerReader {
 
 /// A new generation's number, which selects its block set.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::store) struct TakenTurn {
+pub(in crate::store) struct BlockSetClaim {
     pub(in crate::store) number: u64,
     /// The epoch record copies still to be written, in order.
     pub(super) copies: &'static [u64],
@@ -95,19 +95,19 @@ pub(in crate::store) struct TakenTurn {
 
 impl OwnSeat {
     /// `None` if an epoch record has no valid copy. `before` is the number being abandoned, if any.
-    pub(in crate::store) fn take_turn(
+    pub(in crate::store) fn choose_block_set(
         &self,
         rules: Rules,
         markers: &SeenMarkers,
         before: Option<u64>,
-    ) -> Option<TakenTurn> {
+    ) -> Option<BlockSetClaim> {
         let number = rules.seat_number(self.number.index(), markers, before)?;
         let copies: &[u64] = match rules.marker_writes(&markers[(number % TURNS) as usize]) {
             MarkerWrites::Forward | MarkerWrites::Together => &[0, 1],
             MarkerWrites::Backward => &[1, 0],
             MarkerWrites::FirstOnly => &[0],
         };
-        Some(TakenTurn { number, copies })
+        Some(BlockSetClaim { number, copies })
     }
 
     pub(in crate::store) fn is_held(&self, rules: Rules, markers: &SeenMarkers) -> bool {
@@ -150,59 +150,59 @@ impl Disk<'_> {
     }
 
     /// Handles one read of a leadership check (F3). A passed check also resumes a recovery that waits for it.
-    pub(super) fn seat_looked(
+    pub(super) fn handle_seat_check(
         &mut self,
         now: Instant,
         (seat, outcome): (&OwnSeat, DiskOutcome<'_>),
         counters: &Counters,
-    ) -> Option<News> {
+    ) -> Option<DiskEvent> {
         let (context, rules) = (self.context, self.context.rules);
         let markers = self
             .reads
             .markers
             .handle(now, outcome, (&context.headers, seat))?;
         if !rules.seat_look_succeeds(context.generation.number, &markers) || !seat.is_held(rules, &markers) {
-            return Some(News::Superseded);
+            return Some(DiskEvent::Superseded);
         }
-        self.reads.looks.pass();
-        self.checkpoint_looked();
+        self.reads.checks.pass();
+        self.confirm_checkpoint();
         match self.recovery.stage {
-            Stage::LookBeforeCopy(doubt) if self.reads.looks.confirms(doubt) => {
+            RecoveryStage::CheckBeforeCopy(check) if self.reads.checks.confirms(check) => {
                 return Some(self.follow_roots(seat, &markers));
             }
-            Stage::LookBeforeRoot(doubt) if self.reads.looks.confirms(doubt) => {
+            RecoveryStage::CheckBeforeRoot(check) if self.reads.checks.confirms(check) => {
                 self.begin_checkpoint(counters, 0);
-                self.recovery.stage = Stage::FirstRoot;
+                self.recovery.stage = RecoveryStage::FirstRoot;
             }
             _ => {}
         }
-        Some(News::Looked)
+        Some(DiskEvent::StillLeader)
     }
 
     /// Chooses the next recovery step, after the checkpoint records were read and a check has passed (F1,
     /// F4).
-    fn follow_roots(&mut self, seat: &OwnSeat, markers: &SeenMarkers) -> News {
+    fn follow_roots(&mut self, seat: &OwnSeat, markers: &SeenMarkers) -> DiskEvent {
         let (own, rules) = (self.context.generation.number, self.context.rules);
         let state = &mut self.recovery.seat;
         let found = self.recovery.roots.found();
         self.recovery.stage = match rules.after_roots(own, found, true) {
-            AfterRoots::CopyLog => Stage::LostRoot(LossScan::new(&self.recovery.roots)),
+            AfterRoots::CopyLog => RecoveryStage::LostRoot(LossScan::new(&self.recovery.roots)),
             AfterRoots::CompleteRoot if !core::mem::replace(&mut state.has_completed_root, true) => {
-                Stage::CompleteRoot {
+                RecoveryStage::CompleteRoot {
                     copy: 0,
                     is_issued: false,
                 }
             }
             AfterRoots::OtherTurn => {
-                let Some(turn) = seat.take_turn(rules, markers, Some(own)) else {
-                    return News::Superseded;
+                let Some(turn) = seat.choose_block_set(rules, markers, Some(own)) else {
+                    return DiskEvent::Superseded;
                 };
                 state.marker_copies = turn.copies;
-                self.recovery.stage = Stage::Marker { is_issued: false };
-                return News::Renumbered(turn.number);
+                self.recovery.stage = RecoveryStage::Marker { is_issued: false };
+                return DiskEvent::Renumbered(turn.number);
             }
-            AfterRoots::CompleteRoot | AfterRoots::Stop => return News::Superseded,
+            AfterRoots::CompleteRoot | AfterRoots::Stop => return DiskEvent::Superseded,
         };
-        News::Looked
+        DiskEvent::StillLeader
     }
 }

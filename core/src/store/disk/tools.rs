@@ -8,7 +8,7 @@ use core::ops::Range;
 
 use super::blocks::{Headers, MAP_BYTES};
 pub use super::blocks::{Label, Root};
-use super::checkpoint::{SEQ_BITS, birth};
+use super::checkpoint::{SEQ_BITS, checkpoint_tag};
 use super::layout::{
     LAST_LABEL, Layout, MAPS, MARKERS, ROOT_SLOTS, ROOTS, SEAT_CLAIMS, SEAT_MARKERS, SEATS_END,
 };
@@ -18,7 +18,7 @@ pub use super::origin::Origin;
 pub use super::root_scan::LostRoot;
 use super::root_scan::{LossScan, RootScan};
 use super::seat::{SeatHolder, SeatNumber, marker_block};
-use super::{Context, Wave};
+use super::{Context, WriteBatch};
 use crate::bounds::COUNTER_MAX;
 use crate::format::{Kind, SuperBlock};
 use crate::platform::checksum::Checksum;
@@ -175,7 +175,7 @@ impl Codec {
             layout: self.layout,
             generation: Generation { number, term: 0 },
             rules: Rules::ALL,
-            wave: Wave { writes: 0, blocks: 0 },
+            batch: WriteBatch { writes: 0, blocks: 0 },
             seat: None,
         }
     }
@@ -405,7 +405,7 @@ impl Codec {
 
     /// The valid page numbers.
     pub const fn places(&self) -> Range<u32> {
-        self.layout.first_place()..self.layout.pages
+        self.layout.first_page()..self.layout.pages
     }
 
     /// The address of a page.
@@ -415,8 +415,8 @@ impl Codec {
 
     /// Encodes a page as written by checkpoint `root`, and returns it with its link.
     pub fn page(&self, mut sheet: Sheet, place: u32, root: RootName) -> (Placed, Link) {
-        let (at, birth) = (self.page_block(place), birth(root));
-        sheet.set_birth(birth);
+        let (at, birth) = (self.page_block(place), checkpoint_tag(root));
+        sheet.set_checkpoint_tag(birth);
         self.headers.finish(&mut sheet.0, Kind::StorePage, at);
         ((at, sheet.0), Link { place, birth })
     }

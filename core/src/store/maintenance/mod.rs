@@ -3,18 +3,18 @@
 //! [`Maintained`] wraps the [`Store`], intercepts maintenance requests, and pauses the scheduler while
 //! one runs. Firmware that does not use the wrapper links none of this code.
 
-mod orders;
+mod commands;
 
 use super::disk::{Layout, MAINTENANCE_TAG, Reset};
-use super::protocol::frames::Up;
+use super::protocol::frames::ClientFrame;
 use super::protocol::maintenance::{Finding, Maintenance};
 use super::serve::Inspection;
-use super::{Life, Store, StoreMemory};
+use super::{Lifecycle, Store, StoreMemory};
 use crate::format::ids::{BlockNo, Rid};
 use crate::platform::disk::DiskOutcome;
 use crate::platform::time::{Instant, earliest};
 use crate::server::stream::{Backend, BadFrame, FrameBuffer, IsMounted, Phase, Seat, Site, Transfer};
-use orders::{Orders, Taken, kind_of};
+use commands::{Commands, FrameKind, kind_of};
 
 #[derive(Clone, Debug)]
 #[allow(clippy::large_enum_variant)]
@@ -47,7 +47,7 @@ pub struct Maintained<M> {
     /// The store has lost its open calls, so clients must reconnect and resend them.
     needs_restart: bool,
     layout: Layout,
-    orders: Orders,
+    commands: Commands,
     task: Task,
     store: Store<M>,
 }
@@ -69,13 +69,13 @@ impl<M: StoreMemory> Maintained<M> {
             outstanding: 0,
             needs_restart: false,
             layout,
-            orders: Orders::NONE,
+            commands: Commands::NONE,
             task: Task::None,
             store,
         }
     }
 
-    const fn resets(&self) -> bool {
+    const fn is_resetting(&self) -> bool {
         matches!(self.task, Task::Drain | Task::Reset(_) | Task::Reopen(_))
     }
 
@@ -83,29 +83,30 @@ impl<M: StoreMemory> Maintained<M> {
     /// next request.
     fn choose_task(&mut self, now: Instant, site: &Site) {
         let (next, is_opening) = (
-            self.orders.next(),
-            matches!(&self.store.life, Life::Opening(opening) if !opening.is_repeated()),
+            self.commands.next(),
+            matches!(&self.store.lifecycle, Lifecycle::Opening(opening) if !opening.is_retry()),
         );
-        let Some(mut parts) = self.store.parts() else {
+        let Some(mut engine) = self.store.engine() else {
             if is_opening || self.outstanding > 0 || self.failure().is_some() {
                 return;
             } else if next == Some(Maintenance::FactoryReset) {
                 self.store.start(site);
                 self.task = Task::Drain;
             } else if next.is_some() {
-                self.orders
+                self.commands
                     .end(next, 0, false, Some(Finding::Unrepairable(site.first)));
                 self.due_at = Some(now);
             }
             return;
         };
-        let resumes = parts.disk.checkpoint.is_under_repair();
-        if parts.disk.has_reset_intent() || next == Some(Maintenance::FactoryReset) {
+        let resumes = engine.disk.checkpoint.is_under_repair();
+        if engine.disk.has_reset_intent() || next == Some(Maintenance::FactoryReset) {
             self.task = Task::Drain;
         } else if let Some(kind) = resumes.then_some(Maintenance::Repair).or(next) {
-            self.orders.listen(kind, resumes.then_some(Finding::Interrupted));
+            self.commands
+                .listen(kind, resumes.then_some(Finding::Interrupted));
             self.task = Task::Inspect(Inspection::begin(
-                &mut parts,
+                &mut engine,
                 now,
                 kind == Maintenance::Repair,
                 site.blocks,
@@ -115,20 +116,20 @@ impl<M: StoreMemory> Maintained<M> {
     }
 
     fn inspect(&mut self, now: Instant, is_mounted: IsMounted<'_>) {
-        let (Task::Inspect(inspection), Some(mut parts)) = (&mut self.task, self.store.parts()) else {
+        let (Task::Inspect(inspection), Some(mut engine)) = (&mut self.task, self.store.engine()) else {
             return;
         };
-        self.due_at = inspection.poll(&mut parts, now, is_mounted);
-        let is_under_repair = parts.disk.checkpoint.is_under_repair();
+        self.due_at = inspection.poll(&mut engine, now, is_mounted);
+        let is_under_repair = engine.disk.checkpoint.is_under_repair();
         if is_under_repair {
-            self.orders
+            self.commands
                 .listen(Maintenance::Repair, Some(Finding::Interrupted));
         }
-        let is_unheard = inspection.finding().is_some() && !self.orders.has_listener();
+        let is_undeliverable = inspection.finding().is_some() && !self.commands.has_listener();
         if let Some(succeeded) = inspection.result() {
-            self.orders.end(None, parts.counters.revision, succeeded, None);
+            self.commands.end(None, engine.counters.revision, succeeded, None);
             (self.task, self.due_at) = (Task::None, Some(now));
-        } else if is_unheard {
+        } else if is_undeliverable {
             inspection.drop_finding();
             self.due_at = Some(now);
             // Do not start discarding data before a client has received the finding (M5).
@@ -140,7 +141,7 @@ impl<M: StoreMemory> Maintained<M> {
 
     /// Begins the reset when no other write can land (M1).
     fn drain(&mut self, now: Instant, site: &Site) {
-        if let Life::Opening(opening) = &mut self.store.life {
+        if let Lifecycle::Opening(opening) = &mut self.store.lifecycle {
             if !opening.is_done(now) {
                 self.due_at = opening.next_deadline();
                 return;
@@ -148,15 +149,15 @@ impl<M: StoreMemory> Maintained<M> {
             opening.assume(self.layout);
             self.store.poll(now, None);
         }
-        let Some(mut parts) = self.store.parts() else {
+        let Some(mut engine) = self.store.engine() else {
             return self.end_reset(now, Err(site.first), None);
         };
         self.due_at = earliest(&[
-            parts.stay_paused(now),
+            engine.stay_paused(now),
             self.quiet_at.if_ever().filter(|&at| at > now),
         ]);
-        if parts.disk.may_reset() && self.outstanding == 0 && now >= self.quiet_at {
-            self.task = Task::Reset(parts.disk.begin_reset(parts.counters, site.blocks));
+        if engine.disk.may_reset() && self.outstanding == 0 && now >= self.quiet_at {
+            self.task = Task::Reset(engine.disk.begin_reset(engine.counters, site.blocks));
             self.store.stop();
         }
     }
@@ -168,7 +169,7 @@ impl<M: StoreMemory> Maintained<M> {
                 .err()
                 .map(Finding::Unrepairable)
                 .or(bad_block.map(Finding::Block));
-            self.orders.end(
+            self.commands.end(
                 Some(Maintenance::FactoryReset),
                 result.unwrap_or(0),
                 note.is_none(),
@@ -226,7 +227,7 @@ impl<M: StoreMemory> Backend for Maintained<M> {
     fn stop(&mut self) {
         (self.site, self.quiet_at, self.due_at) = (None, Instant::NEVER, None);
         (self.outstanding, self.needs_restart) = (0, false);
-        self.orders = Orders::NONE;
+        self.commands = Commands::NONE;
         self.task = Task::None;
         self.store.stop();
     }
@@ -237,10 +238,10 @@ impl<M: StoreMemory> Backend for Maintained<M> {
             return self.store.poll(now, is_mounted);
         };
         // Recovery may discover unfinished maintenance after an inspection has started.
-        if let (Task::Inspect(inspection), Some(parts)) = (&self.task, self.store.parts())
-            && inspection.is_outdated(&parts)
+        if let (Task::Inspect(inspection), Some(engine)) = (&self.task, self.store.engine())
+            && inspection.is_outdated(&engine)
         {
-            self.orders.unlisten();
+            self.commands.unlisten();
             self.task = Task::None;
         }
         if let Task::None = self.task {
@@ -256,7 +257,7 @@ impl<M: StoreMemory> Backend for Maintained<M> {
             _ => {}
         }
         if let Task::None | Task::Reopen(_) = self.task {
-            let was_running = matches!(self.store.life, Life::Running(_));
+            let was_running = matches!(self.store.lifecycle, Lifecycle::Running(_));
             let phase = self.store.poll(now, is_mounted);
             self.needs_restart |= was_running && phase == Phase::Off;
             match (&self.task, phase) {
@@ -265,7 +266,7 @@ impl<M: StoreMemory> Backend for Maintained<M> {
                     self.end_reset(now, Err(site.first), bad_block)
                 }
                 (&Task::Reopen(bad_block), _) => {
-                    if let Some(result) = self.store.parts().and_then(|parts| parts.recovery_result()) {
+                    if let Some(result) = self.store.engine().and_then(|engine| engine.recovery_result()) {
                         self.end_reset(now, result, bad_block);
                     }
                 }
@@ -293,11 +294,13 @@ impl<M: StoreMemory> Backend for Maintained<M> {
     }
 
     fn accepts(&self, frame: &[u8]) -> bool {
-        match &Up::decode(frame) {
-            Some((_, begin @ Up::Begin { is_again, .. })) if self.site.is_some() => match kind_of(begin) {
-                Some(_) => *is_again || self.orders.has_room(),
-                None => self.resets() || matches!(self.store.life, Life::Running(_)),
-            },
+        match &ClientFrame::decode(frame) {
+            Some((_, begin @ ClientFrame::Begin { is_again, .. })) if self.site.is_some() => {
+                match kind_of(begin) {
+                    Some(_) => *is_again || self.commands.has_capacity(),
+                    None => self.is_resetting() || matches!(self.store.lifecycle, Lifecycle::Running(_)),
+                }
+            }
             _ => true,
         }
     }
@@ -306,14 +309,17 @@ impl<M: StoreMemory> Backend for Maintained<M> {
         if self.site.is_none() {
             return self.store.take(seat, client, frame);
         }
-        let (lane, up) = Up::decode(frame).ok_or(BadFrame)?;
-        match (self.orders.take(seat, client, lane, &up), &mut self.task) {
-            (Taken::ForStore, Task::None | Task::Inspect(_))
-                if matches!(self.store.life, Life::Running(_)) =>
+        let (lane, decoded) = ClientFrame::decode(frame).ok_or(BadFrame)?;
+        match (
+            self.commands.handle_frame(seat, client, lane, &decoded),
+            &mut self.task,
+        ) {
+            (FrameKind::ForStore, Task::None | Task::Inspect(_))
+                if matches!(self.store.lifecycle, Lifecycle::Running(_)) =>
             {
                 return self.store.take(seat, client, frame);
             }
-            (Taken::Confirmation, Task::Inspect(inspection)) => inspection.drop_finding(),
+            (FrameKind::Confirmation, Task::Inspect(inspection)) => inspection.drop_finding(),
             // After a reset, the clients send their requests again.
             _ => {}
         }
@@ -322,7 +328,7 @@ impl<M: StoreMemory> Backend for Maintained<M> {
     }
 
     fn end_stream(&mut self, seat: Seat) {
-        self.orders.end_stream(seat);
+        self.commands.end_stream(seat);
         self.store.end_stream(seat);
     }
 
@@ -330,32 +336,32 @@ impl<M: StoreMemory> Backend for Maintained<M> {
         self.store.client_gone();
     }
 
-    fn choose_seat(&mut self, has_room: &mut dyn FnMut(Seat) -> bool) -> Option<Seat> {
+    fn choose_seat(&mut self, can_send: &mut dyn FnMut(Seat) -> bool) -> Option<Seat> {
         match (
-            self.orders
-                .choose_seat(Self::finding(&self.task).is_some(), has_room),
+            self.commands
+                .choose_seat(Self::finding(&self.task).is_some(), can_send),
             &self.task,
         ) {
-            (None, Task::None) => self.store.choose_seat(has_room),
+            (None, Task::None) => self.store.choose_seat(can_send),
             (seat, _) => seat,
         }
     }
 
     fn give(&mut self, frame: &mut FrameBuffer) -> Option<usize> {
-        self.orders
-            .give(Self::finding(&self.task), frame)
+        self.commands
+            .next_frame(Self::finding(&self.task), frame)
             .or_else(|| self.store.give(frame))
     }
 
     fn poll_disk(&mut self, now: Instant, buffer: &mut [u8]) -> Option<Transfer> {
-        match (&mut self.task, self.store.parts()) {
+        match (&mut self.task, self.store.engine()) {
             (Task::Reset(reset), _) => return reset.poll_disk(buffer.as_chunks_mut().0),
-            (Task::Drain, Some(parts)) if parts.disk.may_reset() => return None,
-            (Task::Inspect(inspection), Some(parts)) => {
+            (Task::Drain, Some(engine)) if engine.disk.may_reset() => return None,
+            (Task::Inspect(inspection), Some(engine)) => {
                 if let transfer @ Some(_) =
                     inspection
                         .probe
-                        .poll_disk(now, &parts.disk, buffer.first_chunk_mut()?)
+                        .poll_disk(now, &engine.disk, buffer.first_chunk_mut()?)
                 {
                     return transfer;
                 }
@@ -373,14 +379,14 @@ impl<M: StoreMemory> Backend for Maintained<M> {
             self.outstanding = self.outstanding.saturating_sub(1);
             return self.store.handle_disk(now, tag, outcome);
         }
-        match (&mut self.task, self.store.parts()) {
-            (Task::Inspect(inspection), Some(mut parts)) => {
-                inspection.probe.handle_disk(now, &mut parts.disk, outcome)
+        match (&mut self.task, self.store.engine()) {
+            (Task::Inspect(inspection), Some(mut engine)) => {
+                inspection.probe.handle_disk(now, &mut engine.disk, outcome)
             }
             (Task::Reset(reset), _) => {
                 if let Err(fault) = reset.handle_disk(outcome) {
                     self.task = Task::None;
-                    self.store.life = Life::Failed(fault);
+                    self.store.lifecycle = Lifecycle::Failed(fault);
                 }
             }
             _ => {}

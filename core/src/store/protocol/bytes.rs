@@ -65,7 +65,7 @@ impl<'a> Output<'a> {
         Self { buffer, length: 0 }
     }
 
-    pub(in crate::store) const fn room(&self) -> usize {
+    pub(in crate::store) const fn remaining(&self) -> usize {
         self.buffer.len().saturating_sub(self.length)
     }
 
@@ -75,8 +75,8 @@ impl<'a> Output<'a> {
 
     pub(in crate::store) fn bytes(&mut self, bytes: &[u8]) -> &mut Self {
         let end = self.length.saturating_add(bytes.len());
-        if let Some(place) = self.buffer.get_mut(self.length..end) {
-            place.copy_from_slice(bytes);
+        if let Some(target) = self.buffer.get_mut(self.length..end) {
+            target.copy_from_slice(bytes);
         }
         self.length = end;
         self

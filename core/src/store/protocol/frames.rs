@@ -3,8 +3,8 @@
 //! A *call* is one request with its response. A *lane* is a client's request slot, which holds one call
 //! at a time. A *ticket* is the call's sequence number within its lane.
 
-use super::answer::{Failure, ITEM_HEAD_BYTES};
 use super::bytes::{Input, Output};
+use super::response::{Failure, ITEM_HEAD_BYTES};
 use crate::format::wire::BODY_BYTES_MAX;
 use crate::store::limits::{CHUNK_BYTES, INLINE_BYTES_MAX, KEY_BYTES_MAX, LANES_MAX};
 
@@ -21,14 +21,14 @@ pub(in crate::store) struct Outcome {
 /// A position in a response. The same request and outcome always produce the same pieces, so any leader
 /// can resume from a client's last mark.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(in crate::store) struct Mark {
+pub(in crate::store) struct ResumeMark {
     pub(in crate::store) outcome: Outcome,
     /// Pieces before this position. A watch counts only those of `outcome.revision`.
     pub(in crate::store) pieces: u32,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in crate::store) enum Up<'a> {
+pub(in crate::store) enum ClientFrame<'a> {
     /// Begins a call, and ends the lane's earlier one.
     Begin {
         /// This is a resend that [`ServerFrame::Again`] asked for.
@@ -38,7 +38,7 @@ pub(in crate::store) enum Up<'a> {
         session: u64,
         ticket: u64,
         length: u32,
-        mark: Option<Mark>,
+        mark: Option<ResumeMark>,
         bytes: &'a [u8],
     },
     /// Further bytes of the request.
@@ -56,19 +56,19 @@ pub(in crate::store) enum Up<'a> {
 const GREETING: u32 = u32::MAX;
 
 /// Announces that the client accepts long keys in parts. Older servers ignore it, like the greeting.
-pub(in crate::store) const TAKES_LONG_KEYS: Up<'static> = Up::More {
+pub(in crate::store) const TAKES_LONG_KEYS: ClientFrame<'static> = ClientFrame::More {
     offset: GREETING - 1,
     bytes: &[],
 };
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in crate::store) enum Down<'a> {
+pub(in crate::store) enum ServerFrame<'a> {
     /// Asks for a resend: the server dropped the request for lack of memory, and has now reserved some.
     Again,
     /// Pieces of the response. The last frame has no mark.
     Pieces {
         ticket: u64,
-        mark: Option<Mark>,
+        mark: Option<ResumeMark>,
         pieces: &'a [u8],
     },
     /// The call has failed.
@@ -110,7 +110,7 @@ impl Outcome {
     }
 }
 
-impl Mark {
+impl ResumeMark {
     fn encode(mark: Option<Self>, out: &mut Output<'_>) {
         let Self { outcome, pieces } = mark.unwrap_or_default();
         outcome.encode(out.u8(mark.is_some().into()));
@@ -127,7 +127,7 @@ fn lane(input: &mut Input<'_>) -> Option<u8> {
     input.u8().filter(|&lane| usize::from(lane) < LANES_MAX)
 }
 
-impl<'a> Up<'a> {
+impl<'a> ClientFrame<'a> {
     pub(in crate::store) fn encode(&self, lane: u8, frame: &mut [u8]) -> usize {
         let mut out = Output::new(frame);
         out.u8(lane);
@@ -144,7 +144,7 @@ impl<'a> Up<'a> {
                     0 => out.u8(1),
                     _ => out.u8(5).u64(session),
                 };
-                Mark::encode(mark, out.u8(is_again.into()).u64(ticket).u32(length));
+                ResumeMark::encode(mark, out.u8(is_again.into()).u64(ticket).u32(length));
                 out.bytes(bytes)
             }
             Self::More { offset, bytes } => out.u8(2).u32(offset).bytes(bytes),
@@ -169,7 +169,7 @@ impl<'a> Up<'a> {
                 is_again: input.flag()?,
                 ticket: input.u64()?,
                 length: input.u32()?,
-                mark: Mark::decode(&mut input)?,
+                mark: ResumeMark::decode(&mut input)?,
                 bytes: core::mem::take(&mut input.0),
             },
             2 => match (input.u32()?, core::mem::take(&mut input.0)) {
@@ -184,14 +184,14 @@ impl<'a> Up<'a> {
     }
 }
 
-impl<'a> Down<'a> {
+impl<'a> ServerFrame<'a> {
     pub(in crate::store) fn encode(&self, lane: u8, frame: &mut [u8]) -> usize {
         let mut out = Output::new(frame);
         out.u8(lane);
         match *self {
             Self::Again => out.u8(1),
             Self::Pieces { ticket, mark, pieces } => {
-                Mark::encode(mark, out.u8(2).u64(ticket));
+                ResumeMark::encode(mark, out.u8(2).u64(ticket));
                 out.bytes(pieces)
             }
             Self::Failed { ticket, failure } => {
@@ -210,7 +210,7 @@ impl<'a> Down<'a> {
             1 => Self::Again,
             2 => Self::Pieces {
                 ticket: input.u64()?,
-                mark: Mark::decode(&mut input)?,
+                mark: ResumeMark::decode(&mut input)?,
                 pieces: core::mem::take(&mut input.0),
             },
             3 => Self::Failed {

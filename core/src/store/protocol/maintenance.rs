@@ -2,9 +2,9 @@
 //!
 //! They are meant for firmware, which cannot run the offline tools.
 
-use super::answer::{Item, Piece, Role};
 use super::extension::MAINTENANCE;
 use super::request::LeaseId;
+use super::response::{Item, Piece, Role};
 use crate::format::ids::BlockNo;
 use crate::store::limits::{INLINE_BYTES_MAX, KEY_BYTES_MAX};
 

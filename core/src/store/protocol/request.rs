@@ -381,7 +381,7 @@ impl<'a> Txn<'a> {
 
 /// A request that the leader issues to itself. Clients cannot send one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in crate::store) enum Chore {
+pub(in crate::store) enum InternalRequest {
     /// Revokes a lease, unless it was kept alive meanwhile.
     Expire(LeaseId),
     /// Deletes a departed mount's keys, session and saved results.
@@ -399,7 +399,7 @@ pub(in crate::store) enum Parsed<'a> {
     Extension(Extension<'a>),
     /// Opens the session of a mount, unless it has one (S8).
     Open,
-    Chore(Chore),
+    Internal(InternalRequest),
 }
 
 const TXN: u8 = 1;
@@ -464,7 +464,7 @@ fn length<'a>(list: &[impl Element<'a>]) -> u32 {
     out.length.try_into().unwrap_or(u32::MAX)
 }
 
-impl Chore {
+impl InternalRequest {
     pub(in crate::store) fn encode(self, buffer: &mut [u8]) -> usize {
         let (kind, number) = match self {
             Self::Expire(lease) => (9, lease.0),
@@ -512,10 +512,10 @@ impl<'a> Parsed<'a> {
                 (6, id) => Self::Control(Control::Leases(LeaseId(id))),
                 (7, revision) => Self::Control(Control::Compact(revision)),
                 (8, 0) => Self::Control(Control::Usage),
-                (9, id) => Self::Chore(Chore::Expire(LeaseId(id))),
-                (10, rid) => Self::Chore(Chore::Forget(Rid::new(rid)?)),
+                (9, id) => Self::Internal(InternalRequest::Expire(LeaseId(id))),
+                (10, rid) => Self::Internal(InternalRequest::Forget(Rid::new(rid)?)),
                 (11, 0) => Self::Open,
-                (12, 0) => Self::Chore(Chore::Tick),
+                (12, 0) => Self::Internal(InternalRequest::Tick),
                 (kind, number) => Self::Extension(Extension::decode(kind, number, &mut input)?),
             },
         };
@@ -523,7 +523,7 @@ impl<'a> Parsed<'a> {
     }
 
     /// Whether the request must not be applied twice. It then needs a session and a saved result.
-    pub(in crate::store) fn happens_once(&self) -> bool {
+    pub(in crate::store) fn needs_dedup(&self) -> bool {
         match self {
             Self::Txn(txn) => txn.all_ops().any(|op| !matches!(op, Op::Range(_))),
             Self::Control(control) => matches!(
@@ -531,7 +531,7 @@ impl<'a> Parsed<'a> {
                 Control::Grant(_) | Control::Revoke(_) | Control::Compact(_)
             ),
             Self::Extension(extension) => !extension.only_reads(),
-            Self::Watch(_) | Self::Open | Self::Chore(_) => false,
+            Self::Watch(_) | Self::Open | Self::Internal(_) => false,
         }
     }
 

@@ -6,16 +6,16 @@
 
 use super::calls::Queue;
 use super::execute::Job;
-use super::{Mode, Parts};
-use crate::store::data::{Data, Halt, Verdict, revoked};
+use super::{Engine, Mode};
+use crate::store::data::{Data, StepError, Verdict, revoked};
 use crate::store::disk::RecordHead;
-use crate::store::protocol::answer::Failure;
 use crate::store::protocol::extension::Extension;
 use crate::store::protocol::frames::Outcome;
 use crate::store::protocol::request::{Control, LeaseId, Op, Parsed, Range};
+use crate::store::protocol::response::Failure;
 use crate::store::tree::Stall;
 
-impl Parts<'_> {
+impl Engine<'_> {
     /// Serves the queued calls that may overtake. If corruption has halted the store, fails all others.
     pub(super) fn bypass(&mut self) {
         let now = self.work.times.now;
@@ -24,16 +24,16 @@ impl Parts<'_> {
         let running = first.filter(|_| self.work.job_since.is_some());
         let mut next = match (self.work.mode, running) {
             (Mode::Stuck(_), None) => first,
-            (Mode::Stuck(_), Some(running)) => self.calls.behind(running),
-            (Mode::Serving, Some(running)) if self.work.bypass_at.is_none() => self.calls.behind(running),
+            (Mode::Stuck(_), Some(running)) => self.calls.next_call(running),
+            (Mode::Serving, Some(running)) if self.work.bypass_at.is_none() => self.calls.next_call(running),
             _ => return,
         };
         while let Some(call) = next {
-            next = self.calls.behind(call);
-            self.try_to_pass(call, running);
+            next = self.calls.next_call(call);
+            self.try_overtake(call, running);
         }
         while let (Some(failure), Some(call)) =
-            (self.stuck_failure(), self.calls.state.first(Queue::NeedsRoom))
+            (self.stuck_failure(), self.calls.state.first(Queue::NeedsBuffer))
         {
             // Long requests cannot get a buffer, because the retry needs that memory.
             self.conclude(call, Some(failure));
@@ -51,11 +51,11 @@ impl Parts<'_> {
         Parsed::read(self.calls.slots[call as usize].request(self.calls.long))
     }
 
-    fn try_to_pass(&mut self, call: u32, running: Option<u32>) {
+    fn try_overtake(&mut self, call: u32, running: Option<u32>) {
         let Some(request) = self.request(call) else { return };
         if let Some(failure) = self.stuck_failure() {
             return match only_reads(&request, |range| range.revision > 0) {
-                true => self.pass(call, None),
+                true => self.overtake(call, None),
                 false => self.conclude(call, Some(failure)),
             };
         }
@@ -65,34 +65,36 @@ impl Parts<'_> {
         );
         if let Parsed::Control(Control::KeepAlive(lease)) = request {
             // Do not overtake a grant or a session open, whose result depends on its log index.
-            let is_apart = running
+            let is_independent = running
                 .and_then(|running| self.request(running))
                 .is_some_and(|first| {
                     matches!(first, Parsed::Txn(_)) || revoked(&first).is_some_and(|revoked| revoked != lease)
                 });
-            if is_apart && !matches!(self.work.job, Job::Log(..)) && self.disk.log.room(self.disk.context) > 0
+            if is_independent
+                && !matches!(self.work.job, Job::Log(..))
+                && self.disk.log.free_blocks(self.disk.context) > 0
             {
-                self.pass(call, Some(lease));
+                self.overtake(call, Some(lease));
             }
         } else if (is_short || only_reads(&request, |_| true))
             && self.counters.swept <= self.counters.revision
         {
-            self.pass(call, None);
+            self.overtake(call, None);
         }
     }
 
     /// Decides a call without yielding. On a cache miss it stays queued, and starts over later.
-    fn pass(&mut self, call: u32, kept_alive: Option<LeaseId>) {
+    fn overtake(&mut self, call: u32, kept_alive: Option<LeaseId>) {
         let Some(mut decider) = self.prepare(call) else {
             return;
         };
         let slot = &mut self.calls.slots[call as usize];
-        let asker = slot.asker;
-        let (bytes, answer) = slot.open(self.calls.long);
+        let call_id = slot.call_id;
+        let (bytes, response) = slot.split(self.calls.long);
         let request = Parsed::read(bytes).expect("the request was checked");
         let mut data = Data::new(&mut self.disk, self.counters, self.work.times);
         let verdict = loop {
-            if let Some(verdict) = decider.step(&mut data, (asker, &request), answer).transpose() {
+            if let Some(verdict) = decider.step(&mut data, (call_id, &request), response).transpose() {
                 break verdict;
             }
         };
@@ -102,11 +104,11 @@ impl Parts<'_> {
         });
         match passed {
             Ok(()) => self.conclude(call, None),
-            Err(Halt::Failure(failure)) => self.conclude(call, Some(failure)),
-            Err(Halt::Stall(Stall::Damaged(place))) => {
+            Err(StepError::Failure(failure)) => self.conclude(call, Some(failure)),
+            Err(StepError::Stall(Stall::Damaged(place))) => {
                 self.conclude(call, Some(Failure::Damaged(self.disk.context.page_block(place))));
             }
-            Err(Halt::Stall(Stall::Wait)) => self.calls.slot(call).answer.reset(None),
+            Err(StepError::Stall(Stall::Wait)) => self.calls.slot(call).response.reset(None),
         }
     }
 
@@ -116,8 +118,8 @@ impl Parts<'_> {
         let (index, revision) = match &self.work.job {
             // `applied` must not skip the unfinished record. It catches up when that completes.
             Job::Apply(record, _) => {
-                self.work.passing_index = self.work.passing_index.max(record.head.index) + 1;
-                (self.work.passing_index, record.head.outcome.revision)
+                self.work.bypass_index = self.work.bypass_index.max(record.head.index) + 1;
+                (self.work.bypass_index, record.head.outcome.revision)
             }
             _ => {
                 self.counters.applied += 1;
@@ -125,16 +127,16 @@ impl Parts<'_> {
             }
         };
         let slot = &self.calls.slots[call as usize];
-        let (asker, request) = (slot.asker, slot.request(self.calls.long));
+        let (call_id, request) = (slot.call_id, slot.request(self.calls.long));
         let head = RecordHead {
             request_bytes: request.len() as u32,
             index,
-            client: asker.client.map_or(0, |rid| rid.value()),
-            lane: asker.lane,
-            ticket: asker.ticket,
+            client: call_id.client.map_or(0, |rid| rid.value()),
+            lane: call_id.lane,
+            ticket: call_id.ticket,
             outcome: Outcome {
                 revision,
-                ..slot.answer.outcome()
+                ..slot.response.outcome()
             },
             lease: LeaseId::NONE,
             clock,

@@ -4,14 +4,14 @@
 //! A `seat` here is a client table index, and a `lane` is one of that client's request slots. A request
 //! that finds no memory is dropped, and its client is later *invited* to resend it.
 
-use super::key_room::KeyBuffers;
-use super::requests::{Extent, RequestRoom};
-use crate::store::data::{Answer, Asker, Mesh};
+use super::key_buffers::KeyBuffers;
+use super::requests::{Extent, RequestPool};
+use crate::store::data::{CallId, FilterBit, ResponseCursor};
 use crate::store::limits::{NONE, SMALL_REQUEST_BYTES};
-use crate::store::protocol::answer::Failure;
+use crate::store::protocol::response::Failure;
 
 /// The call slot reserved for the leader's internal requests.
-pub(super) const CHORE: u32 = 0;
+pub(super) const INTERNAL_CALL: u32 = 0;
 
 /// The state of a call.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -20,13 +20,13 @@ pub(super) enum Queue {
     /// The call waits for the rest of its request.
     Receiving,
     /// The call waits for memory for its long request.
-    NeedsRoom,
+    NeedsBuffer,
     /// The call waits to be executed. The head of this queue is the current request.
     Due,
     /// The call waits for its log records to be durable, and for a leadership check to start.
     Unconfirmed,
     /// The call waits for that check to pass.
-    Looking,
+    Confirming,
     /// The call may send a frame.
     Ready,
     /// The connection's send buffer is full. The call retries after each poll.
@@ -53,7 +53,7 @@ pub struct CallSlot {
     siblings: (u32, u32),
     /// [`NONE`] if no client is waiting for the response.
     pub(super) seat: u32,
-    pub(super) asker: Asker,
+    pub(super) call_id: CallId,
     pub(super) length: usize,
     pub(super) received: usize,
     /// The buffer of a request that does not fit in `short`.
@@ -65,15 +65,15 @@ pub struct CallSlot {
     pub(super) has_greeted: bool,
     pub(super) is_watch: bool,
     /// The Bloom filter bit for the watch's keys.
-    pub(super) mesh: Mesh,
+    pub(super) filter_bit: FilterBit,
     /// The request's first leaf was prefetched.
     pub(super) is_read_ahead: bool,
     /// The client is resuming a response, and already has the outcome.
     pub(super) resumes: bool,
     /// The revision that the response reflects, and the log position that must be durable first (S5).
-    pub(super) shows: (u64, u64),
+    pub(super) depends_on: (u64, u64),
     pub(super) failure: Option<Failure>,
-    pub(super) answer: Answer,
+    pub(super) response: ResponseCursor,
     pub(super) short: [u8; SMALL_REQUEST_BYTES],
 }
 
@@ -85,7 +85,7 @@ impl CallSlot {
         next: 0,
         siblings: (0, 0),
         seat: 0,
-        asker: Asker {
+        call_id: CallId {
             client: None,
             session: 0,
             lane: 0,
@@ -98,12 +98,12 @@ impl CallSlot {
         is_held: false,
         has_greeted: false,
         is_watch: false,
-        mesh: Mesh::ANY,
+        filter_bit: FilterBit::ANY,
         is_read_ahead: false,
         resumes: false,
-        shows: (0, 0),
+        depends_on: (0, 0),
         failure: None,
-        answer: Answer::NEW,
+        response: ResponseCursor::NEW,
         short: [0; _],
     };
 
@@ -118,11 +118,11 @@ impl CallSlot {
     }
 
     /// The request bytes and the response cursor.
-    pub(super) fn open<'a>(&'a mut self, long: &'a [u8]) -> (&'a [u8], &'a mut Answer) {
+    pub(super) fn split<'a>(&'a mut self, long: &'a [u8]) -> (&'a [u8], &'a mut ResponseCursor) {
         let bytes = self
             .extent
             .map_or(&self.short[..], |extent| &long[extent.offset..]);
-        (&bytes[..self.length], &mut self.answer)
+        (&bytes[..self.length], &mut self.response)
     }
 }
 
@@ -162,7 +162,7 @@ pub(super) struct CallsState {
     refused: usize,
     next_refused: usize,
     pub(super) watches: usize,
-    pub(super) room: RequestRoom,
+    pub(super) pool: RequestPool,
 }
 
 impl CallsState {
@@ -171,19 +171,19 @@ impl CallsState {
             first: NONE,
             ..SeatSlot::EMPTY
         });
-        let chore = &mut slots[CHORE as usize];
-        *chore = CallSlot::EMPTY;
-        (chore.queue, chore.previous, chore.next, chore.seat) = (Queue::Held, NONE, NONE, NONE);
-        chore.has_greeted = true;
+        let internal = &mut slots[INTERNAL_CALL as usize];
+        *internal = CallSlot::EMPTY;
+        (internal.queue, internal.previous, internal.next, internal.seat) = (Queue::Held, NONE, NONE, NONE);
+        internal.has_greeted = true;
         let mut ends = [(NONE, NONE); QUEUES];
-        ends[Queue::Held as usize] = (CHORE, CHORE);
+        ends[Queue::Held as usize] = (INTERNAL_CALL, INTERNAL_CALL);
         Self {
             ends,
-            unused: CHORE + 1,
+            unused: INTERNAL_CALL + 1,
             refused: 0,
             next_refused: 0,
             watches: 0,
-            room: RequestRoom::new(long_bytes),
+            pool: RequestPool::new(long_bytes),
         }
     }
 
@@ -207,7 +207,7 @@ impl Calls<'_> {
     }
 
     /// The next call in the same queue.
-    pub(super) fn behind(&self, call: u32) -> Option<u32> {
+    pub(super) fn next_call(&self, call: u32) -> Option<u32> {
         Some(self.slots[call as usize].next).filter(|&next| next != NONE)
     }
 
@@ -261,7 +261,7 @@ impl Calls<'_> {
         while let Some(slot) = self
             .slots
             .get(call as usize)
-            .filter(|slot| slot.asker.lane != lane)
+            .filter(|slot| slot.call_id.lane != lane)
         {
             call = slot.siblings.1;
         }
@@ -302,10 +302,10 @@ impl Calls<'_> {
         }
         let slot = &mut self.slots[call as usize];
         slot.has_greeted = self.seats[seat as usize].has_greeted;
-        (slot.seat, slot.siblings, slot.asker.lane) = (seat, (NONE, sibling), lane);
+        (slot.seat, slot.siblings, slot.call_id.lane) = (seat, (NONE, sibling), lane);
         (slot.extent, slot.is_watch, slot.is_held) = (None, false, false);
         slot.is_read_ahead = false;
-        slot.answer.reset(None);
+        slot.response.reset(None);
         Some(call)
     }
 
@@ -332,8 +332,8 @@ impl Calls<'_> {
 
     /// Gives memory to the long requests that wait, in the order of their arrival.
     pub(super) fn invite_long(&mut self) {
-        while let Some(call) = self.state.first(Queue::NeedsRoom)
-            && let Some(extent) = self.state.room.take(self.slots[call as usize].length)
+        while let Some(call) = self.state.first(Queue::NeedsBuffer)
+            && let Some(extent) = self.state.pool.allocate(self.slots[call as usize].length)
         {
             self.slot(call).extent = Some(extent);
             self.invite(call);
@@ -348,7 +348,7 @@ impl Calls<'_> {
     /// Cancels a call. One that is executing or awaiting confirmation continues without its client.
     pub(super) fn cancel(&mut self, call: u32) {
         let is_running = self.state.first(Queue::Due) == Some(call);
-        if is_running || matches!(self.slot(call).queue, Queue::Unconfirmed | Queue::Looking) {
+        if is_running || matches!(self.slot(call).queue, Queue::Unconfirmed | Queue::Confirming) {
             self.detach(call);
         } else {
             self.close(call);
@@ -357,12 +357,12 @@ impl Calls<'_> {
 
     /// Reports a failure to the current call's client through another slot, while the call itself is kept
     /// without a client. If no slot is free, the client is invited to resend its request.
-    pub(super) fn fail_apart(&mut self, call: u32, failure: Failure) {
-        let (seat, asker) = (self.slot(call).seat, self.slot(call).asker);
+    pub(super) fn detach_and_fail(&mut self, call: u32, failure: Failure) {
+        let (seat, call_id) = (self.slot(call).seat, self.slot(call).call_id);
         self.detach(call);
-        if let Some(other) = (seat != NONE).then(|| self.open(seat, asker.lane)).flatten() {
+        if let Some(other) = (seat != NONE).then(|| self.open(seat, call_id.lane)).flatten() {
             let slot = self.slot(other);
-            (slot.asker, slot.failure, slot.is_invited) = (asker, Some(failure), false);
+            (slot.call_id, slot.failure, slot.is_invited) = (call_id, Some(failure), false);
             self.move_to(other, Queue::Ready);
         }
     }
@@ -387,7 +387,7 @@ impl Calls<'_> {
             return;
         };
         let (before, behind) = slot.siblings;
-        seat.busy &= !(1 << slot.asker.lane);
+        seat.busy &= !(1 << slot.call_id.lane);
         *self
             .slots
             .get_mut(before as usize)
@@ -401,12 +401,19 @@ impl Calls<'_> {
         self.detach(call);
         self.release_extent(call);
         self.state.watches -= usize::from(core::mem::take(&mut self.slots[call as usize].is_watch));
-        self.move_to(call, if call == CHORE { Queue::Held } else { Queue::Free });
+        self.move_to(
+            call,
+            if call == INTERNAL_CALL {
+                Queue::Held
+            } else {
+                Queue::Free
+            },
+        );
     }
 
     pub(super) fn release_extent(&mut self, call: u32) {
         if let Some(extent) = self.slot(call).extent.take() {
-            self.state.room.release(extent);
+            self.state.pool.release(extent);
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Advances the lease clock for the scheduler. The clock pauses whenever a keep-alive could not be
 //! served, so that an outage of the store does not expire the leases of healthy clients.
 
-use super::Parts;
+use super::Engine;
 use crate::platform::time::{Duration, Instant, earliest};
 use crate::store::limits::Format;
 
@@ -9,13 +9,13 @@ use crate::store::limits::Format;
 /// the leader itself, costs a lease no more than this.
 const WAIT_MAX: Duration = Duration::from_millis(250);
 
-impl Parts<'_> {
+impl Engine<'_> {
     /// Advances to `now`, without counting the part of a stall beyond [`WAIT_MAX`].
     pub(super) fn advance_clock(&mut self, now: Instant) {
         let work = &mut *self.work;
-        let walk_at = work.chores.next_deadline().filter(|_| work.may_walk);
+        let scan_at = work.expiry.next_deadline().filter(|_| work.may_scan);
         // A timer may have been set for a moment that had passed already.
-        let timer = earliest(&[work.tick_at, walk_at]).map(|at| at.max(work.times.now));
+        let timer = earliest(&[work.tick_at, scan_at]).map(|at| at.max(work.times.now));
         let waits_since = earliest(&[work.job_since, work.unconfirmed_since, timer]);
         let times = &mut work.times;
         if let Some(limit) = waits_since

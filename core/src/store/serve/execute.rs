@@ -3,16 +3,16 @@
 //!
 //! Execution does not wait for the log write. Only the response does, which allows group commit.
 
-use super::calls::{CHORE, Queue};
-use super::{Closing, Mode, Parts};
+use super::calls::{INTERNAL_CALL, Queue};
+use super::{Closing, Engine, Mode};
 use crate::format::ids::BlockNo;
 use crate::platform::time::Duration;
-use crate::store::data::{Applier, Data, Decider, Halt, Verdict, read_ahead};
+use crate::store::data::{Applier, Data, Decider, StepError, Verdict, prefetch_leaf};
 use crate::store::disk::{Context, RecordHead};
 use crate::store::limits::NONE;
-use crate::store::protocol::answer::Failure;
 use crate::store::protocol::extension::{Extension, split_precondition};
-use crate::store::protocol::request::{Chore, Control, Parsed};
+use crate::store::protocol::request::{Control, InternalRequest, Parsed};
+use crate::store::protocol::response::Failure;
 use crate::store::rules::Rule;
 use crate::store::tree::Stall;
 
@@ -45,7 +45,7 @@ pub(super) enum Job {
     Apply(Record, Applier),
 }
 
-impl Parts<'_> {
+impl Engine<'_> {
     /// Runs a few steps. Returns `false` if idle or waiting for I/O.
     pub(super) fn execute(&mut self) -> bool {
         let call = match (self.work.mode, self.calls.state.first(Queue::Due)) {
@@ -93,18 +93,19 @@ impl Parts<'_> {
     /// and is concluded here.
     pub(super) fn prepare(&mut self, call: u32) -> Option<Decider> {
         let (slot, revision) = (&mut self.calls.slots[call as usize], self.counters.revision);
-        let (request, answer) = slot.open(self.calls.long);
+        let (request, response) = slot.split(self.calls.long);
         let (precondition, _) = split_precondition(request);
         if let Some(Parsed::Txn(txn)) = Parsed::read(request) {
-            answer.note_revisions(&txn);
+            response.note_revisions(&txn);
         }
-        self.work.sweep.keep(answer.oldest_needed());
+        self.work.gc.pin(response.oldest_needed());
         let failure = if self.counters.is_guarded && !slot.has_greeted {
             Some(Failure::NoStore)
         } else if !slot.resumes {
             return Some(Decider::new(precondition));
         } else {
-            (!slot.is_watch && slot.answer.outcome().revision > revision).then_some(Failure::Future(revision))
+            (!slot.is_watch && slot.response.outcome().revision > revision)
+                .then_some(Failure::Future(revision))
         };
         self.conclude(call, failure);
         None
@@ -117,12 +118,12 @@ impl Parts<'_> {
         };
         self.disk.tree.space.take_exhaustion();
         let slot = &mut self.calls.slots[call as usize];
-        let asker = slot.asker;
-        let (bytes, answer) = slot.open(self.calls.long);
+        let call_id = slot.call_id;
+        let (bytes, response) = slot.split(self.calls.long);
         let mut data = Data::new(&mut self.disk, self.counters, self.work.times)
             .with_key_buffer(self.calls.key_buffers.of_call(call));
         let request = Parsed::read(bytes).expect("the request was checked");
-        let mut steps = (0..STEPS_IN_A_ROW).map(|_| decider.step(&mut data, (asker, &request), answer));
+        let mut steps = (0..STEPS_IN_A_ROW).map(|_| decider.step(&mut data, (call_id, &request), response));
         let decided = steps.find_map(Result::transpose);
         match decided {
             None => {}
@@ -130,25 +131,25 @@ impl Parts<'_> {
                 let head = RecordHead {
                     request_bytes: bytes.len() as u32,
                     index: self.counters.applied + 1,
-                    client: asker.client.map_or(0, |rid| rid.value()),
-                    lane: asker.lane,
-                    ticket: asker.ticket,
-                    outcome: answer.outcome(),
+                    client: call_id.client.map_or(0, |rid| rid.value()),
+                    lane: call_id.lane,
+                    ticket: call_id.ticket,
+                    outcome: response.outcome(),
                     lease: decider.lease,
                     clock: self.record_clock(),
                 };
                 let begins = self.disk.log_position();
                 let context: &Context = self.disk.context;
-                let fits: bool = self.disk.tree.space.state.used <= context.layout.room()
+                let fits: bool = self.disk.tree.space.state.used <= context.layout.tree_capacity()
                     && context.rules.hold(Rule::RecordFits);
                 self.work.job = Job::Log(Record { head, begins, fits }, 0);
             }
-            Some(Ok(Verdict::Answer)) => self.finish(call, None),
-            Some(Err(Halt::Stall(Stall::Wait))) => return false,
-            Some(Err(Halt::Stall(Stall::Damaged(place)))) => {
+            Some(Ok(Verdict::Respond)) => self.finish(call, None),
+            Some(Err(StepError::Stall(Stall::Wait))) => return false,
+            Some(Err(StepError::Stall(Stall::Damaged(place)))) => {
                 self.finish(call, Some(Failure::Damaged(self.disk.context.page_block(place))));
             }
-            Some(Err(Halt::Failure(Failure::Full))) => match self.make_room() {
+            Some(Err(StepError::Failure(Failure::Full))) => match self.reclaim_for_put() {
                 Ok(true) => {}
                 Err(Stall::Wait) if !self.disk.tree.space.take_exhaustion() => return false,
                 Ok(false) | Err(_) => {
@@ -158,7 +159,7 @@ impl Parts<'_> {
                     self.finish(call, Some(Failure::Full));
                 }
             },
-            Some(Err(Halt::Failure(failure))) => self.finish(call, Some(failure)),
+            Some(Err(StepError::Failure(failure))) => self.finish(call, Some(failure)),
         }
         true
     }
@@ -167,7 +168,7 @@ impl Parts<'_> {
         let Job::Log(record, done) = &mut self.work.job else {
             return false;
         };
-        let (request, _) = self.calls.slots[call as usize].open(self.calls.long);
+        let (request, _) = self.calls.slots[call as usize].split(self.calls.long);
         let is_whole = self
             .disk
             .log
@@ -182,7 +183,7 @@ impl Parts<'_> {
     fn apply(&mut self, call: Option<u32>) -> bool {
         self.disk.tree.space.take_exhaustion();
         for _ in 0..STEPS_IN_A_ROW {
-            match self.reclaim_if_out_of_room() {
+            match self.reclaim_if_overfull() {
                 Ok(false) => {}
                 Ok(true) => continue,
                 Err(stall) => return self.stall(call, stall),
@@ -191,13 +192,13 @@ impl Parts<'_> {
                 return false;
             };
             let bytes = match call {
-                Some(call) => self.calls.slots[call as usize].open(self.calls.long).0,
+                Some(call) => self.calls.slots[call as usize].split(self.calls.long).0,
                 None => &self.calls.long[..head.request_bytes as usize],
             };
             let request = Parsed::read(bytes).expect("the request was checked");
             match applier.step(
                 &mut Data::new(&mut self.disk, self.counters, self.work.times)
-                    .with_key_buffer(self.calls.key_buffers.of_call(call.unwrap_or(CHORE))),
+                    .with_key_buffer(self.calls.key_buffers.of_call(call.unwrap_or(INTERNAL_CALL))),
                 head,
                 &request,
             ) {
@@ -207,7 +208,7 @@ impl Parts<'_> {
                     let is_revoke = matches!(request, Parsed::Control(Control::Revoke(_)));
                     if let Some(time_ms) = request.granted_ms().or(is_revoke.then_some(0)) {
                         let time = Duration(time_ms.saturating_mul(1000));
-                        self.work.chores.look_at_leases_by(self.work.times.now + time);
+                        self.work.expiry.scan_leases_by(self.work.times.now + time);
                     }
                     if let Parsed::Extension(Extension::Guard(true)) = request {
                         // Wake all watches, so that those of older clients fail.
@@ -225,10 +226,10 @@ impl Parts<'_> {
     fn applied(&mut self, call: Option<u32>) {
         self.work.job = Job::None;
         let Some(call) = call else { return };
-        self.counters.applied = self.counters.applied.max(self.work.passing_index);
+        self.counters.applied = self.counters.applied.max(self.work.bypass_index);
         self.finish(call, None);
         if self.work.stuck.is_some() {
-            self.tell_recovered();
+            self.emit_recovered();
         }
     }
 
@@ -253,7 +254,9 @@ impl Parts<'_> {
         let revision: u64 = self.counters.revision;
         match call {
             // Keep the job and its request for the retry.
-            Some(call) => self.calls.fail_apart(call, Failure::Stuck { block, revision }),
+            Some(call) => self
+                .calls
+                .detach_and_fail(call, Failure::Stuck { block, revision }),
             None => self.work.job = Job::None,
         }
         self.get_stuck(block);
@@ -268,21 +271,21 @@ impl Parts<'_> {
     /// Queues the response until the log so far is durable, and a leadership check has passed (S5).
     pub(super) fn conclude(&mut self, call: u32, failure: Option<Failure>) {
         let slot = self.calls.slot(call);
-        (slot.failure, slot.shows) = (failure, (self.counters.revision, self.disk.log.state.end));
-        self.work.sweep.keep(slot.answer.oldest_needed());
-        if slot.seat == NONE && call != CHORE {
+        (slot.failure, slot.depends_on) = (failure, (self.counters.revision, self.disk.log.state.end));
+        self.work.gc.pin(slot.response.oldest_needed());
+        if slot.seat == NONE && call != INTERNAL_CALL {
             // The client may have left, and the last mount scan may have missed this saved result.
-            self.work.chores.look_for_gone_mounts();
+            self.work.expiry.request_mount_scan();
         }
         self.work.unconfirmed_since.get_or_insert(self.work.times.now);
         self.calls.move_to(call, Queue::Unconfirmed);
     }
 
-    pub(super) fn begin_chore(&mut self, chore: Chore) {
-        let slot = self.calls.slot(CHORE);
-        slot.length = chore.encode(&mut slot.short);
-        slot.answer.reset(None);
-        self.calls.move_to(CHORE, Queue::Due);
+    pub(super) fn queue_internal(&mut self, request: InternalRequest) {
+        let slot = self.calls.slot(INTERNAL_CALL);
+        slot.length = request.encode(&mut slot.short);
+        slot.response.reset(None);
+        self.calls.move_to(INTERNAL_CALL, Queue::Due);
     }
 
     /// Prefetches the first leaf of each upcoming request, so that their cache misses overlap.
@@ -292,15 +295,15 @@ impl Parts<'_> {
             return;
         }
         if self.work.mode == Mode::Recovering {
-            return self.disk.read_ahead(requests, read_ahead);
+            return self.disk.read_ahead(requests, prefetch_leaf);
         }
         let mut next = self.calls.state.first(Queue::Due);
         for _ in 0..requests {
-            next = next.and_then(|call| self.calls.behind(call));
+            next = next.and_then(|call| self.calls.next_call(call));
             let Some(call) = next else { return };
             let slot = &mut self.calls.slots[call as usize];
             slot.is_read_ahead =
-                slot.is_read_ahead || read_ahead(&mut self.disk.tree, slot.open(self.calls.long).0);
+                slot.is_read_ahead || prefetch_leaf(&mut self.disk.tree, slot.split(self.calls.long).0);
         }
     }
 }

@@ -10,15 +10,15 @@
 //! | a log record cannot be applied | None |
 
 use super::execute::Job;
-use super::{Mode, Parts};
+use super::{Engine, Mode};
 use crate::platform::time::{Duration, Instant};
-use crate::store::data::{Data, Sweeper};
+use crate::store::data::{Data, HistoryGc};
 use crate::store::disk::{Context, Layout};
 use crate::store::rules::Rule;
 use crate::store::tree::Stall;
 
 /// How long the previous leader's clients have to reconnect and resume their responses.
-const RETURN_TIME: Duration = Duration::from_secs(10);
+const RECONNECT_TIME: Duration = Duration::from_secs(10);
 
 /// The minimum interval for recomputing `needed_from` in the background.
 const RECOUNT_PAUSE: Duration = Duration::from_millis(50);
@@ -29,28 +29,28 @@ const VALUE_BYTES_PER_PAGE: u32 = 3700;
 #[derive(Clone, Debug, Default)]
 // Large fields come last, because a short offset takes less code.
 #[repr(C)]
-pub(super) struct Sweep {
+pub(super) struct GcState {
     /// No response needs the history below this revision.
     needed_from: u64,
     recount_after: Instant,
     /// When to retry, while pinned history blocks the collection.
     pub(super) retry_at: Option<Instant>,
-    sweeper: Sweeper,
+    collector: HistoryGc,
 }
 
-impl Sweep {
+impl GcState {
     /// Keeps all history for a while, because clients can connect only from now on.
     pub(super) fn await_clients(&mut self, now: Instant) {
-        self.recount_after = now + RETURN_TIME;
+        self.recount_after = now + RECONNECT_TIME;
     }
 
     /// Pins the history from this revision on.
-    pub(super) fn keep(&mut self, revision: u64) {
+    pub(super) fn pin(&mut self, revision: u64) {
         self.needed_from = self.needed_from.min(revision);
     }
 }
 
-impl Parts<'_> {
+impl Engine<'_> {
     /// The revision below which history should be collected.
     fn due_below(&self) -> u64 {
         let layout: &Layout = &self.disk.context.layout;
@@ -76,67 +76,67 @@ impl Parts<'_> {
         }
     }
 
-    fn recount(&mut self) {
-        let needed = self.calls.in_use().map(|call| call.answer.oldest_needed());
-        self.work.sweep.needed_from = needed.fold(self.work.confirmed + 1, u64::min);
+    fn recompute_pin(&mut self) {
+        let needed = self.calls.in_use().map(|call| call.response.oldest_needed());
+        self.work.gc.needed_from = needed.fold(self.work.confirmed + 1, u64::min);
     }
 
-    fn sweep_below(&mut self, revision: u64) -> Result<bool, Stall> {
+    fn gc_below(&mut self, revision: u64) -> Result<bool, Stall> {
         let mut data = Data::new(&mut self.disk, self.counters, self.work.times)
-            .with_key_buffer(self.calls.key_buffers.of_sweep());
-        self.work.sweep.sweeper.step(&mut data, revision)
+            .with_key_buffer(self.calls.key_buffers.of_gc());
+        self.work.gc.collector.step(&mut data, revision)
     }
 
     /// One background step of garbage collection, and of any usage recount. Returns whether to call again.
-    pub(super) fn sweep(&mut self) -> bool {
+    pub(super) fn gc_step(&mut self) -> bool {
         let recounts: bool = self.disk.context.layout.is_large()
             && self.work.mode == Mode::Serving
             && Data::new(&mut self.disk, self.counters, self.work.times).recount_usage();
-        self.sweep_due() || recounts
+        self.gc_if_due() || recounts
     }
 
-    fn sweep_due(&mut self) -> bool {
-        let (due_below, times, sweep) = (self.due_below(), self.work.times, &mut self.work.sweep);
-        sweep.retry_at = None;
-        if self.work.mode != Mode::Serving || !sweep.sweeper.has_work_below(due_below) {
+    fn gc_if_due(&mut self) -> bool {
+        let (due_below, times, gc) = (self.due_below(), self.work.times, &mut self.work.gc);
+        gc.retry_at = None;
+        if self.work.mode != Mode::Serving || !gc.collector.has_work_below(due_below) {
             return false;
         }
-        if !sweep.sweeper.has_work_below(sweep.needed_from) {
-            let recount_at = sweep.recount_after;
+        if !gc.collector.has_work_below(gc.needed_from) {
+            let recount_at = gc.recount_after;
             if times.now < recount_at {
-                sweep.retry_at = Some(recount_at);
+                gc.retry_at = Some(recount_at);
                 return false;
             }
-            sweep.recount_after = times.now + RECOUNT_PAUSE;
-            self.recount();
+            gc.recount_after = times.now + RECOUNT_PAUSE;
+            self.recompute_pin();
         }
-        match self.sweep_below(due_below.min(self.work.sweep.needed_from)) {
-            Ok(has_swept) => has_swept || self.work.sweep.sweeper.has_work_below(due_below),
+        match self.gc_below(due_below.min(self.work.gc.needed_from)) {
+            Ok(has_removed) => has_removed || self.work.gc.collector.has_work_below(due_below),
             Err(_) => false,
         }
     }
 
     /// One step to free space for a put: first trims the history, then packs the tree, and last drops the
     /// remaining elastic history. Returns whether admission is worth retrying.
-    pub(super) fn make_room(&mut self) -> Result<bool, Stall> {
+    pub(super) fn reclaim_for_put(&mut self) -> Result<bool, Stall> {
         let layout: &Layout = &self.disk.context.layout;
         let is_elastic: bool = layout.has_elastic_history();
         if layout.is_large() && matches!(&self.work.job, Job::Decide(decider) if decider.demand.exceeds_quota)
         {
             // Only history of a fixed size counts against the quota.
-            return Ok(!is_elastic && self.sweep_for_room(layout.history_bytes)?);
+            return Ok(!is_elastic && self.trim_history(layout.history_bytes)?);
         }
         let kept_bytes: u64 = match is_elastic {
             true => layout.history_bytes_min(self.disk.tree.space.state, self.counters),
             false => layout.history_bytes,
         };
-        match self.sweep_for_room(kept_bytes) {
+        match self.trim_history(kept_bytes) {
             Ok(false) | Err(Stall::Damaged(_)) => match self
                 .work
                 .packer
                 .step(&mut self.disk.tree, self.disk.context.rules)
             {
-                Ok(false) if is_elastic => self.sweep_for_room(0),
+                Ok(false) if is_elastic => self.trim_history(0),
                 packed => packed,
             },
             swept => swept,
@@ -144,21 +144,21 @@ impl Parts<'_> {
     }
 
     /// One step of trimming the history to `kept_bytes`. Returns whether it removed anything.
-    fn sweep_for_room(&mut self, kept_bytes: u64) -> Result<bool, Stall> {
+    fn trim_history(&mut self, kept_bytes: u64) -> Result<bool, Stall> {
         let (due_below, revision) = (
             self.due_for_size(kept_bytes).max(self.counters.compacted + 1),
             self.counters.revision,
         );
-        if self.sweep_below(due_below.min(revision))? {
+        if self.gc_below(due_below.min(revision))? {
             return Ok(true);
         }
-        self.recount();
-        self.sweep_below(due_below.min(self.work.sweep.needed_from))
+        self.recompute_pin();
+        self.gc_below(due_below.min(self.work.gc.needed_from))
     }
 
     /// One step if applying a record takes the tree over capacity: drops history, or else packs (S10).
     /// Returns whether more may be gained.
-    pub(super) fn reclaim_if_out_of_room(&mut self) -> Result<bool, Stall> {
+    pub(super) fn reclaim_if_overfull(&mut self) -> Result<bool, Stall> {
         let Job::Apply(record, applier) = &self.work.job else {
             return Ok(false);
         };
@@ -166,8 +166,8 @@ impl Parts<'_> {
         // History cannot be collected mid-key, so free the pages for the longest possible value first.
         let value_pages: u32 = record.head.request_bytes / VALUE_BYTES_PER_PAGE;
         if !is_within_key
-            && self.disk.tree.space.state.used + value_pages > context.layout.room()
-            && self.sweep_below(u64::MAX)?
+            && self.disk.tree.space.state.used + value_pages > context.layout.tree_capacity()
+            && self.gc_below(u64::MAX)?
         {
             return Ok(true);
         }
@@ -176,6 +176,6 @@ impl Parts<'_> {
             true => !is_within_key || self.disk.tree.space.state.used > context.layout.admitted_pages_max(),
             false => !is_within_key && context.layout.is_large(),
         };
-        Ok(packs && self.pack_if_out_of_room()?)
+        Ok(packs && self.pack_if_overfull()?)
     }
 }

@@ -6,19 +6,19 @@
 //! constant memory, and rules S1 to S10 cover its writes. A `place` is a page number.
 
 use super::pause::{LiveRows, LostTables};
-use super::{Mode, Parts, ROUNDS_PER_POLL};
+use super::{Engine, Mode, ROUNDS_PER_POLL};
 use crate::format::ids::BlockNo;
 use crate::platform::time::{Instant, earliest};
 use crate::server::stream::IsMounted;
-use crate::store::data::mend::{Candidate, Mended, Mender};
+use crate::store::data::row_repair::{Candidate, Mended, Mender};
 use crate::store::data::tools::{is_valid_row, keys_between};
 use crate::store::disk::{Probe, Target};
 use crate::store::limits::Format;
 use crate::store::protocol::maintenance::Finding;
-use crate::store::tree::{Link, Stall, Walk};
+use crate::store::tree::{Link, Stall, Traversal};
 
 /// How many page numbers one tree traversal checks for orphans.
-const WINDOW_PLACES: u32 = 1024;
+const WINDOW_PAGES: u32 = 1024;
 
 /// How many chunked values one pass over the rows checks for references.
 const CANDIDATES: usize = 16;
@@ -26,7 +26,7 @@ const CANDIDATES: usize = 16;
 /// How often an inspection restarts on new corruption before it gives up.
 const RESTARTS_MAX: u8 = 3;
 
-const DOOMED_MAX: usize = 8;
+const REPORTED_MAX: usize = 8;
 
 const ALL_KEYS: Finding<'static> = Finding::Keys {
     from: &[],
@@ -36,7 +36,7 @@ const ALL_KEYS: Finding<'static> = Finding::Keys {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stage {
     /// Waits for this leader's first checkpoint, and for in-flight I/O.
-    Rest,
+    Quiesce,
     /// The store is stuck on this block, which has been reported.
     Stuck(BlockNo),
     Metadata {
@@ -53,7 +53,7 @@ enum Stage {
     Free(u32),
     /// Applies the records of the log.
     Apply,
-    Mend,
+    RepairRows,
     Checkpoint {
         has_begun: bool,
     },
@@ -100,29 +100,29 @@ pub(in crate::store) struct Inspection {
     restarts: u8,
     lost: LostTables,
     /// The first few pages that the check reported as lost. Any other is reported when it is pruned.
-    doomed: heapless::Vec<u32, DOOMED_MAX>,
+    reported: heapless::Vec<u32, REPORTED_MAX>,
     /// After this time, no write of an earlier leader can land.
     quiet_at: Instant,
     pub(in crate::store) probe: Probe,
-    reached: [u8; WINDOW_PLACES as usize / 8],
+    reached: [u8; WINDOW_PAGES as usize / 8],
     candidates: [Candidate; CANDIDATES],
-    mender: Mender,
-    walk: Walk,
+    row_repair: Mender,
+    walk: Traversal,
 }
 
 impl Inspection {
     pub(in crate::store) fn begin(
-        parts: &mut Parts<'_>,
+        engine: &mut Engine<'_>,
         now: Instant,
         repairs: bool,
         reserved_blocks: u64,
         quiet_at: Instant,
     ) -> Self {
-        parts.pause(now);
+        engine.pause(now);
         // An interrupted repair leaves no record of what it discarded, so assume the worst.
-        let resumes = parts.disk.checkpoint.is_under_repair();
+        let resumes = engine.disk.checkpoint.is_under_repair();
         Self {
-            stage: Stage::Rest,
+            stage: Stage::Quiesce,
             report: None,
             repairs,
             has_findings: resumes,
@@ -133,20 +133,20 @@ impl Inspection {
             } else {
                 LostTables::NONE
             },
-            doomed: heapless::Vec::new(),
+            reported: heapless::Vec::new(),
             quiet_at,
             probe: Probe::new(reserved_blocks, is_valid_row),
             reached: [0; _],
             candidates: [Candidate::default(); _],
-            mender: Mender::new(0),
-            walk: Walk::default(),
+            row_repair: Mender::new(0),
+            walk: Traversal::default(),
         }
     }
 
     /// Whether the newest checkpoint record shows an unfinished reset, or a repair other than this one.
-    pub(in crate::store) fn is_outdated(&self, parts: &Parts<'_>) -> bool {
+    pub(in crate::store) fn is_outdated(&self, engine: &Engine<'_>) -> bool {
         let has_pruned = self.has_orphans || self.lost != LostTables::NONE;
-        parts.disk.has_reset_intent() || parts.disk.checkpoint.is_under_repair() && !has_pruned
+        engine.disk.has_reset_intent() || engine.disk.checkpoint.is_under_repair() && !has_pruned
     }
 
     /// The finding that waits for its client.
@@ -155,7 +155,7 @@ impl Inspection {
             Report::Plain(finding) => Some(finding),
             Report::Keys => keys_between(&self.walk.from, self.walk.below())
                 .map(|(from, below)| Finding::Keys { from, below }),
-            Report::Value => Some(Finding::Value(self.mender.key())),
+            Report::Value => Some(Finding::Value(self.row_repair.key())),
         }
     }
 
@@ -174,12 +174,12 @@ impl Inspection {
     /// Does a bounded amount of work. Returns when the next poll is due.
     pub(in crate::store) fn poll(
         &mut self,
-        parts: &mut Parts<'_>,
+        engine: &mut Engine<'_>,
         now: Instant,
         is_mounted: IsMounted<'_>,
     ) -> Option<Instant> {
         let retry_at = earliest(&[
-            parts.stay_paused(now),
+            engine.stay_paused(now),
             self.probe.wake(now),
             Some(self.quiet_at).filter(|&at| at > now),
         ]);
@@ -188,10 +188,10 @@ impl Inspection {
                 return retry_at;
             }
             self.report = None;
-            self.stage = match self.step(parts, is_mounted) {
+            self.stage = match self.step(engine, is_mounted) {
                 Ok(stage) => stage,
-                Err(Stall::Damaged(place)) => self.restart(parts, parts.disk.context.page_block(place)),
-                Err(Stall::Wait) if self.allows_checkpoints() && parts.checkpoint_if_due() => self.stage,
+                Err(Stall::Damaged(place)) => self.restart(engine, engine.disk.context.page_block(place)),
+                Err(Stall::Wait) if self.allows_checkpoints() && engine.checkpoint_if_due() => self.stage,
                 Err(Stall::Wait) => return retry_at,
             };
         }
@@ -202,119 +202,120 @@ impl Inspection {
     const fn allows_checkpoints(&self) -> bool {
         !matches!(
             self.stage,
-            Stage::Rest | Stage::Metadata { .. } | Stage::Checkpoint { .. }
+            Stage::Quiesce | Stage::Metadata { .. } | Stage::Checkpoint { .. }
         )
     }
 
-    fn step(&mut self, parts: &mut Parts<'_>, is_mounted: IsMounted<'_>) -> Result<Stage, Stall> {
-        Ok(match (self.stage, parts.work.mode) {
-            (Stage::Rest, Mode::Stuck(block)) => self.tell(Finding::Block(block), Stage::Stuck(block)),
-            (Stage::Rest, _) if parts.follow_recovery() => Stage::Rest,
-            (Stage::Rest, _) if parts.disk.is_at_rest() => Stage::Metadata {
+    fn step(&mut self, engine: &mut Engine<'_>, is_mounted: IsMounted<'_>) -> Result<Stage, Stall> {
+        Ok(match (self.stage, engine.work.mode) {
+            (Stage::Quiesce, Mode::Stuck(block)) => self.emit(Finding::Block(block), Stage::Stuck(block)),
+            (Stage::Quiesce, _) if engine.follow_recovery() => Stage::Quiesce,
+            (Stage::Quiesce, _) if engine.disk.is_quiescent() => Stage::Metadata {
                 index: 0,
                 restores: false,
             },
-            (Stage::Rest, _) => return Err(Stall::Wait),
-            (Stage::Stuck(block), _) if !parts.disk.lacks_only_map() => self.give_up(block),
+            (Stage::Quiesce, _) => return Err(Stall::Wait),
+            (Stage::Stuck(block), _) if !engine.disk.lacks_only_map() => self.give_up(block),
             (Stage::Stuck(_), _) if !self.repairs => Stage::Done { succeeded: false },
             // A rebuilt map lacks the allocation zones that keep delayed writes off the tree (S1), so
             // wait those out.
-            (Stage::Stuck(_), _) if parts.work.times.now < self.quiet_at => return Err(Stall::Wait),
+            (Stage::Stuck(_), _) if engine.work.times.now < self.quiet_at => return Err(Stall::Wait),
             (Stage::Stuck(_), _) => {
-                parts.disk.tree.space.map.fill(0);
+                engine.disk.tree.space.map.fill(0);
                 Stage::Walk(Purpose::RebuildMap, Visit::Find)
             }
-            (Stage::Metadata { index, restores }, _) => self.check_metadata(parts, index, restores)?,
-            (Stage::Walk(purpose, visit), _) => self.visit(parts, purpose, visit)?,
-            (Stage::Orphan(place), _) => self.find_orphan(parts, place)?,
+            (Stage::Metadata { index, restores }, _) => self.check_metadata(engine, index, restores)?,
+            (Stage::Walk(purpose, visit), _) => self.visit(engine, purpose, visit)?,
+            (Stage::Orphan(place), _) => self.find_orphan(engine, place)?,
             // Adopted rows may fill their new leaves only by half, and the store may have been full.
-            (Stage::Adopt(..), _) if parts.pack_if_out_of_room()? => self.stage,
-            (Stage::Adopt(link, row), _) if parts.disk.tree.adopt(link, row)? => Stage::Adopt(link, row + 1),
+            (Stage::Adopt(..), _) if engine.pack_if_overfull()? => self.stage,
+            (Stage::Adopt(link, row), _) if engine.disk.tree.adopt(link, row)? => Stage::Adopt(link, row + 1),
             (Stage::Adopt(link, _), _) => Stage::Free(link.place),
             (Stage::Lost(place), _) => {
                 self.lost = LostTables::ALL;
-                self.tell(ALL_KEYS, Stage::Free(place))
+                self.emit(ALL_KEYS, Stage::Free(place))
             }
-            (Stage::Free(place), _) => parts
+            (Stage::Free(place), _) => engine
                 .disk
                 .tree
                 .free(place)
-                .map(|()| self.behind_orphan(parts, place))?,
-            (Stage::Apply, Mode::Stuck(block)) => self.restart(parts, block),
-            (Stage::Apply, _) if !parts.apply_records()? => Stage::Apply,
+                .map(|()| self.after_orphan(engine, place))?,
+            (Stage::Apply, Mode::Stuck(block)) => self.restart(engine, block),
+            (Stage::Apply, _) if !engine.apply_records()? => Stage::Apply,
             (Stage::Apply, _) if !self.has_findings => Stage::Done { succeeded: true },
             (Stage::Apply, _) if self.lost == LostTables::NONE => Stage::Checkpoint { has_begun: false },
             (Stage::Apply, _) => {
-                self.mender = Mender::new(parts.counters.clock);
-                Stage::Mend
+                self.row_repair = Mender::new(engine.counters.clock);
+                Stage::RepairRows
             }
-            (Stage::Mend, _) => self.mend(parts, is_mounted)?,
-            (Stage::Checkpoint { .. }, _) if !parts.disk.is_at_rest() => return Err(Stall::Wait),
+            (Stage::RepairRows, _) => self.repair_rows(engine, is_mounted)?,
+            (Stage::Checkpoint { .. }, _) if !engine.disk.is_quiescent() => return Err(Stall::Wait),
             (Stage::Checkpoint { has_begun: false }, _) => {
-                parts.disk.set_under_repair(false);
-                parts.disk.tree.space.reset_meter(None, parts.counters.revision);
-                parts
+                engine.disk.set_under_repair(false);
+                engine.disk.tree.space.reset_meter(None, engine.counters.revision);
+                engine
                     .disk
-                    .begin_checkpoint(parts.counters, parts.disk.log.state.end);
+                    .begin_checkpoint(engine.counters, engine.disk.log.state.end);
                 Stage::Checkpoint { has_begun: true }
             }
             (Stage::Checkpoint { has_begun: true }, _) => {
-                parts.resume_after_repair();
+                engine.resume_after_repair();
                 Stage::Done { succeeded: true }
             }
             (done @ Stage::Done { .. }, _) => done,
         })
     }
 
-    const fn tell(&mut self, finding: Finding<'static>, then: Stage) -> Stage {
+    const fn emit(&mut self, finding: Finding<'static>, then: Stage) -> Stage {
         (self.report, self.has_findings) = (Some(Report::Plain(finding)), true);
         then
     }
 
     const fn give_up(&mut self, block: BlockNo) -> Stage {
-        self.tell(Finding::Unrepairable(block), Stage::Done { succeeded: false })
+        self.emit(Finding::Unrepairable(block), Stage::Done { succeeded: false })
     }
 
     /// Starts over, after hitting a corrupt block that the check did not report.
-    fn restart(&mut self, parts: &mut Parts<'_>, block: BlockNo) -> Stage {
+    fn restart(&mut self, engine: &mut Engine<'_>, block: BlockNo) -> Stage {
         if self.restarts == RESTARTS_MAX {
             return self.give_up(block);
         }
-        parts.pause(parts.work.times.now);
-        (self.restarts, self.doomed, self.walk) = (self.restarts + 1, heapless::Vec::new(), Walk::default());
-        Stage::Rest
+        engine.pause(engine.work.times.now);
+        (self.restarts, self.reported, self.walk) =
+            (self.restarts + 1, heapless::Vec::new(), Traversal::default());
+        Stage::Quiesce
     }
 
     /// Verifies one metadata block. Only labels are rewritten, because the final checkpoint replaces the
     /// rest.
-    fn check_metadata(&mut self, parts: &Parts<'_>, index: u64, restores: bool) -> Result<Stage, Stall> {
-        let Some((at, target)) = parts.disk.metadata_block(index) else {
+    fn check_metadata(&mut self, engine: &Engine<'_>, index: u64, restores: bool) -> Result<Stage, Stall> {
+        let Some((at, target)) = engine.disk.metadata_block(index) else {
             return Ok(Stage::Walk(Purpose::Check, Visit::Find));
         };
         let target = if restores { Target::NewLabel } else { target };
-        let is_damaged = self.probe.check(&parts.disk, at, target)?.is_none();
+        let is_damaged = self.probe.check(&engine.disk, at, target)?.is_none();
         let restores = is_damaged && self.repairs && target == Target::Label;
         let next = Stage::Metadata {
             index: index + u64::from(!restores),
             restores,
         };
         Ok(if is_damaged {
-            self.tell(Finding::Block(parts.disk.context.headers.block(at)), next)
+            self.emit(Finding::Block(engine.disk.context.headers.block(at)), next)
         } else {
             next
         })
     }
 
-    fn visit(&mut self, parts: &mut Parts<'_>, purpose: Purpose, visit: Visit) -> Result<Stage, Stall> {
-        let (disk, then) = (&mut parts.disk, |visit| Stage::Walk(purpose, visit));
+    fn visit(&mut self, engine: &mut Engine<'_>, purpose: Purpose, visit: Visit) -> Result<Stage, Stall> {
+        let (disk, then) = (&mut engine.disk, |visit| Stage::Walk(purpose, visit));
         match (purpose, visit) {
             (_, Visit::Leave) if self.walk.advance(&mut disk.tree)? => return Ok(then(Visit::Find)),
-            (_, Visit::Leave) => return Ok(self.after_walk(parts, purpose)),
+            (_, Visit::Leave) => return Ok(self.after_walk(engine, purpose)),
             (Purpose::Check, Visit::Find) => match self.walk.link(&mut disk.tree) {
                 Ok(link) if disk.is_written(link) => return Ok(then(Visit::Read(link))),
                 Ok(_) => {}
                 // The corrupt ancestor was already reported on its own level.
-                Err(Stall::Damaged(_)) if !self.doomed.is_empty() => {}
+                Err(Stall::Damaged(_)) if !self.reported.is_empty() => {}
                 Err(stall) => return Err(stall),
             },
             (_, Visit::Read(link)) => {
@@ -323,7 +324,7 @@ impl Inspection {
                     Target::Page(Some(link.birth), self.walk.level),
                 );
                 if self.probe.check(disk, at, target)?.is_none() {
-                    return Ok(self.tell(
+                    return Ok(self.emit(
                         Finding::Block(disk.context.headers.block(at)),
                         then(Visit::Damaged(link)),
                     ));
@@ -339,24 +340,25 @@ impl Inspection {
                 return Ok(self.give_up(disk.context.page_block(link.place)));
             }
             (Purpose::Check, Visit::Damaged(link)) => {
-                let _ = self.doomed.push(link.place);
+                let _ = self.reported.push(link.place);
                 self.report = self.walk.is_at_leaf(&disk.tree).then_some(Report::Keys);
             }
             (Purpose::Prune, Visit::Find) => {
                 let link = self.walk.link(&mut disk.tree)?;
                 if !disk.tree.has_page(&self.walk, is_valid_row)? {
                     let may_be_leaf = self.walk.is_at_leaf(&disk.tree) || self.walk.level.is_none();
-                    self.report = (may_be_leaf && !self.doomed.contains(&link.place)).then_some(Report::Keys);
+                    self.report =
+                        (may_be_leaf && !self.reported.contains(&link.place)).then_some(Report::Keys);
                     return Ok(then(Visit::Damaged(link)));
                 }
             }
-            (Purpose::Prune, Visit::Damaged(link)) => self.prune(parts, link)?,
+            (Purpose::Prune, Visit::Damaged(link)) => self.prune(engine, link)?,
             (Purpose::RebuildMap | Purpose::Reach(_), _) => {
                 // Fail on a corrupt root page, or the traversal would silently miss all other pages.
                 disk.tree.depth()?;
                 let place = self.walk.link(&mut disk.tree)?.place;
                 match purpose {
-                    Purpose::Reach(first) if (first..first + WINDOW_PLACES).contains(&place) => {
+                    Purpose::Reach(first) if (first..first + WINDOW_PAGES).contains(&place) => {
                         self.reached[(place - first) as usize / 8] |= 1 << (place % 8);
                     }
                     Purpose::Reach(_) => {}
@@ -367,11 +369,11 @@ impl Inspection {
         Ok(then(Visit::Leave))
     }
 
-    fn prune(&mut self, parts: &mut Parts<'_>, link: Link) -> Result<(), Stall> {
-        let tree = &mut parts.disk.tree;
+    fn prune(&mut self, engine: &mut Engine<'_>, link: Link) -> Result<(), Stall> {
+        let tree = &mut engine.disk.tree;
         let is_leaf = self.walk.is_at_leaf(tree);
         tree.prune(&self.walk, link)?;
-        parts.disk.set_under_repair(true);
+        engine.disk.set_under_repair(true);
         if self.walk.level.is_none() && self.has_orphans {
             // Orphans count as used, so the page count cannot rule out that this root was a leaf.
             self.lost = LostTables::ALL;
@@ -383,21 +385,21 @@ impl Inspection {
         Ok(())
     }
 
-    fn after_walk(&mut self, parts: &mut Parts<'_>, purpose: Purpose) -> Stage {
+    fn after_walk(&mut self, engine: &mut Engine<'_>, purpose: Purpose) -> Stage {
         match purpose {
             Purpose::RebuildMap => {
-                parts.pause(parts.work.times.now);
-                parts.disk.accept_map();
-                Stage::Rest
+                engine.pause(engine.work.times.now);
+                engine.disk.accept_map();
+                Stage::Quiesce
             }
             Purpose::Check if self.has_findings && !self.repairs => Stage::Done { succeeded: false },
-            Purpose::Check if !self.doomed.is_empty() => Stage::Walk(Purpose::Prune, Visit::Find),
+            Purpose::Check if !self.reported.is_empty() => Stage::Walk(Purpose::Prune, Visit::Find),
             Purpose::Check | Purpose::Prune if self.has_orphans => self.begin_window(0),
             Purpose::Check | Purpose::Prune => Stage::Apply,
             Purpose::Reach(first) => {
                 // Exclude free and zone pages now, because adopting rows may allocate them.
                 for offset in
-                    (0..WINDOW_PLACES).filter(|offset| !parts.disk.tree.space.is_of_tree(first + offset))
+                    (0..WINDOW_PAGES).filter(|offset| !engine.disk.tree.space.is_of_tree(first + offset))
                 {
                     self.reached[offset as usize / 8] |= 1 << (offset % 8);
                 }
@@ -411,49 +413,49 @@ impl Inspection {
         Stage::Walk(Purpose::Reach(first), Visit::Find)
     }
 
-    fn find_orphan(&mut self, parts: &Parts<'_>, place: u32) -> Result<Stage, Stall> {
-        if self.reached[(place % WINDOW_PLACES) as usize / 8] & 1 << (place % 8) != 0 {
-            return Ok(self.behind_orphan(parts, place));
+    fn find_orphan(&mut self, engine: &Engine<'_>, place: u32) -> Result<Stage, Stall> {
+        if self.reached[(place % WINDOW_PAGES) as usize / 8] & 1 << (place % 8) != 0 {
+            return Ok(self.after_orphan(engine, place));
         }
-        let context = parts.disk.context;
+        let context = engine.disk.context;
         Ok(
             match self
                 .probe
-                .check(&parts.disk, context.layout.page(place), Target::Page(None, None))?
+                .check(&engine.disk, context.layout.page(place), Target::Page(None, None))?
             {
                 Some(birth) => Stage::Adopt(Link { place, birth }, 0),
-                None => self.tell(Finding::Block(context.page_block(place)), Stage::Lost(place)),
+                None => self.emit(Finding::Block(context.page_block(place)), Stage::Lost(place)),
             },
         )
     }
 
-    const fn behind_orphan(&mut self, parts: &Parts<'_>, place: u32) -> Stage {
+    const fn after_orphan(&mut self, engine: &Engine<'_>, place: u32) -> Stage {
         match place + 1 {
-            next if next >= parts.disk.context.layout.pages => Stage::Apply,
-            next if next.is_multiple_of(WINDOW_PLACES) => self.begin_window(next),
+            next if next >= engine.disk.context.layout.pages => Stage::Apply,
+            next if next.is_multiple_of(WINDOW_PAGES) => self.begin_window(next),
             next => Stage::Orphan(next),
         }
     }
 
-    fn mend(&mut self, parts: &mut Parts<'_>, is_mounted: IsMounted<'_>) -> Result<Stage, Stall> {
+    fn repair_rows(&mut self, engine: &mut Engine<'_>, is_mounted: IsMounted<'_>) -> Result<Stage, Stall> {
         let mut rows = LiveRows {
-            tree: &mut parts.disk.tree,
+            tree: &mut engine.disk.tree,
             lost: self.lost,
             is_mounted,
         };
-        self.report = match self.mender.step(&mut rows, &mut self.candidates)? {
+        self.report = match self.row_repair.step(&mut rows, &mut self.candidates)? {
             Mended::More => None,
             Mended::LostValue => Some(Report::Value),
             Mended::LostLeaseTime(lease) => Some(Report::Plain(Finding::LeaseTime(lease))),
             Mended::LostPrivate(slot) => Some(Report::Plain(Finding::Private(slot))),
             Mended::Done(history_bytes) => {
-                parts.counters.history_bytes = history_bytes;
-                parts
+                engine.counters.history_bytes = history_bytes;
+                engine
                     .counters
-                    .give_up_history(parts.disk.context.layout.has_private_values());
+                    .give_up_history(engine.disk.context.layout.has_private_values());
                 return Ok(Stage::Checkpoint { has_begun: false });
             }
         };
-        Ok(Stage::Mend)
+        Ok(Stage::RepairRows)
     }
 }

@@ -9,28 +9,28 @@
 //! - `clock`, `stuck`: the lease clock; retries after corruption has halted the store.
 //! - `inspection`, `pause`: online verify and repair.
 
-mod answers;
 mod bypass;
 mod calls;
 mod clock;
 mod execute;
 mod history;
 mod inspection;
-mod key_room;
+mod key_buffers;
 mod pause;
 mod requests;
+mod responses;
 mod stuck;
 
 pub use calls::{CallSlot, SeatSlot};
 pub(super) use inspection::Inspection;
 
 use super::counters::Counters;
-use super::data::{Chores, Data, Times, row_charge};
-use super::disk::{Checkpoint, Context, Disk, Log, LogState, News, Reads, Recovered, Recovery};
+use super::data::{Data, ExpiryScan, LeaseClock, row_charge};
+use super::disk::{Checkpoint, Context, Disk, DiskEvent, Log, LogState, Reads, Recovery, RecoveryProgress};
 use super::large_only::LargeOnly;
 use super::limits::Block;
 use super::memory::{Areas, Needs};
-use super::protocol::request::Chore;
+use super::protocol::request::InternalRequest;
 use super::tree::{Cache, CacheState, Link, Meter, Packer, Space, SpaceState, Tree, TreeState};
 use super::{Notice, Notices};
 use crate::bounds::BLOCK_BYTES;
@@ -38,9 +38,9 @@ use crate::format::ids::{BlockNo, Rid};
 use crate::platform::disk::DiskOutcome;
 use crate::platform::time::{Duration, Instant, earliest};
 use crate::server::stream::{BadFrame, IsMounted, Phase, Seat, Transfer};
-use calls::{CHORE, Calls, CallsState, Queue};
+use calls::{Calls, CallsState, INTERNAL_CALL, Queue};
 use execute::Job;
-use history::Sweep;
+use history::GcState;
 use stuck::Stuck;
 
 /// Rounds of work in one poll. The limit leaves time for the election and for the connections.
@@ -66,29 +66,29 @@ enum Mode {
 enum Closing {
     No,
     /// No new request starts. The final checkpoint waits for the current request, checkpoint and log writes.
-    Drains,
+    Draining,
     Checkpoint,
 }
 
 #[derive(Clone, Debug)]
 // Large fields come last, because a short offset takes less code.
 #[repr(C)]
-struct Work {
+struct SchedulerState {
     mode: Mode,
     closing: Closing,
     /// When the lease clock must next be logged.
     tick_at: Option<Instant>,
     /// The value of `confirmed` when watches were last woken.
-    sifted: u64,
-    times: Times,
+    dispatched: u64,
+    times: LeaseClock,
     /// Work remains, so the next poll is due immediately.
     is_busy: bool,
     /// Nothing blocks the next expiry scan, so its timer counts as a deadline.
-    may_walk: bool,
+    may_scan: bool,
     /// The newest revision that is durable and has passed a leadership check (S5). Watches stop here.
     confirmed: u64,
     /// The oldest readable revision at the last leadership check. A change wakes the watches.
-    oldest_told: u64,
+    oldest_seen: u64,
     /// Watches must be woken, but not before `watch_after`.
     watches_are_due: bool,
     watch_after: Instant,
@@ -100,21 +100,21 @@ struct Work {
     job_since: Option<Instant>,
     bypass_at: Option<Instant>,
     /// The log index of the last keep-alive that overtook a record being applied.
-    passing_index: u64,
+    bypass_index: u64,
     /// Since when responses have been waiting without any being confirmed.
     unconfirmed_since: Option<Instant>,
     /// Requests that have failed because the store is full.
     refusals: u64,
     stuck: Option<Stuck>,
     packer: Packer,
-    sweep: Sweep,
-    chores: Chores,
+    gc: GcState,
+    expiry: ExpiryScan,
     job: Job,
 }
 
 /// A generation's state, without the buffers that the platform lends.
 #[derive(Clone, Debug)]
-pub(super) struct Run {
+pub(super) struct RunState {
     phase: Phase,
     context: Context,
     counters: Counters,
@@ -124,31 +124,31 @@ pub(super) struct Run {
     recovery: Recovery,
     reads: Reads,
     calls: CallsState,
-    work: Work,
+    work: SchedulerState,
 }
 
 /// A [`RunState`] joined with the platform's buffers, for the duration of one call.
-pub(super) struct Parts<'a> {
+pub(super) struct Engine<'a> {
     pub(super) disk: Disk<'a>,
     pub(super) counters: &'a mut Counters,
     calls: Calls<'a>,
-    work: &'a mut Work,
+    work: &'a mut SchedulerState,
     notices: &'a mut Notices,
 }
 
-impl Run {
+impl RunState {
     pub(super) fn new(context: Context, recovery: Recovery, areas: Areas<'_>, reads_max: usize) -> Self {
-        let shared_bytes: usize = key_room::shared_bytes(&areas, &context.layout);
+        let shared_bytes: usize = key_buffers::shared_bytes(&areas, &context.layout);
         Self {
             phase: Phase::Running,
             context,
             counters: Counters::default(),
             tree: TreeState {
                 root: Link::default(),
-                birth: 0,
+                dirty_tag: 0,
                 cache: CacheState::new(areas.frames, reads_max),
                 space: SpaceState::new(
-                    context.layout.first_place()..context.layout.pages,
+                    context.layout.first_page()..context.layout.pages,
                     context.layout.zone_pages,
                     context.retired(),
                 ),
@@ -158,16 +158,16 @@ impl Run {
             recovery,
             reads: Reads::default(),
             calls: CallsState::new(areas.calls, areas.seats, shared_bytes),
-            work: Work {
+            work: SchedulerState {
                 mode: Mode::Recovering,
                 closing: Closing::No,
                 tick_at: None,
-                sifted: 0,
-                times: Times::default(),
+                dispatched: 0,
+                times: LeaseClock::default(),
                 is_busy: false,
-                may_walk: false,
+                may_scan: false,
                 confirmed: 0,
-                oldest_told: 0,
+                oldest_seen: 0,
                 watches_are_due: false,
                 watch_after: Instant(0),
                 replayed: 0,
@@ -175,25 +175,25 @@ impl Run {
                 checkpoint_at: None,
                 job_since: None,
                 bypass_at: None,
-                passing_index: 0,
+                bypass_index: 0,
                 unconfirmed_since: None,
                 refusals: 0,
                 stuck: None,
                 packer: Packer::default(),
-                sweep: Sweep::default(),
-                chores: Chores::new(),
+                gc: GcState::default(),
+                expiry: ExpiryScan::new(),
                 job: Job::None,
             },
         }
     }
 
     /// `None` if the generation has failed.
-    pub(super) fn parts<'a>(
+    pub(super) fn engine<'a>(
         &'a mut self,
         mut areas: Areas<'a>,
         notices: &'a mut Notices,
-    ) -> Option<Parts<'a>> {
-        let key_buffers = key_room::KeyBuffers::take(&mut areas, &self.context.layout);
+    ) -> Option<Engine<'a>> {
+        let key_buffers = key_buffers::KeyBuffers::take(&mut areas, &self.context.layout);
         let map_bytes = self.context.layout.map_bytes();
         let (maps, behind_maps) = areas.maps.split_at_mut(2 * map_bytes);
         let (map, frozen_map) = maps.split_at_mut(map_bytes);
@@ -204,7 +204,7 @@ impl Run {
         let (frames, pages, tree) = (areas.frames, areas.pages, &mut self.tree);
         let tree = Tree {
             root: &mut tree.root,
-            birth: &mut tree.birth,
+            dirty_tag: &mut tree.dirty_tag,
             cache: Cache::new(&mut tree.cache, frames, pages),
             space: Space {
                 state: &mut tree.space,
@@ -212,7 +212,7 @@ impl Run {
                 meter,
             },
         };
-        (self.phase == Phase::Running).then_some(Parts {
+        (self.phase == Phase::Running).then_some(Engine {
             disk: Disk {
                 context: &self.context,
                 tree,
@@ -241,19 +241,19 @@ impl Run {
     pub(super) fn phase(&self) -> Phase {
         let is_closed = match self.work.closing {
             Closing::No => false,
-            Closing::Drains => self.work.mode != Mode::Serving,
+            Closing::Draining => self.work.mode != Mode::Serving,
             Closing::Checkpoint => self.checkpoint.is_settled(),
         };
         if is_closed && self.phase == Phase::Running {
             Phase::Off
-        } else if let Some(block) = self.work.stuck.and_then(|stuck| stuck.gives_way()) {
+        } else if let Some(block) = self.work.stuck.and_then(|stuck| stuck.steps_down()) {
             Phase::Failed(Some(super::unreadable(block)))
         } else {
             self.phase.clone()
         }
     }
 
-    pub(super) fn room(&self) -> Option<(u64, u64)> {
+    pub(super) fn usage_and_quota(&self) -> Option<(u64, u64)> {
         let used_bytes =
             u64::from(self.context.layout.usage_pages(&self.tree.space, &self.counters)) * BLOCK_BYTES as u64;
         (self.work.mode != Mode::Recovering).then_some((used_bytes, self.context.layout.capacity_bytes()))
@@ -273,21 +273,21 @@ impl Run {
 
     /// Starts a clean stop, after which the next leader has no log to replay.
     pub(super) const fn close(&mut self) {
-        (self.work.closing, self.work.is_busy) = (Closing::Drains, true);
+        (self.work.closing, self.work.is_busy) = (Closing::Draining, true);
     }
 
     /// Handles the events that renumber or end the generation, which `Engine` cannot do.
-    pub(super) fn hear(&mut self, news: News) {
-        match news {
-            News::Renumbered(number) => self.context.generation.number = number,
-            News::Superseded => self.phase = Phase::Failed(None),
-            News::Failed(fault) => self.phase = Phase::Failed(Some(fault)),
-            News::Looked | News::Unwritable(_) => {}
+    pub(super) fn handle_event(&mut self, event: DiskEvent) {
+        match event {
+            DiskEvent::Renumbered(number) => self.context.generation.number = number,
+            DiskEvent::Superseded => self.phase = Phase::Failed(None),
+            DiskEvent::Failed(fault) => self.phase = Phase::Failed(Some(fault)),
+            DiskEvent::StillLeader | DiskEvent::Unwritable(_) => {}
         }
     }
 
     pub(super) const fn client_gone(&mut self) {
-        self.work.chores.look_for_gone_mounts();
+        self.work.expiry.request_mount_scan();
         self.work.is_busy = true;
     }
 
@@ -299,21 +299,21 @@ impl Run {
         earliest(&[
             work.is_busy.then_some(work.times.now),
             work.watches_are_due.then_some(work.watch_after),
-            work.sweep.retry_at,
+            work.gc.retry_at,
             work.forget_damage_at,
             work.tick_at,
             work.bypass_at,
             work.stuck.and_then(|stuck| stuck.retry_at),
             work.checkpoint_at.filter(|_| work.mode == Mode::Serving),
-            work.chores.next_deadline().filter(|_| work.may_walk),
+            work.expiry.next_deadline().filter(|_| work.may_scan),
             self.reads.next_deadline(&self.recovery),
         ])
     }
 }
 
-impl Parts<'_> {
-    fn tell(&mut self, notice: Notice) {
-        self.notices.tell(notice);
+impl Engine<'_> {
+    fn emit(&mut self, notice: Notice) {
+        self.notices.emit(notice);
     }
 
     /// Runs up to [`ROUNDS_PER_POLL`] rounds. Each advances the current request, garbage collection and
@@ -336,38 +336,39 @@ impl Parts<'_> {
         if is_mounted.is_none() || self.work.mode != Mode::Serving {
             // No client can keep a lease alive.
             self.hold_clock();
-            self.work.sweep.await_clients(now);
-            self.work.may_walk = false;
+            self.work.gc.await_clients(now);
+            self.work.may_scan = false;
         }
         self.disk.wake(now);
         if self.work.forget_damage_at.take_if(|at| now >= *at).is_some() {
             self.disk.tree.cache.forget_damage();
             // An expiry scan, or the request that it issued, may have hit the corrupt page.
-            self.work.chores.look_for_gone_mounts();
-            self.work.chores.look_at_leases_by(now);
+            self.work.expiry.request_mount_scan();
+            self.work.expiry.scan_leases_by(now);
         }
         self.observe_revision();
         // Let reads and keep-alives overtake first: the slow request would use all that a checkpoint freed.
         self.bypass();
-        let (mut sweeps, mut walks, mut writes_first) = (true, true, false);
+        let (mut gc_active, mut scan_active, mut log_first) = (true, true, false);
         self.work.is_busy = (0..ROUNDS_PER_POLL).all(|_| {
             let was_logging = matches!(self.work.job, Job::Log(..));
-            let executes = self.execute();
-            writes_first = was_logging && executes && self.is_record_alone();
-            sweeps = sweeps && self.sweep();
-            walks = walks && is_mounted.is_some_and(|is_mounted| self.walk(is_mounted));
-            let has_changed = !executes && (self.follow_recovery() || self.checkpoint_if_due());
-            (sweeps, walks) = (sweeps || has_changed, walks || has_changed);
-            !writes_first && (executes || sweeps || walks)
+            let executed = self.execute();
+            log_first = was_logging && executed && self.is_record_alone();
+            gc_active = gc_active && self.gc_step();
+            scan_active = scan_active && is_mounted.is_some_and(|is_mounted| self.scan_expiry(is_mounted));
+            let unblocked = !executed && (self.follow_recovery() || self.checkpoint_if_due());
+            (gc_active, scan_active) = (gc_active || unblocked, scan_active || unblocked);
+            !log_first && (executed || gc_active || scan_active)
         });
-        self.work.is_busy |= writes_first;
+        self.work.is_busy |= log_first;
         if self.work.mode != Mode::Serving {
             // The store may just have become stuck, and must then respond to the queued calls.
             self.bypass();
         }
         // Requests may have created background work after its flag was cleared.
-        self.work.is_busy |= self.sweep() | is_mounted.is_some_and(|is_mounted| self.walk(is_mounted));
-        self.patrol();
+        self.work.is_busy |=
+            self.gc_step() | is_mounted.is_some_and(|is_mounted| self.scan_expiry(is_mounted));
+        self.scrub();
         self.work.is_busy |= self.checkpoint_if_due();
         self.read_ahead();
         self.calls.invite_refused();
@@ -394,7 +395,7 @@ impl Parts<'_> {
     /// Whether the log is idle and no other request is queued, so that group commit has nothing to gain.
     fn is_record_alone(&self) -> bool {
         let call = self.calls.state.first(Queue::Due);
-        self.disk.log.is_idle() && call.and_then(|call| self.calls.behind(call)).is_none()
+        self.disk.log.is_idle() && call.and_then(|call| self.calls.next_call(call)).is_none()
     }
 
     /// Finishes the current request, then writes a final checkpoint to empty the log and save the lease
@@ -410,7 +411,7 @@ impl Parts<'_> {
             self.work.is_busy |= self.checkpoint_if_due();
         } else if durable == end && self.disk.checkpoint.is_settled() {
             self.work.closing = Closing::Checkpoint;
-            if self.disk.can_free_log(end) || (self.has_clock() && self.work.chores.has_leases()) {
+            if self.disk.can_free_log(end) || (self.has_clock() && self.work.expiry.has_leases()) {
                 self.record_clock();
                 self.disk.begin_checkpoint(self.counters, end);
             }
@@ -421,13 +422,13 @@ impl Parts<'_> {
         self.disk.note_damage(place);
         // Persist the note now: once a log record needs this page, the store is stuck and cannot checkpoint.
         self.checkpoint_if_due();
-        self.tell(Notice::Damaged(self.disk.context.page_block(place)));
+        self.emit(Notice::Damaged(self.disk.context.page_block(place)));
     }
 
-    fn patrol(&mut self) {
+    fn scrub(&mut self) {
         if self.work.mode != Mode::Serving {
-            self.disk.reads.patrol.stop();
-        } else if let Some(place) = self.disk.patrol(self.work.times.now) {
+            self.disk.reads.scrub.stop();
+        } else if let Some(place) = self.disk.scrub(self.work.times.now) {
             self.report_damage(place);
         }
     }
@@ -437,27 +438,27 @@ impl Parts<'_> {
         if self.work.mode != Mode::Recovering {
             return false;
         }
-        match self.disk.recovered() {
-            Recovered::NotYet => return false,
-            Recovered::ReplayBegins => {}
-            Recovered::Stuck(at) => self.get_stuck(self.disk.context.headers.block(at)),
-            Recovered::Done => {
+        match self.disk.recovery_progress() {
+            RecoveryProgress::NotYet => return false,
+            RecoveryProgress::ReplayBegins => {}
+            RecoveryProgress::Stuck(at) => self.get_stuck(self.disk.context.headers.block(at)),
+            RecoveryProgress::Done => {
                 self.hold_clock();
-                self.work.sweep.await_clients(self.work.times.now);
+                self.work.gc.await_clients(self.work.times.now);
                 if self.disk.context.seat.is_some() {
-                    self.work.chores.spare_mounts(self.work.times.now);
+                    self.work.expiry.defer_mount_scan(self.work.times.now);
                 }
-                (self.work.mode, self.calls.state.room.is_open) = (Mode::Serving, true);
+                (self.work.mode, self.calls.state.pool.is_open) = (Mode::Serving, true);
                 self.observe_revision();
-                self.tell_recovered();
+                self.emit_recovered();
             }
         }
         true
     }
 
-    fn tell_recovered(&mut self) {
+    fn emit_recovered(&mut self) {
         self.work.stuck = None;
-        self.tell(Notice::Recovered {
+        self.emit(Notice::Recovered {
             generation: self.disk.context.generation.number,
             revision: self.counters.revision,
             records: self.work.replayed,
@@ -491,35 +492,36 @@ impl Parts<'_> {
     }
 
     /// One step of the expiry scan, if the internal call slot is free. Returns whether it made progress.
-    fn walk(&mut self, is_mounted: IsMounted<'_>) -> bool {
-        let is_free = self.work.mode == Mode::Serving && self.calls.slot(CHORE).queue() == Queue::Held;
-        (self.work.may_walk, self.work.tick_at) = (is_free, None);
-        if !is_free || !self.work.chores.is_walking(self.work.times.now) {
+    fn scan_expiry(&mut self, is_mounted: IsMounted<'_>) -> bool {
+        let is_free =
+            self.work.mode == Mode::Serving && self.calls.slot(INTERNAL_CALL).queue() == Queue::Held;
+        (self.work.may_scan, self.work.tick_at) = (is_free, None);
+        if !is_free || !self.work.expiry.start_if_due(self.work.times.now) {
             return is_free && self.has_clock() && self.tick();
         }
         let mut data = Data::new(&mut self.disk, self.counters, self.work.times);
-        let Ok(chore) = self.work.chores.step(&mut data, is_mounted) else {
+        let Ok(found) = self.work.expiry.step(&mut data, is_mounted) else {
             return false;
         };
-        chore.inspect(|&chore| self.begin_chore(chore));
+        found.inspect(|&internal| self.queue_internal(internal));
         true
     }
 
     /// Logs the lease clock, if a lease exists and no other record has done so recently.
     fn tick(&mut self) -> bool {
         let work = &mut *self.work;
-        work.tick_at = work.chores.next_tick(&work.times, self.counters.clock);
+        work.tick_at = work.expiry.next_tick(&work.times, self.counters.clock);
         let is_due = work.tick_at.take_if(|at| work.times.now >= *at).is_some();
         if is_due {
-            self.begin_chore(Chore::Tick);
+            self.queue_internal(InternalRequest::Tick);
         }
         is_due
     }
 
-    pub(super) fn take(&mut self, seat: Seat, client: Rid, frame: &[u8]) -> Result<(), BadFrame> {
+    pub(super) fn handle_frame(&mut self, seat: Seat, client: Rid, frame: &[u8]) -> Result<(), BadFrame> {
         self.work.is_busy = true;
         self.calls
-            .take((seat.0, client), frame, &self.disk.context.layout)
+            .handle_frame((seat.0, client), frame, &self.disk.context.layout)
     }
 
     pub(super) fn end_stream(&mut self, seat: Seat) {
@@ -528,30 +530,35 @@ impl Parts<'_> {
     }
 
     pub(super) fn poll_disk(&mut self, now: Instant, out: &mut [Block]) -> Option<Transfer> {
-        self.begin_look();
+        self.begin_check();
         let transfer = self.disk.poll_disk(now, out);
         // Issuing a write may have freed the log buffer space that an append is waiting for.
         self.work.is_busy |= transfer.is_some() && matches!(self.work.job, Job::Log(..));
         transfer
     }
 
-    pub(super) fn handle_disk(&mut self, now: Instant, tag: u8, outcome: DiskOutcome<'_>) -> Option<News> {
+    pub(super) fn handle_disk(
+        &mut self,
+        now: Instant,
+        tag: u8,
+        outcome: DiskOutcome<'_>,
+    ) -> Option<DiskEvent> {
         self.advance_clock(now);
         self.work.is_busy = true;
         self.calls.move_all(Queue::Stalled, Queue::Ready);
-        let news = self.disk.handle_disk(now, (tag, outcome), self.counters)?;
-        match news {
-            News::Looked => {
+        let event = self.disk.handle_disk(now, (tag, outcome), self.counters)?;
+        match event {
+            DiskEvent::StillLeader => {
                 self.confirm();
                 while let Some(place) = self.disk.next_damaged() {
                     self.work.forget_damage_at.get_or_insert(now + DAMAGE_TIME);
                     self.report_damage(place);
                 }
             }
-            News::Superseded => self.tell(Notice::Superseded),
-            News::Unwritable(block) => self.tell(Notice::Unwritable(block)),
-            News::Renumbered(_) | News::Failed(_) => {}
+            DiskEvent::Superseded => self.emit(Notice::Superseded),
+            DiskEvent::Unwritable(block) => self.emit(Notice::Unwritable(block)),
+            DiskEvent::Renumbered(_) | DiskEvent::Failed(_) => {}
         }
-        Some(news)
+        Some(event)
     }
 }

@@ -3,16 +3,16 @@
 
 use super::calls::Queue;
 use super::execute::Job;
-use super::{Closing, Mode, Parts};
+use super::{Closing, Engine, Mode};
 use crate::format::ids::Rid;
 use crate::platform::time::Instant;
 use crate::server::stream::IsMounted;
-use crate::store::data::mend::{RowVisitor, Rows};
+use crate::store::data::row_repair::{RowVisitor, Rows};
 use crate::store::disk::Context;
 use crate::store::protocol::request::LeaseId;
 use crate::store::tree::{Flow, RowKey, Scanned, Stall, Tree, set_key};
 
-impl Parts<'_> {
+impl Engine<'_> {
     /// Clears cached corruption, and restarts a request that is still being decided. A logged one is kept.
     pub(super) fn pause(&mut self, now: Instant) {
         self.advance_clock(now);
@@ -20,7 +20,7 @@ impl Parts<'_> {
             self.record_clock();
         }
         if let (Job::Decide(_), Some(call)) = (&self.work.job, self.calls.state.first(Queue::Due)) {
-            self.calls.slot(call).answer.reset(None);
+            self.calls.slot(call).response.reset(None);
             (self.work.job, self.work.job_since, self.work.bypass_at) = (Job::None, None, None);
         }
         if let Some(stuck) = &mut self.work.stuck {
@@ -28,7 +28,7 @@ impl Parts<'_> {
         }
         self.try_again_if_due();
         self.disk.tree.cache.forget_damage();
-        self.disk.reads.patrol.stop();
+        self.disk.reads.scrub.stop();
     }
 
     /// Replaces `poll` while paused, and returns the next deadline. No client can renew a lease, so the
@@ -37,7 +37,7 @@ impl Parts<'_> {
         self.work.times.now = now;
         self.hold_clock();
         self.disk.wake(now);
-        self.disk.reads.patrol.stop();
+        self.disk.reads.scrub.stop();
         self.disk.reads.next_deadline(self.disk.recovery)
     }
 
@@ -52,19 +52,19 @@ impl Parts<'_> {
     }
 
     /// One step of packing, if the tree exceeds its capacity. Returns whether more may be gained.
-    pub(super) fn pack_if_out_of_room(&mut self) -> Result<bool, Stall> {
+    pub(super) fn pack_if_overfull(&mut self) -> Result<bool, Stall> {
         let context: &Context = self.disk.context;
         self.work
             .packer
-            .force(&mut self.disk.tree, context.layout.room(), context.rules)
+            .force(&mut self.disk.tree, context.layout.tree_capacity(), context.rules)
     }
 
     /// Wakes watches and expiry scans, once the repaired tree's checkpoint has settled.
     pub(super) fn resume_after_repair(&mut self) {
-        (self.work.confirmed, self.work.sifted) = (self.counters.revision, self.counters.revision);
+        (self.work.confirmed, self.work.dispatched) = (self.counters.revision, self.counters.revision);
         self.calls.move_all(Queue::CaughtUp, Queue::Ready);
-        self.work.chores.look_for_gone_mounts();
-        self.work.chores.look_at_leases_by(self.work.times.now);
+        self.work.expiry.request_mount_scan();
+        self.work.expiry.scan_leases_by(self.work.times.now);
     }
 
     pub(in crate::store) fn is_serving(&self) -> bool {

@@ -7,14 +7,14 @@
 use super::calls::{Calls, Queue};
 use crate::format::ids::Rid;
 use crate::server::stream::BadFrame;
-use crate::store::data::Mesh;
+use crate::store::data::FilterBit;
 use crate::store::disk::Layout;
 use crate::store::limits::{Format, LONG_WATCH_BYTES, SERVES_LARGE, SMALL_REQUEST_BYTES};
-use crate::store::protocol::answer::Failure;
 use crate::store::protocol::extension::{Extension, split_precondition};
-use crate::store::protocol::frames::{Mark, TAKES_LONG_KEYS, Up};
+use crate::store::protocol::frames::{ClientFrame, ResumeMark, TAKES_LONG_KEYS};
 use crate::store::protocol::list::Limits;
 use crate::store::protocol::request::Parsed;
+use crate::store::protocol::response::Failure;
 
 /// The memory for long requests is handed out in at most this many units.
 const UNITS_MAX: usize = 1024;
@@ -28,14 +28,14 @@ pub(super) struct Extent {
 
 /// A bitmap allocator for the memory that long requests share.
 #[derive(Clone, Debug)]
-pub(super) struct RequestRoom {
+pub(super) struct RequestPool {
     /// Set after recovery. Until then, log replay uses the memory.
     pub(super) is_open: bool,
     bytes: usize,
     used: [u8; UNITS_MAX / 8],
 }
 
-impl RequestRoom {
+impl RequestPool {
     pub(super) const fn new(bytes: usize) -> Self {
         Self {
             is_open: false,
@@ -49,7 +49,7 @@ impl RequestRoom {
     }
 
     /// First-fit allocation.
-    pub(super) fn take(&mut self, length: usize) -> Option<Extent> {
+    pub(super) fn allocate(&mut self, length: usize) -> Option<Extent> {
         let (unit_bytes, mut offset) = (self.unit_bytes(), 0);
         for unit in (0..UNITS_MAX).take_while(|_| self.is_open) {
             let end = ((unit + 1) * unit_bytes).min(self.bytes);
@@ -84,23 +84,23 @@ struct Begin {
     session: u64,
     ticket: u64,
     length: usize,
-    mark: Option<Mark>,
+    mark: Option<ResumeMark>,
 }
 
 impl Calls<'_> {
     /// Handles a client frame. `layout` supplies the request limits.
-    pub(super) fn take(
+    pub(super) fn handle_frame(
         &mut self,
         (seat, client): (u32, Rid),
         frame: &[u8],
         layout: &Layout,
     ) -> Result<(), BadFrame> {
-        let (lane, frame) = Up::decode(frame)
+        let (lane, frame) = ClientFrame::decode(frame)
             .filter(|_| (seat as usize) < self.seats.len())
             .ok_or(BadFrame)?;
         match (frame, self.find(seat, lane)) {
             (
-                Up::Begin {
+                ClientFrame::Begin {
                     is_again,
                     session,
                     ticket,
@@ -123,14 +123,14 @@ impl Calls<'_> {
                 }
             }
             (TAKES_LONG_KEYS, _) if SERVES_LARGE => self.seats[seat as usize].takes_long_keys = true,
-            (Up::More { offset, bytes }, Some(call)) => {
+            (ClientFrame::More { offset, bytes }, Some(call)) => {
                 return self.receive(call, offset as usize, bytes, layout);
             }
-            (Up::Hold(holds), Some(call)) => self.hold(call, holds),
-            (Up::Cancel, Some(call)) => self.cancel(call),
-            (Up::Cancel, None) => self.set_refused(seat, lane, false),
-            (Up::Greeting, _) => self.seats[seat as usize].has_greeted = true,
-            (Up::More { .. } | Up::Hold(_), None) => {}
+            (ClientFrame::Hold(holds), Some(call)) => self.hold(call, holds),
+            (ClientFrame::Cancel, Some(call)) => self.cancel(call),
+            (ClientFrame::Cancel, None) => self.set_refused(seat, lane, false),
+            (ClientFrame::Greeting, _) => self.seats[seat as usize].has_greeted = true,
+            (ClientFrame::More { .. } | ClientFrame::Hold(_), None) => {}
         }
         Ok(())
     }
@@ -145,7 +145,7 @@ impl Calls<'_> {
         match old {
             Some(call) if self.slot(call).is_invited => return Some(call),
             // A duplicate: the client followed an invitation meant for an earlier call.
-            Some(call) if self.slot(call).asker.ticket == ticket => {
+            Some(call) if self.slot(call).call_id.ticket == ticket => {
                 self.hold(call, false);
                 return None;
             }
@@ -179,21 +179,25 @@ impl Calls<'_> {
         if self.slot(call).length != length {
             self.release_extent(call);
         }
-        let is_first_to_wait = self.state.first(Queue::NeedsRoom).is_none();
+        let is_first_to_wait = self.state.first(Queue::NeedsBuffer).is_none();
         let slot = &mut self.slots[call as usize];
-        (slot.asker.client, slot.asker.ticket, slot.length, slot.received) =
-            (Some(client), ticket, length, 0);
+        (
+            slot.call_id.client,
+            slot.call_id.ticket,
+            slot.length,
+            slot.received,
+        ) = (Some(client), ticket, length, 0);
         (slot.is_invited, slot.is_held, slot.resumes) = (false, false, mark.is_some());
         slot.failure = (length > length_max).then_some(Failure::TooLong(length_max as u64));
-        slot.asker.session = session;
-        slot.answer.reset(mark);
-        let needs_room = |extent: Option<Extent>| length > SMALL_REQUEST_BYTES && extent.is_none();
-        if slot.failure.is_none() && needs_room(slot.extent) && is_first_to_wait {
-            slot.extent = self.state.room.take(length);
+        slot.call_id.session = session;
+        slot.response.reset(mark);
+        let needs_buffer = |extent: Option<Extent>| length > SMALL_REQUEST_BYTES && extent.is_none();
+        if slot.failure.is_none() && needs_buffer(slot.extent) && is_first_to_wait {
+            slot.extent = self.state.pool.allocate(length);
         }
         let queue = match slot.failure {
             Some(_) => Queue::Ready,
-            None if needs_room(slot.extent) => Queue::NeedsRoom,
+            None if needs_buffer(slot.extent) => Queue::NeedsBuffer,
             None => Queue::Receiving,
         };
         self.move_to(call, queue);
@@ -208,8 +212,8 @@ impl Calls<'_> {
         let buffer = slot
             .extent
             .map_or(&mut slot.short[..], |extent| &mut self.long[extent.offset..]);
-        let place = buffer[..slot.length].get_mut(offset..offset + bytes.len());
-        place.ok_or(BadFrame)?.copy_from_slice(bytes);
+        let target = buffer[..slot.length].get_mut(offset..offset + bytes.len());
+        target.ok_or(BadFrame)?.copy_from_slice(bytes);
         slot.received += bytes.len();
         if slot.received == slot.length {
             self.admit(call, layout);
@@ -223,16 +227,16 @@ impl Calls<'_> {
         let watches_max = (self.slots.len() - 1) * 3 / 4;
         let slot = &mut self.slots[call as usize];
         let resumes = slot.resumes;
-        let (bytes, format) = (slot.open(self.long).0, layout.format);
+        let (bytes, format) = (slot.split(self.long).0, layout.format);
         let is_possible = format >= Format::Three || split_precondition(bytes).0.is_none();
         let limits = Limits {
             key_bytes: layout.key_bytes(),
             list_length: layout.list_length(),
         };
         let request = Parsed::check(bytes, limits).filter(|request| is_possible && request.fits(format));
-        let mesh = match request {
-            Some(Parsed::Watch(watch)) => Mesh::of(watch.keys),
-            _ => Mesh::ANY,
+        let filter_bit = match request {
+            Some(Parsed::Watch(watch)) => FilterBit::of(watch.keys),
+            _ => FilterBit::ANY,
         };
         // A lease's key list can break off only within its single long key. Restart it after the outcome.
         let restarts: bool = layout.is_large()
@@ -240,7 +244,7 @@ impl Calls<'_> {
             && matches!(request, Some(Parsed::Extension(Extension::KeysOf { .. })));
         (slot.failure, slot.is_watch) = match request {
             _ if restarts => (None, false),
-            None | Some(Parsed::Chore(_)) => (Some(Failure::Malformed), false),
+            None | Some(Parsed::Internal(_)) => (Some(Failure::Malformed), false),
             Some(Parsed::Extension(Extension::GetPrivate { .. })) if resumes => (Some(Failure::STALE), false),
             Some(Parsed::Control(_) | Parsed::Extension(_) | Parsed::Open) if resumes => {
                 (Some(Failure::Malformed), false)
@@ -250,12 +254,12 @@ impl Calls<'_> {
             }
             Some(request) => (None, matches!(request, Parsed::Watch(_))),
         };
-        slot.mesh = mesh;
+        slot.filter_bit = filter_bit;
         if restarts {
             slot.resumes = false;
-            slot.answer.reset(Some(Mark {
+            slot.response.reset(Some(ResumeMark {
                 pieces: 1,
-                ..slot.answer.mark()
+                ..slot.response.mark()
             }));
         }
         self.state.watches += usize::from(slot.is_watch);
@@ -268,11 +272,11 @@ impl Calls<'_> {
 
     /// Moves a long watch request from the shared pool to its call's own buffer.
     fn set_watch_aside(&mut self, call: u32) {
-        let offset: usize = self.state.room.bytes + (call as usize - 1) * LONG_WATCH_BYTES;
+        let offset: usize = self.state.pool.bytes + (call as usize - 1) * LONG_WATCH_BYTES;
         if let Some(extent) = &mut self.slots[call as usize].extent {
             self.long
                 .copy_within(extent.offset..extent.offset + extent.length, offset);
-            self.state.room.release(*extent);
+            self.state.pool.release(*extent);
             extent.offset = offset;
         }
     }

@@ -4,7 +4,7 @@
 //! The fault may be transient, so the scheduler retries with backoff. If the device returns read errors,
 //! the leader eventually steps down, because another host may be able to read the block.
 
-use super::{Mode, Parts};
+use super::{Engine, Mode};
 use crate::format::ids::BlockNo;
 use crate::platform::time::{Duration, Instant};
 use crate::store::Notice;
@@ -15,9 +15,9 @@ const PAUSE_MAX: Duration = Duration::from_secs(64);
 
 /// How long a leader retries before stepping down. Every election disrupts the cluster, so it waits
 /// longer if it cannot tell whether it is the first to try, and longest if others have tried.
-const PATIENCE_OF_FIRST: Duration = Duration::from_secs(5);
-const PATIENCE_IN_DOUBT: Duration = Duration::from_secs(60);
-const PATIENCE_OF_LATER: Duration = Duration::from_secs(600);
+const FIRST_LEADER_TIMEOUT: Duration = Duration::from_secs(5);
+const UNKNOWN_LEADER_TIMEOUT: Duration = Duration::from_secs(60);
+const LATER_LEADER_TIMEOUT: Duration = Duration::from_secs(600);
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Stuck {
@@ -26,30 +26,30 @@ pub(super) struct Stuck {
     pause: Duration,
     /// `None` during a retry.
     pub(super) retry_at: Option<Instant>,
-    gives_way: bool,
+    steps_down: bool,
 }
 
 impl Stuck {
     /// The unreadable block, if the leader must step down.
-    pub(super) fn gives_way(self) -> Option<BlockNo> {
-        self.gives_way.then_some(self.block)
+    pub(super) fn steps_down(self) -> Option<BlockNo> {
+        self.steps_down.then_some(self.block)
     }
 }
 
-impl Parts<'_> {
+impl Engine<'_> {
     pub(super) fn get_stuck(&mut self, block: BlockNo) {
         let (now, before) = (self.work.times.now, self.work.stuck);
         if before.is_none_or(|before| before.block != block) {
             let revision = self.counters.revision;
-            self.tell(Notice::Stuck { block, revision });
+            self.emit(Notice::Stuck { block, revision });
         }
         let (since, pause) = before.map_or((now, PAUSE_MIN), |before| {
             (before.since, before.pause.times(2).min(PAUSE_MAX))
         });
-        let patience = match self.disk.has_damage_outlived_leaders(block) {
-            Some(false) => PATIENCE_OF_FIRST,
-            None => PATIENCE_IN_DOUBT,
-            Some(true) => PATIENCE_OF_LATER,
+        let timeout = match self.disk.has_damage_outlived_leaders(block) {
+            Some(false) => FIRST_LEADER_TIMEOUT,
+            None => UNKNOWN_LEADER_TIMEOUT,
+            Some(true) => LATER_LEADER_TIMEOUT,
         };
         self.work.mode = Mode::Stuck(block);
         self.work.stuck = Some(Stuck {
@@ -57,7 +57,7 @@ impl Parts<'_> {
             since,
             pause,
             retry_at: Some(now + pause),
-            gives_way: self.disk.reads.has_failed && now >= since + patience,
+            steps_down: self.disk.reads.has_failed && now >= since + timeout,
         });
     }
 

@@ -3,7 +3,7 @@
 
 use super::hints::{Hints, tree_pages};
 use super::page::{Link, Page};
-use super::{End, Stall};
+use super::{Stall, ZoneEnd};
 use crate::store::limits::{Block, CACHE_PAGES_MIN, NONE, READS_LIMIT, SERVES_LARGE, cache_pages_for};
 
 /// Frames that dirty pages must leave available for reads.
@@ -114,7 +114,7 @@ pub(in crate::store) struct CacheState {
     loading: usize,
     reads_max: usize,
     /// A change or read is waiting for frames or free pages that a checkpoint would provide.
-    pub(in crate::store) lacks_room: bool,
+    pub(in crate::store) needs_checkpoint: bool,
     /// A page was read whose tree is more than one level too deep for this cache.
     pub(in crate::store) is_too_small: bool,
     /// The greatest tree depth seen so far.
@@ -140,7 +140,7 @@ impl CacheState {
             loads: [None; READS_LIMIT],
             loading: 0,
             reads_max: reads_max.min(frames.len() / 32).clamp(1, READS_LIMIT),
-            lacks_room: false,
+            needs_checkpoint: false,
             is_too_small: false,
             levels: 1,
         }
@@ -253,7 +253,8 @@ impl<'a> Cache<'a> {
     fn load(&mut self, link: Link) {
         // With fewer spare frames, the pages of one step could evict each other for ever.
         let needed = cache_pages_for(self.state.levels.into());
-        self.state.lacks_room |= self.spare() == 0 || self.frames.len() - self.state.dirty.count < needed;
+        self.state.needs_checkpoint |=
+            self.spare() == 0 || self.frames.len() - self.state.dirty.count < needed;
         if self.spare() == 0 || self.state.reads_left() == 0 {
             return;
         }
@@ -334,13 +335,13 @@ impl<'a> Cache<'a> {
     }
 
     /// Counts a failure, at most one per passed leadership check, and returns this read's total.
-    pub(in crate::store) fn count_failure(&mut self, number: u8, looks: u8) -> u8 {
+    pub(in crate::store) fn count_failure(&mut self, number: u8, checks: u8) -> u8 {
         let Some(Some(Load { failures, .. })) = self.state.loads.get_mut(usize::from(number)) else {
             return 0;
         };
         *failures = (
-            failures.0 + u8::from(failures.0 == 0 || failures.1 != looks),
-            looks,
+            failures.0 + u8::from(failures.0 == 0 || failures.1 != checks),
+            checks,
         );
         failures.0
     }
@@ -371,7 +372,7 @@ impl<'a> Cache<'a> {
     }
 
     /// Drops this page from the cache, if it is clean or corrupt.
-    pub(super) fn forget_place(&mut self, place: u32) -> Result<(), Stall> {
+    pub(super) fn forget_page(&mut self, place: u32) -> Result<(), Stall> {
         for index in 0..self.frames.len() {
             match self.frames[index] {
                 Frame { link, .. } if link.place != place => {}
@@ -404,7 +405,7 @@ impl<'a> Cache<'a> {
     /// Whether this many more pages may become dirty before the next checkpoint. Half of the cache
     /// is left for the frozen pages. A small cache lends that half while it is unused, or each put
     /// would need a checkpoint.
-    pub(super) fn has_room(&self, pages: usize) -> bool {
+    pub(super) fn can_dirty(&self, pages: usize) -> bool {
         let (dirty, shared) = (self.state.dirty.count, self.frames.len() - FRAMES_FOR_READERS);
         let unfrozen = shared.saturating_sub(self.state.frozen.count);
         let dirty_max = (shared / 2).max(unfrozen.min((CACHE_PAGES_MIN - FRAMES_FOR_READERS) / 2));
@@ -424,7 +425,7 @@ impl<'a> Cache<'a> {
     }
 
     /// Makes a dirty frame for a new page. It evicts a clean page if no frame is empty.
-    pub(super) fn add(&mut self, link: Link, end: End) -> u32 {
+    pub(super) fn add(&mut self, link: Link, end: ZoneEnd) -> u32 {
         let touched = self.state.untouched as usize;
         let pinned = self.frames.len() - self.spare();
         let frame = self.evict(touched < FRAMES_FOR_WRITES.max(pinned + FRAMES_FOR_WRITES / 8));
@@ -437,12 +438,12 @@ impl<'a> Cache<'a> {
         let mut moved = frame;
         if self.is_frozen(frame) {
             self.drop_page(frame);
-            moved = self.add(link, End::Low);
+            moved = self.add(link, ZoneEnd::Low);
             self.pages
                 .copy_within(frame as usize..=frame as usize, moved as usize);
         } else {
             self.unhash(frame);
-            self.enter_dirty(frame, link, End::Low);
+            self.enter_dirty(frame, link, ZoneEnd::Low);
         }
         self.page_mut(moved).birth = link.birth.into();
         moved
@@ -462,7 +463,7 @@ impl<'a> Cache<'a> {
     pub(super) fn freeze(&mut self) {
         assert!(self.state.frozen.count == 0, "one checkpoint at a time");
         self.state.frozen = core::mem::replace(&mut self.state.dirty, List::EMPTY);
-        (self.state.unwritten, self.state.lacks_room) = (self.state.frozen.head, false);
+        (self.state.unwritten, self.state.needs_checkpoint) = (self.state.frozen.head, false);
         let mut next = self.state.frozen.head;
         while let Some(frame) = self.frames.get_mut(next as usize) {
             if frame.state == State::Dirty {
@@ -517,18 +518,18 @@ impl<'a> Cache<'a> {
         (frame.chain, frame.next) = (chain, NONE);
     }
 
-    fn enter_dirty(&mut self, frame: u32, link: Link, end: End) {
+    fn enter_dirty(&mut self, frame: u32, link: Link, end: ZoneEnd) {
         self.enter(frame, link, State::Dirty);
         let dirty = &mut self.state.dirty;
         match (self.frames.get_mut(dirty.tail as usize), end) {
             (None, _) => (dirty.head, dirty.tail) = (frame, frame),
-            (Some(last), End::Low) => (last.next, dirty.tail) = (frame, frame),
-            (Some(_), End::High) => {
+            (Some(last), ZoneEnd::Low) => (last.next, dirty.tail) = (frame, frame),
+            (Some(_), ZoneEnd::High) => {
                 self.frames[frame as usize].next = core::mem::replace(&mut dirty.head, frame)
             }
         }
         dirty.count += 1;
-        dirty.high += usize::from(end == End::High);
+        dirty.high += usize::from(end == ZoneEnd::High);
     }
 
     fn unhash(&mut self, index: u32) {

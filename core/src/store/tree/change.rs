@@ -3,14 +3,14 @@
 //! A change first checks that its pages are cached, and that enough frames and free page numbers
 //! (`place`) are available. So it either stalls without effect, or completes.
 
-use super::page::{ROOM, ROW_BYTES_MAX, row_bytes};
-use super::{End, Hop, Link, Path, RowKey, Stall, Tree, set_key};
+use super::page::{PAGE_CAPACITY, ROW_BYTES_MAX, row_bytes};
+use super::{Hop, Link, Path, RowKey, Stall, Tree, ZoneEnd, set_key};
 use crate::store::limits::SERVES_LARGE;
 
 /// A leaf with fewer bytes is merged with a neighbour, if both together have at most
 /// [`MERGED_BYTES_MAX`].
-const LEAF_BYTES_MIN: usize = ROOM / 3;
-const MERGED_BYTES_MAX: usize = ROOM * 7 / 8;
+const LEAF_BYTES_MIN: usize = PAGE_CAPACITY / 3;
+const MERGED_BYTES_MAX: usize = PAGE_CAPACITY * 7 / 8;
 
 /// The shortest separator between a leaf's `last` key and the next leaf's `first`, to save inner page space.
 pub(super) fn separator(last: &[u8], first: &[u8]) -> RowKey {
@@ -23,18 +23,18 @@ pub(super) fn separator(last: &[u8], first: &[u8]) -> RowKey {
 impl Tree<'_> {
     /// Sets the value of a row. Returns whether the row is new.
     pub(in crate::store) fn put(&mut self, key: &[u8], value: &[u8]) -> Result<bool, Stall> {
-        self.put_at(End::Low, key, value)
+        self.put_at(ZoneEnd::Low, key, value)
     }
 
     /// Like [`put`](Self::put), but splits allocate from this end of the allocation zone.
-    pub(in crate::store) fn put_at(&mut self, end: End, key: &[u8], value: &[u8]) -> Result<bool, Stall> {
+    pub(in crate::store) fn put_at(&mut self, end: ZoneEnd, key: &[u8], value: &[u8]) -> Result<bool, Stall> {
         let bytes = row_bytes(key.len(), value.len());
         assert!(bytes <= ROW_BYTES_MAX, "long values are cut into chunks");
         let mut path = Path::new();
         let Hop { frame, index } = self.descend(key, &mut path)?;
         let leaf = self.cache.page(frame);
         let old_bytes = leaf.has(index, key).then(|| leaf.bytes_of(index));
-        let splits = leaf.used() - old_bytes.unwrap_or(0) + bytes > ROOM;
+        let splits = leaf.used() - old_bytes.unwrap_or(0) + bytes > PAGE_CAPACITY;
         let new_pages = if splits { path.len() + 1 } else { 0 };
         let leaf = self.make_dirty(&mut path, new_pages)?;
         let page = self.cache.page_mut(leaf.frame);
@@ -117,8 +117,8 @@ impl Tree<'_> {
     pub(super) fn relocate(&mut self, hops: &mut [Hop], new_pages: usize) -> Result<bool, Stall> {
         let moves = hops.iter().filter(|hop| !self.cache.is_dirty(hop.frame)).count();
         let lacks_places: bool = self.space.left() < moves + new_pages;
-        if lacks_places || !self.cache.has_room(moves + new_pages) {
-            self.cache.state.lacks_room = true;
+        if lacks_places || !self.cache.can_dirty(moves + new_pages) {
+            self.cache.state.needs_checkpoint = true;
             // Only changes free pages, so without dirty pages a checkpoint could not refill the zone.
             self.space.state.is_exhausted = lacks_places && self.cache.state.changed_pages() == 0;
             return Err(Stall::Wait);
@@ -129,7 +129,7 @@ impl Tree<'_> {
                 for hop in hops.iter_mut() {
                     if !self.cache.is_dirty(hop.frame) && self.cache.is_frozen(hop.frame) == frozen {
                         self.space.release(self.cache.link(hop.frame).place);
-                        let link = self.new_link(End::Low);
+                        let link = self.new_link(ZoneEnd::Low);
                         hop.frame = self.cache.relocate(hop.frame, link);
                     }
                 }
@@ -147,14 +147,14 @@ impl Tree<'_> {
         }
     }
 
-    fn new_link(&mut self, end: End) -> Link {
+    fn new_link(&mut self, end: ZoneEnd) -> Link {
         Link {
-            place: self.space.take(end),
-            birth: *self.birth,
+            place: self.space.allocate(end),
+            birth: *self.dirty_tag,
         }
     }
 
-    pub(super) fn new_page(&mut self, level: u8, end: End) -> u32 {
+    pub(super) fn new_page(&mut self, level: u8, end: ZoneEnd) -> u32 {
         let link = self.new_link(end);
         let frame = self.cache.add(link, end);
         self.cache.page_mut(frame).clear(level, link.birth);
@@ -167,7 +167,7 @@ impl Tree<'_> {
     }
 
     /// Inserts a row into the leaf of a dirty path, and splits pages as far up as needed.
-    fn insert_upwards(&mut self, path: &[Hop], end: End, key: &[u8], value: &[u8]) {
+    fn insert_upwards(&mut self, path: &[Hop], end: ZoneEnd, key: &[u8], value: &[u8]) {
         let Some((leaf, above)) = path.split_last() else {
             return;
         };
@@ -192,9 +192,9 @@ impl Tree<'_> {
     }
 
     /// Inserts a row into a dirty page. Returns the new page if there was a split.
-    fn insert(&mut self, Hop { frame, index }: Hop, end: End, key: &[u8], value: &[u8]) -> Option<u32> {
+    fn insert(&mut self, Hop { frame, index }: Hop, end: ZoneEnd, key: &[u8], value: &[u8]) -> Option<u32> {
         let page = self.cache.page_mut(frame);
-        if page.used() + row_bytes(key.len(), value.len()) <= ROOM {
+        if page.used() + row_bytes(key.len(), value.len()) <= PAGE_CAPACITY {
             page.insert(index, key, value);
             return None;
         }

@@ -12,7 +12,6 @@
 //! - `prune`: removes corrupt pages during a repair.
 //! - `tools`: page access for offline tools.
 
-mod ahead;
 mod cache;
 mod change;
 mod hints;
@@ -20,6 +19,7 @@ mod meter;
 mod pack;
 mod page;
 mod prune;
+mod read_ahead;
 mod retired;
 mod space;
 pub(super) mod tools;
@@ -29,10 +29,10 @@ pub(super) use cache::{Cache, CacheState};
 pub(super) use hints::Hint;
 pub(super) use meter::Meter;
 pub(super) use pack::Packer;
-pub(super) use page::{Link, Page, ROOM, ROW_BYTES_MAX, RowTest, row_bytes};
-pub(super) use prune::Walk;
+pub(super) use page::{Link, PAGE_CAPACITY, Page, ROW_BYTES_MAX, RowTest, row_bytes};
+pub(super) use prune::Traversal;
 pub(super) use retired::Retired;
-pub(super) use space::{End, Space, SpaceState, grown_map_byte, map_bytes};
+pub(super) use space::{Space, SpaceState, ZoneEnd, grown_map_byte, map_bytes};
 
 use super::limits::{DEPTH_LIMIT, DEPTH_MAX, ROW_KEY_BYTES_MAX};
 
@@ -82,14 +82,14 @@ type Path = heapless::Vec<Hop, DEPTH_LIMIT>;
 pub(super) struct TreeState {
     pub(super) root: Link,
     /// The checkpoint tag for pages that become dirty now.
-    pub(super) birth: u32,
+    pub(super) dirty_tag: u32,
     pub(super) cache: CacheState,
     pub(super) space: SpaceState,
 }
 
 pub(super) struct Tree<'a> {
     pub(super) root: &'a mut Link,
-    pub(super) birth: &'a mut u32,
+    pub(super) dirty_tag: &'a mut u32,
     pub(super) cache: Cache<'a>,
     pub(super) space: Space<'a>,
 }
@@ -104,14 +104,14 @@ pub(super) fn set_key(key: &mut RowKey, parts: &[&[u8]]) {
 }
 
 /// Moves a cursor just past its row, by appending a zero byte.
-pub(super) fn pass(cursor: &mut RowKey) {
+pub(super) fn skip_row(cursor: &mut RowKey) {
     cursor.push(0).expect("a row's key leaves room for one byte");
 }
 
 impl Tree<'_> {
     /// The frame of a page. Its `level` is known unless it is the root.
     fn fetch(&mut self, link: Link, level: Option<u8>) -> Result<u32, Stall> {
-        if self.space.has_place(link.place) {
+        if self.space.is_in_range(link.place) {
             let frame = self.cache.get(link)?;
             if level.is_none_or(|level| self.cache.page(frame).level == level) {
                 return Ok(frame);
@@ -154,7 +154,7 @@ impl Tree<'_> {
     }
 
     /// Starts reading a page unless it is cached. Returns whether an access would not have to wait.
-    pub(super) fn ask_for(&mut self, link: Link) -> bool {
+    pub(super) fn prefetch(&mut self, link: Link) -> bool {
         self.fetch(link, None) != Err(Stall::Wait)
     }
 
@@ -199,7 +199,7 @@ impl Tree<'_> {
 
     /// Returns the link to the cursor's page on `level`, or to the root if that is no higher. Moves the
     /// cursor past that page, or past an ancestor that is unavailable.
-    pub(super) fn pass_page(&mut self, level: u8, cursor: &mut RowKey) -> (Result<Link, Stall>, Scanned) {
+    pub(super) fn skip_page(&mut self, level: u8, cursor: &mut RowKey) -> (Result<Link, Stall>, Scanned) {
         let mut path = Path::new();
         let link = self.link_at(level, cursor, &mut path);
         (link, self.leave(&path, cursor))
@@ -216,13 +216,13 @@ impl Tree<'_> {
             link = self.cache.page(frame).link(index);
         }
         self.space
-            .has_place(link.place)
+            .is_in_range(link.place)
             .then_some(link)
             .ok_or(Stall::Damaged(link.place))
     }
 
     /// Reports a key's leaf as corrupt, because a row in it is invalid or missing.
-    pub(super) fn blame(&mut self, key: &[u8]) -> Stall {
+    pub(super) fn corrupt_leaf(&mut self, key: &[u8]) -> Stall {
         let leaf = self.descend(key, &mut Path::new());
         leaf.map_or_else(
             |stall| stall,
@@ -243,9 +243,9 @@ impl Tree<'_> {
 
     /// Starts a checkpoint: freezes the dirty pages, and refills the allocation zone of block set `turn`.
     /// Pages dirtied from now on get `next_tag`.
-    pub(super) fn cut(&mut self, turn: u64, birth: u32) {
+    pub(super) fn freeze(&mut self, turn: u64, next_tag: u32) {
         self.cache.freeze();
         self.space.refill(turn);
-        *self.birth = birth;
+        *self.dirty_tag = next_tag;
     }
 }

@@ -5,16 +5,16 @@
 //! parents would keep sparse leaves apart. It changes no row, so it is not logged.
 
 use super::change::separator;
-use super::page::{Page, ROOM, row_bytes};
+use super::page::{PAGE_CAPACITY, Page, row_bytes};
 use super::{Hop, Path, RowKey, Scanned, Stall, Tree, set_key};
 use crate::store::rules::{Rule, Rules};
 
 /// A leaf with less free space is not worth rewriting. Inner pages keep this much free, because their
 /// separators may grow.
-const GAP_BYTES_MIN: usize = ROOM / 16;
+const GAP_BYTES_MIN: usize = PAGE_CAPACITY / 16;
 
 /// Each split or removal adds this many leaves to the packing budget.
-const HOPE_PER_GAP: u32 = 16;
+const BUDGET_PER_GAP: u32 = 16;
 
 /// The most leaves that one request scans without freeing a page. The next request continues from there.
 const LEAVES_PER_REQUEST: u32 = 8192;
@@ -41,13 +41,13 @@ impl Packer {
     pub(in crate::store) fn force(
         &mut self,
         tree: &mut Tree<'_>,
-        room: u32,
+        capacity: u32,
         rules: Rules,
     ) -> Result<bool, Stall> {
-        let excess: u32 = tree.space.state.used.saturating_sub(room);
+        let excess: u32 = tree.space.state.used.saturating_sub(capacity);
         if excess > core::mem::replace(&mut self.excess, excess) && rules.hold(Rule::RecordFits) {
             // A logged record cannot be refused, so the search for gaps covers the whole tree.
-            tree.space.state.hope = u32::MAX;
+            tree.space.state.pack_budget = u32::MAX;
         }
         self.passed = 0;
         Ok(excess > 0 && self.step(tree, rules)?)
@@ -57,8 +57,8 @@ impl Packer {
     pub(in crate::store) fn step(&mut self, tree: &mut Tree<'_>, rules: Rules) -> Result<bool, Stall> {
         // Two passes, because the gaps that add up to a page may lie on both sides of the cursor.
         let rounds = tree.space.state.used.saturating_mul(2);
-        let hope = tree.space.state.hope.min(rounds);
-        if hope == 0 || self.passed >= LEAVES_PER_REQUEST {
+        let budget = tree.space.state.pack_budget.min(rounds);
+        if budget == 0 || self.passed >= LEAVES_PER_REQUEST {
             return Ok(false);
         }
         let packed = match tree.pack(&mut self.cursor, rules) {
@@ -67,9 +67,9 @@ impl Packer {
         };
         match packed {
             Packed::Stays => {}
-            Packed::FreedPage => (tree.space.state.hope, self.passed) = (rounds, 0),
+            Packed::FreedPage => (tree.space.state.pack_budget, self.passed) = (rounds, 0),
             Packed::Passed(scanned) => {
-                (tree.space.state.hope, self.passed) = (hope - 1, self.passed + 1);
+                (tree.space.state.pack_budget, self.passed) = (budget - 1, self.passed + 1);
                 if scanned == Scanned::End {
                     self.cursor.clear();
                 }
@@ -81,7 +81,7 @@ impl Packer {
 
 impl Tree<'_> {
     pub(super) const fn note_gap(&mut self) {
-        self.space.state.hope = self.space.state.hope.saturating_add(HOPE_PER_GAP);
+        self.space.state.pack_budget = self.space.state.pack_budget.saturating_add(BUDGET_PER_GAP);
     }
 
     /// Moves rows into the lowest page above the cursor that has a right sibling.
@@ -155,7 +155,7 @@ impl Tree<'_> {
             return Ok(None);
         };
         let (page, own): (&Page, &Page) = (self.cache.page(parent.frame), self.cache.page(last.frame));
-        let (level, mut gap): (u8, usize) = (own.level, ROOM - own.used());
+        let (level, mut gap): (u8, usize) = (own.level, PAGE_CAPACITY - own.used());
         if parent.index + 1 == page.count() || gap < GAP_BYTES_MIN {
             return Ok(None);
         }
@@ -182,11 +182,11 @@ impl Tree<'_> {
             && (other.count() == ignored || moved_key(other, 0, bound) >= bound)
             && (level == 0 || other.count() == 1 || bound < other.key(1));
         let parent_bytes: usize = page.used() - page.bytes_of(parent.index + 1);
-        let parent_has_room = |&rows: &usize| {
+        let fits_parent = |&rows: &usize| {
             rows == other.count()
-                || parent_bytes + row_bytes(bound_at(other, rows).len(), size_of::<u64>()) <= ROOM
+                || parent_bytes + row_bytes(bound_at(other, rows).len(), size_of::<u64>()) <= PAGE_CAPACITY
         };
-        let rows: Option<usize> = (1..=rows).rev().find(parent_has_room);
+        let rows: Option<usize> = (1..=rows).rev().find(fits_parent);
         Ok(rows.filter(|_| is_in_order).map(|rows| (next, rows)))
     }
 }

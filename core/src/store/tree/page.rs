@@ -12,10 +12,10 @@ use crate::format::header::HEADER_BYTES;
 use crate::store::limits::{Block, DEPTH_LIMIT, ROW_KEY_BYTES_MAX};
 
 /// Bytes for slots and rows.
-pub(in crate::store) const ROOM: usize = BLOCK_BYTES - HEADER_BYTES - 16;
+pub(in crate::store) const PAGE_CAPACITY: usize = BLOCK_BYTES - HEADER_BYTES - 16;
 
 /// The most that a row may take, with its slot. So both halves of a split always fit.
-pub(in crate::store) const ROW_BYTES_MAX: usize = ROOM / 3;
+pub(in crate::store) const ROW_BYTES_MAX: usize = PAGE_CAPACITY / 3;
 
 const SLOT_BYTES: usize = 2;
 const ROW_HEAD_BYTES: usize = 4;
@@ -53,9 +53,9 @@ pub(in crate::store) struct Page {
     /// The offset of the first row in `body`.
     rows_from: U16,
     /// The index after the last inserted row, to detect sequential inserts.
-    follower: U16,
+    next_insert: U16,
     reserved_76: [u8; 4],
-    room: [u8; ROOM],
+    body: [u8; PAGE_CAPACITY],
 }
 
 /// Bytes that a row takes, with its slot.
@@ -75,7 +75,7 @@ impl Page {
     /// Makes this an empty page.
     pub(in crate::store) fn clear(&mut self, level: u8, birth: u32) {
         self.as_mut_bytes().fill(0);
-        (self.level, self.birth, self.rows_from) = (level, birth.into(), (ROOM as u16).into());
+        (self.level, self.birth, self.rows_from) = (level, birth.into(), (PAGE_CAPACITY as u16).into());
     }
 
     pub(super) fn count(&self) -> usize {
@@ -83,15 +83,15 @@ impl Page {
     }
 
     pub(super) fn used(&self) -> usize {
-        self.count() * SLOT_BYTES + ROOM - usize::from(self.rows_from.get())
+        self.count() * SLOT_BYTES + PAGE_CAPACITY - usize::from(self.rows_from.get())
     }
 
     fn number(&self, offset: usize) -> usize {
-        u16::from_le_bytes([self.room[offset], self.room[offset + 1]]).into()
+        u16::from_le_bytes([self.body[offset], self.body[offset + 1]]).into()
     }
 
     fn set_number(&mut self, offset: usize, number: usize) {
-        self.room[offset..offset + 2].copy_from_slice(&(number as u16).to_le_bytes());
+        self.body[offset..offset + 2].copy_from_slice(&(number as u16).to_le_bytes());
     }
 
     fn offset(&self, index: usize) -> usize {
@@ -100,7 +100,7 @@ impl Page {
 
     pub(super) fn key(&self, index: usize) -> &[u8] {
         let offset = self.offset(index);
-        &self.room[offset + ROW_HEAD_BYTES..][..self.number(offset)]
+        &self.body[offset + ROW_HEAD_BYTES..][..self.number(offset)]
     }
 
     fn value_range(&self, index: usize) -> core::ops::Range<usize> {
@@ -110,12 +110,12 @@ impl Page {
     }
 
     pub(super) fn value(&self, index: usize) -> &[u8] {
-        &self.room[self.value_range(index)]
+        &self.body[self.value_range(index)]
     }
 
     pub(super) fn value_mut(&mut self, index: usize) -> &mut [u8] {
         let range = self.value_range(index);
-        &mut self.room[range]
+        &mut self.body[range]
     }
 
     pub(super) fn bytes_of(&self, index: usize) -> usize {
@@ -159,32 +159,32 @@ impl Page {
     /// Inserts a row that fits.
     pub(super) fn insert(&mut self, index: usize, key: &[u8], value: &[u8]) {
         assert!(
-            self.used() + row_bytes(key.len(), value.len()) <= ROOM,
+            self.used() + row_bytes(key.len(), value.len()) <= PAGE_CAPACITY,
             "the row fits"
         );
         let (count, end) = (self.count(), usize::from(self.rows_from.get()));
         let offset = end - ROW_HEAD_BYTES - key.len() - value.len();
-        self.room
+        self.body
             .copy_within(index * SLOT_BYTES..count * SLOT_BYTES, (index + 1) * SLOT_BYTES);
         self.set_number(index * SLOT_BYTES, offset);
         self.set_number(offset, key.len());
         self.set_number(offset + 2, value.len());
-        self.room[offset + ROW_HEAD_BYTES..][..key.len()].copy_from_slice(key);
-        self.room[end - value.len()..end].copy_from_slice(value);
+        self.body[offset + ROW_HEAD_BYTES..][..key.len()].copy_from_slice(key);
+        self.body[end - value.len()..end].copy_from_slice(value);
         self.count = (count as u16 + 1).into();
-        (self.rows_from, self.follower) = ((offset as u16).into(), (index as u16 + 1).into());
+        (self.rows_from, self.next_insert) = ((offset as u16).into(), (index as u16 + 1).into());
     }
 
     pub(super) fn remove(&mut self, index: usize) {
         let (count, from) = (self.count() - 1, usize::from(self.rows_from.get()));
         let (offset, length) = (self.offset(index), self.bytes_of(index) - SLOT_BYTES);
-        self.room.copy_within(from..offset, from + length);
-        self.room[from..from + length].fill(0);
-        self.room.copy_within(
+        self.body.copy_within(from..offset, from + length);
+        self.body[from..from + length].fill(0);
+        self.body.copy_within(
             (index + 1) * SLOT_BYTES..(count + 1) * SLOT_BYTES,
             index * SLOT_BYTES,
         );
-        for slot in self.room[..count * SLOT_BYTES].as_chunks_mut().0 {
+        for slot in self.body[..count * SLOT_BYTES].as_chunks_mut().0 {
             let other = u16::from_le_bytes(*slot);
             let shift = if other < offset as u16 { length as u16 } else { 0 };
             *slot = (other + shift).to_le_bytes();
@@ -214,9 +214,9 @@ impl Page {
     /// How many rows a split leaves in this page. The new row counts, too.
     fn rows_to_keep(&self, index: usize, new_bytes: usize) -> usize {
         let before: usize = (0..index).map(|row| self.bytes_of(row)).sum();
-        if index == self.follower.get().into() && before >= ROOM / 2 {
+        if index == self.next_insert.get().into() && before >= PAGE_CAPACITY / 2 {
             // Sequential inserts: split at the new row, because the left page is unlikely to get more.
-            return index + usize::from(before + new_bytes <= ROOM);
+            return index + usize::from(before + new_bytes <= PAGE_CAPACITY);
         }
         let old = |rows: core::ops::Range<usize>| rows.map(|row| self.bytes_of(row));
         let all = old(0..index).chain([new_bytes]).chain(old(index..self.count()));
@@ -242,15 +242,16 @@ impl Page {
     pub(super) fn is_valid(&self) -> bool {
         let (count, from) = (self.count(), usize::from(self.rows_from.get()));
         let inner = usize::from(self.level > 0);
-        let head_fits = usize::from(self.level) < DEPTH_LIMIT && (count * SLOT_BYTES..=ROOM).contains(&from);
+        let head_fits =
+            usize::from(self.level) < DEPTH_LIMIT && (count * SLOT_BYTES..=PAGE_CAPACITY).contains(&from);
         let is_sorted = || (inner + 1..count).all(|index| self.key(index - 1) < self.key(index));
         head_fits && count >= inner && self.has_a_slot_for_each_row() && is_sorted()
     }
 
     fn has_a_slot_for_each_row(&self) -> bool {
-        let mut starts = [0_u8; ROOM / 8];
+        let mut starts = [0_u8; PAGE_CAPACITY / 8];
         let (mut offset, mut rows) = (usize::from(self.rows_from.get()), 0);
-        while offset + ROW_HEAD_BYTES <= ROOM {
+        while offset + ROW_HEAD_BYTES <= PAGE_CAPACITY {
             let (key, value) = (self.number(offset), self.number(offset + 2));
             let is_link = self.level == 0 || value == size_of::<u64>();
             if key > ROW_KEY_BYTES_MAX || row_bytes(key, value) > ROW_BYTES_MAX || !is_link {
@@ -263,6 +264,6 @@ impl Page {
             let (byte, bit) = (starts.get_mut(offset / 8), 1 << (offset % 8));
             byte.is_some_and(|byte| core::mem::replace(byte, *byte & !bit) & bit != 0)
         };
-        offset == ROOM && rows == self.count() && (0..rows).all(|index| claim(self.offset(index)))
+        offset == PAGE_CAPACITY && rows == self.count() && (0..rows).all(|index| claim(self.offset(index)))
     }
 }

@@ -1,11 +1,11 @@
 //! B+tree operations for online repair (`serve::inspection`): traverses all links, unlinks corrupt pages,
 //! and reinserts the rows of the leaves that this orphans. A `place` is a page number.
 
-use super::{End, Hop, Link, Path, ROW_BYTES_MAX, RowKey, RowTest, Scanned, Stall, Tree};
+use super::{Hop, Link, Path, ROW_BYTES_MAX, RowKey, RowTest, Scanned, Stall, Tree, ZoneEnd};
 
 /// A breadth-first traversal of all links, from the root to the leaves.
 #[derive(Clone, Debug, Default)]
-pub(in crate::store) struct Walk {
+pub(in crate::store) struct Traversal {
     /// `None` at the root, whose level is unknown until it is read.
     pub(in crate::store) level: Option<u8>,
     /// The lowest key of the current page.
@@ -14,13 +14,13 @@ pub(in crate::store) struct Walk {
     next: RowKey,
 }
 
-impl Walk {
+impl Traversal {
     /// The link to the current page. After `Damaged`, the traversal continues past the corrupt page.
     pub(in crate::store) fn link(&mut self, tree: &mut Tree<'_>) -> Result<Link, Stall> {
         self.next.clone_from(&self.from);
         let (link, scanned) = match self.level {
-            Some(level) => tree.pass_page(level, &mut self.next),
-            None if tree.space.has_place(tree.root.place) => (Ok(*tree.root), Scanned::End),
+            Some(level) => tree.skip_page(level, &mut self.next),
+            None if tree.space.is_in_range(tree.root.place) => (Ok(*tree.root), Scanned::End),
             None => (Err(Stall::Damaged(tree.root.place)), Scanned::End),
         };
         if scanned == Scanned::End {
@@ -56,7 +56,7 @@ impl Tree<'_> {
     /// The current page's link, and its frame if it is valid. `path` receives its ancestors.
     fn reach(
         &mut self,
-        walk: &Walk,
+        walk: &Traversal,
         is_valid: RowTest,
         path: &mut Path,
     ) -> Result<(Link, Option<u32>), Stall> {
@@ -72,13 +72,13 @@ impl Tree<'_> {
     }
 
     /// Whether the cache or the device has a valid copy of the current page.
-    pub(in crate::store) fn has_page(&mut self, walk: &Walk, is_valid: RowTest) -> Result<bool, Stall> {
+    pub(in crate::store) fn has_page(&mut self, walk: &Traversal, is_valid: RowTest) -> Result<bool, Stall> {
         Ok(self.reach(walk, is_valid, &mut Path::new())?.1.is_some())
     }
 
     /// Dirties the current page if a valid copy is cached, so that a checkpoint rewrites it. Returns
     /// whether it did.
-    pub(in crate::store) fn rewrite(&mut self, walk: &Walk, is_valid: RowTest) -> Result<bool, Stall> {
+    pub(in crate::store) fn rewrite(&mut self, walk: &Traversal, is_valid: RowTest) -> Result<bool, Stall> {
         let mut path = Path::new();
         let (link, Some(frame)) = self.reach(walk, is_valid, &mut path)? else {
             return Ok(false);
@@ -89,15 +89,15 @@ impl Tree<'_> {
     }
 
     /// Unlinks the current page. Its descendants stay allocated, as *orphans*.
-    pub(in crate::store) fn prune(&mut self, walk: &Walk, link: Link) -> Result<(), Stall> {
+    pub(in crate::store) fn prune(&mut self, walk: &Traversal, link: Link) -> Result<(), Stall> {
         let mut path = Path::new();
         if let Some(level) = walk.level {
             self.link_at(level, &walk.from, &mut path)?;
         }
         if !path.is_empty() {
             self.make_dirty(&mut path, 0)?;
-        } else if self.space.left() == 0 || !self.cache.has_room(1) {
-            self.cache.state.lacks_room = true;
+        } else if self.space.left() == 0 || !self.cache.can_dirty(1) {
+            self.cache.state.needs_checkpoint = true;
             return Err(Stall::Wait);
         }
         self.free(link.place)?;
@@ -105,7 +105,7 @@ impl Tree<'_> {
             self.cache.page_mut(parent.frame).remove(parent.index);
             self.drop_empty(&path);
         } else {
-            let frame = self.new_page(0, End::Low);
+            let frame = self.new_page(0, ZoneEnd::Low);
             *self.root = self.cache.link(frame);
         }
         Ok(())
@@ -131,7 +131,7 @@ impl Tree<'_> {
 
     /// Frees an unreachable page.
     pub(in crate::store) fn free(&mut self, place: u32) -> Result<(), Stall> {
-        self.cache.forget_place(place)?;
+        self.cache.forget_page(place)?;
         self.space.release(place);
         Ok(())
     }

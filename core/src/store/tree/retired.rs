@@ -25,7 +25,7 @@ impl Retired {
         used.map(|&[start, end]| start..end)
     }
 
-    pub(in crate::store) const fn places(&self) -> u32 {
+    pub(in crate::store) const fn page_count(&self) -> u32 {
         let (mut sum, mut rest): (u32, &[[u32; 2]]) = (0, &self.0);
         while let [[start, end @ 1..=u32::MAX], others @ ..] = rest {
             (sum, rest) = (sum + (*end - *start), others);

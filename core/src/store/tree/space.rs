@@ -29,7 +29,7 @@ pub(in crate::store) fn grown_map_byte(map: &[u8], [old, new]: [u32; 2], index: 
 /// The end of the zone to allocate from. MVCC history is freed in write order, so it uses the high end,
 /// apart from other pages, and leaves long free runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in crate::store) enum End {
+pub(in crate::store) enum ZoneEnd {
     Low,
     High,
 }
@@ -54,7 +54,7 @@ pub(in crate::store) struct SpaceState {
     /// The usage in pages when the last put was refused.
     pub(in crate::store) refused_at: Option<u32>,
     /// How many more leaves packing may scan without freeing a page. Splits and removals add to it.
-    pub(super) hope: u32,
+    pub(super) pack_budget: u32,
     /// A change has stalled because the zone is too small, and no checkpoint can refill it.
     pub(super) is_exhausted: bool,
 }
@@ -77,7 +77,7 @@ impl SpaceState {
             is_counted: false,
             young_revisions_dropped: 0,
             refused_at: None,
-            hope: u32::MAX,
+            pack_budget: u32::MAX,
             is_exhausted: false,
         }
     }
@@ -95,13 +95,13 @@ impl Space<'_> {
         (zones.as_chunks_mut().0, bits)
     }
 
-    pub(super) fn has_place(&self, place: u32) -> bool {
+    pub(super) fn is_in_range(&self, place: u32) -> bool {
         (self.state.first..self.state.pages).contains(&place)
     }
 
     /// Whether this page is in the tree or in a zone.
     pub(in crate::store) fn is_taken(&mut self, place: u32) -> bool {
-        self.has_place(place) && self.split().1[place as usize / 8] & 1 << (place % 8) != 0
+        self.is_in_range(place) && self.split().1[place as usize / 8] & 1 << (place % 8) != 0
     }
 
     /// Whether this page is allocated to the tree, and not to a zone.
@@ -125,10 +125,10 @@ impl Space<'_> {
     }
 
     /// Allocates a page from this leader's zone.
-    pub(super) fn take(&mut self, end: End) -> u32 {
+    pub(super) fn allocate(&mut self, end: ZoneEnd) -> u32 {
         let entry = match end {
-            End::Low => self.state.left.next(),
-            End::High => self.state.left.next_back(),
+            ZoneEnd::Low => self.state.left.next(),
+            ZoneEnd::High => self.state.left.next_back(),
         };
         let entry = entry.expect("a change checks its room first");
         self.state.used += 1;

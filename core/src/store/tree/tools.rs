@@ -4,7 +4,7 @@
 
 pub use super::RowKey;
 pub use super::page::Link;
-use super::page::{Page, ROOM, row_bytes};
+use super::page::{PAGE_CAPACITY, Page, row_bytes};
 use super::space::map_bytes;
 use crate::store::limits::Block;
 
@@ -28,7 +28,7 @@ impl Sheet {
             .then_some((Self(*block), Link { place, birth }))
     }
 
-    pub(in crate::store) fn set_birth(&mut self, birth: u32) {
+    pub(in crate::store) fn set_checkpoint_tag(&mut self, birth: u32) {
         Page::of_mut(&mut self.0).birth = birth.into();
     }
 
@@ -59,7 +59,7 @@ impl Sheet {
     /// Appends a row, whose key must sort last. Returns whether it fit.
     pub fn push(&mut self, key: &[u8], value: &[u8]) -> bool {
         let page = Page::of_mut(&mut self.0);
-        let fits = page.used() + row_bytes(key.len(), value.len()) <= ROOM;
+        let fits = page.used() + row_bytes(key.len(), value.len()) <= PAGE_CAPACITY;
         if fits {
             page.insert(page.count(), key, value);
         }

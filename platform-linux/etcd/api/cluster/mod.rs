@@ -13,7 +13,7 @@ pub(crate) use record::Record;
 pub(super) use record::Records;
 use record::id_of_voter;
 
-use super::maintenance::HEALTH_TIME;
+use super::maintenance::HEALTH_TIMEOUT;
 use super::{Caller, access};
 use crate::error::{Error, Result};
 use crate::proto::{Done, Empty, MemberName, MembersResponse, MoveLeaderRequest};
@@ -22,19 +22,19 @@ use crate::store::Slot;
 /// The list must fit into a request of the smallest store.
 const MEMBERS_MAX: usize = 128;
 
-const LOOK_INTERVAL: Duration = Duration::from_secs(5);
-const LEADER_LOOK_INTERVAL: Duration = Duration::from_millis(20);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-fn with_this_front(caller: &Caller, records: &Records) -> Records {
-    records.with(&caller.front.member, caller.front.settings.name.is_none())
+fn with_this_gateway(caller: &Caller, records: &Records) -> Records {
+    records.with(&caller.gateway.member, caller.gateway.settings.name.is_none())
 }
 
 /// Background task: keeps this gateway registered, and refreshes its metadata cache, so that even an idle
 /// gateway learns of members and alarms.
-pub(crate) async fn tend(caller: &Caller) {
+pub(crate) async fn keep_registered(caller: &Caller) {
     let mut told = String::new();
     loop {
-        match enrol(caller).await {
+        match register(caller).await {
             // A stuck store has its own alarm.
             Ok(()) | Err(Error::OldFormat | Error::Corrupt) => {}
             Err(Error::Outdated) => continue,
@@ -47,13 +47,13 @@ pub(crate) async fn tend(caller: &Caller) {
                 }
             }
         }
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(REFRESH_INTERVAL).await;
     }
 }
 
-async fn enrol(caller: &Caller) -> Result<()> {
-    let registry = caller.front.registry.fresh().await?;
-    let next = with_this_front(caller, &registry.members);
+async fn register(caller: &Caller) -> Result<()> {
+    let registry = caller.gateway.registry.fresh().await?;
+    let next = with_this_gateway(caller, &registry.members);
     if next.all.len() > MEMBERS_MAX {
         return Err(Error::Invalid(format!(
             "it has {MEMBERS_MAX} members. Remove some with `etcdctl member remove`"
@@ -62,13 +62,13 @@ async fn enrol(caller: &Caller) -> Result<()> {
         caller
             .store()
             .set_private(
-                caller.stamped(&registry).asker(),
+                caller.stamped(&registry).requester(),
                 Slot::Members,
                 &next.encode_to_vec(),
             )
             .await?;
         // Cache the new list, so that it can be served without a leader.
-        caller.front.registry.fresh().await?;
+        caller.gateway.registry.fresh().await?;
     }
     Ok(())
 }
@@ -77,7 +77,7 @@ fn response(caller: &Caller, records: &Records) -> MembersResponse {
     let members = records
         .all
         .iter()
-        .map(|record| record.shown(&caller.front.member, caller.origin));
+        .map(|record| record.to_member(&caller.gateway.member, caller.origin));
     MembersResponse {
         header: caller.header(0),
         members: members.collect(),
@@ -86,12 +86,12 @@ fn response(caller: &Caller, records: &Records) -> MembersResponse {
 
 /// Needs no authentication, because older clients call it before they log in.
 pub(crate) async fn list(caller: &Caller, _: Empty) -> Result<MembersResponse> {
-    let front = &caller.front;
-    let records = match access::recent(caller).await {
-        Some(registry) => with_this_front(caller, &registry.members),
+    let gateway = &caller.gateway;
+    let records = match access::fresh_or_cached(caller).await {
+        Some(registry) => with_this_gateway(caller, &registry.members),
         // A client would take a partial list as complete, and forget the other gateways.
-        None if front.may_have_members => return Err(Error::NoLeader),
-        None => with_this_front(caller, &Records::default()),
+        None if gateway.may_have_members => return Err(Error::NoLeader),
+        None => with_this_gateway(caller, &Records::default()),
     };
     Ok(response(caller, &records))
 }
@@ -99,16 +99,20 @@ pub(crate) async fn list(caller: &Caller, _: Empty) -> Result<MembersResponse> {
 /// A removed gateway that is still running registers again, because clients need it for failover.
 pub(crate) async fn remove(caller: &Caller, MemberName { id }: MemberName) -> Result<MembersResponse> {
     loop {
-        let pass = access::fresh_pass(caller).await?;
-        pass.rights().demand_root()?;
-        let mut records = pass.registry.members.clone();
+        let context = access::fresh_context(caller).await?;
+        context.rights().demand_root()?;
+        let mut records = context.registry.members.clone();
         records.all.retain(|record| record.id != id);
-        if pass.registry.stamp.has_values() && records == pass.registry.members {
+        if context.registry.stamp.has_values() && records == context.registry.members {
             return Err(Error::MemberNotFound);
         }
         match caller
             .store()
-            .set_private(pass.caller.asker(), Slot::Members, &records.encode_to_vec())
+            .set_private(
+                context.caller.requester(),
+                Slot::Members,
+                &records.encode_to_vec(),
+            )
             .await
         {
             Err(Error::Outdated) => continue,
@@ -121,40 +125,42 @@ pub(crate) async fn remove(caller: &Caller, MemberName { id }: MemberName) -> Re
 
 /// The leader's member id. It is not in the member list if that voter runs no gateway.
 pub(crate) async fn leader(caller: &Caller) -> Option<u64> {
-    let addr = tokio::time::timeout(HEALTH_TIME, caller.store().link.leader_addr())
+    let addr = tokio::time::timeout(HEALTH_TIMEOUT, caller.store().link.leader_addr())
         .await
         .ok()??;
-    Some(id_of_voter(caller.front.cluster_id, addr))
+    Some(id_of_voter(caller.gateway.cluster_id, addr))
 }
 
 /// Transfers leadership, then waits briefly for this gateway to connect to the new leader.
 pub(crate) async fn move_leader(caller: &Caller, request: MoveLeaderRequest) -> Result<Done> {
-    let pass = access::fresh_pass(caller).await?;
-    pass.rights().demand_root()?;
-    if !pass.registry.stamp.has_values() {
+    let context = access::fresh_context(caller).await?;
+    context.rights().demand_root()?;
+    if !context.registry.stamp.has_values() {
         return Err(Error::Unimplemented(
             "a store of format 2 has no list of members. Run `ostrakon move`, or see `ostrakon upgrade`",
         ));
-    } else if leader(caller).await != Some(caller.front.member.id) {
+    } else if leader(caller).await != Some(caller.gateway.member.id) {
         return Err(Error::NotLeader);
-    } else if request.target_id != caller.front.member.id {
-        let target = pass
+    } else if request.target_id != caller.gateway.member.id {
+        let target = context
             .registry
             .members
             .all
             .iter()
             .find(|record| record.id == request.target_id);
         let addr = target.and_then(Record::voter).ok_or(Error::BadTransferee)?;
-        let turn = std::sync::Arc::clone(&caller.front.moving).lock_owned().await;
+        let guard = std::sync::Arc::clone(&caller.gateway.move_leader_lock)
+            .lock_owned()
+            .await;
         let device = caller.store().link.device.clone();
-        let moved = tokio::task::spawn_blocking(move || (front::hand_over(&device, addr), turn).0);
+        let moved = tokio::task::spawn_blocking(move || (front::hand_over(&device, addr), guard).0);
         moved.await.or(Err(Error::Stopped))?.map_err(Error::Unavailable)?;
         let reached = async {
             while leader(caller).await != Some(request.target_id) {
-                tokio::time::sleep(LEADER_LOOK_INTERVAL).await;
+                tokio::time::sleep(LEADER_POLL_INTERVAL).await;
             }
         };
-        let _ = tokio::time::timeout(HEALTH_TIME, reached).await;
+        let _ = tokio::time::timeout(HEALTH_TIMEOUT, reached).await;
     }
     Ok(caller.done(caller.store().known_revision()))
 }

@@ -54,7 +54,7 @@ pub(super) fn id_of_voter(cluster_id: u64, addr: SocketAddr) -> u64 {
 }
 
 impl Record {
-    pub(in crate::api) fn of_this_front(settings: &Settings, target: &Target) -> Self {
+    pub(in crate::api) fn of_this_gateway(settings: &Settings, target: &Target) -> Self {
         let hostname = rustix::system::uname().nodename().to_string_lossy().into_owned();
         let name = settings.name.clone().unwrap_or_else(|| hostname.clone());
         let texts = |urls: &[Url]| Vec::from_iter(urls.iter().map(Url::to_string));
@@ -95,7 +95,7 @@ impl Record {
     }
 
     /// The URLs by which a client of the gateway `serving` reaches this member, and no other.
-    fn urls_for(&self, urls: &[String], asked: &Self, origin: Origin) -> Vec<String> {
+    fn urls_for(&self, urls: &[String], serving: &Self, origin: Origin) -> Vec<String> {
         let (reached, is_client_here) = match origin {
             Origin::Unix => (Ipv4Addr::LOCALHOST.into(), true),
             Origin::Tcp { peer, reached } => (
@@ -103,33 +103,33 @@ impl Record {
                 reached.is_loopback() || peer.ip().to_canonical() == reached,
             ),
         };
-        let is_front_here = self.shares_loopback_with(asked);
+        let is_same_host = self.shares_loopback_with(serving);
         let for_client = |mut url: Url| {
             if url.addr().is_some_and(|addr| addr.ip().is_unspecified()) {
                 url.host = match self.voter().map(|voter| voter.ip()) {
-                    _ if is_front_here => reached.to_string(),
+                    _ if is_same_host => reached.to_string(),
                     Some(ip) if !ip.is_loopback() => ip.to_string(),
                     _ => self.hostname.clone(),
                 };
             }
             let is_usable = url.path().is_none() || matches!(origin, Origin::Unix);
-            (is_usable && (!url.is_local() || is_front_here && is_client_here)).then(|| url.to_string())
+            (is_usable && (!url.is_local() || is_same_host && is_client_here)).then(|| url.to_string())
         };
         urls.iter()
             .filter_map(|url| for_client(url.parse().ok()?))
             .collect()
     }
 
-    pub(super) fn shown(&self, asked: &Self, origin: Origin) -> Member {
-        let mut client_urls = self.urls_for(&self.advertised, asked, origin);
+    pub(super) fn to_member(&self, serving: &Self, origin: Origin) -> Member {
+        let mut client_urls = self.urls_for(&self.advertised, serving, origin);
         if client_urls.is_empty() {
-            client_urls = self.urls_for(&self.listening, asked, origin);
+            client_urls = self.urls_for(&self.listening, serving, origin);
         }
         let peer = Vec::from_iter(self.voter().map(|addr| format!("http://{addr}")));
         Member {
             id: self.id,
             name: self.name.clone(),
-            peer_urls: self.urls_for(&peer, asked, origin),
+            peer_urls: self.urls_for(&peer, serving, origin),
             client_urls,
         }
     }
@@ -195,7 +195,7 @@ mod tests {
             (&second, tcp("10.1.0.9:9", "10.1.0.1"), "https://10.0.0.2:2"),
         ] {
             assert_eq!(
-                record.shown(&first, origin).client_urls.join(" "),
+                record.to_member(&first, origin).client_urls.join(" "),
                 expected,
                 "{origin}"
             );

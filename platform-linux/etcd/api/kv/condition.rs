@@ -81,7 +81,7 @@ impl Condition {
         }
     }
 
-    pub(super) fn in_store(&self) -> kv::Compare<'_> {
+    pub(super) fn to_store_compare(&self) -> kv::Compare<'_> {
         let field = match &self.operand {
             &Operand::Version(number) => Field::Version(number),
             &Operand::Created(revision) => Field::Created(revision),

@@ -8,11 +8,11 @@ use ostrakon_linux::kv::{self, LeaseId, Op};
 
 use super::condition::Condition;
 use super::read::{Counting, Read};
-use super::request::{Delete, Put, Step};
+use super::request::{Delete, Put, TxnOp};
 use crate::api::Caller;
 use crate::error::{Error, Result};
 use crate::proto::{DeleteResponse, Header, PutResponse, ResponseOp, TxnResponse};
-use crate::store::{Found, key_value};
+use crate::store::{OpResult, key_value};
 
 /// An operation with its value, lease or branch resolved.
 pub(super) enum Action<'a> {
@@ -36,16 +36,16 @@ pub(super) struct Plan<'a>(pub(super) Vec<Action<'a>>);
 
 impl<'a> Plan<'a> {
     /// `None` if resolving an operation needs a read from the store.
-    pub(super) fn of_plain(steps: &'a [Step]) -> Option<Self> {
-        let action = |step: &'a Step| match step {
-            Step::Read(read) => Some(Action::Read(read)),
-            Step::Put(put) => Some(Action::Put {
+    pub(super) fn of_plain(steps: &'a [TxnOp]) -> Option<Self> {
+        let action = |step: &'a TxnOp| match step {
+            TxnOp::Read(read) => Some(Action::Read(read)),
+            TxnOp::Put(put) => Some(Action::Put {
                 put,
                 value: put.value.clone()?,
                 lease: put.lease?,
             }),
-            Step::Delete(delete) => Some(Action::Delete(delete)),
-            Step::Txn(_) => None,
+            TxnOp::Delete(delete) => Some(Action::Delete(delete)),
+            TxnOp::Txn(_) => None,
         };
         steps.iter().map(action).collect::<Option<_>>().map(Self)
     }
@@ -59,7 +59,7 @@ impl<'a> Plan<'a> {
 
     fn ops(&self, layout: &Layout) -> Result<(Vec<Op<'_>>, Counting)> {
         let mut length: usize = 0;
-        for counting in [Counting::Apart, Counting::ByReading] {
+        for counting in [Counting::Separate, Counting::ByReading] {
             let mut ops = Vec::with_capacity(self.0.len());
             for action in &self.0 {
                 match action {
@@ -98,12 +98,16 @@ pub(super) async fn run(
 ) -> Result<TxnResponse> {
     let layout: Layout = caller.store().link.layout();
     Error::check_limit(Limit::List, conditions.len(), &layout)?;
-    let compares = Vec::from_iter(conditions.iter().map(Condition::in_store));
+    let compares = Vec::from_iter(conditions.iter().map(Condition::to_store_compare));
     let lists = [plans[0].ops(&layout)?, plans[1].ops(&layout)?];
-    let (store, asker) = (caller.store(), caller.asker());
+    let (store, requester) = (caller.store(), caller.requester());
     let reply = match (conditions, &plans[0].0[..], &lists[0].0[..]) {
-        ([], [Action::Read(_)], &[Op::Range(page), _count]) => Box::pin(store.page(asker, page)).await?,
-        _ => store.txn(asker, &compares, [&lists[0].0, &lists[1].0]).await?,
+        ([], [Action::Read(_)], &[Op::Range(page), _count]) => Box::pin(store.page(requester, page)).await?,
+        _ => {
+            store
+                .txn(requester, &compares, [&lists[0].0, &lists[1].0])
+                .await?
+        }
     };
     let chosen = usize::from(!reply.succeeded);
     let (ops, counting) = &lists[chosen];
@@ -127,7 +131,7 @@ pub(super) async fn run(
 
 struct Responder<'a> {
     actions: std::slice::Iter<'a, Action<'a>>,
-    results: std::vec::IntoIter<Found>,
+    results: std::vec::IntoIter<OpResult>,
     counting: Counting,
     /// The revision for the next response header. It becomes `last_revision` at the first actual change.
     revision: u64,
@@ -160,7 +164,7 @@ impl Responder<'_> {
                 });
             }
             Action::Delete(_) => {
-                let Found { entries, count, .. } = self.change()?;
+                let OpResult { entries, count, .. } = self.change()?;
                 let prev_kvs = entries.into_iter().map(key_value).collect();
                 response.response_delete_range = Some(DeleteResponse {
                     header: self.header(),
@@ -180,7 +184,7 @@ impl Responder<'_> {
         Some(response)
     }
 
-    fn change(&mut self) -> Option<Found> {
+    fn change(&mut self) -> Option<OpResult> {
         let found = self.results.next()?;
         if found.count > 0 {
             self.revision = self.last_revision;

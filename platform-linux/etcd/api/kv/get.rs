@@ -16,15 +16,20 @@ pub(super) fn is_get(caller: &Caller, request: &RangeRequest) -> bool {
         ..RangeRequest::default()
     };
     // Only the transaction path checks size limits, so leave it anything that could exceed one.
-    let is_short = 2 * KEY_BYTES_MAX <= caller.front.settings.max_request_bytes;
+    let is_short = 2 * KEY_BYTES_MAX <= caller.gateway.settings.max_request_bytes;
     is_short && (1..=KEY_BYTES_MAX).contains(&request.key.len()) && *request == get
 }
 
 pub(super) async fn get(caller: &Caller, request: &RangeRequest) -> Result<RangeResponse> {
-    let (revision, entry) = access::permitted(caller, move |pass| async move {
-        pass.rights()
+    let (revision, entry) = access::permitted(caller, move |context| async move {
+        context
+            .rights()
             .demand(&Right::Read.on(&request.key, &request.range_end))?;
-        pass.caller.store().get(pass.caller.asker(), &request.key).await
+        context
+            .caller
+            .store()
+            .get(context.caller.requester(), &request.key)
+            .await
     })
     .await?;
     Ok(RangeResponse {

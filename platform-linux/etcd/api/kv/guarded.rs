@@ -13,7 +13,7 @@ use ostrakon_linux::kv::{Detail, Entry, LeaseId, Op, Range, Relation};
 
 use super::condition::{Condition, Operand};
 use super::flat::{self, Action, Plan};
-use super::request::{Put, Step, Txn};
+use super::request::{Put, Txn, TxnOp};
 use crate::api::{Caller, lease};
 use crate::error::{Error, Result};
 use crate::limits::Claim;
@@ -22,7 +22,7 @@ use crate::store::Span;
 
 pub(super) async fn run(caller: &Caller, txn: &Txn) -> Result<TxnResponse> {
     let mut needed = HashMap::new();
-    note_needs(txn, &mut needed);
+    collect_dependencies(txn, &mut needed);
     loop {
         let (seen, _memory) = read(caller, &needed).await?;
         let mut path = Path {
@@ -61,17 +61,17 @@ pub(super) async fn run(caller: &Caller, txn: &Txn) -> Result<TxnResponse> {
 }
 
 /// Collects the keys that any branch depends on, and whether their values are needed.
-fn note_needs(txn: &Txn, needed: &mut HashMap<Span, bool>) {
+fn collect_dependencies(txn: &Txn, needed: &mut HashMap<Span, bool>) {
     for condition in &txn.conditions {
         *needed.entry(condition.span.clone()).or_default() |= matches!(condition.operand, Operand::Value(_));
     }
     for step in txn.success.iter().chain(&txn.failure) {
         match step {
-            Step::Put(put) if put.keeps_something() => {
+            TxnOp::Put(put) if put.keeps_value_or_lease() => {
                 *needed.entry(Span::One(put.key.clone())).or_default() |= put.value.is_none()
             }
-            Step::Txn(nested) => note_needs(nested, needed),
-            Step::Put(_) | Step::Read(_) | Step::Delete(_) => {}
+            TxnOp::Txn(nested) => collect_dependencies(nested, needed),
+            TxnOp::Put(_) | TxnOp::Read(_) | TxnOp::Delete(_) => {}
         }
     }
 }
@@ -88,7 +88,7 @@ async fn read<'a>(caller: &Caller, needed: &'a HashMap<Span, bool>) -> Result<(S
                 ..Range::of(span.keys())
             })
         }));
-        let reply = caller.store().txn(caller.asker(), &[], [&ops, &[]]).await?;
+        let reply = caller.store().txn(caller.requester(), &[], [&ops, &[]]).await?;
         seen.extend(
             part.iter()
                 .zip(reply.results)
@@ -134,10 +134,10 @@ impl<'a> Path<'a> {
         });
         for step in steps {
             match step {
-                Step::Read(read) => self.plan.0.push(Action::Read(read)),
-                Step::Put(put) => self.put(put)?,
-                Step::Delete(delete) => self.plan.0.push(Action::Delete(delete)),
-                Step::Txn(nested) => self.follow(nested)?,
+                TxnOp::Read(read) => self.plan.0.push(Action::Read(read)),
+                TxnOp::Put(put) => self.put(put)?,
+                TxnOp::Delete(delete) => self.plan.0.push(Action::Delete(delete)),
+                TxnOp::Txn(nested) => self.follow(nested)?,
             }
         }
         Ok(())

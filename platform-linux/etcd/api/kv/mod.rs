@@ -8,8 +8,8 @@ mod condition;
 mod flat;
 mod get;
 mod guarded;
-mod needs;
 mod overlap;
+mod permissions;
 mod read;
 mod request;
 mod stream;
@@ -29,7 +29,7 @@ use crate::proto::{
 };
 use crate::store::{Lanes, lease_id};
 use flat::Plan;
-use needs::Needs;
+use permissions::TxnPermissions;
 use request::Txn;
 pub(crate) use stream::range_stream;
 
@@ -37,7 +37,7 @@ pub(crate) async fn range(caller: &Caller, request: RangeRequest) -> Result<Rang
     if get::is_get(caller, &request) {
         return get::get(caller, &request).await;
     }
-    let (revision, response) = Box::pin(alone(caller, request.into())).await?;
+    let (revision, response) = Box::pin(run_single(caller, request.into())).await?;
     let header = caller.header(revision);
     Ok(RangeResponse {
         header,
@@ -47,7 +47,7 @@ pub(crate) async fn range(caller: &Caller, request: RangeRequest) -> Result<Rang
 
 pub(crate) async fn put(caller: &Caller, request: PutRequest) -> Result<PutResponse> {
     let id = request.lease;
-    let answered = alone(caller, request.into()).await;
+    let answered = run_single(caller, request.into()).await;
     // Outside a transaction, etcd reports a missing lease before a missing key.
     if id != 0 && matches!(answered, Err(Error::KeyNotFound)) {
         Box::pin(lease::demand(caller, lease_id::in_store(id))).await?;
@@ -61,7 +61,7 @@ pub(crate) async fn put(caller: &Caller, request: PutRequest) -> Result<PutRespo
 }
 
 pub(crate) async fn delete(caller: &Caller, request: DeleteRequest) -> Result<DeleteResponse> {
-    let (revision, response) = alone(caller, request.into()).await?;
+    let (revision, response) = run_single(caller, request.into()).await?;
     let header = caller.header(revision);
     Ok(DeleteResponse {
         header,
@@ -69,7 +69,7 @@ pub(crate) async fn delete(caller: &Caller, request: DeleteRequest) -> Result<De
     })
 }
 
-async fn alone(caller: &Caller, op: RequestOp) -> Result<(u64, ResponseOp)> {
+async fn run_single(caller: &Caller, op: RequestOp) -> Result<(u64, ResponseOp)> {
     let mut response = txn(
         caller,
         TxnRequest {
@@ -83,14 +83,14 @@ async fn alone(caller: &Caller, op: RequestOp) -> Result<(u64, ResponseOp)> {
 }
 
 pub(crate) async fn txn(caller: &Caller, request: TxnRequest) -> Result<TxnResponse> {
-    let settings = &caller.front.settings;
+    let settings = &caller.gateway.settings;
     let layout = caller
         .store()
         .link
         .layout_for(request::longest_key(&request))
         .await;
     let is_too_large = request.encoded_len() > settings.max_request_bytes;
-    let needs = &Needs::of(&request);
+    let needs = &TxnPermissions::of(&request);
     let txn = &Txn::check(request, settings.max_txn_ops.max(1), &layout).inspect_err(|error| {
         if matches!(error, Error::TooManyOps) {
             static LOGGED: Once = Once::new();
@@ -102,9 +102,9 @@ pub(crate) async fn txn(caller: &Caller, request: TxnRequest) -> Result<TxnRespo
         log_refusal(&LOGGED, "--max-request-bytes", settings.max_request_bytes);
         return Err(Error::RequestTooLarge);
     }
-    access::permitted(caller, move |pass| async move {
-        needs.demand(&pass).await?;
-        run(&pass.caller, txn).await
+    access::permitted(caller, move |context| async move {
+        needs.demand(&context).await?;
+        run(&context.caller, txn).await
     })
     .await
 }
@@ -119,7 +119,7 @@ fn log_refusal(logged: &Once, option: &str, value: usize) {
 }
 
 /// Runs a transaction on the gateway's own behalf, without authorization.
-pub(super) async fn own_txn(caller: &Caller, request: TxnRequest) -> Result<TxnResponse> {
+pub(super) async fn internal_txn(caller: &Caller, request: TxnRequest) -> Result<TxnResponse> {
     run(
         caller,
         &Txn::check(request, usize::MAX, &caller.store().link.layout())?,
@@ -150,12 +150,12 @@ pub(crate) async fn compact(caller: &Caller, request: AtRevision) -> Result<Done
     let compact = Control::Compact(revision.max(1));
     let reply = caller
         .store()
-        .control(caller.asker(), Lanes::Ordinary, compact)
+        .control(caller.requester(), Lanes::Ordinary, compact)
         .await?;
     let is_new = match revision {
         0 | 1 => {
             caller
-                .front
+                .gateway
                 .compacted_below
                 .fetch_max(revision + 1, Ordering::Relaxed)
                 <= revision

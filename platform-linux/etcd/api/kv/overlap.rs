@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use super::request::Step;
+use super::request::TxnOp;
 use crate::error::{Error, Result};
 use crate::store::Span;
 
@@ -13,23 +13,23 @@ struct Changed<'a> {
     deleted: Vec<&'a Span>,
 }
 
-pub(super) fn check(steps: &[Step]) -> Result<()> {
+pub(super) fn check(steps: &[TxnOp]) -> Result<()> {
     match steps {
-        [] | [Step::Read(_) | Step::Put(_) | Step::Delete(_)] => Ok(()),
+        [] | [TxnOp::Read(_) | TxnOp::Put(_) | TxnOp::Delete(_)] => Ok(()),
         _ => changed_by(steps).map(drop),
     }
 }
 
 /// Reproduces two gaps in etcd's check, on which clients may rely: it misses an open-ended deletion, and
 /// a deletion in a later nested transaction than the put.
-fn changed_by(steps: &[Step]) -> Result<Changed<'_>> {
+fn changed_by(steps: &[TxnOp]) -> Result<Changed<'_>> {
     let mut all = Changed::default();
     all.deleted.extend(steps.iter().filter_map(|step| match step {
-        Step::Delete(delete) if !matches!(delete.span, Span::From(_)) => Some(&delete.span),
+        TxnOp::Delete(delete) if !matches!(delete.span, Span::From(_)) => Some(&delete.span),
         _ => None,
     }));
     for step in steps {
-        if let Step::Txn(txn) = step {
+        if let TxnOp::Txn(txn) = step {
             let (success, failure) = (changed_by(&txn.success)?, changed_by(&txn.failure)?);
             success
                 .put
@@ -40,7 +40,7 @@ fn changed_by(steps: &[Step]) -> Result<Changed<'_>> {
         }
     }
     for step in steps {
-        if let Step::Put(put) = step {
+        if let TxnOp::Put(put) = step {
             all.add_put(&put.key)?;
         }
     }

@@ -8,7 +8,7 @@ use ostrakon_linux::kv::{Detail, Entry, Op, Range};
 use super::request::demand_key;
 use crate::error::{Error, Result};
 use crate::proto::{Header, RangeRequest, RangeResponse, SortOrder, SortTarget};
-use crate::store::{Found, Span, key_value};
+use crate::store::{OpResult, Span, key_value};
 
 const ANY: RangeInclusive<i64> = i64::MIN..=i64::MAX;
 
@@ -27,7 +27,7 @@ pub(super) struct Read {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Counting {
     /// With a second, count-only operation.
-    Apart,
+    Separate,
     /// By reading all keys, if more operations would exceed the transaction limit.
     ByReading,
 }
@@ -77,7 +77,7 @@ impl Read {
             (Detail::Keys, SortTarget::Value) => Detail::Values,
             (detail, _) => detail,
         };
-        let limit = self.candidates().filter(|_| counting == Counting::Apart);
+        let limit = self.candidates().filter(|_| counting == Counting::Separate);
         let count = limit.map(|_| Range {
             detail: Detail::Count,
             ..all
@@ -96,17 +96,17 @@ impl Read {
     pub(super) fn response(
         &self,
         counting: Counting,
-        results: &mut impl Iterator<Item = Found>,
+        results: &mut impl Iterator<Item = OpResult>,
         header: Option<Header>,
     ) -> Option<RangeResponse> {
-        let Found {
+        let OpResult {
             mut entries,
             mut count,
             ..
         } = results.next()?;
         if let Some(candidates) = self.candidates() {
             entries.truncate(candidates.try_into().unwrap_or(usize::MAX));
-            if counting == Counting::Apart {
+            if counting == Counting::Separate {
                 count = results.next()?.count;
             }
         }

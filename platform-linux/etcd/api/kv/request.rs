@@ -18,11 +18,11 @@ const PARTS_MAX: usize = 4_096;
 
 pub(super) struct Txn {
     pub(super) conditions: Vec<Condition>,
-    pub(super) success: Vec<Step>,
-    pub(super) failure: Vec<Step>,
+    pub(super) success: Vec<TxnOp>,
+    pub(super) failure: Vec<TxnOp>,
 }
 
-pub(super) enum Step {
+pub(super) enum TxnOp {
     Read(Read),
     Put(Put),
     Delete(Delete),
@@ -101,9 +101,9 @@ impl Txn {
             .compare
             .into_iter()
             .filter_map(|compare| Condition::check(compare, layout.key_bytes()).transpose());
-        let mut steps = |ops: Vec<RequestOp>| -> Result<Vec<Step>> {
+        let mut steps = |ops: Vec<RequestOp>| -> Result<Vec<TxnOp>> {
             ops.into_iter()
-                .map(|op| Step::check(op, left, layout, parts))
+                .map(|op| TxnOp::check(op, left, layout, parts))
                 .collect()
         };
         Ok(Self {
@@ -114,7 +114,7 @@ impl Txn {
     }
 }
 
-impl Step {
+impl TxnOp {
     fn check(op: RequestOp, length_max: usize, layout: &Layout, parts: &mut usize) -> Result<Self> {
         match (
             op.request_range,
@@ -151,7 +151,7 @@ impl Put {
         })
     }
 
-    pub(super) const fn keeps_something(&self) -> bool {
+    pub(super) const fn keeps_value_or_lease(&self) -> bool {
         self.value.is_none() || self.lease.is_none()
     }
 }

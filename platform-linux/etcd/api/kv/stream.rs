@@ -11,7 +11,7 @@ use crate::auth::Right;
 use crate::error::{Error, Result};
 use crate::limits::Resource;
 use crate::proto::{KeyValue, RangeChunk, RangeRequest, RangeResponse, SortOrder, SortTarget};
-use crate::store::{Lanes, Question, Span, key_value};
+use crate::store::{Lanes, Span, StoreRequest, key_value};
 use crate::wire::{self, Inbound, Outbox};
 
 /// A chunk ends with the key that reaches this size.
@@ -22,7 +22,7 @@ struct Chunk {
     /// The newest revision of the store.
     newest: u64,
     /// Further keys may follow.
-    is_cut: bool,
+    is_truncated: bool,
 }
 
 fn check(request: &RangeRequest) -> Result<()> {
@@ -51,7 +51,7 @@ fn check(request: &RangeRequest) -> Result<()> {
 }
 
 pub(crate) async fn range_stream(caller: &Caller, requests: Inbound, outbox: &Outbox) -> Result<()> {
-    let mut request: RangeRequest = wire::only(requests).await?;
+    let mut request: RangeRequest = wire::single_request(requests).await?;
     check(&request)?;
     let send = |response| {
         outbox.send(RangeChunk {
@@ -62,10 +62,11 @@ pub(crate) async fn range_stream(caller: &Caller, requests: Inbound, outbox: &Ou
         return send(super::range(caller, request).await?).await;
     }
     let first = &request;
-    let mut chunk = access::permitted(caller, move |pass| async move {
-        pass.rights()
+    let mut chunk = access::permitted(caller, move |context| async move {
+        context
+            .rights()
             .demand(&Right::Read.on(&first.key, &first.range_end))?;
-        read(&pass.caller, first).await
+        read(&context.caller, first).await
     })
     .await?;
     let (header, mut count) = (caller.header(chunk.newest), 0);
@@ -77,7 +78,7 @@ pub(crate) async fn range_stream(caller: &Caller, requests: Inbound, outbox: &Ou
         request.key = taken.map_or(request.key, |last| Bytes::from([&last.key, &[0][..]].concat()));
         let is_at_limit = request.limit > 0 && request.limit == kvs;
         (count, request.limit) = (count + kvs, (request.limit.max(0) - kvs).max(0));
-        if chunk.is_cut && !is_at_limit {
+        if chunk.is_truncated && !is_at_limit {
             send(RangeResponse {
                 kvs: chunk.kvs,
                 ..RangeResponse::default()
@@ -87,7 +88,7 @@ pub(crate) async fn range_stream(caller: &Caller, requests: Inbound, outbox: &Ou
             continue;
         }
         // Count the rest with a one-key page, which unlike a plain count can reuse cached counts.
-        let left = match chunk.is_cut {
+        let left = match chunk.is_truncated {
             true => {
                 super::range(
                     caller,
@@ -114,7 +115,7 @@ pub(crate) async fn range_stream(caller: &Caller, requests: Inbound, outbox: &Ou
 
 /// Reads one chunk, and cancels the rest of the request, so that a slow client holds no request slot.
 async fn read(caller: &Caller, request: &RangeRequest) -> Result<Chunk> {
-    let _memory = caller.account.reserve(Resource::AnswerBytes, CHUNK_BYTES).await;
+    let _memory = caller.account.reserve(Resource::ResponseBytes, CHUNK_BYTES).await;
     let layout = caller
         .store()
         .link
@@ -132,20 +133,20 @@ async fn read(caller: &Caller, request: &RangeRequest) -> Result<Chunk> {
         ..Range::of(span.keys())
     })];
     let range = Request::of(&range);
-    let mut asked = caller
+    let mut in_flight = caller
         .store()
-        .ask(caller.asker(), Lanes::Ordinary, Question::Request(&range))
+        .begin_stamped(caller.requester(), Lanes::Ordinary, StoreRequest::Request(&range))
         .await?;
     let (mut chunk, mut bytes) = (
         Chunk {
             kvs: Vec::new(),
             newest: 0,
-            is_cut: true,
+            is_truncated: true,
         },
         0,
     );
     while bytes < CHUNK_BYTES
-        && let Some(part) = asked.next().await
+        && let Some(part) = in_flight.next().await
     {
         match part? {
             Part::Outcome { revision, .. } => chunk.newest = revision,
@@ -153,7 +154,7 @@ async fn read(caller: &Caller, request: &RangeRequest) -> Result<Chunk> {
                 bytes += size_of::<KeyValue>() + entry.key.len() + entry.value.len();
                 chunk.kvs.push(key_value(entry));
             }
-            Part::Done { more, .. } => chunk.is_cut = more,
+            Part::Done { more, .. } => chunk.is_truncated = more,
             _ => {}
         }
     }

@@ -60,14 +60,14 @@ impl Meta {
             transaction: u64_at(body, 48),
         };
         if u32_at(body, 0) != MAGIC || u64_at(body, 56) != fnv1a(&body[..56]) {
-            Err(damaged("the checksum of its header does not match"))
+            Err(corrupt("the checksum of its header does not match"))
         } else if u32_at(body, 4) != VERSION {
             let found = u32_at(body, 4);
             Err(io::Error::other(format!(
                 "found version {found} of bbolt's format, expected {VERSION}"
             )))
         } else if !(512..=1 << 20).contains(&meta.page_bytes) {
-            Err(damaged(format_args!("its pages have {} bytes", meta.page_bytes)))
+            Err(corrupt(format_args!("its pages have {} bytes", meta.page_bytes)))
         } else {
             Ok(meta)
         }
@@ -86,7 +86,7 @@ impl Meta {
     }
 }
 
-pub(super) fn damaged(what: impl std::fmt::Display) -> io::Error {
+pub(super) fn corrupt(what: impl std::fmt::Display) -> io::Error {
     io::Error::other(format!("the snapshot is damaged: {what}. Use another copy"))
 }
 

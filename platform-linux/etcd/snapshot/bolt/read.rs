@@ -6,7 +6,7 @@ use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 
-use super::{BRANCH, BUCKET, LEAF, META_BYTES, Meta, UNIT_BYTES, damaged, u32_at, u64_at};
+use super::{BRANCH, BUCKET, LEAF, META_BYTES, Meta, UNIT_BYTES, corrupt, u32_at, u64_at};
 
 /// Deeper than any real etcd tree.
 const DEPTH_MAX: usize = 24;
@@ -35,7 +35,7 @@ pub(in crate::snapshot) struct Item<'a> {
     is_bucket: bool,
 }
 
-struct Walk<'a> {
+struct Traversal<'a> {
     take: &'a mut dyn FnMut(Item<'_>) -> io::Result<()>,
     last_key: Option<Vec<u8>>,
     /// Bounds the traversal if the pages form a cycle.
@@ -62,7 +62,7 @@ impl<'a> Reader<'a> {
             if item.key == name {
                 let (header, leaf) = (item.value.split_at_checked(UNIT_BYTES))
                     .filter(|_| item.is_bucket)
-                    .ok_or_else(|| damaged("a bucket has no root"))?;
+                    .ok_or_else(|| corrupt("a bucket has no root"))?;
                 found = Some(match u64_at(header, 0) {
                     0 => Root::Inline(item.offset + UNIT_BYTES as u64, leaf.to_vec()),
                     page => Root::Page(page),
@@ -79,7 +79,7 @@ impl<'a> Reader<'a> {
         root: &Root,
         mut take: impl FnMut(Item<'_>) -> io::Result<()>,
     ) -> io::Result<()> {
-        let mut walk = Walk {
+        let mut walk = Traversal {
             take: &mut take,
             last_key: None,
             pages_left: self.meta.pages,
@@ -90,8 +90,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn visit_page(&self, walk: &mut Walk<'_>, page: u64, depth: usize) -> io::Result<()> {
-        let wrong = || damaged(format_args!("page {page} does not belong to its tree"));
+    fn visit_page(&self, walk: &mut Traversal<'_>, page: u64, depth: usize) -> io::Result<()> {
+        let wrong = || corrupt(format_args!("page {page} does not belong to its tree"));
         if !(2..self.meta.pages).contains(&page) || depth > DEPTH_MAX {
             return Err(wrong());
         }
@@ -112,8 +112,8 @@ impl<'a> Reader<'a> {
         self.visit(walk, offset, &node, depth)
     }
 
-    fn visit(&self, walk: &mut Walk<'_>, offset: u64, node: &[u8], depth: usize) -> io::Result<()> {
-        let wrong = || damaged(format_args!("the node at byte {offset} is invalid"));
+    fn visit(&self, walk: &mut Traversal<'_>, offset: u64, node: &[u8], depth: usize) -> io::Result<()> {
+        let wrong = || corrupt(format_args!("the node at byte {offset} is invalid"));
         let part = |range: Range<u64>| {
             let range = usize::try_from(range.start).ok()?..usize::try_from(range.end).ok()?;
             node.get(range)

@@ -27,7 +27,7 @@ pub(in crate::snapshot) struct Writer<W> {
 struct Node(Vec<(Vec<u8>, Vec<u8>)>);
 
 impl Node {
-    fn has_room(&self, key: &[u8], value: &[u8]) -> bool {
+    fn fits(&self, key: &[u8], value: &[u8]) -> bool {
         let used: usize = self
             .0
             .iter()
@@ -113,10 +113,10 @@ impl<W: Write> Writer<W> {
         }
         let (node, is_leaf) = (&mut self.levels[level], level == 0);
         let fewest = if is_leaf { 1 } else { CHILDREN_TO_SPLIT_MIN };
-        if node.0.len() >= fewest && !node.has_room(&key, &value) {
-            let handed_on = node.0.pop_if(|_| !is_leaf);
+        if node.0.len() >= fewest && !node.fits(&key, &value) {
+            let carried = node.0.pop_if(|_| !is_leaf);
             self.close(level)?;
-            self.levels[level].0.extend(handed_on);
+            self.levels[level].0.extend(carried);
         }
         self.levels[level].0.push((key, value));
         Ok(())

@@ -39,7 +39,7 @@ fn member(span: Span, from: u64, revisions: usize) -> (Member, Done) {
         HORIZON,
         BatchSize {
             revisions,
-            ..BatchSize::USUAL
+            ..BatchSize::DEFAULT
         },
         claim,
     );
@@ -78,7 +78,7 @@ fn serve(
             sent += 1;
             match fault(event) {
                 Some(error) => ControlFlow::Break(group.fail(&error)),
-                None => group.take(event),
+                None => group.handle_event(event),
             }
         });
         let how = stop.break_value().unwrap_or_else(|| group.complete(HORIZON + 1));
@@ -171,13 +171,13 @@ fn the_watches_of_one_stream_hold_about_one_batch_together() {
     let ((mut members, results), backlog) = (watching([(1, 2); 50]), Backlog::default());
     members
         .iter_mut()
-        .for_each(|member| member.batch.count_in(&backlog));
+        .for_each(|member| member.batch.charge_to(&backlog));
     serve(members, &history(&[1], 10_000), |_| None);
     let events = results
         .into_iter()
         .flat_map(|mut result| result.try_recv().unwrap().unwrap().events);
     let bytes: usize = events.map(|event| event.bytes()).sum();
-    assert!(bytes.abs_diff(BatchSize::USUAL.bytes) < 20_000, "{bytes}");
+    assert!(bytes.abs_diff(BatchSize::DEFAULT.bytes) < 20_000, "{bytes}");
 }
 
 #[test]
@@ -188,5 +188,5 @@ fn a_scan_stops_when_its_watches_are_cancelled() {
         results.pop();
         assert_eq!(group.drop_cancelled().is_break(), stops);
     }
-    assert!(group.regroup(Continue::Together).is_empty());
+    assert!(group.regroup(Resume::Together).is_empty());
 }

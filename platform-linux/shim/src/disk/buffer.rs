@@ -4,7 +4,7 @@
 use memmap2::{Advice, MmapMut};
 use ostrakon_core::bounds::BLOCK_BYTES;
 
-use crate::complain::abort;
+use crate::stderr_log::abort;
 
 /// A block-aligned buffer for O_DIRECT.
 ///

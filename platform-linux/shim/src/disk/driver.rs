@@ -7,7 +7,7 @@ use std::path::Path;
 use crate::sys::inspect::{self, entries, name, text};
 
 /// These drivers restart a command's timer indefinitely, or have no timer.
-const ENDLESS: [&str; 4] = ["virtio_scsi", "storvsc_host", "storvsc", "rbd"];
+const UNBOUNDED: [&str; 4] = ["virtio_scsi", "storvsc_host", "storvsc", "rbd"];
 
 /// These drivers abort a command when it times out. A loop device is treated like an image file.
 const BOUNDED: [&str; 7] = [
@@ -26,29 +26,29 @@ const BOUNDED_CLASSES: [&str; 2] = ["iscsi_host", "fc_host"];
 /// How a disk's driver handles a write that never completes. The string is the driver's name.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Driver {
-    GivesUp,
-    NeverGivesUp(String),
+    TimesOut,
+    NeverTimesOut(String),
     Unknown(String),
 }
 
 impl Driver {
     /// Classifies the disk with this canonical sysfs directory.
-    pub(super) fn of(folder: &Path) -> Self {
+    pub(super) fn of(sysfs_dir: &Path) -> Self {
         let has = |above: &Path, class| inspect::exists(&above.join(class));
-        let driver = match folder.ancestors().find(|above| has(above, "scsi_host")) {
+        let driver = match sysfs_dir.ancestors().find(|above| has(above, "scsi_host")) {
             Some(adapter) => {
                 let named =
                     entries(&adapter.join("scsi_host")).find_map(|host| text(&host.join("proc_name")));
                 let driver = named.unwrap_or_else(|| name(adapter));
                 // storvsc also offers virtual Fibre Channel.
-                if !ENDLESS.contains(&&*driver) && BOUNDED_CLASSES.iter().any(|class| has(adapter, class)) {
-                    return Self::GivesUp;
+                if !UNBOUNDED.contains(&&*driver) && BOUNDED_CLASSES.iter().any(|class| has(adapter, class)) {
+                    return Self::TimesOut;
                 }
                 driver
             }
             // Without a host adapter, nothing overrides the SCSI layer's timeout.
-            None if has(folder, "device/scsi_disk") => return Self::GivesUp,
-            None => match name(folder) {
+            None if has(sysfs_dir, "device/scsi_disk") => return Self::TimesOut,
+            None => match name(sysfs_dir) {
                 disk if disk.starts_with("vd") => "virtio_blk".to_owned(),
                 disk if disk.starts_with("xvd") => "xen_blkfront".to_owned(),
                 disk => disk
@@ -57,10 +57,10 @@ impl Driver {
                     .collect(),
             },
         };
-        if ENDLESS.contains(&&*driver) {
-            Self::NeverGivesUp(driver)
+        if UNBOUNDED.contains(&&*driver) {
+            Self::NeverTimesOut(driver)
         } else if BOUNDED.contains(&&*driver) {
-            Self::GivesUp
+            Self::TimesOut
         } else {
             Self::Unknown(driver)
         }

@@ -136,9 +136,9 @@ pub fn is_block_device(path: &Path) -> bool {
 }
 
 /// How long to wait for an exclusive lock.
-const HOLD_TIME: Duration = Duration::from_secs(2);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
-const HOLD_INTERVAL: Duration = Duration::from_millis(20);
+const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How often an operation that a test has stalled checks whether it may continue.
 const STALL_INTERVAL: Duration = Duration::from_millis(10);
@@ -262,7 +262,7 @@ impl DeviceFile {
         self.mirrored
     }
 
-    fn place(&self, block: BlockNo) -> BlockNo {
+    fn physical_block(&self, block: BlockNo) -> BlockNo {
         self.mirrored
             .map_or(block, |_| ostrakon_mirror::blocks::place(block))
     }
@@ -275,7 +275,7 @@ impl DeviceFile {
     }
 
     /// Applies the delay and stall that a test has configured.
-    fn hold_back(&self, writes: bool) {
+    fn inject_test_delay(&self, writes: bool) {
         std::thread::sleep(self.delay);
         let Some(path) = &self.stall else { return };
         let stalls = |what: Vec<u8>| match &what[..] {
@@ -296,7 +296,7 @@ impl DeviceFile {
     /// The properties of the device and its underlying disks, from sysfs. `None` for an image file.
     pub fn stack(&self) -> Option<Stack> {
         let device = rustix::fs::fstat(&self.file).ok()?.st_rdev;
-        (self.kind == DeviceKind::Block).then(|| Stack::read(BlockDevice::of(numbers(device)).folder()))
+        (self.kind == DeviceKind::Block).then(|| Stack::read(BlockDevice::of(numbers(device)).sysfs_dir()))
     }
 
     /// Whether this is an image file with any group or world permissions.
@@ -355,8 +355,8 @@ impl DeviceFile {
         loop {
             match rustix::fs::flock(&self.file, operation) {
                 Ok(()) => return Ok(true),
-                Err(Errno::WOULDBLOCK) if hold == Hold::Alone && begun.elapsed() < HOLD_TIME => {
-                    std::thread::sleep(HOLD_INTERVAL);
+                Err(Errno::WOULDBLOCK) if hold == Hold::Alone && begun.elapsed() < LOCK_TIMEOUT => {
+                    std::thread::sleep(LOCK_RETRY_INTERVAL);
                 }
                 Err(Errno::WOULDBLOCK) => return Ok(false),
                 Err(errno) => return Err(errno.into()),
@@ -366,20 +366,20 @@ impl DeviceFile {
 
     /// Reads whole blocks, starting at `first`. Blocks until the device responds.
     pub fn read_at(&self, first: BlockNo, bytes: &mut [u8]) -> Result<(), IoError> {
-        self.read_unmoved(self.place(first), bytes)?;
+        self.read_physical(self.physical_block(first), bytes)?;
         self.saved
             .as_ref()
-            .map_or(Ok(()), |saved| saved.overlay(self.place(first), bytes))
+            .map_or(Ok(()), |saved| saved.overlay(self.physical_block(first), bytes))
     }
 
     /// Like [`read_at`](Self::read_at) without remapping or undo data, so it can read the mirror labels.
     #[doc(hidden)]
-    pub fn read_unmoved(&self, first: BlockNo, bytes: &mut [u8]) -> Result<(), IoError> {
-        read_and_judge(first, bytes, |first, bytes| self.read_once(first, bytes))
+    pub fn read_physical(&self, first: BlockNo, bytes: &mut [u8]) -> Result<(), IoError> {
+        read_and_classify(first, bytes, |first, bytes| self.read_once(first, bytes))
     }
 
     fn read_once(&self, first: BlockNo, bytes: &mut [u8]) -> Result<(), IoError> {
-        self.hold_back(false);
+        self.inject_test_delay(false);
         let offset = self.offset(first)?;
         let (caching, length) = (self.caching, bytes.len());
         if self.read_timeout.is_none() {
@@ -408,12 +408,12 @@ impl DeviceFile {
     /// Writes whole blocks, starting at `first`. With `durable`, they are on stable storage on return.
     /// Blocks until the device responds.
     pub fn write_at(&self, first: BlockNo, bytes: &[u8], durable: bool) -> Result<(), IoError> {
-        self.write_before(None, self.place(first), bytes, durable)
+        self.write_before(None, self.physical_block(first), bytes, durable)
     }
 
     /// The counterpart of `read_physical`. The write is durable after the next flush.
     #[doc(hidden)]
-    pub fn write_unmoved(&self, first: BlockNo, bytes: &[u8]) -> Result<(), IoError> {
+    pub fn write_physical(&self, first: BlockNo, bytes: &[u8]) -> Result<(), IoError> {
         self.write_before(None, first, bytes, false)
     }
 
@@ -426,7 +426,7 @@ impl DeviceFile {
         bytes: &[u8],
         durable: bool,
     ) -> Result<(), IoError> {
-        self.hold_back(true);
+        self.inject_test_delay(true);
         let offset = self.offset(first)?;
         let plain = |done| rustix::io::pwrite(&self.file, &bytes[done..], offset + done as u64);
         if !durable {
@@ -448,7 +448,7 @@ impl DeviceFile {
 
     /// Makes every completed write durable.
     pub fn flush(&self) -> Result<(), IoError> {
-        self.hold_back(true);
+        self.inject_test_delay(true);
         self.flush_now()
     }
 
@@ -501,9 +501,9 @@ fn transfer(
     let mut found = 0;
     loop {
         match rustix::io::retry_on_intr(|| step(found)) {
-            Ok(0) => return whole(found, expected),
+            Ok(0) => return check_length(found, expected),
             // Direct I/O cannot continue mid-sector, as at the unaligned end of an image.
-            Err(Errno::INVAL) if found % BLOCK_BYTES != 0 => return whole(found, expected),
+            Err(Errno::INVAL) if found % BLOCK_BYTES != 0 => return check_length(found, expected),
             moved => found += moved?,
         }
         if found == expected {
@@ -517,24 +517,24 @@ fn transfer(
 
 /// Reads, and disambiguates `EIO`, which virtual disks and RAIDs return both for a bad block and for a
 /// lost disk. It is a medium error if block 0 is then readable, and a retry still fails.
-fn read_and_judge(
+fn read_and_classify(
     first: BlockNo,
     bytes: &mut [u8],
     mut read: impl FnMut(BlockNo, &mut [u8]) -> Result<(), IoError>,
 ) -> Result<(), IoError> {
-    const UNCLEAR: IoError = IoError::Os(Errno::IO);
+    const AMBIGUOUS: IoError = IoError::Os(Errno::IO);
     let done = read(first, bytes);
-    if done != Err(UNCLEAR) {
+    if done != Err(AMBIGUOUS) {
         return done;
     }
-    read(BlockNo(0), AlignedBuffer::blocks(1).bytes_mut()).map_err(|_| UNCLEAR)?;
+    read(BlockNo(0), AlignedBuffer::blocks(1).bytes_mut()).map_err(|_| AMBIGUOUS)?;
     match read(first, bytes) {
-        Err(UNCLEAR) => Err(IoError::Medium),
+        Err(AMBIGUOUS) => Err(IoError::Medium),
         again => again,
     }
 }
 
-pub(super) fn whole(found: usize, expected: usize) -> Result<(), IoError> {
+pub(super) fn check_length(found: usize, expected: usize) -> Result<(), IoError> {
     if found == expected {
         Ok(())
     } else {

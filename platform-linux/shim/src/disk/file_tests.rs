@@ -89,7 +89,7 @@ fn a_block_is_bad_if_it_fails_while_others_can_be_read() {
     ] {
         let mut answers = answers.into_iter();
         let read = |_, _: &mut [u8]| answers.next().unwrap();
-        assert_eq!(read_and_judge(BlockNo(16), &mut [], read), expected);
+        assert_eq!(read_and_classify(BlockNo(16), &mut [], read), expected);
     }
 }
 
@@ -121,7 +121,7 @@ fn a_tool_waits_until_udev_has_looked_at_the_device() {
     let (udev, tool) = (open(), open());
     assert!(udev.hold(Hold::Shared).unwrap());
     let looks = std::thread::spawn(move || {
-        std::thread::sleep(HOLD_INTERVAL * 3);
+        std::thread::sleep(LOCK_RETRY_INTERVAL * 3);
         drop(udev);
     });
     assert!(tool.hold(Hold::Alone).unwrap());
@@ -160,7 +160,10 @@ fn a_short_transfer_goes_on_until_its_deadline() {
     assert_eq!(run(past, &[Ok(8192)]).0, Ok(()));
     let full = [Ok(4096), Err(Errno::NOSPC)];
     assert_eq!(run(None, &full).0, Err(Errno::NOSPC.into()));
-    assert_eq!(run(None, &[Ok(100), Err(Errno::INVAL)]).0, whole(100, 8192));
+    assert_eq!(
+        run(None, &[Ok(100), Err(Errno::INVAL)]).0,
+        check_length(100, 8192)
+    );
 }
 
 #[test]

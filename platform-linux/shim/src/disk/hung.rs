@@ -22,23 +22,23 @@ const ALL_BLOCKS: Range<u64> = 0..u64::MAX;
 /// hung write once the leader begins a clean stop. A node that cannot write can neither record that stop
 /// nor withdraw its ballot, so its successor fences it, which ends the hung write.
 #[derive(Default)]
-pub(super) struct HungWrites(BTreeMap<u64, Hung>);
+pub(super) struct HungWrites(BTreeMap<u64, HungWrite>);
 
-struct Hung {
+struct HungWrite {
     forbidden: Range<u64>,
     limit: Duration,
     /// When the write can no longer reach the disk. `NEVER` until its system call returns.
-    quiet_at: Instant,
+    settled_at: Instant,
 }
 
 impl HungWrites {
     /// Records a request that timed out after it was issued to the kernel.
     pub(super) fn timed_out(&mut self, serial: u64, request: &DiskRequest) {
-        if let (&DiskRequest::Write { id, limit, .. }, Some(blocks)) = (request, written(request)) {
-            let hung = Hung {
+        if let (&DiskRequest::Write { id, limit, .. }, Some(blocks)) = (request, written_blocks(request)) {
+            let hung = HungWrite {
                 forbidden: if id.is_of_backend() { ALL_BLOCKS } else { blocks },
                 limit,
-                quiet_at: Instant::NEVER,
+                settled_at: Instant::NEVER,
             };
             self.0.insert(serial, hung);
         }
@@ -49,9 +49,9 @@ impl HungWrites {
     pub(super) fn returned(&mut self, now: Instant, finished: &Finished) {
         if let Some(hung) = self.0.get_mut(&finished.serial) {
             let has_failed = matches!(finished.result, Some(Err(_)));
-            hung.quiet_at = if has_failed { now + hung.limit } else { now };
+            hung.settled_at = if has_failed { now + hung.limit } else { now };
         }
-        self.0.retain(|_, hung| now < hung.quiet_at);
+        self.0.retain(|_, hung| now < hung.settled_at);
     }
 
     /// Makes each currently hung write forbid writes to all blocks, until it ends.
@@ -60,16 +60,16 @@ impl HungWrites {
     }
 
     pub(super) fn forbids(&self, now: Instant, request: &DiskRequest) -> bool {
-        let Some(blocks) = written(request) else {
+        let Some(blocks) = written_blocks(request) else {
             return false;
         };
-        let mut all = self.0.values().filter(|hung| now < hung.quiet_at);
+        let mut all = self.0.values().filter(|hung| now < hung.settled_at);
         all.any(|hung| hung.forbidden.start < blocks.end && blocks.start < hung.forbidden.end)
     }
 }
 
 /// Limits hung store reads per block, so that one unresponsive block cannot occupy all threads.
-const READS_OF_BLOCK_MAX: usize = 4;
+const HUNG_READS_PER_BLOCK_MAX: usize = 4;
 
 /// The first block of each store read that has timed out and not returned, by serial number.
 #[derive(Default)]
@@ -85,8 +85,9 @@ impl HungReads {
     }
 
     pub(super) fn forbids(&self, request: &DiskRequest) -> bool {
-        read_by_store(request)
-            .is_some_and(|first| self.0.values().filter(|&&hung| hung == first).count() >= READS_OF_BLOCK_MAX)
+        read_by_store(request).is_some_and(|first| {
+            self.0.values().filter(|&&hung| hung == first).count() >= HUNG_READS_PER_BLOCK_MAX
+        })
     }
 }
 
@@ -97,7 +98,7 @@ fn read_by_store(request: &DiskRequest) -> Option<BlockNo> {
     }
 }
 
-fn written(request: &DiskRequest) -> Option<Range<u64>> {
+fn written_blocks(request: &DiskRequest) -> Option<Range<u64>> {
     match *request {
         DiskRequest::Write { first, count, .. } => Some(first.0..first.0.saturating_add(count.into())),
         _ => None,

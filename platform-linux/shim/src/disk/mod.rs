@@ -36,7 +36,7 @@ pub use stack::{Disk, Stack};
 #[doc(hidden)]
 pub use undo::{SavedBlocks, UndoFile};
 #[doc(hidden)]
-pub use worker::keep_threads_ordinary;
+pub use worker::disable_realtime_workers;
 
 use std::os::fd::BorrowedFd;
 

@@ -30,7 +30,7 @@ const STUCK_MAX: usize = 16;
 const SPARE_BUFFERS_MAX: usize = 2;
 
 /// One more full-size buffer is kept per this many extra concurrent requests. Most need only a small one.
-const SPARE_SHARE: usize = 16;
+const REQUESTS_PER_SPARE_BUFFER: usize = 16;
 
 /// Size of a small buffer, which a short request gets while other requests are in flight.
 const SMALL_BLOCKS: usize = 4;
@@ -110,24 +110,24 @@ pub struct Pool {
     stuck: usize,
     /// Threads started to make up for stuck requests.
     replaced: usize,
-    hung: HungWrites,
+    hung_writes: HungWrites,
     hung_reads: HungReads,
     /// Whether any issued write has ever failed or timed out.
     has_failed_write: bool,
     transfer_blocks: usize,
-    spare: Vec<AlignedBuffer>,
+    spare_buffers: Vec<AlignedBuffer>,
     spare_small: Vec<AlignedBuffer>,
     /// Threads started on demand, in addition to `WORKERS`.
-    added: usize,
-    added_max: usize,
+    extra_workers: usize,
+    extra_workers_max: usize,
     /// The number of submissions in the current `BUSY_TIME` window, and the window's start.
-    lately: (u32, Instant),
+    busy_window: (u32, Instant),
     busy_until: Instant,
     ring: Option<Ring>,
     /// Set by the store's first write, so a volume without a store never sets up io_uring.
     wants_ring: bool,
     has_tried_ring: bool,
-    ring_refusal: Option<io::Error>,
+    ring_error: Option<io::Error>,
 }
 
 const fn is_write(request: &DiskRequest) -> bool {
@@ -156,20 +156,20 @@ impl Pool {
             serial: 0,
             stuck: 0,
             replaced: 0,
-            hung: HungWrites::default(),
+            hung_writes: HungWrites::default(),
             hung_reads: HungReads::default(),
             has_failed_write: false,
             transfer_blocks: transfer_blocks as usize,
-            spare: Vec::new(),
+            spare_buffers: Vec::new(),
             spare_small: Vec::new(),
-            added: 0,
-            added_max: 0,
-            lately: (0, Instant(0)),
+            extra_workers: 0,
+            extra_workers_max: 0,
+            busy_window: (0, Instant(0)),
             busy_until: Instant(0),
             ring: None,
             wants_ring: false,
             has_tried_ring: false,
-            ring_refusal: None,
+            ring_error: None,
         };
         for _ in 0..WORKERS {
             pool.start_worker()?;
@@ -180,12 +180,12 @@ impl Pool {
     /// Allows this many extra concurrent requests, so that election I/O never queues behind store I/O.
     /// The extra threads start on demand.
     pub const fn allow_more(&mut self, requests: usize) {
-        self.added_max = requests;
+        self.extra_workers_max = requests;
     }
 
     /// Issues no further write until all currently hung writes have ended.
     pub fn forbid_writes_while_hung(&mut self) {
-        self.hung.forbid_all();
+        self.hung_writes.forbid_all();
     }
 
     fn start_worker(&self) -> io::Result<()> {
@@ -204,7 +204,7 @@ impl Pool {
     /// A buffer for [`Platform::disk_buffer`](ostrakon_core::Platform::disk_buffer). Return it with
     /// [`submit`](Self::submit) or [`recycle`](Self::recycle).
     pub fn buffer(&mut self) -> AlignedBuffer {
-        self.spare
+        self.spare_buffers
             .pop()
             .unwrap_or_else(|| AlignedBuffer::blocks(self.transfer_blocks))
     }
@@ -213,8 +213,10 @@ impl Pool {
     pub fn recycle(&mut self, buffer: AlignedBuffer) {
         if buffer.bytes().len() < self.transfer_blocks * BLOCK_BYTES {
             self.spare_small.push(buffer);
-        } else if self.spare.len() < SPARE_BUFFERS_MAX + self.added_max / SPARE_SHARE {
-            self.spare.push(buffer);
+        } else if self.spare_buffers.len()
+            < SPARE_BUFFERS_MAX + self.extra_workers_max / REQUESTS_PER_SPARE_BUFFER
+        {
+            self.spare_buffers.push(buffer);
         }
     }
 
@@ -229,7 +231,7 @@ impl Pool {
     /// completes the request, even long after its timeout.
     #[doc(alias = "trim")]
     pub fn rest(&mut self) {
-        self.spare.clear();
+        self.spare_buffers.clear();
         self.spare_small.clear();
     }
 
@@ -244,16 +246,16 @@ impl Pool {
     pub fn submit(&mut self, now: Instant, request: DiskRequest, mut buffer: AlignedBuffer) {
         let deadline = now + limit(&request);
         buffer.is_used = true;
-        let buffer = self.fit(&request, buffer);
-        if now.since(self.lately.1) >= BUSY_TIME {
-            self.lately = (0, now);
+        let buffer = self.shrink_buffer(&request, buffer);
+        if now.since(self.busy_window.1) >= BUSY_TIME {
+            self.busy_window = (0, now);
         }
-        self.lately.0 += 1;
-        if self.lately.0 >= BUSY_REQUESTS {
+        self.busy_window.0 += 1;
+        if self.busy_window.0 >= BUSY_REQUESTS {
             self.busy_until = now + BUSY_TIME;
         }
         self.serial += 1;
-        let is_forbidden = self.hung.forbids(now, &request) || self.hung_reads.forbids(&request);
+        let is_forbidden = self.hung_writes.forbids(now, &request) || self.hung_reads.forbids(&request);
         self.pending.insert(
             self.serial,
             Pending {
@@ -292,9 +294,9 @@ impl Pool {
 
     fn give_to_thread(&mut self, job: Job) {
         let in_ring = self.ring.as_ref().map_or(0, Ring::len);
-        let lacks_thread = self.pending.len() + self.stuck > in_ring + WORKERS + self.added;
-        if lacks_thread && self.added < self.added_max && self.start_worker().is_ok() {
-            self.added += 1;
+        let lacks_thread = self.pending.len() + self.stuck > in_ring + WORKERS + self.extra_workers;
+        if lacks_thread && self.extra_workers < self.extra_workers_max && self.start_worker().is_ok() {
+            self.extra_workers += 1;
         }
         self.queue.push(job);
     }
@@ -305,7 +307,7 @@ impl Pool {
         if self.wants_ring && !std::mem::replace(&mut self.has_tried_ring, true) {
             match Ring::new(Arc::clone(&self.device), registry, token) {
                 Ok(ring) => self.ring = Some(ring),
-                Err(error) => self.ring_refusal = self.device.plain().map(|_| error),
+                Err(error) => self.ring_error = self.device.plain().map(|_| error),
             }
         }
         let left = self.ring.as_mut().map(|ring| ring.begin(now));
@@ -316,12 +318,12 @@ impl Pool {
 
     /// Takes the error that made the pool fall back from io_uring to threads.
     #[doc(hidden)]
-    pub fn take_ring_refusal(&mut self) -> Option<io::Error> {
-        (self.ring_refusal.take()).or_else(|| self.ring.as_mut()?.refusal.take())
+    pub fn take_ring_error(&mut self) -> Option<io::Error> {
+        (self.ring_error.take()).or_else(|| self.ring.as_mut()?.refusal.take())
     }
 
     /// Moves a short request to a small buffer, unless it is the only request.
-    fn fit(&mut self, request: &DiskRequest, buffer: AlignedBuffer) -> AlignedBuffer {
+    fn shrink_buffer(&mut self, request: &DiskRequest, buffer: AlignedBuffer) -> AlignedBuffer {
         let (blocks, filled) = match *request {
             DiskRequest::Read { count, .. } => (count as usize, 0),
             DiskRequest::Write { count, .. } => (count as usize, count as usize * BLOCK_BYTES),
@@ -341,11 +343,11 @@ impl Pool {
     /// not report a finished request as timed out.
     pub fn next_completed(&mut self, now: Instant) -> Option<Completed> {
         while let Some(finished) = self.finished.try_recv().ok().or_else(|| self.reap()) {
-            if let Some(completed) = self.take(now, finished) {
+            if let Some(completed) = self.complete(now, finished) {
                 return Some(completed);
             }
         }
-        self.give_up_one(now)
+        self.time_out_one(now)
     }
 
     fn reap(&mut self) -> Option<Finished> {
@@ -384,10 +386,10 @@ impl Pool {
     }
 
     /// Matches a result to its request. `None` if that was already reported as timed out.
-    fn take(&mut self, now: Instant, finished: Finished) -> Option<Completed> {
+    fn complete(&mut self, now: Instant, finished: Finished) -> Option<Completed> {
         let Some(pending) = self.pending.remove(&finished.serial) else {
-            self.came_back();
-            self.hung.returned(now, &finished);
+            self.stuck_returned();
+            self.hung_writes.returned(now, &finished);
             self.hung_reads.returned(&finished);
             self.recycle(finished.buffer);
             return None;
@@ -407,7 +409,7 @@ impl Pool {
 
     /// Times out one overdue request. If it is still queued for a thread, it is withdrawn and never
     /// reaches the device. If it was issued, it becomes stuck, and its buffer stays with the job.
-    fn give_up_one(&mut self, now: Instant) -> Option<Completed> {
+    fn time_out_one(&mut self, now: Instant) -> Option<Completed> {
         let (&serial, _) = self.pending.iter().find(|(_, pending)| pending.deadline <= now)?;
         let Pending {
             request,
@@ -419,7 +421,7 @@ impl Pool {
         if begun {
             self.has_failed_write |= is_write(&request);
             self.replace_stuck();
-            self.hung.timed_out(serial, &request);
+            self.hung_writes.timed_out(serial, &request);
             self.hung_reads.timed_out(serial, &request);
         }
         Some(Completed {
@@ -437,11 +439,11 @@ impl Pool {
     }
 
     /// A stuck request has returned, so its replacement thread can exit.
-    fn came_back(&mut self) {
+    fn stuck_returned(&mut self) {
         self.stuck -= 1;
         if self.replaced > self.stuck {
             self.replaced -= 1;
-            self.queue.dismiss_one();
+            self.queue.retire_one();
         }
     }
 }

@@ -198,7 +198,7 @@ fn memory_that_is_given_back_is_none_that_the_device_still_fills() {
     let spare = bench.pool.buffer();
     bench.pool.recycle(spare);
     bench.pool.rest();
-    assert!(bench.pool.spare.is_empty());
+    assert!(bench.pool.spare_buffers.is_empty());
     bench.device.open();
     let completed = bench.next();
     assert_eq!(completed.outcome(), DiskOutcome::Read(&[5; BLOCK_BYTES]));
@@ -207,7 +207,7 @@ fn memory_that_is_given_back_is_none_that_the_device_still_fills() {
         assert!(bench.pool.next_completed(clock::now()).is_none());
         std::thread::sleep(std::time::Duration::from_millis(1));
     }
-    assert_eq!(bench.pool.spare.len(), 2, "both came back");
+    assert_eq!(bench.pool.spare_buffers.len(), 2, "both came back");
 }
 
 /// Longer than any time limit in these tests.
@@ -340,7 +340,7 @@ fn a_hung_write_that_fails_may_still_land_within_its_time_limit() {
     bench.end_hung_write();
     assert!(bench.pool.may_write_late() && bench.forbids_writes());
     let request = bench.pool.next_completed(clock::now() + LONG).unwrap().request;
-    assert!(!bench.pool.hung.forbids(clock::now() + LONG, &request));
+    assert!(!bench.pool.hung_writes.forbids(clock::now() + LONG, &request));
 }
 
 #[test]

@@ -22,7 +22,7 @@ use ostrakon_core::platform::time::Instant;
 use rustix::event::{PollFd, PollFlags};
 use rustix::io::{Errno, ReadWriteFlags};
 
-use super::file::whole;
+use super::file::check_length;
 use super::worker::{Finished, Job};
 use super::{BlockIo, IoError, Plain};
 
@@ -37,7 +37,7 @@ pub(super) struct Ring {
     device: Arc<dyn BlockIo>,
     queued: Vec<Job>,
     /// `None` only while the ring is dropped.
-    kernel: Option<Kernel>,
+    kernel: Option<KernelRing>,
     /// The kernel left an entry in the submission queue. Nothing may be submitted again, because that
     /// would issue the stale entry, possibly after its deadline.
     is_broken: bool,
@@ -46,9 +46,9 @@ pub(super) struct Ring {
 }
 
 /// The io_uring instance, and the jobs whose buffers the kernel may access, by serial number.
-struct Kernel {
+struct KernelRing {
     uring: IoUring,
-    begun: BTreeMap<u64, Job>,
+    in_flight: BTreeMap<u64, Job>,
 }
 
 impl Ring {
@@ -64,11 +64,11 @@ impl Ring {
         let held = Vec::from_iter(claim.iter().chain([&lock]).map(AsRawFd::as_raw_fd));
         uring.submitter().register_files(&held)?;
         registry.register(&mut SourceFd(&uring.as_raw_fd()), token, Interest::READABLE)?;
-        let begun = BTreeMap::new();
+        let in_flight = BTreeMap::new();
         Ok(Self {
             device,
             queued: Vec::new(),
-            kernel: Some(Kernel { uring, begun }),
+            kernel: Some(KernelRing { uring, in_flight }),
             is_broken: false,
             refusal: None,
         })
@@ -76,7 +76,7 @@ impl Ring {
 
     /// The number of requests that are queued or in flight.
     pub(super) fn len(&self) -> usize {
-        self.queued.len() + self.kernel.as_ref().map_or(0, |kernel| kernel.begun.len())
+        self.queued.len() + self.kernel.as_ref().map_or(0, |kernel| kernel.in_flight.len())
     }
 
     /// Queues a job for the next [`begin`](Self::begin). Returns it if the ring cannot take it.
@@ -91,12 +91,12 @@ impl Ring {
     /// Submits the queued jobs, and returns those that were overdue or not accepted. Never blocks on a
     /// block device. An image's filesystem may block while its disk's queue is full.
     pub(super) fn begin(&mut self, now: Instant) -> Vec<Job> {
-        let mut left = Vec::from_iter(self.queued.extract_if(.., |job| now >= job.deadline));
+        let mut unsubmitted = Vec::from_iter(self.queued.extract_if(.., |job| now >= job.deadline));
         let (Some(kernel), Some(Plain { file, .. }), false) =
             (&mut self.kernel, self.device.plain(), self.queued.is_empty())
         else {
-            left.append(&mut self.queued);
-            return left;
+            unsubmitted.append(&mut self.queued);
+            return unsubmitted;
         };
         let mut serials = Vec::new();
         for mut job in self.queued.drain(..) {
@@ -105,11 +105,11 @@ impl Ring {
             // keeps it untouched until its completion is reaped, or until it is certain that the kernel
             // will never consume the entry. `device` keeps the file open.
             if unsafe { kernel.uring.submission().push(&entry) }.is_err() {
-                left.push(job);
+                unsubmitted.push(job);
                 continue;
             }
             serials.push(job.serial);
-            kernel.begun.insert(job.serial, job);
+            kernel.in_flight.insert(job.serial, job);
         }
         let submitted = kernel.uring.submit();
         let refused = kernel.uring.submission().len();
@@ -118,8 +118,8 @@ impl Ring {
             self.refusal = Some(submitted.err().unwrap_or_else(|| Errno::AGAIN.into()));
         }
         let refused = serials.iter().rev().take(refused);
-        left.extend(refused.filter_map(|serial| kernel.begun.remove(serial)));
-        left
+        unsubmitted.extend(refused.filter_map(|serial| kernel.in_flight.remove(serial)));
+        unsubmitted
     }
 
     /// The next completed job. `Err` if a thread must retry it.
@@ -136,12 +136,12 @@ impl Ring {
     }
 }
 
-impl Kernel {
+impl KernelRing {
     fn reap(&mut self) -> Option<(Job, Result<(), IoError>)> {
         let completion = self.uring.completion().next()?;
-        let job = self.begun.remove(&completion.user_data())?;
+        let job = self.in_flight.remove(&completion.user_data())?;
         let result = match usize::try_from(completion.result()) {
-            Ok(found) => whole(found, job.bytes()),
+            Ok(found) => check_length(found, job.bytes()),
             Err(_) => Err(Errno::from_raw_os_error(-completion.result()).into()),
         };
         Some((job, result))
@@ -149,8 +149,8 @@ impl Kernel {
 
     /// Waits for all requests, then releases the registered files. Closing the ring would release them
     /// only some milliseconds later.
-    fn end(mut self) {
-        while !self.begun.is_empty() {
+    fn drain(mut self) {
+        while !self.in_flight.is_empty() {
             if self.reap().is_none() {
                 let _ = rustix::event::poll(&mut [PollFd::new(&self.uring, PollFlags::IN)], None);
             }
@@ -162,14 +162,14 @@ impl Kernel {
 impl Drop for Ring {
     fn drop(&mut self) {
         let Some(kernel) = self.kernel.take() else { return };
-        if kernel.begun.is_empty() {
-            return kernel.end();
+        if kernel.in_flight.is_empty() {
+            return kernel.drain();
         }
         // A request may hang, so wait in a thread. If none can start, leak the buffers, which the kernel
         // may still access.
         let kernel = ManuallyDrop::new(kernel);
         let waiter = std::thread::Builder::new().name("ostrakon-disk".to_owned());
-        let _ = waiter.spawn(move || ManuallyDrop::into_inner(kernel).end());
+        let _ = waiter.spawn(move || ManuallyDrop::into_inner(kernel).drain());
     }
 }
 

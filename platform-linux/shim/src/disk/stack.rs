@@ -22,7 +22,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const DMSETUP_TIME_MAX: std::time::Duration = std::time::Duration::from_secs(30);
 
 /// The assumed SCSI or NVMe retry count, if sysfs does not show it.
-const RETRIES: u64 = 5;
+const DEFAULT_RETRIES: u64 = 5;
 
 /// A block device and its underlying disks.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -43,7 +43,7 @@ pub struct Disk {
     /// Whether the disk may lose an acknowledged write that was not flushed.
     pub volatile_cache: bool,
     /// Empty if sysfs shows no timeouts.
-    waits: Vec<Wait>,
+    waits: Vec<KernelTimeout>,
     driver: Driver,
     /// Number of paths that a write may try in turn. This disk is one of them.
     paths: u64,
@@ -54,7 +54,7 @@ pub struct Disk {
 
 /// One timeout that may have to expire before the kernel fails a write.
 #[derive(Clone, PartialEq, Eq, Debug)]
-struct Wait {
+struct KernelTimeout {
     /// `None` means unbounded.
     time: Option<Duration>,
     /// The settings that shorten it.
@@ -66,26 +66,26 @@ enum Setting {
     /// A sysfs file that holds a timeout, and the waiting time per unit of its value.
     Time(PathBuf, Duration),
     /// A sysfs file that holds a retry count.
-    Tries(PathBuf),
+    Retries(PathBuf),
     /// A command, to which the timeout in seconds is appended.
     Command(String),
     /// Free-form instructions for the operator.
-    Words(String),
+    Instructions(String),
 }
 
 /// Reads the table of a device-mapper device, by its name.
-type TableOf<'a> = &'a dyn Fn(&str) -> Option<String>;
+type DmTableReader<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 impl Stack {
     /// Reads the stack of the block device with this sysfs directory.
-    pub fn read(folder: &Path) -> Self {
-        Self::read_with(folder, &dm_table)
+    pub fn read(sysfs_dir: &Path) -> Self {
+        Self::read_with(sysfs_dir, &dm_table)
     }
 
     /// The name of a disk with a volatile write cache, at or below the device with this major and minor
     /// number.
     pub fn volatile_below(device: (u32, u32)) -> Option<String> {
-        Self::read_with(BlockDevice::of(device).folder(), &|_| None).volatile()
+        Self::read_with(BlockDevice::of(device).sysfs_dir(), &|_| None).volatile()
     }
 
     /// The name of a disk with a volatile cache.
@@ -94,12 +94,12 @@ impl Stack {
         Some(disk.name.clone())
     }
 
-    fn read_with(folder: &Path, table: TableOf<'_>) -> Self {
+    fn read_with(sysfs_dir: &Path, table: DmTableReader<'_>) -> Self {
         let mut stack = Self {
-            read_only: number(&folder.join("ro")) == Some(1),
+            read_only: number(&sysfs_dir.join("ro")) == Some(1),
             ..Self::default()
         };
-        descend(&BlockDevice::at(folder), &[], table, DEPTH_MAX, &mut stack);
+        descend(&BlockDevice::at(sysfs_dir), &[], table, DEPTH_MAX, &mut stack);
         stack
     }
 
@@ -137,7 +137,7 @@ impl Disk {
     /// The worst-case time that the kernel spends on a write. `None` if unbounded, and zero if sysfs
     /// shows no timeouts.
     pub fn write_time(&self) -> Option<Duration> {
-        if self.never_gives_up() {
+        if self.never_times_out() {
             return None;
         }
         let times = self.waits.iter().map(|wait| wait.time.map(|time| time.0));
@@ -152,8 +152,8 @@ impl Disk {
             None => "ever".to_owned(),
         };
         match &self.driver {
-            Driver::GivesUp => format!("the kernel may go on with a write for {time}"),
-            Driver::NeverGivesUp(driver) => format!("the driver {driver} may go on with a write for ever"),
+            Driver::TimesOut => format!("the kernel may go on with a write for {time}"),
+            Driver::NeverTimesOut(driver) => format!("the driver {driver} may go on with a write for ever"),
             Driver::Unknown(driver) => {
                 format!(
                     "the driver {driver} is not known to give up, and may go on with a write for any time"
@@ -164,46 +164,61 @@ impl Disk {
 
     /// Whether no setting limits the time of a write.
     #[doc(hidden)]
-    pub const fn never_gives_up(&self) -> bool {
-        matches!(self.driver, Driver::NeverGivesUp(_))
+    pub const fn never_times_out(&self) -> bool {
+        matches!(self.driver, Driver::NeverTimesOut(_))
     }
 
     /// Suggests settings that bound a write by `limit`, by dividing it equally among the timeouts. Also
     /// returns the resulting bound, which exceeds `limit` if a share would be under a second. Suggests
     /// nothing if shorter timeouts are unsafe, or the driver ignores them.
     pub fn advice(&self, limit: Duration) -> (Vec<String>, Duration) {
-        if self.needs_long_waits || self.never_gives_up() {
+        if self.needs_long_waits || self.never_times_out() {
             return (Vec::new(), limit);
         }
-        let count = self.waits.iter().map(Wait::times).sum::<u64>().max(1) * self.paths;
+        let count = self
+            .waits
+            .iter()
+            .map(KernelTimeout::duration_settings)
+            .sum::<u64>()
+            .max(1)
+            * self.paths;
         let share = (limit.0 / count / SECOND.0).max(1) * SECOND.0;
-        let fits = |wait: &&Wait| wait.time.is_some_and(|time| time.0 <= share * wait.times());
+        let fits = |wait: &&KernelTimeout| {
+            wait.time
+                .is_some_and(|time| time.0 <= share * wait.duration_settings())
+        };
         let long = self.waits.iter().filter(|wait| !fits(wait));
-        let words = long.flat_map(|wait| &wait.settings).map(|setting| match setting {
+        let lines = long.flat_map(|wait| &wait.settings).map(|setting| match setting {
             Setting::Time(file, unit) => format!("echo {} >{}", share / unit.0, file.display()),
-            Setting::Tries(file) => format!("echo 0 >{}", file.display()),
+            Setting::Retries(file) => format!("echo 0 >{}", file.display()),
             Setting::Command(command) => format!("{command} {}", share / SECOND.0),
-            Setting::Words(words) => words.clone(),
+            Setting::Instructions(instructions) => instructions.clone(),
         });
-        let mut words = Vec::from_iter(words);
-        words.dedup();
-        (words, limit.max(Duration(share * count)))
+        let mut lines = Vec::from_iter(lines);
+        lines.dedup();
+        (lines, limit.max(Duration(share * count)))
     }
 }
 
-impl Wait {
+impl KernelTimeout {
     /// The number of settings that take a duration.
-    fn times(&self) -> u64 {
+    fn duration_settings(&self) -> u64 {
         let is_time = |setting: &&Setting| matches!(setting, Setting::Time(..) | Setting::Command(_));
         self.settings.iter().filter(is_time).count() as u64
     }
 }
 
 /// Adds a device's underlying disks to `stack`. Each inherits the timeouts of the layers above it.
-fn descend(device: &BlockDevice, above: &[Wait], table: TableOf<'_>, depth: usize, stack: &mut Stack) {
+fn descend(
+    device: &BlockDevice,
+    above: &[KernelTimeout],
+    table: DmTableReader<'_>,
+    depth: usize,
+    stack: &mut Stack,
+) {
     // A partition uses the queue of its disk.
-    let device = device.whole();
-    if device.is_private() {
+    let device = device.whole_disk();
+    if device.has_host_local_state() {
         stack.private_layer = Some(device.name());
     }
     let mut waits = above.to_vec();
@@ -212,14 +227,14 @@ fn descend(device: &BlockDevice, above: &[Wait], table: TableOf<'_>, depth: usiz
     let are_paths = !paths.is_empty();
     let below = if are_paths { paths } else { device.below() };
     if depth == 0 || below.is_empty() {
-        let known = Sysfs::default().usual_folder(&device);
+        let known = Sysfs::default().short_path(&device);
         // Transport settings come first: logging in again recreates the disk, and resets its settings.
         waits.extend([transport(&device), scsi(&known), nvme(&known)].concat());
         stack.disks.push(Disk {
             name: device.name(),
-            volatile_cache: device.says("queue/write_cache", "write back"),
+            volatile_cache: device.attribute_is("queue/write_cache", "write back"),
             waits,
-            driver: Driver::of(device.folder()),
+            driver: Driver::of(device.sysfs_dir()),
             paths: 1,
             needs_long_waits: device.iscsi_session().is_some() && device.multipath_above().is_some(),
         });
@@ -237,9 +252,9 @@ fn descend(device: &BlockDevice, above: &[Wait], table: TableOf<'_>, depth: usiz
 }
 
 /// With `queue_if_no_path`, a multipath device without paths queues writes until one returns.
-fn multipath(device: &BlockDevice, table: TableOf<'_>) -> Option<Wait> {
+fn multipath(device: &BlockDevice, table: DmTableReader<'_>) -> Option<KernelTimeout> {
     let name = device.text("dm/name").filter(|_| device.is_multipath())?;
-    let words = match table(&name) {
+    let instructions = match table(&name) {
         Some(table) if !table.contains("queue_if_no_path") => return None,
         Some(_) => format!(
             "`no_path_retry fail` for {name} in /etc/multipath.conf, then `multipath -r` (it keeps writes while no path is left)"
@@ -250,15 +265,15 @@ fn multipath(device: &BlockDevice, table: TableOf<'_>) -> Option<Wait> {
              DeviceAllow=/dev/mapper/control rw"
         ),
     };
-    Some(Wait {
+    Some(KernelTimeout {
         time: None,
-        settings: vec![Setting::Words(words)],
+        settings: vec![Setting::Instructions(instructions)],
     })
 }
 
 /// The SCSI command timeout, once per attempt, and the error handler's timeout.
-fn scsi(folder: &Path) -> Vec<Wait> {
-    let device = folder.join("device");
+fn scsi(sysfs_dir: &Path) -> Vec<KernelTimeout> {
+    let device = sysfs_dir.join("device");
     let timeout = device.join("timeout");
     let Some(seconds) = number(&timeout) else {
         return Vec::new();
@@ -269,11 +284,11 @@ fn scsi(folder: &Path) -> Vec<Wait> {
     // -1 means unlimited retries.
     let retries = match tries.as_deref().map(number) {
         Some(Some(retries)) => u64::try_from(retries).ok(),
-        _ => Some(RETRIES),
+        _ => Some(DEFAULT_RETRIES),
     };
     let mut settings = vec![Setting::Time(timeout, SECOND)];
-    settings.extend(tries.map(Setting::Tries));
-    let once = Wait {
+    settings.extend(tries.map(Setting::Retries));
+    let once = KernelTimeout {
         time: retries.map(|retries| Duration(seconds.unsigned_abs() * (retries + 1) * SECOND.0)),
         settings,
     };
@@ -285,7 +300,7 @@ fn scsi(folder: &Path) -> Vec<Wait> {
 
 /// Transport timeouts: commands wait for a lost iSCSI session or Fibre Channel port to return, and for
 /// the response to an abort.
-fn transport(disk: &BlockDevice) -> Vec<Wait> {
+fn transport(disk: &BlockDevice) -> Vec<KernelTimeout> {
     let mut waits = Vec::new();
     if let Some(session) = disk.iscsi_session() {
         waits.extend(iscsi_resets(&session));
@@ -299,7 +314,7 @@ fn transport(disk: &BlockDevice) -> Vec<Wait> {
             .or_else(|| {
                 let time = timer(port.join("dev_loss_tmo"))?.time;
                 let settings = vec![Setting::Time(fast, SECOND)];
-                Some(Wait { time, settings })
+                Some(KernelTimeout { time, settings })
             });
         waits.extend(wait);
     }
@@ -308,7 +323,7 @@ fn transport(disk: &BlockDevice) -> Vec<Wait> {
 
 /// iSCSI error recovery escalates through abort, LUN reset and target reset. sysfs shows their timeouts,
 /// but changing them takes a new login.
-fn iscsi_resets(session: &Path) -> Option<Wait> {
+fn iscsi_resets(session: &Path) -> Option<KernelTimeout> {
     let node = format!(
         "iscsiadm --mode node --targetname {}",
         text(&session.join("targetname"))?
@@ -321,8 +336,8 @@ fn iscsi_resets(session: &Path) -> Option<Wait> {
         let name = format!("node.session.err_timeo.{step}_timeout");
         Setting::Command(format!("{node} --op update --name {name} --value"))
     };
-    let login = Setting::Words(format!("{node} --logout && {node} --login"));
-    Some(Wait {
+    let login = Setting::Instructions(format!("{node} --logout && {node} --login"));
+    Some(KernelTimeout {
         time: times
             .map(|time| time.map(|time| time.0))
             .sum::<Option<u64>>()
@@ -333,26 +348,26 @@ fn iscsi_resets(session: &Path) -> Option<Wait> {
 
 /// The kernel aborts an NVMe command after one timeout, resets the controller after a second, and then
 /// retries. Over a fabric, it also waits for a lost controller to return.
-fn nvme(folder: &Path) -> Vec<Wait> {
-    if !name(folder).starts_with("nvme") {
+fn nvme(sysfs_dir: &Path) -> Vec<KernelTimeout> {
+    if !name(sysfs_dir).starts_with("nvme") {
         return Vec::new();
     }
     let retries = PathBuf::from("/sys/module/nvme_core/parameters/max_retries");
-    let times = number(&retries).map_or(RETRIES, i64::unsigned_abs) + 1;
+    let times = number(&retries).map_or(DEFAULT_RETRIES, i64::unsigned_abs) + 1;
     // The timeout expires twice per attempt.
-    let (timeout, unit) = (folder.join("queue/io_timeout"), Duration::from_millis(2));
-    let command = number(&timeout).map(|ms| Wait {
+    let (timeout, unit) = (sysfs_dir.join("queue/io_timeout"), Duration::from_millis(2));
+    let command = number(&timeout).map(|ms| KernelTimeout {
         time: Some(Duration(ms.unsigned_abs() * times * unit.0)),
-        settings: vec![Setting::Time(timeout, unit), Setting::Tries(retries)],
+        settings: vec![Setting::Time(timeout, unit), Setting::Retries(retries)],
     });
-    let device = folder.join("device");
+    let device = sysfs_dir.join("device");
     let controllers = entries(&device).filter(|path| name(path).starts_with("nvme"));
     let lost = [device].into_iter().chain(controllers).filter_map(|controller| {
         let fast = timer(controller.join("fast_io_fail_tmo")).filter(|wait| wait.time.is_some());
         fast.or_else(|| timer(controller.join("ctrl_loss_tmo")))
     });
     // Reconnecting resets the other settings, so it comes first.
-    keep_alive(folder)
+    keep_alive(sysfs_dir)
         .into_iter()
         .chain(command)
         .chain(lost)
@@ -362,12 +377,12 @@ fn nvme(folder: &Path) -> Vec<Wait> {
 /// An NVMe over Fabrics target accepts write data until it notices that the host has dropped the
 /// connection, which takes up to two keep-alive periods. A third allows for late timers and the write
 /// itself.
-fn keep_alive(folder: &Path) -> Vec<Wait> {
-    if !BlockDevice::at(folder).is_on_fabric() {
+fn keep_alive(sysfs_dir: &Path) -> Vec<KernelTimeout> {
+    if !BlockDevice::at(sysfs_dir).is_on_fabric() {
         return Vec::new();
     }
-    let seconds = number(&folder.join("device/kato")).filter(|&seconds| seconds > 0);
-    let period = Wait {
+    let seconds = number(&sysfs_dir.join("device/kato")).filter(|&seconds| seconds > 0);
+    let period = KernelTimeout {
         time: seconds.map(|seconds| Duration::from_secs(seconds.unsigned_abs())),
         settings: vec![Setting::Command(
             "a new connection on Linux 5.13 or later, with --keep-alive-tmo".to_owned(),
@@ -377,9 +392,9 @@ fn keep_alive(folder: &Path) -> Vec<Wait> {
 }
 
 /// Reads a timeout in seconds from a sysfs file. "off" and negative values mean unbounded.
-fn timer(file: PathBuf) -> Option<Wait> {
+fn timer(file: PathBuf) -> Option<KernelTimeout> {
     let seconds = text(&file)?;
-    Some(Wait {
+    Some(KernelTimeout {
         time: seconds.parse().ok().map(Duration::from_secs),
         settings: vec![Setting::Time(file, SECOND)],
     })

@@ -73,7 +73,7 @@ impl UndoFile {
     pub fn path(&self) -> PathBuf {
         if is_block_device(&self.replica) {
             let name: String = format!("{}-seat{}.undo", self.codec.identity.volume, self.seat);
-            return crate::machine::state_folder().join("ostrakon").join(name);
+            return crate::machine::state_dir().join("ostrakon").join(name);
         }
         let mut path = self
             .replica
@@ -127,7 +127,7 @@ impl UndoFile {
 
     /// Deletes the old file, and durably creates one with this header. An all-zero header only deletes.
     fn replace(&self, header: &[u8]) -> io::Result<()> {
-        let _alone = self.replacing.write().unwrap_or_else(PoisonError::into_inner);
+        let _exclusive = self.replacing.write().unwrap_or_else(PoisonError::into_inner);
         self.remove()?;
         if header == [0; BLOCK_BYTES] {
             return Ok(());

@@ -13,11 +13,11 @@ use super::{AlignedBuffer, BlockIo, IoError, Writing};
 use crate::clock;
 use crate::sys::kernel;
 
-static STAYS_ORDINARY: AtomicBool = AtomicBool::new(false);
+static USE_NORMAL_PRIORITY: AtomicBool = AtomicBool::new(false);
 
 /// Keeps workers that start from now on at normal priority. For a process that never becomes leader.
-pub fn keep_threads_ordinary() {
-    STAYS_ORDINARY.store(true, Ordering::Relaxed);
+pub fn disable_realtime_workers() {
+    USE_NORMAL_PRIORITY.store(true, Ordering::Relaxed);
 }
 
 /// A submitted request with its buffer.
@@ -64,7 +64,7 @@ pub(super) struct Finished {
 }
 
 #[derive(Default)]
-struct State {
+struct QueueState {
     jobs: VecDeque<Job>,
     /// How many threads must exit, because the stuck threads that they replaced have returned.
     surplus: usize,
@@ -74,7 +74,7 @@ struct State {
 /// The queue that all threads share.
 #[derive(Default)]
 pub(super) struct Queue {
-    state: Mutex<State>,
+    state: Mutex<QueueState>,
     changed: Condvar,
 }
 
@@ -87,12 +87,12 @@ impl Queue {
     /// Removes a job, unless a thread has already taken it.
     pub(super) fn withdraw(&self, serial: u64) -> Option<Job> {
         let mut state = self.lock();
-        let place = state.jobs.iter().position(|job| job.serial == serial)?;
-        state.jobs.remove(place)
+        let index = state.jobs.iter().position(|job| job.serial == serial)?;
+        state.jobs.remove(index)
     }
 
     /// Makes the next idle thread exit.
-    pub(super) fn dismiss_one(&self) {
+    pub(super) fn retire_one(&self) {
         self.lock().surplus += 1;
         self.changed.notify_one();
     }
@@ -125,7 +125,7 @@ impl Queue {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, QueueState> {
         self.state
             .lock()
             .unwrap_or_else(std::sync::PoisonError::into_inner)
@@ -142,23 +142,23 @@ pub(super) struct Worker {
 impl Worker {
     /// Executes jobs until the queue is closed, or retires this thread.
     pub(super) fn run(self) {
-        if !STAYS_ORDINARY.load(Ordering::Relaxed) {
+        if !USE_NORMAL_PRIORITY.load(Ordering::Relaxed) {
             // Needs privileges. At normal priority, other users' load can stall the leader until it is
             // fenced.
-            let _ = kernel::run_before_others(kernel::Priority::Disk);
+            let _ = kernel::set_realtime_priority(kernel::Priority::Disk);
         }
         while let Some(mut job) = self.queue.next() {
             if clock::now() >= job.deadline {
                 // Never issue an overdue job: its write would reach the disk later than core allows for.
-                self.give_back(job, None);
+                self.send_result(job, None);
                 continue;
             }
             let result = execute(&*self.device, &mut job);
-            self.give_back(job, Some(result));
+            self.send_result(job, Some(result));
         }
     }
 
-    fn give_back(&self, job: Job, result: Option<Result<(), IoError>>) {
+    fn send_result(&self, job: Job, result: Option<Result<(), IoError>>) {
         // The receiver is gone once the pool was dropped.
         if self.finished.send(job.finish(result)).is_ok() {
             (self.wake)();

@@ -43,21 +43,21 @@ pub(super) struct Conn {
     /// Whether the socket may have more to read. Readiness is edge-triggered, so it must be remembered.
     readable: bool,
     /// Whether the poll has reported a close or an error. No further event follows, so read until EOF.
-    ending: bool,
+    peer_closed: bool,
     /// Whether output was sent since input was last offered. Core may now consume input that it
     /// refused before.
-    relieved: bool,
+    should_retry_input: bool,
     /// Set if a write failed. Input is still read before closing, because it may contain the response.
-    broken: bool,
+    write_failed: bool,
     /// Whether the reporter process holds a duplicate of this socket.
-    pub(super) reported: bool,
+    pub(super) shared_with_reporter: bool,
     /// Whether input pauses while output is backed up. The client end always reads, because otherwise the
     /// two ends of a stream could deadlock.
-    pauses: bool,
+    applies_backpressure: bool,
     /// Whether the last flush left unsent output.
     is_full: bool,
     /// Whether a stream frame was refused, so that core must be polled again once there is space.
-    wants_room: bool,
+    is_stream_blocked: bool,
     has_stream: bool,
 }
 
@@ -82,20 +82,20 @@ impl Conn {
             input: Vec::new(),
             output: Vec::new(),
             readable: true,
-            ending: false,
-            relieved: false,
-            broken: false,
-            reported: false,
-            pauses: id != ConnId::CLIENT,
+            peer_closed: false,
+            should_retry_input: false,
+            write_failed: false,
+            shared_with_reporter: false,
+            applies_backpressure: id != ConnId::CLIENT,
             is_full: false,
-            wants_room: false,
+            is_stream_blocked: false,
             has_stream: false,
         }
     }
 
-    pub(super) fn set_readable(&mut self, ending: bool) {
+    pub(super) fn set_readable(&mut self, peer_closed: bool) {
         self.readable = true;
-        self.ending |= ending;
+        self.peer_closed |= peer_closed;
     }
 
     const fn input_bytes_max(&self) -> usize {
@@ -109,8 +109,8 @@ impl Conn {
     /// Whether progress is possible without another readiness event.
     pub(super) fn has_work(&self) -> bool {
         let unread = self.readable && self.input.len() < self.input_bytes_max();
-        let unconsumed = self.relieved && !self.input.is_empty();
-        !self.connecting && (self.broken || !self.is_backed_up() && (unread || unconsumed))
+        let unconsumed = self.should_retry_input && !self.input.is_empty();
+        !self.connecting && (self.write_failed || !self.is_backed_up() && (unread || unconsumed))
     }
 
     /// Whether core has left input unconsumed: an incomplete message, or one that it cannot accept yet.
@@ -121,33 +121,33 @@ impl Conn {
     /// Whether input is paused, because more than one message of output is queued. `Mount::handle_bytes`
     /// must not be called then.
     fn is_backed_up(&self) -> bool {
-        self.pauses && self.output.len() > MESSAGE_BYTES_MAX
+        self.applies_backpressure && self.output.len() > MESSAGE_BYTES_MAX
     }
 
     /// Whether a stream frame may be queued now. The first call switches to the limits for streams.
-    pub(super) fn has_room(&mut self) -> bool {
+    pub(super) fn can_queue_frame(&mut self) -> bool {
         if !std::mem::replace(&mut self.has_stream, true) {
             // If this fails, pings wait longer on a slow network.
             let _ = kernel::limit_unsent(&self.stream, UNSENT_BYTES_MAX);
         }
-        self.wants_room = self.is_full || self.output.len() >= STREAM_BYTES_MAX;
-        !self.wants_room
+        self.is_stream_blocked = self.is_full || self.output.len() >= STREAM_BYTES_MAX;
+        !self.is_stream_blocked
     }
 
     /// Returns `true` once when a flush has unblocked the stream.
-    pub(super) fn take_room(&mut self) -> bool {
-        !self.is_full && std::mem::take(&mut self.wants_room)
+    pub(super) fn take_unblocked(&mut self) -> bool {
+        !self.is_full && std::mem::take(&mut self.is_stream_blocked)
     }
 
     /// Offers the buffered input to core, then reads once and offers that. `offer` returns the bytes
     /// consumed. `scratch` must have [`STREAM_INPUT_BYTES_MAX`] bytes.
-    pub(super) fn look(
+    pub(super) fn poll_input(
         &mut self,
         scratch: &mut [u8],
         mut offer: impl FnMut(&mut [u8]) -> usize,
     ) -> InputState {
         if !self.is_backed_up() && !self.input.is_empty() {
-            self.relieved = false;
+            self.should_retry_input = false;
             let mut kept = std::mem::take(&mut self.input);
             self.offer_all(&mut kept, &mut offer);
         }
@@ -155,7 +155,7 @@ impl Conn {
         if may_read && self.read_once(scratch, &mut offer) == Err(Closed) {
             return InputState::Closed;
         }
-        match self.broken {
+        match self.write_failed {
             true => InputState::Closed,
             false if self.has_work() => InputState::More,
             false => InputState::Idle,
@@ -167,14 +167,14 @@ impl Conn {
         scratch: &mut [u8],
         offer: &mut impl FnMut(&mut [u8]) -> usize,
     ) -> Result<(), Closed> {
-        let (kept, most) = (self.input.len(), self.input_bytes_max());
+        let (kept, limit) = (self.input.len(), self.input_bytes_max());
         scratch[..kept].copy_from_slice(&self.input);
-        match self.stream.read(&mut scratch[kept..most]) {
+        match self.stream.read(&mut scratch[kept..limit]) {
             Ok(0) => Err(Closed),
             Ok(count) => {
                 // A short read has drained the socket. New input raises a new event, so there is no need
                 // to read until `WouldBlock`.
-                self.readable = self.ending || kept + count == most;
+                self.readable = self.peer_closed || kept + count == limit;
                 self.offer_all(&mut scratch[..kept + count], offer);
                 Ok(())
             }
@@ -220,18 +220,18 @@ impl Conn {
         let mut sent = 0;
         while sent < self.output.len() {
             match self.stream.write(&self.output[sent..]) {
-                Ok(0) => self.broken = true,
+                Ok(0) => self.write_failed = true,
                 Ok(count) => sent += count,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(_) => self.broken = true,
+                Err(_) => self.write_failed = true,
             }
-            if self.broken {
+            if self.write_failed {
                 sent = self.output.len();
                 self.readable = true;
             }
         }
-        self.relieved |= sent > 0;
+        self.should_retry_input |= sent > 0;
         self.is_full = sent < self.output.len();
         if sent == self.output.len() {
             self.output = Vec::new();
@@ -243,7 +243,7 @@ impl Conn {
     /// Tries once more to send the output, and then shuts the connection down.
     pub(super) fn finish(&mut self, scratch: &mut [u8]) {
         self.flush();
-        if self.connecting || self.broken {
+        if self.connecting || self.write_failed {
             return;
         }
         let _ = self.stream.shutdown(Shutdown::Write);

@@ -4,8 +4,8 @@
 //! - [`port`]: reserves a voter's port while it is not the leader.
 //! - [`reporter`]: notifies the voters immediately when this process dies.
 
+mod accept_queue;
 mod conn;
-mod lobby;
 mod local;
 pub mod port;
 pub mod reporter;

@@ -37,24 +37,24 @@ static REPORTER: Mutex<Option<Reporter>> = Mutex::new(None);
 
 struct Reporter {
     process: Child,
-    orders: OwnedFd,
+    channel: OwnedFd,
 }
 
 /// Passes the reporter a duplicate of this connection, and the proof to send when this process dies.
 ///
 /// # Errors
 /// If the reporter cannot be started or reached. The peer then gets no proof.
-pub(super) fn take_over(conn: BorrowedFd<'_>, proof: &ProofOfDeath) -> io::Result<()> {
+pub(super) fn register(conn: BorrowedFd<'_>, proof: &ProofOfDeath) -> io::Result<()> {
     let mut reporter = REPORTER.lock().unwrap_or_else(PoisonError::into_inner);
-    let orders = match &*reporter {
-        Some(started) => &started.orders,
-        None => &reporter.insert(Reporter::start()?).orders,
+    let channel = match &*reporter {
+        Some(started) => &started.channel,
+        None => &reporter.insert(Reporter::start()?).channel,
     };
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut control = SendAncillaryBuffer::new(&mut space);
     let conns = [conn];
     control.push(SendAncillaryMessage::ScmRights(&conns));
-    let sent = rustix::net::sendmsg(orders, &[IoSlice::new(&proof.0)], &mut control, NO_WAIT);
+    let sent = rustix::net::sendmsg(channel, &[IoSlice::new(&proof.0)], &mut control, NO_WAIT);
     let killed = matches!(sent, Err(Errno::PIPE | Errno::CONNRESET));
     if let Some(mut killed) = reporter.take_if(|_| killed) {
         // Reap it. The next call starts a new reporter.
@@ -66,7 +66,7 @@ pub(super) fn take_over(conn: BorrowedFd<'_>, proof: &ProofOfDeath) -> io::Resul
 impl Reporter {
     fn start() -> io::Result<Self> {
         let flags = SocketFlags::CLOEXEC;
-        let (orders, theirs) =
+        let (channel, theirs) =
             rustix::net::socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, flags, None)?;
         let process = Command::new("/proc/self/exe")
             .arg0("ostrakon")
@@ -79,7 +79,7 @@ impl Reporter {
             // Keep Ctrl-C away from the reporter. The parent handles it with a clean shutdown.
             .process_group(0)
             .spawn()?;
-        Ok(Self { process, orders })
+        Ok(Self { process, channel })
     }
 }
 
@@ -89,7 +89,7 @@ pub fn report() -> u8 {
     let hidden = rustix::process::set_dumpable_behavior(DumpableBehavior::NotDumpable);
     let mut held = VecDeque::new();
     let died = hidden.and_then(|()| {
-        while let Some(conn) = next(rustix::stdio::stdin())? {
+        while let Some(conn) = receive_conn(rustix::stdio::stdin())? {
             held.retain(|(conn, _)| is_open(conn));
             held.truncate(PLACES_MAX - 1);
             held.push_front(conn);
@@ -113,13 +113,13 @@ fn is_open(conn: impl AsFd) -> bool {
 }
 
 /// Waits for the next connection from the parent. `None` means that the parent has died.
-fn next(orders: BorrowedFd<'_>) -> Result<Option<(OwnedFd, ProofOfDeath)>, Errno> {
+fn receive_conn(channel: BorrowedFd<'_>) -> Result<Option<(OwnedFd, ProofOfDeath)>, Errno> {
     let mut frame = [0; FRAME_BYTES];
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
     let received = rustix::io::retry_on_intr(|| {
         let mut bytes = [IoSliceMut::new(&mut frame)];
-        rustix::net::recvmsg(orders, &mut bytes, &mut control, RecvFlags::CMSG_CLOEXEC)
+        rustix::net::recvmsg(channel, &mut bytes, &mut control, RecvFlags::CMSG_CLOEXEC)
     })?;
     if received.bytes == 0 {
         return Ok(None);

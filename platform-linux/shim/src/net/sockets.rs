@@ -14,8 +14,8 @@ use mio::{Interest, Registry, Token};
 use ostrakon_core::platform::net::{Closed, ConnId, NetRequest, NetSink, ProofOfDeath};
 use ostrakon_core::platform::time::{Duration, Instant};
 
+use super::accept_queue::{self, AcceptQueue};
 use super::conn::{Conn, InputState, STREAM_INPUT_BYTES_MAX};
-use super::lobby::{self, Lobby};
 use super::{local, port, reporter};
 
 /// The first poll token that [`Net`] uses. Lower tokens are free for the caller.
@@ -42,7 +42,7 @@ const LISTEN_BACKLOG: i32 = 2_048;
 
 /// How many accepted connections may wait for a slot in core. Also capped at an eighth of the open file
 /// limit.
-const LOBBY_ROOM: usize = 2_048;
+const ACCEPT_QUEUE_MAX: usize = 2_048;
 
 /// Connections accepted in one turn. A flood must not delay the connections that core serves.
 const ACCEPTS_PER_TURN: usize = 64;
@@ -52,13 +52,13 @@ const ACCEPTS_PER_TURN: usize = 64;
 const TURN_BYTES: usize = 1 << 20;
 
 /// File descriptors reserved for hooks, fence agents and the supervised program.
-const FILES_KEPT: usize = 128;
+const RESERVED_FILES: usize = 128;
 
 /// How long to stop accepting when file descriptors or memory run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The retry interval while core or the accept queue is full. Any earlier turn also retries core.
-const CROWD_PAUSE: Duration = Duration::from_millis(10);
+const OVERLOAD_PAUSE: Duration = Duration::from_millis(10);
 
 /// The sockets of one node.
 ///
@@ -71,23 +71,23 @@ pub struct Net {
     /// The Unix socket for clients on this host.
     local: Option<UnixListener>,
     /// Which listener is tried first. It alternates, so that neither starves.
-    is_turn_of_local: bool,
+    local_first: bool,
     /// Whether a listener may have more connections.
     backlog: bool,
     accept_after: Option<Instant>,
     /// A new connection is closed if its descriptor number is at least this.
     files_max: usize,
-    lobby: Lobby<TcpStream>,
+    accept_queue: AcceptQueue<TcpStream>,
     /// Set while core has no slot for the queued connections: the latest time to offer them again.
-    crowded_until: Option<Instant>,
+    retry_admit_at: Option<Instant>,
     conns: BTreeMap<ConnId, Conn>,
     /// With `connected`: the events to deliver to core in the next turn.
     closed: Vec<ConnId>,
     connected: Vec<ConnId>,
     /// Connections to read from in the next turn.
-    looks: Vec<ConnId>,
+    to_read: Vec<ConnId>,
     /// The round-robin position at which the next turn starts reading.
-    look_from: ConnId,
+    read_cursor: ConnId,
     /// Connections with input that core has not consumed. It is offered again in each turn, because any
     /// other event may have unblocked core.
     stalled: BTreeSet<ConnId>,
@@ -105,17 +105,17 @@ impl Net {
             registry,
             listener: None,
             local: None,
-            is_turn_of_local: false,
+            local_first: false,
             backlog: false,
             accept_after: None,
             files_max: usize::MAX,
-            lobby: Lobby::new(0),
-            crowded_until: None,
+            accept_queue: AcceptQueue::new(0),
+            retry_admit_at: None,
             conns: BTreeMap::new(),
             closed: Vec::new(),
             connected: Vec::new(),
-            looks: Vec::new(),
-            look_from: ConnId(0),
+            to_read: Vec::new(),
+            read_cursor: ConnId(0),
             stalled: BTreeSet::new(),
             unsent: Vec::new(),
             scratch: vec![0; STREAM_INPUT_BYTES_MAX],
@@ -164,8 +164,8 @@ impl Net {
                 self.backlog = true;
                 let files = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
                 let files = files.map_or(usize::MAX, |files| files as usize);
-                self.lobby = Lobby::new(LOBBY_ROOM.min(files / 8));
-                self.files_max = files - FILES_KEPT.min(files / 8);
+                self.accept_queue = AcceptQueue::new(ACCEPT_QUEUE_MAX.min(files / 8));
+                self.files_max = files - RESERVED_FILES.min(files / 8);
                 Ok(())
             }
             Err(error) => {
@@ -179,8 +179,8 @@ impl Net {
         (self.listener, self.local) = (None, None);
         self.backlog = false;
         self.accept_after = None;
-        self.lobby = Lobby::new(0);
-        self.crowded_until = None;
+        self.accept_queue = AcceptQueue::new(0);
+        self.retry_admit_at = None;
     }
 
     fn connect(&mut self, id: ConnId, addr: SocketAddr) -> io::Result<()> {
@@ -200,17 +200,17 @@ impl Net {
     }
 
     fn close(&mut self, id: ConnId) {
-        self.forget_news(id);
+        self.discard_events(id);
         if let Some(mut conn) = self.conns.remove(&id) {
             conn.finish(&mut self.scratch);
-            self.end(conn);
+            self.release(conn);
         }
     }
 
     /// Drops a connection. If the reporter holds a duplicate, closing our descriptor would neither end
     /// the connection nor remove it from epoll, so both are done explicitly.
-    fn end(&self, mut conn: Conn) {
-        if conn.reported {
+    fn release(&self, mut conn: Conn) {
+        if conn.shared_with_reporter {
             let _ = self.registry.deregister(&mut conn.stream);
             let _ = conn.stream.shutdown(Shutdown::Both);
         }
@@ -220,19 +220,19 @@ impl Net {
     pub fn entrust(&mut self, id: ConnId, proof: &ProofOfDeath) {
         if let Some(conn) = self.conns.get_mut(&id) {
             // If this fails, the peer falls back to its timeout.
-            conn.reported = reporter::take_over(conn.stream.as_fd(), proof).is_ok();
+            conn.shared_with_reporter = reporter::register(conn.stream.as_fd(), proof).is_ok();
         }
     }
 
     /// Discards a closed connection's undelivered events, because core may reuse its id immediately.
-    fn forget_news(&mut self, id: ConnId) {
+    fn discard_events(&mut self, id: ConnId) {
         self.closed.retain(|&closed| closed != id);
-        self.forget_work(id);
+        self.discard_work(id);
     }
 
-    fn forget_work(&mut self, id: ConnId) {
+    fn discard_work(&mut self, id: ConnId) {
         self.connected.retain(|&connected| connected != id);
-        self.looks.retain(|&look| look != id);
+        self.to_read.retain(|&other| other != id);
         self.stalled.remove(&id);
         self.unsent.retain(|&unsent| unsent != id);
     }
@@ -244,7 +244,7 @@ impl Net {
             return;
         };
         if !conn.queue(message) {
-            self.lose(id);
+            self.close_and_notify(id);
         } else if self.unsent.last() != Some(&id) {
             self.unsent.push(id);
         }
@@ -254,7 +254,7 @@ impl Net {
     /// has space again, or has closed.
     #[doc(alias = "writable")]
     pub fn has_room(&mut self, id: ConnId) -> bool {
-        self.conns.get_mut(&id).is_some_and(Conn::has_room)
+        self.conns.get_mut(&id).is_some_and(Conn::can_queue_frame)
     }
 
     /// Sends as much as the sockets accept.
@@ -269,18 +269,18 @@ impl Net {
             return;
         };
         conn.flush();
-        if conn.take_room() || conn.has_work() {
-            self.looks.push(id);
+        if conn.take_unblocked() || conn.has_work() {
+            self.to_read.push(id);
         }
     }
 
     /// Drops a connection that has failed or that the peer has closed, and queues the event for core.
-    fn lose(&mut self, id: ConnId) {
+    fn close_and_notify(&mut self, id: ConnId) {
         if let Some(conn) = self.conns.remove(&id) {
-            self.end(conn);
+            self.release(conn);
             // An open connection cannot be in `closed`, so skip searching it. It is long when thousands
             // of connections end at once.
-            self.forget_work(id);
+            self.discard_work(id);
             self.closed.push(id);
         }
     }
@@ -302,7 +302,7 @@ impl Net {
         }
         if event.is_readable() || event.is_read_closed() || event.is_error() {
             conn.set_readable(event.is_read_closed() || event.is_error());
-            self.looks.push(id);
+            self.to_read.push(id);
         }
         if event.is_writable() {
             self.flush_one(id);
@@ -321,11 +321,11 @@ impl Net {
             (Ok(None), Err(error)) => Some(error),
         };
         match error {
-            Some(_) => self.lose(id),
+            Some(_) => self.close_and_notify(id),
             None => {
                 conn.connecting = false;
                 self.connected.push(id);
-                self.looks.push(id);
+                self.to_read.push(id);
                 self.unsent.push(id);
             }
         }
@@ -337,31 +337,31 @@ impl Net {
         for id in std::mem::take(&mut self.connected) {
             sink.connected(now, id);
         }
-        self.look_all(now, sink);
+        self.read_connections(now, sink);
         for id in std::mem::take(&mut self.closed) {
             sink.closed(now, id);
         }
         if self.accept_some(now) {
             sink.others_wait();
         }
-        self.let_some_in(now, sink);
+        self.admit_queued(now, sink);
     }
 
     /// Reads round-robin until `TURN_BYTES` are consumed. The remaining connections wait for the next turn.
-    fn look_all(&mut self, now: Instant, sink: &mut impl NetSink) {
-        let mut looks = std::mem::take(&mut self.stalled);
-        looks.extend(std::mem::take(&mut self.looks));
-        let behind = looks.split_off(&self.look_from);
-        let mut looks = behind.into_iter().chain(looks);
+    fn read_connections(&mut self, now: Instant, sink: &mut impl NetSink) {
+        let mut ids = std::mem::take(&mut self.stalled);
+        ids.extend(std::mem::take(&mut self.to_read));
+        let from_cursor = ids.split_off(&self.read_cursor);
+        let mut ids = from_cursor.into_iter().chain(ids);
         let mut taken = 0;
         while taken < TURN_BYTES
-            && let Some(id) = looks.next()
+            && let Some(id) = ids.next()
         {
-            self.look_from = ConnId(id.0.wrapping_add(1));
+            self.read_cursor = ConnId(id.0.wrapping_add(1));
             let Some(conn) = self.conns.get_mut(&id).filter(|conn| !conn.connecting) else {
                 continue;
             };
-            let look = conn.look(&mut self.scratch, |bytes| {
+            let state = conn.poll_input(&mut self.scratch, |bytes| {
                 let used = sink.bytes(now, id, bytes);
                 taken += used;
                 used
@@ -369,13 +369,13 @@ impl Net {
             if conn.is_stalled() {
                 self.stalled.insert(id);
             }
-            match look {
+            match state {
                 InputState::Idle => {}
-                InputState::More => self.looks.push(id),
-                InputState::Closed => self.lose(id),
+                InputState::More => self.to_read.push(id),
+                InputState::Closed => self.close_and_notify(id),
             }
         }
-        self.looks.extend(looks);
+        self.to_read.extend(ids);
     }
 
     /// Accepts connections into the queue. Returns whether more may be waiting, or any were dropped.
@@ -389,19 +389,19 @@ impl Net {
             let Some(listener) = self.listener.as_ref().filter(|_| self.backlog) else {
                 return turned_away;
             };
-            self.is_turn_of_local ^= true;
-            match accept(listener, self.local.as_ref(), self.is_turn_of_local) {
+            self.local_first ^= true;
+            match accept(listener, self.local.as_ref(), self.local_first) {
                 Ok((stream, _)) if stream.as_raw_fd() as usize >= self.files_max => {
                     self.accept_after = Some(now + ACCEPT_PAUSE);
                     return true;
                 }
                 Ok((stream, from)) => {
                     let own = listener.local_addr().unwrap_or(from);
-                    let from = lobby::origin(from.ip(), own.ip());
-                    if self.lobby.enter(from, stream).is_some() {
+                    let from = accept_queue::origin(from.ip(), own.ip());
+                    if self.accept_queue.push(from, stream).is_some() {
                         // A dropped client reconnects immediately. The pause limits the CPU time that
                         // this costs.
-                        self.accept_after = Some(now + CROWD_PAUSE);
+                        self.accept_after = Some(now + OVERLOAD_PAUSE);
                         turned_away = true;
                     }
                 }
@@ -420,29 +420,29 @@ impl Net {
     }
 
     /// Hands queued connections to core while it has free slots.
-    fn let_some_in(&mut self, now: Instant, sink: &mut impl NetSink) {
-        self.crowded_until = None;
+    fn admit_queued(&mut self, now: Instant, sink: &mut impl NetSink) {
+        self.retry_admit_at = None;
         for _ in 0..ACCEPTS_PER_TURN {
-            if self.lobby.is_empty() {
+            if self.accept_queue.is_empty() {
                 return;
             }
             if !sink.may_accept(now) {
-                self.crowded_until = Some(now + CROWD_PAUSE);
+                self.retry_admit_at = Some(now + OVERLOAD_PAUSE);
                 return;
             }
-            if let Some(stream) = self.lobby.next() {
-                self.welcome(now, stream, sink);
+            if let Some(stream) = self.accept_queue.next() {
+                self.admit(now, stream, sink);
             }
         }
     }
 
-    fn welcome(&mut self, now: Instant, stream: TcpStream, sink: &mut impl NetSink) {
+    fn admit(&mut self, now: Instant, stream: TcpStream, sink: &mut impl NetSink) {
         let Some(id) = sink.accept(now) else {
             return;
         };
         // Core may reuse the id of a connection that was closed in this turn.
         match self.add(id, stream, false) {
-            Ok(()) => self.looks.push(id),
+            Ok(()) => self.to_read.push(id),
             Err(_) => self.closed.push(id),
         }
     }
@@ -451,14 +451,14 @@ impl Net {
     pub fn has_work(&self) -> bool {
         !self.closed.is_empty()
             || !self.connected.is_empty()
-            || !self.looks.is_empty()
+            || !self.to_read.is_empty()
             || self.backlog && self.accept_after.is_none()
-            || !self.lobby.is_empty() && self.crowded_until.is_none()
+            || !self.accept_queue.is_empty() && self.retry_admit_at.is_none()
     }
 
     /// When the next turn is due if no event comes.
     pub fn next_deadline(&self) -> Option<Instant> {
-        [self.accept_after, self.crowded_until]
+        [self.accept_after, self.retry_admit_at]
             .into_iter()
             .flatten()
             .min()

@@ -18,7 +18,7 @@ pub fn call<T: Send + 'static>(
     work: impl FnOnce(&Path) -> T + Send + 'static,
 ) -> io::Result<T> {
     let pending = || PENDING.lock().unwrap_or_else(PoisonError::into_inner);
-    let late = || {
+    let timed_out = || {
         io::Error::new(
             io::ErrorKind::TimedOut,
             format!("no answer within {} ms", limit.as_millis()),
@@ -28,7 +28,7 @@ pub fn call<T: Send + 'static>(
         .iter()
         .any(|(other, begun)| other == path && begun.elapsed() >= limit)
     {
-        return Err(late());
+        return Err(timed_out());
     }
     let entry = (path.to_owned(), Instant::now());
     pending().insert(entry.clone());
@@ -43,5 +43,5 @@ pub fn call<T: Send + 'static>(
         pending().remove(&entry);
         return Err(io::Error::other(format!("no thread: {error}")));
     }
-    receive.recv_timeout(limit).map_err(|_| late())
+    receive.recv_timeout(limit).map_err(|_| timed_out())
 }

@@ -29,7 +29,7 @@ pub fn is_cached(path: &Path) -> bool {
 /// The major and minor number of the block device at `path`, if the path is cached, as it is while the
 /// file is open. Always `None` before Linux 5.12.
 pub fn block_device(path: &Path) -> Option<(u32, u32)> {
-    let file = (0..TRIES).find_map(|_| inspect::outwait_shortage(path, open).ok())?;
+    let file = (0..TRIES).find_map(|_| inspect::retry_on_shortage(path, open).ok())?;
     let found = statx(
         file,
         "",

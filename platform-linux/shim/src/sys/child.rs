@@ -21,13 +21,13 @@ const OUTPUT_BYTES_MAX: usize = 1 << 20;
 const MESSAGE_BYTES_MAX: usize = 1024;
 
 /// How long to wait for EOF after the child has exited. A grandchild may keep the pipe open forever.
-const OUTPUT_PATIENCE: Duration = Duration::from_millis(100);
+const OUTPUT_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// How long to wait for a killed child, before leaving it to a background thread to reap.
-const KILL_PATIENCE: Duration = Duration::from_secs(1);
+const KILL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How often to check for an interruption and, without a pidfd, for the child's exit.
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A child's exit status, and the first `OUTPUT_BYTES_MAX` bytes of each output.
 #[derive(Debug, Default)]
@@ -118,17 +118,21 @@ impl Running {
         }
         // The group id is the child's pid. The child may have left the group, so `wait` kills it too.
         let _ = rustix::process::kill_process_group(Pid::from_child(&self.child), Signal::KILL);
-        if self.wait(KILL_PATIENCE, || true)?.is_none() {
+        if self.wait(KILL_TIMEOUT, || true)?.is_none() {
             // A child in uninterruptible disk I/O exits only when that completes.
             let _ = thread::Builder::new().spawn(move || self.child.wait());
         }
         Ok(None)
     }
 
-    fn wait(&mut self, limit: Duration, mut kills: impl FnMut() -> bool) -> io::Result<Option<ExitStatus>> {
+    fn wait(
+        &mut self,
+        limit: Duration,
+        mut should_kill: impl FnMut() -> bool,
+    ) -> io::Result<Option<ExitStatus>> {
         let begun = Instant::now();
         loop {
-            let pause = limit.saturating_sub(begun.elapsed()).min(LOOK_INTERVAL);
+            let pause = limit.saturating_sub(begun.elapsed()).min(POLL_INTERVAL);
             if (self.pidfd.as_ref()).is_none_or(|pidfd| wait_for_end(pidfd, pause).is_err()) {
                 thread::sleep(pause);
             }
@@ -136,7 +140,7 @@ impl Running {
             if status.is_some() || pause.is_zero() {
                 return Ok(status);
             }
-            if kills() {
+            if should_kill() {
                 let _ = self.child.kill();
             }
         }
@@ -172,7 +176,7 @@ impl Capture {
     }
 
     fn finish(self) -> Vec<u8> {
-        let _ = self.end.recv_timeout(OUTPUT_PATIENCE);
+        let _ = self.end.recv_timeout(OUTPUT_TIMEOUT);
         // On a busy host, the thread may not have run yet.
         self.pipe.drain();
         self.pipe
@@ -246,7 +250,7 @@ mod tests {
         };
         let slow = start("exec sleep 60");
         let pidfd = rustix::process::pidfd_open(Pid::from_child(&slow.child), PidfdFlags::empty()).unwrap();
-        assert_eq!(slow.finish(LOOK_INTERVAL, || false).unwrap(), None);
+        assert_eq!(slow.finish(POLL_INTERVAL, || false).unwrap(), None);
         assert!(wait_for_end(&pidfd, LONG / 2).unwrap());
         let status = start("exit 3").finish(LONG, || false).unwrap();
         assert_eq!(status.unwrap().code(), Some(3));

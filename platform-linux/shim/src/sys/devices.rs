@@ -30,8 +30,8 @@ pub fn block_device(path: impl AsRef<Path>) -> Option<Device> {
 /// kernel's name, so `/dev` is then searched.
 pub fn name(device: Device) -> Option<PathBuf> {
     let (major, minor) = device;
-    let told = inspect::read_to_string(format!("/sys/dev/block/{major}:{minor}/uevent")).ok()?;
-    let name = told.lines().find_map(|line| line.strip_prefix("DEVNAME="))?;
+    let uevent = inspect::read_to_string(format!("/sys/dev/block/{major}:{minor}/uevent")).ok()?;
+    let name = uevent.lines().find_map(|line| line.strip_prefix("DEVNAME="))?;
     let usual = Path::new("/dev").join(name);
     let named = Some(&usual).filter(|usual| is_node(usual, device)).cloned();
     Some(
@@ -46,8 +46,8 @@ fn is_node(path: &Path, device: Device) -> bool {
 }
 
 /// Searches recursively for the device's node. Skips world-writable and symlinked directories.
-fn find_node(folder: &Path, device: Device) -> Option<PathBuf> {
-    entries(folder).find_map(|path| {
+fn find_node(directory: &Path, device: Device) -> Option<PathBuf> {
+    entries(directory).find_map(|path| {
         let found = inspect::symlink_metadata(&path).ok()?;
         match found.is_dir() {
             true if found.mode() & 0o002 == 0 => find_node(&path, device),

@@ -8,7 +8,7 @@ use std::path::Path;
 pub fn sync_with_name(file: &File, path: &Path) -> io::Result<()> {
     file.sync_all()?;
     let path = std::path::absolute(path)?;
-    match File::open(path.parent().unwrap_or(&path)).and_then(|folder| folder.sync_all()) {
+    match File::open(path.parent().unwrap_or(&path)).and_then(|directory| directory.sync_all()) {
         Ok(()) => Ok(()),
         // Some filesystems cannot sync a directory, and a writable directory need not be readable.
         Err(_) => Ok(rustix::fs::syncfs(file)?),

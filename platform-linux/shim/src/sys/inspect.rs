@@ -11,23 +11,23 @@ use std::time::{Duration, Instant};
 
 use rustix::io::Errno;
 
-use crate::complain::abort;
+use crate::stderr_log::abort;
 
-const TRY_INTERVAL: Duration = Duration::from_millis(10);
+const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The wait must be bounded, because the waiting thread may be the only one that could close files.
 const SHORTAGE_TIME_MAX: Duration = Duration::from_secs(10);
 
 pub fn open(path: impl AsRef<Path>) -> io::Result<File> {
-    outwait_shortage(path.as_ref(), File::open)
+    retry_on_shortage(path.as_ref(), File::open)
 }
 
 pub fn read(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
-    outwait_shortage(path.as_ref(), fs::read)
+    retry_on_shortage(path.as_ref(), fs::read)
 }
 
 pub fn read_to_string(path: impl AsRef<Path>) -> io::Result<String> {
-    outwait_shortage(path.as_ref(), fs::read_to_string)
+    retry_on_shortage(path.as_ref(), fs::read_to_string)
 }
 
 /// A file's contents, with surrounding whitespace trimmed.
@@ -44,19 +44,19 @@ pub fn name(path: &Path) -> String {
 }
 
 pub fn read_link(path: impl AsRef<Path>) -> io::Result<PathBuf> {
-    outwait_shortage(path.as_ref(), fs::read_link)
+    retry_on_shortage(path.as_ref(), fs::read_link)
 }
 
 pub fn canonicalize(path: impl AsRef<Path>) -> io::Result<PathBuf> {
-    outwait_shortage(path.as_ref(), fs::canonicalize)
+    retry_on_shortage(path.as_ref(), fs::canonicalize)
 }
 
 pub fn metadata(path: impl AsRef<Path>) -> io::Result<Metadata> {
-    outwait_shortage(path.as_ref(), fs::metadata)
+    retry_on_shortage(path.as_ref(), fs::metadata)
 }
 
 pub fn symlink_metadata(path: impl AsRef<Path>) -> io::Result<Metadata> {
-    outwait_shortage(path.as_ref(), fs::symlink_metadata)
+    retry_on_shortage(path.as_ref(), fs::symlink_metadata)
 }
 
 pub fn exists(path: &Path) -> bool {
@@ -65,18 +65,18 @@ pub fn exists(path: &Path) -> bool {
 
 /// The paths in a directory, or none if it is unreadable. They are read eagerly, so that the caller does
 /// not hold a descriptor while it waits for another.
-pub fn entries(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
-    let list = |folder| -> io::Result<Vec<_>> {
-        let paths = fs::read_dir(folder)?.map(|entry| entry.map(|entry| entry.path()));
+pub fn entries(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    let list = |directory| -> io::Result<Vec<_>> {
+        let paths = fs::read_dir(directory)?.map(|entry| entry.map(|entry| entry.path()));
         paths
-            .filter(|path| path.as_ref().err().is_none_or(Failure::is_shortage))
+            .filter(|path| path.as_ref().err().is_none_or(SyscallError::is_shortage))
             .collect()
     };
-    outwait_shortage(folder, list).unwrap_or_default().into_iter()
+    retry_on_shortage(directory, list).unwrap_or_default().into_iter()
 }
 
 /// Repeats `action` while it fails for lack of file descriptors or memory.
-pub fn outwait_shortage<'a, T, E: Failure>(
+pub fn retry_on_shortage<'a, T, E: SyscallError>(
     path: &'a Path,
     mut action: impl FnMut(&'a Path) -> Result<T, E>,
 ) -> Result<T, E> {
@@ -92,22 +92,22 @@ pub fn outwait_shortage<'a, T, E: Failure>(
                 path.display()
             ));
         }
-        std::thread::sleep(TRY_INTERVAL);
+        std::thread::sleep(RETRY_INTERVAL);
     }
 }
 
 /// An error type that can indicate exhausted file descriptors or memory.
-pub trait Failure: std::fmt::Display {
+pub trait SyscallError: std::fmt::Display {
     fn is_shortage(&self) -> bool;
 }
 
-impl Failure for Errno {
+impl SyscallError for Errno {
     fn is_shortage(&self) -> bool {
         [Self::MFILE, Self::NFILE, Self::NOMEM].contains(self)
     }
 }
 
-impl Failure for io::Error {
+impl SyscallError for io::Error {
     fn is_shortage(&self) -> bool {
         self.kind() == io::ErrorKind::OutOfMemory
             || Errno::from_io_error(self).is_some_and(|errno| errno.is_shortage())
@@ -123,7 +123,7 @@ mod tests {
         let shortages = [Errno::MFILE, Errno::NFILE, Errno::NOMEM].map(io::Error::from);
         let more = [io::ErrorKind::OutOfMemory, io::ErrorKind::NotFound].map(io::Error::from);
         let mut errors = shortages.into_iter().chain(more);
-        let result = outwait_shortage(Path::new("/"), |_| errors.next().map_or(Ok(()), Err));
+        let result = retry_on_shortage(Path::new("/"), |_| errors.next().map_or(Ok(()), Err));
         assert_eq!(result.unwrap_err().kind(), io::ErrorKind::NotFound);
     }
 }

@@ -20,7 +20,7 @@ pub enum Priority {
 
 /// Switches this thread to `SCHED_FIFO`, so that it preempts all normal threads. New threads and child
 /// processes do not inherit that. Needs `CAP_SYS_NICE` or a sufficient `RLIMIT_RTPRIO`.
-pub fn run_before_others(priority: Priority) -> io::Result<()> {
+pub fn set_realtime_priority(priority: Priority) -> io::Result<()> {
     // The kernel's `struct sched_param` is one int. That of musl has more fields.
     let priority = priority as libc::c_int;
     let policy = libc::SCHED_FIFO | libc::SCHED_RESET_ON_FORK;

@@ -15,8 +15,8 @@ use super::service::file::ServiceFile;
 use super::service::plan;
 use super::{Command, Exit, etcd, show};
 use crate::setup::{
-    Cause, Failure, Finding, Findings, Front, Level, Need, Options, OwnUnit, Setup, Topic, Usage,
-    left_to_operator,
+    Cause, Failure, FileUsage, Finding, Findings, GatewaySetup, Level, NeededFile, Options, OwnUnit, Setup,
+    Topic, left_to_operator,
 };
 use crate::untrusted::{printable, printable_json};
 
@@ -24,10 +24,10 @@ use crate::untrusted::{printable, printable_json};
 pub(super) fn run(typed: &[OsString]) -> Result<Exit, Exit> {
     let subject = Subject::of(typed).map_err(|failure| refuse(&failure))?;
     let files = subject.file.paths().flat_map(std::path::absolute);
-    let mut needs = Vec::from_iter(files.map(|path| Need::new("the file", &path, Usage::Read)));
-    let (mut options, front) = match subject.daemon {
+    let mut needs = Vec::from_iter(files.map(|path| NeededFile::new("the file", &path, FileUsage::Read)));
+    let (mut options, gateway) = match subject.daemon {
         Daemon::Etcd => {
-            gateway_options(&subject, &mut needs).map(|(options, front)| (options, Some(front)))?
+            gateway_options(&subject, &mut needs).map(|(options, gateway)| (options, Some(gateway)))?
         }
         Daemon::Mount | Daemon::Run => (node_options(&subject)?, None),
     };
@@ -37,8 +37,8 @@ pub(super) fn run(typed: &[OsString]) -> Result<Exit, Exit> {
         .flat_map(OwnUnit::managed_directories)
         .collect();
     let (setup, mut findings) = Setup::examine_all(options);
-    if let Some(front) = front {
-        front.examine(&setup.options, &mut findings);
+    if let Some(gateway) = gateway {
+        gateway.examine(&setup.options, &mut findings);
     }
     if let Some(unit) = &subject.unit {
         unit.examine(&setup.options, needs, &subject.variables, &mut findings);
@@ -53,7 +53,7 @@ pub(super) fn run(typed: &[OsString]) -> Result<Exit, Exit> {
 }
 
 fn node_options(subject: &Subject) -> Result<Options, Exit> {
-    let arguments: Vec<OsString> = [&["ostrakon".into(), "check".into()], &subject.words[..]].concat();
+    let arguments: Vec<OsString> = [&["ostrakon".into(), "check".into()], &subject.arguments[..]].concat();
     let Command::Check(args) = super::parse(&arguments, &subject.file)?.command else {
         unreachable!("the second word selects the command");
     };
@@ -64,30 +64,30 @@ fn node_options(subject: &Subject) -> Result<Options, Exit> {
     options.map_err(|why| refuse(&Cause::Options.because(why)))
 }
 
-fn gateway_options(subject: &Subject, needs: &mut Vec<Need>) -> Result<(Options, Front), Exit> {
+fn gateway_options(subject: &Subject, needs: &mut Vec<NeededFile>) -> Result<(Options, GatewaySetup), Exit> {
     let parsed =
-        etcd::parse(&subject.words, &subject.variables).map_err(|why| refuse(&subject.explain(&why)))?;
+        etcd::parse(&subject.arguments, &subject.variables).map_err(|why| refuse(&subject.explain(&why)))?;
     let settings = &parsed.settings;
     needs.extend(
         settings
             .files()
-            .map(|(option, path)| Need::new(option, path, Usage::Read)),
+            .map(|(option, path)| NeededFile::new(option, path, FileUsage::Read)),
     );
     needs.extend(
         settings
             .listeners()
-            .filter_map(|(option, url)| Some(Need::new(option, url.path()?, Usage::Create))),
+            .filter_map(|(option, url)| Some(NeededFile::new(option, url.path()?, FileUsage::Create))),
     );
-    let front = Front {
+    let gateway = GatewaySetup {
         listeners: settings
             .listeners()
             .filter_map(|(option, url)| Some((option, url.addr()?)))
             .collect(),
-        files: etcd::examine_front(&subject.words, &subject.variables),
+        files: etcd::check_gateway_files(&subject.arguments, &subject.variables),
         limits: settings.chosen_limits(),
         notes: parsed.notes,
     };
-    Ok((parsed.options, front))
+    Ok((parsed.options, gateway))
 }
 
 /// Reports any command's unusable arguments, and returns the exit code. `check --json` also prints a JSON
@@ -132,7 +132,7 @@ impl Report<'_> {
         let first = self
             .findings
             .iter()
-            .find(|finding| finding.level == Level::NoFailOver)?;
+            .find(|finding| finding.level == Level::NoFailover)?;
         Some((
             Exit::Failed,
             format!(
@@ -149,7 +149,7 @@ impl Report<'_> {
         Some(plan::describe(
             program,
             &service.policy,
-            self.setup.options.silencing()?,
+            self.setup.options.fence_methods()?,
             &service.process,
         ))
     }
@@ -158,7 +158,7 @@ impl Report<'_> {
     fn message(&self, finding: &Finding) -> String {
         match finding.level {
             Level::Refusal(_) => self.file.locate(&finding.text),
-            Level::Warning | Level::NoFailOver if finding.text.starts_with("--") => {
+            Level::Warning | Level::NoFailover if finding.text.starts_with("--") => {
                 self.file.locate(&finding.text)
             }
             _ => finding.text.clone(),
@@ -173,9 +173,9 @@ impl Report<'_> {
             for finding in self
                 .findings
                 .iter()
-                .filter(|finding| word(finding.level) == wanted)
+                .filter(|finding| level_name(finding.level) == wanted)
             {
-                let mark = if finding.level == Level::NoFailOver {
+                let mark = if finding.level == Level::NoFailover {
                     "NO FAILOVER: "
                 } else {
                     ""
@@ -202,11 +202,11 @@ impl Report<'_> {
     fn json(&self) -> Value {
         let findings = self.findings.iter().map(|finding| {
             json!({
-                "level": word(finding.level),
+                "level": level_name(finding.level),
                 "topic": finding.topic,
                 "message": self.message(finding),
                 "remedy": finding.remedy,
-                "blocks_fail_over": finding.level.blocks_fail_over(),
+                "blocks_fail_over": finding.level.blocks_failover(),
             })
         });
         json!({
@@ -219,10 +219,10 @@ impl Report<'_> {
     }
 }
 
-const fn word(level: Level) -> &'static str {
+const fn level_name(level: Level) -> &'static str {
     match level {
         Level::Good => "good",
-        Level::Warning | Level::NoFailOver => "warning",
+        Level::Warning | Level::NoFailover => "warning",
         Level::Refusal(_) => "refusal",
     }
 }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use crate::cli::daemon::{Daemon, subject_first};
 use crate::cli::etcd;
 use crate::cli::service::environment_file::{EnvironmentFile, SkippedLine};
-use crate::cli::service::file::{self, FOLDER, ServiceFile};
+use crate::cli::service::file::{self, CONFIG_DIR, ServiceFile};
 use crate::cli::service::unit_file::{ARGUMENTS, UnitFile};
 use crate::setup::{Cause, Failure, OwnUnit, UnitProblem};
 use crate::sys::root::Root;
@@ -19,7 +19,7 @@ const ENABLED_UNITS: &str = "/etc/systemd/system/multi-user.target.wants";
 pub(super) struct Subject {
     pub(super) daemon: Daemon,
     /// The daemon's arguments, with those from its file.
-    pub(super) words: Vec<OsString>,
+    pub(super) arguments: Vec<OsString>,
     pub(super) file: ServiceFile,
     pub(super) variables: Vec<(OsString, OsString)>,
     /// `None` for a plain command line.
@@ -36,22 +36,22 @@ impl Subject {
         let typed: &[OsString] = &subject_first(typed);
         let first: &OsStr = typed.first().map_or("".as_ref(), OsString::as_os_str);
         let mut conf: Option<UnitFile> = UnitFile::load(first).map_err(invalid)?;
-        let words: Vec<OsString> = conf.as_ref().map_or(typed.to_vec(), |conf| {
+        let arguments: Vec<OsString> = conf.as_ref().map_or(typed.to_vec(), |conf| {
             let (options, program) = split_program(&conf.arguments);
             [&subject_first(options), &typed[1..], program].concat()
         });
-        let by_words: Option<Daemon> = implied_by(&words);
-        let file: Option<ServiceFile> = by_words.unwrap_or(Daemon::Run).find_file(&words)?;
+        let by_arguments: Option<Daemon> = implied_by(&arguments);
+        let file: Option<ServiceFile> = by_arguments.unwrap_or(Daemon::Run).find_file(&arguments)?;
         let path: Option<PathBuf> = conf
             .as_ref()
             .map(|conf| conf.path.clone())
             .or_else(|| file.as_ref()?.paths().next());
         let Some(path) = path.and_then(|path| std::path::absolute(path).ok()) else {
-            let daemon: Daemon = by_words.unwrap_or(Daemon::Mount);
-            let (words, file) = daemon.expand(&words, file)?;
+            let daemon: Daemon = by_arguments.unwrap_or(Daemon::Mount);
+            let (arguments, file) = daemon.expand(&arguments, file)?;
             return Ok(Self {
                 daemon,
-                words,
+                arguments,
                 file,
                 variables: std::env::vars_os().collect(),
                 unit: None,
@@ -59,7 +59,7 @@ impl Subject {
         };
         let (conf_path, is_installed) = (
             path.with_extension("conf"),
-            path.parent() == Some(FOLDER.as_ref()),
+            path.parent() == Some(CONFIG_DIR.as_ref()),
         );
         // Outside /etc/ostrakon, NAME.conf may be the managed program's own configuration.
         if conf.is_none() && is_installed && conf_path.exists() {
@@ -74,7 +74,7 @@ impl Subject {
         let suggests_etcd: bool =
             conf.as_ref().is_some_and(has_etcd_variables) || file.is_some() && instance.contains("etcd");
         let known: Option<Daemon> = (file.as_ref().and_then(ServiceFile::daemon))
-            .or(by_words)
+            .or(by_arguments)
             .or(enabled.last().copied())
             .or(suggests_etcd.then_some(Daemon::Etcd));
         let daemon: Daemon = known.unwrap_or(Daemon::Mount);
@@ -100,8 +100,8 @@ impl Subject {
             ));
         }
         let environment: EnvironmentFile = examine_environment(&mut unit, conf, daemon).map_err(invalid)?;
-        let (words, file) = daemon.expand(&words, file)?;
-        let is_voter: bool = words
+        let (arguments, file) = daemon.expand(&arguments, file)?;
+        let is_voter: bool = arguments
             .iter()
             .any(|word| etcd::option_name(word) == Some("server-addr"));
         if !is_voter && file.paths().count() == 1 {
@@ -115,7 +115,7 @@ impl Subject {
             .map(|(name, value)| (name.into(), value.into()));
         Ok(Self {
             daemon,
-            words,
+            arguments,
             file,
             variables: variables.collect(),
             unit: Some(unit),

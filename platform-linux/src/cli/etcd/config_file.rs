@@ -43,7 +43,7 @@ pub(super) struct Key {
     pub(super) option: String,
     pub(super) value: String,
     pub(super) line: usize,
-    pub(super) is_of_client_security: bool,
+    pub(super) in_client_security: bool,
 }
 
 pub(super) fn read(path: &Path) -> Result<Vec<Key>, String> {
@@ -194,7 +194,7 @@ impl Reader {
                     let before = self.keys.len();
                     self.mapping(Some(prefix))?;
                     for inner in &mut self.keys[before..] {
-                        inner.is_of_client_security = key == CLIENT_SECURITY;
+                        inner.in_client_security = key == CLIENT_SECURITY;
                     }
                     continue;
                 }
@@ -239,7 +239,7 @@ impl Reader {
             option,
             value,
             line,
-            is_of_client_security: false,
+            in_client_security: false,
         });
     }
 }

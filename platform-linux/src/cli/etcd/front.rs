@@ -19,9 +19,9 @@ pub use crate::cli::kv::sorted::{Sorted, Sorter};
 pub use crate::cli::kv::users::Users;
 pub use crate::cli::kv::window::Window;
 use crate::cli::{self, Cli, Command, Exit, kv};
-use crate::complain::{self, Priority};
 pub use crate::offline::store::limit::Limit;
 pub use crate::placement::roster::hand_over;
+use crate::stderr_log::{self, Priority};
 use crate::{clock, disk, machine, node, text_file};
 
 /// Size limit for certificate and configuration files.
@@ -102,10 +102,10 @@ fn begin_to_serve() -> Result<Job, Exit> {
         return Ok(Job::Examine(settings));
     }
     node::raise_file_limit();
-    disk::keep_threads_ordinary();
+    disk::disable_realtime_workers();
     // Drop the OOM protection inherited from the voter's unit: the gateway should be killed first.
     let _ = std::fs::write("/proc/self/oom_score_adj", "0");
-    let (state, layout) = kv::newest_store(&options.device)?;
+    let (state, layout) = kv::read_store_layout(&options.device)?;
     for (option, limit, asked) in settings.chosen_limits() {
         limit.warning(option, asked, &layout).into_iter().for_each(warn);
     }
@@ -127,7 +127,7 @@ pub fn log(text: impl Display) {
 
 fn log_as(priority: Priority, text: impl Display) {
     let now = UNIX_EPOCH + Duration::from_millis(clock::unix_ms().min(LAST_MS));
-    complain::log(
+    stderr_log::log(
         priority,
         format_args!("{} etcd: {text}", humantime::format_rfc3339_millis(now)),
     );

@@ -8,8 +8,8 @@
 mod args;
 mod config_file;
 mod copied;
-mod foreign;
 pub mod front;
+mod ignored;
 mod sources;
 mod url;
 
@@ -26,11 +26,11 @@ pub(super) use sources::{
 use super::service::file::ServiceFile;
 use super::{Exit, mount};
 use crate::disk::Access;
-use crate::node::{self, Companion, NoCompanion};
+use crate::node::{self, GatewayProcess, GatewayStartError};
 use crate::setup::{Failure, Options, Setup};
 use crate::sys::child::describe;
 
-const FRONT_PROGRAM: &str = "ostrakon-etcd";
+const GATEWAY_PROGRAM: &str = "ostrakon-etcd";
 
 /// If set, the gateway only validates its files, and exits.
 const EXAMINE_VARIABLE: &str = "OSTRAKON_EXAMINE";
@@ -107,8 +107,11 @@ pub(super) fn first_paragraph(error: &clap::Error) -> String {
 }
 
 /// Runs the gateway just to validate its certificates. It opens no port and no device.
-pub(super) fn examine_front(words: &[OsString], variables: &[(OsString, OsString)]) -> Result<(), String> {
-    let mut command = installed_front()?;
+pub(super) fn check_gateway_files(
+    words: &[OsString],
+    variables: &[(OsString, OsString)],
+) -> Result<(), String> {
+    let mut command = installed_gateway()?;
     command
         .env_clear()
         .envs(variables.iter().cloned())
@@ -119,17 +122,17 @@ pub(super) fn examine_front(words: &[OsString], variables: &[(OsString, OsString
         .stdin(Stdio::null())
         .output()
         .map_err(|error| cannot_start(&error))?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    match said.lines().last() {
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    match stderr.lines().last() {
         _ if output.status.success() => Ok(()),
         Some(line) => Err(line.split_once("etcd: ").map_or(line, |(_, why)| why).to_owned()),
-        None => Err(format!("{FRONT_PROGRAM}: {}", describe(output.status))),
+        None => Err(format!("{GATEWAY_PROGRAM}: {}", describe(output.status))),
     }
 }
 
-fn installed_front() -> Result<Command, String> {
+fn installed_gateway() -> Result<Command, String> {
     let own = std::env::current_exe().map_err(|error| format!("cannot find this program: {error}"))?;
-    let path = own.with_file_name(FRONT_PROGRAM);
+    let path = own.with_file_name(GATEWAY_PROGRAM);
     if !path.exists() {
         return Err(format!(
             "{} is missing. Install it beside `ostrakon`, as the Debian package and `cargo install` do",
@@ -140,18 +143,18 @@ fn installed_front() -> Result<Command, String> {
 }
 
 /// The program `ostrakon-etcd`, with the command line of this process.
-pub(super) fn front_program() -> Result<Command, String> {
-    front_with(std::env::args_os().skip(1))
+pub(super) fn gateway_program() -> Result<Command, String> {
+    gateway_with(std::env::args_os().skip(1))
 }
 
-fn front_with(arguments: impl Iterator<Item = OsString>) -> Result<Command, String> {
-    let mut command = installed_front()?;
+fn gateway_with(arguments: impl Iterator<Item = OsString>) -> Result<Command, String> {
+    let mut command = installed_gateway()?;
     command.args(arguments).env(node::PAUSE_VARIABLE, "0");
     Ok(command)
 }
 
 pub(super) fn cannot_start(error: &io::Error) -> String {
-    format!("cannot start {FRONT_PROGRAM}: {error}")
+    format!("cannot start {GATEWAY_PROGRAM}: {error}")
 }
 
 /// Checks the device early. Every mount repeats the check, but only after the gateway has logged that it
@@ -182,23 +185,23 @@ pub(super) fn run(words: &[OsString], file: &ServiceFile) -> Result<ExitCode, Ex
     if setup.options.is_voter() {
         examine_device(&setup).map_err(refused)?;
     }
-    let program = front_with(std::iter::once("etcd".into()).chain(words.iter().cloned()))
+    let program = gateway_with(std::iter::once("etcd".into()).chain(words.iter().cloned()))
         .map_err(|why| Exit::Failed.because(why))?;
     // Start the gateway first, so that a bad port or certificate fails before any election.
-    let front = Companion::start(program).map_err(|failure| match failure {
-        NoCompanion::CannotStart(error) => Exit::Failed.because(cannot_start(&error)).into(),
-        NoCompanion::Ended(status) => match status.code() {
+    let gateway = GatewayProcess::start(program).map_err(|failure| match failure {
+        GatewayStartError::CannotStart(error) => Exit::Failed.because(cannot_start(&error)).into(),
+        GatewayStartError::Ended(status) => match status.code() {
             Some(code) => ExitCode::from(code as u8),
             None => Exit::Failed
-                .because(format_args!("{FRONT_PROGRAM}: {}", describe(status)))
+                .because(format_args!("{GATEWAY_PROGRAM}: {}", describe(status)))
                 .into(),
         },
     })?;
     let outcome = match setup.options.is_voter() {
-        true => node::run(setup, warnings, Some(front.clone())),
-        false => node::accompany(front.clone()),
+        true => node::run(setup, warnings, Some(gateway.clone())),
+        false => node::run_gateway_only(gateway.clone()),
     };
-    match front.finish() {
+    match gateway.finish() {
         true => Ok(mount::exit_code(outcome)),
         false => Err(Exit::Failed.into()),
     }

@@ -14,7 +14,7 @@ use clap::{Arg, Args, Command};
 
 use super::args::{Settings, parse_switch};
 use super::config_file;
-use super::foreign::{self, Form};
+use super::ignored::{self, Form};
 use crate::untrusted::printable;
 
 const CONFIG_FILE: &str = "config-file";
@@ -48,7 +48,7 @@ pub(in crate::cli) struct Joined {
 }
 
 /// One option from any source.
-struct Given {
+struct GivenOption {
     name: String,
     value: OsString,
     /// The flag, variable or file key as the user wrote it, for messages.
@@ -57,8 +57,8 @@ struct Given {
 
 struct Joiner {
     /// The value in effect for each gateway option.
-    chosen: BTreeMap<String, Given>,
-    foreign: Vec<Given>,
+    chosen: BTreeMap<String, GivenOption>,
+    ignored: Vec<GivenOption>,
     unknown: Vec<String>,
     joined: Joined,
 }
@@ -77,7 +77,7 @@ fn split(word: &OsStr) -> Option<(&str, Option<&OsStr>)> {
 }
 
 /// The options of the gateway.
-static OWN: LazyLock<Command> = LazyLock::new(|| Settings::augment_args(Command::new("etcd")));
+static GATEWAY_OPTIONS: LazyLock<Command> = LazyLock::new(|| Settings::augment_args(Command::new("etcd")));
 
 fn find(name: &str) -> Option<&'static Arg> {
     let has_name = |option: &&Arg| {
@@ -86,7 +86,7 @@ fn find(name: &str) -> Option<&'static Arg> {
                 .get_all_aliases()
                 .is_some_and(|names| names.contains(&name))
     };
-    OWN.get_arguments().find(has_name)
+    GATEWAY_OPTIONS.get_arguments().find(has_name)
 }
 
 /// The option name in an argument. `None` if the argument is not an option.
@@ -103,7 +103,7 @@ fn form(name: &str) -> Option<Form> {
     match find(name) {
         Some(own) if own.is_require_equals_set() => Some(Form::Switch),
         Some(_) => Some(Form::WithValue),
-        None => foreign::form(name),
+        None => ignored::form(name),
     }
 }
 
@@ -117,7 +117,7 @@ pub(in crate::cli) fn takes_one_value(name: &str) -> bool {
 
 /// The names of the options that the gateway implements.
 pub(in crate::cli) fn gateway_options<'a>() -> impl Iterator<Item = &'a str> {
-    let own: &Command = &OWN;
+    let own: &Command = &GATEWAY_OPTIONS;
     own.get_arguments().filter_map(Arg::get_long)
 }
 
@@ -145,11 +145,11 @@ fn means_the_same(option: &Arg, one: &OsStr, other: &OsStr) -> bool {
 pub(in crate::cli) fn join(words: &[OsString], variables: &[(OsString, OsString)]) -> Result<Joined, String> {
     let mut joiner = Joiner {
         chosen: BTreeMap::new(),
-        foreign: Vec::new(),
+        ignored: Vec::new(),
         unknown: Vec::new(),
         joined: Joined::default(),
     };
-    let rest = joiner.take_words(words)?;
+    let rest = joiner.take_arguments(words)?;
     let (file, variables): (Vec<_>, Vec<_>) = variables
         .iter()
         .filter_map(of_variable)
@@ -164,9 +164,9 @@ pub(in crate::cli) fn join(words: &[OsString], variables: &[(OsString, OsString)
     joiner.finish()
 }
 
-fn of_variable((variable, value): &(OsString, OsString)) -> Option<Given> {
+fn of_variable((variable, value): &(OsString, OsString)) -> Option<GivenOption> {
     let variable = variable.to_str()?;
-    Some(Given {
+    Some(GivenOption {
         name: variable.strip_prefix("ETCD_")?.to_lowercase().replace('_', "-"),
         // An environment file with CRLF line endings leaves a CR in each value.
         value: OsStr::from_bytes(value.as_bytes().trim_ascii()).to_owned(),
@@ -176,7 +176,7 @@ fn of_variable((variable, value): &(OsString, OsString)) -> Option<Given> {
 
 impl Joiner {
     /// Consumes the options, and returns the remaining arguments, from `--` on.
-    fn take_words<'a>(&mut self, mut words: &'a [OsString]) -> Result<&'a [OsString], String> {
+    fn take_arguments<'a>(&mut self, mut words: &'a [OsString]) -> Result<&'a [OsString], String> {
         while let [word, rest @ ..] = words
             && word != "--"
         {
@@ -195,15 +195,15 @@ impl Joiner {
                 }
                 _ => return Err(format!("--{name} lacks its value")),
             };
-            let given = Given {
+            let given = GivenOption {
                 name: name.to_owned(),
                 value: value.to_owned(),
                 label: format!("--{name}"),
             };
             match find(name) {
                 None => {
-                    self.foreign.retain(|earlier| earlier.name != name);
-                    self.foreign.push(given);
+                    self.ignored.retain(|earlier| earlier.name != name);
+                    self.ignored.push(given);
                 }
                 Some(_) if means_default(name, value) => {}
                 Some(option) => self.take_flag(option, given)?,
@@ -213,7 +213,7 @@ impl Joiner {
     }
 
     /// A repeated list adds its items. Otherwise the last value counts, as in etcd.
-    fn take_flag(&mut self, option: &Arg, given: Given) -> Result<(), String> {
+    fn take_flag(&mut self, option: &Arg, given: GivenOption) -> Result<(), String> {
         let name: &str = option.get_long().unwrap_or_default();
         let is_list: bool = !takes_one_value(name);
         if self
@@ -233,7 +233,7 @@ impl Joiner {
         self.joined
             .words
             .retain(|word| is_list || option_name(word) != Some(name));
-        self.pass_on(name, &given.value);
+        self.push_option(name, &given.value);
         self.chosen.insert(name.to_owned(), given);
         Ok(())
     }
@@ -251,12 +251,12 @@ impl Joiner {
                 continue;
             }
             let label = format!("{} ({}:{})", printable(&key.option), path.display(), key.line);
-            if key.is_of_client_security && !is_gateway_option(&key.option) && !key.value.is_empty() {
+            if key.in_client_security && !is_gateway_option(&key.option) && !key.value.is_empty() {
                 return Err(format!(
                     "{label}: the gateway does not know this key, which may restrict access. Correct or remove it"
                 ));
             }
-            self.take(Given {
+            self.take(GivenOption {
                 name: key.option.clone(),
                 value: (&key.value).into(),
                 label,
@@ -268,13 +268,13 @@ impl Joiner {
     }
 
     /// Takes an option that is not from the command line.
-    fn take(&mut self, given: Given) -> Result<(), String> {
+    fn take(&mut self, given: GivenOption) -> Result<(), String> {
         if means_default(&given.name, &given.value) {
             return Ok(());
         }
         let Some(option) = find(&given.name) else {
-            match foreign::form(&given.name) {
-                Some(_) => self.foreign.push(given),
+            match ignored::form(&given.name) {
+                Some(_) => self.ignored.push(given),
                 None => self.unknown.push(given.label),
             }
             return Ok(());
@@ -293,8 +293,8 @@ impl Joiner {
                 first.label
             )),
             None => {
-                examine(option, &given.value).map_err(|why| format!("{label}: {why}"))?;
-                self.pass_on(&name, &given.value);
+                validate(option, &given.value).map_err(|why| format!("{label}: {why}"))?;
+                self.push_option(&name, &given.value);
                 self.joined.taken.push(label.clone());
                 self.chosen.insert(name, given);
             }
@@ -302,7 +302,7 @@ impl Joiner {
         Ok(())
     }
 
-    fn pass_on(&mut self, name: &str, value: &OsStr) {
+    fn push_option(&mut self, name: &str, value: &OsStr) {
         self.joined
             .words
             .push(OsString::from_iter([format!("--{name}=").as_ref(), value]));
@@ -311,12 +311,13 @@ impl Joiner {
     fn finish(mut self) -> Result<Joined, String> {
         let has_certificate = self.chosen.contains_key("cert-file");
         let (mut labels, mut reasons) = (Vec::new(), Vec::new());
-        for Given { name, value, label } in self.foreign.iter().filter(|given| !given.value.is_empty()) {
-            if let Some(why) = foreign::refusal(name, &value.to_string_lossy(), has_certificate) {
+        for GivenOption { name, value, label } in self.ignored.iter().filter(|given| !given.value.is_empty())
+        {
+            if let Some(why) = ignored::refusal(name, &value.to_string_lossy(), has_certificate) {
                 return Err(format!("{label}: {why}"));
             }
             labels.extend((!labels.contains(&label.as_str())).then_some(label.as_str()));
-            reasons.extend(foreign::instead(name).filter(|reason| !reasons.contains(reason)));
+            reasons.extend(ignored::reason_ignored(name).filter(|reason| !reasons.contains(reason)));
         }
         if !labels.is_empty() {
             let reasons = String::from_iter(reasons.iter().map(|reason| format!("; {reason}")));
@@ -336,7 +337,7 @@ impl Joiner {
 }
 
 /// Parses one value in isolation, so that an error can name the variable or key that it came from.
-fn examine(option: &Arg, value: &OsStr) -> Result<(), String> {
+fn validate(option: &Arg, value: &OsStr) -> Result<(), String> {
     let alone = Arg::new("value")
         .value_parser(option.get_value_parser().clone())
         .value_delimiter(option.get_value_delimiter());

@@ -38,7 +38,7 @@ impl Destination {
             return Err(io::Error::other("expected a regular file, or a new name"));
         } else if path.exists() && resolve(device).is_ok_and(|device| device == path) {
             return Err(io::Error::other("this is the volume itself: choose another file"));
-        } else if Content::of(&path, None).is_ok_and(|content| content.is_of_volume()) {
+        } else if Content::of(&path, None).is_ok_and(|content| content.belongs_to_volume()) {
             return Err(io::Error::other(
                 "this is a volume, a replica or a witness: choose another file",
             ));

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use super::archive::Writer;
 use super::destination::Destination;
 use super::progress;
-use super::session::{Stop, Volume};
+use super::session::{CommandError, Volume};
 use super::users::Users;
 use crate::cli::Exit;
 use crate::kv::{Error, Failure, Keys, Op, Part, Range, Request, USERS_SLOT};
@@ -39,26 +39,26 @@ pub(in crate::cli) struct Export {
 
 type Out = Writer<BufWriter<Destination>>;
 
-pub(super) fn export(args: &Export) -> Result<Exit, Stop> {
+pub(super) fn export(args: &Export) -> Result<Exit, CommandError> {
     let destination = Destination::open(args.output.as_deref(), args.volume.device()).map_err(|error| {
         let name = args.output.as_deref().unwrap_or("standard output".as_ref());
-        Stop::failed(&format!("cannot write to {}", name.display()), &error)
+        CommandError::failed(&format!("cannot write to {}", name.display()), &error)
     })?;
     let mut writer = Writer::new(BufWriter::new(destination));
     let salvaged = match args.salvage && args.revision.is_none() {
         true => salvage(&args.volume, &mut writer)?,
         false => None,
     };
-    let lost_blocks = salvaged.map_or_else(|| ask_leader(args, &mut writer), Ok)?;
+    let lost_blocks = salvaged.map_or_else(|| export_from_leader(args, &mut writer), Ok)?;
     let written = writer.finish(lost_blocks).and_then(|out| Ok(out.into_inner()?));
     written.and_then(Destination::commit).map_err(failed)?;
-    let is_old = salvaged.is_some() && args.volume.open()?.is_behind();
-    if is_old {
+    let is_stale = salvaged.is_some() && args.volume.open()?.is_out_of_date();
+    if is_stale {
         eprintln!(
             "ostrakon: this replica is stale, so the export may lack changes. The other host's replica has them"
         );
     }
-    Ok(if lost_blocks == 0 && !is_old {
+    Ok(if lost_blocks == 0 && !is_stale {
         Exit::Done
     } else {
         Exit::Salvaged
@@ -66,7 +66,7 @@ pub(super) fn export(args: &Export) -> Result<Exit, Stop> {
 }
 
 /// Exports with one range request. Returns the number of corrupt blocks that were skipped.
-fn ask_leader(args: &Export, writer: &mut Out) -> Result<usize, Stop> {
+fn export_from_leader(args: &Export, writer: &mut Out) -> Result<usize, CommandError> {
     let range = Range {
         revision: args.revision.unwrap_or(0),
         salvage: args.salvage,
@@ -79,8 +79,8 @@ fn ask_leader(args: &Export, writer: &mut Out) -> Result<usize, Stop> {
         Err(Error::Store(Failure::Damaged(block) | Failure::Stuck { block, .. }))
             if args.salvage || args.revision.is_some() =>
         {
-            let (users, are_whole) = users_on_device(&args.volume)?;
-            lost.extend((!are_whole).then_some(block.0));
+            let (users, are_intact) = users_on_device(&args.volume)?;
+            lost.extend((!are_intact).then_some(block.0));
             users
         }
         read => read?,
@@ -108,7 +108,7 @@ fn ask_leader(args: &Export, writer: &mut Out) -> Result<usize, Stop> {
 }
 
 /// Reads the users directly from the device. Also returns whether they are intact.
-fn users_on_device(volume: &Volume) -> Result<(Users, bool), Stop> {
+fn users_on_device(volume: &Volume) -> Result<(Users, bool), CommandError> {
     if volume
         .layout()?
         .is_some_and(|layout| !layout.has_private_values())
@@ -117,12 +117,12 @@ fn users_on_device(volume: &Volume) -> Result<(Users, bool), Stop> {
     }
     let volume = volume.open()?;
     let mut source = Source::open(&volume)?;
-    let survey = Survey::settled(&source, Scope::Everything, &mut progress::of("pages checked"))?;
+    let survey = Survey::scan(&source, Scope::Everything, &mut progress::of("pages checked"))?;
     users_in(&Draft::of(&mut source, &survey)?, &source)
 }
 
 /// The users in a planned repair, and whether they are intact. Prints what is lost.
-fn users_in(draft: &Draft, source: &Source<'_>) -> Result<(Users, bool), Stop> {
+fn users_in(draft: &Draft, source: &Source<'_>) -> Result<(Users, bool), CommandError> {
     let mut values = draft.private_values(source)?.into_iter();
     let users = Users {
         directory: values.find(|&(slot, _)| slot == USERS_SLOT).unwrap_or_default().1,
@@ -134,19 +134,21 @@ fn users_in(draft: &Draft, source: &Source<'_>) -> Result<(Users, bool), Stop> {
     Ok((users, loss.is_none()))
 }
 
-fn failed(error: io::Error) -> Stop {
-    Stop::failed("cannot write the export", &error)
+fn failed(error: io::Error) -> CommandError {
+    CommandError::failed("cannot write the export", &error)
 }
 
 /// Exports directly from the device, which recovers more keys than a leader can, and returns the number
 /// of lost blocks. `None` means that the caller must ask the leader, for example because one is working
 /// and wrote a checkpoint during the scan.
-fn salvage(volume: &Volume, writer: &mut Out) -> Result<Option<usize>, Stop> {
+fn salvage(volume: &Volume, writer: &mut Out) -> Result<Option<usize>, CommandError> {
     let volume = volume.open()?;
     let mut source = Source::open(&volume)?;
-    let survey = Survey::settled(&source, Scope::Everything, &mut progress::of("pages checked"));
+    let survey = Survey::scan(&source, Scope::Everything, &mut progress::of("pages checked"));
     let (draft, survey) = match survey.and_then(|survey| Ok((Draft::of(&mut source, &survey)?, survey))) {
-        Err(StoreError::Change(ChangeError::Changed) | StoreError::NoFreePages | StoreError::Beyond(_)) => {
+        Err(
+            StoreError::Change(ChangeError::Changed) | StoreError::NoFreePages | StoreError::Unrecoverable(_),
+        ) => {
             return Ok(None);
         }
         both => both?,

@@ -6,9 +6,9 @@ use std::io;
 
 use rustix::fs::{FileType, fstat};
 
-use super::session::{Stop, read_value};
+use super::session::{CommandError, read_value};
 use crate::cli::Exit;
-use crate::complain::complain;
+use crate::stderr_log::log_error;
 use crate::untrusted::printable;
 
 const REMEDY: &str =
@@ -43,7 +43,7 @@ pub(in crate::cli) fn refuse_stray_help(root: &clap::Command, arguments: &[OsStr
 
 /// Reads the value of a `put` from stdin. `kv put DEVICE KEY --json` may mean the value `--json`, so that
 /// form requires stdin to be a pipe or a file.
-pub(super) fn value_from_input() -> Result<Vec<u8>, Stop> {
+pub(super) fn value_from_input() -> Result<Vec<u8>, CommandError> {
     let is_option = |word: &&OsString| word.len() > 1 && word.as_encoded_bytes().starts_with(b"-");
     let arguments = Vec::from_iter(std::env::args_os());
     let option = match &arguments[..] {
@@ -53,18 +53,18 @@ pub(super) fn value_from_input() -> Result<Vec<u8>, Stop> {
     let Some(option) = option else {
         return read_value();
     };
-    let doubt = format!(
+    let ambiguity = format!(
         "{} was taken for an option, and standard input has no value. {REMEDY}",
         printable(option.as_encoded_bytes())
     );
     if fstat(io::stdin())
         .is_ok_and(|found| FileType::from_raw_mode(found.st_mode) == FileType::CharacterDevice)
     {
-        return Err(Stop::Because(Exit::Usage, doubt));
+        return Err(CommandError::Because(Exit::Usage, ambiguity));
     }
     let value = read_value()?;
     if value.is_empty() {
-        complain(format_args!("the key gets an empty value: {doubt}"));
+        log_error(format_args!("the key gets an empty value: {ambiguity}"));
     }
     Ok(value)
 }

@@ -7,7 +7,7 @@ use std::os::unix::ffi::OsStrExt;
 use super::hyphens::value_from_input;
 use super::lease::parse_lease;
 use super::print::{Output, Style};
-use super::session::{Stop, Target};
+use super::session::{CommandError, Target};
 use crate::cli::Exit;
 use crate::kv::{self, Detail, Keys, LeaseId, Op, Part, Range, Request, Role};
 
@@ -58,7 +58,7 @@ pub(in crate::cli) struct Get {
     count: bool,
 }
 
-pub(super) fn get(args: &Get) -> Result<Exit, Stop> {
+pub(super) fn get(args: &Get) -> Result<Exit, CommandError> {
     let keys = args.selection.keys();
     let (detail, style) = match keys {
         _ if args.count => (Detail::Count, Style::Count),
@@ -72,7 +72,7 @@ pub(super) fn get(args: &Get) -> Result<Exit, Stop> {
         detail,
         ..Range::of(keys)
     };
-    let summary = args.target.ask(&Request::of(&[Op::Range(range)]), style)?;
+    let summary = args.target.execute(&Request::of(&[Op::Range(range)]), style)?;
     Ok(if summary.count > 0 || args.count {
         Exit::Done
     } else {
@@ -95,7 +95,7 @@ pub(in crate::cli) struct Put {
     lease: Option<LeaseId>,
 }
 
-pub(super) fn put(args: &Put) -> Result<Exit, Stop> {
+pub(super) fn put(args: &Put) -> Result<Exit, CommandError> {
     let value = match &args.value {
         Some(value) => value.as_bytes().to_vec(),
         None => value_from_input()?,
@@ -106,7 +106,7 @@ pub(super) fn put(args: &Put) -> Result<Exit, Stop> {
         lease: args.lease.unwrap_or_default(),
         previous: false,
     };
-    args.target.ask(&Request::of(&[put]), Style::Revision)?;
+    args.target.execute(&Request::of(&[put]), Style::Revision)?;
     Ok(Exit::Done)
 }
 
@@ -119,12 +119,12 @@ pub(in crate::cli) struct Del {
     selection: Selection,
 }
 
-pub(super) fn del(args: &Del) -> Result<Exit, Stop> {
+pub(super) fn del(args: &Del) -> Result<Exit, CommandError> {
     let delete = Op::Delete {
         keys: args.selection.keys(),
         previous: false,
     };
-    args.target.ask(&Request::of(&[delete]), Style::Count)?;
+    args.target.execute(&Request::of(&[delete]), Style::Count)?;
     Ok(Exit::Done)
 }
 
@@ -148,7 +148,7 @@ pub(in crate::cli) struct Watch {
     limit: Option<u64>,
 }
 
-pub(super) fn watch(args: &Watch) -> Result<Exit, Stop> {
+pub(super) fn watch(args: &Watch) -> Result<Exit, CommandError> {
     let watch = kv::Watch {
         keys: args.selection.keys(),
         from: args.from.unwrap_or(0),

@@ -8,7 +8,7 @@ use serde_json::json;
 use super::archive::set_bytes;
 use super::control;
 use super::print::{Output, Style, lease_name};
-use super::session::{Stop, Target};
+use super::session::{CommandError, Target};
 use crate::cli::Exit;
 use crate::cli::show::print_line;
 use crate::kv::{Control, Error, Extension, Failure, LeaseId, Part, Request};
@@ -91,7 +91,7 @@ fn parse_time(text: &str) -> Result<u64, String> {
     time_ms.ok_or_else(|| "expected a time from 1ms to ten years, such as 500ms, 30s, 10m or 2h".to_owned())
 }
 
-pub(super) fn run(command: &Command) -> Result<Exit, Stop> {
+pub(super) fn run(command: &Command) -> Result<Exit, CommandError> {
     match command {
         Command::Grant {
             target,
@@ -117,7 +117,7 @@ pub(super) fn run(command: &Command) -> Result<Exit, Stop> {
     }
 }
 
-fn grant_as(target: &Target, id: LeaseId, time_ms: u64) -> Result<Exit, Stop> {
+fn grant_as(target: &Target, id: LeaseId, time_ms: u64) -> Result<Exit, CommandError> {
     let (session, mut output) = (
         target.volume.join_upgraded()?,
         Output::new(target.json, Style::LeaseId),
@@ -126,7 +126,7 @@ fn grant_as(target: &Target, id: LeaseId, time_ms: u64) -> Result<Exit, Stop> {
         output.print(&part?)?;
     }
     match output.finish()?.has_failed_compare {
-        true => Err(Stop::Because(
+        true => Err(CommandError::Because(
             Exit::Refused,
             format!("lease {} exists: choose another id", lease_name(id)),
         )),
@@ -135,14 +135,14 @@ fn grant_as(target: &Target, id: LeaseId, time_ms: u64) -> Result<Exit, Stop> {
 }
 
 /// Renews the lease indefinitely. Never exits with 0, because a script must notice that its lease is gone.
-fn keep_alive(One { target, id }: &One) -> Result<Exit, Stop> {
+fn keep_alive(One { target, id }: &One) -> Result<Exit, CommandError> {
     let session = target.volume.join()?;
     let pause = (Duration::from_millis(session.keep_alive(*id)?.time_ms) / RENEWALS).min(PAUSE_MAX);
     loop {
         std::thread::sleep(pause);
         match session.keep_alive(*id) {
             Err(Error::Store(Failure::NoSuchLease)) => {
-                return Err(Stop::Because(
+                return Err(CommandError::Because(
                     Exit::Refused,
                     format!("lease {} has ended", lease_name(*id)),
                 ));
@@ -152,7 +152,7 @@ fn keep_alive(One { target, id }: &One) -> Result<Exit, Stop> {
     }
 }
 
-fn keys(One { target, id }: &One) -> Result<Exit, Stop> {
+fn keys(One { target, id }: &One) -> Result<Exit, CommandError> {
     let line = |key: &Vec<u8>| {
         let mut object = json!({ "type": "key" });
         set_bytes(&mut object, "key", key);
@@ -171,7 +171,7 @@ fn keys(One { target, id }: &One) -> Result<Exit, Stop> {
 }
 
 /// Lists all leases, one page per request.
-fn list(target: &Target) -> Result<Exit, Stop> {
+fn list(target: &Target) -> Result<Exit, CommandError> {
     let session = target.volume.join()?;
     let mut output = Output::new(target.json, Style::List);
     let (mut last, mut has_more) = (LeaseId::NONE, true);

@@ -16,12 +16,12 @@ use rustix::process::{Pid, Signal};
 use signal_hook::consts::{SIGTSTP, SIGTTIN, SIGTTOU};
 
 use super::holder::Holder;
-use super::session::{Session, Stop, Volume};
+use super::session::{CommandError, Session, Volume};
 use crate::cli::Exit;
 use crate::cli::mount_args::milliseconds;
 use crate::clock;
-use crate::complain::complain;
 use crate::kv::{Connection, Error, LeaseId, Lock, Op, Request, Tenure};
+use crate::stderr_log::log_error;
 use crate::sys::{kernel, memory_lock};
 use crate::untrusted::printable;
 
@@ -77,7 +77,7 @@ pub(in crate::cli) struct Args {
 
 /// The program's state, shared with the thread that forwards signals to it.
 #[derive(Clone, Default)]
-struct Group(Arc<Mutex<Program>>);
+struct SignalTarget(Arc<Mutex<Program>>);
 
 #[derive(Clone, Copy, Default)]
 enum Program {
@@ -88,14 +88,14 @@ enum Program {
     Ended,
 }
 
-impl Group {
+impl SignalTarget {
     fn slot(&self) -> MutexGuard<'_, Program> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Forwards a signal to the program. Returns `false` if it has not started: the command must then
     /// exit, and the program can no longer start.
-    fn pass_on(&self, signal: i32) -> bool {
+    fn forward(&self, signal: i32) -> bool {
         let slot = self.slot();
         match (*slot, Signal::from_named_raw(signal)) {
             (Program::NotStarted, _) => {
@@ -110,7 +110,7 @@ impl Group {
     }
 }
 
-enum News {
+enum LockEvent {
     /// The result of [`Lock::confirm`].
     Confirmed(Result<Option<Instant>, Error>),
     Ended(io::Result<ExitStatus>),
@@ -120,31 +120,31 @@ pub(in crate::cli) fn run(args: &Args) -> ExitCode {
     lock_and_run(args).unwrap_or_else(|stop| stop.exit().into())
 }
 
-fn lock_and_run(args: &Args) -> Result<ExitCode, Stop> {
+fn lock_and_run(args: &Args) -> Result<ExitCode, CommandError> {
     args.volume
         .check(&Request::of(&[Op::put(args.name.as_encoded_bytes(), b"")]))?;
-    let group = Group::default();
+    let group = SignalTarget::default();
     let receiver = group.clone();
-    let session = args.volume.join_with(move |signal| receiver.pass_on(signal))?;
+    let session = args.volume.join_with(move |signal| receiver.forward(signal))?;
     let tenure = match args.with_mount {
         true => Tenure::Mount,
         false => Tenure::LeaseMs(args.lease_ms),
     };
-    let Some((lock, until)) = take(&session, args, tenure)? else {
+    let Some((lock, until)) = acquire(&session, args, tenure)? else {
         return Ok(Exit::No.into());
     };
-    let ended = hold(&session, args, (&lock, tenure, until), &group);
+    let ended = run_program(&session, args, (&lock, tenure, until), &group);
     *group.slot() = Program::Ended;
     // Do not release a lost lock, because there may be no leader. It expires with its lease or mount.
     if !matches!(ended, Ok(Err(_)))
         && let Err(error) = lock.release(&session)
     {
-        complain(format_args!("the lock stays until it expires: {error}"));
+        log_error(format_args!("the lock stays until it expires: {error}"));
     }
     let program = args.program[0].display();
-    match ended.map_err(|error| Stop::failed(&format!("cannot run {program}"), &error))? {
+    match ended.map_err(|error| CommandError::failed(&format!("cannot run {program}"), &error))? {
         Ok(status) => Ok((status.code().unwrap_or(128 + status.signal().unwrap_or(0)) as u8).into()),
-        Err(why) => Err(Stop::Because(
+        Err(why) => Err(CommandError::Because(
             Exit::LockLost,
             format!("{program} was killed: {why}"),
         )),
@@ -153,7 +153,7 @@ fn lock_and_run(args: &Args) -> Result<ExitCode, Stop> {
 
 /// Acquires the lock, and returns the time until which it is guaranteed. `None` if it is held and
 /// `--no-wait` was given.
-fn take(store: &Connection, args: &Args, tenure: Tenure) -> Result<Option<(Lock, Instant)>, Error> {
+fn acquire(store: &Connection, args: &Args, tenure: Tenure) -> Result<Option<(Lock, Instant)>, Error> {
     let host = rustix::system::uname();
     let value = format!(
         "process {} on {}",
@@ -184,11 +184,11 @@ fn take(store: &Connection, args: &Args, tenure: Tenure) -> Result<Option<(Lock,
 fn explain_wait(store: &Connection, key: &[u8]) -> Result<(), Error> {
     let name = printable(key);
     match store.get(key)? {
-        Some(entry) if entry.lease == LeaseId::NONE => complain(format_args!(
+        Some(entry) if entry.lease == LeaseId::NONE => log_error(format_args!(
             "the key {name} has no lease, so it is no lock. It blocks this command until `ostrakon kv del` deletes it"
         )),
         Some(entry) if io::stderr().is_terminal() => {
-            complain(format_args!(
+            log_error(format_args!(
                 "the lock {name} is held by {}",
                 printable(&entry.value)
             ));
@@ -199,18 +199,18 @@ fn explain_wait(store: &Connection, key: &[u8]) -> Result<(), Error> {
 }
 
 /// Runs the program, and kills what is left of its session. The inner error says why the program was killed.
-fn hold(
+fn run_program(
     session: &Session,
     args: &Args,
     (lock, tenure, until): (&Lock, Tenure, Instant),
-    group: &Group,
+    group: &SignalTarget,
 ) -> io::Result<Result<ExitStatus, String>> {
     // Ignore job control: if this process were stopped, the deadline would pass and kill the program.
     for signal in [SIGTSTP, SIGTTIN, SIGTTOU] {
         signal_hook::flag::register(signal, Arc::default())?;
     }
-    let (tell, news) = mpsc::channel();
-    let (store, own, confirmed) = (session.share(), lock.clone(), tell.clone());
+    let (sender, events) = mpsc::channel();
+    let (store, own, confirmed) = (session.share(), lock.clone(), sender.clone());
     std::thread::Builder::new().spawn(move || keep_confirming(&store, &own, tenure, &confirmed))?;
     let mut program = Command::new(&args.program[0]);
     program.args(&args.program[1..]).env("OSTRAKON_LOCK", &args.name);
@@ -224,45 +224,45 @@ fn hold(
     };
     *slot = Program::Runs(holder.group);
     drop(slot);
-    std::thread::Builder::new().spawn(move || tell.send(News::Ended(child.wait())).is_ok())?;
+    std::thread::Builder::new().spawn(move || sender.send(LockEvent::Ended(child.wait())).is_ok())?;
     // Without these privileges, a busy host can delay the kill.
-    let _ = kernel::run_before_others(kernel::Priority::Guard);
-    let _ = memory_lock::stay_in_memory(false);
-    follow(&news, &mut holder, until, tenure)
+    let _ = kernel::set_realtime_priority(kernel::Priority::Guard);
+    let _ = memory_lock::lock_memory(false);
+    supervise(&events, &mut holder, until, tenure)
 }
 
-fn keep_confirming(store: &Connection, lock: &Lock, tenure: Tenure, tell: &Sender<News>) {
+fn keep_confirming(store: &Connection, lock: &Lock, tenure: Tenure, sender: &Sender<LockEvent>) {
     let pause = Duration(tenure.safe_time().0 / CONFIRMATIONS).min(PAUSE_MAX);
-    while tell.send(News::Confirmed(lock.confirm(store))).is_ok() {
+    while sender.send(LockEvent::Confirmed(lock.confirm(store))).is_ok() {
         std::thread::sleep(clock::std_duration(pause));
     }
 }
 
 /// Waits until the program has ended, or must be killed.
-fn follow(
-    news: &Receiver<News>,
+fn supervise(
+    events: &Receiver<LockEvent>,
     holder: &mut Holder,
     mut until: Instant,
     tenure: Tenure,
 ) -> io::Result<Result<ExitStatus, String>> {
     while clock::now() < until {
-        match news.recv_timeout(clock::std_duration(until.since(clock::now()).min(WAIT_MAX))) {
+        match events.recv_timeout(clock::std_duration(until.since(clock::now()).min(WAIT_MAX))) {
             // After the deadline, the exit may be the result of the kill in `holder`.
-            Ok(News::Ended(_)) if clock::now() >= until => break,
-            Ok(News::Ended(status)) => return status.map(Ok),
-            Ok(News::Confirmed(_)) if !holder.has_keeper()? => {
+            Ok(LockEvent::Ended(_)) if clock::now() >= until => break,
+            Ok(LockEvent::Ended(status)) => return status.map(Ok),
+            Ok(LockEvent::Confirmed(_)) if !holder.has_keeper()? => {
                 return Ok(Err("the process that watches its deadline has ended".to_owned()));
             }
-            Ok(News::Confirmed(Ok(Some(later)))) => {
+            Ok(LockEvent::Confirmed(Ok(Some(later)))) => {
                 until = until.max(later);
                 if !holder.extend(until)? {
                     break;
                 }
             }
-            Ok(News::Confirmed(Ok(None))) => {
+            Ok(LockEvent::Confirmed(Ok(None))) => {
                 return Ok(Err("its lock was deleted, or has expired".to_owned()));
             }
-            Ok(News::Confirmed(Err(error))) => {
+            Ok(LockEvent::Confirmed(Err(error))) => {
                 return Ok(Err(format!("its lock cannot be confirmed: {error}")));
             }
             Err(_) => {}

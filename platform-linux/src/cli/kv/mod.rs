@@ -6,7 +6,6 @@
 //! - `verify`: finds and repairs corruption.
 
 mod archive;
-mod damage;
 mod destination;
 mod export;
 mod holder;
@@ -22,12 +21,13 @@ mod session;
 pub(super) mod sorted;
 mod txn;
 pub(super) mod users;
+mod verify;
 pub(super) mod window;
 
 use super::Exit;
 use crate::kv::{Control, Request};
-pub(super) use session::newest_store;
-use session::{Stop, Target};
+pub(super) use session::read_store_layout;
+use session::{CommandError, Target};
 
 /// Exit codes, at the end of each help text.
 pub(super) const EXIT_CODES: &str = "\
@@ -75,12 +75,12 @@ pub(super) enum Command {
     /// Scan the whole store, and list corrupt blocks and the data they affect.
     ///
     /// The scan is read-only and works online or offline.
-    Verify(damage::Args),
+    Verify(verify::Args),
     /// Repair a corrupt store. All nodes must be stopped.
     ///
     /// Only keys in corrupt leaves are lost, and their ranges are printed; `kv verify` shows them in
     /// advance. If the command is interrupted, run it again.
-    Repair(damage::RepairArgs),
+    Repair(verify::RepairArgs),
 }
 
 pub(super) fn run(command: &Command) -> Exit {
@@ -96,13 +96,13 @@ pub(super) fn run(command: &Command) -> Exit {
         Command::Export(args) => export::export(args),
         Command::Import(args) => import::run(args),
         Command::DisableAuth(volume) => disable_auth(volume),
-        Command::Verify(args) => damage::verify(args),
-        Command::Repair(args) => damage::repair(args),
+        Command::Verify(args) => verify::verify(args),
+        Command::Repair(args) => verify::repair(args),
     };
-    result.unwrap_or_else(Stop::exit)
+    result.unwrap_or_else(CommandError::exit)
 }
 
-fn disable_auth(volume: &session::Volume) -> Result<Exit, Stop> {
+fn disable_auth(volume: &session::Volume) -> Result<Exit, CommandError> {
     let is_possible = volume.layout()?.is_none_or(|layout| layout.has_private_values());
     let session = volume.join()?;
     if is_possible && session.status()?.is_guarded {
@@ -111,11 +111,13 @@ fn disable_auth(volume: &session::Volume) -> Result<Exit, Stop> {
     Ok(Exit::Done)
 }
 
-fn control(target: &Target, control: Control) -> Result<Exit, Stop> {
+fn control(target: &Target, control: Control) -> Result<Exit, CommandError> {
     let style = match control {
         Control::Grant(_) => print::Style::LeaseId,
         Control::Usage => print::Style::Everything,
         _ => print::Style::Nothing,
     };
-    target.ask(&Request::Control(control), style).map(|_| Exit::Done)
+    target
+        .execute(&Request::Control(control), style)
+        .map(|_| Exit::Done)
 }

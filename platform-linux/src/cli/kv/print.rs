@@ -6,7 +6,7 @@ use std::io::{self, BufWriter, IsTerminal, StdoutLock, Write};
 use serde_json::{Value, json};
 
 use super::archive::set_bytes;
-use super::session::Stop;
+use super::session::CommandError;
 use crate::cli::Exit;
 use crate::kv::{Entry, LeaseId, Part, Role, Usage};
 use crate::untrusted::{printable, printable_json};
@@ -69,7 +69,7 @@ impl Output {
         }
     }
 
-    pub(super) fn print(&mut self, part: &Part) -> Result<(), Stop> {
+    pub(super) fn print(&mut self, part: &Part) -> Result<(), CommandError> {
         match part {
             Part::Outcome { succeeded, .. } => self.summary.has_failed_compare = !succeeded,
             Part::Done { count, .. } => self.summary.count += count,
@@ -78,7 +78,7 @@ impl Output {
         self.write(part).map_err(|error| self.stop(&error))
     }
 
-    pub(super) fn finish(mut self) -> Result<Summary, Stop> {
+    pub(super) fn finish(mut self) -> Result<Summary, CommandError> {
         match self.out.flush() {
             Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(self.stop(&error)),
             // The response is complete, so it determines the exit code even after a broken pipe.
@@ -105,10 +105,10 @@ impl Output {
         }
     }
 
-    fn stop(&self, error: &io::Error) -> Stop {
+    fn stop(&self, error: &io::Error) -> CommandError {
         match error.kind() {
-            io::ErrorKind::BrokenPipe => Stop::Unread(self.summary.exit()),
-            _ => Stop::failed("cannot write to standard output", error),
+            io::ErrorKind::BrokenPipe => CommandError::BrokenPipe(self.summary.exit()),
+            _ => CommandError::failed("cannot write to standard output", error),
         }
     }
 }

@@ -4,7 +4,7 @@
 use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 
-use crate::complain::complain;
+use crate::stderr_log::log_error;
 
 const TERMINAL_PAUSE: Duration = Duration::from_secs(1);
 const LOG_PAUSE: Duration = Duration::from_secs(5);
@@ -19,7 +19,7 @@ pub(super) fn of(things: &'static str) -> impl FnMut(u64, u64) {
     let mut next = Instant::now() + TERMINAL_PAUSE;
     move |done, all| {
         if Instant::now() >= next {
-            complain(format_args!("{done} of {all} {things}"));
+            log_error(format_args!("{done} of {all} {things}"));
             next = Instant::now() + pause;
         }
     }

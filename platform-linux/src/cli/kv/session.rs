@@ -48,7 +48,7 @@ pub(in crate::cli) struct Target {
 
 impl Target {
     /// Sends one request, and prints the response.
-    pub(super) fn ask(&self, request: &Request<'_>, style: Style) -> Result<Summary, Stop> {
+    pub(super) fn execute(&self, request: &Request<'_>, style: Style) -> Result<Summary, CommandError> {
         self.volume.check(request)?;
         let session = self.volume.join()?;
         let mut output = Output::new(self.json, style);
@@ -69,27 +69,27 @@ impl Volume {
     }
 
     /// The limits of the store, if its label can be read. Fails if the volume has no store.
-    pub(super) fn layout(&self) -> Result<Option<Layout>, Stop> {
+    pub(super) fn layout(&self) -> Result<Option<Layout>, CommandError> {
         if let Some(&layout) = self.layout.get() {
             return Ok(layout);
         }
-        let layout = self.in_time(|device| layout_of(&open(device)?))?;
+        let layout = self.with_timeout(|device| layout_of(&open(device)?))?;
         Ok(*self.layout.get_or_init(|| layout))
     }
 
     /// Reads the device on another thread, so that `--timeout-ms` applies even if a read hangs.
-    fn in_time<T: Send + 'static>(
+    fn with_timeout<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Path) -> Result<T, Error> + Send + 'static,
-    ) -> Result<T, Stop> {
-        let (device, (tell, result)) = (self.device.clone(), mpsc::channel());
-        let started = std::thread::Builder::new().spawn(move || tell.send(read(&device)).is_ok());
-        started.map_err(|error| Stop::failed("cannot start a thread", &error))?;
+    ) -> Result<T, CommandError> {
+        let (device, (sender, result)) = (self.device.clone(), mpsc::channel());
+        let started = std::thread::Builder::new().spawn(move || sender.send(read(&device)).is_ok());
+        started.map_err(|error| CommandError::failed("cannot start a thread", &error))?;
         let late = |_| {
             let (device, time) = (self.device.display(), self.timeout_ms);
             let why =
                 format!("{device} has not answered for {time} ms, and nothing was changed. Check the device");
-            Stop::Because(Exit::NoServer, why)
+            CommandError::Because(Exit::NoServer, why)
         };
         Ok(result
             .recv_timeout(Duration::from_millis(self.timeout_ms))
@@ -97,34 +97,37 @@ impl Volume {
     }
 
     /// Rejects a request that exceeds one of the store's fixed limits.
-    pub(super) fn check(&self, request: &Request<'_>) -> Result<(), Stop> {
+    pub(super) fn check(&self, request: &Request<'_>) -> Result<(), CommandError> {
         let layout: Option<Layout> = self.layout()?;
-        limits::check(request, layout).map_err(|why| Stop::Because(Exit::Usage, why))?;
+        limits::check(request, layout).map_err(|why| CommandError::Because(Exit::Usage, why))?;
         let (Ok(bytes) | Err(bytes)) = request.encode(&mut []);
-        limits::check_request_bytes(bytes, layout).map_err(|why| Stop::Because(Exit::Refused, why))
+        limits::check_request_bytes(bytes, layout).map_err(|why| CommandError::Because(Exit::Refused, why))
     }
 
     /// Like [`join`](Self::join), for requests that a store of format 1 does not know.
-    pub(super) fn join_upgraded(&self) -> Result<Session, Stop> {
-        self.layout()?.map(demand_newest_format).transpose()?;
+    pub(super) fn join_upgraded(&self) -> Result<Session, CommandError> {
+        self.layout()?.map(reject_format_1).transpose()?;
         self.join()
     }
 
     /// Joins the cluster. A signal makes this process leave the cluster, and then ends the process.
-    pub(super) fn join(&self) -> Result<Session, Stop> {
+    pub(super) fn join(&self) -> Result<Session, CommandError> {
         self.join_with(|_| false)
     }
 
     /// Like [`join`](Self::join), but each signal goes to `intercept` first, which returns `true` to
     /// consume it.
-    pub(super) fn join_with(&self, takes: impl Fn(i32) -> bool + Send + 'static) -> Result<Session, Stop> {
+    pub(super) fn join_with(
+        &self,
+        intercept: impl Fn(i32) -> bool + Send + 'static,
+    ) -> Result<Session, CommandError> {
         // Fail early if the volume has no store: there may be no leader to report that.
         self.layout()?;
         let timeout = Duration::from_millis(self.timeout_ms);
-        let connection = self.in_time(move |device| Connection::open_with_timeout(device, timeout))?;
+        let connection = self.with_timeout(move |device| Connection::open_with_timeout(device, timeout))?;
         let session = Session(Arc::new(connection));
-        let listens = obey_signals(session.share(), takes);
-        listens.map_err(|error| Stop::failed("cannot listen to signals", &error))?;
+        let listens = handle_signals(session.share(), intercept);
+        listens.map_err(|error| CommandError::failed("cannot listen to signals", &error))?;
         Ok(session)
     }
 }
@@ -140,30 +143,33 @@ fn layout_of(volume: &offline::Volume) -> Result<Option<Layout>, Error> {
     }
 }
 
-pub(super) fn demand_newest_format(layout: Layout) -> Result<Layout, Stop> {
+pub(super) fn reject_format_1(layout: Layout) -> Result<Layout, CommandError> {
     let why = || format!("a store of format 1 cannot do this: {}", limits::UPGRADE);
     (layout.version() >= 2)
         .then_some(layout)
-        .ok_or_else(|| Stop::Because(Exit::Refused, why()))
+        .ok_or_else(|| CommandError::Because(Exit::Refused, why()))
 }
 
 /// Reads a volume's superblock and store layout. Prints an error unless the store has format 2 or later.
-pub(in crate::cli) fn newest_store(device: &Path) -> Result<(SuperBlock, Layout), Exit> {
+pub(in crate::cli) fn read_store_layout(device: &Path) -> Result<(SuperBlock, Layout), Exit> {
     let read = || {
         let volume = open(device)?;
         let layout = layout_of(&volume)?.ok_or(StoreError::NoLabel)?;
-        Ok((*volume.state(), demand_newest_format(layout)?))
+        Ok((*volume.state(), reject_format_1(layout)?))
     };
-    read().map_err(Stop::exit)
+    read().map_err(CommandError::exit)
 }
 
-fn obey_signals(connection: Arc<Connection>, takes: impl Fn(i32) -> bool + Send + 'static) -> io::Result<()> {
+fn handle_signals(
+    connection: Arc<Connection>,
+    intercept: impl Fn(i32) -> bool + Send + 'static,
+) -> io::Result<()> {
     let mut signals = Signals::new([SIGTERM, SIGINT, SIGQUIT])?;
     if !node::ignores_hangups()? {
         signals.add_signal(SIGHUP)?;
     }
-    let obey = move || {
-        if let Some(signal) = signals.forever().find(|&signal| !takes(signal)) {
+    let handler = move || {
+        if let Some(signal) = signals.forever().find(|&signal| !intercept(signal)) {
             connection.close();
             // A shell stops its script only if the command has died of the signal.
             let _ = signal_hook::low_level::emulate_default_handler(signal);
@@ -171,7 +177,7 @@ fn obey_signals(connection: Arc<Connection>, takes: impl Fn(i32) -> bool + Send 
         }
     };
     let thread = std::thread::Builder::new().name("ostrakon-signal".to_owned());
-    thread.spawn(obey).map(drop)
+    thread.spawn(handler).map(drop)
 }
 
 /// A connection that is closed when this value is dropped, even if other threads share it.
@@ -199,26 +205,26 @@ impl Drop for Session {
 
 /// Why a command ends early.
 #[derive(Debug)]
-pub(super) enum Stop {
+pub(super) enum CommandError {
     Request(Error),
     /// The reader closed stdout. The exit code reflects the response so far.
-    Unread(Exit),
+    BrokenPipe(Exit),
     Because(Exit, String),
 }
 
-impl From<Error> for Stop {
+impl From<Error> for CommandError {
     fn from(error: Error) -> Self {
         Self::Request(error)
     }
 }
 
-impl From<StoreError> for Stop {
+impl From<StoreError> for CommandError {
     fn from(error: StoreError) -> Self {
         Self::Because(of_store_error(&error), error.to_string())
     }
 }
 
-impl Stop {
+impl CommandError {
     pub(super) fn failed(what: &str, error: &io::Error) -> Self {
         Self::Because(Exit::Failed, format!("{what}: {error}"))
     }
@@ -235,7 +241,7 @@ impl Stop {
                  `ostrakon grow --store` adds one"
             )),
             Self::Request(error) => exit_of(&error).because(error),
-            Self::Unread(exit) => exit,
+            Self::BrokenPipe(exit) => exit,
             Self::Because(exit, why) => exit.because(why),
         }
     }
@@ -253,15 +259,15 @@ fn exit_of(error: &Error) -> Exit {
 }
 
 /// Reads a value from stdin.
-pub(super) fn read_value() -> Result<Vec<u8>, Stop> {
+pub(super) fn read_value() -> Result<Vec<u8>, CommandError> {
     let mut value = Vec::new();
     let read = io::stdin()
         .take(LARGE_REQUEST_BYTES_LIMIT as u64)
         .read_to_end(&mut value);
-    read.map_err(|error| Stop::failed("cannot read the value from standard input", &error))?;
+    read.map_err(|error| CommandError::failed("cannot read the value from standard input", &error))?;
     if value.len() == LARGE_REQUEST_BYTES_LIMIT {
         let why = format!("the value is too long: no store takes {LARGE_REQUEST_BYTES_LIMIT} bytes or more");
-        return Err(Stop::Because(Exit::Refused, why));
+        return Err(CommandError::Because(Exit::Refused, why));
     }
     Ok(value)
 }

@@ -8,7 +8,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 
 use super::lease::parse_lease;
 use super::print::Style;
-use super::session::{Stop, Target, read_value};
+use super::session::{CommandError, Target, read_value};
 use crate::cli::Exit;
 use crate::kv::{Compare, Field, Keys, LeaseId, Op, Range, Relation, Request};
 use crate::untrusted::printable;
@@ -28,7 +28,7 @@ pub(in crate::cli) struct Args {
     #[arg(long = "if", num_args = 4, value_names = ["FIELD", "KEY", "RELATION", "OPERAND"], allow_hyphen_values = true)]
     compares: Vec<OsString>,
     #[command(flatten)]
-    lists: Lists,
+    lists: Branches,
     /// Attach the written keys to this lease
     #[arg(long, value_name = "ID", value_parser = parse_lease)]
     lease: Option<LeaseId>,
@@ -37,9 +37,9 @@ pub(in crate::cli) struct Args {
 /// The arguments of each `--then` and each `--else`. Parsed by hand, because a derived parser would
 /// flatten them into one list.
 #[derive(Debug)]
-struct Lists([Vec<Vec<OsString>>; 2]);
+struct Branches([Vec<Vec<OsString>>; 2]);
 
-const LISTS: [(&str, &str); 2] = [
+const BRANCHES: [(&str, &str); 2] = [
     (
         "then",
         "An operation if all conditions hold: put KEY VALUE, put-stdin KEY, get KEY, get-prefix KEY, del KEY \
@@ -51,9 +51,9 @@ const LISTS: [(&str, &str); 2] = [
     ),
 ];
 
-impl clap::Args for Lists {
+impl clap::Args for Branches {
     fn augment_args(command: Command) -> Command {
-        command.args(LISTS.map(|(name, help)| {
+        command.args(BRANCHES.map(|(name, help)| {
             let option = Arg::new(name).long(name).help(help).action(ArgAction::Append);
             let option = option.value_names(["OPERATION", "KEY", "VALUE"]).num_args(2..=3);
             option
@@ -67,9 +67,9 @@ impl clap::Args for Lists {
     }
 }
 
-impl clap::FromArgMatches for Lists {
+impl clap::FromArgMatches for Branches {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        Ok(Self(LISTS.map(|(name, _)| {
+        Ok(Self(BRANCHES.map(|(name, _)| {
             let options = matches.get_occurrences(name).into_iter().flatten();
             options.map(|words| words.cloned().collect()).collect()
         })))
@@ -80,9 +80,9 @@ impl clap::FromArgMatches for Lists {
     }
 }
 
-pub(super) fn run(args: &Args) -> Result<Exit, Stop> {
-    let wrong = |why| Stop::Because(Exit::Usage, why);
-    let (compares, [then, otherwise]) = (words(&args.compares), &args.lists.0);
+pub(super) fn run(args: &Args) -> Result<Exit, CommandError> {
+    let wrong = |why| CommandError::Because(Exit::Usage, why);
+    let (compares, [then, otherwise]) = (byte_slices(&args.compares), &args.lists.0);
     let compares = compares.as_chunks().0.iter().map(compare);
     let compares = compares.collect::<Result<Vec<_>, _>>().map_err(wrong)?;
     let lease = args.lease.unwrap_or_default();
@@ -97,10 +97,10 @@ pub(super) fn run(args: &Args) -> Result<Exit, Stop> {
         then: &operations(then, &input, lease).map_err(wrong)?,
         otherwise: &operations(otherwise, &input, lease).map_err(wrong)?,
     };
-    Ok(args.target.ask(&request, Style::List)?.exit())
+    Ok(args.target.execute(&request, Style::List)?.exit())
 }
 
-fn words(arguments: &[OsString]) -> Vec<&[u8]> {
+fn byte_slices(arguments: &[OsString]) -> Vec<&[u8]> {
     arguments.iter().map(|word| word.as_bytes()).collect()
 }
 
@@ -153,5 +153,5 @@ fn operations<'a>(list: &'a [Vec<OsString>], input: &'a [u8], lease: LeaseId) ->
             printable(words.join(&b' '))
         )),
     };
-    list.iter().map(|option| operation(words(option))).collect()
+    list.iter().map(|option| operation(byte_slices(option))).collect()
 }

@@ -177,7 +177,7 @@ fn parse_variable(text: &str) -> Result<(String, String), String> {
 pub(super) fn parse_node(text: &str) -> Result<String, String> {
     // A list may have a blank after each comma.
     let text = text.trim();
-    match machine::is_name(text) {
+    match machine::is_valid_name(text) {
         true => Ok(text.to_owned()),
         false => Err(format!(
             "expected 1 to {NAME_BYTES_MAX} letters, digits, dots, dashes or underscores"

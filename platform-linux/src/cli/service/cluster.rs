@@ -15,8 +15,8 @@ use crate::disk::Access;
 use crate::host::Orders;
 use crate::node;
 use crate::offline::Volume;
-use crate::placement::roster::Caller;
-use crate::placement::{ClusterView, Edition, Progress, StandbyOrder, Subject};
+use crate::placement::roster::AdminClient;
+use crate::placement::{ClusterView, Progress, ServiceSnapshot, StandbyCommand, Subject};
 
 /// How long a command waits for a leader.
 const SERVER_TIME: Duration = Duration::from_secs(3);
@@ -47,7 +47,7 @@ fn may_have_service(device: &Path) -> bool {
     let seen = volume
         .view()
         .live_server()
-        .and_then(|_| Caller::of(device).look().ok().flatten());
+        .and_then(|_| AdminClient::of(device).query().ok().flatten());
     seen.and_then(|seen| seen.roster)
         .is_none_or(|roster| roster.has_service())
 }
@@ -67,7 +67,7 @@ impl Cluster {
             .or(unit.as_ref().map(UnitFile::has_service))
             .unwrap_or_else(|| may_have_service(&device));
         let orders = Orders::default();
-        let listens = node::obey_signals(orders.clone(), false, None, None);
+        let listens = node::handle_signals(orders.clone(), false, None, None);
         listens.map_err(|error| Exit::Failed.because(format_args!("cannot listen to signals: {error}")))?;
         Ok(Self {
             name: argument.display().to_string(),
@@ -78,8 +78,8 @@ impl Cluster {
         })
     }
 
-    pub(super) fn caller(&self) -> Caller<'_> {
-        Caller {
+    pub(super) fn caller(&self) -> AdminClient<'_> {
+        AdminClient {
             orders: self.orders.clone(),
             wait: SERVER_TIME,
             subject: if self.has_service {
@@ -87,7 +87,7 @@ impl Cluster {
             } else {
                 Subject::Voters
             },
-            ..Caller::of(&self.device)
+            ..AdminClient::of(&self.device)
         }
     }
 
@@ -105,30 +105,34 @@ impl Cluster {
 
     /// Sends the standby command, if any, and passes each service status update to `decide`. `None` if no
     /// leader responds, if `decide` is not done within `timeout`, or after a signal.
-    pub(super) fn visit<T>(
+    pub(super) fn follow_status<T>(
         &self,
-        order: Option<StandbyOrder>,
-        patience: Duration,
-        mut decide: impl FnMut(&Edition) -> Progress<T>,
+        command: Option<StandbyCommand>,
+        timeout: Duration,
+        mut decide: impl FnMut(&ServiceSnapshot) -> Progress<T>,
     ) -> Result<Option<T>, Exit> {
-        let decide = |view: &ClusterView<'_>| view.edition.map_or(Progress::Wait, &mut decide);
-        Ok(self.caller().visit(order, patience, decide).map_err(failed)?.1)
+        let decide = |view: &ClusterView<'_>| view.snapshot.map_or(Progress::Wait, &mut decide);
+        Ok(self
+            .caller()
+            .run_session(command, timeout, decide)
+            .map_err(failed)?
+            .1)
     }
 
     /// The first service status that satisfies `holds`, or else the last one received within `timeout`.
-    pub(super) fn await_edition(
+    pub(super) fn await_status(
         &self,
-        patience: Duration,
-        holds: impl Fn(&Edition) -> bool,
-    ) -> Result<Option<Edition>, Exit> {
+        timeout: Duration,
+        holds: impl Fn(&ServiceSnapshot) -> bool,
+    ) -> Result<Option<ServiceSnapshot>, Exit> {
         let reply = self
             .caller()
-            .await_view(patience, |view| view.edition.is_some_and(&holds));
-        Ok(reply.map_err(failed)?.and_then(|reply| reply.edition))
+            .await_view(timeout, |view| view.snapshot.is_some_and(&holds));
+        Ok(reply.map_err(failed)?.and_then(|reply| reply.snapshot))
     }
 
     /// Opens the volume for a command that changes the cluster. Controlling a service requires write access.
-    pub(super) fn open_to_steer(&self) -> Result<Volume, Exit> {
+    pub(super) fn open_for_control(&self) -> Result<Volume, Exit> {
         self.open(if self.has_service {
             Access::ReadWrite
         } else {
@@ -140,7 +144,7 @@ impl Cluster {
         self.health_through(&self.caller())
     }
 
-    pub(super) fn health_through(&self, caller: &Caller<'_>) -> Result<Health<'_>, Exit> {
+    pub(super) fn health_through(&self, caller: &AdminClient<'_>) -> Result<Health<'_>, Exit> {
         Health::check(&self.name, &self.file, self.open(Access::Read)?, caller).map_err(failed)
     }
 

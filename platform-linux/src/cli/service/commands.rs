@@ -94,11 +94,11 @@ pub(in crate::cli) fn run(command: &Command) -> Result<Exit, Exit> {
             cluster.name
         )));
     }
-    let is_replicated = cluster.open_to_steer()?.mirror().is_some();
-    let patience = Duration::from_millis(common.wait_ms);
-    let steer = |decide: &mut dyn FnMut(&Bulletin) -> Step| {
+    let is_replicated = cluster.open_for_control()?.mirror().is_some();
+    let wait_limit = Duration::from_millis(common.wait_ms);
+    let follow = |decide: &mut dyn FnMut(&Bulletin) -> Step| {
         let mut timeout = (Exit::Down, "no server answers");
-        let result = cluster.visit(None, patience, |edition| {
+        let result = cluster.follow_status(None, wait_limit, |edition| {
             timeout = (
                 Exit::Failed,
                 "the result has not come yet. The order stays in force: see `ostrakon status`",
@@ -110,18 +110,18 @@ pub(in crate::cli) fn run(command: &Command) -> Result<Exit, Exit> {
     match command {
         Command::Move { host, .. } => finish(
             &cluster,
-            switch_over(&cluster, host.as_deref(), patience, is_replicated),
+            switch_over(&cluster, host.as_deref(), wait_limit, is_replicated),
         ),
         Command::Standby { off, node, .. } => {
-            let (node, was_heard) = standby::order(&cluster, node.as_deref(), !off, patience)?;
-            steer(&mut |bulletin| await_standby(bulletin, &node, !off, was_heard))
+            let (node, was_connected) = standby::set(&cluster, node.as_deref(), !off, wait_limit)?;
+            follow(&mut |bulletin| await_standby(bulletin, &node, !off, was_connected))
         }
-        Command::Maintenance { off, .. } => steer(&mut direct(Message::Maintenance(!off), |now| {
+        Command::Maintenance { off, .. } => follow(&mut send_directive(Message::Maintenance(!off), |now| {
             now.maintenance != *off
         })),
         Command::Cleanup { .. } => {
             let mut before = None;
-            steer(&mut direct(Message::Cleanup, |now| {
+            follow(&mut send_directive(Message::Cleanup, |now| {
                 now.cleaned > *before.get_or_insert(now.cleaned)
             }))
         }
@@ -142,21 +142,21 @@ fn finish(cluster: &Cluster, outcome: Outcome) -> Result<Exit, Exit> {
 }
 
 /// On a replicated volume, success means that both replicas are in sync under the chosen leader.
-fn switch_over(cluster: &Cluster, host: Option<&str>, patience: Duration, is_replicated: bool) -> Outcome {
-    let resynced = is_replicated.then(|| replicas::await_running_resync(cluster, patience));
+fn switch_over(cluster: &Cluster, host: Option<&str>, timeout: Duration, is_replicated: bool) -> Outcome {
+    let resynced = is_replicated.then(|| replicas::await_running_resync(cluster, timeout));
     // A rejected target is a more specific error than a failed resync, so it takes precedence.
     match (
         cluster
             .caller()
-            .patient()
-            .switch_over(host, ARRIVAL_TIME, patience),
+            .with_long_timeout()
+            .switch_over(host, ARRIVAL_TIME, timeout),
         resynced,
     ) {
         (Err(MoveError::Refused(why)), _) => return Err((Exit::Refused, why)),
         (Err(error), _) => Err(error.into()),
         (Ok(_), None) => Ok(()),
         (Ok(None), Some(resynced)) => resynced.map_err(|why| format!("that host already leads, but {why}")),
-        (Ok(Some(_)), Some(_)) => replicas::await_in_sync(cluster, patience)
+        (Ok(Some(_)), Some(_)) => replicas::await_in_sync(cluster, timeout)
             .map_err(|why| format!("the leader has moved, but {why}")),
     }
     .map_err(|why| (Exit::Failed, why))
@@ -164,7 +164,7 @@ fn switch_over(cluster: &Cluster, host: Option<&str>, patience: Duration, is_rep
 
 /// Returns a callback that sends a directive and waits until every host has persisted it. A failover can
 /// lose the directive, so it is resent to each new leader until `has_arrived` holds.
-fn direct(
+fn send_directive(
     message: Message,
     mut has_arrived: impl FnMut(&Directives) -> bool,
 ) -> impl FnMut(&Bulletin) -> Step {
@@ -202,7 +202,7 @@ fn await_saving(bulletin: &Bulletin) -> Step {
     Progress::Done(Err((Exit::Failed, why)))
 }
 
-pub(super) fn find<'a>(bulletin: &'a Bulletin, name: &str) -> Result<(MountId, &'a HostReport), String> {
+pub(super) fn find_host<'a>(bulletin: &'a Bulletin, name: &str) -> Result<(MountId, &'a HostReport), String> {
     match Vec::from_iter(bulletin.hosts.iter().filter(|(_, host)| host.node == name))[..] {
         [(&id, host)] => Ok((id, host)),
         [] => Err(format!(
@@ -215,12 +215,12 @@ pub(super) fn find<'a>(bulletin: &'a Bulletin, name: &str) -> Result<(MountId, &
 }
 
 /// Done once the host has applied its standby setting, and the service is running or has nowhere to run.
-fn await_standby(bulletin: &Bulletin, node: &str, on: bool, was_heard: bool) -> Step {
-    let host = match find(bulletin, node) {
+fn await_standby(bulletin: &Bulletin, node: &str, on: bool, was_connected: bool) -> Step {
+    let host = match find_host(bulletin, node) {
         Ok((_, host)) => host,
         // The host has handed over, and has not reported to the new leader yet.
-        Err(_) if was_heard && !bulletin.works() => return Progress::Wait,
-        Err(_) if was_heard => return Progress::Done(Ok(())),
+        Err(_) if was_connected && !bulletin.works() => return Progress::Wait,
+        Err(_) if was_connected => return Progress::Done(Ok(())),
         Err(why) => {
             let why = format!(
                 "this is noted, but not confirmed: {why}. Check the name. If {node} is another host, run the \
@@ -254,7 +254,7 @@ mod tests {
             leader,
             ..Bulletin::default()
         };
-        let mut command = direct(Message::Maintenance(true), |now| now.maintenance);
+        let mut command = send_directive(Message::Maintenance(true), |now| now.maintenance);
         assert!(matches!(command(&of(1)), Progress::Send(_)));
         command(&of(leader))
     }

@@ -9,7 +9,6 @@ use ostrakon_core::platform::time::Duration;
 use super::cluster::Cluster;
 use super::replicas;
 use crate::cli::Exit;
-use crate::complain::complain;
 use crate::disk::{Access, DeviceFile};
 use crate::entropy;
 use crate::offline::format::StoreOptions;
@@ -17,8 +16,9 @@ use crate::offline::store::growth::GROWTH_STEP_BLOCKS;
 use crate::offline::{Table, Volume};
 use crate::placement::Subject;
 use crate::placement::roster::{
-    Caller, GrowthAnswer, GrowthGoal, GrowthOrder, GrowthStep, Role, Roster, Voter,
+    AdminClient, GrowthCommand, GrowthGoal, GrowthResponse, GrowthStep, Role, Roster, Voter,
 };
+use crate::stderr_log::log_error;
 use crate::untrusted::printable;
 
 /// The command starts over after a failover, for at most this many attempts.
@@ -34,7 +34,7 @@ const UNFINISHED: &str = "No data is lost. See `ostrakon status`, and run this c
 pub(in crate::cli) struct Request {
     pub(in crate::cli) device_blocks: Option<u64>,
     pub(in crate::cli) options: StoreOptions,
-    pub(in crate::cli) patience: Duration,
+    pub(in crate::cli) step_timeout: Duration,
 }
 
 /// Whether the store grew, and a description of its final layout.
@@ -45,7 +45,7 @@ pub(in crate::cli) struct Outcome {
 }
 
 /// How an attempt ended.
-enum End {
+enum AttemptEnd {
     Reached(Outcome),
     Refused(String),
     Failed(String),
@@ -59,7 +59,7 @@ struct Coordinator<'a> {
     cluster: &'a Cluster,
     volume: Volume,
     request: Request,
-    has_ordered_commit: bool,
+    has_sent_commit: bool,
 }
 
 pub(in crate::cli) fn grow(device: &Path, request: Request) -> Result<Outcome, Exit> {
@@ -72,24 +72,24 @@ pub(in crate::cli) fn grow(device: &Path, request: Request) -> Result<Outcome, E
         volume,
         cluster: &cluster,
         request,
-        has_ordered_commit: false,
+        has_sent_commit: false,
     };
     let fail = |exit: Exit, why: &str| Err(exit.because(printable(format!("{}: {why}", device.display()))));
     for _ in 0..ATTEMPTS_MAX {
         let Err(end) = coordinator.attempt();
         cluster.fail_if_interrupted()?;
         match end {
-            End::Reached(outcome) => return Ok(outcome),
-            End::Refused(why) => return fail(Exit::Refused, &why),
-            End::Failed(why) => return fail(Exit::Failed, &format!("{why}. {UNFINISHED}")),
-            End::LeaderLost => {}
+            AttemptEnd::Reached(outcome) => return Ok(outcome),
+            AttemptEnd::Refused(why) => return fail(Exit::Refused, &why),
+            AttemptEnd::Failed(why) => return fail(Exit::Failed, &format!("{why}. {UNFINISHED}")),
+            AttemptEnd::LeaderLost => {}
         }
     }
     fail(Exit::Failed, &format!("the leader keeps changing. {UNFINISHED}"))
 }
 
 /// The voters that must respond to this step.
-fn asked(roster: &Roster, step: GrowthStep) -> impl Iterator<Item = &Voter> {
+fn participants(roster: &Roster, step: GrowthStep) -> impl Iterator<Item = &Voter> {
     let voters = roster
         .voters
         .iter()
@@ -99,7 +99,7 @@ fn asked(roster: &Roster, step: GrowthStep) -> impl Iterator<Item = &Voter> {
         .filter(|voter| voter.role != Role::OnlyVotes)
 }
 
-fn answer_to(order: GrowthOrder, voter: &Voter) -> Option<&GrowthAnswer> {
+fn response_to(order: GrowthCommand, voter: &Voter) -> Option<&GrowthResponse> {
     voter
         .growth
         .as_ref()
@@ -107,11 +107,11 @@ fn answer_to(order: GrowthOrder, voter: &Voter) -> Option<&GrowthAnswer> {
         .map(|(_, answer)| answer)
 }
 
-fn require_release(roster: &Roster) -> Result<(), End> {
-    asked(roster, GrowthStep::Measure)
+fn require_growth_support(roster: &Roster) -> Result<(), AttemptEnd> {
+    participants(roster, GrowthStep::Measure)
         .find(|voter| !voter.grows)
         .map_or(Ok(()), |old| {
-            Err(End::Refused(format!(
+            Err(AttemptEnd::Refused(format!(
                 "{} runs a release before 0.6.0, which cannot follow a growth. Upgrade it first",
                 roster.name_of(old)
             )))
@@ -119,11 +119,11 @@ fn require_release(roster: &Roster) -> Result<(), End> {
 }
 
 /// An error that names the host with the smallest storage, if the sizes differ by a growth step or more.
-fn shortfall(sizes: &[Size]) -> Option<End> {
+fn shortfall(sizes: &[Size]) -> Option<AttemptEnd> {
     let (small, found) = sizes.iter().min_by_key(|size| size.1)?;
     let (large, expected) = sizes.iter().max_by_key(|size| size.1)?;
     (found + GROWTH_STEP_BLOCKS <= *expected).then(|| {
-        End::Refused(format!(
+        AttemptEnd::Refused(format!(
             "the storage has {} MiB on {small}, but {} MiB on {large}. Enlarge or rescan it on {small}, or give --size",
             found / GROWTH_STEP_BLOCKS,
             expected / GROWTH_STEP_BLOCKS
@@ -132,10 +132,10 @@ fn shortfall(sizes: &[Size]) -> Option<End> {
 }
 
 impl Coordinator<'_> {
-    fn caller(&self) -> Caller<'_> {
-        Caller {
+    fn caller(&self) -> AdminClient<'_> {
+        AdminClient {
             subject: Subject::Voters,
-            ..self.cluster.caller().patient()
+            ..self.cluster.caller().with_long_timeout()
         }
     }
 
@@ -148,38 +148,38 @@ impl Coordinator<'_> {
     /// 5. The leader commits the layout.
     ///
     /// Any step can end the attempt, so success is returned as `Err(AttemptEnd::Reached)`.
-    fn attempt(&mut self) -> Result<std::convert::Infallible, End> {
+    fn attempt(&mut self) -> Result<std::convert::Infallible, AttemptEnd> {
         let is_replicated: bool = self.volume.mirror().is_some();
         self.await_voters()?;
-        let sizes: Vec<Size> = self.order(GrowthStep::Measure)?;
+        let sizes: Vec<Size> = self.run_step(GrowthStep::Measure)?;
         let smallest: u64 = sizes.iter().map(|size| size.1).min().unwrap_or(0);
         let goal = GrowthGoal {
             blocks: self.request.device_blocks.unwrap_or(smallest),
             options: self.request.options,
         };
-        let uneven: Option<End> =
-            shortfall(&sizes).filter(|_| self.request.device_blocks.is_none() && !self.has_ordered_commit);
+        let uneven: Option<AttemptEnd> =
+            shortfall(&sizes).filter(|_| self.request.device_blocks.is_none() && !self.has_sent_commit);
         // Replicas may differ in size, as long as the smaller one has space to grow into.
-        let needed: u64 = match (self.order(GrowthStep::Plan(goal)), uneven) {
-            (Err(End::Reached(_)), Some(refusal)) => return Err(refusal),
+        let needed: u64 = match (self.run_step(GrowthStep::Plan(goal)), uneven) {
+            (Err(AttemptEnd::Reached(_)), Some(refusal)) => return Err(refusal),
             (_, Some(refusal)) if !is_replicated => return Err(refusal),
-            (planned, _) => planned?.first().ok_or(End::LeaderLost)?.1,
+            (planned, _) => planned?.first().ok_or(AttemptEnd::LeaderLost)?.1,
         };
         if is_replicated {
-            replicas::await_running_resync(self.cluster, self.request.patience)
-                .map_err(|why| End::Refused(format!("a growth needs both replicas in sync: {why}")))?;
+            replicas::await_running_resync(self.cluster, self.request.step_timeout)
+                .map_err(|why| AttemptEnd::Refused(format!("a growth needs both replicas in sync: {why}")))?;
         }
         // A file gets the size that was asked for, unless the store would leave much of it unused.
         let blocks: u64 = goal.blocks.min(needed + GROWTH_STEP_BLOCKS);
-        self.order(GrowthStep::Check(blocks))?;
-        self.order(GrowthStep::Allocate(blocks))?;
-        self.has_ordered_commit = true;
-        self.order(GrowthStep::Commit(goal))?;
-        Err(End::LeaderLost)
+        self.run_step(GrowthStep::Check(blocks))?;
+        self.run_step(GrowthStep::Allocate(blocks))?;
+        self.has_sent_commit = true;
+        self.run_step(GrowthStep::Commit(goal))?;
+        Err(AttemptEnd::LeaderLost)
     }
 
     /// Gives each voter in the client table time to report. One that stays silent is down or frozen.
-    fn await_voters(&self) -> Result<(), End> {
+    fn await_voters(&self) -> Result<(), AttemptEnd> {
         let table = Table::read(&self.volume);
         let voters = Vec::from_iter(
             table
@@ -193,49 +193,59 @@ impl Coordinator<'_> {
         };
         let reply = self
             .caller()
-            .look_until(REPORT_TIME, is_complete)
-            .map_err(End::Failed)?;
+            .await_roster(REPORT_TIME, is_complete)
+            .map_err(AttemptEnd::Failed)?;
         let roster: Roster = reply.and_then(|reply| reply.roster).ok_or_else(|| {
-            End::Refused(
+            AttemptEnd::Refused(
                 "the volume is in use, but no leader answers. Start its voters, or stop them cleanly for an offline growth"
                     .to_owned(),
             )
         })?;
         if !is_complete(&roster) && self.volume.mirror().is_none() {
-            complain("a voter does not answer. It can lead again only if its host sees the new size");
+            log_error("a voter does not answer. It can lead again only if its host sees the new size");
         }
-        require_release(&roster)
+        require_growth_support(&roster)
     }
 
     /// Sends one step, waits for the responses, and returns the sizes in them.
-    fn order(&self, step: GrowthStep) -> Result<Vec<Size>, End> {
-        let order = GrowthOrder {
+    fn run_step(&self, step: GrowthStep) -> Result<Vec<Size>, AttemptEnd> {
+        let order = GrowthCommand {
             id: entropy::rid().value(),
             step,
         };
         let is_over = |roster: &Roster| {
             roster.growth != Some(order)
-                || asked(roster, step).all(|voter| !voter.grows || answer_to(order, voter).is_some())
+                || participants(roster, step).all(|voter| !voter.grows || response_to(order, voter).is_some())
         };
-        let roster = self.caller().order_growth(order, self.request.patience, is_over);
-        let roster: Roster = roster.map_err(End::Failed)?.ok_or(End::LeaderLost)?;
-        if roster.growth.ok_or(End::LeaderLost)? != order {
-            return Err(End::Refused("another `ostrakon grow` has taken over".to_owned()));
+        let roster = self
+            .caller()
+            .request_growth(order, self.request.step_timeout, is_over);
+        let roster: Roster = roster
+            .map_err(AttemptEnd::Failed)?
+            .ok_or(AttemptEnd::LeaderLost)?;
+        if roster.growth.ok_or(AttemptEnd::LeaderLost)? != order {
+            return Err(AttemptEnd::Refused(
+                "another `ostrakon grow` has taken over".to_owned(),
+            ));
         }
-        require_release(&roster)?;
-        let size = |voter: &Voter| match (answer_to(order, voter), roster.name_of(voter)) {
-            (Some(&GrowthAnswer::Blocks(blocks)), name) => Ok((name, blocks)),
-            (Some(GrowthAnswer::Reached(store)), _) => Err(End::Reached(Outcome {
-                has_grown: self.has_ordered_commit,
+        require_growth_support(&roster)?;
+        let size = |voter: &Voter| match (response_to(order, voter), roster.name_of(voter)) {
+            (Some(&GrowthResponse::Blocks(blocks)), name) => Ok((name, blocks)),
+            (Some(GrowthResponse::Reached(store)), _) => Err(AttemptEnd::Reached(Outcome {
+                has_grown: self.has_sent_commit,
                 store: store.clone(),
             })),
-            (Some(GrowthAnswer::Refused(why)), _) if matches!(step, GrowthStep::Plan(_)) => {
-                Err(End::Refused(why.clone()))
+            (Some(GrowthResponse::Refused(why)), _) if matches!(step, GrowthStep::Plan(_)) => {
+                Err(AttemptEnd::Refused(why.clone()))
             }
-            (Some(GrowthAnswer::Refused(why)), name) => Err(End::Refused(format!("on {name}, {why}"))),
-            (None, name) => Err(End::Failed(format!("{name} has not finished within --wait-ms"))),
+            (Some(GrowthResponse::Refused(why)), name) => {
+                Err(AttemptEnd::Refused(format!("on {name}, {why}")))
+            }
+            (None, name) => Err(AttemptEnd::Failed(format!(
+                "{name} has not finished within --wait-ms"
+            ))),
         };
-        asked(&roster, step).map(size).collect()
+        participants(&roster, step).map(size).collect()
     }
 }
 
@@ -248,10 +258,10 @@ mod tests {
         let check = |role: &str| {
             let text =
                 format!(r#"{{"voters":{{"2":{{"node":"b","addr":"10.0.0.2:340","role":"{role}"}}}}}}"#);
-            require_release(&serde_json::from_str(&text).unwrap())
+            require_growth_support(&serde_json::from_str(&text).unwrap())
         };
         assert!(
-            matches!(check("server"), Err(End::Refused(why)) if why.starts_with("b runs a release before"))
+            matches!(check("server"), Err(AttemptEnd::Refused(why)) if why.starts_with("b runs a release before"))
         );
         assert!(check("only_votes").is_ok());
     }

@@ -32,8 +32,11 @@ fn can_resync(roster: &Roster) -> bool {
             .any(|(_, voter)| !voter.impaired.contains_key(&Part::Copy))
 }
 
-fn watch(cluster: &Cluster, patience: Duration, until: impl Fn(&Roster) -> bool) -> Result<Roster, String> {
-    let seen = cluster.caller().patient().look_until(patience, until)?;
+fn watch(cluster: &Cluster, timeout: Duration, until: impl Fn(&Roster) -> bool) -> Result<Roster, String> {
+    let seen = cluster
+        .caller()
+        .with_long_timeout()
+        .await_roster(timeout, until)?;
     seen.and_then(|seen| seen.roster)
         .ok_or_else(|| "no leader answers".to_owned())
 }
@@ -47,10 +50,10 @@ fn why_degraded(roster: &Roster) -> String {
 }
 
 /// Waits until both replicas are in sync. Gives up after `timeout` without resync progress.
-pub(super) fn await_in_sync(cluster: &Cluster, patience: Duration) -> Result<(), String> {
+pub(super) fn await_in_sync(cluster: &Cluster, timeout: Duration) -> Result<(), String> {
     let mut progress: Option<u8> = None;
     loop {
-        let roster = watch(cluster, patience, is_in_sync)?;
+        let roster = watch(cluster, timeout, is_in_sync)?;
         let percent = replicas(&roster).and_then(|replicas| replicas.swept_percent);
         if is_in_sync(&roster) {
             return Ok(());
@@ -62,17 +65,17 @@ pub(super) fn await_in_sync(cluster: &Cluster, patience: Duration) -> Result<(),
 }
 
 /// Like [`await_in_sync`], but fails early unless a resync is running or about to start.
-pub(super) fn await_running_resync(cluster: &Cluster, patience: Duration) -> Result<(), String> {
+pub(super) fn await_running_resync(cluster: &Cluster, timeout: Duration) -> Result<(), String> {
     let is_decided = |roster: &Roster| is_in_sync(roster) || is_resyncing(roster) || !can_resync(roster);
     let mut roster = watch(cluster, ARRIVAL_TIME, can_resync)?;
     if !is_decided(&roster) {
-        roster = watch(cluster, patience.min(RESYNC_START_TIME), is_decided)?;
+        roster = watch(cluster, timeout.min(RESYNC_START_TIME), is_decided)?;
     }
     if is_in_sync(&roster) {
         Ok(())
     } else if is_resyncing(&roster) {
-        crate::complain::complain("waiting for the running resync to finish");
-        await_in_sync(cluster, patience)
+        crate::stderr_log::log_error("waiting for the running resync to finish");
+        await_in_sync(cluster, timeout)
     } else {
         Err(why_degraded(&roster))
     }

@@ -5,43 +5,41 @@
 use ostrakon_core::platform::time::Duration;
 
 use super::cluster::Cluster;
-use super::commands::find;
+use super::commands::find_host;
 use crate::cli::{Exit, show};
 use crate::disk::Access;
 use crate::entropy;
 use crate::placement::roster::ARRIVAL_TIME;
-use crate::placement::{Edition, MountId, Obstacle, Progress, StandbyOrder, StateDir};
+use crate::placement::{MountId, Obstacle, Progress, ServiceSnapshot, StandbyCommand, StateDir};
 use crate::untrusted::printable;
 
 /// A local node notices a change of its standby file within this time.
 const NOTICE_TIME: Duration = Duration::from_secs(3);
 
 /// Returns the host's name, and whether it is connected to the leader.
-pub(super) fn order(
+pub(super) fn set(
     cluster: &Cluster,
     node: Option<&str>,
     on: bool,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<(String, bool), Exit> {
     let own = cluster.own_node();
     let node = node.unwrap_or(&own);
     let state = StateDir::of(cluster.open(Access::Read)?.state().volume, node);
-    let note_here = || state.set_standby(on).map_err(|error| Exit::Failed.because(error));
+    let save_locally = || state.set_standby(on).map_err(|error| Exit::Failed.because(error));
     if node == own {
-        note_here()?;
+        save_locally()?;
     }
-    let edition = cluster.await_edition(ARRIVAL_TIME, |edition| find(&edition.bulletin, node).is_ok())?;
+    let edition = cluster.await_status(ARRIVAL_TIME, |edition| find_host(&edition.bulletin, node).is_ok())?;
     let edition = edition.unwrap_or_default();
-    let host = find(&edition.bulletin, node).ok().map(|(id, _)| id);
+    let host = find_host(&edition.bulletin, node).ok().map(|(id, _)| id);
     match host {
         _ if node == own => {}
-        Some(host) if edition.annex.profiles.contains_key(&host) => {
-            send(cluster, (host, node), on, patience)?
-        }
+        Some(host) if edition.annex.profiles.contains_key(&host) => send(cluster, (host, node), on, timeout)?,
         // Without a profile, the host cannot get commands. It may be a local node, named with --node.
-        Some(_) => note_here().and_then(|()| await_notice(cluster, node, on))?,
+        Some(_) => save_locally().and_then(|()| await_notice(cluster, node, on))?,
         None => {
-            note_here()?;
+            save_locally()?;
             show::print_line(&format!("noted on this host only, in case it is {node}"));
             return Ok((node.to_owned(), false));
         }
@@ -51,20 +49,20 @@ pub(super) fn order(
 }
 
 /// Sends the setting through the leader, and waits until the host has persisted it.
-fn send(cluster: &Cluster, (host, node): (MountId, &str), on: bool, patience: Duration) -> Result<(), Exit> {
-    let order = StandbyOrder {
+fn send(cluster: &Cluster, (host, node): (MountId, &str), on: bool, timeout: Duration) -> Result<(), Exit> {
+    let command = StandbyCommand {
         number: entropy::rid().value(),
         host,
         on,
     };
-    let result = cluster.visit(Some(order), patience, |edition| {
+    let result = cluster.follow_status(Some(command), timeout, |edition| {
         match edition
             .annex
             .profiles
             .get(&host)
             .and_then(|host| host.obeyed.clone())
         {
-            Some((number, result)) if number == order.number => Progress::Done(result),
+            Some((number, result)) if number == command.number => Progress::Done(result),
             // The host may have handed over to a leader of an old release, which relays no confirmations.
             None if edition.annex.profiles.is_empty() && has_noticed(edition, node, on) => {
                 Progress::Done(Ok(()))
@@ -80,12 +78,12 @@ fn send(cluster: &Cluster, (host, node): (MountId, &str), on: bool, patience: Du
     Err(Exit::Failed.because(printable(why)))
 }
 
-fn has_noticed(edition: &Edition, node: &str, on: bool) -> bool {
-    find(&edition.bulletin, node).is_ok_and(|(_, host)| (host.obstacle == Some(Obstacle::Standby)) == on)
+fn has_noticed(edition: &ServiceSnapshot, node: &str, on: bool) -> bool {
+    find_host(&edition.bulletin, node).is_ok_and(|(_, host)| (host.obstacle == Some(Obstacle::Standby)) == on)
 }
 
 fn await_notice(cluster: &Cluster, node: &str, on: bool) -> Result<(), Exit> {
-    match cluster.await_edition(NOTICE_TIME, |edition| has_noticed(edition, node, on))? {
+    match cluster.await_status(NOTICE_TIME, |edition| has_noticed(edition, node, on))? {
         Some(edition) if has_noticed(&edition, node, on) => Ok(()),
         _ => Err(Exit::Failed.because(format_args!(
             "the order has not reached {node}, because that host or the leader runs release 0.1.0. Run the command on {node}"

@@ -8,7 +8,7 @@ use ostrakon_core::platform::time;
 use serde_json::{Value, json};
 
 use super::cluster::Cluster;
-use super::file::FOLDER;
+use super::file::CONFIG_DIR;
 use super::health::{Verdict, service_document};
 use super::unit_file::UnitFile;
 use crate::cli::{Exit, show};
@@ -16,13 +16,13 @@ use crate::placement::ClusterView;
 use crate::untrusted::{printable, printable_json};
 
 /// How long `--require-successor` waits for hosts to finish their self-checks.
-const EXAMINATION_TIME: time::Duration = time::Duration::from_secs(10);
+const SELF_CHECK_TIME: time::Duration = time::Duration::from_secs(10);
 
 const UNKNOWN: &str = "unknown: see the error message";
 
 /// The options of the command.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::cli) struct View {
+pub(in crate::cli) struct StatusOptions {
     pub(in crate::cli) json: bool,
     /// Repeats the status after this pause.
     pub(in crate::cli) pause: Option<Duration>,
@@ -37,9 +37,9 @@ struct Status {
 }
 
 /// Prints the status of one service.
-pub(in crate::cli) fn run(service: &Path, view: View) -> Result<Exit, Exit> {
+pub(in crate::cli) fn run(service: &Path, view: StatusOptions) -> Result<Exit, Exit> {
     let cluster = Cluster::of(service)?;
-    repeat(view, || ask(&cluster, view)).inspect_err(|_| {
+    repeat(view, || query(&cluster, view)).inspect_err(|_| {
         if !view.json && cluster.device != service {
             let name = printable(&cluster.name);
             show::print_line(&format!(
@@ -50,8 +50,8 @@ pub(in crate::cli) fn run(service: &Path, view: View) -> Result<Exit, Exit> {
 }
 
 /// The names of the services and units in a directory.
-fn services_in(folder: &Path) -> std::io::Result<Vec<String>> {
-    let files = match std::fs::read_dir(folder) {
+fn services_in(directory: &Path) -> std::io::Result<Vec<String>> {
+    let files = match std::fs::read_dir(directory) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
         files => files?.collect::<Result<_, _>>()?,
     };
@@ -68,10 +68,10 @@ fn services_in(folder: &Path) -> std::io::Result<Vec<String>> {
 }
 
 /// Prints the status of each service configured on this host. An error for one does not hide the others.
-pub(in crate::cli) fn list(view: View) -> Result<Exit, Exit> {
-    let names = services_in(Path::new(FOLDER));
+pub(in crate::cli) fn list(view: StatusOptions) -> Result<Exit, Exit> {
+    let names = services_in(Path::new(CONFIG_DIR));
     let names =
-        names.map_err(|error| Exit::Failed.because(format_args!("{FOLDER} cannot be read: {error}")))?;
+        names.map_err(|error| Exit::Failed.because(format_args!("{CONFIG_DIR} cannot be read: {error}")))?;
     let clusters = Vec::from_iter(names.iter().map(|name| (name, Cluster::of(Path::new(name)))));
     repeat(view, || {
         let (mut texts, mut documents, mut exit) = (Vec::new(), serde_json::Map::new(), Exit::Done);
@@ -79,7 +79,7 @@ pub(in crate::cli) fn list(view: View) -> Result<Exit, Exit> {
             let status = match cluster
                 .as_ref()
                 .map_err(|&exit| exit)
-                .and_then(|cluster| ask(cluster, view))
+                .and_then(|cluster| query(cluster, view))
             {
                 Ok(Some(status)) => status,
                 Ok(None) => return Ok(None),
@@ -98,7 +98,7 @@ pub(in crate::cli) fn list(view: View) -> Result<Exit, Exit> {
         texts.extend(
             names
                 .is_empty()
-                .then(|| format!("This host has no service file in {FOLDER}")),
+                .then(|| format!("This host has no service file in {CONFIG_DIR}")),
         );
         Ok(Some(Status {
             text: texts.join("\n\n"),
@@ -109,12 +109,12 @@ pub(in crate::cli) fn list(view: View) -> Result<Exit, Exit> {
 }
 
 /// Prints the status once, or repeatedly with `--watch`. `poll` returns `None` after a signal.
-fn repeat(view: View, look: impl Fn() -> Result<Option<Status>, Exit>) -> Result<Exit, Exit> {
-    while let Some(status) = look()? {
+fn repeat(view: StatusOptions, poll: impl Fn() -> Result<Option<Status>, Exit>) -> Result<Exit, Exit> {
+    while let Some(status) = poll()? {
         let printed = show::print_line(&match (view.json, view.pause) {
             (true, _) => printable_json(&status.document.to_string()),
             (false, None) => status.text,
-            (false, Some(_)) => show::whole_screen(&status.text),
+            (false, Some(_)) => show::redraw_screen(&status.text),
         });
         match view.pause {
             _ if printed != Exit::Done => return Ok(printed),
@@ -130,11 +130,11 @@ fn repeat(view: View, look: impl Fn() -> Result<Option<Status>, Exit>) -> Result
     })
 }
 
-fn ask(cluster: &Cluster, view: View) -> Result<Option<Status>, Exit> {
+fn query(cluster: &Cluster, view: StatusOptions) -> Result<Option<Status>, Exit> {
     let mut health = cluster.health()?;
     let is_decided = |it: &ClusterView<'_>| !it.hosts.iter().any(|host| host.is_checking());
     if view.requires_successor && !is_decided(&health.view()) {
-        let waited = cluster.caller().await_view(EXAMINATION_TIME, is_decided);
+        let waited = cluster.caller().await_view(SELF_CHECK_TIME, is_decided);
         waited.map_err(|why| Exit::Failed.because(why))?;
         health = cluster.health()?;
     }

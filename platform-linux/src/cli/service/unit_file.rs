@@ -5,13 +5,13 @@ use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 
 use super::environment_file::EnvironmentFile;
-use super::file::{self, FOLDER};
+use super::file::{self, CONFIG_DIR};
 use crate::cli::daemon;
 
 pub(in crate::cli) const ARGUMENTS: &str = "OSTRAKON_ARGS";
 
 /// Any of these arguments marks a command line as one for `ostrakon run`.
-const OF_A_SERVICE: [&str; 4] = ["--", "--ocf", "--unit", "--address"];
+const SERVICE_ARGUMENTS: [&str; 4] = ["--", "--ocf", "--unit", "--address"];
 
 #[derive(Debug)]
 pub(in crate::cli) struct UnitFile {
@@ -42,12 +42,12 @@ impl UnitFile {
         let path = match named {
             _ if argument.as_encoded_bytes().ends_with(b".conf") => PathBuf::from(argument),
             Some(name) => {
-                let path = Path::new(FOLDER).join(format!("{name}.conf"));
+                let path = Path::new(CONFIG_DIR).join(format!("{name}.conf"));
                 // For compatibility, a file of this name in the working directory counts as a device.
                 let is_device = || {
                     file::path_of(argument).is_none() && Path::new(name).exists() && !Path::new(name).is_dir()
                 };
-                if !file::is_there(&path) || is_device() {
+                if !file::entry_exists(&path) || is_device() {
                     return Ok(None);
                 }
                 path
@@ -62,11 +62,11 @@ impl UnitFile {
         let (name, toml) = (path.display(), path.with_extension("toml"));
         let arguments: Vec<OsString> = match environment.variables.get(ARGUMENTS) {
             Some(line) => {
-                let words =
-                    words(line).ok_or(format!("{name}: {ARGUMENTS} has a quote that is not closed"))?;
+                let words = split_arguments(line)
+                    .ok_or(format!("{name}: {ARGUMENTS} has a quote that is not closed"))?;
                 words.into_iter().map(OsString::from).collect()
             }
-            None if file::is_there(&toml) => vec![toml.into()],
+            None if file::entry_exists(&toml) => vec![toml.into()],
             None => {
                 return Err(
                     match environment
@@ -108,7 +108,7 @@ impl UnitFile {
             .arguments
             .iter()
             .filter_map(|word| word.to_str()?.split('=').next());
-        names.any(|name| OF_A_SERVICE.contains(&name))
+        names.any(|name| SERVICE_ARGUMENTS.contains(&name))
     }
 
     /// The positional argument: a device, or the name of a service.
@@ -120,7 +120,7 @@ impl UnitFile {
 }
 
 /// Splits a variable as `ExecStart=` does. Unlike in a shell, `#` does not start a comment.
-fn words(line: &str) -> Option<Vec<String>> {
+fn split_arguments(line: &str) -> Option<Vec<String>> {
     const STAND_IN: &str = "\0";
     let words = shlex::split(&line.replace('#', STAND_IN))?;
     Some(words.iter().map(|word| word.replace(STAND_IN, "#")).collect())

@@ -2,8 +2,8 @@
 //! prints the cluster's health, followed by the on-disk state: superblock, clients, election log and
 //! store.
 
-pub(super) mod copies;
-pub(super) mod damage;
+pub(super) mod corruption;
+pub(super) mod replicas;
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -21,7 +21,7 @@ use crate::host::Fill;
 use crate::offline::first_layout::FenceRing;
 use crate::offline::seats::Seats;
 use crate::offline::{Region, StoreHead, Table, Volume};
-use crate::placement::roster::Caller;
+use crate::placement::roster::AdminClient;
 use crate::untrusted::{printable, printable_json};
 
 /// Show the state of a service or volume.
@@ -60,7 +60,7 @@ pub(super) struct Args {
 }
 
 pub(super) fn run(args: &Args) -> Exit {
-    let view = service::status::View {
+    let view = service::status::StatusOptions {
         json: args.json,
         pause: args.watch.then_some(Duration::from_millis(args.interval_ms)),
         requires_successor: args.require_successor,
@@ -91,12 +91,12 @@ pub(super) fn run(args: &Args) -> Exit {
         let mut status = gather(&volume, begun);
         let health = add_health(&mut status, volume, device, args.offline);
         let text = format!("{health}\n\nOn disk:\n{}", text(&status));
-        let words = match (args.json, args.watch) {
+        let output = match (args.json, args.watch) {
             (true, _) => printable_json(&status.to_string()),
             (false, false) => text,
-            (false, true) => show::whole_screen(&text),
+            (false, true) => show::redraw_screen(&text),
         };
-        match show::print_line(&words) {
+        match show::print_line(&output) {
             Exit::Done if args.watch && !show::reader_is_gone() => {}
             exit => return exit,
         }
@@ -114,7 +114,7 @@ fn add_health(status: &mut Value, volume: Volume, device: &Path, is_offline: boo
         false if is_live && status["clients_max"] == 0 => {
             Err("electors have no network, and cannot be asked".to_owned())
         }
-        false => Health::check(&name, &file, volume, &Caller::of(device))
+        false => Health::check(&name, &file, volume, &AdminClient::of(device))
             .map_err(|why| format!("the leader cannot be asked: {}", printable(why))),
     };
     let (verdict, text, leader) = match health {
@@ -151,7 +151,11 @@ fn gather(volume: &Volume, begun: Instant) -> Value {
         .chain(store.iter().flat_map(StoreHead::damaged))
         .map(|(at, damage)| json!({ "block": at.0, "reason": damage.to_string() }))
         .collect();
-    damaged.extend(store.iter().flat_map(|head| damage::store_damage(volume, head)));
+    damaged.extend(
+        store
+            .iter()
+            .flat_map(|head| corruption::store_damage(volume, head)),
+    );
     json!({
         "device": volume.device().path().display().to_string(),
         "volume": state.volume.to_string(),
@@ -177,8 +181,8 @@ fn gather(volume: &Volume, begun: Instant) -> Value {
             "label": store.layout().as_ref().map(show::store_label),
             "root": store.newest_root().as_ref().map(show::store_root),
         })),
-        "seats": Seats::tenants(volume).ok().flatten().map(|tenants| SeatNumber::ALL.map(|seat| show::seat(seat, tenants))),
-        "mirror": copies::document(volume),
+        "seats": Seats::owners(volume).ok().flatten().map(|tenants| SeatNumber::ALL.map(|seat| show::seat(seat, tenants))),
+        "mirror": replicas::document(volume),
         "fenced": show::mark(state.silent_up_to),
         "fences": Vec::from_iter(FenceRing::read(volume).records.iter().map(|(_, record)| show::fence_record(record))),
         "damaged": damaged,
@@ -190,19 +194,19 @@ fn text(status: &Value) -> String {
     let mut lines = vec![
         format!(
             "volume        {} on {}",
-            word(&status["volume"]),
-            word(&status["device"])
+            string_of(&status["volume"]),
+            string_of(&status["device"])
         ),
         format!("server        {}", server_line(status)),
         match status["seats"] {
             _ if status["mirror"].is_object() => format!(
                 "fence         none: this is a {}",
-                word(&status["mirror"]["device_is"])
+                string_of(&status["mirror"]["device_is"])
             ),
             Value::Null => format!(
                 "silent        up to term {}, rid {}",
                 status["silent_up_to"]["term"],
-                word(&status["silent_up_to"]["rid"])
+                string_of(&status["silent_up_to"]["rid"])
             ),
             _ => "fence         none: the voters of two seats lead".to_owned(),
         },
@@ -211,7 +215,7 @@ fn text(status: &Value) -> String {
         format!(
             "superblock    update {}, redundant blocks: {}",
             status["super_seq"],
-            word(&status["super_copies"])
+            string_of(&status["super_copies"])
         ),
         format!(
             "mounted       {} of {}",
@@ -227,9 +231,9 @@ fn text(status: &Value) -> String {
     lines.extend(items(&status["voters_seen"]).iter().map(|voter| {
         format!(
             "  {}  term {}, {}, write {}",
-            word(&voter["rid"]),
+            string_of(&voter["rid"]),
             voter["term"],
-            word(&voter["kind"]),
+            string_of(&voter["kind"]),
             voter["write_nr"]
         )
     }));
@@ -244,14 +248,14 @@ fn text(status: &Value) -> String {
             .map(|entry| entry_line(entry, status)),
     );
     lines.extend(items(&status["seats"]).iter().map(|seat| seat_line(seat, status)));
-    lines.extend(copies::lines(&status["mirror"]));
+    lines.extend(replicas::lines(&status["mirror"]));
     let has_store = status["mirror"]["device_is"] != "witness";
     lines.extend(
         store_line(&status["store"])
             .filter(|_| has_store)
             .map(|line| format!("store         {line}")),
     );
-    lines.extend(room_line(&status["store"]));
+    lines.extend(usage_warning(&status["store"]));
     lines.push(format!(
         "disk          all of this was read in {:.1} ms",
         status["read_ms"].as_f64().unwrap_or_default()
@@ -260,7 +264,7 @@ fn text(status: &Value) -> String {
         lines.push(format!(
             "damaged       block {}: {}",
             damaged["block"],
-            word(&damaged["reason"])
+            string_of(&damaged["reason"])
         ));
     }
     if status["clients_lost_blocks"] != json!(0) {
@@ -273,7 +277,7 @@ fn text(status: &Value) -> String {
 }
 
 /// Warns if the store was nearly full at its last checkpoint. This works without a leader.
-fn room_line(store: &Value) -> Option<String> {
+fn usage_warning(store: &Value) -> Option<String> {
     let fill = Fill::new(
         store["root"]["used_bytes"].as_u64()?,
         store["label"]["used_bytes_max"].as_u64()?,
@@ -291,7 +295,7 @@ fn server_line(status: &Value) -> String {
     if server.is_null() {
         return "none, and there never was one".to_owned();
     }
-    let who = format!("{} since term {}", word(&server["rid"]), server["term"]);
+    let who = format!("{} since term {}", string_of(&server["rid"]), server["term"]);
     match (server["live"] == json!(true), status["server_addr"].as_str()) {
         (true, Some(addr)) => format!("{who}, at {addr}"),
         (true, None) if status["clients_max"] == json!(0) => format!("{who}, an elector without a network"),
@@ -308,7 +312,11 @@ fn seat_line(seat: &Value, status: &Value) -> String {
         Some(false) => ": the last leader, which does not answer",
         None => ": the leader, unless it has died",
     };
-    format!("seat {}        {}{role}", seat["seat"], word(&seat["holder"]))
+    format!(
+        "seat {}        {}{role}",
+        seat["seat"],
+        string_of(&seat["holder"])
+    )
 }
 
 fn store_line(store: &Value) -> Option<String> {
@@ -345,8 +353,8 @@ fn client_line(client: &Value) -> String {
         ""
     };
     match client["addr"].as_str() {
-        Some(addr) => format!("  {}  {kind}{evicted}, at {addr}", word(&client["rid"])),
-        None => format!("  {}  {kind}{evicted}", word(&client["rid"])),
+        Some(addr) => format!("  {}  {kind}{evicted}, at {addr}", string_of(&client["rid"])),
+        None => format!("  {}  {kind}{evicted}", string_of(&client["rid"])),
     }
 }
 
@@ -367,13 +375,13 @@ fn entry_line(entry: &Value, status: &Value) -> String {
     };
     format!(
         "  {}  term {}, at {}: {stand}",
-        word(&entry["rid"]),
+        string_of(&entry["rid"]),
         entry["term"],
-        word(&entry["addr"])
+        string_of(&entry["addr"])
     )
 }
 
-fn word(value: &Value) -> &str {
+fn string_of(value: &Value) -> &str {
     value.as_str().unwrap_or("?")
 }
 

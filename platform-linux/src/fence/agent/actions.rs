@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use ostrakon_core::format::LogEntry;
 use ostrakon_core::format::ids::VolumeId;
 
-use super::kind::Kind;
+use super::kind::AgentKind;
 use super::{AgentError, FenceAgent, Input};
 use crate::fence::keys;
 use crate::fence::params::{Pairs, add_plug, agent_input, pair_of, script_environment};
@@ -27,20 +27,20 @@ pub(crate) enum Power {
 
 /// An agent, with its parameters for one host.
 #[derive(Debug)]
-pub(in crate::fence) struct Call {
+pub(in crate::fence) struct AgentCall {
     pub(in crate::fence) agent: FenceAgent,
     pub(in crate::fence) volume: VolumeId,
     pub(in crate::fence) host: LogEntry,
     pub(in crate::fence) pairs: Pairs,
 }
 
-impl Call {
+impl AgentCall {
     /// Switches the host off. `Ok` means that the agent confirmed it.
     pub(in crate::fence) fn fence(&self, limit: Duration) -> Result<(), String> {
         let (agent, begun) = (&self.agent, Instant::now());
         let result = self.switch_off(limit);
         let (victim, need) = (self.host.addr.ip(), agent.time_needed(&self.pairs));
-        if let Some(left) = agent.learned.interrupted.judge(victim, begun, need, &result) {
+        if let Some(left) = agent.cache.interrupted.record(victim, begun, need, &result) {
             return Err(format!(
                 "{agent} says \"already off\" after a try that was interrupted, and the victim may still run. That \
                  answer counts in {} s. Give the agent more time, with --fence-timeout-ms or its own parameters",
@@ -58,7 +58,7 @@ impl Call {
             return agent.run_command(command, "", limit);
         }
         match (agent.kind(), agent.metadata()) {
-            (Kind::Sbd, _) => self.fence_by_sbd(limit),
+            (AgentKind::Sbd, _) => self.fence_by_sbd(limit),
             (_, Some(_)) => self.run(&[("action", "off")], limit),
             // Without metadata, the operator's action may be the only one that the agent supports.
             (_, None) => self.run(&[], limit),
@@ -72,18 +72,18 @@ impl Call {
         let begun = Instant::now();
         // With its default, the agent would interrupt itself after 30 s.
         let seconds = (limit.as_secs() + 1).to_string();
-        let patience = (
+        let power_timeout = (
             "power_timeout",
             keys::value(&self.pairs, "power_timeout").unwrap_or(&seconds),
         );
         if !self.reboots() && keys::value(&self.pairs, "quiet").is_none() {
-            let output = self.run(&[patience], limit)?;
-            let says = |bytes, words| String::from_utf8_lossy(bytes).contains(words);
+            let output = self.run(&[power_timeout], limit)?;
+            let says = |bytes, needle| String::from_utf8_lossy(bytes).contains(needle);
             if says(&output.stdout, "Powered OFF") && !says(&output.stderr, "ERROR") {
                 return Ok(output);
             }
         }
-        let cycle = [("action", "reboot"), ("method", "cycle"), patience];
+        let cycle = [("action", "reboot"), ("method", "cycle"), power_timeout];
         self.run(&cycle, limit.saturating_sub(begun.elapsed()))
     }
 
@@ -93,18 +93,21 @@ impl Call {
 
     /// Whether a reboot is configured but [`fence`](Self::fence) only powers off, so the caller must
     /// power on.
-    pub(in crate::fence) fn is_half_a_reboot(&self) -> bool {
+    pub(in crate::fence) fn needs_power_on(&self) -> bool {
         self.reboots()
-            && matches!(self.agent.kind(), Kind::Power | Kind::Dummy)
+            && matches!(self.agent.kind(), AgentKind::Power | AgentKind::Dummy)
             && self
                 .agent
                 .metadata()
-                .is_some_and(|it| it.can("on") || it.can("reboot"))
+                .is_some_and(|it| it.supports("on") || it.supports("reboot"))
     }
 
     /// Starts a host that is off.
     pub(in crate::fence) fn switch_on(&self, limit: Duration) -> Result<(), AgentError> {
-        let can = self.agent.metadata().is_some_and(|metadata| metadata.can("on"));
+        let can = self
+            .agent
+            .metadata()
+            .is_some_and(|metadata| metadata.supports("on"));
         self.run(&[("action", if can { "on" } else { "reboot" })], limit)
             .map(drop)
     }
@@ -113,7 +116,7 @@ impl Call {
         let lacks_it = self
             .agent
             .metadata()
-            .is_some_and(|metadata| !metadata.can("status"));
+            .is_some_and(|metadata| !metadata.supports("status"));
         if lacks_it || !self.agent.is_standard() {
             return Power::NoStatus;
         }
@@ -125,13 +128,13 @@ impl Call {
     }
 
     /// Runs the agent. `overrides` replaces the operator's parameters of the same name.
-    fn run(&self, own: &[(&str, &str)], limit: Duration) -> Result<Output, AgentError> {
+    fn run(&self, overrides: &[(&str, &str)], limit: Duration) -> Result<Output, AgentError> {
         let mut pairs = self.pairs.clone();
-        pairs.retain(|pair| own.iter().all(|(key, _)| *key != keys::canonical(&pair.0)));
-        pairs.splice(..0, own.iter().map(|(key, value)| pair_of(key, value)));
+        pairs.retain(|pair| overrides.iter().all(|(key, _)| *key != keys::canonical(&pair.0)));
+        pairs.splice(..0, overrides.iter().map(|(key, value)| pair_of(key, value)));
         // fence_kdump needs the address that will send the crash message. The plug is for another agent.
         let has_plug = keys::value(&pairs, "plug").is_some();
-        if self.agent.kind() == Kind::Kdump && has_plug && keys::value(&pairs, "nodename").is_none() {
+        if self.agent.kind() == AgentKind::Kdump && has_plug && keys::value(&pairs, "nodename").is_none() {
             pairs.push(pair_of("nodename", &self.host.addr.ip().to_string()));
         }
         self.agent.spell(&mut pairs);
@@ -140,7 +143,7 @@ impl Call {
         let has_both = self
             .agent
             .metadata()
-            .is_some_and(|it| it.successor("port") == Some("plug"));
+            .is_some_and(|it| it.replacement("port") == Some("plug"));
         if has_both && pairs.iter().any(|(key, _)| key == "plug") {
             pairs.retain(|(key, _)| key != "port");
         }

@@ -13,19 +13,19 @@ use super::AgentError;
 use crate::sys::child::Output;
 
 /// Assumed duration of an agent whose metadata gives none. It is long, as the agent may wrap `fence_sbd`.
-const UNKNOWN_NEED: Duration = Duration::from_secs(180);
+const DEFAULT_DURATION: Duration = Duration::from_secs(180);
 
 /// Exit codes of `timeout`, and of a shell whose command got SIGKILL or SIGTERM.
-const CUT_SHORT: [i32; 3] = [124, 128 + 9, 128 + 15];
+const INTERRUPTED_EXIT_CODES: [i32; 3] = [124, 128 + 9, 128 + 15];
 
 /// For each victim, when its last interrupted attempt would have finished.
 #[derive(Default, Debug)]
-pub(super) struct Interrupted(Mutex<BTreeMap<IpAddr, Instant>>);
+pub(super) struct InterruptedAttempts(Mutex<BTreeMap<IpAddr, Instant>>);
 
-impl Interrupted {
+impl InterruptedAttempts {
     /// Records the result of an attempt that may take up to `need`. If it is a premature "already off",
     /// returns the time until that answer can be trusted.
-    pub(super) fn judge(
+    pub(super) fn record(
         &self,
         victim: IpAddr,
         begun: Instant,
@@ -37,7 +37,9 @@ impl Interrupted {
         match result {
             Ok(output) if says_already_off(output) => return ends.get(&victim).map(|&end| end - begun),
             Ok(_) => ends.remove(&victim),
-            Err(error) if is_interruption(error) => ends.insert(victim, begun + need.unwrap_or(UNKNOWN_NEED)),
+            Err(error) if is_interruption(error) => {
+                ends.insert(victim, begun + need.unwrap_or(DEFAULT_DURATION))
+            }
             Err(_) => None,
         };
         None
@@ -58,7 +60,10 @@ fn is_interruption(error: &AgentError) -> bool {
         AgentError::TimedOut { .. } => true,
         // The ClusterLabs library has its own timeout for the commands that it runs.
         AgentError::Refused { status, stderr, .. } => {
-            status.code().is_none_or(|code| CUT_SHORT.contains(&code)) || stderr.contains("timed out")
+            status
+                .code()
+                .is_none_or(|code| INTERRUPTED_EXIT_CODES.contains(&code))
+                || stderr.contains("timed out")
         }
         AgentError::Start { .. } => false,
     }
@@ -70,11 +75,15 @@ mod tests {
 
     #[test]
     fn the_doubt_is_about_one_victim_and_ends_with_the_time_of_the_agent() {
-        let (tries, start, need) = (Interrupted::default(), Instant::now(), Duration::from_secs(90));
+        let (tries, start, need) = (
+            InterruptedAttempts::default(),
+            Instant::now(),
+            Duration::from_secs(90),
+        );
         let judge = |host, second, result| {
             let begun = start + Duration::from_secs(second);
             tries
-                .judge([10, 0, 0, host].into(), begun, Some(need), result)
+                .record([10, 0, 0, host].into(), begun, Some(need), result)
                 .map(|left| left.as_secs())
         };
         let killed = Err(AgentError::TimedOut {

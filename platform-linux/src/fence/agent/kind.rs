@@ -4,7 +4,7 @@
 use super::metadata::Metadata;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Kind {
+pub(super) enum AgentKind {
     /// Switches a machine off, and reads its state back. Unknown agents count as such.
     Power,
     /// Disables a port of a switch, and reads its state back.
@@ -20,45 +20,45 @@ pub(super) enum Kind {
     NoFence(&'static str),
 }
 
-const KEYS: Kind = Kind::NoFence(
+const KEYS: AgentKind = AgentKind::NoFence(
     "it confirms also for a host that has never registered a key. For reservations, use --fence scsi",
 );
-const PING: Kind = Kind::NoFence("it takes the result of a test of the network for a fence");
-const NOVA: Kind = Kind::NoFence("it only tells OpenStack that a host is down");
+const PING: AgentKind = AgentKind::NoFence("it takes the result of a test of the network for a fence");
+const NOVA: AgentKind = AgentKind::NoFence("it only tells OpenStack that a host is down");
 
 /// Known agents: name prefix after `fence_`, a parameter that identifies the agent if renamed, and kind.
-const KNOWN: [(&str, Option<&str>, Kind); 16] = [
+const KNOWN: [(&str, Option<&str>, AgentKind); 16] = [
     (
         "ack_manual",
         None,
-        Kind::NoFence("it asks a person, who can run `ostrakon fence --confirmed`"),
+        AgentKind::NoFence("it asks a person, who can run `ostrakon fence --confirmed`"),
     ),
-    ("brocade", None, Kind::Switch),
-    ("cisco_mds", None, Kind::Switch),
+    ("brocade", None, AgentKind::Switch),
+    ("cisco_mds", None, AgentKind::Switch),
     ("compute", Some("no_shared_storage"), NOVA),
     ("crosslink", Some("crosscableip"), PING),
-    ("dummy", Some("random_sleep_range"), Kind::Dummy),
+    ("dummy", Some("random_sleep_range"), AgentKind::Dummy),
     ("evacuate", None, NOVA),
     ("heuristics", Some("ping_targets"), PING),
-    ("ifmib", None, Kind::Switch),
-    ("kdump", None, Kind::Kdump),
+    ("ifmib", None, AgentKind::Switch),
+    ("kdump", None, AgentKind::Kdump),
     ("mpath", Some("mpathpersist_path"), KEYS),
     (
         "rcd_serial",
         None,
-        Kind::NoFence("it cannot see whether its reset has worked"),
+        AgentKind::NoFence("it cannot see whether its reset has worked"),
     ),
-    ("sanbox2", None, Kind::Switch),
-    ("sbd", Some("sbd_path"), Kind::Sbd),
+    ("sanbox2", None, AgentKind::Switch),
+    ("sbd", Some("sbd_path"), AgentKind::Sbd),
     ("scsi", Some("sg_persist_path"), KEYS),
     (
         "skalar",
         None,
-        Kind::NoFence("it takes a machine for off while its hypervisor does not answer"),
+        AgentKind::NoFence("it takes a machine for off while its hypervisor does not answer"),
     ),
 ];
 
-impl Kind {
+impl AgentKind {
     pub(super) fn of(name: &str, metadata: Option<&Metadata>) -> Self {
         let names = [name, metadata.map_or("", |metadata| &metadata.name)];
         let known = KNOWN.iter().find(|(known, sign, _)| {
@@ -73,7 +73,7 @@ impl Kind {
             (None, Some(metadata)) if metadata.needs_on => Self::NoFence(
                 "it works only for hosts that have run its action `on`, which ostrakon does not do",
             ),
-            (None, Some(metadata)) if !metadata.can("off") => Self::NoFence("it has no action `off`"),
+            (None, Some(metadata)) if !metadata.supports("off") => Self::NoFence("it has no action `off`"),
             (None, _) => Self::Power,
         }
     }

@@ -48,7 +48,7 @@ impl Metadata {
         (!metadata.actions.is_empty()).then_some(metadata)
     }
 
-    pub(super) fn can(&self, action: &str) -> bool {
+    pub(super) fn supports(&self, action: &str) -> bool {
         self.actions.iter().any(|known| known == action)
     }
 
@@ -72,14 +72,14 @@ impl Metadata {
     }
 
     /// The name that has replaced this one.
-    pub(super) fn successor(&self, key: &str) -> Option<&str> {
-        let old = Some(keys::spelling(key));
-        let replaces = |it: &&Parameter| it.obsoletes.as_deref().map(keys::spelling) == old;
+    pub(super) fn replacement(&self, key: &str) -> Option<&str> {
+        let old = Some(keys::normalize(key));
+        let replaces = |it: &&Parameter| it.obsoletes.as_deref().map(keys::normalize) == old;
         Some(&self.parameters.iter().find(replaces)?.name)
     }
 
     fn find(&self, key: &str) -> Option<&Parameter> {
         let by = |name: fn(&str) -> String| self.parameters.iter().find(|it| name(&it.name) == name(key));
-        by(keys::spelling).or_else(|| by(keys::canonical))
+        by(keys::normalize).or_else(|| by(keys::canonical))
     }
 }

@@ -23,11 +23,11 @@ use super::keys::is_secret;
 use super::params::{Pairs, pair_for_all};
 use crate::sys::child::{self, Output};
 use crate::untrusted::printable;
-use interrupted::Interrupted;
-use kind::Kind;
+use interrupted::InterruptedAttempts;
+use kind::AgentKind;
 use metadata::Metadata;
 
-pub(super) use actions::Call;
+pub(super) use actions::AgentCall;
 pub(crate) use actions::Power;
 
 /// The names of ClusterLabs agents begin with this.
@@ -52,7 +52,7 @@ pub struct FenceAgent {
     arguments: Vec<String>,
     parameters: Pairs,
     input: Input,
-    learned: Arc<Learned>,
+    cache: Arc<AgentCache>,
 }
 
 /// Where a program reads its parameters.
@@ -64,22 +64,22 @@ enum Input {
 
 /// State cached from earlier runs of an agent. Ignored when agents are compared.
 #[derive(Default, Debug)]
-struct Learned {
+struct AgentCache {
     metadata: OnceLock<Option<Metadata>>,
-    interrupted: Interrupted,
+    interrupted: InterruptedAttempts,
 }
 
-impl PartialEq for Learned {
+impl PartialEq for AgentCache {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl Eq for Learned {}
+impl Eq for AgentCache {}
 
 /// What an agent's success guarantees about the victim.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Reach {
+pub(crate) enum FenceEffect {
     /// The victim is off.
     Power,
     /// The victim runs, but is cut off from the storage.
@@ -184,7 +184,7 @@ impl FenceAgent {
             parameters,
             arguments,
             input: Input::Lines,
-            learned: Arc::default(),
+            cache: Arc::default(),
         })
     }
 
@@ -196,7 +196,7 @@ impl FenceAgent {
             parameters: Pairs::new(),
             arguments: words.collect(),
             input: Input::Environment,
-            learned: Arc::default(),
+            cache: Arc::default(),
         })
     }
 
@@ -247,7 +247,7 @@ impl FenceAgent {
 
     /// The agent's metadata. The first call runs the agent, and so blocks.
     fn metadata(&self) -> Option<&Metadata> {
-        let cell = &self.learned.metadata;
+        let cell = &self.cache.metadata;
         if cell.get().is_none() && self.is_standard() {
             let output = child::run(self.command(), "action=metadata\n", METADATA_TIME_MAX).ok()?;
             let _ = cell.set(Metadata::parse(&String::from_utf8_lossy(&output.stdout)));
@@ -255,25 +255,25 @@ impl FenceAgent {
         cell.get()?.as_ref()
     }
 
-    fn kind(&self) -> Kind {
+    fn kind(&self) -> AgentKind {
         match self.input {
-            Input::Lines => Kind::of(self.name(), self.metadata()),
-            Input::Environment => Kind::Power,
+            Input::Lines => AgentKind::of(self.name(), self.metadata()),
+            Input::Environment => AgentKind::Power,
         }
     }
 
-    pub(crate) fn reach(&self) -> Reach {
+    pub(crate) fn effect(&self) -> FenceEffect {
         match self.kind() {
-            Kind::Power | Kind::Sbd => Reach::Power,
-            Kind::Switch => Reach::Storage,
-            Kind::Kdump => Reach::Crashed,
-            Kind::Dummy | Kind::NoFence(_) => Reach::Nothing,
+            AgentKind::Power | AgentKind::Sbd => FenceEffect::Power,
+            AgentKind::Switch => FenceEffect::Storage,
+            AgentKind::Kdump => FenceEffect::Crashed,
+            AgentKind::Dummy | AgentKind::NoFence(_) => FenceEffect::Nothing,
         }
     }
 
     pub(super) fn check_kind(&self) -> Result<(), String> {
         match self.kind() {
-            Kind::NoFence(why) => Err(format!(
+            AgentKind::NoFence(why) => Err(format!(
                 "{self} is no fence: {why}. Expected an agent that switches the victim off: see docs/fences.md"
             )),
             _ => Ok(()),
@@ -331,7 +331,7 @@ impl FenceAgent {
             Ok(output) => output,
             Err(error) => return Err(AgentError::Start { agent, error }),
         };
-        let stderr = without_values(output.message(), input);
+        let stderr = redact_values(output.message(), input);
         Err(match output.status {
             Some(status) => AgentError::Refused {
                 agent,
@@ -345,7 +345,7 @@ impl FenceAgent {
 
 /// Redacts parameter values from an agent's message. Agents echo unknown parameters, which may include
 /// another agent's password.
-fn without_values(mut said: String, input: &str) -> String {
+fn redact_values(mut said: String, input: &str) -> String {
     for line in input.lines() {
         if let Some((key, _)) = line.split_once('=') {
             said = said.replace(&printable(line.as_bytes()), &format!("{key}=..."));
@@ -363,9 +363,9 @@ fn find(program: &str) -> Option<PathBuf> {
     if program.contains('/') {
         return Some(PathBuf::from(program)).filter(|path| executable(path));
     }
-    let folders = std::env::var_os("PATH")?;
-    std::env::split_paths(&folders)
-        .map(|folder| folder.join(program))
+    let search_path = std::env::var_os("PATH")?;
+    std::env::split_paths(&search_path)
+        .map(|dir| dir.join(program))
         .find(|path| executable(path))
 }
 

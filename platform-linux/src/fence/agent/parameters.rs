@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use super::kind::{self, Kind};
+use super::kind::{self, AgentKind};
 use super::{FenceAgent, Input};
 use crate::fence::keys::{self, Target};
-use crate::fence::map::Told;
+use crate::fence::map::HostParams;
 use crate::fence::params::Pairs;
 
 /// Seconds that `fence_sbd` waits with the usual multipath `msgwait`, which is not in its metadata.
@@ -27,12 +27,15 @@ impl FenceAgent {
     ///
     /// # Errors
     /// If one of the three has two values for one parameter, or a parameter does not suit the agent.
-    pub(in crate::fence) fn pairs(&self, told: &Told) -> Result<Pairs, String> {
+    pub(in crate::fence) fn pairs(&self, params: &HostParams) -> Result<Pairs, String> {
         let mut pairs = Pairs::new();
-        for source in [&told.line, &told.common, &self.parameters] {
+        for source in [&params.line, &params.common, &self.parameters] {
             let stronger = pairs.len();
             for (key, value) in source {
-                if pairs[..stronger].iter().any(|(set, _)| self.compete(set, key)) {
+                if pairs[..stronger]
+                    .iter()
+                    .any(|(set, _)| self.same_setting(set, key))
+                {
                     continue;
                 }
                 let is_other =
@@ -45,7 +48,7 @@ impl FenceAgent {
                 pairs.push((key.clone(), value.clone()));
             }
         }
-        if self.kind() == Kind::Switch && keys::value(&pairs, "action") == Some("reboot") {
+        if self.kind() == AgentKind::Switch && keys::value(&pairs, "action") == Some("reboot") {
             return Err(format!(
                 "action=reboot: {self} would connect a victim again that still runs. Leave it out for this agent"
             ));
@@ -66,19 +69,19 @@ impl FenceAgent {
     /// The canonical name of a parameter. Scripts have no aliases.
     fn key(&self, key: &str) -> String {
         if self.input == Input::Environment {
-            return keys::spelling(key);
+            return keys::normalize(key);
         }
         match self.metadata() {
             // fence_virt has a third name for the plug.
             Some(metadata) if key == "domain" && metadata.has("use_uuid") => "plug".to_owned(),
-            Some(metadata) => keys::canonical(metadata.successor(key).unwrap_or(key)),
+            Some(metadata) => keys::canonical(metadata.replacement(key).unwrap_or(key)),
             None => keys::canonical(key),
         }
     }
 
-    fn compete(&self, one: &str, other: &str) -> bool {
+    fn same_setting(&self, one: &str, other: &str) -> bool {
         match self.input {
-            Input::Lines => keys::compete(&self.key(one), &self.key(other)),
+            Input::Lines => keys::same_setting(&self.key(one), &self.key(other)),
             Input::Environment => self.key(one) == self.key(other),
         }
     }
@@ -104,9 +107,12 @@ impl FenceAgent {
     }
 
     /// The device and login keys whose command-line value the map overrides with a different one.
-    pub(in crate::fence) fn overridden<'a>(&'a self, told: &'a Told) -> impl Iterator<Item = &'a str> {
+    pub(in crate::fence) fn overridden<'a>(
+        &'a self,
+        params: &'a HostParams,
+    ) -> impl Iterator<Item = &'a str> {
         let differs = |(key, value): &&(String, String)| {
-            let mapped = told.pairs().find(|pair| self.compete(&pair.0, key));
+            let mapped = params.pairs().find(|pair| self.same_setting(&pair.0, key));
             !keys::is_tuning(&self.key(key)) && mapped.is_some_and(|pair| pair.1 != *value)
         };
         self.parameters
@@ -135,8 +141,8 @@ impl FenceAgent {
         // 0 means without a limit.
         let power = given("power_timeout").filter(|&seconds| seconds > 0);
         let wait = match self.kind() {
-            Kind::Kdump => seconds("timeout")?,
-            Kind::Sbd => power.unwrap_or(SBD_SECONDS),
+            AgentKind::Kdump => seconds("timeout")?,
+            AgentKind::Sbd => power.unwrap_or(SBD_SECONDS),
             _ if metadata.name == "fence_ovh" => OVH_SECONDS,
             _ => power
                 .or_else(|| default("power_timeout"))

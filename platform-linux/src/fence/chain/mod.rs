@@ -2,20 +2,20 @@
 //! in turn until one confirms that the former leader (the *victim*) is off. An agent is skipped if its
 //! parameters are ambiguous, or would power off this host.
 
-mod examine;
 mod status;
 #[cfg(test)]
 mod tests;
+mod validate;
 
 use std::time::{Duration, Instant};
 
 use ostrakon_core::format::LogEntry;
 use ostrakon_core::format::ids::VolumeId;
 
-use super::agent::Call;
-use super::known::is_here;
-use super::map::{Sections, Told, line_to_add};
-use super::params::{Claim, Pairs, published};
+use super::agent::AgentCall;
+use super::local_victim::is_local_address;
+use super::map::{HostParams, Sections, line_to_add};
+use super::params::{Pairs, PublishedPlug, published};
 use super::{FenceAgent, FenceMap};
 
 pub(crate) use status::{HostStatus, host_at};
@@ -57,7 +57,10 @@ impl<'a> Chain<'a> {
         };
         let mut failures = Vec::new();
         for agent in self.agents {
-            match agent.check().and_then(|()| self.aim(&sections, agent, parties)) {
+            match agent
+                .check()
+                .and_then(|()| self.resolve_params(&sections, agent, parties))
+            {
                 Ok(_) => return Ok(()),
                 Err(why) => failures.push(why),
             }
@@ -89,18 +92,18 @@ impl<'a> Chain<'a> {
         parties: Parties<'_>,
         time_max: Duration,
         failures: &mut Vec<String>,
-    ) -> Option<Call> {
+    ) -> Option<AgentCall> {
         let sections = self.sections().map_err(|why| failures.push(why)).ok()?;
         let host = *parties.victim;
-        let claim = Claim::of(published(&host.fence_param));
+        let claim = PublishedPlug::of(published(&host.fence_param));
         failures.extend(claim.refused.iter().map(|part| {
             format!("ignored {part:?}, which the victim published: a host may publish only its plug")
         }));
         // Resolve all parameters first, so that only usable agents get a share of the time.
         let mut calls = Vec::new();
         for agent in self.agents.iter().cloned() {
-            match self.aim(&sections, &agent, parties) {
-                Ok(pairs) => calls.push(Call {
+            match self.resolve_params(&sections, &agent, parties) {
+                Ok(pairs) => calls.push(AgentCall {
                     agent,
                     volume,
                     host,
@@ -111,7 +114,7 @@ impl<'a> Chain<'a> {
         }
         failures.dedup();
         let begun = Instant::now();
-        let need = |call: &Call| Self::need(&call.agent, &call.pairs);
+        let need = |call: &AgentCall| Self::estimated_time(&call.agent, &call.pairs);
         let mut needs: Duration = calls.iter().map(need).sum();
         let mut remedy = None;
         for call in calls {
@@ -122,8 +125,9 @@ impl<'a> Chain<'a> {
             }
             needs -= need(&call);
             let section = sections.of(&call.agent);
-            let has_line = section.find(&host).is_some_and(|told| !told.line.is_empty());
-            if !has_line && claim.text.is_empty() && !is_here(host.addr.ip(), parties.own.addr.ip()) {
+            let has_line = section.find(&host).is_some_and(|params| !params.line.is_empty());
+            if !has_line && claim.text.is_empty() && !is_local_address(host.addr.ip(), parties.own.addr.ip())
+            {
                 remedy = Some(line_to_add(self.map, section.name(), host.addr.ip()));
             }
         }
@@ -137,16 +141,21 @@ impl<'a> Chain<'a> {
     }
 
     /// The estimated duration of one agent. Never zero, because `fence` divides by the sum.
-    fn need(agent: &FenceAgent, pairs: &Pairs) -> Duration {
+    fn estimated_time(agent: &FenceAgent, pairs: &Pairs) -> Duration {
         agent.time_needed(pairs).unwrap_or_default().max(TIME_DEFAULT)
     }
 
     /// The parameters with which `agent` fences the victim, or why it must not be asked.
-    fn aim(&self, sections: &Sections, agent: &FenceAgent, parties: Parties<'_>) -> Result<Pairs, String> {
+    fn resolve_params(
+        &self,
+        sections: &Sections,
+        agent: &FenceAgent,
+        parties: Parties<'_>,
+    ) -> Result<Pairs, String> {
         agent.check_kind()?;
         let section = sections.of(agent);
-        let told = self.told(sections, agent, parties.victim)?;
-        if !agent.is_kill() && parties.have_one_plug(section.find(parties.own), &told) {
+        let params = self.map_params(sections, agent, parties.victim)?;
+        if !agent.is_kill() && parties.would_fence_self(section.find(parties.own), &params) {
             return Err(format!(
                 "{agent} was not asked, because the victim has the address or the plug of this host, which would be \
                  switched off. If the victim left something behind here, reboot this host. If it runs elsewhere, {}",
@@ -154,10 +163,15 @@ impl<'a> Chain<'a> {
             ));
         }
         self.check_targets(section, agent)?;
-        self.pairs(sections, agent, &told)
+        self.pairs(sections, agent, &params)
     }
 
-    fn told(&self, sections: &Sections, agent: &FenceAgent, host: &LogEntry) -> Result<Told, String> {
+    fn map_params(
+        &self,
+        sections: &Sections,
+        agent: &FenceAgent,
+        host: &LogEntry,
+    ) -> Result<HostParams, String> {
         let section = sections.of(agent);
         section.find(host).ok_or_else(|| {
             let remedy = line_to_add(self.map, section.name(), host.addr.ip());
@@ -168,10 +182,10 @@ impl<'a> Chain<'a> {
     /// An agent's merged parameters. Fails if its command line contradicts a map section that it shares
     /// with another agent: it is then unclear whose device the section names, and a guess could power off
     /// the wrong machine.
-    fn pairs(&self, sections: &Sections, agent: &FenceAgent, told: &Told) -> Result<Pairs, String> {
+    fn pairs(&self, sections: &Sections, agent: &FenceAgent, params: &HostParams) -> Result<Pairs, String> {
         let shares =
             |other: &&FenceAgent| *other != agent && sections.of(other).name() == sections.of(agent).name();
-        for key in agent.overridden(told) {
+        for key in agent.overridden(params) {
             if let Some(other) = self.agents.iter().filter(shares).find(|other| other.reads(key)) {
                 let remedy = match agent.section() {
                     name if name == other.section() => {
@@ -185,25 +199,25 @@ impl<'a> Chain<'a> {
                 ));
             }
         }
-        agent.pairs(told)
+        agent.pairs(params)
     }
 }
 
 impl Parties<'_> {
     /// Whether an agent with these parameters for the victim would switch off this host.
-    fn have_one_plug(&self, own: Option<Told>, victim: &Told) -> bool {
+    fn would_fence_self(&self, own: Option<HostParams>, victim: &HostParams) -> bool {
         if self.share_host {
             return true;
         }
-        let is_here = || is_here(self.victim.addr.ip(), self.own.addr.ip());
+        let is_here = || is_local_address(self.victim.addr.ip(), self.own.addr.ip());
         if let Some(target) = victim.target() {
             let own = own.and_then(|own| own.target());
             return own.is_some_and(|own| own.overlaps(&target) || own.has_names_of(&target) && is_here());
         }
-        let claim = Claim::of(published(&self.victim.fence_param));
+        let claim = PublishedPlug::of(published(&self.victim.fence_param));
         if claim.text.is_empty() {
             return is_here();
         }
-        claim == Claim::of(published(&self.own.fence_param))
+        claim == PublishedPlug::of(published(&self.own.fence_param))
     }
 }

@@ -8,12 +8,12 @@ use ostrakon_core::format::ids::{Ballot, BootId, HostId, Rid, Term, VolumeId};
 use ostrakon_core::format::{FenceParam, LogEntry};
 
 use super::Chain;
-use crate::fence::agent::Call;
-use crate::fence::map::{Line, Sections, Told, Who};
+use crate::fence::agent::AgentCall;
+use crate::fence::map::{HostParams, HostSelector, Line, Sections};
 use crate::fence::{FenceAgent, Power, fence_param};
 
 /// After this many timeouts, an agent is skipped for the remaining hosts.
-const TIME_OUTS_MAX: usize = 2;
+const TIMEOUTS_MAX: usize = 2;
 
 /// What one agent says about one host.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -47,11 +47,11 @@ impl Chain<'_> {
             return Vec::new();
         };
         let ask = |agent: &FenceAgent| {
-            let told = sections.of(agent).find(host)?;
+            let params = sections.of(agent).find(host)?;
             Some(HostStatus {
                 host: host.addr.ip().to_string(),
                 agent: agent.to_string(),
-                power: self.power(&sections, agent, &told, (volume, *host), limit),
+                power: self.power(&sections, agent, &params, (volume, *host), limit),
             })
         };
         self.agents.iter().filter_map(ask).collect()
@@ -69,27 +69,27 @@ impl Chain<'_> {
         let mut all = Vec::new();
         for agent in self.agents {
             let section = sections.of(agent);
-            let mut lines = Vec::from_iter(section.lines.iter().map(|line| (line, Ok(section.told(line)))));
+            let mut lines = Vec::from_iter(section.lines.iter().map(|line| (line, Ok(section.params(line)))));
             // Include hosts that only other sections list, so that an omission is reported.
             for &line in &everywhere {
                 if lines
                     .iter()
                     .all(|(known, _)| known.who.is_another_host(&line.who))
                 {
-                    lines.push((line, self.told(&sections, agent, &host_of(line))));
+                    lines.push((line, self.map_params(&sections, agent, &host_of(line))));
                 }
             }
-            let mut time_outs = 0;
-            for (line, told) in lines {
+            let mut timeouts = 0;
+            for (line, params) in lines {
                 let begun = Instant::now();
-                let power = match told {
-                    Ok(_) if time_outs == TIME_OUTS_MAX => Power::Failed(format!(
+                let power = match params {
+                    Ok(_) if timeouts == TIMEOUTS_MAX => Power::Failed(format!(
                         "{agent}: not asked, because it gave no answer for other hosts"
                     )),
-                    Ok(told) => self.power(&sections, agent, &told, (volume, host_of(line)), limit),
+                    Ok(params) => self.power(&sections, agent, &params, (volume, host_of(line)), limit),
                     Err(why) => Power::Failed(why),
                 };
-                time_outs += usize::from(begun.elapsed() >= limit);
+                timeouts += usize::from(begun.elapsed() >= limit);
                 let (host, agent) = (line.who.to_string(), agent.to_string());
                 all.push(HostStatus { host, agent, power });
             }
@@ -101,11 +101,11 @@ impl Chain<'_> {
         &self,
         sections: &Sections,
         agent: &FenceAgent,
-        told: &Told,
+        params: &HostParams,
         (volume, host): (VolumeId, LogEntry),
         limit: Duration,
     ) -> Power {
-        let call = |pairs| Call {
+        let call = |pairs| AgentCall {
             agent: agent.clone(),
             volume,
             host,
@@ -113,7 +113,7 @@ impl Chain<'_> {
         };
         let pairs = agent
             .check_kind()
-            .and_then(|()| self.pairs(sections, agent, told));
+            .and_then(|()| self.pairs(sections, agent, params));
         pairs.map_or_else(Power::Failed, |pairs| call(pairs).status(limit))
     }
 }
@@ -121,9 +121,11 @@ impl Chain<'_> {
 fn host_of(line: &Line) -> LogEntry {
     let mut host = host_at((Ipv4Addr::UNSPECIFIED, 0).into(), FenceParam::default());
     match &line.who {
-        Who::Addresses(addresses) => host.addr = (addresses[0].0, addresses[0].1.unwrap_or(0)).into(),
-        Who::Param(text) => host.fence_param = fence_param(text).unwrap_or_default(),
-        Who::Rid(rid) => host.ballot.rid = *rid,
+        HostSelector::Addresses(addresses) => {
+            host.addr = (addresses[0].0, addresses[0].1.unwrap_or(0)).into()
+        }
+        HostSelector::Param(text) => host.fence_param = fence_param(text).unwrap_or_default(),
+        HostSelector::Rid(rid) => host.ballot.rid = *rid,
     }
     host
 }

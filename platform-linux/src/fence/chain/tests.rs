@@ -7,8 +7,8 @@ use std::sync::{Arc, mpsc};
 use ostrakon_core::platform::fence::FenceRequest;
 
 use super::*;
-use crate::fence::bench::{means, victim};
-use crate::fence::trial::find_trouble;
+use crate::fence::fixtures::{means, victim};
+use crate::fence::trial::find_problem;
 use crate::fence::{FenceReport, Fencer, Means, Power};
 use crate::sys::child;
 
@@ -222,20 +222,20 @@ fn agents_get_the_time_that_they_say_they_need() {
     let rack = Rack::new("10.0.0.1 plug=1\n10.0.0.2 delay=10 pulg=2").agent("fence_x", &metadata, "");
     let chain = rack.means.chain();
     assert_eq!(chain.time_needed(), Duration::from_secs(235));
-    assert!(chain.doubts(LONG)[0].text.contains("may need 235 s"));
+    assert!(chain.warnings(LONG)[0].text.contains("may need 235 s"));
     assert!(
-        matches!(&chain.doubts(chain.time_needed())[..], [one] if one.text.contains("no parameter pulg="))
+        matches!(&chain.warnings(chain.time_needed())[..], [one] if one.text.contains("no parameter pulg="))
     );
 }
 
 #[test]
 fn no_agent_hides_the_trial_of_the_next() {
     let rack = Rack::new("*").agent("fence_a", r#"<action name="off"/>"#, "false");
-    assert_eq!(find_trouble(&rack.means), None);
+    assert_eq!(find_problem(&rack.means), None);
     let rack = rack
         .agent("fence_b", "", "false")
         .agent("fence_c", POWER, "exit 2");
-    let trouble = find_trouble(&rack.means).unwrap();
+    let trouble = find_problem(&rack.means).unwrap();
     assert!(
         trouble.contains("fence_b: not confirmed") && trouble.contains("fence_c says"),
         "{trouble}"
@@ -331,7 +331,7 @@ fn a_delay_without_time_and_one_login_for_two_agents_are_doubted() {
     ] {
         let is_doubted = |map| {
             let rack = Rack::new(map).agent("bmc", "", "").agent("pdu", "", "");
-            let doubts = rack.means.chain().doubts(LONG);
+            let doubts = rack.means.chain().warnings(LONG);
             doubts.iter().any(|doubt| doubt.text.contains(words))
         };
         assert_eq!([bad, good].map(is_doubted), [true, false], "{words}");

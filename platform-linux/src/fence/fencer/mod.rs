@@ -16,18 +16,18 @@ use ostrakon_core::platform::fence::{FenceOutcome, FenceRequest};
 use rustix::io::Errno;
 
 use super::FenceAgent;
-use super::agent::Call;
+use super::agent::AgentCall;
 use super::chain::{Chain, Parties};
-use super::known::{self, Known};
+use super::local_victim::{self, VictimState};
 use super::map::FenceMap;
-use super::reservation::{Barred, Reservation};
-use crate::complain::complain;
+use super::reservation::{PreemptOutcome, Reservation};
 use crate::disk::IoError;
-use crate::remains::Disks;
+use crate::leftovers::Disks;
 use crate::runtime::{Note, RuntimeDir};
+use crate::stderr_log::log_error;
 
 /// How often a victim on this host is checked.
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Extra time, on top of the fence timeout, to power a victim on again. The failover does not wait for it.
 const SWITCH_ON_TIME: Duration = Duration::from_secs(120);
@@ -64,7 +64,7 @@ pub struct Means {
 impl Means {
     /// Asks the agents to fence a host, and leaves that host off.
     pub(crate) fn fence_for_drill(&self, victim: &LogEntry, failures: &mut Vec<String>) -> Option<How> {
-        let tried = ask_agents(self, victim);
+        let tried = run_agents(self, victim);
         failures.extend(tried.failures);
         tried.how
     }
@@ -133,18 +133,18 @@ impl FenceReport {
 }
 
 /// Fences a victim, or verifies that it no longer writes. Blocks.
-type Way = fn(&Means, &LogEntry) -> Tried;
+type FenceMethod = fn(&Means, &LogEntry) -> MethodResult;
 
 /// The result of one fence method.
-struct Tried {
+struct MethodResult {
     how: Option<How>,
     /// Messages: a step that failed, or a parameter that was left out.
     failures: Vec<String>,
     /// The call that powers the victim on again, once the result has been reported.
-    restart: Option<Call>,
+    restart: Option<AgentCall>,
 }
 
-impl Tried {
+impl MethodResult {
     const fn done(how: How) -> Self {
         Self {
             how: Some(how),
@@ -163,15 +163,15 @@ impl Tried {
 }
 
 /// A method's result. `serial` distinguishes it from late results of an earlier request for this victim.
-struct Answer {
+struct Completion {
     victim: Ballot,
     serial: u64,
-    tried: Tried,
+    tried: MethodResult,
 }
 
-struct Running {
+struct PendingFence {
     serial: u64,
-    ways: usize,
+    methods_left: usize,
     failures: Vec<String>,
 }
 
@@ -180,21 +180,21 @@ struct Running {
 pub struct Fencer {
     means: Arc<Means>,
     wake: Arc<dyn Fn() + Send + Sync>,
-    answers: mpsc::Receiver<Answer>,
-    answers_by_threads: mpsc::Sender<Answer>,
-    running: BTreeMap<Ballot, Running>,
+    completions: mpsc::Receiver<Completion>,
+    completion_sender: mpsc::Sender<Completion>,
+    running: BTreeMap<Ballot, PendingFence>,
     serial: u64,
 }
 
 impl Fencer {
     /// `wake` is called, from any thread, when [`next_report`](Self::next_report) may have a result.
     pub fn new(means: Means, wake: Arc<dyn Fn() + Send + Sync>) -> Self {
-        let (answers_by_threads, answers) = mpsc::channel();
+        let (completion_sender, completions) = mpsc::channel();
         Self {
             means: Arc::new(means),
             wake,
-            answers,
-            answers_by_threads,
+            completions,
+            completion_sender,
             running: BTreeMap::new(),
             serial: 0,
         }
@@ -207,49 +207,51 @@ impl Fencer {
             return;
         }
         self.serial += 1;
-        let ways = self.ways(&victim);
-        let running = Running {
+        let methods = self.methods(&victim);
+        let running = PendingFence {
             serial: self.serial,
-            ways: ways.len().max(1),
+            methods_left: methods.len().max(1),
             failures: Vec::new(),
         };
         self.running.insert(victim.ballot, running);
         if self.means.runtime.is_confirmed(self.means.volume, victim.ballot) {
-            return self.report(victim.ballot, Tried::done(How::Operator));
+            return self.report(victim.ballot, MethodResult::done(How::Operator));
         }
-        if ways.is_empty() {
+        if methods.is_empty() {
             let why = "this host has no fence agent, and the victim does not run on this host";
-            return self.report(victim.ballot, Tried::failed(why));
+            return self.report(victim.ballot, MethodResult::failed(why));
         }
-        for way in ways {
-            self.spawn(victim, way);
+        for method in methods {
+            self.spawn(victim, method);
         }
     }
 
     /// The methods to run in parallel. No power agent runs for a dead local process or an earlier boot,
     /// because it would power off this host.
-    fn ways(&self, victim: &LogEntry) -> Vec<Way> {
-        let asks = !self.means.agents.is_empty();
+    fn methods(&self, victim: &LogEntry) -> Vec<FenceMethod> {
+        let has_agents = !self.means.agents.is_empty();
         let left_writes = self
             .means
             .runtime
             .has_note(self.means.volume, victim.ballot.rid, Note::Writes);
-        match known::look(&self.means, victim) {
-            Known::Dead | Known::Alive
+        match local_victim::classify(&self.means, victim) {
+            VictimState::Dead | VictimState::Alive
                 if left_writes && self.means.agents.iter().any(FenceAgent::is_kill) =>
             {
-                vec![watch]
+                vec![await_exit]
             }
             // The kill agent confirms a dead process immediately, whereas `await_exit` takes W.
-            Known::Dead if self.means.agents.iter().any(FenceAgent::is_kill) => vec![watch, ask_agents],
-            Known::Dead => vec![watch],
-            Known::EarlierBoot if self.means.reservation.is_some() => vec![bar],
-            Known::EarlierBoot => vec![outwait],
-            Known::Alive if asks => vec![watch, ask_agents],
-            Known::Alive => vec![watch],
-            Known::Nothing => {
+            VictimState::Dead if self.means.agents.iter().any(FenceAgent::is_kill) => {
+                vec![await_exit, run_agents]
+            }
+            VictimState::Dead => vec![await_exit],
+            VictimState::EarlierBoot if self.means.reservation.is_some() => vec![preempt],
+            VictimState::EarlierBoot => vec![await_earlier_boot],
+            VictimState::Alive if has_agents => vec![await_exit, run_agents],
+            VictimState::Alive => vec![await_exit],
+            VictimState::Unknown => {
                 let bars = self.means.reservation.is_some();
-                let ways = [(bars, bar as Way), (asks, ask_agents)];
+                let ways = [(bars, preempt as FenceMethod), (has_agents, run_agents)];
                 ways.into_iter()
                     .filter(|(has, _)| *has)
                     .map(|(_, way)| way)
@@ -258,21 +260,19 @@ impl Fencer {
         }
     }
 
-    fn report(&self, victim: Ballot, tried: Tried) {
-        let answer = Answer {
+    fn report(&self, victim: Ballot, tried: MethodResult) {
+        let answer = Completion {
             victim,
             serial: self.serial,
             tried,
         };
-        self.answers_by_threads
-            .send(answer)
-            .expect("we hold the receiver");
+        self.completion_sender.send(answer).expect("we hold the receiver");
         (self.wake)();
     }
 
-    fn spawn(&self, victim: LogEntry, way: Way) {
+    fn spawn(&self, victim: LogEntry, method: FenceMethod) {
         let (send, wake, serial) = (
-            self.answers_by_threads.clone(),
+            self.completion_sender.clone(),
             Arc::clone(&self.wake),
             self.serial,
         );
@@ -280,10 +280,10 @@ impl Fencer {
         let body = move || {
             // Core waits for every result, so report one even after a panic: a program that links this
             // crate may unwind.
-            let tried = std::panic::catch_unwind(AssertUnwindSafe(|| way(&means, &victim)));
-            let mut tried = tried.unwrap_or_else(|_| Tried::failed("the fence has panicked"));
+            let tried = std::panic::catch_unwind(AssertUnwindSafe(|| method(&means, &victim)));
+            let mut tried = tried.unwrap_or_else(|_| MethodResult::failed("the fence has panicked"));
             let restart = tried.restart.take();
-            let answer = Answer {
+            let answer = Completion {
                 victim: victim.ballot,
                 serial,
                 tried,
@@ -293,7 +293,7 @@ impl Fencer {
                 wake();
             }
             if let Some(Err(error)) = restart.map(|call| call.switch_on(means.time_max + SWITCH_ON_TIME)) {
-                complain(format_args!(
+                log_error(format_args!(
                     "the host at {} is fenced, but may stay off: {error}",
                     victim.addr
                 ));
@@ -302,14 +302,14 @@ impl Fencer {
         let thread = std::thread::Builder::new().name("ostrakon-fence".to_owned());
         if let Err(error) = thread.spawn(body) {
             let why = format!("no thread to fence from: {error}");
-            self.report(victim.ballot, Tried::failed(why));
+            self.report(victim.ballot, MethodResult::failed(why));
         }
     }
 
     /// Waits for all threads, so that exiting does not leave a victim off in the middle of its reboot.
     pub(crate) fn finish(self) {
-        drop(self.answers_by_threads);
-        self.answers.iter().for_each(drop);
+        drop(self.completion_sender);
+        self.completions.iter().for_each(drop);
     }
 
     /// If this node has lost its disk registration and must register again, the reason.
@@ -331,11 +331,11 @@ impl Fencer {
 
     /// The next finished request.
     pub fn next_report(&mut self) -> Option<FenceReport> {
-        while let Ok(Answer {
+        while let Ok(Completion {
             victim,
             serial,
             tried,
-        }) = self.answers.try_recv()
+        }) = self.completions.try_recv()
         {
             let Some(running) = self.running.get_mut(&victim) else {
                 continue;
@@ -343,9 +343,9 @@ impl Fencer {
             if running.serial != serial {
                 continue;
             }
-            running.ways -= 1;
+            running.methods_left -= 1;
             running.failures.extend(tried.failures);
-            if tried.how.is_none() && running.ways > 0 {
+            if tried.how.is_none() && running.methods_left > 0 {
                 continue;
             }
             let failures = std::mem::take(&mut running.failures);
@@ -363,58 +363,61 @@ impl Fencer {
 }
 
 /// Waits until the victim, a local process, has exited and its writes have drained (at least W).
-fn watch(means: &Means, victim: &LogEntry) -> Tried {
+fn await_exit(means: &Means, victim: &LogEntry) -> MethodResult {
     let deadline = Instant::now() + means.time_max;
-    while known::look(means, victim) != Known::Dead {
+    while local_victim::classify(means, victim) != VictimState::Dead {
         if Instant::now() >= deadline {
-            return Tried::failed(format!(
+            return MethodResult::failed(format!(
                 "the victim's process on this host is still there: end it with `ostrakon fence-kill --rid {}`",
                 victim.ballot.rid
             ));
         }
-        std::thread::sleep(LOOK_INTERVAL);
+        std::thread::sleep(POLL_INTERVAL);
     }
-    match known::prove_gone(means, victim) {
-        Ok(()) => Tried::done(How::DeadProcess),
-        Err(why) => Tried::failed(why),
+    match local_victim::prove_gone(means, victim) {
+        Ok(()) => MethodResult::done(How::DeadProcess),
+        Err(why) => MethodResult::failed(why),
     }
 }
 
 /// Waits until an earlier boot of this host is known not to write.
-fn outwait(means: &Means, victim: &LogEntry) -> Tried {
-    match known::await_silence(means, victim) {
-        Ok(()) => Tried::done(How::EarlierBoot),
-        Err(why) => Tried::failed(why),
+fn await_earlier_boot(means: &Means, victim: &LogEntry) -> MethodResult {
+    match local_victim::await_quiesced(means, victim) {
+        Ok(()) => MethodResult::done(How::EarlierBoot),
+        Err(why) => MethodResult::failed(why),
     }
 }
 
 /// Removes the victim's registrations. If a disk did not abort its commands, waits W for them.
-fn bar(means: &Means, victim: &LogEntry) -> Tried {
+fn preempt(means: &Means, victim: &LogEntry) -> MethodResult {
     let reservation = means.reservation.as_ref().expect("asked only where there is one");
     let barred = match reservation.bar(victim) {
         Ok(barred) => barred,
-        Err(why) => return Tried::failed(format!("scsi: {why}")),
+        Err(why) => return MethodResult::failed(format!("scsi: {why}")),
     };
-    if barred == Barred::OwnHost {
-        if known::look(means, victim) == Known::EarlierBoot {
-            return outwait(means, victim);
+    if barred == PreemptOutcome::OwnHost {
+        if local_victim::classify(means, victim) == VictimState::EarlierBoot {
+            return await_earlier_boot(means, victim);
         }
-        return Tried::failed(
+        return MethodResult::failed(
             "the victim ran on this host, which cannot bar itself: start another host, or reboot this one. If it ran \
              elsewhere, give each host its own /etc/machine-id",
         );
     }
-    if barred != Barred::Aborted {
+    if barred != PreemptOutcome::Aborted {
         std::thread::sleep(means.write_time_max);
     }
-    Tried::done(How::Barred)
+    MethodResult::done(How::Barred)
 }
 
-fn ask_agents(means: &Means, victim: &LogEntry) -> Tried {
+fn run_agents(means: &Means, victim: &LogEntry) -> MethodResult {
     let parties = Parties {
         own: &means.own,
         victim,
-        share_host: matches!(known::look(means, victim), Known::Dead | Known::Alive),
+        share_host: matches!(
+            local_victim::classify(means, victim),
+            VictimState::Dead | VictimState::Alive
+        ),
     };
     let mut failures = Vec::new();
     let confirmed = means
@@ -425,10 +428,10 @@ fn ask_agents(means: &Means, victim: &LogEntry) -> Tried {
     } else {
         How::Agent
     };
-    Tried {
+    MethodResult {
         how: confirmed.as_ref().map(|call| how(call.agent.to_string())),
         failures,
-        restart: confirmed.filter(Call::is_half_a_reboot),
+        restart: confirmed.filter(AgentCall::needs_power_on),
     }
 }
 

@@ -1,6 +1,6 @@
 use ostrakon_core::format::ids::{BootId, Rid};
 
-use super::super::bench::{means, victim};
+use super::super::fixtures::{means, victim};
 use super::super::reservation::fake;
 use super::*;
 use crate::offline::format::{FormatOptions, format};
@@ -29,9 +29,9 @@ fn a_thread_that_panics_still_answers() {
     let folder = tempfile::tempdir().unwrap();
     let mut fencer = Fencer::new(means(&[], folder.path()), Arc::new(|| {}));
     let victim = request().victim;
-    let running = Running {
+    let running = PendingFence {
         serial: 0,
-        ways: 1,
+        methods_left: 1,
         failures: Vec::new(),
     };
     fencer.running.insert(victim.ballot, running);

@@ -30,18 +30,18 @@ use ostrakon_core::format::LogEntry;
 
 use super::FenceAgent;
 use super::keys::{self, Target};
-use super::params::{Claim, Pairs, published};
+use super::params::{Pairs, PublishedPlug, published};
 use crate::text_file;
 use syntax::Parsed;
 
-pub(super) use syntax::Who;
+pub(super) use syntax::HostSelector;
 
 /// Largest map, in bytes.
 const MAP_BYTES_MAX: u64 = 1 << 20;
 
 /// The operator's parameters for a victim.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(super) struct Told {
+pub(super) struct HostParams {
     /// Pairs of the victim's own line. Empty if it has none.
     pub(super) line: Pairs,
     /// Pairs for every victim.
@@ -70,7 +70,7 @@ pub(super) struct Section {
 /// The line of one victim.
 pub(super) struct Line {
     number: usize,
-    pub(super) who: Who,
+    pub(super) who: HostSelector,
     pairs: Pairs,
 }
 
@@ -150,7 +150,7 @@ impl Sections {
         }
         let Some((first, second)) = sections
             .iter()
-            .find_map(|section| section.collision(Told::target))
+            .find_map(|section| section.collision(HostParams::target))
         else {
             return Ok(sections);
         };
@@ -165,7 +165,7 @@ impl Sections {
         let section = self.0.last_mut().expect("the first is always there");
         match syntax::parse(text)? {
             Parsed::Nothing => Ok(()),
-            Parsed::Everybody(pairs) => section.add_common(pairs, number),
+            Parsed::AllHosts(pairs) => section.add_common(pairs, number),
             Parsed::Host(who, pairs) => section.add_line(Line { number, who, pairs }),
             Parsed::Section(name) if self.named(&name).is_some() => Err(format!(
                 "a second section {name:?}, expected one. For a second device of one agent, choose another name, and add \
@@ -205,7 +205,7 @@ impl Section {
     }
 
     fn add_line(&mut self, line: Line) -> Result<(), String> {
-        let hides = |earlier: &&Line| earlier.who.hides(&line.who) && earlier.pairs != line.pairs;
+        let hides = |earlier: &&Line| earlier.who.shadows(&line.who) && earlier.pairs != line.pairs;
         if let Some(earlier) = self.lines.iter().find(hides) {
             return Err(format!(
                 "this line would not count, because line {} is for the same host. Join the two. If this one is for another \
@@ -223,43 +223,51 @@ impl Section {
     }
 
     /// The parameters for this victim. `None` if it needs a line.
-    pub(super) fn find(&self, victim: &LogEntry) -> Option<Told> {
+    pub(super) fn find(&self, victim: &LogEntry) -> Option<HostParams> {
         let matching = self.lines.iter().filter(|line| line.who.matches(victim));
-        if let Some(own) = matching.min_by_key(|line| !matches!(line.who, Who::Rid(_))) {
-            return Some(self.told(own));
+        if let Some(own) = matching.min_by_key(|line| !matches!(line.who, HostSelector::Rid(_))) {
+            return Some(self.params(own));
         }
         // If other hosts have lines, this host was probably forgotten. With only the `*` parameters, an
         // agent that needs no plug would power off the wrong host.
-        let guesses = self.lines.is_empty() || !Claim::of(published(&victim.fence_param)).text.is_empty();
-        (guesses && self.common.is_some()).then(|| self.told_without_line())
+        let guesses =
+            self.lines.is_empty() || !PublishedPlug::of(published(&victim.fence_param)).text.is_empty();
+        (guesses && self.common.is_some()).then(|| self.common_params())
     }
 
-    pub(super) fn told(&self, line: &Line) -> Told {
-        Told {
+    pub(super) fn params(&self, line: &Line) -> HostParams {
+        HostParams {
             line: line.pairs.clone(),
-            ..self.told_without_line()
+            ..self.common_params()
         }
     }
 
-    fn told_without_line(&self) -> Told {
-        Told {
+    fn common_params(&self) -> HostParams {
+        HostParams {
             line: Pairs::new(),
             common: self.common.clone().unwrap_or_default(),
         }
     }
 
     /// The `*` parameters, and then those of each host line, each with its line number.
-    pub(super) fn every_told(&self) -> impl Iterator<Item = (Option<usize>, Told)> {
-        let lines = self.lines.iter().map(|line| (Some(line.number), self.told(line)));
-        [(self.common_line, self.told_without_line())]
+    pub(super) fn all_params(&self) -> impl Iterator<Item = (Option<usize>, HostParams)> {
+        let lines = self
+            .lines
+            .iter()
+            .map(|line| (Some(line.number), self.params(line)));
+        [(self.common_line, self.common_params())]
             .into_iter()
             .chain(lines)
     }
 
     /// The numbers of two lines that give different hosts the same target.
-    pub(super) fn collision(&self, target_of: impl Fn(&Told) -> Option<Target>) -> Option<(usize, usize)> {
-        let aimed =
-            Vec::from_iter((self.lines.iter()).filter_map(|line| Some((line, target_of(&self.told(line))?))));
+    pub(super) fn collision(
+        &self,
+        target_of: impl Fn(&HostParams) -> Option<Target>,
+    ) -> Option<(usize, usize)> {
+        let aimed = Vec::from_iter(
+            (self.lines.iter()).filter_map(|line| Some((line, target_of(&self.params(line))?))),
+        );
         aimed.iter().enumerate().find_map(|(at, (line, target))| {
             let mut earlier = aimed[..at].iter();
             let (first, _) =
@@ -269,7 +277,7 @@ impl Section {
     }
 }
 
-impl Told {
+impl HostParams {
     /// The pairs of the victim's line, and then those for every victim.
     pub(super) fn pairs(&self) -> impl Iterator<Item = &(String, String)> {
         self.line.iter().chain(&self.common)

@@ -8,7 +8,7 @@ use ostrakon_core::format::LogEntry;
 use ostrakon_core::format::ids::Rid;
 
 use crate::fence::keys;
-use crate::fence::params::{Claim, Pairs, pair, pair_for_all, published};
+use crate::fence::params::{Pairs, PublishedPlug, pair, pair_for_all, published};
 
 /// Opening and closing quotes, also those of word processors.
 const QUOTES: [(char, char); 4] = [('"', '"'), ('\'', '\''), ('“', '”'), ('‘', '’')];
@@ -19,13 +19,13 @@ const NO_KEY: &str =
 pub(super) enum Parsed {
     Nothing,
     Section(String),
-    Everybody(Pairs),
-    Host(Who, Pairs),
+    AllHosts(Pairs),
+    Host(HostSelector, Pairs),
 }
 
 /// The victim that a line is for.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(in crate::fence) enum Who {
+pub(in crate::fence) enum HostSelector {
     Rid(Rid),
     /// The addresses of one host, at least one.
     Addresses(Vec<Address>),
@@ -36,28 +36,28 @@ pub(in crate::fence) enum Who {
 type Address = (IpAddr, Option<u16>);
 
 pub(super) fn parse(line: &str) -> Result<Parsed, String> {
-    if is_over(line) {
+    if is_end_of_line(line) {
         return Ok(Parsed::Nothing);
     }
     let (first, mut rest) = word(line);
     let name = first.strip_prefix('[').and_then(|name| name.strip_suffix(']'));
-    if let Some(name) = name.filter(|_| addresses(first).is_none() && is_over(rest)) {
+    if let Some(name) = name.filter(|_| addresses(first).is_none() && is_end_of_line(rest)) {
         return Ok(Parsed::Section(name.to_owned()));
     }
     if first == "*" {
-        return pairs(rest, pair_for_all).map(Parsed::Everybody);
+        return pairs(rest, pair_for_all).map(Parsed::AllHosts);
     }
     let mut who = first.to_owned();
-    while !is_over(rest) && (who.ends_with(',') || rest.trim_start().starts_with(',')) {
+    while !is_end_of_line(rest) && (who.ends_with(',') || rest.trim_start().starts_with(',')) {
         let (more, after) = word(rest);
         who += more;
         rest = after;
     }
-    Ok(Parsed::Host(Who::parse(&who)?, pairs(rest, pair)?))
+    Ok(Parsed::Host(HostSelector::parse(&who)?, pairs(rest, pair)?))
 }
 
 /// Whether only blanks or a comment follow.
-fn is_over(text: &str) -> bool {
+fn is_end_of_line(text: &str) -> bool {
     text.trim_start().chars().next().is_none_or(|first| first == '#')
 }
 
@@ -69,7 +69,7 @@ fn word(text: &str) -> (&str, &str) {
 
 fn pairs(mut text: &str, check: fn(&str) -> Result<(String, String), String>) -> Result<Pairs, String> {
     let mut pairs = Pairs::new();
-    while !is_over(text) {
+    while !is_end_of_line(text) {
         let (before, after) = text.trim_start().split_once('=').ok_or(NO_KEY)?;
         let key = before.trim_end();
         if !key
@@ -164,7 +164,7 @@ fn covers(&(ip, port): &Address, other: &Address) -> bool {
     ip == other.0 && (port.is_none() || port == other.1)
 }
 
-impl Who {
+impl HostSelector {
     fn parse(text: &str) -> Result<Self, String> {
         if let Some(param) = text.strip_prefix("param:") {
             return Ok(Self::Param(param.to_owned()));
@@ -188,22 +188,22 @@ impl Who {
         match self {
             Self::Rid(rid) => *rid == victim.ballot.rid,
             Self::Addresses(addresses) => addresses.iter().any(|own| covers(own, &addr)),
-            Self::Param(param) => Claim::of(published(&victim.fence_param)).text == *param,
+            Self::Param(param) => PublishedPlug::of(published(&victim.fence_param)).text == *param,
         }
     }
 
     /// Whether this selector would match first for one of the hosts of a later line.
-    pub(super) fn hides(&self, later: &Self) -> bool {
-        self.any_two(later, covers).unwrap_or(self == later)
+    pub(super) fn shadows(&self, later: &Self) -> bool {
+        self.any_address_pair(later, covers).unwrap_or(self == later)
     }
 
     /// Whether the two are known to be different hosts.
     pub(in crate::fence) fn is_another_host(&self, other: &Self) -> bool {
-        self.any_two(other, |one, other| one.0 == other.0) == Some(false)
+        self.any_address_pair(other, |one, other| one.0 == other.0) == Some(false)
     }
 
     /// `None` unless both are addresses.
-    fn any_two(&self, other: &Self, test: fn(&Address, &Address) -> bool) -> Option<bool> {
+    fn any_address_pair(&self, other: &Self, test: fn(&Address, &Address) -> bool) -> Option<bool> {
         let (Self::Addresses(own), Self::Addresses(others)) = (self, other) else {
             return None;
         };
@@ -211,7 +211,7 @@ impl Who {
     }
 }
 
-impl fmt::Display for Who {
+impl fmt::Display for HostSelector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Rid(rid) => rid.fmt(f),

@@ -1,11 +1,11 @@
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 
-use super::super::bench::victim;
+use super::super::fixtures::victim;
 use super::*;
 
 impl FenceMap {
-    fn find(&self, victim: &LogEntry) -> Result<Told, String> {
+    fn find(&self, victim: &LogEntry) -> Result<HostParams, String> {
         let told = self.read()?.0[0].find(victim);
         told.ok_or_else(|| line_to_add(Some(self), None, victim.addr.ip()))
     }

@@ -14,28 +14,28 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use rustix::fs::{MemfdFlags, memfd_create};
 
 use super::command::ModeSense;
-use super::path::Refusal;
-use crate::complain::complain;
+use super::path::CommandError;
+use crate::stderr_log::log_error;
 use crate::sys::block_device::BlockDevice;
 
 /// Whether a disk has a volatile write cache now. `None` if its answer does not say.
-pub(super) type Answer = Result<Option<bool>, Refusal>;
+pub(super) type CacheStatus = Result<Option<bool>, CommandError>;
 
 /// The write cache behind one path.
 #[derive(Default, Debug)]
-pub(super) struct Cache {
+pub(super) struct WriteCache {
     /// Whether the cache was on when the path was registered.
     was_on: AtomicBool,
     /// The MODE SENSE form that worked. Only it is used again, as each failed command delays a clean stop.
-    answered: OnceLock<Option<ModeSense>>,
+    working_form: OnceLock<Option<ModeSense>>,
 }
 
-impl Cache {
+impl WriteCache {
     /// Makes the kernel flush a path, and each device on top of it. The path must be registered.
     pub(super) fn enable_flushes(
         &self,
         path: &BlockDevice,
-        ask: impl Fn(ModeSense) -> Answer,
+        ask: impl Fn(ModeSense) -> CacheStatus,
     ) -> Result<(), String> {
         let failed = |error| format!("asking {} for its write cache: {error}", path.name());
         let is_on = refresh_layers(path, self.is_on(ask).map_err(failed)?)?;
@@ -45,7 +45,7 @@ impl Cache {
 
     /// Whether the cache is on, but some layer does not flush it. Also works for a path that this node
     /// has not registered: a path that the kernel removes and rediscovers may keep its key.
-    pub(super) fn is_unflushed(&self, path: &BlockDevice, ask: impl Fn(ModeSense) -> Answer) -> bool {
+    pub(super) fn is_unflushed(&self, path: &BlockDevice, ask: impl Fn(ModeSense) -> CacheStatus) -> bool {
         let is_on = |answer: Option<bool>| answer.unwrap_or_else(|| !skips_flushes(path));
         // A rescan updates the path's cache mode, but not that of the devices stacked on it.
         path.with_all_above()
@@ -54,23 +54,23 @@ impl Cache {
             && (self.was_on.load(Ordering::Relaxed) || self.is_on(ask).is_ok_and(is_on))
     }
 
-    fn is_on(&self, ask: impl Fn(ModeSense) -> Answer) -> Answer {
-        if let Some(form) = self.answered.get() {
+    fn is_on(&self, ask: impl Fn(ModeSense) -> CacheStatus) -> CacheStatus {
+        if let Some(form) = self.working_form.get() {
             return form.map_or(Ok(None), ask);
         }
         let (form, is_on) = first_answer(ask)?.unzip();
-        self.answered.get_or_init(|| form);
+        self.working_form.get_or_init(|| form);
         Ok(is_on)
     }
 }
 
 /// Tries both MODE SENSE forms. The 6-byte form is first, as LIO's standby paths support no other.
-fn first_answer(ask: impl Fn(ModeSense) -> Answer) -> Result<Option<(ModeSense, bool)>, Refusal> {
+fn first_answer(ask: impl Fn(ModeSense) -> CacheStatus) -> Result<Option<(ModeSense, bool)>, CommandError> {
     let mut result = Ok(None);
     for form in [ModeSense::Six, ModeSense::Ten] {
         match ask(form) {
             Ok(Some(has_cache)) => return Ok(Some((form, has_cache))),
-            Ok(None) | Err(Refusal::Unknown) => {}
+            Ok(None) | Err(CommandError::Unsupported) => {}
             Err(error) => result = Err(error),
         }
     }
@@ -109,7 +109,7 @@ fn refresh_layers(path: &BlockDevice, has_cache: Option<bool>) -> Result<bool, S
                  see docs/storage.md#write-caches"
             ));
         }
-        complain(format_args!(
+        log_error(format_args!(
             "{disk} has a volatile write cache that the kernel did not know. The kernel now flushes {device}"
         ));
     }
@@ -117,18 +117,18 @@ fn refresh_layers(path: &BlockDevice, has_cache: Option<bool>) -> Result<bool, S
 }
 
 fn skips_flushes(layer: &BlockDevice) -> bool {
-    layer.says("queue/write_cache", "write through")
+    layer.attribute_is("queue/write_cache", "write through")
 }
 
 /// A new device-mapper device has no blocks and no flushes until its first table is active.
 fn takes_writes(layer: &BlockDevice) -> bool {
-    !layer.says("size", "0") && !layer.says("ro", "1")
+    !layer.attribute_is("size", "0") && !layer.attribute_is("ro", "1")
 }
 
 fn refresh(layer: &BlockDevice) -> io::Result<()> {
     match layer.text("dm/name") {
         Some(name) => reload(&name),
-        None => std::fs::write(layer.folder().join("device/rescan"), "1"),
+        None => std::fs::write(layer.sysfs_dir().join("device/rescan"), "1"),
     }
 }
 
@@ -190,7 +190,7 @@ mod tests {
 
     #[test]
     fn each_layer_that_takes_writes_is_checked_on_old_and_new_paths() {
-        let (old, new, ask) = (Cache::default(), Cache::default(), |_| Ok(Some(true)));
+        let (old, new, ask) = (WriteCache::default(), WriteCache::default(), |_| Ok(Some(true)));
         old.enable_flushes(&disk(&sysfs("back", "back")), ask).unwrap();
         for (file, value, is_unflushed) in [("size", "0", false), ("ro", "1", false), ("size", "8", true)] {
             let sys = sysfs("back", "through");
@@ -209,9 +209,9 @@ mod tests {
             let ask = |form| {
                 (Some(form) == known)
                     .then_some(Some(false))
-                    .ok_or(Refusal::Unknown)
+                    .ok_or(CommandError::Unsupported)
             };
-            let cache = Cache::default();
+            let cache = WriteCache::default();
             cache.enable_flushes(&disk(&sys), ask).unwrap();
             for (is_on, lower, upper, is_unflushed) in [
                 (false, "through", "through", false),

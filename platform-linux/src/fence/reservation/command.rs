@@ -34,7 +34,7 @@ pub(super) enum ModeSense {
 
 /// PERSISTENT RESERVE IN.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Ask {
+pub(super) enum ReserveIn {
     Keys = 0,
     Reservation = 1,
     Capabilities = 2,
@@ -42,7 +42,7 @@ pub(super) enum Ask {
 
 /// PERSISTENT RESERVE OUT.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Tell {
+pub(super) enum ReserveOut {
     /// Registers this key, replacing any that the path had. `keep` sets APTPL (persist through power loss).
     RegisterIgnoringExisting { key: u64, keep: bool },
     /// Replaces the path's key with itself, which conflicts unless the path has this key. This verifies a
@@ -59,15 +59,15 @@ pub(super) enum Tell {
     PreemptAndAbort { key: u64, victim: u64 },
 }
 
-impl Ask {
+impl ReserveIn {
     /// Encodes the command, for a response of at most `allocation_length` bytes.
-    pub(super) const fn bytes(self, room: u16) -> [u8; COMMAND_BYTES] {
-        let [high, low] = room.to_be_bytes();
+    pub(super) const fn bytes(self, allocation_length: u16) -> [u8; COMMAND_BYTES] {
+        let [high, low] = allocation_length.to_be_bytes();
         [RESERVE_IN, self as u8, 0, 0, 0, 0, 0, high, low, 0]
     }
 }
 
-impl Tell {
+impl ReserveOut {
     /// Encodes the command and its parameter list.
     pub(super) fn bytes(self) -> ([u8; COMMAND_BYTES], [u8; LIST_BYTES]) {
         // The upper half of the third byte is the scope. 0 is the whole logical unit.
@@ -157,10 +157,10 @@ pub(super) struct Capabilities {
 /// Decodes an answer to REPORT CAPABILITIES.
 pub(super) fn capabilities(answer: &[u8]) -> Option<Capabilities> {
     let answer = answer.get(..8)?;
-    let says = answer[3] & 0x80 != 0;
+    let type_mask_valid = answer[3] & 0x80 != 0;
     Some(Capabilities {
         persists: answer[2] & 1 != 0,
-        registrants_only: says.then_some(answer[4] & 0x20 != 0),
+        registrants_only: type_mask_valid.then_some(answer[4] & 0x20 != 0),
     })
 }
 
@@ -179,41 +179,41 @@ mod tests {
                 .collect()
         };
         for (ask, text) in [
-            (Ask::Keys, "5e 00 00 00 00 00 00 20 00 00"),
-            (Ask::Reservation, "5e 01 00 00 00 00 00 20 00 00"),
-            (Ask::Capabilities, "5e 02 00 00 00 00 00 20 00 00"),
+            (ReserveIn::Keys, "5e 00 00 00 00 00 00 20 00 00"),
+            (ReserveIn::Reservation, "5e 01 00 00 00 00 00 20 00 00"),
+            (ReserveIn::Capabilities, "5e 02 00 00 00 00 00 20 00 00"),
         ] {
             assert_eq!(ask.bytes(0x2000).to_vec(), hex(text));
         }
         let (key, victim) = (0x0102_0304_0506_0708, 0xa1a2_a3a4_a5a6_a7a8);
         for (tell, command, list) in [
             (
-                Tell::RegisterIgnoringExisting { key, keep: true },
+                ReserveOut::RegisterIgnoringExisting { key, keep: true },
                 "5f 06 00 00 00 00 00 00 18 00",
                 "00 00 00 00 00 00 00 00 01 02 03 04 05 06 07 08 00 00 00 00 01 00 00 00",
             ),
             (
-                Tell::Unregister { key, keep: false },
+                ReserveOut::Unregister { key, keep: false },
                 "5f 00 00 00 00 00 00 00 18 00",
                 "01 02 03 04 05 06 07 08 00 00 00 00 00 00 00 00 00 00 00 00 00 00 00 00",
             ),
             (
-                Tell::Confirm { key, keep: true },
+                ReserveOut::Confirm { key, keep: true },
                 "5f 00 00 00 00 00 00 00 18 00",
                 "01 02 03 04 05 06 07 08 01 02 03 04 05 06 07 08 00 00 00 00 01 00 00 00",
             ),
             (
-                Tell::Reserve { key },
+                ReserveOut::Reserve { key },
                 "5f 01 05 00 00 00 00 00 18 00",
                 "01 02 03 04 05 06 07 08 00 00 00 00 00 00 00 00 00 00 00 00 00 00 00 00",
             ),
             (
-                Tell::Preempt { key, victim },
+                ReserveOut::Preempt { key, victim },
                 "5f 04 05 00 00 00 00 00 18 00",
                 "01 02 03 04 05 06 07 08 a1 a2 a3 a4 a5 a6 a7 a8 00 00 00 00 00 00 00 00",
             ),
             (
-                Tell::PreemptAndAbort { key, victim },
+                ReserveOut::PreemptAndAbort { key, victim },
                 "5f 05 05 00 00 00 00 00 18 00",
                 "01 02 03 04 05 06 07 08 a1 a2 a3 a4 a5 a6 a7 a8 00 00 00 00 00 00 00 00",
             ),

@@ -16,7 +16,7 @@ use super::key;
 use super::layout::{self, Layout};
 use super::unit::{Unit, not_reservable};
 use super::{paths_of, stall};
-use crate::remains::{self, Disks, Footprint, Left, Occasion, OpenDevice, Units};
+use crate::leftovers::{self, Disks, Footprint, Leftover, Occasion, OpenDevice, Units};
 use crate::runtime::RuntimeDir;
 use crate::sys::devices::{self, Device};
 
@@ -94,7 +94,7 @@ impl Covered {
     }
 
     /// A dry run of [`assign`](Self::assign).
-    pub(crate) fn foresee_assignment(&self, runtime: &RuntimeDir, volume: VolumeId) -> Result<(), String> {
+    pub(crate) fn check_assignment(&self, runtime: &RuntimeDir, volume: VolumeId) -> Result<(), String> {
         self.units.iter().try_for_each(|unit| {
             let note = runtime.disk_note_path(OWNER_NOTE, key::hash(&unit.id));
             std::fs::read_link(&note).map_or(Ok(()), |owner| check_owner(unit, &note, &owner, volume))
@@ -102,9 +102,9 @@ impl Covered {
     }
 
     /// A local user of the units that would prevent a node from registering.
-    pub(crate) fn user(&self) -> Option<Left> {
+    pub(crate) fn user(&self) -> Option<Leftover> {
         self.with_footprint(false, Duration::ZERO, |footprint| {
-            remains::user_of_units(&footprint)
+            leftovers::user_of_units(&footprint)
         })
     }
 
@@ -127,9 +127,9 @@ impl Covered {
         has_claim: bool,
         open_device: Option<OpenDevice>,
         write_time_max: Duration,
-    ) -> Result<(), Left> {
+    ) -> Result<(), Leftover> {
         self.with_footprint(has_claim, write_time_max, |footprint| {
-            remains::prove(
+            leftovers::prove(
                 &Footprint {
                     open_device,
                     ..footprint

@@ -7,20 +7,20 @@ use std::time::Duration;
 
 use ostrakon_core::format::LogEntry;
 
-use super::command::{Capabilities, Held, Tell, WRITE_EXCLUSIVE_REGISTRANTS_ONLY};
+use super::command::{Capabilities, Held, ReserveOut, WRITE_EXCLUSIVE_REGISTRANTS_ONLY};
 use super::key::Key;
 use super::layout::{Layout, Protocol};
-use super::path::{Refusal, UnitPath};
+use super::path::{CommandError, UnitPath};
 use super::{Covered, Reservation, Victims};
 use crate::runtime::RuntimeDir;
 use crate::sys::block_device::BlockDevice;
 
 /// A logical unit. Paths have numbers.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Disk(&'static str, Arc<Mutex<State>>);
+pub(crate) struct Disk(&'static str, Arc<Mutex<DiskState>>);
 
 #[derive(Debug, Default)]
-pub(crate) struct State {
+pub(crate) struct DiskState {
     pub(crate) keys: BTreeMap<u8, u64>,
     /// The path that holds the reservation.
     pub(crate) holder: Option<u8>,
@@ -33,7 +33,7 @@ pub(crate) struct State {
     /// Paths on which all commands fail.
     pub(crate) down: BTreeSet<u8>,
     /// Paths on which all commands hang.
-    pub(crate) silent: BTreeSet<u8>,
+    pub(crate) hung: BTreeSet<u8>,
     /// Imitates LIO, which has one write-permission flag for all paths of a host. A new registration sets
     /// it, and removing any registration clears it.
     pub(crate) is_lio: bool,
@@ -46,7 +46,7 @@ pub(crate) struct State {
     /// Paths that go down after this many more changes, holding back the next one.
     pub(super) stalls_after: BTreeMap<u8, usize>,
     /// The command that each stalled path is holding back.
-    late: BTreeMap<u8, Tell>,
+    late: BTreeMap<u8, ReserveOut>,
     pause: Option<Pause>,
 }
 
@@ -62,7 +62,7 @@ impl std::fmt::Debug for Pause {
     }
 }
 
-impl State {
+impl DiskState {
     fn lets_write(&self, path: u8) -> bool {
         let is_cleared = self.is_lio && self.cleared.contains(&(path / 10));
         // LIO takes each path of the holder's host for the holder.
@@ -71,13 +71,13 @@ impl State {
     }
 
     /// Returns whether the path stalls at this command, which is then saved for late delivery.
-    fn holds_back(&mut self, path: u8, tell: Tell) -> bool {
+    fn holds_back(&mut self, path: u8, command: ReserveOut) -> bool {
         let Some(left) = self.stalls_after.remove(&path) else {
             return false;
         };
         if left == 0 {
             self.down.insert(path);
-            self.late.insert(path, tell);
+            self.late.insert(path, command);
         } else {
             self.stalls_after.insert(path, left - 1);
         }
@@ -86,36 +86,38 @@ impl State {
 
     /// Executes the command that this path has held back.
     pub(super) fn deliver_late(&mut self, path: u8) {
-        if let Some(tell) = self.late.remove(&path) {
+        if let Some(command) = self.late.remove(&path) {
             // The sender no longer waits for the answer.
-            let _ = self.carry_out(path, tell);
+            let _ = self.execute(path, command);
         }
     }
 
-    fn carry_out(&mut self, path: u8, tell: Tell) -> Result<(), Refusal> {
+    fn execute(&mut self, path: u8, command: ReserveOut) -> Result<(), CommandError> {
         let own = self.keys.get(&path).copied();
-        match tell {
-            _ if self.fails => return Err(Refusal::Other("no answer".to_owned())),
-            Tell::RegisterIgnoringExisting { key, keep } => {
+        match command {
+            _ if self.fails => return Err(CommandError::Other("no answer".to_owned())),
+            ReserveOut::RegisterIgnoringExisting { key, keep } => {
                 if self.keys.insert(path, key).is_none() {
                     self.cleared.remove(&(path / 10));
                 }
                 self.persists = keep;
             }
-            Tell::Unregister { key, keep } if own == Some(key) => {
+            ReserveOut::Unregister { key, keep } if own == Some(key) => {
                 self.keys.remove(&path);
                 self.cleared.insert(path / 10);
                 let released = self.holder.take_if(|holder| !self.keys.contains_key(holder));
                 self.releases += usize::from(released.is_some());
                 self.persists = keep;
             }
-            Tell::Confirm { key, keep } if own == Some(key) => self.persists = keep,
-            Tell::Reserve { key } if own == Some(key) && self.holder.is_none() => self.holder = Some(path),
-            Tell::Preempt { key, victim } | Tell::PreemptAndAbort { key, victim }
+            ReserveOut::Confirm { key, keep } if own == Some(key) => self.persists = keep,
+            ReserveOut::Reserve { key } if own == Some(key) && self.holder.is_none() => {
+                self.holder = Some(path)
+            }
+            ReserveOut::Preempt { key, victim } | ReserveOut::PreemptAndAbort { key, victim }
                 if own == Some(key) && self.lets_write(path) =>
             {
                 self.remove(victim);
-                if matches!(tell, Tell::PreemptAndAbort { .. }) {
+                if matches!(command, ReserveOut::PreemptAndAbort { .. }) {
                     self.aborted.insert(victim);
                 }
                 let is_left = |holder| self.keys.contains_key(&holder);
@@ -123,7 +125,7 @@ impl State {
                     .holder
                     .map(|holder| if is_left(holder) { holder } else { path });
             }
-            _ => return Err(Refusal::Conflict),
+            _ => return Err(CommandError::Conflict),
         }
         Ok(())
     }
@@ -140,7 +142,7 @@ impl Disk {
         Self(id, Arc::default())
     }
 
-    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
+    pub(crate) fn state(&self) -> MutexGuard<'_, DiskState> {
         self.1.lock().unwrap()
     }
 
@@ -221,12 +223,12 @@ pub(super) fn register_after(
         units: disks.iter().map(|disk| disk.layout()).collect(),
     };
     let paths = disks.iter().map(|disk| disk.paths(paths)).collect();
-    let folder = tempfile::tempdir_in(ostrakon_harness::scratch::folder()).unwrap();
+    let dir = tempfile::tempdir_in(ostrakon_harness::scratch::folder()).unwrap();
     let reservation = Reservation::take_on(
         covered,
         paths,
         mount,
-        &RuntimeDir::at(folder.path()),
+        &RuntimeDir::at(dir.path()),
         victims,
         super::Volatile::Accepted,
         Duration::from_secs(2),
@@ -249,14 +251,14 @@ pub(crate) fn register_beside(mut own: LogEntry, other: &mut LogEntry) -> (Reser
 struct FakePath(Disk, u8);
 
 impl FakePath {
-    fn reach(&self) -> Result<MutexGuard<'_, State>, Refusal> {
+    fn reach(&self) -> Result<MutexGuard<'_, DiskState>, CommandError> {
         self.0.count_command();
-        while self.0.state().silent.contains(&self.1) {
+        while self.0.state().hung.contains(&self.1) {
             std::thread::sleep(Duration::from_millis(10));
         }
         let state = self.0.state();
         match state.down.contains(&self.1) {
-            true => Err(Refusal::Other("the path is down".to_owned())),
+            true => Err(CommandError::Other("the path is down".to_owned())),
             false => Ok(state),
         }
     }
@@ -271,11 +273,11 @@ impl UnitPath for FakePath {
         self.0.state().is_lio
     }
 
-    fn keys(&self) -> Result<Vec<u64>, Refusal> {
+    fn keys(&self) -> Result<Vec<u64>, CommandError> {
         Ok(self.reach()?.keys.values().copied().collect())
     }
 
-    fn held(&self) -> Result<Option<Held>, Refusal> {
+    fn held(&self) -> Result<Option<Held>, CommandError> {
         let state = self.reach()?;
         Ok(state.holder.map(|path| Held {
             key: state.keys[&path],
@@ -283,18 +285,18 @@ impl UnitPath for FakePath {
         }))
     }
 
-    fn capabilities(&self) -> Result<Capabilities, Refusal> {
+    fn capabilities(&self) -> Result<Capabilities, CommandError> {
         self.reach().map(|state| Capabilities {
             persists: !state.lacks_aptpl,
             registrants_only: Some(true),
         })
     }
 
-    fn tell(&self, tell: Tell) -> Result<(), Refusal> {
+    fn reserve_out(&self, tell: ReserveOut) -> Result<(), CommandError> {
         let (state, path) = (&mut *self.reach()?, self.1);
         if state.holds_back(path, tell) {
-            return Err(Refusal::Other("no answer in time".to_owned()));
+            return Err(CommandError::Other("no answer in time".to_owned()));
         }
-        state.carry_out(path, tell)
+        state.execute(path, tell)
     }
 }

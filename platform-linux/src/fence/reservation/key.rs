@@ -43,7 +43,7 @@ pub(super) fn hash(text: &str) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fence::bench::victim;
+    use crate::fence::fixtures::victim;
     use crate::fence::published;
 
     /// A host that computed another key would take its victim for unregistered.

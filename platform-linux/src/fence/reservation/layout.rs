@@ -48,7 +48,7 @@ fn device_at(path: &Path) -> Result<BlockDevice, String> {
 }
 
 fn descend(device: &BlockDevice, units: &mut Vec<Layout>) -> Result<(), String> {
-    let device = device.whole();
+    let device = device.whole_disk();
     let lower = device.below();
     let paths = match (device.is_multipath(), lower.is_empty()) {
         (true, _) => lower,
@@ -78,7 +78,11 @@ impl Layout {
                  paths, or choose another fence"
             )
         })?;
-        if let Some(layer) = top.with_all_above().iter().find(|layer| layer.is_private()) {
+        if let Some(layer) = top
+            .with_all_above()
+            .iter()
+            .find(|layer| layer.has_host_local_state())
+        {
             return Err(format!(
                 "{disk} carries {}, a RAID, cache or thin pool that writes even when this host does not lead; expected \
                  only partitions and plain volumes. Use other disks, or a fence agent",
@@ -102,8 +106,12 @@ impl Layout {
     /// Rejects a unit on which a fenced host could still erase blocks. The tgt target (vendor IET)
     /// ignores reservations for WRITE SAME and UNMAP, so the kernel must not send them.
     pub(super) fn check_erasing(&self) -> Result<(), String> {
-        for path in self.paths.iter().filter(|path| path.says("device/vendor", "IET")) {
-            let allows = |limit| !path.says(&format!("queue/{limit}"), "0");
+        for path in self
+            .paths
+            .iter()
+            .filter(|path| path.attribute_is("device/vendor", "IET"))
+        {
+            let allows = |limit| !path.attribute_is(&format!("queue/{limit}"), "0");
             let disk = path.name();
             let remedy = if allows("discard_max_hw_bytes") {
                 "no thin_provisioning at the target".to_owned()

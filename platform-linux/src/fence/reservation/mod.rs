@@ -34,13 +34,13 @@ mod command;
 mod covered;
 #[cfg(test)]
 pub(super) mod fake;
-mod generic;
 mod key;
 mod layout;
 mod nvme;
+mod passthrough;
 mod path;
+mod pending_registration;
 pub(super) mod stall;
-mod unanswered;
 mod unit;
 mod victims;
 
@@ -55,7 +55,7 @@ pub use covered::Covered;
 use key::Key;
 use layout::Layout;
 use path::UnitPath;
-use unanswered::Unanswered;
+use pending_registration::PendingRegistration;
 use unit::Unit;
 pub use victims::Victims;
 
@@ -68,7 +68,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The outcome of preempting a victim's key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Barred {
+pub(super) enum PreemptOutcome {
     /// Not fenced: the victim has no registration but has this host's machine id, so it may be able to
     /// write under our key.
     OwnHost,
@@ -143,7 +143,7 @@ impl Reservation {
         let (key, mut units) = (Key::of(own), Vec::new());
         for (layout, paths) in covered.units.iter().zip(paths) {
             let name = layout.top.name();
-            let taken = Unanswered::of(runtime, &layout.id)
+            let taken = PendingRegistration::of(runtime, &layout.id)
                 .and_then(|note| Unit::take(name, paths, key, note, volatile, limit));
             units.push(taken.inspect_err(|_| units.iter().for_each(Unit::leave))?);
         }
@@ -179,7 +179,7 @@ impl Reservation {
     }
 
     /// Preempts the victim, and then all other hosts. On failure, they may be barred from only some disks.
-    pub(super) fn bar(&self, victim: &LogEntry) -> Result<Barred, String> {
+    pub(super) fn bar(&self, victim: &LogEntry) -> Result<PreemptOutcome, String> {
         self.mismatch(victim).map_or(Ok(()), Err)?;
         let key = Key::of(victim);
         if key == self.key {
@@ -188,13 +188,13 @@ impl Reservation {
         // The victim first, so that a host that cannot reach a disk fails before it bars uninvolved voters.
         let all = self.on_each_unit(|unit| unit.bar(key))?;
         self.victims.add(victim);
-        if victim.host == self.host && all.iter().all(|&each| each == Barred::Unregistered) {
-            return Ok(Barred::OwnHost);
+        if victim.host == self.host && all.iter().all(|&each| each == PreemptOutcome::Unregistered) {
+            return Ok(PreemptOutcome::OwnHost);
         }
         // An in-flight write under one of these keys may land within W, which assumption A4 allows.
         self.on_each_unit(Unit::bar_all_others)?;
         let same = all.first().filter(|&first| all.iter().all(|each| each == first));
-        Ok(same.copied().unwrap_or(Barred::Removed))
+        Ok(same.copied().unwrap_or(PreemptOutcome::Removed))
     }
 
     fn on_each_unit<T>(&self, act: impl Fn(&Unit) -> Result<T, String>) -> Result<Vec<T>, String> {
@@ -248,21 +248,21 @@ impl Reservation {
 
     /// Repeats the fences that a disk has forgotten. Returns why this mount must register again.
     fn check(&self) -> Option<String> {
-        let change = self.follow_layout();
+        let change = self.refresh_paths();
         self.units.iter().for_each(|unit| self.victims.bar_again(unit));
         change
-            .or_else(|| self.loss())
+            .or_else(|| self.detect_loss())
             .or_else(|| self.covered.check_stalls(self.limit).err())
     }
 
-    fn loss(&self) -> Option<String> {
+    fn detect_loss(&self) -> Option<String> {
         let refused = || "the volume has refused a write of this host".to_owned();
-        let found = self.units.iter().find_map(Unit::loss);
+        let found = self.units.iter().find_map(Unit::detect_loss);
         found.or_else(|| self.has_conflict.load(Ordering::Relaxed).then(refused))
     }
 
     /// Updates each unit's list of paths. Returns a message if the set of units itself has changed.
-    fn follow_layout(&self) -> Option<String> {
+    fn refresh_paths(&self) -> Option<String> {
         // A device node may vanish with its last path.
         let now = layout::below(&self.covered.devices).ok()?;
         let tops = |units: &[Layout]| Vec::from_iter(units.iter().map(|unit| unit.top.clone()));

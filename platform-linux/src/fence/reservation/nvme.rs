@@ -4,9 +4,9 @@
 //! path. The reservation type is *write exclusive, all registrants*. It admits the same writers as
 //! *registrants only*, under which Linux's NVMe target ignores a preempt by the holder.
 
-use super::command::{Capabilities, Held, NO_SINGLE_HOLDER, Tell, WRITE_EXCLUSIVE_REGISTRANTS_ONLY};
-use super::generic::{self, NvmeCommand};
-use super::path::{Node, Refusal, UnitPath};
+use super::command::{Capabilities, Held, NO_SINGLE_HOLDER, ReserveOut, WRITE_EXCLUSIVE_REGISTRANTS_ONLY};
+use super::passthrough::{self, NvmeCommand};
+use super::path::{CommandError, DeviceNode, UnitPath};
 
 const ALL_REGISTRANTS: u8 = 5;
 
@@ -61,34 +61,34 @@ const IDENTITY_BYTES: usize = 4096;
 const CAPABILITIES_AT: usize = 31;
 
 #[derive(Debug)]
-pub(super) struct Nvme(pub(super) Node);
+pub(super) struct Nvme(pub(super) DeviceNode);
 
 impl Nvme {
-    fn carry_out(&self, opcode: u8, words: [u32; 2], data: &mut [u8]) -> Result<(), Refusal> {
+    fn execute(&self, opcode: u8, words: [u32; 2], data: &mut [u8]) -> Result<(), CommandError> {
         let namespace = self.0.device.text("nsid").and_then(|number| number.parse().ok());
         let command = NvmeCommand {
             is_admin: opcode == IDENTIFY,
             opcode,
-            namespace: namespace.ok_or_else(|| Refusal::Other("the path is gone".to_owned()))?,
+            namespace: namespace.ok_or_else(|| CommandError::Other("the path is gone".to_owned()))?,
             words,
         };
-        generic::nvme(self.0.file()?, command, data, self.0.limit)
+        passthrough::nvme(self.0.file()?, command, data, self.0.limit)
     }
 
     /// The type of the reservation, and the keys.
-    fn report(&self) -> Result<(u8, Vec<u64>), Refusal> {
-        read_report(|words, answer| self.carry_out(REPORT, words, answer))
+    fn report(&self) -> Result<(u8, Vec<u64>), CommandError> {
+        read_report(|words, answer| self.execute(REPORT, words, answer))
     }
 
-    fn change(&self, opcode: u8, action: u32, keys: [u64; 2]) -> Result<(), Refusal> {
-        self.carry_out(opcode, [action, 0], keys.map(u64::to_le_bytes).as_flattened_mut())
+    fn change(&self, opcode: u8, action: u32, keys: [u64; 2]) -> Result<(), CommandError> {
+        self.execute(opcode, [action, 0], keys.map(u64::to_le_bytes).as_flattened_mut())
     }
 
-    fn register(&self, action: u32, keys: [u64; 2], keep: bool) -> Result<(), Refusal> {
+    fn register(&self, action: u32, keys: [u64; 2], keep: bool) -> Result<(), CommandError> {
         self.change(REGISTER, action | if keep { PERSIST } else { 0 }, keys)
     }
 
-    fn acquire(&self, action: u32, keys: [u64; 2]) -> Result<(), Refusal> {
+    fn acquire(&self, action: u32, keys: [u64; 2]) -> Result<(), CommandError> {
         self.change(ACQUIRE, action | u32::from(ALL_REGISTRANTS) << 8, keys)
     }
 }
@@ -98,11 +98,11 @@ impl UnitPath for Nvme {
         self.0.device.name()
     }
 
-    fn keys(&self) -> Result<Vec<u64>, Refusal> {
+    fn keys(&self) -> Result<Vec<u64>, CommandError> {
         self.report().map(|(_, keys)| keys)
     }
 
-    fn held(&self) -> Result<Option<Held>, Refusal> {
+    fn held(&self) -> Result<Option<Held>, CommandError> {
         let scope_and_type = match self.report()?.0 {
             0 => return Ok(None),
             ALL_REGISTRANTS => WRITE_EXCLUSIVE_REGISTRANTS_ONLY,
@@ -114,9 +114,9 @@ impl UnitPath for Nvme {
         }))
     }
 
-    fn capabilities(&self) -> Result<Capabilities, Refusal> {
+    fn capabilities(&self) -> Result<Capabilities, CommandError> {
         let mut answer = vec![0; IDENTITY_BYTES];
-        self.carry_out(IDENTIFY, [0, 0], &mut answer)?;
+        self.execute(IDENTIFY, [0, 0], &mut answer)?;
         let able = answer[CAPABILITIES_AT];
         Ok(Capabilities {
             persists: able & 1 != 0,
@@ -124,31 +124,33 @@ impl UnitPath for Nvme {
         })
     }
 
-    fn tell(&self, tell: Tell) -> Result<(), Refusal> {
+    fn reserve_out(&self, tell: ReserveOut) -> Result<(), CommandError> {
         match tell {
-            Tell::Unregister { key, keep } => self.register(REMOVE, [key, 0], keep),
+            ReserveOut::Unregister { key, keep } => self.register(REMOVE, [key, 0], keep),
             // A conflict means that this host has another key.
-            Tell::RegisterIgnoringExisting { key, keep } => match self.register(ADD, [0, key], keep) {
-                Err(Refusal::Conflict) => self.register(REPLACE | IGNORE_EXISTING, [0, key], keep),
+            ReserveOut::RegisterIgnoringExisting { key, keep } => match self.register(ADD, [0, key], keep) {
+                Err(CommandError::Conflict) => self.register(REPLACE | IGNORE_EXISTING, [0, key], keep),
                 added => added,
             },
-            Tell::Confirm { key, keep } => self.register(REPLACE, [key, key], keep),
-            Tell::Reserve { key } => self.acquire(RESERVE, [key, 0]),
-            Tell::Preempt { key, victim } => self.acquire(PREEMPT, [key, victim]),
-            Tell::PreemptAndAbort { key, victim } => self.acquire(PREEMPT_AND_ABORT, [key, victim]),
+            ReserveOut::Confirm { key, keep } => self.register(REPLACE, [key, key], keep),
+            ReserveOut::Reserve { key } => self.acquire(RESERVE, [key, 0]),
+            ReserveOut::Preempt { key, victim } => self.acquire(PREEMPT, [key, victim]),
+            ReserveOut::PreemptAndAbort { key, victim } => self.acquire(PREEMPT_AND_ABORT, [key, victim]),
         }
     }
 }
 
 /// Asks for a report in the format that the controller accepts.
-fn read_report(ask: impl Fn([u32; 2], &mut [u8]) -> Result<(), Refusal>) -> Result<(u8, Vec<u64>), Refusal> {
+fn read_report(
+    ask: impl Fn([u32; 2], &mut [u8]) -> Result<(), CommandError>,
+) -> Result<(u8, Vec<u64>), CommandError> {
     let read = |format: Format| {
         let mut answer = vec![0; REPORT_ENTRIES * format.entry_bytes];
         ask([answer.len() as u32 / 4 - 1, format.word], &mut answer)?;
-        decode(&answer, format).ok_or_else(|| Refusal::Other("its answer makes no sense".to_owned()))
+        decode(&answer, format).ok_or_else(|| CommandError::Other("its answer makes no sense".to_owned()))
     };
     match read(EXTENDED) {
-        Err(Refusal::Unknown) => read(SHORT),
+        Err(CommandError::Unsupported) => read(SHORT),
         result => result,
     }
 }
@@ -180,7 +182,7 @@ mod tests {
         let report = read_report(|[length, extended], answer| {
             assert_eq!((length as usize + 1) * 4, answer.len());
             if extended == 1 {
-                return Err(Refusal::Unknown);
+                return Err(CommandError::Unsupported);
             }
             (answer[4], answer[5], answer[32], answer[40], answer[65]) = (ALL_REGISTRANTS, 2, 9, 7, 1);
             Ok(())

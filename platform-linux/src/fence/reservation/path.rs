@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use rustix::fs::{Mode, OFlags};
 
-use super::cache::{self, Cache};
-use super::command::{self, Ask, Capabilities, Held, ModeSense, Tell};
-use super::generic;
+use super::cache::{self, WriteCache};
+use super::command::{self, Capabilities, Held, ModeSense, ReserveIn, ReserveOut};
 use super::layout::Protocol;
 use super::nvme::Nvme;
+use super::passthrough;
 use crate::sys::block_device::BlockDevice;
 use crate::sys::devices;
 
@@ -28,13 +28,13 @@ const LIO_WWID_PREFIX: &str = "naa.6001405";
 
 /// Why a command failed.
 #[derive(Debug)]
-pub(super) enum Refusal {
+pub(super) enum CommandError {
     /// The system refused to send the command: the path is down, or the user has no permission.
     System(io::Error),
     /// Another host's reservation or registration prevents the command.
     Conflict,
     /// The device does not support the command, or not with these fields.
-    Unknown,
+    Unsupported,
     /// The device was reset, or its reservations changed. It has now reported that, and the command
     /// can be repeated.
     Attention,
@@ -42,14 +42,14 @@ pub(super) enum Refusal {
     Other(String),
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for CommandError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::System(error) => write!(f, "the system does not pass the command on: {error}"),
             Self::Conflict => f.write_str("reservation conflict"),
-            Self::Unknown => f.write_str("the device does not know this command (illegal request)"),
+            Self::Unsupported => f.write_str("the device does not know this command (illegal request)"),
             Self::Attention => f.write_str("unit attention, again and again"),
-            Self::Other(words) => f.write_str(words),
+            Self::Other(message) => f.write_str(message),
         }
     }
 }
@@ -59,11 +59,11 @@ pub(super) trait UnitPath: fmt::Debug + Send + Sync {
     /// The kernel's name of the path.
     fn name(&self) -> String;
     /// The key of each registration.
-    fn keys(&self) -> Result<Vec<u64>, Refusal>;
+    fn keys(&self) -> Result<Vec<u64>, CommandError>;
     /// The reservation, if there is one.
-    fn held(&self) -> Result<Option<Held>, Refusal>;
-    fn capabilities(&self) -> Result<Capabilities, Refusal>;
-    fn tell(&self, tell: Tell) -> Result<(), Refusal>;
+    fn held(&self) -> Result<Option<Held>, CommandError>;
+    fn capabilities(&self) -> Result<Capabilities, CommandError>;
+    fn reserve_out(&self, tell: ReserveOut) -> Result<(), CommandError>;
     /// Makes the kernel flush a write cache that it failed to detect while unregistered. Call after
     /// registering.
     fn enable_flushes(&self) -> Result<(), String> {
@@ -82,7 +82,7 @@ pub(super) trait UnitPath: fmt::Debug + Send + Sync {
 
 /// The path through this device. `limit` is the per-command timeout.
 pub(super) fn at(device: &BlockDevice, protocol: Protocol, limit: Duration) -> Arc<dyn UnitPath> {
-    let node = Node {
+    let node = DeviceNode {
         device: device.clone(),
         file: OnceLock::new(),
         limit,
@@ -90,7 +90,7 @@ pub(super) fn at(device: &BlockDevice, protocol: Protocol, limit: Duration) -> A
     match protocol {
         Protocol::Scsi => Arc::new(Scsi {
             node,
-            cache: Cache::default(),
+            cache: WriteCache::default(),
         }),
         Protocol::Nvme => Arc::new(Nvme(node)),
     }
@@ -98,52 +98,54 @@ pub(super) fn at(device: &BlockDevice, protocol: Protocol, limit: Duration) -> A
 
 /// The block device of a path.
 #[derive(Debug)]
-pub(super) struct Node {
+pub(super) struct DeviceNode {
     pub(super) device: BlockDevice,
     /// Stays open, so that the kernel does not give its number to another disk.
     file: OnceLock<File>,
     pub(super) limit: Duration,
 }
 
-impl Node {
+impl DeviceNode {
     /// Opens the device at its first use, because even that may hang.
-    pub(super) fn file(&self) -> Result<&File, Refusal> {
+    pub(super) fn file(&self) -> Result<&File, CommandError> {
         if let Some(file) = self.file.get() {
             return Ok(file);
         }
         let path = self.device.number().and_then(devices::name);
-        let path = path.ok_or_else(|| Refusal::Other("the path is gone".to_owned()))?;
+        let path = path.ok_or_else(|| CommandError::Other("the path is gone".to_owned()))?;
         let opened = rustix::fs::open(&path, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty());
-        let opened = opened.map_err(|errno| Refusal::System(errno.into()))?;
+        let opened = opened.map_err(|errno| CommandError::System(errno.into()))?;
         Ok(self.file.get_or_init(|| opened.into()))
     }
 }
 
 #[derive(Debug)]
 struct Scsi {
-    node: Node,
-    cache: Cache,
+    node: DeviceNode,
+    cache: WriteCache,
 }
 
 impl Scsi {
     /// The device, unless the path is not running: a blocked path would queue a command until it reconnects.
-    fn running(&self) -> Result<&File, Refusal> {
+    fn running(&self) -> Result<&File, CommandError> {
         match self.node.device.text("device/state") {
-            Some(state) if state != "running" => Err(Refusal::Other(format!("the path is {state}"))),
+            Some(state) if state != "running" => Err(CommandError::Other(format!("the path is {state}"))),
             _ => self.node.file(),
         }
     }
 
-    fn ask<T>(&self, ask: Ask, decode: fn(&[u8]) -> Option<T>) -> Result<T, Refusal> {
+    fn reserve_in<T>(&self, ask: ReserveIn, decode: fn(&[u8]) -> Option<T>) -> Result<T, CommandError> {
         let mut answer = vec![0; usize::from(ANSWER_BYTES)];
         let bytes = ask.bytes(ANSWER_BYTES);
-        patiently(|| generic::receive(self.running()?, &bytes, &mut answer, self.node.limit))?;
-        decode(&answer).ok_or_else(|| Refusal::Other("its answer makes no sense".to_owned()))
+        retry_on_attention(|| passthrough::receive(self.running()?, &bytes, &mut answer, self.node.limit))?;
+        decode(&answer).ok_or_else(|| CommandError::Other("its answer makes no sense".to_owned()))
     }
 
-    fn ask_for_cache(&self, form: ModeSense) -> cache::Answer {
+    fn query_cache(&self, form: ModeSense) -> cache::CacheStatus {
         let mut answer = [0; command::CACHE_ANSWER_BYTES as usize];
-        patiently(|| generic::receive(self.running()?, form.bytes(), &mut answer, self.node.limit))?;
+        retry_on_attention(|| {
+            passthrough::receive(self.running()?, form.bytes(), &mut answer, self.node.limit)
+        })?;
         Ok(form.has_cache(&answer))
     }
 }
@@ -153,31 +155,31 @@ impl UnitPath for Scsi {
         self.node.device.name()
     }
 
-    fn keys(&self) -> Result<Vec<u64>, Refusal> {
-        self.ask(Ask::Keys, command::keys)
+    fn keys(&self) -> Result<Vec<u64>, CommandError> {
+        self.reserve_in(ReserveIn::Keys, command::keys)
     }
 
-    fn held(&self) -> Result<Option<Held>, Refusal> {
-        self.ask(Ask::Reservation, command::reservation)
+    fn held(&self) -> Result<Option<Held>, CommandError> {
+        self.reserve_in(ReserveIn::Reservation, command::reservation)
     }
 
-    fn capabilities(&self) -> Result<Capabilities, Refusal> {
-        self.ask(Ask::Capabilities, command::capabilities)
+    fn capabilities(&self) -> Result<Capabilities, CommandError> {
+        self.reserve_in(ReserveIn::Capabilities, command::capabilities)
     }
 
-    fn tell(&self, tell: Tell) -> Result<(), Refusal> {
+    fn reserve_out(&self, tell: ReserveOut) -> Result<(), CommandError> {
         let (bytes, mut list) = tell.bytes();
-        patiently(|| generic::send(self.running()?, &bytes, &mut list, self.node.limit))
+        retry_on_attention(|| passthrough::send(self.running()?, &bytes, &mut list, self.node.limit))
     }
 
     fn enable_flushes(&self) -> Result<(), String> {
         self.cache
-            .enable_flushes(&self.node.device, |form| self.ask_for_cache(form))
+            .enable_flushes(&self.node.device, |form| self.query_cache(form))
     }
 
     fn has_unflushed_cache(&self) -> bool {
         self.cache
-            .is_unflushed(&self.node.device, |form| self.ask_for_cache(form))
+            .is_unflushed(&self.node.device, |form| self.query_cache(form))
     }
 
     fn is_lio(&self) -> bool {
@@ -186,10 +188,10 @@ impl UnitPath for Scsi {
     }
 }
 
-fn patiently(mut command: impl FnMut() -> Result<(), Refusal>) -> Result<(), Refusal> {
+fn retry_on_attention(mut command: impl FnMut() -> Result<(), CommandError>) -> Result<(), CommandError> {
     for _ in 1..TRIES_MAX {
         match command() {
-            Err(Refusal::Attention) => {}
+            Err(CommandError::Attention) => {}
             result => return result,
         }
     }
@@ -221,20 +223,24 @@ mod tests {
     #[test]
     fn attentions_are_told_once_each_and_then_the_command_counts() {
         let mut left = 3;
-        let result = patiently(|| {
+        let result = retry_on_attention(|| {
             left -= 1;
-            if left > 0 { Err(Refusal::Attention) } else { Ok(()) }
+            if left > 0 {
+                Err(CommandError::Attention)
+            } else {
+                Ok(())
+            }
         });
         assert!(result.is_ok());
         let mut calls = 0;
-        let result = patiently(|| {
+        let result = retry_on_attention(|| {
             calls += 1;
-            Err(Refusal::Attention)
+            Err(CommandError::Attention)
         });
-        assert!(matches!(result, Err(Refusal::Attention)) && calls == TRIES_MAX);
+        assert!(matches!(result, Err(CommandError::Attention)) && calls == TRIES_MAX);
         assert!(matches!(
-            patiently(|| Err(Refusal::Conflict)),
-            Err(Refusal::Conflict)
+            retry_on_attention(|| Err(CommandError::Conflict)),
+            Err(CommandError::Conflict)
         ));
     }
 }

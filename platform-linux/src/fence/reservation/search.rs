@@ -13,7 +13,7 @@ use fastrand::Rng;
 use tempfile::TempDir;
 
 use super::fake::Disk;
-use super::{Key, Unanswered, Unit, Volatile};
+use super::{Key, PendingRegistration, Unit, Volatile};
 use crate::runtime::RuntimeDir;
 
 const HOSTS: usize = 3;
@@ -55,7 +55,7 @@ impl Cluster {
         // Each host has two names, as before and after a new installation.
         let name = PATHS[host][0] + u8::from(rng.u8(..8) == 0);
         let key = Key(u64::from(name) << 32 | u64::from(rng.u32(..)));
-        let note = Unanswered::of(&RuntimeDir::at(self.notes.path()), &host.to_string()).unwrap();
+        let note = PendingRegistration::of(&RuntimeDir::at(self.notes.path()), &host.to_string()).unwrap();
         let (paths, limit) = (self.disk.paths(&PATHS[host]), Duration::from_secs(60));
         let unit = Unit::take("data".to_owned(), paths, key, note, Volatile::Accepted, limit);
         self.mounts().latest[host] = unit.ok().map(|unit| (key, Arc::new(unit)));

@@ -10,8 +10,8 @@ use ostrakon_harness::skipped;
 use super::fake::{Disk, register, register_after};
 use super::*;
 use crate::disk::{Access, DeviceFile};
-use crate::fence::bench::victim;
-use crate::remains::Disks;
+use crate::fence::fixtures::victim;
+use crate::leftovers::Disks;
 use crate::runtime::RuntimeDir;
 use crate::sys::block_device::BlockDevice;
 use crate::sys::inspect::name;
@@ -45,7 +45,7 @@ impl San {
 /// Registers a new mount of the first host, which keeps its notes in this folder.
 fn take_unit(disk: &Disk, paths: &[u8], folder: &Path, volatile: Volatile) -> Result<Unit, String> {
     let (key, limit) = (Key::of(&entry(0)), Duration::from_secs(10));
-    let note = Unanswered::of(&RuntimeDir::at(folder), "data")?;
+    let note = PendingRegistration::of(&RuntimeDir::at(folder), "data")?;
     Unit::take("data".to_owned(), disk.paths(paths), key, note, volatile, limit)
 }
 
@@ -61,11 +61,11 @@ fn a_fence_bars_every_path_to_every_disk_and_the_victim_cannot_strike_back() {
     let san = San::new();
     let ((first, old), (second, new)) = (san.mount(0), san.mount(1));
     assert_eq!(
-        (old.loss(), san.data().writers(&PATHS[0])),
+        (old.detect_loss(), san.data().writers(&PATHS[0])),
         (None, PATHS[0].into())
     );
-    assert_eq!(new.bar(&first), Ok(Barred::Aborted));
-    assert!(old.loss().unwrap().contains("has no registration"));
+    assert_eq!(new.bar(&first), Ok(PreemptOutcome::Aborted));
+    assert!(old.detect_loss().unwrap().contains("has no registration"));
     assert!(
         old.bar(&second)
             .unwrap_err()
@@ -73,7 +73,10 @@ fn a_fence_bars_every_path_to_every_disk_and_the_victim_cannot_strike_back() {
     );
     old.leave();
     assert!(san.is_barred(0));
-    assert_eq!((new.loss(), new.bar(&first)), (None, Ok(Barred::Unregistered)));
+    assert_eq!(
+        (new.detect_loss(), new.bar(&first)),
+        (None, Ok(PreemptOutcome::Unregistered))
+    );
 }
 
 #[test]
@@ -106,7 +109,7 @@ fn a_victim_whose_key_returns_after_a_power_loss_is_barred_again() {
     // The victim's next mount has another key.
     let (_, next) = san.mount(0);
     again.check();
-    assert_eq!((next.loss(), again.next_forgotten()), (None, None));
+    assert_eq!((next.detect_loss(), again.next_forgotten()), (None, None));
 }
 
 #[test]
@@ -117,10 +120,13 @@ fn a_fence_removes_the_older_key_that_lio_has_restored_for_the_victim() {
         let [(older, _), (first, _), (own_earlier, _), (_, new)] = [0, 0, 1, 1].map(|host| san.mount(host));
         let keys = restored.iter().map(|&path| (path, Key::of(&older).0));
         san.data().state().keys.extend(keys);
-        assert_eq!(new.bar(&first), Ok(Barred::Removed));
+        assert_eq!(new.bar(&first), Ok(PreemptOutcome::Removed));
         assert!(san.is_barred(0));
         // An earlier mount of the own host must not cost this mount its key.
-        assert_eq!((new.bar(&own_earlier), new.loss()), (Ok(Barred::OwnHost), None));
+        assert_eq!(
+            (new.bar(&own_earlier), new.detect_loss()),
+            (Ok(PreemptOutcome::OwnHost), None)
+        );
     }
 }
 
@@ -133,7 +139,10 @@ fn a_fence_on_lio_bars_a_host_that_holds_the_reservation_under_an_earlier_name()
     let ((first, _), (_, new)) = (san.mount(0), san.mount(1));
     new.bar(&first).unwrap();
     assert!(san.is_barred(0));
-    assert_eq!((new.loss(), new.bar(&first)), (None, Ok(Barred::Unregistered)));
+    assert_eq!(
+        (new.detect_loss(), new.bar(&first)),
+        (None, Ok(PreemptOutcome::Unregistered))
+    );
 }
 
 #[test]
@@ -142,7 +151,7 @@ fn a_fence_bars_a_path_that_returns_with_an_unknown_key() {
     let (_, new) = san.mount(1);
     san.data().state().keys.insert(10, 0xf0e1);
     san.data().state().down.insert(10);
-    assert_eq!(new.bar(&san.mount(0).0), Ok(Barred::Aborted));
+    assert_eq!(new.bar(&san.mount(0).0), Ok(PreemptOutcome::Aborted));
     assert!(san.is_barred(0));
     assert!(
         !san.data().state().aborted.contains(&0xf0e1),
@@ -167,7 +176,10 @@ fn a_fence_on_lio_survives_the_removal_of_an_unknown_key_of_its_own_host() {
 fn a_fence_of_the_own_host_bars_nobody() {
     let san = San::new();
     let [(earlier, _), (_, own), (_, other)] = [0, 0, 1].map(|host| san.mount(host));
-    assert_eq!((own.bar(&earlier), other.loss()), (Ok(Barred::OwnHost), None));
+    assert_eq!(
+        (own.bar(&earlier), other.detect_loss()),
+        (Ok(PreemptOutcome::OwnHost), None)
+    );
 }
 
 /// That voter may be the only one that can complete the fence.
@@ -178,7 +190,7 @@ fn a_host_that_cannot_reach_a_data_disk_bars_no_third_voter() {
     let third = register(&mut entry(2), &san.0.each_ref(), &[30]).unwrap();
     san.data().state().down.extend(PATHS[1]);
     new.bar(&first).unwrap_err();
-    assert_eq!(third.loss(), None);
+    assert_eq!(third.detect_loss(), None);
 }
 
 #[test]
@@ -187,22 +199,22 @@ fn a_check_only_reads_lio_and_still_finds_a_new_path_and_a_fence() {
     san.data().state().is_lio = true;
     let ((first, old), (_, new)) = (san.mount(0), san.mount(1));
     let data = &old.units[1];
-    assert_eq!(data.loss(), None);
+    assert_eq!(data.detect_loss(), None);
     // A confirmation would set this again.
     san.data().state().persists = false;
-    assert_eq!(data.loss(), None);
+    assert_eq!(data.detect_loss(), None);
     assert!(!san.data().state().persists);
 
     data.set_paths(san.data().paths(&[10, 11, 12]));
-    assert!(data.loss().unwrap().contains("path12"));
+    assert!(data.detect_loss().unwrap().contains("path12"));
     data.set_paths(san.data().paths(&PATHS[0]));
     new.bar(&first).unwrap();
-    assert!(data.loss().unwrap().contains("has no registration"));
+    assert!(data.detect_loss().unwrap().contains("has no registration"));
 }
 
 #[test]
 fn lio_is_not_asked_to_abort_and_not_trusted_to_keep_its_keys() {
-    for (is_lio, barred) in [(false, Barred::Aborted), (true, Barred::Removed)] {
+    for (is_lio, barred) in [(false, PreemptOutcome::Aborted), (true, PreemptOutcome::Removed)] {
         let san = San::new();
         san.data().state().is_lio = is_lio;
         let ((first, _), (_, new)) = (san.mount(0), san.mount(1));
@@ -263,7 +275,7 @@ fn a_fence_that_ends_between_two_disks_is_not_confirmed_and_the_next_one_complet
     san.data().state().fails = true;
     assert!(new.bar(&first).unwrap_err().starts_with("data: "));
     san.data().state().fails = false;
-    assert_eq!(san.mount(1).1.bar(&first), Ok(Barred::Removed));
+    assert_eq!(san.mount(1).1.bar(&first), Ok(PreemptOutcome::Removed));
     assert!(san.is_barred(0));
 }
 
@@ -273,9 +285,9 @@ fn a_path_that_was_down_at_the_registration_keeps_no_earlier_key() {
     san.mount(0);
     san.data().state().down.insert(10);
     let ((first, old), (_, new)) = (san.mount(0), san.mount(1));
-    assert_eq!(old.loss(), None, "the path is still down");
+    assert_eq!(old.detect_loss(), None, "the path is still down");
     san.data().state().down.clear();
-    assert!(old.loss().unwrap().contains("path10"));
+    assert!(old.detect_loss().unwrap().contains("path10"));
     new.bar(&first).unwrap();
     assert!(san.is_barred(0));
 }
@@ -307,7 +319,7 @@ fn a_host_can_write_to_lio_after_it_has_removed_its_earlier_keys() {
 fn a_refused_write_counts_as_a_lost_registration() {
     let (_, reservation) = San::new().mount(0);
     reservation.note_conflict();
-    assert!(reservation.loss().unwrap().contains("refused a write"));
+    assert!(reservation.detect_loss().unwrap().contains("refused a write"));
 }
 
 #[test]
@@ -315,7 +327,7 @@ fn a_new_path_is_reported_and_not_registered() {
     let san = San::new();
     let (_, reservation) = san.mount(0);
     reservation.units[1].set_paths(san.data().paths(&[11, 12]));
-    assert!(reservation.loss().unwrap().contains("path12"));
+    assert!(reservation.detect_loss().unwrap().contains("path12"));
     assert_eq!(san.data().writers(&[11, 12]), [11]);
 }
 
@@ -335,9 +347,9 @@ fn the_paths_are_checked_at_the_limit_of_tasks() {
 fn a_path_that_hangs_does_not_delay_a_fence() {
     let san = San::new();
     let ((first, _), (_, new)) = (san.mount(0), san.mount(1));
-    san.data().state().silent.insert(20);
-    assert_eq!(new.bar(&first), Ok(Barred::Aborted));
-    san.data().state().silent.clear();
+    san.data().state().hung.insert(20);
+    assert_eq!(new.bar(&first), Ok(PreemptOutcome::Aborted));
+    san.data().state().hung.clear();
 }
 
 #[test]
@@ -358,7 +370,7 @@ fn a_victim_with_other_disks_is_not_fenced() {
     assert!(fewer.bar(&first).unwrap_err().contains("has other disks"));
     assert!(fewer.bar(&entry(0)).is_err(), "a victim with another fence");
     let twice = register(&mut entry(1), &[san.data(), &san.0[0], san.data()], &PATHS[1]);
-    assert_eq!(twice.unwrap().bar(&first), Ok(Barred::Removed));
+    assert_eq!(twice.unwrap().bar(&first), Ok(PreemptOutcome::Removed));
     assert!(san.is_barred(0));
 }
 
@@ -367,8 +379,8 @@ fn a_reservation_that_is_gone_is_reported_and_a_fence_makes_it_again() {
     let san = San::new();
     let ((first, _), (_, new)) = (san.mount(0), san.mount(1));
     san.data().state().holder = None;
-    assert_eq!(new.loss().unwrap(), "data has lost its reservation");
-    assert_eq!(new.bar(&first), Ok(Barred::Removed));
+    assert_eq!(new.detect_loss().unwrap(), "data has lost its reservation");
+    assert_eq!(new.bar(&first), Ok(PreemptOutcome::Removed));
     assert!(san.is_barred(0));
 }
 
@@ -379,7 +391,7 @@ fn the_holder_keeps_its_keys_and_they_stay_persistent_when_another_voter_leaves(
     holder.leave();
     other.leave();
     assert!(san.is_barred(1) && san.data().state().persists);
-    assert_eq!(holder.loss(), None);
+    assert_eq!(holder.detect_loss(), None);
 }
 
 /// The host is paused before each of its commands in turn. Two other hosts mount meanwhile, and one
@@ -460,9 +472,9 @@ fn a_disk_belongs_to_one_volume() {
     let folder = tempfile::tempdir().unwrap();
     let runtime = RuntimeDir::at(folder.path());
     let (_, Reservation { covered, .. }) = San::new().mount(0);
-    assert_eq!(covered.foresee_assignment(&runtime, VolumeId([2; 16])), Ok(()));
+    assert_eq!(covered.check_assignment(&runtime, VolumeId([2; 16])), Ok(()));
     for (volume, is_accepted) in [(1, true), (2, false), (1, true)] {
-        let foreseen = covered.foresee_assignment(&runtime, VolumeId([volume; 16]));
+        let foreseen = covered.check_assignment(&runtime, VolumeId([volume; 16]));
         let assigned = covered.assign(&runtime, VolumeId([volume; 16]));
         assert_eq!(assigned.is_ok(), is_accepted, "{assigned:?}");
         assert_eq!(foreseen, assigned);

@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, mpsc};
 use std::time::{Duration, Instant};
 
-use super::command::{Held, NO_SINGLE_HOLDER, Tell, WRITE_EXCLUSIVE_REGISTRANTS_ONLY};
+use super::command::{Held, NO_SINGLE_HOLDER, ReserveOut, WRITE_EXCLUSIVE_REGISTRANTS_ONLY};
 use super::key::Key;
-use super::path::{Refusal, UnitPath};
-use super::unanswered::Unanswered;
-use super::{Barred, Volatile};
-use crate::complain::complain;
+use super::path::{CommandError, UnitPath};
+use super::pending_registration::PendingRegistration;
+use super::{PreemptOutcome, Volatile};
+use crate::stderr_log::log_error;
 
 /// A path with more references than this is skipped, which bounds the threads stuck on a hung path.
 const USERS_MAX: usize = 4;
@@ -29,7 +29,7 @@ enum KeyUse {
 
 /// What a disk does with the in-flight commands of a preempted key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Commands {
+enum InFlightCommands {
     Finish,
     Abort,
 }
@@ -43,8 +43,8 @@ pub(super) struct Unit {
     key_use: OnceLock<KeyUse>,
     /// How long to wait for the answer of a path.
     limit: Duration,
-    unanswered: Unanswered,
-    victims_commands: Commands,
+    pending: PendingRegistration,
+    victims_commands: InFlightCommands,
     /// Whether the unit can keep reservations through a loss of power.
     persists: bool,
     /// For each LIO path: how many registrations had our key when that path was last confirmed.
@@ -60,7 +60,7 @@ impl Unit {
             Ok(why_volatile(persists(path)?, path))
         };
         let mut found = Err("no path answers".to_owned());
-        for (_, answer) in ask_all(paths, limit, ask) {
+        for (_, answer) in query_all(paths, limit, ask) {
             found = answer;
             if found.is_ok() {
                 break;
@@ -75,7 +75,7 @@ impl Unit {
         name: String,
         paths: Vec<Path>,
         key: Key,
-        unanswered: Unanswered,
+        pending: PendingRegistration,
         volatile: Volatile,
         limit: Duration,
     ) -> Result<Self, String> {
@@ -85,8 +85,8 @@ impl Unit {
             key,
             key_use: OnceLock::new(),
             limit,
-            unanswered,
-            victims_commands: Commands::Finish,
+            pending,
+            victims_commands: InFlightCommands::Finish,
             persists: false,
             confirmed: Arc::default(),
         };
@@ -96,15 +96,15 @@ impl Unit {
     }
 
     fn set_up(&mut self, volatile: Volatile) -> Result<(), String> {
-        let paths = self.answering()?;
-        self.unanswered
-            .settle(&Vec::from_iter(paths.iter().map(|path| path.name())))?;
+        let paths = self.responsive_paths()?;
+        self.pending
+            .resolve(&Vec::from_iter(paths.iter().map(|path| path.name())))?;
         let first = &*paths[0];
         self.persists = persists(first)?;
         match (why_volatile(self.persists, first), volatile) {
             (None, _) => {}
             (Some(why), Volatile::Refused) => return Err(why.to_owned()),
-            (Some(why), Volatile::Accepted) => complain(format_args!(
+            (Some(why), Volatile::Accepted) => log_error(format_args!(
                 "--fence scsi:volatile: a restart of {} may undo a fence ({why}). Switch all hosts off before the \
                  storage starts",
                 self.name
@@ -121,7 +121,7 @@ impl Unit {
         let able = paths.iter().try_for_each(|path| self.register(&**path, self.key));
         let able = able
             .and_then(|()| self.reserve(first))
-            .and_then(|()| self.try_out(first))
+            .and_then(|()| self.probe_preempt(first))
             .and_then(|()| self.remove_earlier_keys(&paths));
         // Even a reservation that this mount has just made stays. Others may have fenced with it.
         able.inspect_err(|_| self.leave())?;
@@ -131,10 +131,10 @@ impl Unit {
 
     fn reserve(&self, path: &dyn UnitPath) -> Result<(), String> {
         if held(path)?.is_none() {
-            match path.tell(Tell::Reserve { key: self.key.0 }) {
+            match path.reserve_out(ReserveOut::Reserve { key: self.key.0 }) {
                 // Another host may have been faster. The next step checks the result.
-                Ok(()) | Err(Refusal::Conflict) => {}
-                Err(error) => return Err(during("reserving", &error)),
+                Ok(()) | Err(CommandError::Conflict) => {}
+                Err(error) => return Err(with_context("reserving", &error)),
             }
         }
         if !keys(path)?.contains(&self.key) {
@@ -149,20 +149,20 @@ impl Unit {
     }
 
     /// Probes for PREEMPT AND ABORT, or else PREEMPT, with a nonexistent key. A conflict shows support.
-    fn try_out(&mut self, path: &dyn UnitPath) -> Result<(), String> {
+    fn probe_preempt(&mut self, path: &dyn UnitPath) -> Result<(), String> {
         let nobody = Key(crate::entropy::rid().value());
         let (key, victim) = (self.key.0, nobody.0);
         // LIO can hang in an abort, and the next fence then locks up the whole target.
         if path.is_lio() {
-            return self.preempt(path, nobody, Commands::Finish).map(drop);
+            return self.preempt(path, nobody, InFlightCommands::Finish).map(drop);
         }
-        match path.tell(Tell::PreemptAndAbort { key, victim }) {
-            Ok(()) | Err(Refusal::Conflict) => {
-                self.victims_commands = Commands::Abort;
+        match path.reserve_out(ReserveOut::PreemptAndAbort { key, victim }) {
+            Ok(()) | Err(CommandError::Conflict) => {
+                self.victims_commands = InFlightCommands::Abort;
                 Ok(())
             }
-            Err(Refusal::Unknown) => self.preempt(path, nobody, Commands::Finish).map(drop),
-            Err(error) => Err(during("preempting", &error)),
+            Err(CommandError::Unsupported) => self.preempt(path, nobody, InFlightCommands::Finish).map(drop),
+            Err(error) => Err(with_context("preempting", &error)),
         }
     }
 
@@ -209,31 +209,36 @@ impl Unit {
         others.dedup();
         others
             .into_iter()
-            .try_for_each(|key| self.remove(&*path, key, Commands::Finish).map(drop))
+            .try_for_each(|key| self.remove(&*path, key, InFlightCommands::Finish).map(drop))
     }
 
     /// Bars a victim from this unit, on all of the victim's paths.
-    pub(super) fn bar(&self, victim: Key) -> Result<Barred, String> {
+    pub(super) fn bar(&self, victim: Key) -> Result<PreemptOutcome, String> {
         let path = self.fencing_path()?;
         let barred = self.remove(&*path, victim, self.victims_commands)?;
         match held(&*path)? {
             Some(held) if is_ours(&held) => Ok(barred),
             Some(held) => Err(format!("somebody else reserved the device: {held:?}")),
             // Without a reservation the victim could write until now, so do not report `Aborted`.
-            None => self.reserve(&*path).map(|()| Barred::Removed),
+            None => self.reserve(&*path).map(|()| PreemptOutcome::Removed),
         }
     }
 
     /// The registered keys. The list is empty if no path answers.
     pub(super) fn keys(&self) -> Vec<Key> {
-        let keys = self.ask_all(|path| path.keys()).find_map(|(_, keys)| keys.ok());
+        let keys = self.query_all(|path| path.keys()).find_map(|(_, keys)| keys.ok());
         keys.into_iter().flatten().map(Key).collect()
     }
 
     /// Removes all registrations with this key, and checks that they are gone.
-    fn remove(&self, path: &dyn UnitPath, victim: Key, commands: Commands) -> Result<Barred, String> {
+    fn remove(
+        &self,
+        path: &dyn UnitPath,
+        victim: Key,
+        commands: InFlightCommands,
+    ) -> Result<PreemptOutcome, String> {
         if !keys(path)?.contains(&victim) {
-            return Ok(Barred::Unregistered);
+            return Ok(PreemptOutcome::Unregistered);
         }
         let barred = self.preempt(path, victim, commands)?;
         match keys(path)?.contains(&victim) {
@@ -242,25 +247,30 @@ impl Unit {
         }
     }
 
-    fn preempt(&self, path: &dyn UnitPath, Key(victim): Key, commands: Commands) -> Result<Barred, String> {
+    fn preempt(
+        &self,
+        path: &dyn UnitPath,
+        Key(victim): Key,
+        commands: InFlightCommands,
+    ) -> Result<PreemptOutcome, String> {
         let key = self.key.0;
         let preempt = match commands {
-            Commands::Abort => Tell::PreemptAndAbort { key, victim },
-            Commands::Finish => Tell::Preempt { key, victim },
+            InFlightCommands::Abort => ReserveOut::PreemptAndAbort { key, victim },
+            InFlightCommands::Finish => ReserveOut::Preempt { key, victim },
         };
-        match path.tell(preempt) {
-            Ok(()) if commands == Commands::Abort => Ok(Barred::Aborted),
+        match path.reserve_out(preempt) {
+            Ok(()) if commands == InFlightCommands::Abort => Ok(PreemptOutcome::Aborted),
             // After a conflict, another host may have been faster.
-            Ok(()) | Err(Refusal::Conflict) => Ok(Barred::Removed),
-            Err(error) => Err(during("preempting", &error)),
+            Ok(()) | Err(CommandError::Conflict) => Ok(PreemptOutcome::Removed),
+            Err(error) => Err(with_context("preempting", &error)),
         }
     }
 
     /// Describes a lost reservation, or a responsive path that is unregistered or not being flushed.
-    pub(super) fn loss(&self) -> Option<String> {
+    pub(super) fn detect_loss(&self) -> Option<String> {
         let (check, name) = (self.path_check(), self.name.clone());
         let ask = move |path: &dyn UnitPath| match check(path).and_then(|()| path.held()) {
-            Err(Refusal::Conflict) => Some(format!(
+            Err(CommandError::Conflict) => Some(format!(
                 "the path {} has no registration: this host was barred, or the path is new",
                 path.name()
             )),
@@ -271,7 +281,7 @@ impl Unit {
             )),
             Ok(Some(_)) | Err(_) => None,
         };
-        self.ask_all(ask).find_map(|(_, loss)| loss)
+        self.query_all(ask).find_map(|(_, loss)| loss)
     }
 
     /// Returns a check that fails with a conflict if a path has no registration.
@@ -279,17 +289,17 @@ impl Unit {
     /// LIO truncates and rewrites its key file on every `Confirm`, and a power cut at that moment loses
     /// all keys. So a LIO path is confirmed only if it is new, or the number of our registrations has
     /// changed.
-    fn path_check(&self) -> impl Fn(&dyn UnitPath) -> Result<(), Refusal> + Clone + use<> {
+    fn path_check(&self) -> impl Fn(&dyn UnitPath) -> Result<(), CommandError> + Clone + use<> {
         let (confirm, Key(own), confirmed) = (self.confirmation(), self.key, Arc::clone(&self.confirmed));
         move |path| {
             if !path.is_lio() {
-                return path.tell(confirm);
+                return path.reserve_out(confirm);
             }
             let confirmed = || confirmed.lock().expect("no holder panics");
             let count = path.keys()?.into_iter().filter(|&key| key == own).count();
             let has_changed = confirmed().get(&path.name()) != Some(&count);
             if has_changed {
-                path.tell(confirm)?;
+                path.reserve_out(confirm)?;
                 confirmed().insert(path.name(), count);
             }
             Ok(())
@@ -316,7 +326,9 @@ impl Unit {
         if !self.commit_to(KeyUse::Unregister) {
             return;
         }
-        let Ok(paths) = self.answering() else { return };
+        let Ok(paths) = self.responsive_paths() else {
+            return;
+        };
         // After a failed registration, the holder may have another key of this host.
         let is_other = |key| key != NO_SINGLE_HOLDER && !Key(key).is_of_same_host(self.key);
         if !matches!(paths[0].held(), Ok(Some(held)) if is_other(held.key)) {
@@ -325,7 +337,7 @@ impl Unit {
         for path in &paths {
             if let Err(why) = self.unregister(&**path, self.key) {
                 // The next mount of this host removes the key.
-                complain(format_args!("this host's key stays: {why}"));
+                log_error(format_args!("this host's key stays: {why}"));
             }
         }
     }
@@ -338,34 +350,34 @@ impl Unit {
     /// Sets a path's key. The APTPL bit (`keep`) applies to all hosts' keys, here and in `unregister`.
     fn register(&self, path: &dyn UnitPath, Key(key): Key) -> Result<(), String> {
         let keep = self.persists;
-        let tell = || path.tell(Tell::RegisterIgnoringExisting { key, keep });
-        let registered = self.unanswered.during(&path.name(), tell);
-        registered.map_err(|error| during(&format!("registering on {}", path.name()), &error))
+        let send = || path.reserve_out(ReserveOut::RegisterIgnoringExisting { key, keep });
+        let registered = self.pending.track(&path.name(), send);
+        registered.map_err(|error| with_context(&format!("registering on {}", path.name()), &error))
     }
 
     /// Removes the registration of a path if it has this key.
     fn unregister(&self, path: &dyn UnitPath, Key(key): Key) -> Result<(), String> {
         let keep = self.persists;
-        match path.tell(Tell::Unregister { key, keep }) {
-            Ok(()) | Err(Refusal::Conflict) => Ok(()),
-            Err(error) => Err(during(&format!("unregistering on {}", path.name()), &error)),
+        match path.reserve_out(ReserveOut::Unregister { key, keep }) {
+            Ok(()) | Err(CommandError::Conflict) => Ok(()),
+            Err(error) => Err(with_context(&format!("unregistering on {}", path.name()), &error)),
         }
     }
 
-    const fn confirmation(&self) -> Tell {
-        Tell::Confirm {
+    const fn confirmation(&self) -> ReserveOut {
+        ReserveOut::Confirm {
             key: self.key.0,
             keep: self.persists,
         }
     }
 
     /// The paths that answer. There is at least one.
-    fn answering(&self) -> Result<Vec<Path>, String> {
+    fn responsive_paths(&self) -> Result<Vec<Path>, String> {
         let (mut paths, mut why) = (Vec::new(), "no path answers".to_owned());
-        for (path, answer) in self.ask_all(|path| path.keys()) {
+        for (path, answer) in self.query_all(|path| path.keys()) {
             match answer {
                 Ok(_) => paths.push(path),
-                Err(error) => why = during(&format!("reading the keys on {}", path.name()), &error),
+                Err(error) => why = with_context(&format!("reading the keys on {}", path.name()), &error),
             }
         }
         if paths.is_empty() { Err(why) } else { Ok(paths) }
@@ -377,21 +389,21 @@ impl Unit {
             return Err("this mount is leaving".to_owned());
         }
         let (confirm, mut why) = (self.confirmation(), "no path answers".to_owned());
-        for (path, answer) in self.ask_all(move |path| path.tell(confirm)) {
+        for (path, answer) in self.query_all(move |path| path.reserve_out(confirm)) {
             why = match answer {
                 Ok(()) => return Ok(path),
-                Err(Refusal::Conflict) => "this host was barred from the device itself".to_owned(),
-                Err(error) => during(&path.name(), &error),
+                Err(CommandError::Conflict) => "this host was barred from the device itself".to_owned(),
+                Err(error) => with_context(&path.name(), &error),
             };
         }
         Err(why)
     }
 
-    fn ask_all<T: Send + 'static, F>(&self, ask: F) -> impl Iterator<Item = (Path, T)> + use<T, F>
+    fn query_all<T: Send + 'static, F>(&self, ask: F) -> impl Iterator<Item = (Path, T)> + use<T, F>
     where
         F: Fn(&dyn UnitPath) -> T + Clone + Send + 'static,
     {
-        ask_all(&self.paths(), self.limit, ask)
+        query_all(&self.paths(), self.limit, ask)
     }
 
     fn paths(&self) -> MutexGuard<'_, Vec<Path>> {
@@ -403,7 +415,7 @@ impl Unit {
 /// arrive within `limit`. The query must be harmless if it reaches the disk late.
 ///
 /// If no thread can be spawned, the path is queried inline: a check must not pass because it never ran.
-fn ask_all<T: Send + 'static, F>(
+fn query_all<T: Send + 'static, F>(
     paths: &[Path],
     limit: Duration,
     ask: F,
@@ -446,8 +458,8 @@ fn persists(path: &dyn UnitPath) -> Result<bool, String> {
         }
         Ok(able) => Ok(able.persists),
         // Older devices support reservations, but not this command.
-        Err(Refusal::Unknown) => Ok(false),
-        Err(error) => Err(during("asking for its capabilities", &error)),
+        Err(CommandError::Unsupported) => Ok(false),
+        Err(error) => Err(with_context("asking for its capabilities", &error)),
     }
 }
 
@@ -465,16 +477,18 @@ pub(super) fn not_reservable(name: &str, why: &str) -> String {
 }
 
 fn keys(path: &dyn UnitPath) -> Result<Vec<Key>, String> {
-    let keys = path.keys().map_err(|error| during("reading the keys", &error))?;
+    let keys = path
+        .keys()
+        .map_err(|error| with_context("reading the keys", &error))?;
     Ok(keys.into_iter().map(Key).collect())
 }
 
 fn held(path: &dyn UnitPath) -> Result<Option<Held>, String> {
     path.held()
-        .map_err(|error| during("reading the reservation", &error))
+        .map_err(|error| with_context("reading the reservation", &error))
 }
 
-fn during(step: &str, refusal: &Refusal) -> String {
+fn with_context(step: &str, refusal: &CommandError) -> String {
     format!("{step}: {refusal}")
 }
 

@@ -33,18 +33,18 @@ const REOPEN_PAUSE: Duration = Duration::from_millis(500);
 /// Opens a device, or says why it cannot.
 pub(super) type Opener = Box<dyn Fn() -> Result<DeviceFile, String> + Send>;
 
-enum News {
+enum DriveEvent {
     Opened(DeviceFile),
-    Refused(String),
+    OpenFailed(String),
     Vanished,
     /// The replica's new size in blocks.
     Extended(Result<u64, String>),
 }
 
 /// io_uring keeps this file open, and therefore locked, until the last request has completed.
-struct Held(DeviceFile);
+struct LockedFile(DeviceFile);
 
-impl BlockIo for Held {
+impl BlockIo for LockedFile {
     fn read(&self, first: BlockNo, bytes: &mut [u8]) -> Result<(), IoError> {
         self.0.read_at(first, bytes)
     }
@@ -64,7 +64,7 @@ pub(super) struct Drive {
     device: Device,
     pub(super) path: PathBuf,
     pool: Option<Pool>,
-    news: Receiver<News>,
+    events: Receiver<DriveEvent>,
     /// Asks the thread to reopen the device after this delay.
     reopen: Sender<Duration>,
     wake: Wake,
@@ -90,7 +90,7 @@ fn identity(found: &Stat) -> (u64, u64) {
 fn watch(
     path: &Path,
     open: &Opener,
-    tell: &dyn Fn(News),
+    emit: &dyn Fn(DriveEvent),
     reopen: &Receiver<Duration>,
     missing_extent: &AtomicU64,
 ) -> Option<()> {
@@ -98,11 +98,11 @@ fn watch(
         let mut own = match open() {
             Ok(file) => {
                 let own = rustix::fs::fstat(&file).ok().as_ref().map(identity);
-                tell(News::Opened(file));
+                emit(DriveEvent::Opened(file));
                 own
             }
             Err(why) => {
-                tell(News::Refused(why));
+                emit(DriveEvent::OpenFailed(why));
                 reopen
                     .recv_timeout(REOPEN_PAUSE)
                     .err()
@@ -122,11 +122,11 @@ fn watch(
                 Err(errno) => [Errno::NOENT, Errno::STALE].contains(&errno),
             };
             if own.take_if(is_gone).is_some() {
-                tell(News::Vanished);
+                emit(DriveEvent::Vanished);
             }
             if let (Some(_), blocks @ 1..) = (own, missing_extent.load(Ordering::Relaxed)) {
                 let extended = extend_replica(path, blocks).map_err(|error| error.to_string());
-                tell(News::Extended(extended.map(|()| blocks)));
+                emit(DriveEvent::Extended(extended.map(|()| blocks)));
             }
         }
     }
@@ -140,19 +140,19 @@ impl Drive {
         write_time_max: Duration,
         wake: Wake,
     ) -> io::Result<Self> {
-        let ((tell, news), (reopen, orders)) = (mpsc::channel(), mpsc::channel());
+        let ((sender, events), (reopen, reopen_requests)) = (mpsc::channel(), mpsc::channel());
         let missing_extent = Arc::<AtomicU64>::default();
         let missing = Arc::clone(&missing_extent);
         let (own, woken) = (path.to_owned(), Arc::clone(&wake));
-        let tell = move |news| tell.send(news).map_or((), |()| woken());
+        let emit = move |event| sender.send(event).map_or((), |()| woken());
         std::thread::Builder::new()
             .name("ostrakon-open".to_owned())
-            .spawn(move || watch(&own, &open, &tell, &orders, &missing))?;
+            .spawn(move || watch(&own, &open, &emit, &reopen_requests, &missing))?;
         Ok(Self {
             device,
             path: path.to_owned(),
             pool: None,
-            news,
+            events,
             reopen,
             wake,
             write_time_max,
@@ -225,13 +225,13 @@ impl Drive {
         if has_failed && self.device == Device::Witness {
             self.vanish(now, mirror);
         }
-        while let Ok(news) = self.news.try_recv() {
-            match news {
-                News::Opened(file) => self.open(now, file, mirror),
-                News::Refused(why) => self.error = Some(why),
-                News::Extended(Ok(blocks)) => mirror.handle_extended(blocks),
-                News::Extended(Err(why)) => self.extension_error = Some(why),
-                News::Vanished => self.vanish(now, mirror),
+        while let Ok(event) = self.events.try_recv() {
+            match event {
+                DriveEvent::Opened(file) => self.open(now, file, mirror),
+                DriveEvent::OpenFailed(why) => self.error = Some(why),
+                DriveEvent::Extended(Ok(blocks)) => mirror.handle_extended(blocks),
+                DriveEvent::Extended(Err(why)) => self.extension_error = Some(why),
+                DriveEvent::Vanished => self.vanish(now, mirror),
             }
         }
     }
@@ -246,7 +246,11 @@ impl Drive {
     }
 
     fn open(&mut self, now: Instant, file: DeviceFile, mirror: &mut Mirror) {
-        match Pool::start(Arc::new(Held(file)), TRANSFER_BLOCKS_MAX, Arc::clone(&self.wake)) {
+        match Pool::start(
+            Arc::new(LockedFile(file)),
+            TRANSFER_BLOCKS_MAX,
+            Arc::clone(&self.wake),
+        ) {
             Ok(mut pool) => {
                 pool.allow_more(if self.device == Device::Copy {
                     DISK_REQUESTS_MAX

@@ -18,7 +18,7 @@ use crate::offline::{checksum, mirror, witness};
 use crate::runtime::RuntimeDir;
 
 /// Once one device has responded, how long to wait for the others. Later results serve the next read.
-const PATIENCE: Duration = Duration::from_millis(10);
+const STRAGGLER_WAIT: Duration = Duration::from_millis(10);
 
 /// How long to wait for the first valid response.
 const HANG_TIME: Duration = Duration::from_secs(1);
@@ -42,7 +42,7 @@ impl Sources {
     }
 }
 
-pub(in crate::host) struct Finder {
+pub(in crate::host) struct SuperblockFinder {
     volume: VolumeId,
     /// The witness comes last, and so wins ties.
     paths: Vec<PathBuf>,
@@ -50,7 +50,7 @@ pub(in crate::host) struct Finder {
 }
 
 fn read_both(path: &Path, volume: VolumeId) -> [Option<(SuperBlock, Vec<u8>)>; 2] {
-    witness::look_up(path);
+    witness::prime_name_cache(path);
     let device = DeviceFile::open(path, Access::Read).ok();
     SUPER_COPIES.map(|at| {
         let bytes = mirror::read(device.as_ref()?, place(at), 1).ok()?;
@@ -61,7 +61,7 @@ fn read_both(path: &Path, volume: VolumeId) -> [Option<(SuperBlock, Vec<u8>)>; 2
     })
 }
 
-impl Finder {
+impl SuperblockFinder {
     pub(in crate::host) fn of(path: &Path, volume: VolumeId) -> Self {
         let noted = RuntimeDir::default_dir().mirror_of(path);
         let paths = noted.map_or_else(
@@ -77,7 +77,7 @@ impl Finder {
         }
     }
 
-    fn ask(&self, index: usize) -> bool {
+    fn start_read(&self, index: usize) -> bool {
         let (sources, path, volume) = (Arc::clone(&self.sources), self.paths[index].clone(), self.volume);
         let thread = std::thread::Builder::new().name("ostrakon-disk".to_owned());
         let read = move || {
@@ -92,7 +92,7 @@ impl Finder {
     }
 }
 
-impl BlockIo for Finder {
+impl BlockIo for SuperblockFinder {
     fn read(&self, first: BlockNo, bytes: &mut [u8]) -> Result<(), IoError> {
         let copy = SUPER_COPIES
             .iter()
@@ -104,7 +104,7 @@ impl BlockIo for Finder {
             .enumerate()
             .filter(|(_, source)| !source.is_busy)
         {
-            source.is_busy = self.ask(index);
+            source.is_busy = self.start_read(index);
         }
         let is_any_busy = |all: &mut Vec<Source>| all.iter().any(|source| source.is_busy);
         let lacks_answer = |all: &mut Vec<Source>| {
@@ -116,7 +116,7 @@ impl BlockIo for Finder {
         let waited = changed.wait_timeout_while(sources, HANG_TIME, lacks_answer);
         let waited = changed.wait_timeout_while(
             waited.unwrap_or_else(PoisonError::into_inner).0,
-            PATIENCE,
+            STRAGGLER_WAIT,
             is_any_busy,
         );
         let (sources, _) = waited.unwrap_or_else(PoisonError::into_inner);

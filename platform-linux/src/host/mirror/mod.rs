@@ -8,11 +8,11 @@
 //! - `diagnostics`: status messages for the operator.
 //! - `finder`: how a plain client reads the superblock.
 
+mod diagnostics;
 mod drive;
 mod finder;
 mod link;
 mod undo;
-mod words;
 
 use std::io;
 use std::path::PathBuf;
@@ -29,30 +29,30 @@ use ostrakon_core::server::service::Service;
 use ostrakon_core::store;
 use ostrakon_mirror::{Device, Mirror, Output, Settings};
 
-pub(super) use finder::Finder;
+pub(super) use finder::SuperblockFinder;
 
+use self::diagnostics::{Diagnostics, MirrorHealth};
 use self::drive::Drive;
 use self::link::Link;
 use self::undo::UndoDrive;
-use self::words::{Condition, Words};
 use crate::disk::{Access, DeviceFile, UndoFile};
-use crate::offline::mirror::open_copy;
+use crate::offline::mirror::open_replica;
 use crate::{clock, entropy};
 
 pub(super) type Wake = Arc<dyn Fn() + Send + Sync>;
 
 /// State shared between a voter's mirror and its health monitor. It survives remounts.
 #[derive(Debug, Default)]
-pub(crate) struct Liaison {
+pub(crate) struct MirrorHealthChannel {
     pub(crate) is_cut_off: AtomicBool,
     /// The replica size in blocks that an online growth needs, and the size that both replicas have.
-    pub(crate) ordered_extent: AtomicU64,
+    pub(crate) requested_extent: AtomicU64,
     pub(crate) shared_extent: AtomicU64,
-    condition: Mutex<Condition>,
+    condition: Mutex<MirrorHealth>,
 }
 
-impl Liaison {
-    pub(crate) fn condition(&self) -> Condition {
+impl MirrorHealthChannel {
+    pub(crate) fn condition(&self) -> MirrorHealth {
         self.condition
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -66,27 +66,27 @@ pub(crate) struct MirrorOptions {
     pub(crate) copy: PathBuf,
     pub(crate) witness: PathBuf,
     /// The first blocks of the replica or the witness.
-    pub(crate) front: Vec<u8>,
+    pub(crate) first_blocks: Vec<u8>,
     /// For tests: see [`DeviceFile::set_stall`]. The first is for the replica, the second for the witness.
     pub(crate) stall_files: [Option<PathBuf>; 2],
     /// For benchmarks: see [`DeviceFile::set_delay`].
     pub(crate) io_delay: std::time::Duration,
-    pub(crate) liaison: Arc<Liaison>,
+    pub(crate) health_channel: Arc<MirrorHealthChannel>,
 }
 
-pub(super) struct Mirrored {
+pub(super) struct MirrorDriver {
     mirror: Mirror,
     copy: Drive,
     witness: Drive,
     undo: UndoDrive,
     link: Link,
-    words: Words,
-    liaison: Arc<Liaison>,
+    diagnostics: Diagnostics,
+    health_channel: Arc<MirrorHealthChannel>,
     /// A completion has reached the mount since it last ran, so the loop must not sleep.
-    has_answered: bool,
+    has_completions: bool,
 }
 
-impl Mirrored {
+impl MirrorDriver {
     pub(super) fn start(
         options: MirrorOptions,
         registry: Registry,
@@ -97,19 +97,21 @@ impl Mirrored {
             settings,
             copy,
             witness,
-            front,
+            first_blocks,
             stall_files,
             io_delay,
-            liaison,
+            health_channel,
         } = options;
         let (now, time) = (clock::now(), clock::std_duration(settings.write_time_max));
         let drive = |device: Device, path: PathBuf| {
             let (own, stall) = (path.clone(), stall_files[device as usize].clone());
             let open = move || {
-                crate::offline::witness::look_up(&own);
+                crate::offline::witness::prime_name_cache(&own);
                 let mut file = match device {
-                    Device::Copy => open_copy(&own, settings.codec.identity, &settings.state, settings.seat)
-                        .map_err(|error| error.to_string())?,
+                    Device::Copy => {
+                        open_replica(&own, settings.codec.identity, &settings.state, settings.seat)
+                            .map_err(|error| error.to_string())?
+                    }
                     _ => DeviceFile::open(&own, Access::ReadWrite)
                         .inspect(DeviceFile::close_in_background)
                         .map_err(|error| error.to_string())?,
@@ -128,10 +130,10 @@ impl Mirrored {
             )?,
             copy: drive(Device::Copy, copy)?,
             witness: drive(Device::Witness, witness)?,
-            mirror: Mirror::new(now, settings, &front, entropy::bytes()),
-            words: Words::new(now),
-            liaison,
-            has_answered: false,
+            mirror: Mirror::new(now, settings, &first_blocks, entropy::bytes()),
+            diagnostics: Diagnostics::new(now),
+            health_channel,
+            has_completions: false,
         })
     }
 
@@ -149,7 +151,7 @@ impl Mirrored {
         self.link.set_ready(event);
     }
 
-    pub(super) fn hear(&mut self, notice: &store::Notice) {
+    pub(super) fn handle_notice(&mut self, notice: &store::Notice) {
         self.mirror.handle_notice(clock::now(), notice);
     }
 
@@ -166,19 +168,20 @@ impl Mirrored {
             self.copy.error = Some("its undo file does not respond".to_owned());
         }
         self.turn(mount);
-        self.has_answered = false;
-        let ordered: u64 = self.liaison.ordered_extent.load(Ordering::Relaxed);
-        self.copy.set_missing_extent(self.mirror.missing_extent(ordered));
-        self.liaison
+        self.has_completions = false;
+        let requested: u64 = self.health_channel.requested_extent.load(Ordering::Relaxed);
+        self.copy
+            .set_missing_extent(self.mirror.missing_extent(requested));
+        self.health_channel
             .shared_extent
             .store(self.mirror.shared_extent(), Ordering::Relaxed);
         let (report, drives) = (self.mirror.report(now), [&self.copy, &self.witness]);
         if let Some(condition) = self
-            .words
-            .of(now, report, drives, self.undo.last_error.as_deref())
+            .diagnostics
+            .update(now, report, drives, self.undo.last_error.as_deref())
         {
             *self
-                .liaison
+                .health_channel
                 .condition
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner) = condition;
@@ -191,7 +194,7 @@ impl Mirrored {
     pub(super) fn turn<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>) {
         let now = clock::now();
         self.mirror
-            .turn(now, mount, self.liaison.is_cut_off.load(Ordering::Relaxed));
+            .turn(now, mount, self.health_channel.is_cut_off.load(Ordering::Relaxed));
         while let Some(output) = self.mirror.next_output() {
             match output {
                 Output::Transfer(Device::Copy, request, bytes) => self.copy.submit(now, request, &bytes),
@@ -210,7 +213,7 @@ impl Mirrored {
                         Err(error) => DiskOutcome::Failed(*error),
                     };
                     mount.handle_disk(now, id, outcome);
-                    self.has_answered = true;
+                    self.has_completions = true;
                 }
             }
         }
@@ -223,7 +226,7 @@ impl Mirrored {
 
     /// Returns whether the mount may leave now.
     pub(super) fn request_shutdown(&mut self) -> bool {
-        self.words.is_stopping = true;
+        self.diagnostics.is_stopping = true;
         self.mirror.request_shutdown(clock::now())
     }
 
@@ -238,7 +241,8 @@ impl Mirrored {
         self.link.flush();
         self.copy.begin(now, registry, token);
         self.undo.begin(now, registry, token);
-        match self.has_answered || self.link.has_work() || self.copy.has_work() || self.witness.has_work() {
+        match self.has_completions || self.link.has_work() || self.copy.has_work() || self.witness.has_work()
+        {
             true => now,
             false => self.mirror.next_deadline(),
         }

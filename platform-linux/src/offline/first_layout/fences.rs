@@ -7,7 +7,7 @@ use std::net::{SocketAddr, SocketAddrV6};
 use ostrakon_core::format::ids::{Ballot, BlockNo, Rid, Term, VolumeId};
 use serde::Serialize;
 
-use super::is_whole;
+use super::is_intact;
 use crate::offline::Volume;
 
 const RING_BLOCKS: usize = 32;
@@ -74,8 +74,8 @@ impl FenceRing {
         if geometry.reserved.0 != first + RING_BLOCKS as u64 {
             return Self::default();
         }
-        let judge = |at, bytes: &[u8]| Ok(decode(bytes, at, id).map(|record| (at, record)));
-        let blocks = volume.read_settled(BlockNo(first), RING_BLOCKS, judge);
+        let decode_block = |at, bytes: &[u8]| Ok(decode(bytes, at, id).map(|record| (at, record)));
+        let blocks = volume.read_with_retries(BlockNo(first), RING_BLOCKS, decode_block);
         let mut records = Vec::from_iter(blocks.into_iter().flatten().flatten());
         records.sort_by_key(|(_, record)| std::cmp::Reverse(record.seq));
         Self { records }
@@ -95,7 +95,7 @@ fn choice<T: Copy>(number: u8, choices: &[T]) -> Option<T> {
 fn decode(block: &[u8], at: BlockNo, volume: VolumeId) -> Option<FenceRecord> {
     let long = |offset| u64::from_le_bytes(field(block, offset));
     let short = |offset| u32::from_le_bytes(field(block, offset));
-    if !is_whole(block) || field(block, 4) != *HEADING || field(block, 16) != volume.0 || long(32) != at.0 {
+    if !is_intact(block) || field(block, 4) != *HEADING || field(block, 16) != volume.0 || long(32) != at.0 {
         return None;
     }
     let port = u16::from_le_bytes(field(block, 98));

@@ -30,7 +30,7 @@ const FENCE_PARAM_FROM: usize = 68;
 
 /// Whether a superblock copy was rejected because it has the first layout. Fields are validated after the
 /// checksum, so corruption cannot cause this error.
-pub(super) const fn is_its_super(error: &BlockError) -> bool {
+pub(super) const fn is_old_superblock(error: &BlockError) -> bool {
     matches!(
         error,
         BlockError::Field {
@@ -64,7 +64,7 @@ pub(super) fn translate_table(bytes: &[u8]) -> Vec<u8> {
 /// Edits a block and updates its checksum. A corrupt block stays unchanged, so that it remains invalid.
 fn edited(bytes: &[u8], edit: impl FnOnce(&mut [u8])) -> Vec<u8> {
     let mut block = bytes.to_vec();
-    if is_whole(bytes) {
+    if is_intact(bytes) {
         edit(&mut block);
         let sum = checksum(&block[CHECKSUM_BYTES..]);
         block[..CHECKSUM_BYTES].copy_from_slice(&sum.to_le_bytes());
@@ -72,6 +72,6 @@ fn edited(bytes: &[u8], edit: impl FnOnce(&mut [u8])) -> Vec<u8> {
     block
 }
 
-fn is_whole(bytes: &[u8]) -> bool {
+fn is_intact(bytes: &[u8]) -> bool {
     bytes.len() == BLOCK_BYTES && bytes[..CHECKSUM_BYTES] == checksum(&bytes[CHECKSUM_BYTES..]).to_le_bytes()
 }

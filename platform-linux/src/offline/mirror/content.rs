@@ -16,11 +16,11 @@ use ostrakon_mirror::blocks::{CopyLabel, Identity, Label, place};
 use ostrakon_mirror::rules::WitnessId;
 
 use super::{Location, MirrorError, Result, cannot_make, failed, identify, read};
-use crate::complain::complain;
 use crate::disk::{Access, DeviceFile, DeviceKind, Hold, IoError, OpenError};
 use crate::offline::allocation::{allocate, disable_copy_on_write};
 use crate::offline::volume::size_blocks;
 use crate::offline::{OfflineError, checksum, content};
+use crate::stderr_log::log_error;
 use crate::sys::durable;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -82,12 +82,12 @@ impl Content {
         matches!(self, Self::Missing | Self::Blank)
     }
 
-    pub(crate) const fn is_of_volume(&self) -> bool {
+    pub(crate) const fn belongs_to_volume(&self) -> bool {
         matches!(self, Self::Volume(_) | Self::Copy(..) | Self::Witness(..))
     }
 
     /// Completes the sentence "PATH is ...".
-    pub(crate) fn words(&self) -> String {
+    pub(crate) fn description(&self) -> String {
         match self {
             Self::Missing => "missing".to_owned(),
             Self::Blank => "blank".to_owned(),
@@ -117,7 +117,7 @@ impl Content {
             )),
             _ => Some(format!(
                 "{path} is {}; expected a replica of the volume {}, a blank device or no file. {REPLACE}",
-                self.words(),
+                self.description(),
                 identity.volume
             )),
         }
@@ -140,7 +140,7 @@ pub(super) fn open_exclusive(path: &Path) -> Result<DeviceFile> {
 }
 
 /// Opens a device with an exclusive lock.
-pub(super) fn take(path: &Path) -> Result<DeviceFile> {
+pub(super) fn open_locked(path: &Path) -> Result<DeviceFile> {
     let device = open_exclusive(path)?;
     // Rule C1 needs a real lock on a replica. A witness may be on a share without locks.
     let locked = match identify(&device) {
@@ -205,7 +205,7 @@ pub(crate) fn require_capacity(device: &DeviceFile, blocks: u64) -> Result<()> {
 }
 
 /// Extends and preallocates a file to `blocks`. A block device must already be that large.
-pub(super) fn make_room(device: &DeviceFile, blocks: u64) -> Result<()> {
+pub(super) fn preallocate(device: &DeviceFile, blocks: u64) -> Result<()> {
     require_capacity(device, blocks)?;
     if device.kind() == DeviceKind::Block {
         return Ok(());
@@ -258,7 +258,7 @@ pub(crate) fn require_storage(path: &Path, content: Content, volume: VolumeId, b
 /// relies on `/etc/fstab` alone.
 pub(super) fn record_mount(path: &Path, volume: VolumeId) {
     if let Err(error) = Location::of(path).record_mount(volume) {
-        complain(format_args!(
+        log_error(format_args!(
             "cannot record the mount point of {}, so a missing mount may go unnoticed: {error}. Set OSTRAKON_STATE_DIR \
              to a writable directory",
             path.display()
@@ -268,7 +268,7 @@ pub(super) fn record_mount(path: &Path, volume: VolumeId) {
 
 /// Opens a voter's replica, and creates it if it is missing or blank. The lock lasts until the last I/O
 /// has completed, even if the process dies. So no earlier process's write can land afterwards (C1).
-pub(crate) fn open_copy(
+pub(crate) fn open_replica(
     path: &Path,
     identity: Identity,
     state: &SuperBlock,
@@ -279,14 +279,14 @@ pub(crate) fn open_copy(
         require_storage(path, Content::Missing, identity.volume, blocks)?;
         create_if_missing(path)?;
     }
-    let device = take(path)?;
+    let device = open_locked(path)?;
     let content = Content::of(path, Some(identity.volume))?;
     if let Some(why) = content.refusal(path, identity, seat) {
         return Err(MirrorError::Refused(why));
     }
     require_storage(path, content, identity.volume, blocks)?;
     if content == Content::Blank {
-        make_room(&device, blocks)?;
+        preallocate(&device, blocks)?;
     }
     record_mount(path, identity.volume);
     Ok(device)

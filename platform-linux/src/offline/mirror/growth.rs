@@ -9,14 +9,14 @@ use ostrakon_core::format::ids::{BlockNo, VolumeId};
 use ostrakon_core::store::Layout;
 use ostrakon_core::store::tools::Codec;
 
-use super::content::make_room;
+use super::content::preallocate;
 use super::{Result, flush, read, write};
 use crate::disk::{Access, DeviceFile};
 use crate::offline::{OfflineError, Volume, checksum};
 
 /// Only the voter that holds the replica may call this.
 pub(crate) fn extend_replica(path: &Path, blocks: u64) -> Result<()> {
-    make_room(
+    preallocate(
         &DeviceFile::open(path, Access::ReadWrite).map_err(OfflineError::Open)?,
         blocks,
     )

@@ -131,7 +131,7 @@ impl Location {
     /// Outside `/var/lib/ostrakon`, which is often the very mount point to remember.
     fn record_path(&self, volume: VolumeId) -> PathBuf {
         let hash = fnv1a(self.path.as_os_str().as_encoded_bytes());
-        machine::state_folder().join(format!("ostrakon-mounts/{volume}.{hash:016x}"))
+        machine::state_dir().join(format!("ostrakon-mounts/{volume}.{hash:016x}"))
     }
 
     fn recorded(&self, volume: VolumeId) -> Option<MountRecord> {
@@ -155,12 +155,12 @@ impl Location {
             return Ok(());
         }
         let path = self.record_path(volume);
-        let folder = path.parent().unwrap_or(&path);
-        fs::create_dir_all(folder)?;
-        let mut draft = tempfile::NamedTempFile::new_in(folder)?;
-        draft.write_all(&serde_json::to_vec(&record)?)?;
-        draft.as_file().sync_all()?;
-        durable::sync_with_name(&draft.persist(&path)?, &path)
+        let directory = path.parent().unwrap_or(&path);
+        fs::create_dir_all(directory)?;
+        let mut temporary = tempfile::NamedTempFile::new_in(directory)?;
+        temporary.write_all(&serde_json::to_vec(&record)?)?;
+        temporary.as_file().sync_all()?;
+        durable::sync_with_name(&temporary.persist(&path)?, &path)
     }
 
     /// Refuses a file that cannot grow to `bytes`. A failed `fallocate` would leave the filesystem full.

@@ -15,7 +15,7 @@ use ostrakon_core::store::tools::Codec;
 use ostrakon_mirror::blocks::{self, CLIENTS_MAX, CopyLabel, Identity, Label, place, witness_blocks};
 use ostrakon_mirror::rules::WitnessId;
 
-use super::content::{create_if_missing, make_room, open_exclusive, record_mount, take};
+use super::content::{create_if_missing, open_exclusive, open_locked, preallocate, record_mount};
 use super::{
     Content, Location, MirrorError, Result, cannot_make, codec, failed, flush, read, write, write_labels,
 };
@@ -32,7 +32,7 @@ const CHUNK_BLOCKS: u64 = 1024;
 
 /// The options of a new mirror.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Creation {
+pub(crate) struct CreateOptions {
     /// The size of a new replica file.
     pub(crate) size: Option<u64>,
     pub(crate) store: StoreOptions,
@@ -56,7 +56,7 @@ pub(super) fn copy_store(from: &DeviceFile, to: &DeviceFile, geometry: &Geometry
 }
 
 /// The superblock as if all nodes had stopped cleanly. It keeps the term, because etcd clients compare terms.
-pub(super) fn idle(state: &SuperBlock, layout: &Layout) -> SuperBlock {
+pub(super) fn idle_superblock(state: &SuperBlock, layout: &Layout) -> SuperBlock {
     SuperBlock {
         seq: state.seq + 1,
         quorum_count: 1,
@@ -109,18 +109,18 @@ fn layout_of(volume: &Volume) -> Result<Layout> {
 
 /// Turns a plain volume into the first replica, in place. Also returns the id for its witness.
 fn adopt(volume: Volume) -> Result<(Volume, WitnessId)> {
-    let state = idle(volume.state(), &layout_of(&volume)?);
-    give_seats(&volume)?;
-    label_first_copy(volume.into_device(), state)
+    let state = idle_superblock(volume.state(), &layout_of(&volume)?);
+    assign_seats(&volume)?;
+    label_first_replica(volume.into_device(), state)
 }
 
 /// Assigns both seats to fixed holders, because in a mirror the replica stands for the seat.
-fn give_seats(volume: &Volume) -> Result<()> {
+fn assign_seats(volume: &Volume) -> Result<()> {
     Ok(Seats::read(&Source::open(volume)?)?
-        .give_all(|seat| Some(blocks::holder(seat)), &mut write_durably)?)
+        .reassign_all(|seat| Some(blocks::holder(seat)), &mut write_durably)?)
 }
 
-fn label_first_copy(device: DeviceFile, state: SuperBlock) -> Result<(Volume, WitnessId)> {
+fn label_first_replica(device: DeviceFile, state: SuperBlock) -> Result<(Volume, WitnessId)> {
     let (volume, mirror, witness) = (state.volume, entropy::bytes(), new_id());
     write_election(&device, state)?;
     write_labels(
@@ -153,14 +153,14 @@ fn open_witness(path: &Path, copy: &Path, volume: Option<VolumeId>, force: bool)
         return Err(MirrorError::Refused(format!(
             "{} is {}; expected a blank device, or no file. --force overwrites it{}",
             path.display(),
-            content.words(),
+            content.description(),
             hint.unwrap_or_default()
         )));
     }
     create_if_missing(path)?;
     // Voters do not lock a witness. On NFS, their opening it could cost this process its own lock.
     let device = match content {
-        Content::Volume(_) | Content::Copy(..) => take(path)?,
+        Content::Volume(_) | Content::Copy(..) => open_locked(path)?,
         _ => open_exclusive(path)?,
     };
     if matches!(content, Content::Other) {
@@ -175,7 +175,7 @@ fn write_witness(device: &DeviceFile, copy: &Volume, id: WitnessId) -> Result<()
         return Err(StoreError::NoStore.into());
     };
     let (source, end) = (Source::open(copy)?, witness_blocks(&geometry));
-    make_room(device, end)?;
+    preallocate(device, end)?;
     let had_store = !matches!(super::identify(device), Some((_, Label::Witness(Some(_)))));
     write_labels(device, identity, Label::Witness(None))?;
     let size = device.size().map_err(|error| failed(device, BlockNo(0), error))? / BLOCK_BYTES as u64;
@@ -205,7 +205,7 @@ fn write_witness(device: &DeviceFile, copy: &Volume, id: WitnessId) -> Result<()
 }
 
 /// Creates a new store as the first replica, and its witness.
-pub(crate) fn create(witness: &Path, copy: &Path, creation: Creation) -> Result<(SuperBlock, Layout)> {
+pub(crate) fn create(witness: &Path, copy: &Path, creation: CreateOptions) -> Result<(SuperBlock, Layout)> {
     witness::probe(witness)?;
     let location = Location::of(copy);
     location.require_configured_mount()?;
@@ -225,7 +225,7 @@ pub(crate) fn create(witness: &Path, copy: &Path, creation: Creation) -> Result<
     };
     let geometry = Geometry::plan(u64::MAX, CLIENTS_DEFAULT).map(Geometry::with_seats);
     let formatted = geometry
-        .map_or(Ok(()), |geometry| make_room(&device, witness_blocks(&geometry)))
+        .map_or(Ok(()), |geometry| preallocate(&device, witness_blocks(&geometry)))
         .and_then(|()| {
             format_for(copy, &options, Some((creation.store, Leaders::Seats))).map_err(MirrorError::Format)
         });
@@ -234,7 +234,7 @@ pub(crate) fn create(witness: &Path, copy: &Path, creation: Creation) -> Result<
         let _ = std::fs::remove_file(witness);
     }
     formatted?;
-    let (copy, id) = adopt(Volume::on(take(copy)?)?)?;
+    let (copy, id) = adopt(Volume::on(open_locked(copy)?)?)?;
     record_mount(copy.device().path(), copy.state().volume);
     write_witness(&device, &copy, id)?;
     Ok((*copy.state(), layout_of(&copy)?))
@@ -269,16 +269,16 @@ pub(crate) fn convert_devices(witness: &Path, copy: &Path, force: bool) -> Resul
             if label.seat.is_none() =>
         {
             (
-                Volume::on(take(copy)?)?,
+                Volume::on(open_locked(copy)?)?,
                 label.head.witness.unwrap_or_else(new_id),
                 open_witness(witness, copy, Some(of.volume), force)?,
             )
         }
         (_, Content::Volume(id)) if own.is_none() => {
-            let volume = Volume::on(take(copy)?)?;
+            let volume = Volume::on(open_locked(copy)?)?;
             layout_of(&volume)?;
             let device = open_witness(witness, copy, Some(id), force)?;
-            make_room(&device, witness_blocks(&volume.state().geometry))?;
+            preallocate(&device, witness_blocks(&volume.state().geometry))?;
             let (copy, id) = adopt(volume)?;
             (copy, id, device)
         }
@@ -287,9 +287,9 @@ pub(crate) fn convert_devices(witness: &Path, copy: &Path, force: bool) -> Resul
                 "{} is {}, and {} is {}; expected an ordinary volume in one place, and room in the other. \
                  `ostrakon mirror witness` creates a witness for a replica",
                 witness.display(),
-                one.words(),
+                one.description(),
                 copy.display(),
-                other.words()
+                other.description()
             )));
         }
     };
@@ -310,11 +310,11 @@ fn shrink(witness: &DeviceFile, state: &SuperBlock) -> Result<()> {
 
 /// Copies a volume's store to a new replica. The source stays unchanged.
 fn move_store(from: &Path, to: &Path) -> Result<(Volume, WitnessId, DeviceFile)> {
-    let volume = Volume::on(take(from)?)?;
-    let state = idle(volume.state(), &layout_of(&volume)?);
+    let volume = Volume::on(open_locked(from)?)?;
+    let state = idle_superblock(volume.state(), &layout_of(&volume)?);
     create_if_missing(to)?;
-    let device = take(to)?;
-    make_room(&device, state.geometry.total_blocks())?;
+    let device = open_locked(to)?;
+    preallocate(&device, state.geometry.total_blocks())?;
     // Erase an earlier attempt's labels first, so that a partial copy is never a valid replica.
     SUPER_COPIES
         .into_iter()
@@ -322,15 +322,15 @@ fn move_store(from: &Path, to: &Path) -> Result<(Volume, WitnessId, DeviceFile)>
     flush(&device)?;
     copy_store(volume.device(), &device, &state.geometry)?;
     // The new device is never an ordinary volume, so no interruption leaves two of them.
-    let (copy, id) = label_first_copy(device, state)?;
-    give_seats(&copy)?;
+    let (copy, id) = label_first_replica(device, state)?;
+    assign_seats(&copy)?;
     Ok((copy, id, volume.into_device()))
 }
 
 /// Creates a new witness for a replica, whose voter may be running.
 pub(crate) fn renew_witness(witness: &Path, copy: &Path, force: bool) -> Result<()> {
     let Content::Copy(identity, _) = Content::of(copy, None)? else {
-        return Err(not_a_copy(copy)?);
+        return Err(not_a_replica(copy)?);
     };
     let volume = Volume::on(DeviceFile::open(copy, Access::Read).map_err(OfflineError::Open)?)?;
     witness::probe(witness)?;
@@ -354,10 +354,10 @@ pub(crate) fn renew_witness(witness: &Path, copy: &Path, force: bool) -> Result<
     )
 }
 
-pub(super) fn not_a_copy(path: &Path) -> Result<MirrorError> {
+pub(super) fn not_a_replica(path: &Path) -> Result<MirrorError> {
     Ok(MirrorError::Refused(format!(
         "{} is {}; expected this host's replica. Pass its path to --copy",
         path.display(),
-        Content::of(path, None)?.words()
+        Content::of(path, None)?.description()
     )))
 }

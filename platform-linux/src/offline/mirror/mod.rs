@@ -33,10 +33,10 @@ use ostrakon_core::store::SeatNumber;
 use ostrakon_mirror::blocks::{Card, Codec, CopyLabel, Identity, LABELS, Label, card_block};
 use ostrakon_mirror::rules::Standing;
 
-pub(crate) use content::{Content, open_copy, require_capacity, require_locks, require_storage};
+pub(crate) use content::{Content, open_replica, require_capacity, require_locks, require_storage};
 pub(crate) use growth::{extend_replica, publish_limits};
 pub(crate) use location::Location;
-pub(crate) use make::{Creation, convert, convert_devices, create, renew_witness};
+pub(crate) use make::{CreateOptions, convert, convert_devices, create, renew_witness};
 pub(crate) use promote::{Promotion, promote};
 pub(crate) use rekey::rekey;
 pub(crate) use rollback::saved_blocks;
@@ -78,9 +78,9 @@ impl<E: Into<StoreError>> From<E> for MirrorError {
 
 /// The error for a plain-volume tool that is given a replica or a witness: it would change only that device.
 #[derive(Debug)]
-struct IsOfMirror;
+struct BelongsToMirror;
 
-impl fmt::Display for IsOfMirror {
+impl fmt::Display for BelongsToMirror {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(
             "it belongs to a replicated volume, and this command needs an ordinary volume. Run `ostrakon mirror \
@@ -90,16 +90,16 @@ impl fmt::Display for IsOfMirror {
     }
 }
 
-impl std::error::Error for IsOfMirror {}
+impl std::error::Error for BelongsToMirror {}
 
 impl OfflineError {
     pub(crate) fn of_mirror(path: &Path) -> Self {
-        let (path, error) = (path.to_owned(), io::Error::other(IsOfMirror));
+        let (path, error) = (path.to_owned(), io::Error::other(BelongsToMirror));
         Self::Open(OpenError::Os { path, error })
     }
 
     pub(crate) fn is_of_mirror(&self) -> bool {
-        matches!(self, Self::Open(OpenError::Os { error, .. }) if error.get_ref().is_some_and(|inner| inner.is::<IsOfMirror>()))
+        matches!(self, Self::Open(OpenError::Os { error, .. }) if error.get_ref().is_some_and(|inner| inner.is::<BelongsToMirror>()))
     }
 }
 
@@ -116,7 +116,7 @@ pub(crate) fn identify(device: &DeviceFile) -> Option<(Identity, Label)> {
 /// Reads physical blocks, bypassing the mirror's superblock remapping.
 pub(crate) fn read(device: &DeviceFile, first: BlockNo, count: u64) -> std::result::Result<Vec<u8>, IoError> {
     let mut buffer = AlignedBuffer::blocks(count as usize);
-    device.read_unmoved(first, buffer.bytes_mut())?;
+    device.read_physical(first, buffer.bytes_mut())?;
     Ok(buffer.bytes().to_vec())
 }
 
@@ -124,7 +124,7 @@ pub(crate) fn read(device: &DeviceFile, first: BlockNo, count: u64) -> std::resu
 fn write(device: &DeviceFile, first: BlockNo, bytes: &[u8]) -> Result<()> {
     let mut buffer = AlignedBuffer::blocks(bytes.len() / BLOCK_BYTES);
     buffer.bytes_mut().copy_from_slice(bytes);
-    let written = device.write_unmoved(first, buffer.bytes());
+    let written = device.write_physical(first, buffer.bytes());
     written.map_err(|error| failed(device, first, error))
 }
 
@@ -155,7 +155,7 @@ fn cannot_make(path: &Path) -> impl Fn(io::Error) -> MirrorError {
 
 impl Volume {
     /// The replica label. `None` for a witness or a plain volume.
-    pub(crate) const fn copy_label(&self) -> Option<CopyLabel> {
+    pub(crate) const fn replica_label(&self) -> Option<CopyLabel> {
         match self.mirror() {
             Some((_, Label::Copy(label))) => Some(label),
             _ => None,
@@ -163,15 +163,15 @@ impl Volume {
     }
 
     /// Whether this is a replica that is marked out of date.
-    pub(crate) fn is_behind(&self) -> bool {
-        self.copy_label()
+    pub(crate) fn is_out_of_date(&self) -> bool {
+        self.replica_label()
             .is_some_and(|label| label.head.standing == Standing::Behind)
     }
 
     /// Whether this device shows that both replicas have been standalone (C14).
     pub(crate) fn shows_split_brain(&self) -> bool {
         let [one, two] = self.cards().map(|card| card?.own.filter(|rank| rank.is_alone));
-        one.is_some() && one == two || self.copy_label().is_some_and(|label| label.has_diverged)
+        one.is_some() && one == two || self.replica_label().is_some_and(|label| label.has_diverged)
     }
 
     pub(crate) const fn is_witness(&self) -> bool {

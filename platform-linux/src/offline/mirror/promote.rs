@@ -12,7 +12,7 @@ use ostrakon_mirror::promotion::PROMOTED;
 use ostrakon_mirror::rules::{GENERATIONS_PER_LEAP, Head, PairId, Standing};
 
 use super::rollback::saved_blocks;
-use super::undo::Held;
+use super::undo::LockedReplica;
 use super::{MirrorError, Result};
 use crate::offline::exclusive::Write;
 use crate::offline::store::rewrite::{self, Position, Skip};
@@ -33,14 +33,14 @@ const UNDER_PROMOTION: PairId = PairId::MAX;
 
 /// What a promotion knows about both histories.
 #[derive(Clone, Copy, Debug)]
-struct Knowledge {
+struct KnownEpochs {
     seat: SeatNumber,
     own_epoch: u64,
     /// The highest epoch in the replica's label or on the witness.
     newest_epoch: u64,
 }
 
-impl Knowledge {
+impl KnownEpochs {
     /// How far to advance the store, and the new epoch. The epoch is rounded, so that two independent
     /// promotions get the same rank, and are detected as split brain (C14).
     fn plan(self, store: Position) -> (Skip, u64) {
@@ -71,11 +71,11 @@ impl Knowledge {
     }
 }
 
-fn refusal(held: &Held, accepts_loss: bool) -> Option<String> {
+fn refusal(held: &LockedReplica, accepts_loss: bool) -> Option<String> {
     let path = held.volume.device().path().display();
     // A standalone replica may be promoted if the witness could have missed a promotion of the other one.
     // But a second leap before it has served would only break the tie with such a promotion.
-    if held.is_alone() && (held.is_informed || !has_served(held)) {
+    if held.is_standalone() && (held.is_informed || !has_served(held)) {
         Some(format!(
             "{path} is the only up-to-date replica already. Start its voter"
         ))
@@ -92,7 +92,7 @@ fn refusal(held: &Held, accepts_loss: bool) -> Option<String> {
 }
 
 /// Whether a voter has opened the replica since the last offline command, whose label names no bitmap.
-const fn has_served(held: &Held) -> bool {
+const fn has_served(held: &LockedReplica) -> bool {
     held.label.bitmap.is_some()
 }
 
@@ -114,10 +114,10 @@ pub(crate) fn promote(
     accepts_loss: bool,
     write: &mut Write<'_>,
 ) -> Result<Promotion> {
-    let mut held: Held = Held::take(witness, copy)?;
+    let mut held: LockedReplica = LockedReplica::open(witness, copy)?;
     refusal(&held, accepts_loss).map_or(Ok(()), |why| Err(MirrorError::Refused(why)))?;
     let old: Head = held.label.head;
-    let knowledge: Knowledge = Knowledge {
+    let knowledge: KnownEpochs = KnownEpochs {
         seat: held.label.seat.unwrap_or(SeatNumber::One),
         own_epoch: old.epoch,
         newest_epoch: old.epoch.max(held.newest.unwrap_or_default().epoch),
@@ -183,7 +183,7 @@ mod tests {
     }
 
     fn promoted(own: Replica, seat: SeatNumber, newest_epoch: u64, term: u64) -> Replica {
-        let knowledge: Knowledge = Knowledge {
+        let knowledge: KnownEpochs = KnownEpochs {
             seat,
             own_epoch: own.epoch,
             newest_epoch: newest_epoch.max(own.epoch),

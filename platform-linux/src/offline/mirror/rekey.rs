@@ -10,7 +10,7 @@ use ostrakon_core::format::ids::Mark;
 
 use super::Result;
 use super::content::open_exclusive;
-use super::undo::Held;
+use super::undo::LockedReplica;
 use crate::offline::Volume;
 use crate::offline::exclusive::{Write, super_copies, write_all};
 use crate::offline::store::rewrite::{self, Voters};
@@ -23,9 +23,9 @@ pub(crate) fn rekey(
     tokens_slot: u8,
     write: &mut Write<'_>,
 ) -> Result<()> {
-    let mut held = Held::take(witness, replica)?;
+    let mut held = LockedReplica::open(witness, replica)?;
     held.require_stopped(witness, voters)?;
-    held.require_alone()?;
+    held.require_standalone()?;
     let witness = Volume::on(open_exclusive(witness)?)?;
     held.write_head(held.label.head)?;
     let replica: Volume = rewrite::revoke_tokens(held.volume, tokens_slot, write)?;

@@ -29,7 +29,7 @@ impl Volume {
     pub(crate) fn inconsistency(&self) -> Option<String> {
         let ((identity, _), label) = (
             self.mirror()?,
-            self.copy_label().filter(|label| !label.is_consistent)?,
+            self.replica_label().filter(|label| !label.is_consistent)?,
         );
         let path = self.device().path().display();
         match saved_blocks(self.device(), identity, &label) {
@@ -51,7 +51,7 @@ pub(super) fn roll_back(volume: &Volume, saved: &SavedBlocks) -> Result<()> {
     let device: &DeviceFile = volume.device();
     let (blocks, extent) = (
         store(&volume.state().geometry),
-        volume.copy_label().map_or(0, |label| label.extent),
+        volume.replica_label().map_or(0, |label| label.extent),
     );
     for (first, count) in chunks(blocks.start..blocks.end.max(extent)) {
         let blocks = saved

@@ -13,8 +13,8 @@ use ostrakon_mirror::blocks::{Card, CopyLabel, Identity, Label, SLOTS, card_bloc
 use ostrakon_mirror::promotion::{OFFLINE_STAMP, superseded};
 use ostrakon_mirror::rules::{Head, Rank, Reading, Rules, Slot, Standing};
 
-use super::content::{make_room, open_exclusive, take};
-use super::make::{copy_store, idle, not_a_copy, write_election, write_supers};
+use super::content::{open_exclusive, open_locked, preallocate};
+use super::make::{copy_store, idle_superblock, not_a_replica, write_election, write_supers};
 use super::rollback::roll_back;
 use super::{Content, MirrorError, Result, codec, failed, flush, read, write, write_labels};
 use crate::disk::{DeviceFile, SavedBlocks, UndoFile};
@@ -30,7 +30,7 @@ const NOWHERE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 1
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A replica that is locked against its voter, and what the witness says about it.
-pub(super) struct Held {
+pub(super) struct LockedReplica {
     pub(super) volume: Volume,
     pub(super) identity: Identity,
     pub(super) label: CopyLabel,
@@ -42,14 +42,14 @@ pub(super) struct Held {
     pub(super) is_informed: bool,
 }
 
-impl Held {
-    pub(super) fn take(witness: &Path, copy: &Path) -> Result<Self> {
+impl LockedReplica {
+    pub(super) fn open(witness: &Path, copy: &Path) -> Result<Self> {
         let Content::Copy(..) = Content::of(copy, None)? else {
-            return Err(not_a_copy(copy)?);
+            return Err(not_a_replica(copy)?);
         };
-        let volume = Volume::on(take(copy)?)?;
-        let (Some((identity, _)), Some(label)) = (volume.mirror(), volume.copy_label()) else {
-            return Err(not_a_copy(copy)?);
+        let volume = Volume::on(open_locked(copy)?)?;
+        let (Some((identity, _)), Some(label)) = (volume.mirror(), volume.replica_label()) else {
+            return Err(not_a_replica(copy)?);
         };
         let witness = witness::open(witness, witness::TIMEOUT).ok();
         let witness = witness.filter(|witness| witness.mirror().is_some_and(|(found, _)| found == identity));
@@ -132,14 +132,14 @@ impl Held {
         self.label.head.standing == Standing::Behind || self.label.head.rank() < self.newest
     }
 
-    pub(super) fn is_alone(&self) -> bool {
+    pub(super) fn is_standalone(&self) -> bool {
         self.label.head.standing == Standing::Alone
             && self.label.head.rank() >= self.newest
             && !self.has_diverged()
     }
 
-    pub(super) fn require_alone(&self) -> Result<()> {
-        if !self.is_alone() {
+    pub(super) fn require_standalone(&self) -> Result<()> {
+        if !self.is_standalone() {
             let remedy = match self.label.head.standing == Standing::Paired
                 && self.label.head.rank() >= self.newest
             {
@@ -224,8 +224,8 @@ fn erase(mut device: DeviceFile) -> Result<()> {
 /// Makes the replica a plain volume with free seats, and erases the witness. With `onto_witness`, the
 /// volume moves to the witness device, and the replica is erased. Returns whether the witness was found.
 pub(crate) fn undo(witness: &Path, copy: &Path, onto_witness: bool) -> Result<bool> {
-    let mut held = Held::take(witness, copy)?;
-    held.require_alone()?;
+    let mut held = LockedReplica::open(witness, copy)?;
+    held.require_standalone()?;
     let found = witness::probe(witness)
         .ok()
         .and_then(|()| Content::of(witness, None).ok());
@@ -244,17 +244,17 @@ pub(crate) fn undo(witness: &Path, copy: &Path, onto_witness: bool) -> Result<bo
     }
     held.write_head(held.label.head)?;
     let source = Source::open(&held.volume)?;
-    let state = idle(held.volume.state(), &source.open_layout()?);
-    let witness = is_own.then(|| take(witness)).transpose()?;
+    let state = idle_superblock(held.volume.state(), &source.open_layout()?);
+    let witness = is_own.then(|| open_locked(witness)).transpose()?;
     let target = witness.as_ref().filter(|_| onto_witness);
     target
-        .map(|device| make_room(device, state.geometry.total_blocks()))
+        .map(|device| preallocate(device, state.geometry.total_blocks()))
         .transpose()?;
     if let Some(device) = &witness {
         // No voter uses a witness without an id, but a rerun of this command still recognizes it.
         write_labels(device, held.identity, Label::Witness(None))?;
     }
-    Seats::read(&source)?.give_all(|_| None, &mut write_durably)?;
+    Seats::read(&source)?.reassign_all(|_| None, &mut write_durably)?;
     let own = held.volume.device();
     if let Some(device) = target {
         copy_store(own, device, &state.geometry)?;

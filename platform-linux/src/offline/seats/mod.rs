@@ -25,7 +25,7 @@ type Result<T> = std::result::Result<T, StoreError>;
 
 /// Who has a seat.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Tenant {
+pub(crate) enum SeatOwner {
     /// The next host that mounts with this seat gets it.
     Nobody,
     Host(SeatHolder),
@@ -33,7 +33,7 @@ pub(crate) enum Tenant {
     Unsettled,
 }
 
-impl Tenant {
+impl SeatOwner {
     /// The name under which `host` holds this seat, if it does. A seat that was claimed without a machine
     /// ID belongs to its address, so it survives the creation of `/etc/machine-id`.
     pub(crate) fn name_of(self, host: SeatHolder) -> Option<SeatHolder> {
@@ -43,7 +43,7 @@ impl Tenant {
     }
 }
 
-impl fmt::Display for Tenant {
+impl fmt::Display for SeatOwner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Nobody => f.write_str("no host yet"),
@@ -63,13 +63,13 @@ pub(crate) struct Seats<'a> {
     markers: Markers<SeatHolder>,
 }
 
-fn turns(seat: SeatNumber) -> std::ops::Range<u64> {
+fn block_sets(seat: SeatNumber) -> std::ops::Range<u64> {
     seat.index() * SEAT_TURNS..(seat.index() + 1) * SEAT_TURNS
 }
 
 /// The copies of both markers, the name and the door.
 fn blocks_of(seat: SeatNumber) -> impl Iterator<Item = u64> {
-    let markers = turns(seat).flat_map(Codec::seat_marker_blocks);
+    let markers = block_sets(seat).flat_map(Codec::seat_marker_blocks);
     markers.chain(Codec::claim_blocks(seat))
 }
 
@@ -95,13 +95,13 @@ impl<'a> Seats<'a> {
     }
 
     /// Who has each seat. `None` if the volume uses fencing, or is replicated.
-    pub(crate) fn tenants(volume: &Volume) -> Result<Option<[Tenant; 2]>> {
+    pub(crate) fn owners(volume: &Volume) -> Result<Option<[SeatOwner; 2]>> {
         if !volume.state().geometry.has_seats() || volume.mirror().is_some() {
             return Ok(None);
         }
         let source = Source::open(volume)?;
         let seats = Seats::read(&source)?;
-        let [one, two] = SeatNumber::ALL.map(|seat| seats.tenant(seat));
+        let [one, two] = SeatNumber::ALL.map(|seat| seats.owner(seat));
         Ok(Some([one?, two?]))
     }
 
@@ -113,14 +113,14 @@ impl<'a> Seats<'a> {
         let (at, block) = self.source.codec.seat_marker(at, marker);
         Ok(write_all(
             self.source.volume,
-            [(self.source.number(at), block)],
+            [(self.source.volume_block(at), block)],
             write,
         )?)
     }
 
     /// The hosts that the valid copies of a seat's markers name.
     fn named(&self, seat: SeatNumber) -> impl Iterator<Item = Option<SeatHolder>> {
-        turns(seat).flat_map(|turn| {
+        block_sets(seat).flat_map(|turn| {
             self.markers[turn as usize]
                 .into_iter()
                 .flatten()
@@ -133,24 +133,26 @@ impl<'a> Seats<'a> {
         Ok(self.block(door)?.is_some_and(|door| door.host.is_none()))
     }
 
-    pub(crate) fn tenant(&self, seat: SeatNumber) -> Result<Tenant> {
+    pub(crate) fn owner(&self, seat: SeatNumber) -> Result<SeatOwner> {
         Ok(match self.named(seat).flatten().next() {
-            Some(holder) if Rules::ALL.has_seat(seat.index(), holder, &self.markers) => Tenant::Host(holder),
-            None if self.is_door_open(seat)? => Tenant::Nobody,
-            _ => Tenant::Unsettled,
+            Some(holder) if Rules::ALL.has_seat(seat.index(), holder, &self.markers) => {
+                SeatOwner::Host(holder)
+            }
+            None if self.is_door_open(seat)? => SeatOwner::Nobody,
+            _ => SeatOwner::Unsettled,
         })
     }
 
     /// Each block of a seat, with its block number. The content is `None` if it is invalid.
     pub(crate) fn blocks(&self, seat: SeatNumber) -> Result<Vec<(BlockNo, Option<Marker<SeatHolder>>)>> {
-        let blocks = blocks_of(seat).map(|at| Ok((self.source.number(at), self.block(at)?)));
+        let blocks = blocks_of(seat).map(|at| Ok((self.source.volume_block(at), self.block(at)?)));
         blocks.collect()
     }
 
     /// The hosts that may still write for a seat, as far as the device names them.
     pub(crate) fn writers(&self, seat: SeatNumber) -> Result<Vec<SeatHolder>> {
-        let named = match self.tenant(seat)? {
-            Tenant::Host(holder) => return Ok(vec![holder]),
+        let named = match self.owner(seat)? {
+            SeatOwner::Host(holder) => return Ok(vec![holder]),
             _ => self
                 .blocks(seat)?
                 .into_iter()
@@ -193,7 +195,7 @@ impl<'a> Seats<'a> {
         };
         let has_won = Claim::run(&mut claimant)?;
         if has_won {
-            self.name(seat, Some(holder), write)?;
+            self.write_holder(seat, Some(holder), write)?;
         }
         Ok(has_won)
     }
@@ -207,17 +209,17 @@ impl<'a> Seats<'a> {
     ) -> Result<()> {
         let ([_, door], host) = (Codec::claim_blocks(seat), Some(holder));
         self.write(door, Marker { number: 0, host }, write)?;
-        self.name(seat, host, write)
+        self.write_holder(seat, host, write)
     }
 
     /// Reassigns both seats, while no voter runs. A seat without a holder is free for its first claim.
-    pub(super) fn give_all(
+    pub(super) fn reassign_all(
         &self,
         holder: impl Fn(SeatNumber) -> Option<SeatHolder>,
         write: &mut Write<'_>,
     ) -> Result<()> {
         for (seat, host) in SeatNumber::ALL.map(|seat| (seat, holder(seat))) {
-            self.name(seat, host, write)?;
+            self.write_holder(seat, host, write)?;
             for at in Codec::claim_blocks(seat) {
                 self.write(at, Marker { number: 0, host }, write)?;
             }
@@ -226,8 +228,8 @@ impl<'a> Seats<'a> {
     }
 
     /// Records `host` in both copies of each of the seat's epoch records.
-    fn name(&self, seat: SeatNumber, host: Option<SeatHolder>, write: &mut Write<'_>) -> Result<()> {
-        for turn in turns(seat) {
+    fn write_holder(&self, seat: SeatNumber, host: Option<SeatHolder>, write: &mut Write<'_>) -> Result<()> {
+        for turn in block_sets(seat) {
             let (old, mut blocks) = (&self.markers[turn as usize], Codec::seat_marker_blocks(turn));
             let marker = match host {
                 Some(holder) => Rules::ALL.handed_over(old, holder),
@@ -235,7 +237,7 @@ impl<'a> Seats<'a> {
                     .marker_number(old)
                     .map(|number| Marker { number, host }),
             };
-            let marker = marker.ok_or(StoreError::NeedsRepair(self.source.number(blocks[0])))?;
+            let marker = marker.ok_or(StoreError::NeedsRepair(self.source.volume_block(blocks[0])))?;
             if Rules::ALL.marker_writes(old) == MarkerWrites::Backward {
                 blocks.reverse();
             }

@@ -52,8 +52,8 @@ fn a_hand_over_keeps_the_numbers_and_writes_a_damaged_copy_first() {
     assert_eq!(written, [5, 1, 0, 2, 3].map(|index| blocks[index].0));
     assert_eq!(with_seats(&file, numbers), before);
     assert_eq!(
-        with_seats(&file, |seats| seats.tenant(USED)),
-        Tenant::Host(host(1))
+        with_seats(&file, |seats| seats.owner(USED)),
+        SeatOwner::Host(host(1))
     );
 }
 
@@ -71,8 +71,8 @@ fn a_claim_that_another_host_overtakes_leaves_the_seat_to_that_host() {
         });
         assert!(!has_won);
         assert_eq!(
-            with_seats(&file, |seats| seats.tenant(FREE)),
-            Tenant::Host(host(2))
+            with_seats(&file, |seats| seats.owner(FREE)),
+            SeatOwner::Host(host(2))
         );
     }
 }
@@ -91,14 +91,14 @@ fn a_winner_that_stands_still_before_its_markers_is_named() {
         host(1),
         &mut without_markers
     )));
-    assert_eq!(with_seats(&file, |seats| seats.tenant(FREE)), Tenant::Unsettled);
+    assert_eq!(with_seats(&file, |seats| seats.owner(FREE)), SeatOwner::Unsettled);
     assert_eq!(with_seats(&file, |seats| seats.writers(FREE)), [host(1)]);
 }
 
 #[test]
 fn no_tool_rewrites_the_store_while_a_voter_may_be_paused() {
     let file = image();
-    let second_label = with_seats(&file, |seats| Ok(seats.source.number(1)));
+    let second_label = with_seats(&file, |seats| Ok(seats.source.volume_block(1)));
     damage(&file, second_label);
     let never: &mut Write<'_> = &mut |_, at, _| panic!("block {at} is written");
     let upgraded = upgrade(file.path(), Voters::Unknown, Default::default(), never);

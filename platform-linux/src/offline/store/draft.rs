@@ -12,11 +12,11 @@ use ostrakon_core::store::{Item, LeaseId, PRIVATE_SLOTS};
 
 use super::logs::Logs;
 use super::long_keys;
-use super::mend::{EditedRows, adopt, mend, mend_branches};
 use super::packing::is_overfull;
 use super::replay::{Target, replay};
 use super::rewrite::Skip;
-use super::{Flaw, Part, Result, Scope, Source, StoreError, Survey};
+use super::row_repair::{EditedRows, adopt, repair_branches, repair_rows};
+use super::{Flaw, FlawKind, Result, Scope, Source, StoreError, Survey};
 use crate::offline::change::ChangeError;
 use crate::untrusted::printable;
 
@@ -94,8 +94,8 @@ impl Draft {
     /// Builds the draft, as the checkpoint of a new generation with an empty log. Writes nothing to disk.
     pub(crate) fn of(source: &mut Source<'_>, survey: &Survey) -> Result<Self> {
         let draft = Self::replayed(source, survey);
-        source.changes.clear();
-        let draft = draft.and_then(|draft| draft.mended(source, survey));
+        source.overlay.clear();
+        let draft = draft.and_then(|draft| draft.repaired(source, survey));
         // If a running leader has checkpointed since the survey, it may have reused any block that was read.
         if survey.is_outdated(source)? {
             return Err(ChangeError::Changed.into());
@@ -110,12 +110,12 @@ impl Draft {
         }
         let losses: Vec<Loss> = match survey.flaws.is_empty() {
             true => Vec::new(),
-            false => cover_flaws(source, survey, &Target::Memory)?,
+            false => mask_flaws(source, survey, &Target::Memory)?,
         };
         let lacked_pages: bool = replay(source, &mut Target::Memory)?;
-        let mut draft = Self::as_found(&Survey::settled(source, Scope::Skeleton, &mut |_, _| {})?);
+        let mut draft = Self::as_found(&Survey::scan(source, Scope::Skeleton, &mut |_, _| {})?);
         for (_, leaf) in &mut draft.leaves {
-            if matches!(leaf, Leaf::Stored(link) if source.changes.contains_key(&source.codec.page_block(link.place)))
+            if matches!(leaf, Leaf::Stored(link) if source.overlay.contains_key(&source.codec.page_block(link.place)))
             {
                 *leaf = Leaf::New(Box::new(leaf.read(source)?));
             }
@@ -143,12 +143,12 @@ impl Draft {
     }
 
     /// Skips the numbers that lost log records may have used, and makes the rows consistent after a loss.
-    fn mended(mut self, source: &Source<'_>, survey: &Survey) -> Result<Self> {
+    fn repaired(mut self, source: &Source<'_>, survey: &Survey) -> Result<Self> {
         let (root, counters) = (survey.root, &mut self.root.counters);
         if survey
             .flaws
             .iter()
-            .any(|flaw| matches!(flaw.part, Part::Log | Part::Root))
+            .any(|flaw| matches!(flaw.part, FlawKind::Log | FlawKind::Root))
         {
             // The tree of a reconstructed checkpoint may be ahead of its log.
             counters.revision = counters.revision.max(root.counters.revision);
@@ -173,7 +173,7 @@ impl Draft {
     }
 
     fn give_up_history(&mut self, source: &Source<'_>, flaws: &[Flaw]) -> Result<()> {
-        mend(source, flaws, self)?;
+        repair_rows(source, flaws, self)?;
         self.root
             .counters
             .give_up_history(source.codec.layout().has_private_values());
@@ -219,7 +219,7 @@ impl Draft {
     }
 
     /// Loads each leaf whose page number the new layout lacks, so that the next checkpoint moves it.
-    pub(super) fn leave_places(&mut self, source: &Source<'_>, new: &Codec) -> Result<()> {
+    pub(super) fn relocate_leaves(&mut self, source: &Source<'_>, new: &Codec) -> Result<()> {
         for (_, leaf) in &mut self.leaves {
             if matches!(leaf, Leaf::Stored(link) if !new.places().contains(&link.place)) {
                 *leaf = Leaf::New(Box::new(leaf.read(source)?));
@@ -239,12 +239,12 @@ impl Draft {
     pub(crate) fn each_key<E: From<StoreError>>(
         &self,
         source: &Source<'_>,
-        mut take: impl FnMut(&Item<'_>, &[u8]) -> std::result::Result<(), E>,
+        mut visit: impl FnMut(&Item<'_>, &[u8]) -> std::result::Result<(), E>,
     ) -> std::result::Result<(), E> {
         let mut give = |row: &[u8], key: &[u8], value: &[u8]| match Row::decode(row, value) {
-            Some(Row::Key(item, _, 0)) => take(&Item { key, ..item }, item.value),
+            Some(Row::Key(item, _, 0)) => visit(&Item { key, ..item }, item.value),
             Some(Row::Key(item, name, chunks)) => {
-                take(&Item { key, ..item }, &self.long_value(source, name, chunks)?)
+                visit(&Item { key, ..item }, &self.long_value(source, name, chunks)?)
             }
             _ => Ok(()),
         };
@@ -292,7 +292,7 @@ impl Draft {
         let codec: &Codec = &source.codec;
         let (mut root, mut level, mut blocks, mut places) =
             (self.root, self.leaves.clone(), Vec::new(), Vec::new());
-        let mut free = survey.free_places(codec);
+        let mut free = survey.unused_pages(codec);
         if level.is_empty() {
             level.push((Vec::new(), Leaf::New(Box::new(Sheet::new(0)))));
         }
@@ -418,23 +418,19 @@ pub(super) fn pack(level: u8, rows: impl IntoIterator<Item = (Vec<u8>, impl AsRe
 }
 
 /// Patches the in-memory overlay, so that log replay meets no corrupt block. Returns the lost long keys.
-pub(super) fn cover_flaws(
-    source: &mut Source<'_>,
-    survey: &Survey,
-    target: &Target<'_>,
-) -> Result<Vec<Loss>> {
+pub(super) fn mask_flaws(source: &mut Source<'_>, survey: &Survey, target: &Target<'_>) -> Result<Vec<Loss>> {
     let (codec, mut draft) = (source.codec, Draft::as_found(survey));
     (draft.root.log_until, draft.root.damaged) = (survey.log_end, 0);
     // The next leader recounts the usage, because rows may be lost.
     draft.root.charged_bytes = 0;
     adopt(source, &survey.orphans, &mut draft)?;
     if codec.layout().is_large() && survey.loses_data() {
-        mend_branches(source, &survey.flaws, &mut draft)?;
+        repair_branches(source, &survey.flaws, &mut draft)?;
     }
     let highest = source.highest_generation()?;
     // Blank all checkpoint records, maps and labels, so that recovery sees only those written below.
-    let doubts = codec.root_blocks().chain(codec.map_slots()).chain(Codec::LABELS);
-    source.change(doubts.map(|at| (at, [0; _])));
+    let stale = codec.root_blocks().chain(codec.map_slots()).chain(Codec::LABELS);
+    source.write_overlay(stale.map(|at| (at, [0; _])));
     let checkpoint: Checkpoint = match (draft.checkpoint(source, survey), target) {
         // In memory, every page except the surviving leaves can be reused.
         (Err(StoreError::NoFreePages), Target::Memory) => {
@@ -448,15 +444,15 @@ pub(super) fn cover_flaws(
         }
         (checkpoint, _) => checkpoint?,
     };
-    source.change(checkpoint.blocks);
+    source.write_overlay(checkpoint.blocks);
     let behind_log =
         (survey.log_end..codec.log_numbers(&survey.root).end).take(codec.log_overshoot() as usize + 1);
-    source.change(
+    source.write_overlay(
         behind_log
             .flat_map(|number| codec.log_blocks(survey.root.name, number))
             .map(|at| (at, [0; _])),
     );
-    source.change(codec.label_blocks().map(|at| codec.label(at, false)));
-    source.change(Codec::MARKERS.map(|at| codec.marker(at, highest)));
+    source.write_overlay(codec.label_blocks().map(|at| codec.label(at, false)));
+    source.write_overlay(Codec::MARKERS.map(|at| codec.marker(at, highest)));
     Ok(draft.losses)
 }

@@ -12,7 +12,7 @@ use crate::untrusted::printable;
 
 /// What a corrupt block held.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(crate) enum Part {
+pub(crate) enum FlawKind {
     /// One copy of the label or of a checkpoint record, or an epoch record.
     Head,
     /// The label is still closed to leaders, because an upgrade or growth was interrupted.
@@ -40,12 +40,12 @@ pub(crate) enum Part {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Flaw {
     pub(crate) block: BlockNo,
-    pub(crate) part: Part,
+    pub(crate) part: FlawKind,
     /// Distinguishes the expected content from a later use of the same block.
     pub(super) version: u64,
 }
 
-impl Part {
+impl FlawKind {
     pub(crate) const fn loses_data(&self) -> bool {
         matches!(self, Self::Root | Self::Log | Self::Rows(..))
     }
@@ -63,9 +63,9 @@ impl Part {
     }
 }
 
-impl fmt::Display for Part {
+impl fmt::Display for FlawKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let words = match (self, self.keys()) {
+        let text = match (self, self.keys()) {
             (_, Some(([], None))) => "all keys",
             (_, Some((from, None))) => return write!(f, "the keys from \"{}\" on", printable(from)),
             (_, Some((from, Some(below)))) => {
@@ -95,6 +95,6 @@ impl fmt::Display for Part {
             (Self::Rows(..), _) => "a page with history, leases, users or parts of long keys or values",
             (Self::Reported, _) => "a page, as a leader has found; `ostrakon kv verify` names its keys",
         };
-        f.write_str(words)
+        f.write_str(text)
     }
 }

@@ -44,7 +44,7 @@ pub(super) fn plan_growth(
     check_format(present, options, leaders)?;
     let is_request_chosen: bool = options.request_bytes.is_some();
     // Only a request limit near the default scales with the size. Firmware has no memory for longer requests.
-    let follows: bool =
+    let scales_limit: bool =
         !is_request_chosen && leaders != Leaders::Firmware && present.has_default_request_bytes();
     let new_store = |reserved_blocks: u64| {
         let geometry = Geometry {
@@ -63,7 +63,7 @@ pub(super) fn plan_growth(
         match plan(
             options
                 .request_bytes
-                .or((!follows).then_some(present.request_bytes())),
+                .or((!scales_limit).then_some(present.request_bytes())),
         )? {
             new if !present.is_large() && new.request_bytes() > REQUEST_BYTES_LIMIT => {
                 plan(Some(REQUEST_BYTES_LIMIT))
@@ -76,7 +76,7 @@ pub(super) fn plan_growth(
         Mode::Online => present.grown_online(blocks, like),
     };
     // A default limit that failed to scale would look like the operator's choice from then on.
-    let may_keep_log: bool = !(is_request_chosen || follows && present.is_large());
+    let may_keep_log: bool = !(is_request_chosen || scales_limit && present.is_large());
     let grown = |blocks: u64| {
         grown_like(blocks, &new_store(blocks)?)
             .or_else(|| grown_like(blocks, present).filter(|_| may_keep_log))

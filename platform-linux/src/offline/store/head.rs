@@ -46,7 +46,7 @@ impl StoreHead {
             return None;
         }
         // A concurrent write cannot explain a foreign block, so the outer `Ok` prevents retries.
-        let judge = |at, bytes: &[u8]| match HeadBlock::decode(bytes, at, state, checksum) {
+        let decode = |at, bytes: &[u8]| match HeadBlock::decode(bytes, at, state, checksum) {
             // An earlier volume may have had another kind of block in this place.
             Err(BlockError::Magic { .. } | BlockError::Kind { .. } | BlockError::Volume { .. })
                 if at.0 >= first.0 + HeadBlock::FIRST_ROOT =>
@@ -59,19 +59,19 @@ impl StoreHead {
         if volume.is_witness() {
             // It has only the label.
             let at = Codec::LABELS.map(|at| BlockNo(first.0 + at));
-            let blocks = at.map(|at| (at, volume.read_settled(at, 1, judge).remove(0).flatten()));
+            let blocks = at.map(|at| (at, volume.read_with_retries(at, 1, decode).remove(0).flatten()));
             return Some(Self {
                 blocks: blocks.into(),
             });
         }
-        let judged = volume.read_settled(first, HeadBlock::COUNT as usize, judge);
-        let numbered = |first: BlockNo, judged: Vec<_>| {
+        let decoded = volume.read_with_retries(first, HeadBlock::COUNT as usize, decode);
+        let numbered = |first: BlockNo, decoded: Vec<_>| {
             (first.0..)
                 .map(BlockNo)
-                .zip(judged.into_iter().map(Result::flatten))
+                .zip(decoded.into_iter().map(Result::flatten))
         };
         let mut head = Self {
-            blocks: numbered(first, judged).collect(),
+            blocks: numbered(first, decoded).collect(),
         };
         // Format 3 keeps the second copies of the checkpoint records in one separate run of blocks.
         let codec = head
@@ -85,7 +85,7 @@ impl StoreHead {
         );
         if let Some(from) = far.first().map(|at| BlockNo(first.0 + at)) {
             head.blocks
-                .extend(numbered(from, volume.read_settled(from, far.len(), judge)));
+                .extend(numbered(from, volume.read_with_retries(from, far.len(), decode)));
         }
         Some(head)
     }

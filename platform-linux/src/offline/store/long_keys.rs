@@ -11,7 +11,7 @@ use ostrakon_core::store::tools::{
 };
 use ostrakon_core::store::{KEY_BYTES_MAX, LeaseId};
 
-use super::mend::EditedRows;
+use super::row_repair::EditedRows;
 use super::{Result, StoreError};
 
 /// A cursor over the rows with a given prefix. It tolerates edits between steps.
@@ -76,7 +76,7 @@ pub(super) fn keys_of(rows: &mut EditedRows<'_>, tails: &HashSet<Vec<u8>>) -> Re
 
 /// The results of traversing all tries.
 #[derive(Default)]
-struct Walk {
+struct Traversal {
     reached: HashSet<Vec<u8>>,
     /// The prefixes under which keys may be lost. None is a prefix of another.
     damaged: Vec<Vec<u8>>,
@@ -85,15 +85,15 @@ struct Walk {
 /// Restores shared branches from their copies, and attaches each long key to its lease. Removes the
 /// branches that lead to no row, and the rows that no branch leads to. Returns the prefixes under
 /// which keys may be lost.
-pub(super) fn mend(rows: &mut EditedRows<'_>) -> Result<Vec<Vec<u8>>> {
+pub(super) fn repair(rows: &mut EditedRows<'_>) -> Result<Vec<Vec<u8>>> {
     let mut copies = Scan::of(&COPIES);
     while let Some((copy, _)) = copies.next(rows)? {
         rows.set(&copy[COPIES.len()..], Some(&[]))?;
     }
-    let (mut walk, mut all) = (Walk::default(), Scan::of(&[]));
+    let (mut walk, mut all) = (Traversal::default(), Scan::of(&[]));
     while let Some((row, _)) = all.next(rows)? {
         if let (None, Some(head)) = (Tail::of(&row), branch_bytes(&row)) {
-            mend_below(rows, &row, head, &mut walk)?;
+            repair_below(rows, &row, head, &mut walk)?;
         }
     }
     let mut tails = Scan::of(&NODES);
@@ -106,7 +106,7 @@ pub(super) fn mend(rows: &mut EditedRows<'_>) -> Result<Vec<Vec<u8>>> {
 }
 
 /// Repairs the subtree below a branch, and returns its number of keys.
-fn mend_below(rows: &mut EditedRows<'_>, branch: &[u8], stem: &[u8], walk: &mut Walk) -> Result<u64> {
+fn repair_below(rows: &mut EditedRows<'_>, branch: &[u8], stem: &[u8], walk: &mut Traversal) -> Result<u64> {
     let (mut node, mut keys) = (Scan::of(&node_below(branch)), 0);
     walk.reached.insert(node.from.clone());
     let is_reported: bool = walk.damaged.last().is_some_and(|prefix| stem.starts_with(prefix));
@@ -116,7 +116,7 @@ fn mend_below(rows: &mut EditedRows<'_>, branch: &[u8], stem: &[u8], walk: &mut 
     }
     while let Some((row, value)) = node.next(rows)? {
         if let Some(segment) = branch_bytes(&row) {
-            keys += mend_below(rows, &row, &[stem, segment].concat(), walk)?;
+            keys += repair_below(rows, &row, &[stem, segment].concat(), walk)?;
             continue;
         }
         keys += 1;

@@ -19,6 +19,7 @@
 //! - `quota`: checks that the keys fit after an upgrade.
 //! - `rewrite`: the commands that write a draft.
 
+mod disk_replay;
 mod draft;
 mod flaw;
 pub(crate) mod growth;
@@ -27,16 +28,15 @@ mod label;
 pub(crate) mod limit;
 mod logs;
 mod long_keys;
-mod mend;
 mod packing;
 pub(crate) mod quota;
 mod replay;
 mod rescue;
 pub(crate) mod rewrite;
+mod row_repair;
 #[cfg(test)]
 mod search;
 mod source;
-mod steps;
 mod survey;
 #[cfg(test)]
 mod tests;
@@ -45,7 +45,7 @@ use std::fmt;
 use std::io;
 
 pub(crate) use draft::{Draft, Loss};
-pub(crate) use flaw::{Flaw, Part};
+pub(crate) use flaw::{Flaw, FlawKind};
 pub use head::StoreHead;
 use ostrakon_core::format::ids::BlockNo;
 pub(crate) use source::Source;
@@ -64,7 +64,7 @@ pub(crate) enum StoreError {
     NoStore,
     NoLabel,
     /// The newest state of the store is unknown without this block.
-    Beyond(BlockNo),
+    Unrecoverable(BlockNo),
     NeedsRepair(BlockNo),
     NeedsUpgrade,
     RequestNeedsUpgrade,
@@ -95,7 +95,7 @@ impl fmt::Display for StoreError {
             Self::Allocation(error) => write!(f, "{error}"),
             Self::NoStore => f.write_str("the volume has no store: `ostrakon grow --store` adds one"),
             Self::NoLabel => write!(f, "all copies of the store's label are damaged, or are of a later release: use that release, or {RESTORE}"),
-            Self::Beyond(block) => write!(f, "the newest state of the store is unknown, because block {block} and its copy cannot be used: {RESTORE}"),
+            Self::Unrecoverable(block) => write!(f, "the newest state of the store is unknown, because block {block} and its copy cannot be used: {RESTORE}"),
             Self::NeedsRepair(block) => write!(f, "block {block} is damaged: run `ostrakon kv repair` first"),
             Self::NeedsUpgrade => f.write_str("the store has format 1, which cannot grow: run `ostrakon upgrade` first"),
             Self::NotForFirmware => f.write_str("the store has format 4, which firmware cannot lead: import its keys into a volume that is formatted with --store-for-firmware"),

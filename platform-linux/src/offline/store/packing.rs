@@ -46,23 +46,23 @@ pub(super) fn free_pages(source: &mut Source<'_>, target: &mut Target<'_>) -> Re
     // 95 % of the overfull threshold, which is also a leader's limit for puts.
     let used_max: u32 = quota_pages(codec.layout()) / 16 * 19;
     // A strategy that finds nothing has read the entire tree, so it is retried only after all others.
-    let mut search: usize = 0;
+    let mut strategy: usize = 0;
     let (mut has_gained, mut failures): (bool, usize) = (false, 0);
-    let mut survey: Survey = Survey::settled(source, Scope::Skeleton, &mut |_, _| {})?;
+    let mut survey: Survey = Survey::scan(source, Scope::Skeleton, &mut |_, _| {})?;
     // A checkpoint would drop the damaged pages that the survey has met.
     while survey.root.used > used_max && failures <= RUN_LEAVES.len() && !survey.loses_data() {
-        let run_leaves: Option<usize> = search.checked_sub(1).map(|index| RUN_LEAVES[index]);
+        let run_leaves: Option<usize> = strategy.checked_sub(1).map(|index| RUN_LEAVES[index]);
         let Some(step) = next_step(source, &survey, run_leaves, matches!(target, Target::Memory))? else {
-            (search, failures) = ((search + 1) % (RUN_LEAVES.len() + 1), failures + 1);
+            (strategy, failures) = ((strategy + 1) % (RUN_LEAVES.len() + 1), failures + 1);
             continue;
         };
-        source.change(step.blocks);
-        target.take_root(source, &step.root)?;
+        source.write_overlay(step.blocks);
+        target.handle_checkpoint(source, &step.root)?;
         (has_gained, failures) = (true, 0);
-        survey = Survey::settled(source, Scope::Skeleton, &mut |_, _| {})?;
+        survey = Survey::scan(source, Scope::Skeleton, &mut |_, _| {})?;
     }
     let mut map: Vec<u8> = vec![0; codec.layout().map_bytes()];
-    source.change(codec.map(survey.root.name, survey.places.into_iter(), &mut map));
+    source.write_overlay(codec.map(survey.root.name, survey.places.into_iter(), &mut map));
     Ok(has_gained)
 }
 
@@ -76,7 +76,7 @@ fn next_step(
 ) -> Result<Option<Checkpoint>> {
     let budget: usize = match may_overwrite {
         true => survey.root.used as usize / 4,
-        false => survey.free_places(&source.codec).count(),
+        false => survey.unused_pages(&source.codec).count(),
     };
     let mut merges: Vec<Merge> = match run_leaves {
         Some(leaves) => sparse_runs(source, survey, leaves, budget.min(STEP_PAGES_MAX) / leaves)?,

@@ -26,7 +26,7 @@ fn check(path: &Path) -> Result<()> {
     if source.codec.layout().is_large() || !new.is_large() {
         return Ok(());
     }
-    let survey: Survey = Survey::settled(&source, Scope::Skeleton, &mut |_, _| {})?;
+    let survey: Survey = Survey::scan(&source, Scope::Skeleton, &mut |_, _| {})?;
     let draft: Draft = Draft::of(&mut source, &survey)?;
     let quota: u64 = new.capacity_bytes();
     // No row is charged twice its size, so a store under half its quota always fits.

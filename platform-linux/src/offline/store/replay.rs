@@ -11,8 +11,8 @@ use ostrakon_core::server::stream::{Action, Backend, Phase, Site, Transfer};
 use ostrakon_core::store::tools::{Codec, Root};
 use ostrakon_core::store::{Areas, CALLS_MIN, CallSlot, Failure, Frame, Needs, Notice, Parallel, Store};
 
+use super::disk_replay::CheckpointWriter;
 use super::packing::{free_pages, is_overfull};
-use super::steps::Steps;
 use super::{Result, Source, StoreError};
 use crate::offline::change::ChangeError;
 use crate::offline::checksum;
@@ -29,12 +29,12 @@ const NOW: Instant = Instant(0);
 /// Where the checkpoints of a replay end up.
 pub(super) enum Target<'a> {
     Memory,
-    Device(Steps<'a>),
+    Device(CheckpointWriter<'a>),
 }
 
 impl Target<'_> {
     /// Call this when a checkpoint is complete in memory, before the next one begins.
-    pub(super) fn take_root(&mut self, source: &mut Source<'_>, root: &Root) -> Result<()> {
+    pub(super) fn handle_checkpoint(&mut self, source: &mut Source<'_>, root: &Root) -> Result<()> {
         match self {
             Self::Memory => Ok(()),
             Self::Device(steps) => steps.write(source, root),
@@ -64,8 +64,8 @@ fn recover(source: &mut Source<'_>, target: &mut Target<'_>) -> Result<Option<Ro
     if source.codec.layout().has_seats() {
         // The tool has no seat, so make the overlay look like a store without seats.
         let (highest, fenced) = (source.highest_generation()?, source.codec.without_seats());
-        source.change(fenced.label_blocks().map(|at| fenced.label(at, false)));
-        source.change(Codec::MARKERS.map(|at| fenced.marker(at, highest)));
+        source.write_overlay(fenced.label_blocks().map(|at| fenced.label(at, false)));
+        source.write_overlay(Codec::MARKERS.map(|at| fenced.marker(at, highest)));
     }
     let (layout, state) = (*source.codec.layout(), source.volume.state());
     let mut bytes = vec![0; (CACHE_PAGES + LOG_BLOCKS) * BLOCK_BYTES];
@@ -103,7 +103,7 @@ fn recover(source: &mut Source<'_>, target: &mut Target<'_>) -> Result<Option<Ro
                 ..
             }) => return Ok(None),
             Some(Notice::Stuck { block, .. } | Notice::Unreadable(block)) => {
-                return Err(StoreError::Beyond(block));
+                return Err(StoreError::Unrecoverable(block));
             }
             Some(_) => return Err(ChangeError::Changed.into()),
             None if phase == Phase::Off => return Ok(Some(newest.expect("a recovery writes a root"))),
@@ -119,12 +119,13 @@ fn recover(source: &mut Source<'_>, target: &mut Target<'_>) -> Result<Option<Ro
             return Ok(None);
         };
         let read = (action == Action::Read).then(|| source.read(first)).transpose()?;
-        source.change(matches!(action, Action::Write | Action::WriteDurably).then_some((first, buffer)));
+        source
+            .write_overlay(matches!(action, Action::Write | Action::WriteDurably).then_some((first, buffer)));
         if action == Action::WriteDurably
             && let Some(root) = source.codec.read_root(&buffer, first)
             && newest.replace(root) != Some(root)
         {
-            target.take_root(source, &root)?;
+            target.handle_checkpoint(source, &root)?;
         }
         let outcome = match read.as_deref() {
             Some([]) => DiskOutcome::Failed(DiskError::Medium),

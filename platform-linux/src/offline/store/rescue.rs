@@ -161,7 +161,7 @@ impl<'a> Rescue<'a> {
 
     /// Candidates from the most recently written trees and the newest log. Every checkpoint that changes
     /// a page also writes a root page. This reads all pages.
-    pub(super) fn by_births(&self) -> Result<Vec<Candidate>> {
+    pub(super) fn by_page_scan(&self) -> Result<Vec<Candidate>> {
         let (source, mut tops) = (self.source, HashMap::<u32, (u8, Link)>::new());
         for place in source.codec.places() {
             if let Some((sheet, link)) = source.page_at(place)?

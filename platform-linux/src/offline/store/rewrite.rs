@@ -14,12 +14,12 @@ use ostrakon_core::store::tools::{Codec, Counters, Placed};
 use ostrakon_core::store::{HeadBlock, Layout, NewStore};
 use ostrakon_core::superblock::Copies;
 
+use super::disk_replay::{Applied, DamagePolicy, apply_log};
 use super::growth::{Mode, plan_growth};
-use super::mend::{clear_private, mend, remove};
 use super::packing::is_overfull;
-use super::steps::{Applied, Damage, apply_log};
+use super::row_repair::{clear_private, remove, repair_rows};
 use super::survey::Progress;
-use super::{Draft, Flaw, Loss, Part, Result, Scope, Source, StoreError, StoreHead, Survey};
+use super::{Draft, Flaw, FlawKind, Loss, Result, Scope, Source, StoreError, StoreHead, Survey};
 use crate::disk::Access;
 use crate::entropy;
 use crate::offline::allocation::{allocate, extend_image};
@@ -54,14 +54,14 @@ impl Voters {
 
 /// A locked volume that no node has mounted. Its clean stop proves that no former leader's write can land
 /// (R9), so their allocation zones are free. On a volume with seats, the operator has confirmed that.
-struct Held {
+struct LockedVolume {
     volume: Volume,
     region: Region,
 }
 
-impl Held {
-    fn take(path: &Path, voters: Voters) -> Result<Self> {
-        let volume = Volume::on(change::hold(path)?)?;
+impl LockedVolume {
+    fn open(path: &Path, voters: Voters) -> Result<Self> {
+        let volume = Volume::on(change::open_locked(path)?)?;
         voters.check(&volume)?;
         let region = Region::read(&volume);
         check_idle(&volume, &region, &Table::read(&volume))?;
@@ -83,7 +83,7 @@ impl Held {
             }
             write_all(
                 &self.volume,
-                batch.iter().map(|(at, block)| (source.number(*at), block)),
+                batch.iter().map(|(at, block)| (source.volume_block(*at), block)),
                 write,
             )?;
         }
@@ -92,14 +92,14 @@ impl Held {
 
     /// If the draft does not fit into the free pages, applies the log on disk in several checkpoints. It
     /// first tries to keep corrupt pages, and then drops them. Returns the updated survey and draft.
-    fn make_room(
+    fn ensure_space(
         &self,
         source: &mut Source<'_>,
         scope: Scope,
         (mut survey, mut draft): (Survey, Draft),
         write: &mut Write<'_>,
     ) -> Result<(Survey, Draft)> {
-        for damage in [Damage::Keep, Damage::Drop] {
+        for damage in [DamagePolicy::Keep, DamagePolicy::Drop] {
             if !draft.lacked_pages && draft.fits(source, &survey, EDIT_PAGES)? {
                 break;
             }
@@ -108,10 +108,10 @@ impl Held {
             if applied == Applied::Nothing {
                 continue;
             }
-            let mut next: Survey = Survey::settled(source, scope, &mut |_, _| {})?;
+            let mut next: Survey = Survey::scan(source, scope, &mut |_, _| {})?;
             if next.is_under_repair() {
                 // Unlike a later run, this one knows which rows were dropped.
-                let top = source.number(source.codec.page_block(next.root.tree.place));
+                let top = source.volume_block(source.codec.page_block(next.root.tree.place));
                 next.flaws.retain(|flaw| flaw.block != top);
                 next.flaws
                     .extend(survey.flaws.into_iter().filter(|flaw| flaw.part.loses_data()));
@@ -176,8 +176,8 @@ impl Held {
         let heads = survey
             .flaws
             .iter()
-            .filter(|flaw| matches!(flaw.part, Part::Head | Part::FirstRoot | Part::Root))
-            .map(|flaw| flaw.block.0 - source.number(0).0);
+            .filter(|flaw| matches!(flaw.part, FlawKind::Head | FlawKind::FirstRoot | FlawKind::Root))
+            .map(|flaw| flaw.block.0 - source.volume_block(0).0);
         let mut stale = Vec::from_iter(
             heads.filter(|at| Codec::ROOTS.contains(at) || codec.root_blocks().any(|root| root == *at)),
         );
@@ -224,12 +224,12 @@ impl Held {
         let survey = intact_skeleton(source)?;
         allocate(
             self.volume.device().path(),
-            source.number(new.layout().blocks()).0,
+            source.volume_block(new.layout().blocks()).0,
         )
         .map_err(StoreError::Allocation)?;
         let draft = Draft::of(source, &survey)?;
-        let (mut survey, mut draft) = self.make_room(source, Scope::Skeleton, (survey, draft), write)?;
-        draft.leave_places(source, &new)?;
+        let (mut survey, mut draft) = self.ensure_space(source, Scope::Skeleton, (survey, draft), write)?;
+        draft.relocate_leaves(source, &new)?;
         survey
             .parents
             .retain(|_, page| new.places().contains(&page.place));
@@ -240,10 +240,10 @@ impl Held {
         if new.layout() == source.codec.layout() {
             return Ok(());
         }
-        survey = Survey::settled(source, Scope::Skeleton, &mut |_, _| {})?;
+        survey = Survey::scan(source, Scope::Skeleton, &mut |_, _| {})?;
         // All copies of the old label are valid now.
         let closed = || new.label_blocks().map(|at| new.label(at, true));
-        let Err(cause) = self.write(source, closed().chain(opening(&new, &survey)), write) else {
+        let Err(cause) = self.write(source, closed().chain(reopen_writes(&new, &survey)), write) else {
             return Ok(());
         };
         let old: Codec = source.codec;
@@ -252,14 +252,14 @@ impl Held {
             .filter(|&at| old.label_blocks().all(|label| label != at));
         // Write a free page first, so that a device that still tears writes does not destroy another label.
         let probe = survey
-            .free_places(&old)
+            .unused_pages(&old)
             .filter(|place| new.places().contains(place))
             .take(1);
         let rollback = probe
             .map(|place| (old.page_block(place), [0; _]))
             .chain(closed())
             .chain(added.map(|at| (at, [0; _])))
-            .chain(opening(&old, &survey));
+            .chain(reopen_writes(&old, &survey));
         Err(match self.write(source, rollback, write) {
             Ok(()) => cause,
             Err(_) => StoreError::LeftClosed(Box::new(cause)),
@@ -280,7 +280,7 @@ impl Held {
         };
         let survey: Survey = intact_skeleton(&source)?;
         let draft = Draft::of(&mut source, &survey)?;
-        let (survey, mut draft) = self.make_room(&mut source, Scope::Skeleton, (survey, draft), write)?;
+        let (survey, mut draft) = self.ensure_space(&mut source, Scope::Skeleton, (survey, draft), write)?;
         // An interrupted run may have left the new root without its second copy.
         if clear_private(&source, &mut draft, tokens_slot)? || !survey.flaws.is_empty() {
             self.commit(&source, &survey, &draft, write)?;
@@ -307,7 +307,7 @@ impl Held {
 }
 
 /// The writes that reopen a closed store with this layout. The checkpoint record's first copy already exists.
-fn opening(codec: &Codec, survey: &Survey) -> Vec<Placed> {
+fn reopen_writes(codec: &Codec, survey: &Survey) -> Vec<Placed> {
     let mut bits: Vec<u8> = vec![0; codec.layout().map_bytes()];
     let map = codec.map(survey.root.name, survey.places.iter().copied(), &mut bits);
     let labels = codec.label_blocks().map(|at| codec.label(at, false));
@@ -318,9 +318,9 @@ fn opening(codec: &Codec, survey: &Survey) -> Vec<Placed> {
 
 /// Surveys all but the leaves. Fails if a rewrite would lose data, which only a repair may do.
 fn intact_skeleton(source: &Source<'_>) -> Result<Survey> {
-    let survey = Survey::settled(source, Scope::Skeleton, &mut |_, _| {})?;
+    let survey = Survey::scan(source, Scope::Skeleton, &mut |_, _| {})?;
     let needs_repair =
-        |flaw: &&Flaw| flaw.part.loses_data() || matches!(flaw.part, Part::Reported | Part::Label);
+        |flaw: &&Flaw| flaw.part.loses_data() || matches!(flaw.part, FlawKind::Reported | FlawKind::Label);
     match survey.flaws.iter().find(needs_repair) {
         Some(flaw) => Err(StoreError::NeedsRepair(flaw.block)),
         None => Ok(survey),
@@ -340,10 +340,10 @@ pub(in crate::offline) fn with_new_key(old: &SuperBlock) -> SuperBlock {
 
 /// Revokes all auth tokens, and then replaces the cluster key. The volume need not have a store.
 pub(crate) fn rekey(path: &Path, voters: Voters, tokens_slot: u8, write: &mut Write<'_>) -> Result<()> {
-    let mut held = Held::take(path, voters)?;
+    let mut held = LockedVolume::open(path, voters)?;
     held.revoke_tokens(tokens_slot, write)?;
     let state: SuperBlock = with_new_key(held.volume.state());
-    let is_idle = |held: &Held| Region::read(&held.volume).blocks == held.region.blocks;
+    let is_idle = |held: &LockedVolume| Region::read(&held.volume).blocks == held.region.blocks;
     if is_idle(&held) {
         write_all(&held.volume, super_copies(&held.volume, &state), write)?;
     }
@@ -361,7 +361,7 @@ pub(in crate::offline) fn revoke_tokens(
     write: &mut Write<'_>,
 ) -> Result<Volume> {
     let region = Region::read(&volume);
-    let held = Held { volume, region };
+    let held = LockedVolume { volume, region };
     held.revoke_tokens(tokens_slot, write).map(|()| held.volume)
 }
 
@@ -381,25 +381,26 @@ pub(crate) fn repair(
     path: &Path,
     voters: Voters,
     progress: Progress<'_>,
-    tell: impl FnOnce(&[Flaw], &[Loss]),
+    report: impl FnOnce(&[Flaw], &[Loss]),
     write: &mut Write<'_>,
 ) -> Result<bool> {
-    let held = Held::take(path, voters)?;
+    let held = LockedVolume::open(path, voters)?;
     let mut source = Source::open(&held.volume)?;
-    let survey = Survey::settled(&source, Scope::Everything, progress)?;
+    let survey = Survey::scan(&source, Scope::Everything, progress)?;
     let draft = Draft::of(&mut source, &survey)?;
-    tell(&survey.flaws, &draft.losses);
+    report(&survey.flaws, &draft.losses);
     let is_broken: bool = !survey.flaws.is_empty() || draft.lacked_pages;
     let mut garbage: Vec<Vec<u8>> = Vec::new();
     if !survey.loses_data() {
         // An interrupted repair may have left orphaned chunks.
-        let mut mended: Draft = draft.clone();
-        mend(&source, &[], &mut mended)?;
-        garbage = mended.garbage;
+        let mut repaired: Draft = draft.clone();
+        repair_rows(&source, &[], &mut repaired)?;
+        garbage = repaired.garbage;
     }
     let is_crowded: bool = is_overfull(source.codec.layout(), survey.root.used);
     if is_broken || survey.root.damaged != 0 || is_crowded || !garbage.is_empty() {
-        let (survey, mut draft) = held.make_room(&mut source, Scope::Everything, (survey, draft), write)?;
+        let (survey, mut draft) =
+            held.ensure_space(&mut source, Scope::Everything, (survey, draft), write)?;
         draft.garbage.extend(garbage);
         held.commit_without_garbage(&mut source, (survey, draft), write)?;
     }
@@ -433,11 +434,11 @@ pub(crate) fn leap(
     write: &mut Write<'_>,
 ) -> Result<(Volume, [u64; 2])> {
     let region = Region::read(&volume);
-    let held = Held { volume, region };
+    let held = LockedVolume { volume, region };
     let mut source = Source::open(&held.volume)?;
-    let survey = Survey::settled(&source, Scope::Everything, &mut |_, _| {})?;
+    let survey = Survey::scan(&source, Scope::Everything, &mut |_, _| {})?;
     let draft = Draft::of(&mut source, &survey)?;
-    let (survey, mut draft) = held.make_room(&mut source, Scope::Everything, (survey, draft), write)?;
+    let (survey, mut draft) = held.ensure_space(&mut source, Scope::Everything, (survey, draft), write)?;
     let last = draft.revision();
     let position: Position = Position {
         revision: last,
@@ -470,7 +471,7 @@ pub(in crate::offline) fn plan_upgrade(source: &Source<'_>, leaders: Leaders) ->
 /// Converts the store in a replica that the caller holds.
 pub(in crate::offline) fn upgrade_replica(volume: Volume, write: &mut Write<'_>) -> Result<Volume> {
     let region = Region::read(&volume);
-    let held = Held { volume, region };
+    let held = LockedVolume { volume, region };
     held.upgrade(Leaders::Seats, write).map(|()| held.volume)
 }
 
@@ -484,7 +485,9 @@ pub(crate) fn upgrade(path: &Path, voters: Voters, leaders: Leaders, write: &mut
         }
         other => drop(other?),
     }
-    Held::take(path, voters)?.upgrade(leaders, write).map(|()| true)
+    LockedVolume::open(path, voters)?
+        .upgrade(leaders, write)
+        .map(|()| true)
 }
 
 /// The options of [`grow`].
@@ -501,7 +504,7 @@ pub(crate) struct Growth {
 
 /// Grows the volume to fill its enlarged device. Returns the store's layout before and after.
 pub(crate) fn grow(path: &Path, growth: Growth, write: &mut Write<'_>) -> Result<[Option<Layout>; 2]> {
-    let mut held = Held::take(path, growth.voters)?;
+    let mut held = LockedVolume::open(path, growth.voters)?;
     let mut geometry = held.volume.state().geometry;
     let found: u64 = size_blocks(held.volume.device())?;
     let blocks: u64 = growth.device_blocks.unwrap_or(found).max(geometry.total_blocks());
@@ -539,7 +542,7 @@ fn was_never_led(volume: &Volume) -> bool {
 }
 
 fn add_store(
-    mut held: Held,
+    mut held: LockedVolume,
     geometry: Geometry,
     growth: Growth,
     write: &mut Write<'_>,

@@ -36,7 +36,7 @@ pub(crate) struct Source<'a> {
     pub(super) is_closed: bool,
     /// An upgrade or growth was interrupted with one label copy closed and the other open.
     pub(super) is_half_closed: bool,
-    pub(super) changes: HashMap<u64, Box<Block>>,
+    pub(super) overlay: HashMap<u64, Box<Block>>,
 }
 
 impl<'a> Source<'a> {
@@ -82,14 +82,14 @@ impl<'a> Source<'a> {
             label: None,
             is_closed: false,
             is_half_closed: false,
-            changes: HashMap::new(),
+            overlay: HashMap::new(),
         }
     }
 
     /// The layout, unless a command has left the store half changed.
     pub(in crate::offline) fn open_layout(&self) -> Result<Layout> {
         match self.is_closed || self.is_half_closed || self.label.is_none() {
-            true => Err(StoreError::NeedsRepair(self.number(0))),
+            true => Err(StoreError::NeedsRepair(self.volume_block(0))),
             false => Ok(*self.codec.layout()),
         }
     }
@@ -102,19 +102,19 @@ impl<'a> Source<'a> {
     }
 
     /// Converts a store-relative block number to one in the volume.
-    pub(in crate::offline) fn number(&self, at: u64) -> BlockNo {
+    pub(in crate::offline) fn volume_block(&self, at: u64) -> BlockNo {
         BlockNo(self.volume.state().geometry.reserved.0 + at)
     }
 
     /// Reads a block. The result is empty if the block is unreadable.
     pub(in crate::offline) fn read(&self, at: u64) -> Result<Vec<u8>> {
-        self.changes
+        self.overlay
             .get(&at)
             .map_or_else(|| self.device.read(at), |block| Ok(block.to_vec()))
     }
 
-    pub(super) fn change(&mut self, blocks: impl IntoIterator<Item = (u64, Block)>) {
-        self.changes
+    pub(super) fn write_overlay(&mut self, blocks: impl IntoIterator<Item = (u64, Block)>) {
+        self.overlay
             .extend(blocks.into_iter().map(|(at, block)| (at, Box::new(block))));
     }
 
@@ -195,8 +195,8 @@ impl<'a> Device<'a> {
             if !self.unreadable.borrow().contains(&at.wrapping_sub(1)) {
                 std::thread::sleep(pause);
             }
-            let answers = |copy| device.read_at(copy, buffer.bytes_mut()).is_ok();
-            if !SUPER_COPIES.into_iter().any(answers) {
+            let is_readable = |copy| device.read_at(copy, buffer.bytes_mut()).is_ok();
+            if !SUPER_COPIES.into_iter().any(is_readable) {
                 return Err(change::io_error(device, number, error).into());
             }
         }

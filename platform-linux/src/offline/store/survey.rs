@@ -12,11 +12,11 @@ use ostrakon_core::store::tools::{Codec, Link, LostRoot, Root, Sheet, is_valid_r
 use super::logs::Logs;
 use super::replay::TOOLS_TERM;
 use super::rescue::{Candidate, Rescue};
-use super::{Flaw, Part, Result, Source, StoreError, StoreHead};
+use super::{Flaw, FlawKind, Result, Source, StoreError, StoreHead};
 use crate::offline::change::ChangeError;
 
 /// The number of pages that a quick survey reads.
-const GLANCE_PAGES: usize = 64;
+const QUICK_PAGES: usize = 64;
 
 /// The limit on passes, in case a running leader keeps overwriting the blocks being scanned.
 const PASSES_MAX: usize = 8;
@@ -25,7 +25,7 @@ const PASSES_MAX: usize = 8;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Scope {
     /// The map, the log and the first pages. This is fast in a store of any size.
-    Glance,
+    Quick,
     /// All but the leaves.
     Skeleton,
     Everything,
@@ -60,7 +60,7 @@ impl Survey {
     /// Surveys the store. A running leader may reuse blocks meanwhile, so a flaw counts only if the next
     /// pass, from the then newest checkpoint, finds it too. Later passes skip the leaves already found
     /// intact.
-    pub(crate) fn settled(source: &Source<'_>, scope: Scope, progress: Progress<'_>) -> Result<Self> {
+    pub(crate) fn scan(source: &Source<'_>, scope: Scope, progress: Progress<'_>) -> Result<Self> {
         let mut last = Self::default();
         for _ in 0..PASSES_MAX {
             let suspects = HashSet::<Flaw>::from_iter(std::mem::take(&mut last.flaws));
@@ -78,8 +78,8 @@ impl Survey {
     /// If the newest checkpoint record is lost, the scan has used an older one, whose log and pages may
     /// have been reused. So this tries reconstructions of newer ones, and keeps the one that loses least.
     fn rescued(self, source: &Source<'_>, progress: Progress<'_>) -> Result<Self> {
-        let (stored, head) = (self.stored, source.number(Codec::ROOTS.start));
-        let lacks_root = self.flaws.iter().any(|flaw| flaw.part == Part::Root);
+        let (stored, head) = (self.stored, source.volume_block(Codec::ROOTS.start));
+        let lacks_root = self.flaws.iter().any(|flaw| flaw.part == FlawKind::Root);
         if self.is_under_repair() && !lacks_root {
             return Ok(self);
         }
@@ -101,9 +101,9 @@ impl Survey {
         };
         try_all(&mut best, rescue.by_maps()?)?;
         if lacks_root && best.as_ref().is_none_or(|best| best.lacks_changes) {
-            try_all(&mut best, rescue.by_births()?)?;
+            try_all(&mut best, rescue.by_page_scan()?)?;
         }
-        best.ok_or(StoreError::Beyond(head))
+        best.ok_or(StoreError::Unrecoverable(head))
     }
 
     /// Ranks candidates, lower being better. Corrupt leaves weigh most, because an incomplete checkpoint
@@ -112,11 +112,11 @@ impl Survey {
         let ranges = self
             .flaws
             .iter()
-            .filter(|flaw| matches!(flaw.part, Part::Rows(..)))
+            .filter(|flaw| matches!(flaw.part, FlawKind::Rows(..)))
             .count();
-        let is_ruin = ranges > self.leaves.len();
+        let is_mostly_lost = ranges > self.leaves.len();
         (
-            is_ruin,
+            is_mostly_lost,
             lacks_root && self.lacks_changes,
             ranges,
             self.lacks_changes,
@@ -128,7 +128,7 @@ impl Survey {
     }
 
     /// The pages that a new checkpoint may write. No leader runs, so they include all allocation zones.
-    pub(super) fn free_places(&self, codec: &Codec) -> impl Iterator<Item = u32> {
+    pub(super) fn unused_pages(&self, codec: &Codec) -> impl Iterator<Item = u32> {
         codec.places().filter(|place| !self.places.contains(place))
     }
 
@@ -142,19 +142,21 @@ impl Survey {
 
     /// Whether a checkpoint was written since this survey.
     pub(super) fn is_outdated(&self, source: &Source<'_>) -> Result<bool> {
-        Ok(judge_roots(source)?.map(|(root, _)| root) != self.stored)
+        Ok(find_checkpoint(source)?.map(|(root, _)| root) != self.stored)
     }
 }
 
 /// The newest valid checkpoint record, and any lost one, as the next leader would find them.
-fn judge_roots(source: &Source<'_>) -> Result<Option<(Root, Option<LostRoot>)>> {
+fn find_checkpoint(source: &Source<'_>) -> Result<Option<(Root, Option<LostRoot>)>> {
     let next = source.highest_generation()? + 1;
     if source.codec.following_roots(|at| source.read(at))?.layout() != source.codec.layout() {
         // The store has grown meanwhile.
         return Err(ChangeError::Changed.into());
     }
     match source.codec.judge_roots(next, |at| source.read(at))? {
-        Some((root, _)) if root.has_mirror => Err(StoreError::Beyond(source.number(Codec::ROOTS.start))),
+        Some((root, _)) if root.has_mirror => {
+            Err(StoreError::Unrecoverable(source.volume_block(Codec::ROOTS.start)))
+        }
         // A factory reset has begun, so the old data must not be recovered.
         Some((root, _)) if root.name.generation.term == Root::RESET_TERM => Err(StoreError::UnfinishedReset),
         // The maps and logs of a closed store are no evidence of a lost checkpoint.
@@ -166,7 +168,7 @@ struct Pass<'a> {
     source: &'a Source<'a>,
     scope: Scope,
     /// The leaves that the previous pass found intact.
-    sound: HashSet<Link>,
+    verified: HashSet<Link>,
     progress: Progress<'a>,
     found: Survey,
 }
@@ -174,7 +176,7 @@ struct Pass<'a> {
 /// A page that cannot be read, and that may have children.
 struct Gap {
     link: Link,
-    rows: Part,
+    rows: FlawKind,
 }
 
 impl<'a> Pass<'a> {
@@ -182,26 +184,26 @@ impl<'a> Pass<'a> {
         Self {
             source,
             scope,
-            sound: last.leaves.iter().map(|&(_, link)| link).collect(),
+            verified: last.leaves.iter().map(|&(_, link)| link).collect(),
             progress,
             found: Survey::default(),
         }
     }
 
     fn run(mut self) -> Result<Survey> {
-        let Some((root, lost)) = judge_roots(self.source)? else {
-            self.flaw(Codec::ROOTS.start, Part::Root, 0);
+        let Some((root, lost)) = find_checkpoint(self.source)? else {
+            self.flaw(Codec::ROOTS.start, FlawKind::Root, 0);
             return Ok(self.found);
         };
         (self.found.stored, self.found.root) = (Some(root), root);
         match lost.map(|lost| (lost.at, lost.content)) {
             Some((at, Some(content))) => {
                 self.found.root = content;
-                self.flaw(at, Part::FirstRoot, content.name.seq);
+                self.flaw(at, FlawKind::FirstRoot, content.name.seq);
             }
             Some((at, None)) => {
                 self.found.lacks_changes = true;
-                self.flaw(at, Part::Root, root.name.seq);
+                self.flaw(at, FlawKind::Root, root.name.seq);
             }
             None => {}
         }
@@ -210,13 +212,13 @@ impl<'a> Pass<'a> {
 
     /// Where copies are adjacent, one corrupt range can destroy all of a generation's checkpoint records
     /// and maps. Only its log then reveals it, and a normal recovery cannot afford to scan all logs.
-    fn look_for_later_records(&mut self) -> Result<()> {
+    fn check_later_logs(&mut self) -> Result<()> {
         let (root, flaws) = (self.found.root, &self.found.flaws);
-        let may_have_successor = flaws.iter().any(|flaw| flaw.part == Part::Head)
+        let may_have_successor = flaws.iter().any(|flaw| flaw.part == FlawKind::Head)
             || self.source.highest_generation()? > root.name.generation.number;
-        if self.scope == Scope::Glance
+        if self.scope == Scope::Quick
             || !may_have_successor
-            || flaws.iter().any(|flaw| flaw.part == Part::Root)
+            || flaws.iter().any(|flaw| flaw.part == FlawKind::Root)
         {
             return Ok(());
         }
@@ -231,7 +233,7 @@ impl<'a> Pass<'a> {
 
     fn root_flaw(&mut self, lost: &Root) {
         let first = self.source.codec.root(lost).next().map_or(0, |(at, _)| at);
-        self.flaw(first, Part::Root, lost.name.seq);
+        self.flaw(first, FlawKind::Root, lost.name.seq);
     }
 
     fn run_from(
@@ -252,24 +254,24 @@ impl<'a> Pass<'a> {
         if !self.source.is_closed {
             map = self.read_map()?;
             self.check_log()?;
-            self.look_for_later_records()?;
+            self.check_later_logs()?;
         } else if self.found.root.name.generation.term != TOOLS_TERM.0 {
             // A leader has served using the label's other copy, which has since been lost.
             return Err(StoreError::NoLabel);
         }
         let mut gaps = Vec::new();
         self.visit(self.found.root.tree, None, (&[], None), &mut gaps)?;
-        self.bridge(gaps, map.as_deref())?;
+        self.find_unlinked_leaves(gaps, map.as_deref())?;
         self.add_reported();
         Ok(self.found)
     }
 
-    fn flaw(&mut self, at: u64, part: Part, version: u64) {
-        let block = self.source.number(at);
+    fn flaw(&mut self, at: u64, part: FlawKind, version: u64) {
+        let block = self.source.volume_block(at);
         self.found.flaws.push(Flaw { block, part, version });
     }
 
-    fn page_flaw(&mut self, link: Link, part: Part) {
+    fn page_flaw(&mut self, link: Link, part: FlawKind) {
         self.flaw(self.source.codec.page_block(link.place), part, link.birth.into());
     }
 
@@ -279,7 +281,7 @@ impl<'a> Pass<'a> {
         let mut damaged = Vec::from_iter(
             head.iter()
                 .flat_map(StoreHead::damaged)
-                .map(|(at, _)| at.0 - source.number(0).0),
+                .map(|(at, _)| at.0 - source.volume_block(0).0),
         );
         let labels = source.codec.label_blocks();
         for (at, block) in labels
@@ -300,17 +302,19 @@ impl<'a> Pass<'a> {
             );
         }
         if source.label.is_none_or(|at| !Codec::LABELS.contains(&at)) {
-            self.flaw(0, Part::Label, 0);
+            self.flaw(0, FlawKind::Label, 0);
         }
         damaged.retain(|&at| {
             self.found
                 .flaws
                 .iter()
-                .all(|flaw| flaw.block != source.number(at))
+                .all(|flaw| flaw.block != source.volume_block(at))
         });
-        damaged.into_iter().for_each(|at| self.flaw(at, Part::Head, 0));
+        damaged
+            .into_iter()
+            .for_each(|at| self.flaw(at, FlawKind::Head, 0));
         if source.is_closed || source.is_half_closed {
-            self.flaw(source.label.unwrap_or(0), Part::ClosedLabel, 0);
+            self.flaw(source.label.unwrap_or(0), FlawKind::ClosedLabel, 0);
         }
         Ok(())
     }
@@ -322,7 +326,7 @@ impl<'a> Pass<'a> {
                 (Some(part), Some(map)) => map.extend(part),
                 (Some(_), None) => {}
                 (None, _) => {
-                    self.flaw(at, Part::Map, name.seq);
+                    self.flaw(at, FlawKind::Map, name.seq);
                     map = None;
                 }
             }
@@ -333,20 +337,20 @@ impl<'a> Pass<'a> {
     /// Validates the log as recovery does, and then checks every copy of each block.
     fn check_log(&mut self) -> Result<()> {
         let (source, codec, root) = (self.source, &self.source.codec, self.found.root);
-        let (end, is_whole) = codec.judge_log(&root, |at| source.read(at))?;
+        let (end, is_intact) = codec.judge_log(&root, |at| source.read(at))?;
         for number in root.log_from..end {
             let generation = root.name.generation;
             for at in codec.log_blocks(root.name, number) {
                 let name = codec.read_log(&source.read(at)?, at).map(|(name, _)| name);
                 if !name.is_some_and(|name| Rules::ALL.continues_log(LogName { generation, number }, name)) {
-                    self.flaw(at, Part::LogCopy, number);
+                    self.flaw(at, FlawKind::LogCopy, number);
                 }
             }
         }
-        if !is_whole {
-            self.flaw(codec.log_block(root.name, end), Part::Log, end);
+        if !is_intact {
+            self.flaw(codec.log_block(root.name, end), FlawKind::Log, end);
         }
-        (self.found.log_end, self.found.lacks_changes) = (end, self.found.lacks_changes || !is_whole);
+        (self.found.log_end, self.found.lacks_changes) = (end, self.found.lacks_changes || !is_intact);
         Ok(())
     }
 
@@ -358,20 +362,21 @@ impl<'a> Pass<'a> {
         (from, below): (&[u8], Option<&[u8]>),
         gaps: &mut Vec<Gap>,
     ) -> Result<()> {
-        if self.scope == Scope::Glance && self.found.pages() >= GLANCE_PAGES {
+        if self.scope == Scope::Quick && self.found.pages() >= QUICK_PAGES {
             return Ok(());
         }
         let is_possible =
             self.source.codec.places().contains(&link.place) && self.found.places.insert(link.place);
         (self.progress)(self.found.pages() as u64, self.found.root.used.into());
-        if is_possible && level == Some(0) && (self.scope == Scope::Skeleton || self.sound.contains(&link)) {
+        if is_possible && level == Some(0) && (self.scope == Scope::Skeleton || self.verified.contains(&link))
+        {
             self.found.leaves.push((from.to_vec(), link));
             return Ok(());
         }
         let fits = |sheet: &Sheet| {
             is_possible && level.is_none_or(|level| level == sheet.level()) && has_valid_rows(sheet)
         };
-        let rows = || Part::Rows(from.to_vec(), below.map(<[u8]>::to_vec));
+        let rows = || FlawKind::Rows(from.to_vec(), below.map(<[u8]>::to_vec));
         match self.source.page(link)?.filter(fits) {
             None if level == Some(0) || self.found.root.used == 1 => self.page_flaw(link, rows()),
             None => gaps.push(Gap { link, rows: rows() }),
@@ -394,14 +399,14 @@ impl<'a> Pass<'a> {
     }
 
     /// Finds the leaves below corrupt inner pages: they are allocated in the map, but no link reaches them.
-    fn bridge(&mut self, gaps: Vec<Gap>, map: Option<&[u8]>) -> Result<()> {
+    fn find_unlinked_leaves(&mut self, gaps: Vec<Gap>, map: Option<&[u8]>) -> Result<()> {
         // The root page may cover only part of the tree if the checkpoint was reconstructed, or was
         // written during a leader's repair.
         let is_partial = (self.found.stored != Some(self.found.root) || self.found.is_under_repair())
             && self.found.pages() < self.found.root.used as usize;
-        let has_orphans = (is_partial || !gaps.is_empty()) && self.scope != Scope::Glance;
+        let has_orphans = (is_partial || !gaps.is_empty()) && self.scope != Scope::Quick;
         gaps.into_iter()
-            .for_each(|Gap { link, rows }| self.page_flaw(link, map.map_or(rows, |_| Part::Inner)));
+            .for_each(|Gap { link, rows }| self.page_flaw(link, map.map_or(rows, |_| FlawKind::Inner)));
         let (codec, Some(map)) = (&self.source.codec, map.filter(|_| has_orphans)) else {
             return Ok(());
         };
@@ -424,7 +429,7 @@ impl<'a> Pass<'a> {
                     .leaves
                     .extend(sheet.rows().next().map(|(key, _)| (key.to_vec(), link))),
                 Some(_) => {}
-                None => self.flaw(codec.page_block(place), Part::Rows(Vec::new(), None), 0),
+                None => self.flaw(codec.page_block(place), FlawKind::Rows(Vec::new(), None), 0),
             }
         }
         self.found.leaves.sort_by(|one, other| one.0.cmp(&other.0));
@@ -445,7 +450,7 @@ impl<'a> Pass<'a> {
                         true => [(from, link, last), other],
                         false => [other, (from, link, last)],
                     };
-                    self.page_flaw(older.1, Part::Rows(Vec::new(), None));
+                    self.page_flaw(older.1, FlawKind::Rows(Vec::new(), None));
                     kept.push(newer);
                 }
             }
@@ -458,12 +463,12 @@ impl<'a> Pass<'a> {
         let place = self.found.root.damaged;
         if self.found.is_under_repair() {
             // There is no record of which rows a leader's interrupted repair has dropped.
-            return self.page_flaw(self.found.root.tree, Part::Rows(Vec::new(), None));
+            return self.page_flaw(self.found.root.tree, FlawKind::Rows(Vec::new(), None));
         }
         let was_read = self.scope == Scope::Everything
-            || (self.scope == Scope::Glance && self.found.places.contains(&place));
+            || (self.scope == Scope::Quick && self.found.places.contains(&place));
         if place != 0 && !was_read {
-            self.flaw(self.source.codec.page_block(place), Part::Reported, 0);
+            self.flaw(self.source.codec.page_block(place), FlawKind::Reported, 0);
         }
     }
 }

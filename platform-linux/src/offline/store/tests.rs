@@ -42,7 +42,7 @@ fn upgraded() -> NamedTempFile {
 pub(super) fn read(path: &Path) -> (Content, Vec<Flaw>, Draft) {
     let volume = Volume::open(path, Access::Read).unwrap();
     let mut source = Source::open(&volume).unwrap();
-    let survey = Survey::settled(&source, Scope::Everything, &mut |_, _| {}).unwrap();
+    let survey = Survey::scan(&source, Scope::Everything, &mut |_, _| {}).unwrap();
     let (draft, mut content) = (Draft::of(&mut source, &survey).unwrap(), Content::new());
     let keep = |item: &ostrakon_core::store::Item<'_>, value: &[u8]| -> Result<()> {
         content.insert(
@@ -227,12 +227,11 @@ fn the_interrupted_repair_of_a_leader_is_completed() {
         Volume::open(file.path(), Access::ReadWrite).unwrap(),
     );
     let source = Source::open(&volume).unwrap();
-    let Survey { mut root, leaves, .. } =
-        Survey::settled(&source, Scope::Everything, &mut |_, _| {}).unwrap();
+    let Survey { mut root, leaves, .. } = Survey::scan(&source, Scope::Everything, &mut |_, _| {}).unwrap();
     // Only the map has the other leaves.
     (root.tree, root.damaged) = (leaves[1].1, ostrakon_core::store::tools::Root::UNDER_REPAIR);
     for (at, block) in source.codec.root(&root) {
-        write_durably(volume.device(), source.number(at), &block).unwrap();
+        write_durably(volume.device(), source.volume_block(at), &block).unwrap();
     }
     assert!(mend(file.path(), &mut write_durably).unwrap());
     let (found, flaws, draft) = read(file.path());
@@ -273,7 +272,7 @@ fn a_store_is_not_rewritten_beside_a_leader() {
 }
 
 /// Flips a bit in each written block of a store in turn. Returns what the flips have hit.
-fn flip_each_block(before: &[u8]) -> Vec<Part> {
+fn flip_each_block(before: &[u8]) -> Vec<FlawKind> {
     let file = image(before);
     let (content, _, whole) = read(file.path());
     let first = Volume::open(file.path(), Access::Read)
@@ -334,12 +333,12 @@ fn one_wrong_bit_costs_at_most_the_named_keys_of_one_leaf() {
     for (bytes, has_log) in [(clean, false), (killed, true)] {
         let parts = flip_each_block(&bytes);
         assert!(
-            [Part::Head, Part::Map, Part::Inner]
+            [FlawKind::Head, FlawKind::Map, FlawKind::Inner]
                 .iter()
                 .all(|part| parts.contains(part))
         );
-        assert!(parts.iter().any(|part| part.keys().is_some()) && !parts.contains(&Part::Log));
-        assert_eq!(parts.contains(&Part::LogCopy), has_log);
+        assert!(parts.iter().any(|part| part.keys().is_some()) && !parts.contains(&FlawKind::Log));
+        assert_eq!(parts.contains(&FlawKind::LogCopy), has_log);
     }
 }
 
@@ -349,9 +348,9 @@ fn a_closed_label_does_not_hide_the_log_of_a_leader() {
     let volume = Volume::open(file.path(), Access::ReadWrite).unwrap();
     let source = Source::open(&volume).unwrap();
     for (at, block) in [0, 1].map(|at| source.codec.label(at, true)) {
-        write_durably(volume.device(), source.number(at), &block).unwrap();
+        write_durably(volume.device(), source.volume_block(at), &block).unwrap();
     }
-    let survey = Survey::settled(&Source::open(&volume).unwrap(), Scope::Everything, &mut |_, _| {});
+    let survey = Survey::scan(&Source::open(&volume).unwrap(), Scope::Everything, &mut |_, _| {});
     assert!(matches!(survey, Err(StoreError::NoLabel)));
 }
 
@@ -568,7 +567,7 @@ fn a_failed_write_leaves_the_store_open_with_its_old_layout() {
             });
             assert!(matches!(outcome, Err(StoreError::Change(_))), "{failing}");
             let (found, flaws, _) = read(file.path());
-            let is_closed: bool = flaws.iter().any(|flaw| flaw.part == Part::ClosedLabel);
+            let is_closed: bool = flaws.iter().any(|flaw| flaw.part == FlawKind::ClosedLabel);
             assert!(
                 found == content && !is_closed && open_layouts(file.path()) == layouts,
                 "{failing}"

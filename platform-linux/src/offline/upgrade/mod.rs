@@ -39,7 +39,7 @@ pub(crate) enum Idle {
 pub(crate) enum Upgrade {
     Converted,
     /// The volume has the newest format.
-    Needless,
+    UpToDate,
 }
 
 /// Converts all but the store.
@@ -52,12 +52,12 @@ fn upgrade_by(path: &Path, idle: Idle, write: &mut Write<'_>) -> Result<Upgrade,
         Err(error) if error.needs_upgrade() => convert(path, idle, write),
         Err(error) => Err(error.into()),
         Ok(volume) if lacks_a_copy(&volume) => finish(path, write),
-        Ok(_) => Ok(Upgrade::Needless),
+        Ok(_) => Ok(Upgrade::UpToDate),
     }
 }
 
 fn convert(path: &Path, idle: Idle, write: &mut Write<'_>) -> Result<Upgrade, ChangeError> {
-    let mut volume = Volume::translated(change::hold(path)?, first_layout::translate_super)?;
+    let mut volume = Volume::translated(change::open_locked(path)?, first_layout::translate_super)?;
     let region = Region::read(&volume);
     let table = Table::translated(&volume, first_layout::translate_table);
     if idle == Idle::ShownByDevice {
@@ -88,7 +88,7 @@ fn lacks_a_copy(volume: &Volume) -> bool {
 /// Writes the missing superblock copy. A clean stop is valid only in both copies: with one, the next
 /// leader would fence a healthy host.
 fn finish(path: &Path, write: &mut Write<'_>) -> Result<Upgrade, ChangeError> {
-    let volume = Volume::on(change::hold(path)?)?;
+    let volume = Volume::on(change::open_locked(path)?)?;
     if !lacks_a_copy(&volume) {
         return Err(ChangeError::Changed);
     }

@@ -21,9 +21,9 @@ use ostrakon_core::platform::event::Event;
 use ostrakon_core::platform::time::{Duration, Instant};
 use ostrakon_core::server::service::Service;
 
-use crate::complain::complain;
 use crate::host::{HeapMemory, HostEvent};
 use crate::program::service::Address;
+use crate::stderr_log::log_error;
 use crate::sys::address::HostAddress;
 use crate::sys::tcp::Connection;
 use crate::{clock, entropy};
@@ -40,7 +40,7 @@ const TICKLES: [u64; 4] = [0, 3, 10, 40];
 
 /// State shared by the event loop and the scanning thread.
 #[derive(Debug)]
-pub(super) struct Known {
+pub(super) struct SharedConnections {
     /// The loop only tries this lock, so that it never waits for the thread.
     table: Mutex<Table>,
     runs_here: AtomicBool,
@@ -48,22 +48,22 @@ pub(super) struct Known {
 
 /// Tracks and replicates the service's connections. Its thread runs until all handles are dropped.
 #[derive(Debug)]
-pub(super) struct Clients {
-    known: Arc<Known>,
+pub(super) struct ConnectionTracker {
+    known: Arc<SharedConnections>,
     /// The request in flight, and its status once the response has arrived.
     request: Option<(RequestId, Option<Status>)>,
     seen: u64,
     next_at: Instant,
 }
 
-impl Clients {
+impl ConnectionTracker {
     /// `None` for a service without addresses.
     pub(super) fn watch(addresses: &[Address]) -> io::Result<Option<Self>> {
         if addresses.is_empty() {
             return Ok(None);
         }
         let table = Mutex::new(Table::new(u64::from_le_bytes(entropy::bytes())));
-        let known = Arc::new(Known {
+        let known = Arc::new(SharedConnections {
             table,
             runs_here: AtomicBool::new(false),
         });
@@ -82,12 +82,12 @@ impl Clients {
         }))
     }
 
-    pub(super) fn known(&self) -> Arc<Known> {
+    pub(super) fn known(&self) -> Arc<SharedConnections> {
         Arc::clone(&self.known)
     }
 
     /// Returns whether the event is the response to our request, and records it if so.
-    pub(super) fn hear(&mut self, event: &HostEvent) -> bool {
+    pub(super) fn handle_event(&mut self, event: &HostEvent) -> bool {
         match (event, &mut self.request) {
             (HostEvent::Mount(Event::Answered { id, status, .. }), Some((sent, answer))) if id == sent => {
                 *answer = Some(*status);
@@ -108,7 +108,7 @@ impl Clients {
         // A server of version 0.1.0 does not know the command.
         if status == Status::Ok
             && let Ok(mut table) = self.known.table.try_lock()
-            && let Some(number) = table.take(mount.answer(id))
+            && let Some(number) = table.apply(mount.answer(id))
         {
             (self.seen, self.next_at) = (number, now);
         }
@@ -135,7 +135,7 @@ impl Clients {
     }
 }
 
-impl Known {
+impl SharedConnections {
     /// The server's answer to [`NEXT_CLIENT`]. `None` if the request is invalid.
     pub(super) fn answer(&self, request: &[u8]) -> Option<Vec<u8>> {
         let seen = u64::from_le_bytes(request.try_into().ok()?);
@@ -154,20 +154,20 @@ impl Known {
 
 /// State for one period in which the service runs on this host.
 #[derive(Default)]
-struct Stay {
+struct ActivePeriod {
     /// The connections of earlier hosts.
     inherited: Vec<Connection>,
     open: BTreeSet<Connection>,
-    looks: u64,
+    scans: u64,
 }
 
-fn watch(known: &Weak<Known>, ips: &[IpAddr]) {
-    let mut stay = None;
+fn watch(known: &Weak<SharedConnections>, ips: &[IpAddr]) {
+    let mut period = None;
     while let Some(known) = known.upgrade() {
         if !known.runs_here.load(Ordering::Relaxed) {
-            stay = None;
-        } else if stay.is_some() || has_all(ips) {
-            stay.get_or_insert_with(Stay::default).look(&known, ips);
+            period = None;
+        } else if period.is_some() || has_all(ips) {
+            period.get_or_insert_with(ActivePeriod::default).scan(&known, ips);
         }
         thread::sleep(clock::std_duration(INTERVAL));
     }
@@ -177,18 +177,18 @@ fn has_all(ips: &[IpAddr]) -> bool {
     HostAddress::all().is_ok_and(|all| ips.iter().all(|ip| all.iter().any(|found| found.ip == *ip)))
 }
 
-impl Stay {
-    fn look(&mut self, known: &Known, ips: &[IpAddr]) {
+impl ActivePeriod {
+    fn scan(&mut self, known: &SharedConnections, ips: &[IpAddr]) {
         let is_of_service = |each: &Connection| ips.contains(&each.local.ip());
         let entries = known.table().entries();
-        if self.looks == 0 {
+        if self.scans == 0 {
             self.inherited = entries
                 .iter()
                 .map(|&(_, each)| each)
                 .filter(is_of_service)
                 .collect();
         }
-        if TICKLES.contains(&self.looks) {
+        if TICKLES.contains(&self.scans) {
             // Fails if there is no route to the client.
             self.inherited.iter().for_each(|each| drop(each.tickle()));
         }
@@ -200,11 +200,11 @@ impl Stay {
                     known.table().put(slot, connection);
                 }
             }
-            Err(error) if self.looks == 0 => complain(format_args!(
+            Err(error) if self.scans == 0 => log_error(format_args!(
                 "the connections of the service cannot be listed, so clients may hang after a failover: {error}. Run `modprobe tcp_diag`"
             )),
             Err(_) => {}
         }
-        self.looks += 1;
+        self.scans += 1;
     }
 }

@@ -68,7 +68,7 @@ impl Table {
     }
 
     /// Applies a change from another host's table, and returns its number in that table.
-    pub(super) fn take(&mut self, change: &[u8]) -> Option<u64> {
+    pub(super) fn apply(&mut self, change: &[u8]) -> Option<u64> {
         let (&number, rest) = change.split_first_chunk()?;
         let (&slot, ends) = rest.split_first_chunk()?;
         let end = |bytes: &[u8]| {
@@ -136,8 +136,8 @@ mod tests {
                 for _ in 0..changes {
                     let change = table.change_after(seen).unwrap();
                     assert!(change.len() <= REQUEST_KEPT_BYTES);
-                    assert_eq!(copy.take(&change[1..]), None);
-                    seen = copy.take(&change).unwrap();
+                    assert_eq!(copy.apply(&change[1..]), None);
+                    seen = copy.apply(&change).unwrap();
                 }
                 assert_eq!((table.change_after(seen), table.changes.len()), (None, 10));
                 assert_eq!(copy.entries(), table.entries());

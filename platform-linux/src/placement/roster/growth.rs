@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::offline::format::StoreOptions;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct GrowthOrder {
+pub(crate) struct GrowthCommand {
     /// A random id, which the responses repeat.
     pub(crate) id: u64,
     pub(crate) step: GrowthStep,
@@ -45,7 +45,7 @@ struct Limits {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) enum GrowthAnswer {
+pub(crate) enum GrowthResponse {
     /// The size that the host has, or that the plan needs.
     Blocks(u64),
     /// The store has reached the goal, and has this description.

@@ -6,23 +6,23 @@
 //! - `growth`: the commands and responses of an online growth.
 //! - `rival`: detects a running leader that this host's disk does not show.
 
-mod desk;
+mod admin;
 mod growth;
 mod rival;
+mod server;
 mod switchover;
-mod visit;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
-pub(super) use desk::{COMMANDS, Desk};
-pub(crate) use growth::{GrowthAnswer, GrowthGoal, GrowthOrder, GrowthStep};
-pub(crate) use rival::{greets, rival};
+pub(crate) use admin::{ARRIVAL_TIME, AdminClient, NoReplyReason};
+pub(crate) use growth::{GrowthCommand, GrowthGoal, GrowthResponse, GrowthStep};
+pub(crate) use rival::{rival, sends_challenge};
+pub(super) use server::{COMMANDS, RosterServer};
 pub use switchover::hand_over;
 pub(crate) use switchover::{MoveError, Switchover};
-pub(crate) use visit::{ARRIVAL_TIME, Caller, Silence};
 
 use super::MountId;
 use crate::host::{Copies, Fill, Part};
@@ -73,7 +73,7 @@ pub(crate) struct Voter {
     pub(crate) has_large_store: bool,
     /// The response to the growth command with this id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) growth: Option<(u64, GrowthAnswer)>,
+    pub(crate) growth: Option<(u64, GrowthResponse)>,
 }
 
 /// A message to the server.
@@ -81,7 +81,7 @@ pub(crate) struct Voter {
 pub(super) enum Message {
     Voter(Box<Voter>),
     HandOver(MountId),
-    Grow(GrowthOrder),
+    Grow(GrowthCommand),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -92,7 +92,7 @@ pub(crate) struct Roster {
     pub(crate) target: Option<MountId>,
     pub(crate) voters: BTreeMap<MountId, Voter>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) growth: Option<GrowthOrder>,
+    pub(crate) growth: Option<GrowthCommand>,
 }
 
 impl Voter {

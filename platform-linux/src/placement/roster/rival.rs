@@ -13,9 +13,9 @@ use ostrakon_core::format::hello::CHALLENGE_BYTES;
 use ostrakon_core::format::ids::Mark;
 use ostrakon_core::platform::time;
 
-use super::{Caller, Silence};
+use super::{AdminClient, NoReplyReason};
 use crate::disk::Access;
-use crate::offline::seats::{Seats, Tenant};
+use crate::offline::seats::{SeatOwner, Seats};
 use crate::offline::{Region, Volume};
 
 const CONNECT_TIME: Duration = Duration::from_millis(300);
@@ -25,7 +25,7 @@ const CHALLENGE_TIME: Duration = Duration::from_millis(700);
 const SHOW_TIME: Duration = Duration::from_millis(1_500);
 
 /// Whether a handshake challenge arrives from `addr`. Only a leader listens, and a frozen one sends none.
-pub(crate) fn greets(addr: SocketAddr) -> bool {
+pub(crate) fn sends_challenge(addr: SocketAddr) -> bool {
     let greeting = TcpStream::connect_timeout(&addr, CONNECT_TIME).and_then(|mut stream| {
         stream.set_read_timeout(Some(CHALLENGE_TIME))?;
         stream.read_exact(&mut [0; CHALLENGE_BYTES])
@@ -35,13 +35,13 @@ pub(crate) fn greets(addr: SocketAddr) -> bool {
 
 /// The addresses of the hosts that hold the leader seats, or else that of the last leader.
 fn suspects(volume: &Volume) -> Vec<SocketAddr> {
-    let Ok(Some(tenants)) = Seats::tenants(volume) else {
+    let Ok(Some(tenants)) = Seats::owners(volume) else {
         let log = || Region::read(volume).live_entries(Mark::NONE);
         let last = || Some(log().get(&volume.state().server?)?.addr);
         return Vec::from_iter(volume.state().server_addr.or_else(last));
     };
     let holders = tenants.into_iter().filter_map(|tenant| match tenant {
-        Tenant::Host(holder) => Some(holder.addr),
+        SeatOwner::Host(holder) => Some(holder.addr),
         _ => None,
     });
     holders.collect()
@@ -57,16 +57,16 @@ pub(crate) fn rival(device: &Path, own: Option<SocketAddr>) -> Option<SocketAddr
     );
     let addr = suspects(&volume)
         .into_iter()
-        .find(|&addr| Some(addr) != own && greets(addr))?;
+        .find(|&addr| Some(addr) != own && sends_challenge(addr))?;
     if Some(addr) == named {
-        let caller = Caller::of(device);
-        let seen = caller.look_until(time::Duration::ZERO, |_| true).ok()?;
-        if seen.is_some() || caller.silence.get() != Silence::Unproven {
+        let caller = AdminClient::of(device);
+        let seen = caller.await_roster(time::Duration::ZERO, |_| true).ok()?;
+        if seen.is_some() || caller.no_reply.get() != NoReplyReason::Unproven {
             return None;
         }
     } else {
         std::thread::sleep(SHOW_TIME);
     }
     volume.reread().ok()?;
-    (volume.state().seq == seq && greets(addr)).then_some(addr)
+    (volume.state().seq == seq && sends_challenge(addr)).then_some(addr)
 }

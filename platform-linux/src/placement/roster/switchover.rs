@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use ostrakon_core::platform::time::Duration;
 
-use super::{ARRIVAL_TIME, Caller, Silence};
+use super::{ARRIVAL_TIME, AdminClient, NoReplyReason};
 use crate::placement::{ClusterView, LeaderReply, Message, MountId, Progress, Subject};
 
 const HAND_OVER_TIME: Duration = Duration::from_secs(30);
@@ -44,7 +44,7 @@ fn failed(why: &str) -> MoveError {
     MoveError::Failed(why.to_owned())
 }
 
-impl Caller<'_> {
+impl AdminClient<'_> {
     /// Gives the target time to become eligible. Fails if the leader cannot be asked to move.
     pub(crate) fn await_target(
         &self,
@@ -53,8 +53,11 @@ impl Caller<'_> {
     ) -> Result<LeaderReply, MoveError> {
         let reply = self.await_view(arrival, |view| view.move_target(name).is_ok());
         let Some(reply) = reply.map_err(MoveError::Failed)? else {
-            return Err(refused(&match self.silence.get() {
-                Silence::TableFull => format!("the leader cannot be asked, because {}", Silence::TABLE_FULL),
+            return Err(refused(&match self.no_reply.get() {
+                NoReplyReason::TableFull => format!(
+                    "the leader cannot be asked, because {}",
+                    NoReplyReason::TABLE_FULL
+                ),
                 _ => "no server answers".to_owned(),
             }));
         };
@@ -65,7 +68,7 @@ impl Caller<'_> {
             (Subject::Voters, Some(roster)) if roster.has_service() => {
                 Err("this volume has a service. Run `ostrakon move` with its name")
             }
-            (Subject::Service, _) if reply.edition.is_none() => Err("the leader does not run the service"),
+            (Subject::Service, _) if reply.snapshot.is_none() => Err("the leader does not run the service"),
             _ => Ok(reply),
         }
         .map_err(refused)
@@ -77,17 +80,17 @@ impl Caller<'_> {
         &self,
         name: Option<&str>,
         arrival: Duration,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Option<Switchover>, MoveError> {
         self.await_target(name, arrival)?;
-        let (mut order, mut elected) = (None::<(Option<MountId>, MountId, Instant)>, None::<Instant>);
+        let (mut requested, mut elected) = (None::<(Option<MountId>, MountId, Instant)>, None::<Instant>);
         let step = |view: &ClusterView<'_>| {
             let (now, leader) = (Instant::now(), view.leader().map(|host| host.id));
-            match order {
+            match requested {
                 None => match view.move_target(name) {
                     Ok(target) if target.leads => Progress::Done(Ok(None)),
                     Ok(target) => {
-                        order = Some((leader, target.id, now));
+                        requested = Some((leader, target.id, now));
                         Progress::Send(Message::Move(target.id))
                     }
                     Err(why) => Progress::Done(Err(refused(&why))),
@@ -110,8 +113,8 @@ impl Caller<'_> {
                 Some(_) => Progress::Done(Err(failed("another host has taken over"))),
             }
         };
-        let (_, result) = self.visit(None, patience, step).map_err(MoveError::Failed)?;
-        result.unwrap_or_else(|| match order {
+        let (_, result) = self.run_session(None, timeout, step).map_err(MoveError::Failed)?;
+        result.unwrap_or_else(|| match requested {
             Some(_) => Err(failed(
                 "the switchover did not finish in time, and may still complete",
             )),
@@ -125,8 +128,10 @@ impl Caller<'_> {
 /// # Errors
 /// Why that voter does not lead, for the operator.
 pub fn hand_over(device: &Path, to: SocketAddr) -> Result<(), String> {
-    let moved = Caller::of(device)
-        .patient()
-        .switch_over(Some(&to.to_string()), ARRIVAL_TIME, HAND_OVER_TIME);
+    let moved = AdminClient::of(device).with_long_timeout().switch_over(
+        Some(&to.to_string()),
+        ARRIVAL_TIME,
+        HAND_OVER_TIME,
+    );
     moved.map(drop).map_err(String::from)
 }

@@ -14,22 +14,26 @@ use std::collections::BTreeSet;
 pub(crate) use host::{Blocker, HostView};
 
 use super::roster::{Role, Roster};
-use super::{Bulletin, Edition, MountId};
+use super::{Bulletin, MountId, ServiceSnapshot};
 use crate::host::Copies;
 
 /// The cluster as its leader reports it. The default is a cluster of which nothing is known.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ClusterView<'a> {
     pub(crate) roster: Option<&'a Roster>,
-    pub(crate) edition: Option<&'a Edition>,
+    pub(crate) snapshot: Option<&'a ServiceSnapshot>,
     /// Preferred hosts first.
     pub(crate) hosts: Vec<HostView<'a>>,
     quorum: usize,
 }
 
 impl<'a> ClusterView<'a> {
-    pub(crate) fn new(quorum: usize, roster: Option<&'a Roster>, edition: Option<&'a Edition>) -> Self {
-        let bulletin = edition.map(|edition| &edition.bulletin);
+    pub(crate) fn new(
+        quorum: usize,
+        roster: Option<&'a Roster>,
+        snapshot: Option<&'a ServiceSnapshot>,
+    ) -> Self {
+        let bulletin = snapshot.map(|edition| &edition.bulletin);
         let leader = bulletin.map(|it| it.leader).or(roster.map(|it| it.leader));
         let voters = || roster.into_iter().flat_map(|roster| &roster.voters);
         // After a host restarts, the bulletin lists its previous mount for a few more seconds.
@@ -42,7 +46,7 @@ impl<'a> ClusterView<'a> {
             leads: Some(id) == leader,
             voter: roster.and_then(|roster| roster.voters.get(&id)),
             report: bulletin.and_then(|bulletin| bulletin.hosts.get(&id)),
-            profile: edition.and_then(|edition| edition.annex.profiles.get(&id)),
+            profile: snapshot.and_then(|edition| edition.annex.profiles.get(&id)),
         }));
         hosts.sort_by_key(|host| {
             (
@@ -53,7 +57,7 @@ impl<'a> ClusterView<'a> {
         });
         Self {
             roster,
-            edition,
+            snapshot,
             hosts,
             quorum,
         }
@@ -73,7 +77,7 @@ impl<'a> ClusterView<'a> {
     }
 
     pub(crate) fn bulletin(&self) -> Option<&'a Bulletin> {
-        Some(&self.edition?.bulletin)
+        Some(&self.snapshot?.bulletin)
     }
 
     pub(crate) fn has_service(&self) -> bool {
@@ -107,7 +111,7 @@ impl<'a> ClusterView<'a> {
     /// The votes that remain if the leader dies.
     fn remaining_votes(&self) -> usize {
         // This count says nothing about the voters' health, so it only replaces a missing roster.
-        let unlisted = self.edition.filter(|_| self.roster.is_none());
+        let unlisted = self.snapshot.filter(|_| self.roster.is_none());
         let listed = self.followers().filter(|host| host.can_vote()).count();
         listed.saturating_add(unlisted.map_or(0, |edition| edition.annex.mere_voters))
     }
@@ -122,7 +126,7 @@ impl<'a> ClusterView<'a> {
 
     /// What keeps this particular follower from taking over.
     pub(crate) fn host_blocker(&self, host: HostView<'a>) -> Option<Blocker<'a>> {
-        let is_unreported = self.edition.is_some() && host.report.is_none();
+        let is_unreported = self.snapshot.is_some() && host.report.is_none();
         let unreported = is_unreported.then_some(Blocker::Unreported);
         let has_large_store: bool = self
             .leader()
@@ -172,7 +176,7 @@ impl<'a> ClusterView<'a> {
     }
 
     /// The most preferred standby that could run the service. Failing that, an unfit one tries.
-    pub(super) fn heir(&self) -> Option<MountId> {
+    pub(super) fn best_successor(&self) -> Option<MountId> {
         let is_fit = |&host: &HostView<'a>| !self.host_blocker(host).is_some_and(|it| it.blocks_move());
         let fit = self.standbys().find(is_fit).map(|host| host.id);
         fit.or_else(|| self.bulletin()?.best_other())

@@ -37,7 +37,7 @@ const FAULTS: [(Fault, bool, bool); 14] = [
 #[derive(Default)]
 struct Reports {
     roster: Roster,
-    edition: Edition,
+    edition: ServiceSnapshot,
 }
 
 impl Reports {

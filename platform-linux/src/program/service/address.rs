@@ -85,7 +85,7 @@ impl Address {
 
     fn renew(&self, announced: bool) -> io::Result<()> {
         let link = Link::named(&self.nic)?;
-        self.spare_others(&link)?;
+        self.protect_secondaries(&link)?;
         // The host must not choose this address for its own connections. IPv4 chooses the first
         // address of a network. IPv6 avoids an address that is not preferred.
         if self.is_before_address_of_host() {
@@ -116,7 +116,7 @@ impl Address {
 
     /// Sets `promote_secondaries`. Without it, when a primary IPv4 address is removed or expires, the
     /// kernel removes the subnet's other addresses too.
-    fn spare_others(&self, link: &Link) -> Result<(), Errno> {
+    fn protect_secondaries(&self, link: &Link) -> Result<(), Errno> {
         if self.ip.is_ipv4() {
             link.promote_secondaries()
         } else {
@@ -137,7 +137,7 @@ impl Address {
             return Ok(());
         };
         match self
-            .spare_others(&link)
+            .protect_secondaries(&link)
             .and_then(|()| address::delete(&link, self.ip, self.prefix))
         {
             Err(errno) if errno != Errno::ADDRNOTAVAIL && self.on_this_host()?.next().is_some() => {
@@ -190,9 +190,9 @@ pub(in crate::program) struct Renewal(Option<(mpsc::Sender<()>, JoinHandle<()>)>
 
 impl Renewal {
     pub(in crate::program) fn start(addresses: Vec<Address>) -> io::Result<Self> {
-        let (goes_on, stopped) = mpsc::channel();
+        let (keep_running, stopped) = mpsc::channel();
         let renew = move || {
-            let _ = kernel::run_before_others(kernel::Priority::Loop);
+            let _ = kernel::set_realtime_priority(kernel::Priority::Loop);
             let (mut before, mut announcements) = (clock::now(), ANNOUNCEMENTS);
             while stopped.recv_timeout(RENEW_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 let now = clock::now();
@@ -214,15 +214,15 @@ impl Renewal {
             }
         };
         let thread = thread::Builder::new().name("ostrakon-address".to_owned());
-        Ok(Self(Some((goes_on, thread.spawn(renew)?))))
+        Ok(Self(Some((keep_running, thread.spawn(renew)?))))
     }
 }
 
 impl Drop for Renewal {
     /// Waits until the thread has stopped renewing, and has tried to remove the addresses.
     fn drop(&mut self) {
-        if let Some((goes_on, thread)) = self.0.take() {
-            drop(goes_on);
+        if let Some((keep_running, thread)) = self.0.take() {
+            drop(keep_running);
             let _ = thread.join();
         }
     }

@@ -11,14 +11,14 @@ use rustix::event::Timespec;
 use serde::{Deserialize, Serialize};
 
 use super::journal::rescue_journal;
-use super::launch::quiet;
-use crate::remains::claims;
+use super::launch::helper_command;
+use crate::leftovers::claims;
 use crate::sys::device_tag;
 use crate::sys::mount_table::MountWatch;
 use crate::sys::{devices, mounted};
 
 /// How often the mount points are polled, since the kernel does not report a rename.
-const LOOK_INTERVAL: Timespec = Timespec {
+const POLL_INTERVAL: Timespec = Timespec {
     tv_sec: 0,
     tv_nsec: 100_000_000,
 };
@@ -92,10 +92,10 @@ impl Filesystem {
     fn mount(&self) -> Result<(), String> {
         let before = self.number_at_directory();
         let failed = |why: &str| format!("{} cannot be mounted: {why}", self.device);
-        let words = self.mount_command();
+        let argv = self.mount_command();
         // The steward limits the time of the whole preparation.
-        let mount = quiet(&words[0]).args(&words[1..]).output();
-        let mount = mount.map_err(|error| format!("{} cannot be run: {error}", words[0]))?;
+        let mount = helper_command(&argv[0]).args(&argv[1..]).output();
+        let mount = mount.map_err(|error| format!("{} cannot be run: {error}", argv[0]))?;
         if !mount.status.success() {
             let said = String::from_utf8_lossy(&mount.stderr);
             return Err(failed(said.lines().next().unwrap_or(&mount.status.to_string())));
@@ -160,7 +160,7 @@ pub(super) fn watch(
     let body = move || {
         loop {
             // An interrupted wait only causes an extra check.
-            let _ = rustix::event::poll(&mut [table.changes()], Some(&LOOK_INTERVAL));
+            let _ = rustix::event::poll(&mut [table.changes()], Some(&POLL_INTERVAL));
             let gone = mounted
                 .iter()
                 .find(|(each, number)| each.number_at_directory() != *number);

@@ -42,7 +42,7 @@ impl Foreground {
     pub(super) fn wait(mut self, first: Child, notify: Option<&NotifySocket>) -> io::Result<Ending> {
         let mut ended = Pid::from_child(&first);
         let mut ending = self.wait_for_child(first)?;
-        while let Some(main) = notify.and_then(|notify| notify.said().main)
+        while let Some(main) = notify.and_then(|notify| notify.state().main)
             && ![ended, getpid()].contains(&main)
             && let Some(later) = self.follow(main)
         {

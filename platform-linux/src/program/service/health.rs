@@ -19,20 +19,23 @@ const STARTING_INTERVAL: Duration = Duration::from_millis(20);
 /// Reports the condition of the service, for as long as this process lives. In maintenance a failed
 /// service is left alone, and may recover.
 pub(super) fn watch(service: &Service, notify: Option<&NotifySocket>, errors: &FilesystemErrors) {
-    let tell = |condition| report(&Report::Condition(condition));
-    while let Err(why) = notify.map_or_else(|| await_check(service), |notify| await_word(service, notify)) {
-        tell(Condition::Failed(format!(
+    let emit = |condition| report(&Report::Condition(condition));
+    while let Err(why) = notify.map_or_else(
+        || await_check(service),
+        |notify| await_ready_notification(service, notify),
+    ) {
+        emit(Condition::Failed(format!(
             "not ready after {:?}: {why}",
             service.health.ready_time
         )));
     }
-    tell(Condition::Healthy);
+    emit(Condition::Healthy);
     let mut failures = 0;
     while service.is_checked() || !service.filesystems.is_empty() || notify.is_some() {
         thread::sleep(service.health.interval);
         let (before, fall) = (failures, service.health.fall);
         let (result, count) = match errors.latest().and_then(|()| monitor(service)) {
-            _ if notify.is_some_and(|notify| notify.said().has_failed) => {
+            _ if notify.is_some_and(|notify| notify.state().has_failed) => {
                 (Err("the program has sent WATCHDOG=trigger".to_owned()), fall)
             }
             // These failures are not transient, so one is enough.
@@ -42,9 +45,9 @@ pub(super) fn watch(service: &Service, notify: Option<&NotifySocket>, errors: &F
         failures = if result.is_ok() { 0 } else { count.min(fall) };
         match result {
             Ok(()) if before == 0 => {}
-            Ok(()) => tell(Condition::Healthy),
-            Err(why) if failures < fall => tell(Condition::Failing(format!("{why} ({failures} of {fall})"))),
-            Err(why) => tell(Condition::Failed(why)),
+            Ok(()) => emit(Condition::Healthy),
+            Err(why) if failures < fall => emit(Condition::Failing(format!("{why} ({failures} of {fall})"))),
+            Err(why) => emit(Condition::Failed(why)),
         }
     }
 }
@@ -64,17 +67,17 @@ fn await_check(service: &Service) -> Result<(), String> {
     Ok(())
 }
 
-fn await_word(service: &Service, notify: &NotifySocket) -> Result<(), String> {
+fn await_ready_notification(service: &Service, notify: &NotifySocket) -> Result<(), String> {
     let begun = Instant::now();
     loop {
-        let said = notify.said();
-        if said.is_ready {
+        let state = notify.state();
+        if state.is_ready {
             return Ok(());
         }
         if begun.elapsed() >= service.health.ready_time
-            && said.needs_until.is_none_or(|until| Instant::now() >= until)
+            && state.needs_until.is_none_or(|until| Instant::now() >= until)
         {
-            let status = said.status.map(|status| format!("; its status is: {status}"));
+            let status = state.status.map(|status| format!("; its status is: {status}"));
             return Err(format!(
                 "the program has not sent READY=1{}",
                 status.unwrap_or_default()
@@ -86,8 +89,8 @@ fn await_word(service: &Service, notify: &NotifySocket) -> Result<(), String> {
 
 fn monitor(service: &Service) -> Result<(), String> {
     let action = Action::Monitor(service.health.interval);
-    let ended = act(service, action, || false);
-    let result = ended.and_then(|status| service.launch.judge(action, status));
+    let ended = run_action(service, action, || false);
+    let result = ended.and_then(|status| service.launch.check_status(action, status));
     result.map_err(|why| format!("the program does not run: its monitor {why}"))
 }
 
@@ -103,7 +106,7 @@ fn check(service: &Service) -> Result<(), String> {
 }
 
 /// Runs an action through the OCF agent or systemd, with that action's timeout.
-pub(super) fn act(
+pub(super) fn run_action(
     service: &Service,
     action: Action,
     is_interrupted: impl FnMut() -> bool,

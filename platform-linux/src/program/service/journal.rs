@@ -11,9 +11,9 @@ use std::os::unix::fs::FileExt;
 
 use rustix::fs::OFlags;
 
-use super::launch::quiet;
+use super::launch::helper_command;
 use crate::disk::AlignedBuffer;
-use crate::remains::claims::open;
+use crate::leftovers::claims::open;
 
 /// Bytes that may be on a device, and their offset.
 type Signature = (usize, &'static [u8]);
@@ -21,25 +21,25 @@ type Signature = (usize, &'static [u8]);
 /// A direct read takes whole sectors, and a sector has at most 64 KiB.
 const HEAD_BLOCKS: usize = 16;
 
-const SUPER_BLOCK: Range<usize> = 1024..2048;
+const SUPERBLOCK: Range<usize> = 1024..2048;
 
 /// `s_magic`.
-const EXT4: Signature = (SUPER_BLOCK.start + 0x38, &[0x53, 0xef]);
+const EXT4: Signature = (SUPERBLOCK.start + 0x38, &[0x53, 0xef]);
 
 /// `s_log_block_size`: a block has 1024 bytes, doubled this many times.
-const BLOCK_SHIFT: usize = SUPER_BLOCK.start + 0x18;
+const BLOCK_SHIFT: usize = SUPERBLOCK.start + 0x18;
 
 /// The first byte of `s_feature_compat`.
-const COMPATIBLE_FEATURES: usize = SUPER_BLOCK.start + 0x5c;
+const COMPATIBLE_FEATURES: usize = SUPERBLOCK.start + 0x5c;
 
 /// A bit in [`COMPATIBLE_FEATURES`].
 const HAS_JOURNAL: u8 = 4;
 
 /// `s_journal_inum` of a journal on another device.
-const EXTERNAL_JOURNAL: Signature = (SUPER_BLOCK.start + 0xe0, &[0; 4]);
+const EXTERNAL_JOURNAL: Signature = (SUPERBLOCK.start + 0xe0, &[0; 4]);
 
 /// `s_jnl_blocks`: the journal's list of blocks, or the root of its extent tree.
-const JOURNAL_BLOCKS: usize = SUPER_BLOCK.start + 0x10c;
+const JOURNAL_BLOCKS: usize = SUPERBLOCK.start + 0x10c;
 
 /// `eh_magic`, with which each node of an extent tree begins.
 const EXTENT_NODE: &[u8] = &[0x0a, 0xf3];
@@ -48,7 +48,7 @@ const EXTENT_NODE: &[u8] = &[0x0a, 0xf3];
 const EMPTY_JOURNAL: [Signature; 2] = [(0, &[0xc0, 0x3b, 0x39, 0x98, 0, 0, 0, 4]), (0x1c, &[0; 4])];
 
 /// The first byte of `s_feature_incompat`.
-const FEATURES: usize = SUPER_BLOCK.start + 0x60;
+const FEATURES: usize = SUPERBLOCK.start + 0x60;
 
 /// The bit in [`FEATURES`] that makes a mount replay the journal.
 const NEEDS_RECOVERY: u8 = 4;
@@ -73,8 +73,8 @@ impl Head {
         self.0.bytes()[offset..].starts_with(bytes)
     }
 
-    fn super_block(&self) -> &[u8] {
-        &self.0.bytes()[SUPER_BLOCK]
+    fn superblock(&self) -> &[u8] {
+        &self.0.bytes()[SUPERBLOCK]
     }
 
     fn needs_recovery(&self) -> bool {
@@ -138,7 +138,7 @@ fn rescue(device: &str) -> Result<(), String> {
         };
     }
     // The purge before a start cannot drop every page.
-    if real.super_block() != Head::read(device, 0, OFlags::empty())?.super_block() {
+    if real.superblock() != Head::read(device, 0, OFlags::empty())?.superblock() {
         return Err("end its readers, which keep a stale superblock in the kernel's cache".to_owned());
     }
     if may_lose_journal(device, &real) {
@@ -154,7 +154,7 @@ fn rescue(device: &str) -> Result<(), String> {
 
 /// Has no time limit of its own, because that of the mount covers it.
 fn mark_for_recovery(device: &str) -> Result<(), String> {
-    quiet("debugfs")
+    helper_command("debugfs")
         .args(["-wn", "-R", "feature needs_recovery", device])
         .output()
         .map_err(|error| format!("it cannot be run: {error}"))?;

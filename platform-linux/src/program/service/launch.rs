@@ -66,9 +66,9 @@ impl Launch {
     }
 
     /// Says why an action that ended with this status has failed.
-    pub(super) fn judge(&self, action: Action, status: ExitStatus) -> Result<(), String> {
+    pub(super) fn check_status(&self, action: Action, status: ExitStatus) -> Result<(), String> {
         match self {
-            Self::Ocf(_) => ocf::judge(action, status),
+            Self::Ocf(_) => ocf::check_status(action, status),
             Self::Exec | Self::Unit(_) => success(status),
         }
     }
@@ -80,7 +80,7 @@ impl Launch {
         let Self::Unit(unit) = self else { return };
         for verb in [["stop", "--no-block"], ["kill", "--signal=KILL"]] {
             // The --on-deposed hook stops the unit again, and checks for leftovers.
-            let mut systemctl = quiet("systemctl");
+            let mut systemctl = helper_command("systemctl");
             systemctl.args(verb).args(["--", unit]);
             let _ = crate::sys::child::status(systemctl, REQUEST_TIME, || false);
         }
@@ -95,12 +95,12 @@ impl Launch {
                 Some(ocf.command(action, time, &volume))
             }
             Self::Unit(unit) if action == Action::Stop => {
-                let mut command = quiet("sh");
+                let mut command = helper_command("sh");
                 command.args(["-c", STOP_UNIT, unit]);
                 Some(command)
             }
             Self::Unit(unit) => {
-                let mut command = quiet("systemctl");
+                let mut command = helper_command("systemctl");
                 let verb = if action == Action::Start {
                     "start"
                 } else {
@@ -114,7 +114,7 @@ impl Launch {
 }
 
 /// A command that inherits neither our internal variables nor stdin, which is the socket to the node.
-pub(super) fn quiet(program: impl AsRef<OsStr>) -> Command {
+pub(super) fn helper_command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     command
         .stdin(Stdio::null())

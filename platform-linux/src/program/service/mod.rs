@@ -23,6 +23,7 @@
 
 mod address;
 mod announce;
+mod conflict;
 mod filesystem;
 mod filesystem_errors;
 mod foreground;
@@ -32,7 +33,6 @@ mod launch;
 mod notify;
 mod ocf;
 mod probe;
-mod rival;
 mod steward;
 mod user;
 
@@ -62,7 +62,7 @@ pub const STEWARD_ARGUMENT: &str = "__steward";
 const SERVICE_VARIABLE: &str = "OSTRAKON_SERVICE";
 
 /// This program, even if its file was replaced.
-const ITSELF: &str = "/proc/self/exe";
+const SELF_EXE: &str = "/proc/self/exe";
 
 /// A program may be ready within milliseconds, but a mount waits for its disk.
 const MOUNT_TIME_MIN: Duration = Duration::from_secs(5);
@@ -156,7 +156,7 @@ impl Service {
         if self.is_only_a_program() {
             return (program.to_vec(), stop_signal);
         }
-        let steward = [ITSELF, STEWARD_ARGUMENT].map(OsString::from);
+        let steward = [SELF_EXE, STEWARD_ARGUMENT].map(OsString::from);
         ([&steward, program].concat(), StopSignal::Term.into())
     }
 
@@ -169,5 +169,5 @@ impl Service {
 
 /// Whether this command line starts a steward.
 pub(super) fn is_steward(command: &[OsString]) -> bool {
-    command.starts_with(&[ITSELF.into(), STEWARD_ARGUMENT.into()])
+    command.starts_with(&[SELF_EXE.into(), STEWARD_ARGUMENT.into()])
 }

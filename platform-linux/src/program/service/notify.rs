@@ -27,7 +27,7 @@ const MESSAGES_PER_CALL: usize = 1024;
 
 /// The state that the program has reported so far.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Said {
+pub(super) struct NotifyState {
     pub(super) is_ready: bool,
     /// The program has sent `WATCHDOG=trigger`.
     pub(super) has_failed: bool,
@@ -42,7 +42,7 @@ pub(super) struct NotifySocket {
     socket: UnixDatagram,
     /// The user as which the program starts.
     uid: u32,
-    said: Mutex<Said>,
+    state: Mutex<NotifyState>,
 }
 
 impl NotifySocket {
@@ -50,45 +50,45 @@ impl NotifySocket {
     /// lives. Dropping the `TempDir` removes the socket's directory.
     pub(super) fn offer_to(program: &mut Command, uid: u32) -> io::Result<(Arc<Self>, TempDir)> {
         // Old files in /tmp get cleaned away, and other users may be unable to enter $TMPDIR.
-        let folder = TempDir::with_prefix_in("ostrakon-notify-", "/run")
+        let dir = TempDir::with_prefix_in("ostrakon-notify-", "/run")
             .or_else(|_| TempDir::with_prefix("ostrakon-"))?;
-        let path = folder.path().join("notify");
+        let path = dir.path().join("notify");
         let socket = UnixDatagram::bind(&path)?;
         rustix::net::sockopt::set_socket_passcred(&socket, true)?;
         fs::set_permissions(&path, Permissions::from_mode(0o666))?;
-        fs::set_permissions(&folder, Permissions::from_mode(0o711))?;
+        fs::set_permissions(&dir, Permissions::from_mode(0o711))?;
         program.env("NOTIFY_SOCKET", path);
         let notify = Arc::new(Self {
             socket,
             uid,
-            said: Mutex::default(),
+            state: Mutex::default(),
         });
         let reader = Arc::clone(&notify);
         thread::Builder::new().spawn(move || {
             loop {
                 let _ = rustix::event::poll(&mut [PollFd::new(&reader.socket, PollFlags::IN)], None);
-                reader.said();
+                reader.state();
             }
         })?;
-        Ok((notify, folder))
+        Ok((notify, dir))
     }
 
     /// The current state, after processing queued messages.
-    pub(super) fn said(&self) -> Said {
-        let mut said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
+    pub(super) fn state(&self) -> NotifyState {
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let mut message = [0; MESSAGE_BYTES_MAX];
         for _ in 0..MESSAGES_PER_CALL {
             match kernel::receive_with_sender(&self.socket, &mut message) {
-                Ok((length, sender)) if self.hears(sender) => said.take(&message[..length]),
+                Ok((length, sender)) if self.accepts(sender) => state.apply(&message[..length]),
                 Ok(_) => {}
                 Err(_) => break,
             }
         }
-        said.clone()
+        state.clone()
     }
 
     /// A helper such as `systemd-notify` may have ended by now, so its user counts too.
-    fn hears(&self, sender: Sender) -> bool {
+    fn accepts(&self, sender: Sender) -> bool {
         sender
             .pid
             .is_some_and(|pid| sender.uid == self.uid || is_of_service(pid))
@@ -101,8 +101,8 @@ pub(super) fn is_of_service(pid: Pid) -> bool {
         .is_some_and(|supervisor| supervisor == Pid::INIT || processes::descends_from(pid, supervisor))
 }
 
-impl Said {
-    fn take(&mut self, message: &[u8]) {
+impl NotifyState {
+    fn apply(&mut self, message: &[u8]) {
         let message = String::from_utf8_lossy(message);
         for assignment in message
             .split(['\n', '\0'])
@@ -131,10 +131,10 @@ mod tests {
 
     #[test]
     fn a_message_has_several_lines_and_nonsense_is_ignored() {
-        let mut said = Said::default();
-        said.take(b"STATUS=READY=1\nREADY=10\nMAINPID=-1\nEXTEND_TIMEOUT_USEC=x\nWATCHDOG=1\n\xff");
+        let mut said = NotifyState::default();
+        said.apply(b"STATUS=READY=1\nREADY=10\nMAINPID=-1\nEXTEND_TIMEOUT_USEC=x\nWATCHDOG=1\n\xff");
         assert!(!said.is_ready && !said.has_failed && said.main.is_none() && said.needs_until.is_none());
-        said.take(b"MAINPID=7\nSTATUS=up\nREADY=1\0");
+        said.apply(b"MAINPID=7\nSTATUS=up\nREADY=1\0");
         assert_eq!(
             (said.is_ready, said.main, said.status.as_deref()),
             (true, Pid::from_raw(7), Some("up"))

@@ -9,7 +9,7 @@ use std::time::Duration;
 use roxmltree::{Document, Node};
 use serde::{Deserialize, Serialize};
 
-use super::launch::{Action, quiet, success};
+use super::launch::{Action, helper_command, success};
 use crate::program::inherited_environment;
 use crate::sys::child;
 
@@ -110,7 +110,7 @@ impl Ocf {
     }
 
     fn call(&self, verb: &str, time: Duration, volume: &str) -> Command {
-        let mut command = quiet(self.path());
+        let mut command = helper_command(self.path());
         let parameters = self.parameters.iter();
         command
             .arg(verb)
@@ -191,7 +191,7 @@ impl Timeouts {
 
 /// The same command for running from the node itself, whose variables the agent must not inherit.
 pub(super) fn outside_service(command: &Command) -> Command {
-    let mut outside = quiet(command.get_program());
+    let mut outside = helper_command(command.get_program());
     let own = command
         .get_envs()
         .filter_map(|(name, value)| Some((name, value?)));
@@ -213,7 +213,7 @@ fn parse_time(text: &str) -> Option<Duration> {
 }
 
 /// Says why an action has failed. A degraded resource still serves.
-pub(super) fn judge(action: Action, status: ExitStatus) -> Result<(), String> {
+pub(super) fn check_status(action: Action, status: ExitStatus) -> Result<(), String> {
     let meaning = match status.code() {
         Some(DEGRADED) if action != Action::Stop => return Ok(()),
         Some(2) => "a parameter is wrong for this host",
@@ -267,10 +267,10 @@ mod tests {
         for code in 0..=255 {
             let status = ExitStatus::from_raw(code << 8);
             assert_eq!(
-                judge(Action::Monitor(Duration::MAX), status).is_ok(),
+                check_status(Action::Monitor(Duration::MAX), status).is_ok(),
                 [0, 190].contains(&code)
             );
-            assert_eq!(judge(Action::Stop, status).is_ok(), code == 0);
+            assert_eq!(check_status(Action::Stop, status).is_ok(), code == 0);
             assert_eq!(is_active(status), [0, 8, 9, 190, 191].contains(&code));
         }
     }

@@ -18,10 +18,10 @@ use signal_hook::iterator::Signals;
 use super::filesystem::{self, Filesystem};
 use super::filesystem_errors::FilesystemErrors;
 use super::foreground::Foreground;
-use super::health::{self, act};
+use super::health::{self, run_action};
 use super::launch::Action;
 use super::notify::NotifySocket;
-use super::{Launch, Ready, Service, User, rival};
+use super::{Launch, Ready, Service, User, conflict};
 use crate::program::ProcessSettings;
 use crate::program::wire::{Condition, Ending, Report};
 
@@ -79,7 +79,7 @@ fn fail(why: String) -> ! {
 /// Fails the service unless the result is dropped within the mount timeout. Besides `mount` itself, any
 /// disk read or `stat` of a mount point can hang.
 fn limit_preparation(service: &Service) -> Result<mpsc::Sender<()>, String> {
-    let ((under_way, ended), time) = (mpsc::channel(), service.mount_time());
+    let ((in_progress, ended), time) = (mpsc::channel(), service.mount_time());
     let devices = Vec::from_iter(service.filesystems.iter().map(|each| &*each.device));
     let step = match &devices[..] {
         [] => "the preparation of the service".to_owned(),
@@ -95,14 +95,14 @@ fn limit_preparation(service: &Service) -> Result<mpsc::Sender<()>, String> {
     thread::Builder::new()
         .spawn(watch)
         .map_err(|error| format!("no thread to watch the mounts: {error}"))?;
-    Ok(under_way)
+    Ok(in_progress)
 }
 
 /// Mounts the filesystems, and adds the addresses.
 fn prepare(service: &Service) -> Result<(), String> {
-    let _under_way = limit_preparation(service)?;
+    let _in_progress = limit_preparation(service)?;
     filesystem::mount_all(service.private_filesystems())?;
-    crate::program::enter_folder_anew()?;
+    crate::program::reenter_working_dir()?;
     let (launch, mut held) = (service.launch.clone(), Vec::new());
     if let Launch::Unit(_) = launch {
         held = service
@@ -123,7 +123,8 @@ fn prepare(service: &Service) -> Result<(), String> {
             .add()
             .map_err(|error| format!("address {address} cannot be added: {error}"))?;
     }
-    rival::watch(&service.addresses).map_err(|error| format!("no thread to watch the addresses: {error}"))?;
+    conflict::watch(&service.addresses)
+        .map_err(|error| format!("no thread to watch the addresses: {error}"))?;
     report(&Report::Prepared);
     Ok(())
 }
@@ -146,7 +147,7 @@ fn run_in_foreground(
         .map_or(rustix::process::getuid().as_raw(), |user| user.uid);
     let offer = || NotifySocket::offer_to(&mut command, uid);
     let notify = (service.health.ready == Ready::Notify).then(offer).transpose();
-    let (notify, _folder) = notify
+    let (notify, _socket_dir) = notify
         .map_err(|error| format!("no socket for NOTIFY_SOCKET: {error}"))?
         .unzip();
     let child = command
@@ -163,19 +164,19 @@ fn run_in_foreground(
 /// The agent is also asked to stop after a failed start, because that may have started something.
 fn run_by_agent(service: &Service, mut signals: Signals) -> Result<u8, String> {
     let (mut stops, is_open) = (false, service.launch.is_open_agent());
-    let start = act(service, Action::Start, || {
+    let start = run_action(service, Action::Start, || {
         stops |= signals.pending().any(|signal| signal == SIGTERM);
         stops && !is_open
     });
     let is_start_over = start.as_ref().is_ok_and(|status| status.code().is_some());
-    let started = judge(service, Action::Start, start).and_then(|()| {
+    let started = check_action(service, Action::Start, start).and_then(|()| {
         report(&Report::Condition(Condition::Launched));
         watch_health(service, None)
     });
     if started.is_ok() && !stops {
         signals.forever().find(|&signal| signal == SIGTERM);
     }
-    let stopped = judge(service, Action::Stop, act(service, Action::Stop, || false));
+    let stopped = check_action(service, Action::Stop, run_action(service, Action::Stop, || false));
     report(&match stopped {
         Err(why) => Report::Left(why),
         Ok(()) if is_start_over || !is_open => Report::Stopped,
@@ -184,8 +185,8 @@ fn run_by_agent(service: &Service, mut signals: Signals) -> Result<u8, String> {
     if stops { Ok(0) } else { started.map(|()| 0) }
 }
 
-fn judge(service: &Service, action: Action, ended: Result<ExitStatus, String>) -> Result<(), String> {
-    let result = ended.and_then(|status| service.launch.judge(action, status));
+fn check_action(service: &Service, action: Action, ended: Result<ExitStatus, String>) -> Result<(), String> {
+    let result = ended.and_then(|status| service.launch.check_status(action, status));
     result.map_err(|why| format!("the {} of the program {why}", action.verb()))
 }
 

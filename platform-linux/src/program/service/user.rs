@@ -8,7 +8,7 @@ use std::time::Duration;
 use rustix::process::{Gid, Uid};
 use serde::{Deserialize, Serialize};
 
-use super::launch::quiet;
+use super::launch::helper_command;
 use crate::program::ProcessSettings;
 use crate::sys::{child, kernel};
 
@@ -31,7 +31,7 @@ impl User {
     /// # Errors
     /// If there is no such account.
     pub fn find(name: &str) -> Result<Self, String> {
-        match Vec::from_iter(look_up("getent", "passwd", name)?.split(':'))[..] {
+        match Vec::from_iter(lookup("getent", "passwd", name)?.split(':'))[..] {
             [name, _, uid, gid, _, home, ..] => Ok(Self {
                 name: name.to_owned(),
                 uid: number(uid)?,
@@ -81,7 +81,7 @@ impl User {
     }
 
     fn groups(&self) -> Result<Vec<Gid>, String> {
-        let groups = look_up("id", "-G", &self.name)?;
+        let groups = lookup("id", "-G", &self.name)?;
         if groups.is_empty() {
             return Err(format!("this host has no user {}", self.name));
         }
@@ -94,15 +94,15 @@ impl User {
 
 /// Looks a group up, by its name or number.
 pub(crate) fn find_group(group: &str) -> Result<Gid, String> {
-    let found: String = look_up("getent", "group", group)?;
+    let found: String = lookup("getent", "group", group)?;
     let gid: Option<&str> = found.split(':').nth(2);
     number(gid.ok_or("this host has no such group. Add it, with the same number on every host")?)
         .map(Gid::from_raw)
 }
 
 /// Empty if there is no such name.
-fn look_up(program: &str, what: &str, name: &str) -> Result<String, String> {
-    let mut command = quiet(program);
+fn lookup(program: &str, what: &str, name: &str) -> Result<String, String> {
+    let mut command = helper_command(program);
     command.args([what, "--", name]);
     let output =
         child::run(command, "", LOOKUP_TIME).map_err(|error| format!("{program} cannot be run: {error}"))?;

@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use crate::setup::finding::About;
-use crate::setup::{Findings, Options, Topic, head};
+use crate::setup::finding::TopicFindings;
+use crate::setup::{Findings, Options, Topic, disk_probe};
 use crate::sys::root::Root;
 use crate::sys::signature::{Ext4, Signature};
 use crate::untrusted::shell_line;
@@ -21,7 +21,7 @@ pub(super) fn examine(options: &Options, findings: &mut Findings) {
     let (root, disks) = (&options.root, BTreeSet::from_iter(options.data_disks()));
     for disk in &disks {
         let Some(device) = root.disk(disk) else { continue };
-        let Some(head) = head::read(options, disk, findings) else {
+        let Some(head) = disk_probe::read(options, disk, findings) else {
             continue;
         };
         let (node, signature) = (disk.to_string_lossy(), Signature::of(&head));
@@ -68,7 +68,7 @@ pub(super) fn examine(options: &Options, findings: &mut Findings) {
     }
 }
 
-fn mount_types(options: &Options, node: &str, signature: &Signature, about: &mut About<'_>) {
+fn mount_types(options: &Options, node: &str, signature: &Signature, about: &mut TopicFindings<'_>) {
     let Some(found) = signature.types().first() else {
         return;
     };
@@ -84,14 +84,14 @@ fn mount_types(options: &Options, node: &str, signature: &Signature, about: &mut
         .filter_map(|each| each.kind.as_deref())
         .filter(|kind| !fits(kind))
     {
-        about.no_fail_over(
+        about.no_failover(
             format!("--filesystem {node}: the device holds {found}, but the type is {kind}"),
             format!("Correct the device, or set the type to {found}"),
         );
     }
 }
 
-fn ext4(options: &Options, node: &str, features: &Ext4, about: &mut About<'_>) {
+fn ext4(options: &Options, node: &str, features: &Ext4, about: &mut TopicFindings<'_>) {
     let remedy = match options.is_scsi() || options.lease().is_some() {
         true => "Use XFS, or a fence agent that switches the host off, without a lease",
         false => {
@@ -165,7 +165,7 @@ fn calls(options: &Options, command: &str) -> bool {
 }
 
 /// Warns if the volume group autoactivates. `report` is `lvs` or `pvs`, depending on the kind of device.
-fn volume_group(root: &Root, report: &str, node: &str, about: &mut About<'_>) {
+fn volume_group(root: &Root, report: &str, node: &str, about: &mut TopicFindings<'_>) {
     let arguments = [
         report,
         "--readonly",
@@ -175,7 +175,7 @@ fn volume_group(root: &Root, report: &str, node: &str, about: &mut About<'_>) {
         "vg_name,vg_autoactivation",
         node,
     ];
-    let answer = root.ask("lvm", &arguments).unwrap_or_default();
+    let answer = root.query("lvm", &arguments).unwrap_or_default();
     let remedy = |group| {
         let command = shell_line(&["vgchange", "--setautoactivation", "n", group]);
         format!("Run `{command}`, and let the service activate the group: see docs/filesystems.md")
@@ -193,7 +193,7 @@ fn volume_group(root: &Root, report: &str, node: &str, about: &mut About<'_>) {
 /// Whether lvm.conf lets this group activate itself. A tag may stand for any group.
 fn is_allowed(root: &Root, group: &str) -> bool {
     let list = root
-        .ask("lvm", &["config", "activation/auto_activation_volume_list"])
+        .query("lvm", &["config", "activation/auto_activation_volume_list"])
         .ok();
     list.is_none_or(|list| {
         list.0
@@ -202,7 +202,7 @@ fn is_allowed(root: &Root, group: &str) -> bool {
     })
 }
 
-fn raid(root: &Root, node: &str, about: &mut About<'_>) {
+fn raid(root: &Root, node: &str, about: &mut TopicFindings<'_>) {
     // mdadm reads only the first such line.
     match root.settings(&MDADM_SETTINGS, "AUTO").first() {
         Some(line) if line.starts_with("-all") => about.good("mdadm assembles only the RAIDs that mdadm.conf lists"),

@@ -118,7 +118,7 @@ pub(super) fn clock(options: &Options, findings: &mut Findings) {
 pub(super) fn hypervisor(root: &Root) -> Option<String> {
     if root.program("systemd-detect-virt").is_some() {
         return root
-            .ask("systemd-detect-virt", &["--vm"])
+            .query("systemd-detect-virt", &["--vm"])
             .ok()
             .map(|answer| answer.0);
     }
@@ -196,7 +196,7 @@ pub(super) fn watchdog(options: &Options, findings: &mut Findings) {
         name => name,
     };
     let shown = root
-        .ask(
+        .query(
             "systemctl",
             &[
                 "show",

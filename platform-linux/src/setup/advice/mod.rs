@@ -6,14 +6,14 @@
 //! - `environment`: the privileges, tools and network shares that affect the service.
 
 mod content;
+mod environment;
 mod machine;
 mod paths;
 mod storage;
-mod surroundings;
 
+pub(super) use environment::{address_conflicts, tools};
 pub(super) use paths::has_iscsi;
 pub(super) use storage::{scheduler, write_caches};
-pub(super) use surroundings::{rivals, tools};
 
 use super::{Findings, Options, Setup};
 
@@ -26,13 +26,13 @@ pub(super) fn from_settings(options: &Options, findings: &mut Findings) {
         machine::network(options, findings);
         machine::identity(options, findings);
         machine::clock(options, findings);
-        surroundings::reach_of_fence(options, findings);
+        environment::reach_of_fence(options, findings);
     }
 }
 
 /// The checks for `ostrakon check` only: they read disks, run other programs, or would be noise at every
 /// startup.
-pub(super) fn from_inquiries(setup: &Setup, findings: &mut Findings) {
+pub(super) fn from_probes(setup: &Setup, findings: &mut Findings) {
     let options = &setup.options;
     if options.is_voter() {
         paths::logins(options, findings);
@@ -42,12 +42,12 @@ pub(super) fn from_inquiries(setup: &Setup, findings: &mut Findings) {
         machine::watchdog(options, findings);
         machine::name_service(setup, findings);
         machine::passwords(options, findings);
-        surroundings::rights(setup, findings);
-        surroundings::tools(options, findings);
-        surroundings::commands(options, findings);
-        surroundings::health(options, findings);
-        surroundings::shares(options, findings);
-        surroundings::stop_time(options, findings);
+        environment::privileges(setup, findings);
+        environment::tools(options, findings);
+        environment::commands(options, findings);
+        environment::health(options, findings);
+        environment::shares(options, findings);
+        environment::stop_time(options, findings);
     }
-    surroundings::metrics(options, findings);
+    environment::metrics(options, findings);
 }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use crate::clock;
 use crate::disk::Stack;
 use crate::fence::check_stall;
-use crate::setup::finding::About;
+use crate::setup::finding::TopicFindings;
 use crate::setup::{Findings, Options, Topic};
 use crate::sys::block_device::BlockDevice;
 use crate::sys::inspect;
@@ -37,7 +37,7 @@ fn lowest(options: &Options) -> BTreeSet<BlockDevice> {
 
 pub(super) fn below(options: &Options, devices: impl IntoIterator<Item = PathBuf>) -> BTreeSet<BlockDevice> {
     let named = devices.into_iter().filter_map(|node| options.root.disk(node));
-    let disks = named.flat_map(|disk| Stack::read(disk.folder()).disks);
+    let disks = named.flat_map(|disk| Stack::read(disk.sysfs_dir()).disks);
     disks
         .filter_map(|disk| options.root.disk_named(disk.name))
         .collect()
@@ -86,7 +86,7 @@ pub(super) fn connections(options: &Options, findings: &mut Findings) {
                 "Repair the path before you move or stop the service",
             );
         }
-        if options.has_duties() && disk.says("queue/iostats", "0") {
+        if options.has_workload() && disk.attribute_is("queue/iostats", "0") {
             about.warn(
                 format!(
                     "the kernel counts no requests of {name}, so nobody can tell whether a write is under way"
@@ -109,7 +109,7 @@ pub(super) fn connections(options: &Options, findings: &mut Findings) {
     }
 }
 
-fn iscsi(options: &Options, disk: &BlockDevice, session: &Path, about: &mut About<'_>) {
+fn iscsi(options: &Options, disk: &BlockDevice, session: &Path, about: &mut TopicFindings<'_>) {
     let (root, name, limit) = (&options.root, disk.name(), seconds(options));
     let vendor = disk.text("device/vendor").unwrap_or_default();
     let is_scst = vendor.starts_with("SCST");
@@ -157,7 +157,7 @@ fn iscsi(options: &Options, disk: &BlockDevice, session: &Path, about: &mut Abou
         );
     }
     let retries = root
-        .entries(disk.folder().join("device/scsi_disk"))
+        .entries(disk.sysfs_dir().join("device/scsi_disk"))
         .into_iter()
         .map(|each| each.join("max_retries"));
     for file in retries.filter(|file| root.text(file) == "0") {
@@ -179,7 +179,7 @@ pub(super) fn logins(options: &Options, findings: &mut Findings) {
         .filter_map(|disk| disk.iscsi_session());
     for target in BTreeSet::from_iter(sessions.map(|session| root.text(session.join("targetname")))) {
         let node = ["--mode", "node", "--targetname", &target];
-        let records = root.ask("iscsiadm", &node).unwrap_or_default();
+        let records = root.query("iscsiadm", &node).unwrap_or_default();
         let remedy = format!(
             "Run `iscsiadm {} --op update --name {TIME_TO_WAIT} --value {limit}`, and log in again",
             shell_line(&node)

@@ -32,7 +32,7 @@ pub(in crate::setup) fn write_caches(options: &Options, stack: &Stack, findings:
             format!("{disk} has a volatile write cache, so a power cut of the storage can lose writes"),
             turn_cache_off(options, &disk),
         );
-        about.tell_as(Notice::VolatileCache(disk));
+        about.log_as(Notice::VolatileCache(disk));
     }
 }
 
@@ -73,7 +73,7 @@ pub(in crate::setup) fn scheduler(options: &Options, volume: &Volume, findings: 
     }
     let mut about = findings.about(Topic::Scheduler);
     let mut disks = below(options, [options.device.clone()]);
-    disks.extend(options.root.disk(&options.device).map(|disk| disk.whole()));
+    disks.extend(options.root.disk(&options.device).map(|disk| disk.whole_disk()));
     for disk in disks {
         let (name, all) = (disk.name(), disk.text("queue/scheduler").unwrap_or_default());
         match all.split(['[', ']']).nth(1) {

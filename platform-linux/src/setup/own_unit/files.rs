@@ -17,7 +17,7 @@ use crate::setup::Options;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Usage {
+pub(crate) enum FileUsage {
     Read,
     /// Written in place. A missing file is created.
     Write,
@@ -28,11 +28,11 @@ pub(crate) enum Usage {
 }
 
 /// A file that the daemon uses.
-pub(crate) struct Need {
+pub(crate) struct NeededFile {
     /// The option that names it, or its purpose.
     pub(super) option: &'static str,
     pub(super) path: PathBuf,
-    pub(super) usage: Usage,
+    pub(super) usage: FileUsage,
     /// For an optional file, the consequence of running without it.
     pub(super) loss: Option<&'static str>,
 }
@@ -72,8 +72,8 @@ pub(super) fn gets_new_owner(directory: &Path, group: Gid) -> bool {
             .is_ok_and(|found| found.uid() == 0 && found.gid() == group.as_raw())
 }
 
-impl Need {
-    pub(crate) fn new(option: &'static str, path: &Path, usage: Usage) -> Self {
+impl NeededFile {
+    pub(crate) fn new(option: &'static str, path: &Path, usage: FileUsage) -> Self {
         Self {
             option,
             path: path.to_owned(),
@@ -90,17 +90,17 @@ impl Need {
     /// The real path of the file, or of the directory in which it is created, and whether this thread lacks
     /// permission for it. `None` if the path hangs.
     pub(super) fn probe(&self) -> Option<(PathBuf, bool)> {
-        let usage: Usage = self.usage;
+        let usage: FileUsage = self.usage;
         let probe = move |path: &Path| {
             let in_directory: Access = Access::WRITE_OK | Access::EXEC_OK;
             let (target, access): (&Path, Access) = match usage {
-                Usage::Read => (path, Access::READ_OK),
-                Usage::Write if path.exists() => (path, Access::READ_OK | Access::WRITE_OK),
-                Usage::Write | Usage::Create => (path.parent().unwrap_or(path), in_directory),
-                Usage::Scratch => (path, in_directory),
+                FileUsage::Read => (path, Access::READ_OK),
+                FileUsage::Write if path.exists() => (path, Access::READ_OK | Access::WRITE_OK),
+                FileUsage::Write | FileUsage::Create => (path.parent().unwrap_or(path), in_directory),
+                FileUsage::Scratch => (path, in_directory),
             };
             let creator: Option<&Path> = target.ancestors().find(|path| path.try_exists().unwrap_or(true));
-            let tested: &Path = creator.filter(|_| usage == Usage::Scratch).unwrap_or(target);
+            let tested: &Path = creator.filter(|_| usage == FileUsage::Scratch).unwrap_or(target);
             let is_denied: bool = rustix::fs::access(tested, access) == Err(Errno::ACCESS);
             (resolve_blocking(target).path, is_denied)
         };
@@ -113,60 +113,60 @@ impl Need {
     }
 }
 
-pub(super) fn named_by(options: &Options) -> impl Iterator<Item = Need> {
-    let device_usage: Usage = if options.is_voter() {
-        Usage::Write
+pub(super) fn named_by(options: &Options) -> impl Iterator<Item = NeededFile> {
+    let device_usage: FileUsage = if options.is_voter() {
+        FileUsage::Write
     } else {
-        Usage::Read
+        FileUsage::Read
     };
     [
         ("the device", Some(&options.device), device_usage),
-        ("--copy", options.copy.as_ref(), Usage::Write),
-        ("--fence-map", options.fence_map.as_ref(), Usage::Read),
-        ("--watchdog", options.watchdog.as_ref(), Usage::Write),
-        ("--events", options.events_file.as_ref(), Usage::Write),
-        ("--metrics-file", options.metrics_file.as_ref(), Usage::Create),
+        ("--copy", options.replica.as_ref(), FileUsage::Write),
+        ("--fence-map", options.fence_map.as_ref(), FileUsage::Read),
+        ("--watchdog", options.watchdog.as_ref(), FileUsage::Write),
+        ("--events", options.events_file.as_ref(), FileUsage::Write),
+        ("--metrics-file", options.metrics_file.as_ref(), FileUsage::Create),
     ]
     .into_iter()
-    .filter_map(|(option, path, usage)| Some(Need::new(option, path?, usage)))
+    .filter_map(|(option, path, usage)| Some(NeededFile::new(option, path?, usage)))
 }
 
 /// `variables` are those of the unit, not those of this process.
-pub(super) fn created_by(options: &Options, variables: &[(OsString, OsString)]) -> Vec<Need> {
+pub(super) fn created_by(options: &Options, variables: &[(OsString, OsString)]) -> Vec<NeededFile> {
     let variable = |name: &str| {
         let (_, value) = variables.iter().rfind(|(found, _)| found == name)?;
         (!value.is_empty()).then(|| Path::new(value))
     };
     let runtime: &Path = variable("OSTRAKON_RUNTIME_DIR").unwrap_or("/run".as_ref());
     let state: &Path = variable("OSTRAKON_STATE_DIR").unwrap_or("/var/lib".as_ref());
-    let mut needs: Vec<Need> = vec![Need::new(
+    let mut needs: Vec<NeededFile> = vec![NeededFile::new(
         "the lock directory",
         &runtime.join("ostrakon"),
-        Usage::Scratch,
+        FileUsage::Scratch,
     )];
     needs.extend(variable("TMPDIR").map(|path| {
-        Need::new("TMPDIR", path, Usage::Scratch)
+        NeededFile::new("TMPDIR", path, FileUsage::Scratch)
             .optional("snapshots and other work with temporary files fail")
     }));
     if options.is_voter() {
         needs.push(
-            Need::new("the state directory", &state.join("ostrakon"), Usage::Scratch)
+            NeededFile::new("the state directory", &state.join("ostrakon"), FileUsage::Scratch)
                 .optional("a reboot loses what this host has learned about its cluster"),
         );
     }
     // The undo file of a block device is in the state directory.
-    if let Some(replica) = options.copy.as_ref().and_then(|path| resolve(path))
+    if let Some(replica) = options.replica.as_ref().and_then(|path| resolve(path))
         && (!replica.path.starts_with("/dev") || replica.path.starts_with("/dev/shm"))
     {
         let mut undo: OsString = replica.path.into();
         undo.push(".undo");
         needs.extend([
-            Need::new("the undo file", undo.as_ref(), Usage::Create)
+            NeededFile::new("the undo file", undo.as_ref(), FileUsage::Create)
                 .optional("this replica cannot be promoted during a resync"),
-            Need::new(
+            NeededFile::new(
                 "the mount records",
                 &state.join("ostrakon-mounts"),
-                Usage::Scratch,
+                FileUsage::Scratch,
             )
             .optional("a missing mount below the replica may go unnoticed"),
         ]);

@@ -13,10 +13,10 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use self::credentials::Credentials;
-pub(crate) use self::files::{Need, Usage};
+pub(crate) use self::files::{FileUsage, NeededFile};
 use self::mounts::{Mounts, Visibility};
 use self::properties::Properties;
-use super::finding::About;
+use super::finding::TopicFindings;
 use super::{Cause, Failure, Findings, Options, Setup, Topic};
 use crate::net::port;
 use crate::sys::root::Root;
@@ -43,7 +43,7 @@ pub(crate) struct UnitProblem {
 }
 
 impl UnitProblem {
-    fn report(&self, cause: Cause, about: &mut About<'_>) {
+    fn report(&self, cause: Cause, about: &mut TopicFindings<'_>) {
         const REMEDY: &str = "Allow it with `systemctl edit`";
         match self.is_fatal {
             true => about.refuse_error(cause, &self.message, REMEDY),
@@ -101,7 +101,7 @@ impl OwnUnit {
     pub(crate) fn examine(
         &self,
         options: &Options,
-        mut needs: Vec<Need>,
+        mut needs: Vec<NeededFile>,
         variables: &[(OsString, OsString)],
         findings: &mut Findings,
     ) {
@@ -148,12 +148,12 @@ impl OwnUnit {
             && ["", "root", "0"].contains(&self.properties.value("User"));
         let mut reassigned: Vec<PathBuf> = self.managed_directories();
         reassigned.retain(|directory| files::gets_new_owner(directory, credentials.group));
-        let judge = || {
+        let find_problems = || {
             let mut obstacles: Vec<UnitProblem> = needs
                 .iter()
                 .filter_map(|need| self.obstacle(need, &mounts, &reassigned))
                 .collect();
-            let awaits_owner = |need: &Need| {
+            let awaits_owner = |need: &NeededFile| {
                 reassigned
                     .iter()
                     .any(|directory| need.path.starts_with(directory))
@@ -162,14 +162,14 @@ impl OwnUnit {
             let may_start: bool = starts_by_hand && !obstacles.iter().any(|obstacle| obstacle.is_fatal);
             // The unit of a service has no sandbox.
             if may_start && options.service.is_none() && !needs.iter().any(awaits_owner) {
-                obstacles.extend(rehearse_start(options).err().map(|failure| UnitProblem {
+                obstacles.extend(dry_run_start(options).err().map(|failure| UnitProblem {
                     message: format!("with the capabilities of {name}, {}", failure.why),
                     is_fatal: true,
                 }));
             }
             obstacles
         };
-        let Some(obstacles) = is_root.then(|| credentials.run(judge)).flatten() else {
+        let Some(obstacles) = is_root.then(|| credentials.run(find_problems)).flatten() else {
             return about.warn(unchecked, "That needs root, and a unit without User=");
         };
         obstacles
@@ -183,7 +183,7 @@ impl OwnUnit {
 
     /// Why the unit cannot use a file, with the remedy. Must run with the unit's credentials. Permissions
     /// below `reassigned` are ignored, because systemd will chown those directories.
-    fn obstacle(&self, need: &Need, mounts: &Mounts, reassigned: &[PathBuf]) -> Option<UnitProblem> {
+    fn obstacle(&self, need: &NeededFile, mounts: &Mounts, reassigned: &[PathBuf]) -> Option<UnitProblem> {
         let problem = |why: &str, is_fatal: bool| {
             let (fact, remedy) = why.split_once(". ").unwrap_or((why, ""));
             let loss: String = need.loss.map(|loss| format!(", so {loss}")).unwrap_or_default();
@@ -213,7 +213,7 @@ impl OwnUnit {
             let why: String = format!(
                 "runs as root without CAP_DAC_OVERRIDE, and has no permission to {} {}. Grant that to the user or the \
                  group root, and let root enter each directory above it",
-                if need.usage == Usage::Read {
+                if need.usage == FileUsage::Read {
                     "read"
                 } else {
                     "write to"
@@ -231,7 +231,7 @@ impl OwnUnit {
         {
             return None;
         }
-        if mounts.visibility(&real) == Visibility::Uncertain && need.usage != Usage::Read {
+        if mounts.visibility(&real) == Visibility::Uncertain && need.usage != FileUsage::Read {
             return problem(
                 "can write there only with some versions of systemd. Add ReadWritePaths=/run with `systemctl edit`",
                 false,
@@ -240,7 +240,7 @@ impl OwnUnit {
         problem(&self.misplacement(need, &real, mounts)?, self.is_installed)
     }
 
-    fn misplacement(&self, need: &Need, real: &Path, mounts: &Mounts) -> Option<String> {
+    fn misplacement(&self, need: &NeededFile, real: &Path, mounts: &Mounts) -> Option<String> {
         if need.path.is_relative() && !self.properties.is_on("WorkingDirectory") {
             return Some("resolves a relative path from /. Give an absolute path".to_owned());
         }
@@ -250,14 +250,14 @@ impl OwnUnit {
             _ => mounts.visibility(real),
         };
         match visibility {
-            Visibility::Private(_) if need.usage == Usage::Scratch => None,
+            Visibility::Private(_) if need.usage == FileUsage::Scratch => None,
             Visibility::Private(setting) | Visibility::Empty(setting) | Visibility::Inaccessible(setting) => {
                 Some(format!(
                     "does not see this path, because of {setting} in its sandbox. Move the file, or \
                  change that setting with `systemctl edit`"
                 ))
             }
-            Visibility::Protected | Visibility::ReadOnly if need.usage != Usage::Read => Some(format!(
+            Visibility::Protected | Visibility::ReadOnly if need.usage != FileUsage::Read => Some(format!(
                 "sees {} read-only. Allow it with `systemctl edit`: add ReadWritePaths=, or StateDirectory= below /var/lib, \
                  or RuntimeDirectory= below /run",
                 real.display()
@@ -269,10 +269,10 @@ impl OwnUnit {
 
 /// Repeats the startup checks, because ports, fence agents and disk commands may need a capability that
 /// the unit lacks.
-fn rehearse_start(options: &Options) -> Result<(), Failure> {
+fn dry_run_start(options: &Options) -> Result<(), Failure> {
     let is_forbidden =
         |addr: &SocketAddr| port::hold(*addr).is_err_and(|error| error.kind() == ErrorKind::PermissionDenied);
-    if let Some(addr) = [options.server_addr, options.copy_addr()]
+    if let Some(addr) = [options.server_addr, options.replica_addr()]
         .into_iter()
         .flatten()
         .find(is_forbidden)
@@ -282,7 +282,7 @@ fn rehearse_start(options: &Options) -> Result<(), Failure> {
         )));
     }
     let (setup, mut findings) = Setup::examine(options.clone());
-    if options.copy.is_none()
+    if options.replica.is_none()
         && let Some((volume, stack)) = options.open(crate::disk::Access::Read, || true)?
     {
         findings.append(setup.examine_device(&volume, &stack));
@@ -311,20 +311,20 @@ mod tests {
     #[test]
     fn a_path_that_the_sandbox_hides_or_protects_is_found_unless_a_drop_in_allows_it() {
         for (path, usage, words, drop_in) in [
-            ("/var/tmp/key", Usage::Read, "PrivateTmp", "PrivateTmp=no"),
+            ("/var/tmp/key", FileUsage::Read, "PrivateTmp", "PrivateTmp=no"),
             (
                 "/root/a.img",
-                Usage::Write,
+                FileUsage::Write,
                 "read-only",
                 "ReadWritePaths=/usr -/root",
             ),
-            ("/etc/a.sock", Usage::Create, "read-only", "ProtectSystem=yes"),
-            ("key", Usage::Read, "relative", "WorkingDirectory=/srv"),
+            ("/etc/a.sock", FileUsage::Create, "read-only", "ProtectSystem=yes"),
+            ("key", FileUsage::Read, "relative", "WorkingDirectory=/srv"),
         ] {
             let judge = |drop_in: &str| {
                 let unit: OwnUnit = unit(drop_in);
                 unit.misplacement(
-                    &Need::new("", path.as_ref(), usage),
+                    &NeededFile::new("", path.as_ref(), usage),
                     path.as_ref(),
                     &Mounts::of(&unit.properties),
                 )

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use crate::sys::root::{Answer, Root};
+use crate::sys::root::{CommandOutput, Root};
 
 const QUERY: &str = "--property=LoadState,User,Group,SupplementaryGroups,DynamicUser,PrivateUsers,RootDirectory,\
                      RootImage,WorkingDirectory,CapabilityBoundingSet,PrivateTmp,PrivateDevices,ProtectSystem,\
@@ -12,17 +12,17 @@ const QUERY: &str = "--property=LoadState,User,Group,SupplementaryGroups,Dynamic
                      ConfigurationDirectory,ProtectKernelTunables,ProtectControlGroups,MountAPIVFS,\
                      Environment,EnvironmentFiles";
 
-pub(super) struct Properties(Answer);
+pub(super) struct Properties(CommandOutput);
 
 impl Properties {
     /// With all drop-ins. `None` if systemd does not run, or does not know the unit.
     pub(super) fn of_unit(root: &Root, name: &str) -> Option<Self> {
-        let shown: Answer = root.ask("systemctl", &["show", QUERY, "--", name]).ok()?;
+        let shown: CommandOutput = root.query("systemctl", &["show", QUERY, "--", name]).ok()?;
         (shown.value("LoadState") == "loaded").then_some(Self(shown))
     }
 
     pub(super) fn of_text(unit_file: &str) -> Self {
-        Self(Answer(unit_file.to_owned()))
+        Self(CommandOutput(unit_file.to_owned()))
     }
 
     /// Empty if the setting is missing.

@@ -20,13 +20,13 @@ static ELECTOR: StaticCell<Elector> = StaticCell::new();
 #[riscv_rt::entry]
 fn main(_hart: usize, device_tree: usize) -> ! {
     // SAFETY: QEMU passes the address of its device tree, which is never written.
-    board::end_as(unsafe { board::command_line(device_tree) }.and_then(run))
+    board::exit_or_reset(unsafe { board::command_line(device_tree) }.and_then(run))
 }
 
-fn run(words: &str) -> Result<Unmounted, Exit> {
+fn run(args: &str) -> Result<Unmounted, Exit> {
     let mut devices = board::start();
     let (mut name, mut silence, mut write_time) = ("", None, None);
-    for word in words.split_ascii_whitespace() {
+    for word in args.split_ascii_whitespace() {
         let time = |ms: &str| {
             ms.parse()
                 .map(Duration::from_millis)
@@ -40,8 +40,8 @@ fn run(words: &str) -> Result<Unmounted, Exit> {
         }
     }
     let mut plug = FenceParam::default();
-    let room = plug.0.get_mut(..name.len()).ok_or(Exit::CommandLine)?;
-    room.copy_from_slice(name.as_bytes());
+    let prefix = plug.0.get_mut(..name.len()).ok_or(Exit::CommandLine)?;
+    prefix.copy_from_slice(name.as_bytes());
     let entropy = devices
         .rng
         .take()
@@ -53,6 +53,6 @@ fn run(words: &str) -> Result<Unmounted, Exit> {
         config.write_time_max = write_time.unwrap_or(config.write_time_max);
     });
     let elector = elector.map_err(board::report)?;
-    line::say(format_args!("hello {} {name}", elector.rid()));
+    line::write_line(format_args!("hello {} {name}", elector.rid()));
     kit.run_elector(elector).map_err(board::report)
 }

@@ -8,8 +8,8 @@ use ::ostrakon_kit::kv::raw::{Call, Engine, Progress};
 use ::ostrakon_kit::kv::{Change, KEY_BYTES_MAX};
 use ostrakon_core::Duration;
 
-use super::{engine, run};
-use crate::convert::{Outcome, bytes, check_pointer, flag, put};
+use super::{engine, run_call};
+use crate::convert::{Outcome, bytes, check_pointer, flag, write_out};
 use crate::kit::error::{KitOutcome, code};
 use crate::kit::{KitBody, enter};
 use crate::{ostrakon_error, ostrakon_kit, ostrakon_kv_error};
@@ -67,7 +67,7 @@ pub enum ostrakon_kv_change {
 ///
 /// # Safety
 /// `text` is null or a C string.
-unsafe fn string<'a>(text: *const c_char) -> Outcome<&'a [u8]> {
+unsafe fn read_key<'a>(text: *const c_char) -> Outcome<&'a [u8]> {
     check_pointer(text)?;
     // `CStr::from_ptr` would need `strlen` from a C library.
     // SAFETY: no byte after the terminating NUL is read.
@@ -81,7 +81,7 @@ unsafe fn string<'a>(text: *const c_char) -> Outcome<&'a [u8]> {
 
 /// # Safety
 /// As for [`bytes`].
-unsafe fn optional<'a>(value: *const c_void, length: usize) -> Outcome<Option<&'a [u8]>> {
+unsafe fn optional_bytes<'a>(value: *const c_void, length: usize) -> Outcome<Option<&'a [u8]>> {
     // SAFETY: the caller guarantees the pointer.
     unsafe { bytes(value.cast(), length) }.map(|bytes| (!value.is_null()).then_some(bytes))
 }
@@ -113,12 +113,12 @@ pub unsafe extern "C" fn ostrakon_kv_get(
 ) -> i32 {
     // SAFETY: the caller guarantees the pointers.
     let call = || unsafe {
-        put(length, 0)?;
+        write_out(length, 0)?;
         if capacity > 0 {
             check_pointer(value)?;
         }
         let mut outcome: KitOutcome = Err(ostrakon_kv_error::NotFound.into());
-        run(kit, &Call::Get(string(key)?), &mut |progress| {
+        run_call(kit, &Call::Get(read_key(key)?), &mut |progress| {
             if let Progress::Next(Change::Put { value: found, .. }) = progress {
                 length.write(found.len());
                 outcome = require(found.len() <= capacity, ostrakon_kv_error::BufferTooSmall);
@@ -147,9 +147,9 @@ pub unsafe extern "C" fn ostrakon_kv_put(
 ) -> i32 {
     // SAFETY: the caller guarantees the pointers.
     let call = || unsafe {
-        run(
+        run_call(
             kit,
-            &Call::Put(string(key)?, bytes(value.cast(), length)?),
+            &Call::Put(read_key(key)?, bytes(value.cast(), length)?),
             &mut |_| (),
         )
         .map(drop)
@@ -165,7 +165,7 @@ pub unsafe extern "C" fn ostrakon_kv_put(
 pub unsafe extern "C" fn ostrakon_kv_delete(kit: *mut ostrakon_kit, key: *const c_char) -> i32 {
     // SAFETY: the caller guarantees the pointers.
     let call = || unsafe {
-        let has_existed = run(kit, &Call::Delete(string(key)?), &mut |_| ())?;
+        let has_existed = run_call(kit, &Call::Delete(read_key(key)?), &mut |_| ())?;
         require(has_existed, ostrakon_kv_error::NotFound)
     };
     code(call())
@@ -178,7 +178,7 @@ pub unsafe extern "C" fn ostrakon_kv_delete(kit: *mut ostrakon_kit, key: *const 
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ostrakon_kv_delete_prefix(kit: *mut ostrakon_kit, prefix: *const c_char) -> i32 {
     // SAFETY: the caller guarantees the pointers.
-    let call = || unsafe { run(kit, &Call::DeletePrefix(string(prefix)?), &mut |_| ()).map(drop) };
+    let call = || unsafe { run_call(kit, &Call::DeletePrefix(read_key(prefix)?), &mut |_| ()).map(drop) };
     code(call())
 }
 
@@ -198,8 +198,11 @@ pub unsafe extern "C" fn ostrakon_kv_compare_and_swap(
 ) -> i32 {
     // SAFETY: the caller guarantees the pointers.
     let call = || unsafe {
-        let (old, new) = (optional(old_value, old_length)?, optional(new_value, new_length)?);
-        let has_swapped = run(kit, &Call::CompareAndSwap(string(key)?, old, new), &mut |_| ())?;
+        let (old, new) = (
+            optional_bytes(old_value, old_length)?,
+            optional_bytes(new_value, new_length)?,
+        );
+        let has_swapped = run_call(kit, &Call::CompareAndSwap(read_key(key)?, old, new), &mut |_| ())?;
         require(has_swapped, ostrakon_kv_error::Mismatch)
     };
     code(call())
@@ -220,7 +223,7 @@ pub unsafe extern "C" fn ostrakon_kv_list(
     // SAFETY: the caller guarantees the pointers.
     let call = || unsafe {
         let visit = visit.ok_or(ostrakon_error::NullPointer)?;
-        run(kit, &Call::List(string(prefix)?), &mut |progress| {
+        run_call(kit, &Call::List(read_key(prefix)?), &mut |progress| {
             if let Progress::Next(Change::Put { key, value }) = progress {
                 visit(context, &ostrakon_kv_entry::new(key, value));
             }
@@ -243,9 +246,9 @@ pub unsafe extern "C" fn ostrakon_kv_watch(
 ) -> i32 {
     // SAFETY: the caller guarantees the pointers.
     let call = || unsafe {
-        put(watch, 0)?;
-        let lane = enter(kit, |body| Ok(engine(body)?.watch(string(prefix)?)?))?;
-        Ok(put(watch, lane as u32)?)
+        write_out(watch, 0)?;
+        let lane = enter(kit, |body| Ok(engine(body)?.watch(read_key(prefix)?)?))?;
+        Ok(write_out(watch, lane as u32)?)
     };
     code(call())
 }
@@ -264,7 +267,7 @@ pub unsafe extern "C" fn ostrakon_kv_next_change(
 ) -> i32 {
     // SAFETY: the caller guarantees the pointers.
     let call = || unsafe {
-        put(change, ostrakon_kv_change::None)?;
+        write_out(change, ostrakon_kv_change::None)?;
         check_pointer(entry)?;
         enter(kit, |body| {
             let empty = c"".to_bytes();

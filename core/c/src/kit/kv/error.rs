@@ -5,7 +5,7 @@ use core::ffi::CStr;
 
 use ::ostrakon_kit::kv::{Error, OpenError};
 
-use crate::kit::error::Code;
+use crate::kit::error::ErrorCode;
 use crate::ostrakon_kit_error;
 
 /// The `ostrakon_kv_...` calls return 0, a kit error or one of these. `ostrakon_error_text` describes
@@ -114,13 +114,13 @@ impl ostrakon_kv_error {
     }
 }
 
-impl From<ostrakon_kv_error> for Code {
+impl From<ostrakon_kv_error> for ErrorCode {
     fn from(error: ostrakon_kv_error) -> Self {
         Self(error as i32)
     }
 }
 
-impl From<Error> for Code {
+impl From<Error> for ErrorCode {
     fn from(error: Error) -> Self {
         use ostrakon_kv_error as Kv;
         Self::from(match error {

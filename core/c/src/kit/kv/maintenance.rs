@@ -9,7 +9,7 @@ use ::ostrakon_kit::kv::raw::{Call, Engine, Progress};
 use ostrakon_core::FenceParam;
 use ostrakon_core::store::Maintenance;
 
-use super::{engine, run};
+use super::{engine, run_call};
 use crate::convert::bytes;
 use crate::kit::enter;
 use crate::kit::error::{KitOutcome, code};
@@ -75,7 +75,7 @@ unsafe fn maintain(
 ) -> KitOutcome {
     // SAFETY: the caller guarantees the pointers.
     let has_succeeded = unsafe {
-        run(kit, &Call::Maintain(work), &mut |progress| {
+        run_call(kit, &Call::Maintain(work), &mut |progress| {
             if let (Progress::Found(damage), Some(report)) = (progress, report) {
                 report(context, &damage_for_c(damage));
             }
@@ -163,7 +163,7 @@ pub unsafe extern "C" fn ostrakon_kv_reformat(kit: *mut ostrakon_kit, peer: *con
         let mut param = FenceParam::default();
         let start = param.0.get_mut(..length).ok_or(ostrakon_error::UnknownValue)?;
         start.copy_from_slice(bytes(peer, length)?);
-        run(kit, &Call::Reformat(&param), &mut |_| ()).map(drop)
+        run_call(kit, &Call::Reformat(&param), &mut |_| ()).map(drop)
     };
     code(call())
 }

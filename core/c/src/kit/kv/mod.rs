@@ -31,7 +31,7 @@ fn engine(body: &mut KitBody) -> KitOutcome<&mut Engine> {
 ///
 /// # Safety
 /// `kit` is null or comes from `ostrakon_kv_start_...`.
-unsafe fn run(
+unsafe fn run_call(
     kit: *mut ostrakon_kit,
     call: &Call<'_>,
     visit: &mut dyn FnMut(Progress<'_>),
@@ -56,7 +56,7 @@ unsafe fn run(
         enter(kit, |body| Ok(engine(body)?.begin(call)?))?;
         loop {
             match enter(kit, &mut turn)? {
-                ControlFlow::Break(has_held) => return Ok(has_held),
+                ControlFlow::Break(succeeded) => return Ok(succeeded),
                 ControlFlow::Continue((Some(sleep), context, time)) => sleep(context, time.0),
                 ControlFlow::Continue(_) => {}
             }

@@ -16,7 +16,7 @@ use crate::convert::{ANY_RID, Outcome, check_pointer};
 use crate::kit::board::{BoardCalls, BoardKit};
 use crate::kit::error::{KitOutcome, code};
 use crate::kit::link::PortCalls;
-use crate::kit::{Controller, Polled, Stage, adjust, completed, enter, init};
+use crate::kit::{Controller, PollResult, RunState, apply_config, enter, init, with_kit_defaults};
 use crate::{
     OSTRAKON_MOUNT_ALIGN, ostrakon_address, ostrakon_board, ostrakon_config, ostrakon_kit, ostrakon_kv_error,
     ostrakon_link, ostrakon_link_counters, ostrakon_tcp,
@@ -99,9 +99,9 @@ impl ostrakon_kv_memory {
             Parts {
                 sizes,
                 fixed: &mut *self.start.byte_add(FIXED_OFFSET).cast(),
-                frames: carve(next, sizes.pages, || Frame::EMPTY),
-                calls: carve(next, sizes.calls, || CallSlot::EMPTY),
-                bytes: carve(next, sizes.bytes, || 0),
+                frames: allocate_slice(next, sizes.pages, || Frame::EMPTY),
+                calls: allocate_slice(next, sizes.calls, || CallSlot::EMPTY),
+                bytes: allocate_slice(next, sizes.bytes, || 0),
             }
         }
     }
@@ -111,7 +111,7 @@ impl ostrakon_kv_memory {
 ///
 /// # Safety
 /// `next` is aligned, and points to unused memory for `count` values that stays valid forever.
-unsafe fn carve<T>(next: &mut *mut c_void, count: usize, value: impl Fn() -> T) -> &'static mut [T] {
+unsafe fn allocate_slice<T>(next: &mut *mut c_void, count: usize, value: impl Fn() -> T) -> &'static mut [T] {
     let first = next.cast::<T>();
     // SAFETY: the caller guarantees the memory.
     unsafe {
@@ -153,7 +153,7 @@ impl<C: Clock, N: NodeNetwork> Controller for NodeKit<C, N> {
         Err(ostrakon_kv_error::Stopped.into())
     }
 
-    fn poll(&mut self) -> Outcome<Polled> {
+    fn poll(&mut self) -> Outcome<PollResult> {
         Ok(self.engine.poll(&mut self.kit))
     }
 
@@ -196,7 +196,7 @@ unsafe fn voter_config(config: *const ostrakon_config, board: &ostrakon_board) -
     Ok(ostrakon_config {
         voter: 1,
         can_fence: config.can_fence | u8::from(config.lease_us == 0),
-        ..completed(config, board)
+        ..with_kit_defaults(config, board)
     })
 }
 
@@ -235,13 +235,13 @@ unsafe fn start<N: NodeNetwork>(
                 board.kit(network, link)?,
                 memory.parts(sizes),
                 options,
-                |config| adjust(config, wanted),
+                |config| apply_config(config, wanted),
             );
             let (engine, kit) = node?.into_raw();
             Ok(NodeKit { engine, kit })
         })?;
         enter(*kit, |body| {
-            body.stage = Stage::Running;
+            body.state = RunState::Running;
             Ok(())
         })
     }

@@ -10,7 +10,7 @@ use ostrakon_core::bounds::MESSAGE_BYTES_MAX;
 use ostrakon_core::platform::net::NetSink;
 use ostrakon_core::{Closed, ConnId, Duration, Instant, NetRequest};
 
-use crate::convert::{check_pointer, read_functions};
+use crate::convert::{check_pointer, read_callbacks};
 use crate::kit::error::KitOutcome;
 use crate::{ostrakon_address, ostrakon_kv_error};
 
@@ -69,7 +69,7 @@ const REQUIRED: [usize; 7] = [
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
-enum Use {
+enum ConnState {
     Free = 0,
     Connecting(ConnId),
     Open(ConnId),
@@ -79,7 +79,7 @@ enum Use {
 
 /// All-zero memory is a valid, free connection.
 struct Connection {
-    used: Use,
+    state: ConnState,
     socket: i32,
     has_failed: bool,
     incoming_bytes: usize,
@@ -97,7 +97,7 @@ impl Connection {
 
     /// Closes the socket, if there is one.
     fn close(&mut self, tcp: &ostrakon_tcp) {
-        if core::mem::replace(&mut self.used, Use::Free) != Use::Free {
+        if core::mem::replace(&mut self.state, ConnState::Free) != ConnState::Free {
             // SAFETY: see `Sockets`.
             unsafe { (tcp.close)(tcp.context, self.socket) };
         }
@@ -106,7 +106,7 @@ impl Connection {
 
     /// Converts a callback's result to a byte count. A negative value or one above `length` fails the
     /// connection.
-    fn moved(&mut self, result: i32, length: usize) -> usize {
+    fn byte_count(&mut self, result: i32, length: usize) -> usize {
         let count = usize::try_from(result).ok().filter(|&count| count <= length);
         self.has_failed |= count.is_none();
         count.unwrap_or(0)
@@ -117,7 +117,7 @@ impl Connection {
         if length > 0 && !self.has_failed {
             // SAFETY: see `Sockets`.
             let result = unsafe { (tcp.write)(tcp.context, self.socket, self.outgoing.as_ptr(), length) };
-            let count = self.moved(result, length);
+            let count = self.byte_count(result, length);
             self.outgoing.copy_within(count..length, 0);
             self.outgoing_bytes -= count;
         }
@@ -129,12 +129,12 @@ impl Connection {
         if conn != ConnId::CLIENT && self.is_backed_up() {
             return false;
         }
-        let room = &mut self.incoming[self.incoming_bytes..];
-        let (length, mut count) = (room.len(), 0);
+        let free_space = &mut self.incoming[self.incoming_bytes..];
+        let (length, mut count) = (free_space.len(), 0);
         if length > 0 {
             // SAFETY: see `Sockets`.
-            let result = unsafe { (tcp.read)(tcp.context, self.socket, room.as_mut_ptr(), length) };
-            count = self.moved(result, length);
+            let result = unsafe { (tcp.read)(tcp.context, self.socket, free_space.as_mut_ptr(), length) };
+            count = self.byte_count(result, length);
         }
         let offered = self.incoming_bytes + count;
         let consumed = if offered > 0 {
@@ -171,7 +171,7 @@ impl Sockets {
     ) -> KitOutcome<Self> {
         check_pointer(tcp)?;
         // SAFETY: the caller guarantees the pointer.
-        let tcp = unsafe { read_functions(tcp, &REQUIRED) }.map_err(|_| ostrakon_kv_error::TcpFunction)?;
+        let tcp = unsafe { read_callbacks(tcp, &REQUIRED) }.map_err(|_| ostrakon_kv_error::TcpFunction)?;
         let first = memory.cast::<Connection>();
         let count = bytes.saturating_sub(MESSAGE_BYTES_MAX) / OSTRAKON_TCP_CONNECTION_BYTES;
         if count < CONNECTIONS_MIN {
@@ -200,7 +200,10 @@ impl Sockets {
     /// Accepts connections while slots are free. The rest wait in the stack's backlog.
     fn accept(&mut self, now: Instant, sink: &mut impl NetSink) {
         let Some(listener) = self.listener else { return };
-        for connection in self.connections[1..].iter_mut().filter(|it| it.used == Use::Free) {
+        for connection in self.connections[1..]
+            .iter_mut()
+            .filter(|it| it.state == ConnState::Free)
+        {
             if !sink.may_accept(now) {
                 self.due = self.due.min(now + RETRY);
                 return;
@@ -210,7 +213,9 @@ impl Sockets {
             if connection.socket < 0 {
                 return;
             }
-            connection.used = sink.accept(now).map_or(Use::Lingering(None), Use::Open);
+            connection.state = sink
+                .accept(now)
+                .map_or(ConnState::Lingering(None), ConnState::Open);
             self.due = now;
         }
     }
@@ -218,7 +223,7 @@ impl Sockets {
 
 fn find(connections: &mut [Connection], conn: ConnId) -> Option<&mut Connection> {
     (connections.iter_mut())
-        .find(|it| matches!(it.used, Use::Open(own) | Use::Connecting(own) if own == conn))
+        .find(|it| matches!(it.state, ConnState::Open(own) | ConnState::Connecting(own) if own == conn))
 }
 
 fn socket(result: i32) -> Result<i32, Closed> {
@@ -246,11 +251,11 @@ impl Network for Sockets {
                 connection.close(&self.tcp);
                 // SAFETY: see `Sockets`.
                 connection.socket = socket(unsafe { (self.tcp.connect)(self.tcp.context, &addr.into()) })?;
-                connection.used = Use::Connecting(conn);
+                connection.state = ConnState::Connecting(conn);
             }
             NetRequest::Close(conn) => {
                 if let Some(connection) = find(self.connections, conn) {
-                    connection.used = Use::Lingering(None);
+                    connection.state = ConnState::Lingering(None);
                 }
             }
         }
@@ -263,11 +268,11 @@ impl Network for Sockets {
 
     fn send(&mut self, conn: ConnId, length: usize) -> Result<(), Closed> {
         let connection = find(self.connections, conn).ok_or(Closed)?;
-        let Some(room) = connection.outgoing[connection.outgoing_bytes..].get_mut(..length) else {
+        let Some(free_space) = connection.outgoing[connection.outgoing_bytes..].get_mut(..length) else {
             connection.close(&self.tcp);
             return Err(Closed);
         };
-        room.copy_from_slice(&self.message[..length]);
+        free_space.copy_from_slice(&self.message[..length]);
         connection.outgoing_bytes += length;
         connection.write(&self.tcp);
         Ok(())
@@ -281,11 +286,11 @@ impl Network for Sockets {
         let mut due = self.due;
         for connection in self.connections.iter_mut() {
             // Check before writing: a turn is also needed if the write drains the buffer or fails.
-            if connection.outgoing_bytes > 0 || matches!(connection.used, Use::Connecting(_)) {
+            if connection.outgoing_bytes > 0 || matches!(connection.state, ConnState::Connecting(_)) {
                 due = due.min(now + RETRY);
             }
             connection.write(&self.tcp);
-            if let Use::Lingering(until) = &mut connection.used
+            if let ConnState::Lingering(until) = &mut connection.state
                 && (connection.outgoing_bytes == 0
                     || connection.has_failed
                     || now >= *until.get_or_insert(now + LINGER))
@@ -301,15 +306,15 @@ impl Network for Sockets {
     fn receive(&mut self, now: Instant, sink: &mut impl NetSink) {
         self.due = Instant::NEVER;
         for connection in self.connections.iter_mut() {
-            let (Use::Connecting(conn) | Use::Open(conn)) = connection.used else {
+            let (ConnState::Connecting(conn) | ConnState::Open(conn)) = connection.state else {
                 continue;
             };
-            if let Use::Connecting(_) = connection.used {
+            if let ConnState::Connecting(_) = connection.state {
                 // SAFETY: see `Sockets`.
                 let state = unsafe { (self.tcp.is_connected)(self.tcp.context, connection.socket) };
                 connection.has_failed = state < 0;
                 if state > 0 {
-                    connection.used = Use::Open(conn);
+                    connection.state = ConnState::Open(conn);
                     sink.connected(now, conn);
                 }
             } else if (0..READS_PER_TURN).all(|_| connection.read(&self.tcp, now, conn, sink)) {

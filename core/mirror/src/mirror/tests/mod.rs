@@ -12,7 +12,7 @@ use ostrakon_core::{DiskRequest, IoId};
 
 use self::rig::{Rig, WITNESS, place, version};
 use crate::blocks::{LABELS, SLOTS};
-use crate::message::{Body, Command, Opening};
+use crate::message::{Body, Command, SessionRequest};
 use crate::rules::Standing::{Alone, Behind, Paired};
 use crate::rules::{Head, Invitation, PairId, Rule, Rules, Standing, WitnessId};
 use crate::{Device, Message, Output};
@@ -89,7 +89,7 @@ fn invited(rules: Rules, own: Head) -> Head {
     let mut rig = Rig::new(rules, [Head::default(), own]);
     rig.link();
     let (epoch, pair) = (EPOCH + 1, OTHER_PAIR);
-    let command = Command::Open(Opening::Invite(Invitation { epoch, pair }));
+    let command = Command::Open(SessionRequest::Invite(Invitation { epoch, pair }));
     rig.hosts[1]
         .mirror
         .handle_message(rig.now, Message(Body::Command(1, command)));
@@ -391,7 +391,7 @@ fn an_epoch_that_no_label_can_keep_ends_the_link() {
     let mut rig = Rig::new(Rules::ALL, [head(Paired); 2]);
     rig.link();
     let (epoch, pair, mirror) = (u64::MAX, OTHER_PAIR, &mut rig.hosts[1].mirror);
-    let command = Command::Open(Opening::Invite(Invitation { epoch, pair }));
+    let command = Command::Open(SessionRequest::Invite(Invitation { epoch, pair }));
     mirror.handle_message(rig.now, Message(Body::Command(1, command)));
     assert!(matches!(mirror.next_output(), Some(Output::Disconnect)));
     rig.settle();

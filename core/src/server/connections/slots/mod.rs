@@ -13,12 +13,12 @@ use crate::session::handshake::Responder;
 
 /// First and last connection of a queue.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Ends {
+struct ListEnds {
     head: u32,
     tail: u32,
 }
 
-impl Ends {
+impl ListEnds {
     const EMPTY: Self = Self {
         head: NONE,
         tail: NONE,
@@ -28,31 +28,31 @@ impl Ends {
 /// The queues through the connection slots, and the unauthenticated connections by age.
 #[derive(Clone, Debug)]
 pub(crate) struct Conns {
-    free: Ends,
+    free: ListEnds,
     /// Connections of admitted clients with a message to send.
-    inside: Ends,
+    established: ListEnds,
     /// New connections with a message to send.
-    ready: Ends,
+    ready: ListEnds,
     /// New connections that wait for their session keys, which are costly to compute.
-    keyless: Ends,
+    key_exchange: ListEnds,
     /// Among the new connections, `key_exchange` is served next.
-    keyless_next: bool,
+    key_exchange_next: bool,
     /// A new connection is served next, if one is waiting.
-    door_next: bool,
-    closing: Ends,
+    new_conn_next: bool,
+    closing: ListEnds,
     /// Unauthenticated connections by age. This list has its own links, because its members can be
     /// in a queue too.
-    unauthenticated: Ends,
+    unauthenticated: ListEnds,
     unauthenticated_count: u32,
     unauthenticated_max: u32,
     /// Connections had to wait or were displaced since the last call of `take_congested`.
-    pub(in crate::server) crowded: bool,
+    pub(in crate::server) congested: bool,
     /// Slots that are not free.
     open: u32,
 }
 
 /// The id of a slot's connection. The last slot is reserved for the leader's own client.
-pub(crate) const fn name(slot: u32, slots: usize) -> ConnId {
+pub(crate) const fn conn_id(slot: u32, slots: usize) -> ConnId {
     if slot as usize + 1 == slots {
         ConnId::LOCAL
     } else {
@@ -72,17 +72,17 @@ pub(crate) fn slot(name: ConnId, slots: usize) -> Option<u32> {
 impl Conns {
     /// For a server that was never started: no slots.
     pub(crate) const NONE: Self = Self {
-        free: Ends::EMPTY,
-        inside: Ends::EMPTY,
-        ready: Ends::EMPTY,
-        keyless: Ends::EMPTY,
-        keyless_next: false,
-        door_next: false,
-        closing: Ends::EMPTY,
-        unauthenticated: Ends::EMPTY,
+        free: ListEnds::EMPTY,
+        established: ListEnds::EMPTY,
+        ready: ListEnds::EMPTY,
+        key_exchange: ListEnds::EMPTY,
+        key_exchange_next: false,
+        new_conn_next: false,
+        closing: ListEnds::EMPTY,
+        unauthenticated: ListEnds::EMPTY,
         unauthenticated_count: 0,
         unauthenticated_max: 0,
-        crowded: false,
+        congested: false,
         open: 0,
     };
 
@@ -102,13 +102,13 @@ impl Conns {
         conns
     }
 
-    const fn ends(&mut self, queue: Queue) -> Option<&mut Ends> {
+    const fn ends(&mut self, queue: Queue) -> Option<&mut ListEnds> {
         match queue {
             Queue::None => None,
             Queue::Free => Some(&mut self.free),
-            Queue::Inside => Some(&mut self.inside),
+            Queue::Established => Some(&mut self.established),
             Queue::Ready => Some(&mut self.ready),
-            Queue::Keyless => Some(&mut self.keyless),
+            Queue::KeyExchange => Some(&mut self.key_exchange),
             Queue::Closing => Some(&mut self.closing),
         }
     }
@@ -148,8 +148,8 @@ impl Conns {
     /// Allocates a slot for an unauthenticated connection. If there are too many of these, the oldest is
     /// closed. Its slot becomes free only when the platform has fetched the close request.
     pub(crate) fn open(&mut self, now: Instant, slots: &mut [ConnSlot]) -> Option<u32> {
-        if self.has_most_unauthenticated() {
-            self.crowded = true;
+        if self.at_unauthenticated_limit() {
+            self.congested = true;
             self.close(slots, self.unauthenticated.head);
         }
         let slot = self.free.head;
@@ -160,7 +160,7 @@ impl Conns {
         self.add_unauthenticated(slots, slot);
         self.mark(slots, slot, |due| due.challenge = true);
         if self.free.head == NONE {
-            self.crowded = true;
+            self.congested = true;
             if !self.will_free_a_slot(slots) {
                 self.close_idle(slots);
             }
@@ -170,7 +170,7 @@ impl Conns {
 
     /// Whether a new connection replaces the oldest unauthenticated one. On a full volume the limit
     /// is one lower, because the new connection needs a slot while the old one is being closed.
-    fn has_most_unauthenticated(&self) -> bool {
+    fn at_unauthenticated_limit(&self) -> bool {
         let spare = u32::from(self.free.head == self.free.tail);
         self.unauthenticated_count >= self.unauthenticated_max.saturating_sub(spare).max(1)
     }
@@ -189,24 +189,24 @@ impl Conns {
             // A peer that waits for the key exchange cannot send anything.
             matches!(conn.role, Role::Authenticated | Role::Departing) && !conn.due.reply
         });
-        if let Some((_, slot)) = least(idle, |(conn, _)| conn.heard) {
+        if let Some((_, slot)) = least(idle, |(conn, _)| conn.last_seen) {
             self.close(slots, slot);
         }
     }
 
     /// Returns and clears the congestion flag. If it was set, a client may have been unable to reconnect.
-    pub(crate) const fn was_crowded(&mut self) -> bool {
-        core::mem::replace(&mut self.crowded, false)
+    pub(crate) const fn take_congested(&mut self) -> bool {
+        core::mem::replace(&mut self.congested, false)
     }
 
     /// Whether a connection can be accepted without displacing one that is still in its grace period. It
     /// must also wait if it needs the slot of a connection that is being closed.
-    pub(crate) fn has_room(&self, now: Instant, slots: &[ConnSlot]) -> bool {
+    pub(crate) fn can_accept(&self, now: Instant, slots: &[ConnSlot]) -> bool {
         if self.free.head == NONE && self.will_free_a_slot(slots) {
             return false;
         }
         let oldest = self.oldest_unauthenticated(slots);
-        !self.has_most_unauthenticated() || oldest.is_none_or(|(since, _)| now.since(since) >= self.grace())
+        !self.at_unauthenticated_limit() || oldest.is_none_or(|(since, _)| now.since(since) >= self.grace())
     }
 
     /// How long a new connection is protected from displacement. More slots allow a longer time, because
@@ -246,14 +246,14 @@ impl Conns {
         }
         self.begin(now, slots, slot);
         let conn = &mut slots[slot as usize];
-        (conn.role, conn.line) = (Role::Authenticated, Responder::Plain(own));
+        (conn.role, conn.crypto) = (Role::Authenticated, Responder::Plain(own));
         Some(slot)
     }
 
     fn begin(&mut self, now: Instant, slots: &mut [ConnSlot], slot: u32) {
         self.unlink(slots, slot);
         slots[slot as usize] = ConnSlot {
-            heard: now,
+            last_seen: now,
             role: Role::Unauthenticated,
             client: NONE,
             ..ConnSlot::default()
@@ -262,7 +262,7 @@ impl Conns {
     }
 
     /// Removes a connection from the unauthenticated ones, when it has proved the key or closes.
-    pub(crate) fn introduced(&mut self, slots: &mut [ConnSlot], slot: u32) {
+    pub(crate) fn remove_unauthenticated(&mut self, slots: &mut [ConnSlot], slot: u32) {
         let conn = &mut slots[slot as usize];
         if conn.role != Role::Unauthenticated {
             return;
@@ -287,7 +287,7 @@ impl Conns {
         if matches!(slots[slot as usize].role, Role::Free | Role::Closing) {
             return;
         }
-        self.introduced(slots, slot);
+        self.remove_unauthenticated(slots, slot);
         self.unlink(slots, slot);
         slots[slot as usize].role = Role::Closing;
         slots[slot as usize].due = Due::default();
@@ -299,11 +299,11 @@ impl Conns {
         if slots[slot as usize].role == Role::Free {
             return;
         }
-        self.introduced(slots, slot);
+        self.remove_unauthenticated(slots, slot);
         self.unlink(slots, slot);
         slots[slot as usize] = ConnSlot::default();
         self.open -= 1;
-        if name(slot, slots.len()) != ConnId::LOCAL {
+        if conn_id(slot, slots.len()) != ConnId::LOCAL {
             self.push(slots, slot, Queue::Free);
         }
     }
@@ -315,7 +315,7 @@ impl Conns {
             return None;
         }
         self.closed(slots, slot);
-        Some(name(slot, slots.len()))
+        Some(conn_id(slot, slots.len()))
     }
 
     /// Marks a message as due, and queues the connection for sending.
@@ -333,8 +333,8 @@ impl Conns {
     fn enqueue(&mut self, slots: &mut [ConnSlot], slot: u32) {
         let conn = &slots[slot as usize];
         let queue = match (conn.role, conn.due) {
-            (_, Due { reply: true, .. }) => Queue::Keyless,
-            (Role::Client, Due { welcome: false, .. }) => Queue::Inside,
+            (_, Due { reply: true, .. }) => Queue::KeyExchange,
+            (Role::Client, Due { welcome: false, .. }) => Queue::Established,
             _ => Queue::Ready,
         };
         self.push(slots, slot, queue);
@@ -344,19 +344,19 @@ impl Conns {
     /// key exchanges alternate with other messages. Otherwise thousands of handshakes could delay a ping
     /// response until its client times out.
     pub(crate) const fn first_ready(&self) -> Option<u32> {
-        let door = in_turn(self.ready.head, self.keyless.head, self.keyless_next);
-        match in_turn(self.inside.head, door, self.door_next) {
+        let new_conn = pick_head(self.ready.head, self.key_exchange.head, self.key_exchange_next);
+        match pick_head(self.established.head, new_conn, self.new_conn_next) {
             NONE => None,
             slot => Some(slot),
         }
     }
 
     /// Dequeues a connection after one message, and appends it again if it has `more`.
-    pub(crate) fn had_its_turn(&mut self, slots: &mut [ConnSlot], slot: u32, more: bool) {
+    pub(crate) fn rotate(&mut self, slots: &mut [ConnSlot], slot: u32, more: bool) {
         let queue = slots[slot as usize].queue;
-        self.door_next = queue == Queue::Inside;
-        if queue != Queue::Inside {
-            self.keyless_next = queue != Queue::Keyless;
+        self.new_conn_next = queue == Queue::Established;
+        if queue != Queue::Established {
+            self.key_exchange_next = queue != Queue::KeyExchange;
         }
         self.unlink(slots, slot);
         if more {
@@ -368,7 +368,7 @@ impl Conns {
     pub(crate) fn oldest_unauthenticated(&self, slots: &[ConnSlot]) -> Option<(Instant, u32)> {
         // No slot has the index `NONE`.
         let slot = self.unauthenticated.head;
-        Some((slots.get(slot as usize)?.heard, slot))
+        Some((slots.get(slot as usize)?.last_seen, slot))
     }
 
     /// Connections that the platform may still know.
@@ -378,7 +378,7 @@ impl Conns {
 }
 
 /// Chooses the head of the preferred queue, or of the other one if that is empty.
-const fn in_turn(one: u32, other: u32, others_turn: bool) -> u32 {
+const fn pick_head(one: u32, other: u32, others_turn: bool) -> u32 {
     if one == NONE || (others_turn && other != NONE) {
         other
     } else {

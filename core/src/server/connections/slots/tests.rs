@@ -9,7 +9,7 @@ fn slots<const N: usize>() -> [ConnSlot; N] {
 fn authenticate(conns: &mut Conns, slots: &mut [ConnSlot], count: u32) {
     for _ in 0..count {
         let slot = conns.open(Instant(0), slots).unwrap();
-        conns.introduced(slots, slot);
+        conns.remove_unauthenticated(slots, slot);
     }
 }
 
@@ -20,8 +20,8 @@ fn names_and_slots_belong_together() {
     assert_eq!(slot(ConnId(1), 3), Some(1));
     assert_eq!(slot(ConnId(2), 3), None, "the last slot has another name");
     assert_eq!(slot(ConnId::CLIENT, 3), None);
-    assert_eq!(name(2, 3), ConnId::LOCAL);
-    assert_eq!(name(1, 3), ConnId(1));
+    assert_eq!(conn_id(2, 3), ConnId::LOCAL);
+    assert_eq!(conn_id(1, 3), ConnId(1));
 }
 
 #[test]
@@ -55,10 +55,10 @@ fn memory_for_fewer_strangers_than_usual_lets_clients_in_all_the_same() {
             while conns.next_to_close(&mut slots).is_some() {}
         }
         let later = Instant(client) + UNAUTHENTICATED_GRACE;
-        assert!(conns.has_room(later, &slots));
+        assert!(conns.can_accept(later, &slots));
         let slot = conns.open(later, &mut slots).unwrap();
         while conns.next_to_close(&mut slots).is_some() {}
-        conns.introduced(&mut slots, slot);
+        conns.remove_unauthenticated(&mut slots, slot);
         slots[slot as usize].role = Role::Client;
     }
     for second in 10..100 {
@@ -82,16 +82,16 @@ fn memory_for_more_strangers_holds_more_and_a_young_one_is_not_pushed_out() {
     let mut slots = slots::<{ CLIENTS + MAX }>();
     let mut conns = Conns::new(&mut slots, CLIENTS);
     for second in 0..MAX as u64 {
-        assert!(conns.has_room(Instant(second), &slots));
+        assert!(conns.can_accept(Instant(second), &slots));
         conns.open(Instant(second), &mut slots).unwrap();
     }
     assert_eq!(conns.next_to_close(&mut slots), None);
     let grown_old = Instant(0) + UNAUTHENTICATED_GRACE.times(3);
-    assert!(!conns.has_room(Instant(grown_old.0 - 1), &slots));
-    assert!(conns.has_room(grown_old, &slots), "it had its time");
+    assert!(!conns.can_accept(Instant(grown_old.0 - 1), &slots));
+    assert!(conns.can_accept(grown_old, &slots), "it had its time");
     // A connection in the middle authenticates. Its neighbours stay linked.
-    conns.introduced(&mut slots, 1);
-    assert!(conns.has_room(Instant(MAX as u64), &slots));
+    conns.remove_unauthenticated(&mut slots, 1);
+    assert!(conns.can_accept(Instant(MAX as u64), &slots));
     conns.closed(&mut slots, 0);
     assert_eq!(conns.oldest_unauthenticated(&slots), Some((Instant(2), 2)));
     let next = |&slot: &u32| Some(slots[slot as usize].age_younger).filter(|&younger| younger != NONE);
@@ -105,8 +105,8 @@ fn however_many_strangers_there_is_room_for_none_keeps_the_door_shut_for_longer_
     let mut conns = Conns::new(&mut slots, 4);
     (0..MAX).for_each(|_| assert!(conns.open(Instant(0), &mut slots).is_some()));
     let bound = Instant(0) + UNAUTHENTICATED_GRACE_MAX;
-    assert!(!conns.has_room(Instant(bound.0 - 1), &slots));
-    assert!(conns.has_room(bound, &slots));
+    assert!(!conns.can_accept(Instant(bound.0 - 1), &slots));
+    assert!(conns.can_accept(bound, &slots));
 }
 
 #[test]
@@ -118,8 +118,8 @@ fn many_accepts_in_one_turn_close_only_old_strangers() {
         authenticate(&mut conns, &mut slots, clients);
         for turn in 0..4 {
             let now = Instant(0) + UNAUTHENTICATED_GRACE.times(turn);
-            assert!(conns.has_room(now, &slots));
-            while conns.has_room(now, &slots) {
+            assert!(conns.can_accept(now, &slots));
+            while conns.can_accept(now, &slots) {
                 conns.open(now, &mut slots).expect("there was room");
             }
             while let Some(ConnId(closed)) = conns.next_to_close(&mut slots) {
@@ -152,11 +152,11 @@ fn turns_go_round() {
         conns.mark(&mut slots, slot, |due| due.ping = true);
         conns.mark(&mut slots, slot, |due| due.pong = true);
     }
-    conns.had_its_turn(&mut slots, 0, true);
+    conns.rotate(&mut slots, 0, true);
     assert_eq!(conns.first_ready(), Some(1));
     conns.close(&mut slots, 1);
     assert_eq!(conns.first_ready(), Some(2));
-    conns.had_its_turn(&mut slots, 2, false);
+    conns.rotate(&mut slots, 2, false);
     assert_eq!(conns.first_ready(), Some(0));
     conns.closed(&mut slots, 0);
     assert_eq!(conns.first_ready(), None);
@@ -170,7 +170,7 @@ fn a_crowd_that_waits_for_keys_holds_up_nobody_who_has_them() {
     let mut conns = Conns::new(&mut slots, 3);
     for slot in 0..7 {
         assert_eq!(conns.open(Instant(0), &mut slots), Some(slot));
-        conns.had_its_turn(&mut slots, slot, false);
+        conns.rotate(&mut slots, slot, false);
         slots[slot as usize].due = Due::default();
     }
     (0..5).for_each(|slot| conns.mark(&mut slots, slot, |due| due.reply = true));
@@ -178,7 +178,7 @@ fn a_crowd_that_waits_for_keys_holds_up_nobody_who_has_them() {
     let mut turns = heapless::Vec::<u32, 8>::new();
     while let Some(slot) = conns.first_ready() {
         turns.push(slot).unwrap();
-        conns.had_its_turn(&mut slots, slot, false);
+        conns.rotate(&mut slots, slot, false);
     }
     // In the order of arrival on either side.
     assert_eq!(turns, [0, 5, 1, 6, 2, 3, 4]);
@@ -192,8 +192,8 @@ fn a_crowd_at_the_door_holds_up_nobody_inside_and_those_inside_do_not_close_the_
         assert_eq!(conns.open(Instant(0), &mut slots), Some(slot));
         if slot < 3 {
             // This client is not welcomed yet.
-            conns.had_its_turn(&mut slots, slot, false);
-            conns.introduced(&mut slots, slot);
+            conns.rotate(&mut slots, slot, false);
+            conns.remove_unauthenticated(&mut slots, slot);
             (slots[slot as usize].role, slots[slot as usize].due) = (Role::Client, Due::default());
         }
     }
@@ -204,7 +204,7 @@ fn a_crowd_at_the_door_holds_up_nobody_inside_and_those_inside_do_not_close_the_
     while let Some(slot) = conns.first_ready() {
         turns.push(slot).unwrap();
         // The client that got an answer asks again.
-        conns.had_its_turn(&mut slots, slot, slot == 2 && turns.len() < 8);
+        conns.rotate(&mut slots, slot, slot == 2 && turns.len() < 8);
     }
     assert_eq!(turns, [1, 3, 2, 4, 2, 5, 2, 6, 2, 7, 8, 0]);
 }

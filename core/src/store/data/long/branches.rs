@@ -7,7 +7,7 @@
 use super::names::{NODES, branch_of, copy_of, node_below};
 use crate::store::data::Data;
 use crate::store::data::rows::{Stamp, Table};
-use crate::store::tree::{End, Flow, RowKey, Scanned, Stall, set_key};
+use crate::store::tree::{Flow, RowKey, Scanned, Stall, ZoneEnd, set_key};
 
 impl Data<'_, '_> {
     /// Reads the leaves that [`link`](Self::link) needs for a new key.
@@ -38,7 +38,9 @@ impl Data<'_, '_> {
 
     /// Adds the branch of this level above a new row.
     pub(in crate::store::data) fn link(&mut self, prefix: &[u8], key: &[u8], level: u8) -> Result<(), Stall> {
-        let end: End = Table::History.within(prefix).map_or(End::Low, |_| End::High);
+        let end: ZoneEnd = Table::History
+            .within(prefix)
+            .map_or(ZoneEnd::Low, |_| ZoneEnd::High);
         match self.missing_row(branch_of(prefix, key, level))? {
             Some(row) => self.tree.put_at(end, &row, &[]).map(drop),
             None => Ok(()),

@@ -11,7 +11,7 @@ use crate::store::limits::{
     KEY_BUFFER_BYTES, KEY_BYTES_MAX, LARGE_KEY_BYTES_MAX, ROW_KEY_BYTES_MAX, SEGMENT_BYTES, SERVES_LARGE,
 };
 use crate::store::protocol::request::LeaseId;
-use crate::store::tree::{RowKey, pass, set_key};
+use crate::store::tree::{RowKey, set_key, skip_row};
 
 /// Starts the backup copy of a branch that several keys share. No private value uses this slot.
 pub const COPIES: [u8; 2] = [Table::Private as u8, 0xfe];
@@ -134,7 +134,7 @@ pub(in crate::store::data) fn row_of(prefix: &[u8], key: &[u8]) -> RowKey {
     let (head, mut row) = (super::head(key), RowKey::new());
     set_key(&mut row, &[prefix, head]);
     for segment in key[head.len()..].chunks(SEGMENT_BYTES) {
-        pass(&mut row);
+        skip_row(&mut row);
         let node: RowKey = node_below(&row);
         set_key(&mut row, &[&node, segment]);
     }
@@ -144,7 +144,7 @@ pub(in crate::store::data) fn row_of(prefix: &[u8], key: &[u8]) -> RowKey {
 /// The branch that leads to a key's node of this level.
 pub(super) fn branch_of(prefix: &[u8], key: &[u8], level: u8) -> RowKey {
     let mut branch: RowKey = row_of(prefix, &key[..stem_bytes(level)]);
-    pass(&mut branch);
+    skip_row(&mut branch);
     branch
 }
 

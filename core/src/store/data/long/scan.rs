@@ -7,10 +7,10 @@ use super::is_long;
 use super::names::{Tail, branch_bytes, branch_of, node_below, row_of, stem_bytes};
 use crate::store::data::Data;
 use crate::store::limits::{SEGMENT_BYTES, SERVES_LARGE};
-use crate::store::tree::{Flow, RowKey, Scanned, Stall, Visit, pass, set_key};
+use crate::store::tree::{Flow, RowKey, Scanned, Stall, Visit, set_key, skip_row};
 
 /// Reassembles the full row key of a position in this node.
-fn unfold<'k>(buffer: &'k mut [u8], node: &Tail<'_>, segment: &[u8]) -> &'k [u8] {
+fn full_key<'k>(buffer: &'k mut [u8], node: &Tail<'_>, segment: &[u8]) -> &'k [u8] {
     let from: usize = node.prefix.len() + stem_bytes(node.level);
     buffer[from..][..segment.len()].copy_from_slice(segment);
     &buffer[..from + segment.len()]
@@ -54,7 +54,7 @@ impl<'a> Data<'a, '_> {
     ) -> T {
         if SERVES_LARGE && let Some(tail) = self.tail_at(cursor) {
             let buffer: &mut [u8] = core::mem::take(&mut self.key_buffer);
-            let result: T = work(self, unfold(buffer, &tail, tail.segment));
+            let result: T = work(self, full_key(buffer, &tail, tail.segment));
             self.key_buffer = buffer;
             return result;
         }
@@ -97,14 +97,14 @@ impl<'a> Data<'a, '_> {
             return Ok(Scanned::End);
         };
         let buffer: &mut [u8] = self.key_buffer;
-        if !within(unfold(buffer, &node, node.segment)) {
+        if !within(full_key(buffer, &node, node.segment)) {
             return Ok(Scanned::End);
         }
         let scanned: Scanned = self.tree.scan(cursor, &mut |row, value| {
             let Some(segment) = row.strip_prefix(node.node) else {
                 return Some(Flow::Stop);
             };
-            let whole: &[u8] = unfold(buffer, &node, segment);
+            let whole: &[u8] = full_key(buffer, &node, segment);
             if !within(whole) || branch_bytes(row).is_some() {
                 return Some(Flow::Stop);
             }
@@ -114,7 +114,7 @@ impl<'a> Data<'a, '_> {
         let segment: Option<&[u8]> = cursor.strip_prefix(node.node).filter(|_| scanned != Scanned::End);
         // All keys after the node sort above this position, so a lookup need not climb out of the trie.
         let position: &[u8] = segment.unwrap_or(&[u8::MAX; SEGMENT_BYTES + 1]);
-        Ok(if !within(unfold(buffer, &node, position)) {
+        Ok(if !within(full_key(buffer, &node, position)) {
             Scanned::End
         } else if segment.is_none() {
             self.leave_node(&node, cursor)
@@ -133,7 +133,7 @@ impl<'a> Data<'a, '_> {
 
     fn leave_node(&self, node: &Tail<'_>, cursor: &mut RowKey) -> Scanned {
         *cursor = self.branch_above(node);
-        pass(cursor);
+        skip_row(cursor);
         Scanned::More
     }
 

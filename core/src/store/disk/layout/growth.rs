@@ -67,7 +67,7 @@ impl Layout {
 
     fn grown_around(&self, retired: Retired, blocks: u64, like: &Self) -> Option<Self> {
         // Repair needs the map to recover from a corrupt inner page, so one corrupt extent must not hit both.
-        let gap = if self.has_parted_copies() {
+        let gap = if self.has_distant_copies() {
             DAMAGE_BLOCKS
         } else {
             0
@@ -90,6 +90,7 @@ impl Layout {
             true => grown.default_history_bytes(),
             false => self.history_bytes,
         };
-        (grown.is_valid() && grown.pages >= self.pages && grown.room() > self.room()).then_some(grown)
+        (grown.is_valid() && grown.pages >= self.pages && grown.tree_capacity() > self.tree_capacity())
+            .then_some(grown)
     }
 }

@@ -147,7 +147,10 @@ mod tests {
                     "{layout:?}"
                 );
                 assert!(layout.request_bytes() >= old.request_bytes(), "{layout:?}");
-                assert!(100 * layout.room() >= 92 * old.room(), "{layout:?}");
+                assert!(
+                    100 * layout.tree_capacity() >= 92 * old.tree_capacity(),
+                    "{layout:?}"
+                );
             }
             assert_eq!(upgraded.in_third_format(), old);
             assert_eq!(new.request_bytes() >= 10 << 20, mib >= 640);

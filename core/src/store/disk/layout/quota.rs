@@ -14,16 +14,16 @@ use crate::store::counters::Counters;
 use crate::store::tree::SpaceState;
 
 impl Layout {
-    const fn percent_of_room(&self, percent: u32) -> u32 {
-        self.room() * percent / 100
+    const fn percent_of_capacity(&self, percent: u32) -> u32 {
+        self.tree_capacity() * percent / 100
     }
 
     pub(in crate::store) const fn put_pages_max(&self) -> u32 {
-        self.percent_of_room(95)
+        self.percent_of_capacity(95)
     }
 
     pub(in crate::store) const fn reserve_pages_max(&self) -> u32 {
-        self.percent_of_room(98)
+        self.percent_of_capacity(98)
     }
 
     /// Bytes of pages that a [restore](crate::store::Extension::UseReserve) may fill.
@@ -60,7 +60,7 @@ impl Layout {
 
     /// The size that elastic history may have now.
     pub(in crate::store) fn elastic_history_bytes(&self, space: &SpaceState, counters: &Counters) -> u64 {
-        (u64::from(self.percent_of_room(85)) * BLOCK_BYTES as u64)
+        (u64::from(self.percent_of_capacity(85)) * BLOCK_BYTES as u64)
             .saturating_sub(bytes_beside_history(space, counters))
             .max(self.history_bytes_min(space, counters))
     }

@@ -32,25 +32,25 @@ impl BlockDevice {
 
     /// The sysfs directory of this disk's iSCSI session.
     pub fn iscsi_session(&self) -> Option<PathBuf> {
-        self.connection("iscsi_session")
+        self.transport_dir("iscsi_session")
     }
 
     /// The sysfs directory of this disk's Fibre Channel remote port.
     pub(crate) fn remote_port(&self) -> Option<PathBuf> {
-        self.connection("fc_remote_ports")
+        self.transport_dir("fc_remote_ports")
     }
 
-    fn connection(&self, class: &str) -> Option<PathBuf> {
-        let mut folders = self
+    fn transport_dir(&self, class: &str) -> Option<PathBuf> {
+        let mut candidates = self
             .0
             .ancestors()
             .map(|above| above.join(class).join(inspect::name(above)));
-        folders.find(|folder| inspect::exists(folder))
+        candidates.find(|directory| inspect::exists(directory))
     }
 
     /// Whether each host keeps its own state for this layer, such as a cache, a block map or a list of
     /// healthy mirror legs. Hosts may then not see each other's writes.
-    pub fn is_private(&self) -> bool {
+    pub fn has_host_local_state(&self) -> bool {
         let has = |attribute, test: fn(&str) -> bool| self.text(attribute).is_some_and(|text| test(&text));
         has("md/level", |level| !["raid0", "linear"].contains(&level))
             || has("dm/name", |name| LVM_PARTS.iter().any(|part| name.contains(part)))
@@ -69,9 +69,9 @@ impl BlockDevice {
 
     /// Whether this layer may write while nobody uses it: any layer with host-local state, an LVM
     /// `pvmove`, or a snapshot, which may be merging.
-    pub fn writes_by_itself(&self) -> bool {
+    pub fn writes_in_background(&self) -> bool {
         // LVM joins group, volume and layer with dashes, and doubles each dash within them.
         let name = self.text("dm/name").unwrap_or_default().replace("--", "_");
-        self.is_private() || name.contains("-pvmove") || name.split('-').nth(2) == Some("cow")
+        self.has_host_local_state() || name.contains("-pvmove") || name.split('-').nth(2) == Some("cow")
     }
 }

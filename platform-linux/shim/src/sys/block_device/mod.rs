@@ -27,8 +27,8 @@ impl Default for Sysfs {
 }
 
 impl Sysfs {
-    pub fn at(folder: impl Into<PathBuf>) -> Self {
-        Self(folder.into())
+    pub fn at(directory: impl Into<PathBuf>) -> Self {
+        Self(directory.into())
     }
 
     pub fn device(&self, (major, minor): Device) -> BlockDevice {
@@ -41,7 +41,7 @@ impl Sysfs {
     }
 
     /// A disk's familiar path, `/sys/block/<name>`, for messages. Falls back to the canonical path.
-    pub fn usual_folder(&self, disk: &BlockDevice) -> PathBuf {
+    pub fn short_path(&self, disk: &BlockDevice) -> PathBuf {
         let usual = self.0.join("block").join(disk.name());
         if BlockDevice::at(&usual) == *disk {
             usual
@@ -70,8 +70,8 @@ impl Sysfs {
 
     /// The errors of a mounted ext4 since its last `e2fsck`.
     pub fn ext4_errors(&self, device: Device) -> Option<u64> {
-        let folder = self.0.join("fs/ext4").join(self.device(device).name());
-        inspect::text(&folder.join("errors_count"))?.parse().ok()
+        let directory = self.0.join("fs/ext4").join(self.device(device).name());
+        inspect::text(&directory.join("errors_count"))?.parse().ok()
     }
 }
 
@@ -82,8 +82,8 @@ pub struct BlockDevice(PathBuf);
 
 impl BlockDevice {
     /// The device with this sysfs directory. The path is canonicalized, so that aliases compare equal.
-    pub fn at(folder: impl AsRef<Path>) -> Self {
-        Self(inspect::canonicalize(&folder).unwrap_or_else(|_| folder.as_ref().to_owned()))
+    pub fn at(directory: impl AsRef<Path>) -> Self {
+        Self(inspect::canonicalize(&directory).unwrap_or_else(|_| directory.as_ref().to_owned()))
     }
 
     /// The device of this host with this number.
@@ -92,12 +92,12 @@ impl BlockDevice {
     }
 
     /// Sorted, because the kernel promises no order.
-    fn all_in(folder: &Path) -> impl Iterator<Item = Self> + use<> {
-        BTreeSet::from_iter(entries(folder).map(Self::at)).into_iter()
+    fn all_in(directory: &Path) -> impl Iterator<Item = Self> + use<> {
+        BTreeSet::from_iter(entries(directory).map(Self::at)).into_iter()
     }
 
     /// The canonical sysfs directory. Its ancestors represent the host adapter and the transport.
-    pub fn folder(&self) -> &Path {
+    pub fn sysfs_dir(&self) -> &Path {
         &self.0
     }
 
@@ -118,7 +118,7 @@ impl BlockDevice {
         inspect::text(&self.0.join(attribute))
     }
 
-    pub fn says(&self, attribute: &str, value: &str) -> bool {
+    pub fn attribute_is(&self, attribute: &str, value: &str) -> bool {
         self.text(attribute).is_some_and(|found| found == value)
     }
 
@@ -129,7 +129,7 @@ impl BlockDevice {
     }
 
     /// The disk of a partition, or else this device.
-    pub fn whole(&self) -> Self {
+    pub fn whole_disk(&self) -> Self {
         let disk = self.0.parent().filter(|_| self.has("partition"));
         Self(disk.unwrap_or(&self.0).to_owned())
     }
@@ -172,14 +172,14 @@ impl BlockDevice {
     }
 
     /// Whether one of these devices is this one, or is above it.
-    pub fn carries(&self, devices: &BTreeSet<Device>) -> bool {
+    pub fn underlies_any(&self, devices: &BTreeSet<Device>) -> bool {
         !self.numbers_upward().is_disjoint(devices)
     }
 
     /// Whether this device is `lower`, or is above it.
-    pub fn lies_on(&self, lower: &Self) -> bool {
-        let whole = self.whole();
-        [self, &whole].contains(&lower) || whole.below().iter().any(|next| next.lies_on(lower))
+    pub fn is_stacked_on(&self, lower: &Self) -> bool {
+        let whole = self.whole_disk();
+        [self, &whole].contains(&lower) || whole.below().iter().any(|next| next.is_stacked_on(lower))
     }
 
     /// The paths of a dm-multipath or native NVMe multipath device. Empty for other devices.

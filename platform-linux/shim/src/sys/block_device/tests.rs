@@ -56,8 +56,15 @@ fn a_volume_on_a_partition_and_on_two_paths_is_walked_in_both_directions() {
 
     assert_eq!(names(a.with_all_above()), "dm-1 dm-0 sda");
     assert_eq!(disk.uppermost(), [(8, 4), (8, 6)].into());
-    assert!(volume.lies_on(&a) && volume.lies_on(&disk) && !volume.lies_on(&free) && !disk.lies_on(&used));
-    let carried = sys.numbers().filter(|&number| disk.carries(&[number].into()));
+    assert!(
+        volume.is_stacked_on(&a)
+            && volume.is_stacked_on(&disk)
+            && !volume.is_stacked_on(&free)
+            && !disk.is_stacked_on(&used)
+    );
+    let carried = sys
+        .numbers()
+        .filter(|&number| disk.underlies_any(&[number].into()));
     assert_eq!(
         BTreeSet::from_iter(carried.map(|number| number.1)),
         [2, 3, 4, 6].into()
@@ -70,10 +77,13 @@ fn a_volume_on_a_partition_and_on_two_paths_is_walked_in_both_directions() {
         (b.multipath_above(), used.multipath_above()),
         (Some(multipath), None)
     );
-    assert_eq!(sys.usual_folder(&used.whole()), folder.path().join("block/sdc"));
+    assert_eq!(
+        sys.short_path(&used.whole_disk()),
+        folder.path().join("block/sdc")
+    );
 
     // A layer that is just vanishing must not hide the device below it.
-    fs::remove_dir_all(volume.folder()).unwrap();
+    fs::remove_dir_all(volume.sysfs_dir()).unwrap();
     assert_eq!(disk.uppermost(), [(8, 3), (8, 4)].into());
 }
 
@@ -90,6 +100,6 @@ fn a_loop_device_is_found_whatever_the_name_of_its_node() {
     let [disk, _part, other, upper] = [("sda", 0), ("sda/sda1", 1), ("sdb", 2), ("loop0", 3)]
         .map(|(name, minor)| sys.add(name, minor, &[]));
     upper.write("loop/backing_file", node.as_os_str().as_bytes());
-    assert!(upper.is_private());
+    assert!(upper.has_host_local_state());
     assert_eq!((sys.loops_on(&disk), sys.loops_on(&other)), (vec![upper], vec![]));
 }

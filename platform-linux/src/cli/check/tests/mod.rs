@@ -107,10 +107,10 @@ impl Host {
         let (head, words) = finding.split_once(": ").unwrap();
         let (_, findings) = Setup::examine_all(self.options(line));
         let label = |each: &Finding| {
-            let level = if each.level == Level::NoFailOver {
+            let level = if each.level == Level::NoFailover {
                 "blocks"
             } else {
-                word(each.level)
+                level_name(each.level)
             };
             format!("{level} {}", json!(each.topic).as_str().unwrap())
         };

@@ -142,7 +142,7 @@ fn a_program_that_needs_namespaces() {
     let host = Host::new();
     let is_refused = |line, granted| {
         let mut findings = Findings::default();
-        crate::setup::judge_namespaces(&host.options(line), &Ok(granted), &mut findings);
+        crate::setup::report_namespaces(&host.options(line), &Ok(granted), &mut findings);
         findings.accept().is_err()
     };
     for line in [
@@ -154,7 +154,7 @@ fn a_program_that_needs_namespaces() {
     }
     assert!(!is_refused(SERVICE, false));
     let (mut findings, failure) = (Findings::default(), Err(std::io::ErrorKind::OutOfMemory.into()));
-    crate::setup::judge_namespaces(&host.options(SERVICE), &failure, &mut findings);
+    crate::setup::report_namespaces(&host.options(SERVICE), &failure, &mut findings);
     assert!(findings.accept().unwrap_err().why.contains("cannot make"));
 }
 

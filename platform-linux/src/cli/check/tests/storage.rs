@@ -47,7 +47,7 @@ fn nothing_vouches_for_what_lies_below_an_image_file() {
     let host = Host::new();
     host.expect(true, "good write_cache: no disk", SERVICE);
     let mut options = host.options(SERVICE);
-    options.pretence.sysfs = None;
+    options.test_device.sysfs = None;
     let (_, findings) = Setup::examine_all(options);
     assert!(
         findings

@@ -7,21 +7,21 @@ use std::process::Stdio;
 
 use super::input::Input;
 use super::reader::Origin;
-use super::spool::Tenancy;
+use super::spool::LeaseAttachment;
 use crate::cli::Exit;
 use crate::cli::etcd::front::Copied;
-use crate::cli::etcd::{cannot_start, front_program};
-use crate::cli::kv::session::Stop;
+use crate::cli::etcd::{cannot_start, gateway_program};
+use crate::cli::kv::session::CommandError;
 use crate::cli::kv::users::Users;
-use crate::complain::complain;
 use crate::kv::LeaseId;
+use crate::stderr_log::log_error;
 
-fn failed(why: impl ToString) -> Stop {
-    Stop::Because(Exit::Failed, why.to_string())
+fn failed(why: impl ToString) -> CommandError {
+    CommandError::Because(Exit::Failed, why.to_string())
 }
 
 /// The child's standard input.
-pub(super) enum Feed {
+pub(super) enum ChildInput {
     /// No input: the command line names a running etcd.
     None,
     File(File),
@@ -29,11 +29,11 @@ pub(super) enum Feed {
     Stream(Vec<u8>, File),
 }
 
-pub(super) fn read(feed: Feed, input: &mut Input) -> Result<Origin, Stop> {
+pub(super) fn read(feed: ChildInput, input: &mut Input) -> Result<Origin, CommandError> {
     let stdin = match feed {
-        Feed::None => Stdio::null(),
-        Feed::File(file) => file.into(),
-        Feed::Stream(head, rest) => {
+        ChildInput::None => Stdio::null(),
+        ChildInput::File(file) => file.into(),
+        ChildInput::Stream(head, rest) => {
             let (reader, mut writer) = io::pipe().map_err(failed)?;
             // If the copy fails, the child reports a truncated snapshot.
             let pass_on = move || io::copy(&mut head.as_slice().chain(rest), &mut writer);
@@ -41,7 +41,7 @@ pub(super) fn read(feed: Feed, input: &mut Input) -> Result<Origin, Stop> {
             reader.into()
         }
     };
-    let started = front_program()
+    let started = gateway_program()
         .map_err(failed)?
         .stdin(stdin)
         .stdout(Stdio::piped())
@@ -55,7 +55,7 @@ pub(super) fn read(feed: Feed, input: &mut Input) -> Result<Origin, Stop> {
     read
 }
 
-fn read_records(records: &mut impl Read, input: &mut Input) -> Result<Origin, Stop> {
+fn read_records(records: &mut impl Read, input: &mut Input) -> Result<Origin, CommandError> {
     let (mut users, mut buffer) = (Users::default(), Vec::<u8>::new());
     let broken = |error: io::Error| match error.kind() {
         io::ErrorKind::UnexpectedEof => {
@@ -72,8 +72,8 @@ fn read_records(records: &mut impl Read, input: &mut Input) -> Result<Origin, St
                 lease,
             } => {
                 let lease = LeaseId(lease);
-                let tenancy = (lease != LeaseId::NONE).then_some(Tenancy { created, lease });
-                input.add(key, value, lease, tenancy)?;
+                let attachment = (lease != LeaseId::NONE).then_some(LeaseAttachment { created, lease });
+                input.add(key, value, lease, attachment)?;
             }
             Copied::Lease { id, time_ms } => _ = input.leases.insert(LeaseId(id), time_ms),
             Copied::Users {
@@ -87,7 +87,7 @@ fn read_records(records: &mut impl Read, input: &mut Input) -> Result<Origin, St
             }
             Copied::End { revision, newest } => {
                 if newest > revision {
-                    complain(format_args!(
+                    log_error(format_args!(
                         "etcd still has clients that write: the copy has revision {revision}, and lacks {} later \
                          ones. Before you move, stop these clients, and copy again into a new volume",
                         newest - revision

@@ -9,29 +9,29 @@ use std::os::fd::AsFd;
 use ostrakon_core::store::Layout;
 use ostrakon_core::store::tools::Packing;
 
-use super::etcd::Feed;
+use super::etcd::ChildInput;
 use super::reader::{self, Origin};
 use super::repeats::Repeats;
-use super::spool::{self, Slips, Spool, Tenancy, Values};
-use super::{Args, etcd, refused, room};
+use super::spool::{self, KeyIndex, LeaseAttachment, Spool, Values};
+use super::{Args, capacity, etcd, refused};
 use crate::cli::Exit;
-use crate::cli::kv::session::{Stop, demand_newest_format};
+use crate::cli::kv::session::{CommandError, reject_format_1};
 use crate::kv::LeaseId;
 use crate::untrusted::printable;
 
 /// Input larger than this multiple of the store's capacity is rejected early, because it may be endless.
 /// The margin allows for duplicate and skipped leased keys, which need no space.
-const INPUT_PER_ROOM_MAX: u64 = 2;
+const INPUT_PER_CAPACITY_MAX: u64 = 2;
 
 /// How many leading bytes identify the file type.
 const HEAD_BYTES: u64 = 20;
 
 /// The magic number of bbolt, etcd's snapshot format, and its offset.
-const SNAPSHOT_MARK: &[u8] = b"\xed\xda\x0c\xed";
-const SNAPSHOT_MARK_AT: usize = 16;
+const SNAPSHOT_MAGIC: &[u8] = b"\xed\xda\x0c\xed";
+const SNAPSHOT_MAGIC_AT: usize = 16;
 
 /// The magic numbers of compressed files, and the commands that decompress them.
-const PACKED: [(&[u8], &str); 5] = [
+const COMPRESSED: [(&[u8], &str); 5] = [
     (b"\x1f\x8b", "zcat"),
     (b"\x28\xb5\x2f\xfd", "zstdcat"),
     (b"\xfd7zXZ", "xzcat"),
@@ -53,7 +53,7 @@ pub(super) struct Input {
 /// The whole input.
 pub(super) struct Content {
     pub(super) origin: Origin,
-    pub(super) slips: Slips,
+    pub(super) index: KeyIndex,
     pub(super) values: Values,
     /// Keys that are left out, because their lease is not copied.
     pub(super) left_out: u64,
@@ -70,24 +70,24 @@ impl Input {
         key: &[u8],
         value: &[u8],
         lease: LeaseId,
-        tenancy: Option<Tenancy>,
-    ) -> Result<(), Stop> {
+        attachment: Option<LeaseAttachment>,
+    ) -> Result<(), CommandError> {
         self.so_far.add(key.len(), 0, value.len() as u32);
         if let Some(repeats) = &mut self.repeats {
             repeats.admit(key, value).map_err(refused)?;
         }
-        if self.so_far.bytes() > INPUT_PER_ROOM_MAX * self.layout.capacity_bytes() {
-            return room::check_room(self.so_far.bytes(), self.layout.capacity_bytes());
-        } else if lease != LeaseId::NONE && tenancy.is_none() {
+        if self.so_far.bytes() > INPUT_PER_CAPACITY_MAX * self.layout.capacity_bytes() {
+            return capacity::check_capacity(self.so_far.bytes(), self.layout.capacity_bytes());
+        } else if lease != LeaseId::NONE && attachment.is_none() {
             self.left_out += 1;
             return Ok(());
         }
-        room::check_put(key, value, self.layout)?;
-        self.spool.add(key, value, tenancy).map_err(spool::failed)
+        capacity::check_put(key, value, self.layout)?;
+        self.spool.add(key, value, attachment).map_err(spool::failed)
     }
 }
 
-pub(super) fn read(args: &Args, layout: Layout) -> Result<Content, Stop> {
+pub(super) fn read(args: &Args, layout: Layout) -> Result<Content, CommandError> {
     let mut input = Input {
         layout,
         spool: Spool::new().map_err(spool::failed)?,
@@ -97,15 +97,15 @@ pub(super) fn read(args: &Args, layout: Layout) -> Result<Content, Stop> {
         leases: BTreeMap::new(),
     };
     let origin = match args.source.from_etcd {
-        Some(_) => demand_newest_format(layout).and_then(|_| etcd::read(Feed::None, &mut input))?,
+        Some(_) => reject_format_1(layout).and_then(|_| etcd::read(ChildInput::None, &mut input))?,
         None => read_file(args, &mut input)?,
     };
-    let (mut slips, values) = input.spool.finish().map_err(spool::failed)?;
-    room::check_users(&origin.users, layout)?;
-    room::check_empty_store(&mut slips, input.leases.len(), &origin, layout)?;
+    let (mut index, values) = input.spool.finish().map_err(spool::failed)?;
+    capacity::check_users(&origin.users, layout)?;
+    capacity::check_empty_store(&mut index, input.leases.len(), &origin, layout)?;
     Ok(Content {
         origin,
-        slips,
+        index,
         values,
         left_out: input.left_out,
         may_use_reserve: true,
@@ -113,7 +113,7 @@ pub(super) fn read(args: &Args, layout: Layout) -> Result<Content, Stop> {
     })
 }
 
-fn read_file(args: &Args, input: &mut Input) -> Result<Origin, Stop> {
+fn read_file(args: &Args, input: &mut Input) -> Result<Origin, CommandError> {
     let (name, file) = match args.file.as_ref().filter(|path| path.as_os_str() != "-") {
         Some(path) => (path.display().to_string(), File::open(path)),
         None => (
@@ -121,25 +121,25 @@ fn read_file(args: &Args, input: &mut Input) -> Result<Origin, Stop> {
             io::stdin().as_fd().try_clone_to_owned().map(File::from),
         ),
     };
-    let unreadable = |error| Stop::failed(&name, &error);
+    let unreadable = |error| CommandError::failed(&name, &error);
     let (file, mut head) = (file.map_err(unreadable)?, Vec::new());
     (&file)
         .take(HEAD_BYTES)
         .read_to_end(&mut head)
         .map_err(unreadable)?;
-    if let Some((_, unpack)) = PACKED.iter().find(|(start, _)| head.starts_with(start)) {
+    if let Some((_, unpack)) = COMPRESSED.iter().find(|(start, _)| head.starts_with(start)) {
         let why = format!("{name} is compressed: run `{unpack} FILE | ostrakon kv import DEVICE`");
-        return Err(Stop::Because(Exit::Failed, why));
+        return Err(CommandError::Because(Exit::Failed, why));
     }
     let has_end = file.metadata().map_err(unreadable)?.is_file();
-    if head.get(SNAPSHOT_MARK_AT..) == Some(SNAPSHOT_MARK) {
-        demand_newest_format(input.layout)?;
+    if head.get(SNAPSHOT_MAGIC_AT..) == Some(SNAPSHOT_MAGIC) {
+        reject_format_1(input.layout)?;
         let is_whole = has_end && (&file).stream_position().map_err(unreadable)? == HEAD_BYTES;
         return etcd::read(
             if is_whole {
-                Feed::File(file)
+                ChildInput::File(file)
             } else {
-                Feed::Stream(head, file)
+                ChildInput::Stream(head, file)
             },
             input,
         );
@@ -153,7 +153,7 @@ fn read_file(args: &Args, input: &mut Input) -> Result<Origin, Stop> {
             .map_err(|()| String::new())
     });
     origin.map_err(|why| {
-        stop.unwrap_or(Stop::Because(
+        stop.unwrap_or(CommandError::Because(
             Exit::Failed,
             format!("cannot read the keys: {}", printable(why)),
         ))

@@ -5,14 +5,14 @@
 //! 3. `revision` picks the store's new revision, and the users are restored.
 //! 4. `loader` writes the keys.
 
+mod capacity;
 mod etcd;
 mod input;
+mod loader;
 mod objects;
-mod putter;
 mod reader;
 mod repeats;
 mod revision;
-mod room;
 mod spool;
 
 use std::path::PathBuf;
@@ -21,14 +21,14 @@ use ostrakon_core::store::Layout;
 use serde_json::json;
 
 use super::limits;
-use super::session::{Stop, Target};
+use super::session::{CommandError, Target};
 use super::users::Users;
 use crate::cli::Exit;
 use crate::cli::etcd::Source;
 use crate::cli::show::print_line;
 use crate::clock;
-use crate::complain::complain;
 use crate::kv::{Connection, Detail, Error, Failure, Keys, Op, Range};
+use crate::stderr_log::log_error;
 use input::Content;
 
 /// Load keys from a file or a running etcd into an empty store.
@@ -58,10 +58,10 @@ pub(in crate::cli) struct Args {
     pub(in crate::cli) source: Source,
 }
 
-pub(super) fn run(args: &Args) -> Result<Exit, Stop> {
+pub(super) fn run(args: &Args) -> Result<Exit, CommandError> {
     args.source
         .check()
-        .map_err(|why| Stop::Because(Exit::Usage, why))?;
+        .map_err(|why| CommandError::Because(Exit::Usage, why))?;
     let layout = args
         .target
         .volume
@@ -71,9 +71,9 @@ pub(super) fn run(args: &Args) -> Result<Exit, Stop> {
     check_origin(args, &content)?;
     let store = args.target.volume.join()?;
     let done = prepare(&store, &mut content, args.force, layout)?;
-    let (keys, left_out, has_leases) = (content.slips.count(), content.left_out, content.origin.has_leases);
-    let ended = putter::put_all(&store, content, done, layout).inspect_err(|_| {
-        complain("the import is not complete: remove the cause, and repeat it with --force");
+    let (keys, left_out, has_leases) = (content.index.count(), content.left_out, content.origin.has_leases);
+    let ended = loader::put_all(&store, content, done, layout).inspect_err(|_| {
+        log_error("the import is not complete: remove the cause, and repeat it with --force");
     })?;
     let (keys, leased) = (keys - ended, left_out + ended);
     Ok(print_line(&match args.target.json {
@@ -85,30 +85,30 @@ pub(super) fn run(args: &Args) -> Result<Exit, Stop> {
     }))
 }
 
-const fn refused(why: String) -> Stop {
-    Stop::Because(Exit::Refused, why)
+const fn refused(why: String) -> CommandError {
+    CommandError::Because(Exit::Refused, why)
 }
 
-fn check_origin(args: &Args, content: &Content) -> Result<(), Stop> {
+fn check_origin(args: &Args, content: &Content) -> Result<(), CommandError> {
     if content.origin.is_changed && !args.edited {
         let why = "the checksum does not match: the export was changed or damaged. If you have changed it, add --edited";
-        return Err(Stop::Because(Exit::Failed, why.to_owned()));
+        return Err(CommandError::Because(Exit::Failed, why.to_owned()));
     }
     if content.origin.lost_blocks > 0 {
-        complain(format_args!(
+        log_error(format_args!(
             "this export was salvaged, and may lack keys; damaged blocks: {}",
             content.origin.lost_blocks
         ));
     }
-    if content.values.are_all_empty() && content.slips.count() > 0 {
-        complain(
+    if content.values.are_all_empty() && content.index.count() > 0 {
+        log_error(
             "no key has a value. If etcdctl had --keys-only, repeat the import without that, and with --force",
         );
     }
     Ok(())
 }
 
-fn check_stored_users(stored: &Users, new: &Users, force: bool) -> Result<(), Stop> {
+fn check_stored_users(stored: &Users, new: &Users, force: bool) -> Result<(), CommandError> {
     let why = if stored.is_enforced && !new.is_enforced {
         "the store has authentication on, and the input has it off. To open the store to everybody, run \
          `ostrakon kv disable-auth` first"
@@ -122,7 +122,12 @@ fn check_stored_users(stored: &Users, new: &Users, force: bool) -> Result<(), St
 
 /// Checks the store, and then sets its revision and its users. Returns how many leading keys are already
 /// stored and can be skipped.
-fn prepare(store: &Connection, content: &mut Content, force: bool, layout: Layout) -> Result<u64, Stop> {
+fn prepare(
+    store: &Connection,
+    content: &mut Content,
+    force: bool,
+    layout: Layout,
+) -> Result<u64, CommandError> {
     let first = Range {
         detail: Detail::Keys,
         limit: 1,
@@ -135,8 +140,8 @@ fn prepare(store: &Connection, content: &mut Content, force: bool, layout: Layou
                    that was interrupted";
         return Err(refused(why.to_owned()));
     } else if !is_empty {
-        content.may_use_reserve = !room::check_beside_keys(store, &mut content.slips, layout)?;
-        done = room::count_done(store, &mut content.slips, &content.values)?;
+        content.may_use_reserve = !capacity::check_beside_keys(store, &mut content.index, layout)?;
+        done = capacity::count_done(store, &mut content.index, &content.values)?;
     }
     let users = &content.origin.users;
     if !users.is_empty() {
@@ -148,12 +153,12 @@ fn prepare(store: &Connection, content: &mut Content, force: bool, layout: Layou
         Some(original) if layout.version() >= 2 => {
             store.advance(revision::after(original, clock::unix_ms())?)?
         }
-        Some(_) => complain(format_args!(
+        Some(_) => log_error(format_args!(
             "a store of format 1 may repeat the fencing tokens of the original: {}",
             limits::UPGRADE
         )),
         None if is_empty => {
-            complain("the input names no revision, so fencing tokens do not go on above earlier ones")
+            log_error("the input names no revision, so fencing tokens do not go on above earlier ones")
         }
         None => {}
     }
@@ -161,7 +166,7 @@ fn prepare(store: &Connection, content: &mut Content, force: bool, layout: Layou
     if !users.is_empty() {
         users.write(store)?;
         let state = if users.is_enforced { "on" } else { "off" };
-        complain(format_args!(
+        log_error(format_args!(
             "users and roles imported; authentication is {state}"
         ));
     }

@@ -23,9 +23,9 @@ const INNER_FIELDS_MAX: usize = 16;
 const ETCD_KEYS: &str = "kvs";
 
 /// Receives an object, and whether it is in etcdctl's key list. An error stops the parser.
-pub(super) type Take<'a> = &'a mut dyn FnMut(Value, bool) -> Result<(), String>;
+pub(super) type OnObject<'a> = &'a mut dyn FnMut(Value, bool) -> Result<(), String>;
 
-pub(super) fn each_object(input: impl BufRead, take: Take<'_>) -> serde_json::Result<()> {
+pub(super) fn each_object(input: impl BufRead, take: OnObject<'_>) -> serde_json::Result<()> {
     let allowance = Cell::new(OBJECT_BYTES_MAX);
     let input = Limited {
         input: Utf8Stream::new(input).map_err(serde_json::Error::io)?,
@@ -70,7 +70,7 @@ impl<R: Read> Read for Limited<'_, R> {
 }
 
 struct Objects<'a> {
-    take: Take<'a>,
+    take: OnObject<'a>,
     allowance: &'a Cell<usize>,
     is_of_etcd: bool,
 }

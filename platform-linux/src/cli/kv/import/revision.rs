@@ -5,8 +5,8 @@
 //! wall clock, at a rate that no store reaches.
 
 use super::refused;
-use crate::cli::kv::session::Stop;
-use crate::complain::complain;
+use crate::cli::kv::session::CommandError;
+use crate::stderr_log::log_error;
 
 /// The start of 2025, in UTC.
 const EPOCH_MS: u64 = 1_735_689_600_000;
@@ -21,7 +21,7 @@ const GAP: u64 = 1_000_000_000;
 /// The highest revision to which a store can be advanced.
 const REVISION_MAX: u64 = 1 << 52;
 
-pub(super) fn after(original: u64, unix_ms: u64) -> Result<u64, Stop> {
+pub(super) fn after(original: u64, unix_ms: u64) -> Result<u64, CommandError> {
     let clock = unix_ms.saturating_sub(EPOCH_MS).saturating_mul(REVISIONS_PER_MS);
     if original < clock && clock <= REVISION_MAX {
         return Ok(clock);
@@ -31,7 +31,7 @@ pub(super) fn after(original: u64, unix_ms: u64) -> Result<u64, Stop> {
             REVISION_MAX - GAP
         )));
     }
-    complain(
+    log_error(
         "the clock of this host does not fit the revision of the input, so another restore of it may repeat \
          fencing tokens. Check `date`",
     );

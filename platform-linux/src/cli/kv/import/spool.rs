@@ -5,36 +5,36 @@
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
 
-use crate::cli::kv::session::Stop;
+use crate::cli::kv::session::CommandError;
 use crate::cli::kv::sorted::{Sorted, Sorter};
 use crate::cli::kv::window::Window;
 use crate::kv::LeaseId;
 
 const WRITE_BYTES: usize = 256 << 10;
 
-pub(super) fn failed(error: io::Error) -> Stop {
-    Stop::failed("cannot keep the keys in a temporary file under TMPDIR", &error)
+pub(super) fn failed(error: io::Error) -> CommandError {
+    CommandError::failed("cannot keep the keys in a temporary file under TMPDIR", &error)
 }
 
 /// The lease that a key stays attached to.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Tenancy {
+pub(super) struct LeaseAttachment {
     /// The key's create revision in the source.
     pub(super) created: u64,
     pub(super) lease: LeaseId,
 }
 
 /// A key, and the location of its value in the values file.
-pub(super) struct Slip {
+pub(super) struct SpooledKey {
     pub(super) key: Vec<u8>,
     offset: u64,
     pub(super) value_bytes: u32,
     pub(super) lease: LeaseId,
 }
 
-impl Slip {
-    fn decode((key, place): (Vec<u8>, Vec<u8>)) -> Self {
-        let number = |index: usize| u64::from_be_bytes(place.as_chunks().0[index]);
+impl SpooledKey {
+    fn decode((key, location): (Vec<u8>, Vec<u8>)) -> Self {
+        let number = |index: usize| u64::from_be_bytes(location.as_chunks().0[index]);
         Self {
             key,
             offset: number(0),
@@ -49,7 +49,7 @@ pub(super) struct Spool {
     length: u64,
     keys: Sorter,
     /// A second index of the leased keys, each prefixed with its create revision.
-    tenants: Sorter,
+    leased: Sorter,
 }
 
 impl Spool {
@@ -58,59 +58,66 @@ impl Spool {
             values: BufWriter::with_capacity(WRITE_BYTES, tempfile::tempfile()?),
             length: 0,
             keys: Sorter::default(),
-            tenants: Sorter::default(),
+            leased: Sorter::default(),
         })
     }
 
     /// A key with an attachment must be added only once.
-    pub(super) fn add(&mut self, key: &[u8], value: &[u8], tenancy: Option<Tenancy>) -> io::Result<()> {
-        let lease = tenancy.map_or(LeaseId::NONE, |tenancy| tenancy.lease);
-        let place = [self.length, value.len() as u64, lease.0].map(u64::to_be_bytes);
-        self.keys.insert(key, place.as_flattened())?;
-        if let Some(Tenancy { created, .. }) = tenancy {
-            self.tenants
-                .insert(&[&created.to_be_bytes(), key].concat(), place.as_flattened())?;
+    pub(super) fn add(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        attachment: Option<LeaseAttachment>,
+    ) -> io::Result<()> {
+        let lease = attachment.map_or(LeaseId::NONE, |tenancy| tenancy.lease);
+        let location = [self.length, value.len() as u64, lease.0].map(u64::to_be_bytes);
+        self.keys.insert(key, location.as_flattened())?;
+        if let Some(LeaseAttachment { created, .. }) = attachment {
+            self.leased
+                .insert(&[&created.to_be_bytes(), key].concat(), location.as_flattened())?;
         }
         self.length += value.len() as u64;
         self.values.write_all(value)
     }
 
-    pub(super) fn finish(self) -> io::Result<(Slips, Values)> {
-        let slips = Slips {
+    pub(super) fn finish(self) -> io::Result<(KeyIndex, Values)> {
+        let index = KeyIndex {
             keys: self.keys.finish()?,
-            tenants: self.tenants.finish()?,
+            leased: self.leased.finish()?,
         };
         let values = Values {
             file: self.values.into_inner()?,
             length: self.length,
         };
-        Ok((slips, values))
+        Ok((index, values))
     }
 }
 
-pub(super) struct Slips {
+pub(super) struct KeyIndex {
     keys: Sorted,
-    tenants: Sorted,
+    leased: Sorted,
 }
 
-impl Slips {
+impl KeyIndex {
     pub(super) fn count(&self) -> u64 {
         self.keys.count()
     }
 
-    pub(super) fn by_key(&mut self) -> impl Iterator<Item = Result<Slip, Stop>> {
+    pub(super) fn by_key(&mut self) -> impl Iterator<Item = Result<SpooledKey, CommandError>> {
         self.keys
             .iter()
-            .map(|read| read.map(Slip::decode).map_err(failed))
+            .map(|read| read.map(SpooledKey::decode).map_err(failed))
     }
 
     /// Keys with a lease come last, in the order of their creation, which decides who holds a lock.
-    pub(super) fn in_order_of_puts(&mut self) -> impl Iterator<Item = Result<Slip, Stop>> {
-        let plain = self.keys.iter().map(|read| read.map(Slip::decode));
-        let plain = plain.filter(|slip| !slip.as_ref().is_ok_and(|slip| slip.lease != LeaseId::NONE));
-        let leased = |(mut key, place): (Vec<u8>, _)| Slip::decode((key.split_off(size_of::<u64>()), place));
-        let all = plain.chain(self.tenants.iter().map(move |read| read.map(leased)));
-        all.map(|slip| slip.map_err(failed))
+    pub(super) fn in_order_of_puts(&mut self) -> impl Iterator<Item = Result<SpooledKey, CommandError>> {
+        let plain = self.keys.iter().map(|read| read.map(SpooledKey::decode));
+        let plain = plain.filter(|spooled| !spooled.as_ref().is_ok_and(|slip| slip.lease != LeaseId::NONE));
+        let leased = |(mut key, location): (Vec<u8>, _)| {
+            SpooledKey::decode((key.split_off(size_of::<u64>()), location))
+        };
+        let all = plain.chain(self.leased.iter().map(move |read| read.map(leased)));
+        all.map(|spooled| spooled.map_err(failed))
     }
 }
 
@@ -124,11 +131,13 @@ impl Values {
         self.length == 0
     }
 
-    pub(super) fn reader(&self) -> Result<impl FnMut(&Slip) -> Result<Vec<u8>, Stop>, Stop> {
+    pub(super) fn reader(
+        &self,
+    ) -> Result<impl FnMut(&SpooledKey) -> Result<Vec<u8>, CommandError>, CommandError> {
         let mut window: Window<'_> = Window::new(&self.file).map_err(failed)?;
-        Ok(move |slip: &Slip| {
+        Ok(move |spooled: &SpooledKey| {
             window
-                .read(slip.offset, slip.value_bytes as usize)
+                .read(spooled.offset, spooled.value_bytes as usize)
                 .map(<[u8]>::to_vec)
                 .map_err(failed)
         })

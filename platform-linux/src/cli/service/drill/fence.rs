@@ -8,14 +8,14 @@ use std::time::Instant;
 use ostrakon_core::format::LogEntry;
 use ostrakon_core::platform::time::Duration;
 
-use super::{Drill, RETURN_TIME, say, seconds};
-use crate::cli::service::commands::find;
+use super::{Drill, RETURN_TIME, print_progress, seconds};
+use crate::cli::service::commands::find_host;
 use crate::cli::{Exit, options_of};
 use crate::disk::Access;
 use crate::entropy;
-use crate::fence::{Means, Reach, fence_param, host_at};
+use crate::fence::{FenceEffect, Means, fence_param, host_at};
 use crate::offline::{Table, Volume};
-use crate::placement::{Blocker, Bulletin, ClusterView, Edition, MountId};
+use crate::placement::{Blocker, Bulletin, ClusterView, MountId, ServiceSnapshot};
 use crate::setup::Setup;
 use crate::untrusted::printable;
 
@@ -51,15 +51,15 @@ impl<'a> Target<'a> {
                 "{node} is this host. Run the drill on another one"
             )));
         }
-        let reaches = Vec::from_iter(options.agents().iter().map(|agent| agent.reach()));
-        if reaches.is_empty() || reaches.contains(&Reach::Storage) {
+        let reaches = Vec::from_iter(options.agents().iter().map(|agent| agent.effect()));
+        if reaches.is_empty() || reaches.contains(&FenceEffect::Storage) {
             return Err(refused(
                 "the fence of this service leaves its victim running; expected agents that switch a host off"
                     .to_owned(),
             ));
         }
         if !yes {
-            say(format!(
+            print_progress(format!(
                 "This switches {node} off, with everything that runs there. If plugs are swapped, another machine goes \
                  off, perhaps this one. Fence {node}? [y/N]"
             ));
@@ -77,57 +77,62 @@ impl<'a> Target<'a> {
 
     /// Moves the service off the target if necessary, waits for a stable cluster, fences the target, and
     /// compares the connected hosts before and after.
-    pub(super) fn fence(&self, drill: &Drill, edition: &Edition, view: &ClusterView<'_>) -> Result<(), Exit> {
+    pub(super) fn fence(
+        &self,
+        drill: &Drill,
+        edition: &ServiceSnapshot,
+        view: &ClusterView<'_>,
+    ) -> Result<(), Exit> {
         let (node, volume) = (self.node, drill.cluster.open(Access::Read)?);
-        let (id, _) = find(&edition.bulletin, node).map_err(refused)?;
+        let (id, _) = find_host(&edition.bulletin, node).map_err(refused)?;
         let victim = entry(&volume, edition, id).ok_or_else(|| {
             refused(format!(
                 "the plug of {node} is not known, because that host or the leader runs release 0.1.0"
             ))
         })?;
-        let means = self.setup.means(volume.state().volume, entropy::rid());
+        let means = self.setup.fence_config(volume.state().volume, entropy::rid());
         let means = means.ok_or_else(|| refused("this host has no server-addr".to_owned()))?;
         // A move interrupts the service, so check as much as possible first.
         means.chain().can_fence(&means.own, &victim).map_err(refused)?;
-        check_calm(&edition.bulletin).map_err(refused)?;
+        check_stable(&edition.bulletin).map_err(refused)?;
         if id == edition.bulletin.leader {
-            let heir = view.move_target(None).map_err(refused)?;
-            let moved = drill.move_to(&view.name_of(heir), None);
+            let successor = view.move_target(None).map_err(refused)?;
+            let moved = drill.move_to(&view.name_of(successor), None);
             drill.cluster.fail_if_interrupted()?;
             moved.map_err(refused)?;
         }
-        let is_ready = |now: &Edition| {
+        let is_ready = |now: &ServiceSnapshot| {
             now.bulletin.leader != id && now.bulletin.hosts.keys().eq(edition.bulletin.hosts.keys())
         };
         let before = drill
             .cluster
-            .await_edition(RETURN_TIME, is_ready)?
+            .await_status(RETURN_TIME, is_ready)?
             .filter(is_ready);
         drill.cluster.fail_if_interrupted()?;
         let before = before.ok_or_else(|| refused("a host has come or gone during the drill".to_owned()))?;
-        check_calm(&before.bulletin).map_err(refused)?;
+        check_stable(&before.bulletin).map_err(refused)?;
         let is_confirmed = switch_off(&means, victim, node);
-        let has_answered = drill.cluster.await_edition(SILENCE_TIME, |_| false)?.is_some();
+        let has_answered = drill.cluster.await_status(SILENCE_TIME, |_| false)?.is_some();
         // Query again: if the leader died during the wait, the wait returned its stale last status.
         let after = drill
             .cluster
-            .await_edition(Duration::ZERO, |_| true)?
+            .await_status(Duration::ZERO, |_| true)?
             .filter(|_| has_answered);
         drill.cluster.fail_if_interrupted()?;
-        let verdict = judge(
+        let verdict = evaluate(
             &before.bulletin,
             after.as_ref().map(|after| &after.bulletin),
             id,
             is_confirmed,
         );
         verdict
-            .map(say)
+            .map(print_progress)
             .map_err(|why| Exit::Failed.because(printable(why)))
     }
 }
 
 /// Fails if the service is down, is being worked on, or is about to move, possibly to the victim.
-fn check_calm(bulletin: &Bulletin) -> Result<(), String> {
+fn check_stable(bulletin: &Bulletin) -> Result<(), String> {
     if bulletin.directives.maintenance {
         Err("the service is in maintenance".to_owned())
     } else if let Some(host) = bulletin.mounted_by_hand() {
@@ -142,7 +147,7 @@ fn check_calm(bulletin: &Bulletin) -> Result<(), String> {
 }
 
 /// The election log entry that this host would have as a leader, which is what a fence agent needs.
-fn entry(volume: &Volume, edition: &Edition, id: MountId) -> Option<LogEntry> {
+fn entry(volume: &Volume, edition: &ServiceSnapshot, id: MountId) -> Option<LogEntry> {
     let table = Table::read(volume);
     let record = table
         .records(volume.state().unmount_barrier)
@@ -162,9 +167,9 @@ fn switch_off(means: &Means, victim: LogEntry, node: &str) -> bool {
     let agent = means.fence_for_drill(&victim, &mut failures);
     failures
         .iter()
-        .for_each(|why| say(format!("fence {node}: {why}")));
+        .for_each(|why| print_progress(format!("fence {node}: {why}")));
     if let Some(agent) = &agent {
-        say(format!(
+        print_progress(format!(
             "fence {node}: {} ({agent})",
             seconds(begun, Instant::now())
         ));
@@ -173,7 +178,7 @@ fn switch_off(means: &Means, victim: LogEntry, node: &str) -> bool {
 }
 
 /// Compares the hosts before and after the fence. `after` is `None` if no leader responds.
-fn judge(
+fn evaluate(
     before: &Bulletin,
     after: Option<&Bulletin>,
     victim: MountId,
@@ -216,7 +221,7 @@ mod tests {
             let mut bulletin = Bulletin::default();
             bulletin.hosts.extend([0, 1].map(|id| (id, Default::default())));
             change(&mut bulletin);
-            check_calm(&bulletin).unwrap_err()
+            check_stable(&bulletin).unwrap_err()
         };
         assert!(refusal(|_| {}).contains("does not work"));
         assert!(refusal(|it| it.directives.maintenance = true).contains("maintenance"));
@@ -233,7 +238,7 @@ mod tests {
             bulletin
         };
         let verdict = |after: Option<&[MountId]>, confirmed| {
-            judge(&of(&[0, 1, 2]), after.map(of).as_ref(), 1, confirmed)
+            evaluate(&of(&[0, 1, 2]), after.map(of).as_ref(), 1, confirmed)
         };
         assert!(verdict(Some(&[0, 2]), true).is_ok());
         for (after, confirmed, words) in [

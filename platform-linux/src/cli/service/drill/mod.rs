@@ -49,7 +49,7 @@ pub(in crate::cli) struct Args {
 
 struct Drill {
     cluster: Cluster,
-    patience: Duration,
+    timeout: Duration,
     is_replicated: bool,
 }
 
@@ -62,24 +62,26 @@ pub(in crate::cli) fn run(args: &Args) -> Result<(), Exit> {
     let target = target.transpose()?;
     let cluster = Cluster::of(&args.service)?;
     let drill = Drill {
-        is_replicated: cluster.open_to_steer()?.mirror().is_some(),
-        patience: Duration::from_millis(args.wait_ms),
+        is_replicated: cluster.open_for_control()?.mirror().is_some(),
+        timeout: Duration::from_millis(args.wait_ms),
         cluster,
     };
-    let health = drill.cluster.health_through(&drill.cluster.caller().patient())?;
+    let health = drill
+        .cluster
+        .health_through(&drill.cluster.caller().with_long_timeout())?;
     drill.cluster.fail_if_interrupted()?;
     show::print_line(&(health.text() + "\n"));
-    match (target, health.view().edition) {
+    match (target, health.view().snapshot) {
         _ if !health.works() => {
             Err(Exit::Down.because("the cluster is not serving. Repair that before a drill"))
         }
         (Some(target), Some(edition)) => target.fence(&drill, edition, &health.view()),
         (Some(_), None) => Err(Exit::Usage.because("--fence needs a service, and this cluster runs none")),
-        (None, _) => drill.tour(health.has_store && !drill.cluster.has_service),
+        (None, _) => drill.move_to_each_standby(health.has_store && !drill.cluster.has_service),
     }
 }
 
-fn say(text: String) {
+fn print_progress(text: String) {
     show::print_line(&printable(text));
 }
 
@@ -89,12 +91,12 @@ fn seconds(from: Instant, to: Instant) -> String {
 
 impl Drill {
     /// Moves to each standby, and back.
-    fn tour(&self, tests_store: bool) -> Result<(), Exit> {
+    fn move_to_each_standby(&self, tests_store: bool) -> Result<(), Exit> {
         let (cluster, refused) = (&self.cluster, |why: String| Exit::Refused.because(printable(why)));
         self.await_replicas().map_err(refused)?;
         let reply = cluster
             .caller()
-            .patient()
+            .with_long_timeout()
             .await_target(None, ARRIVAL_TIME)
             .map_err(|why| refused(why.into()))?;
         let view = reply.view();
@@ -103,7 +105,7 @@ impl Drill {
             .and(view.move_target(Some(&home)))
             .map_err(refused)?;
         let key = tests_store
-            .then(|| TrialKey::open(&cluster.device, self.patience))
+            .then(|| TrialKey::open(&cluster.device, self.timeout))
             .transpose()?;
         let mut names = BTreeSet::from_iter(view.standbys().map(|host| view.name_of(host)));
         names.extend(cluster.file.values("preferred-nodes").map(str::to_owned));
@@ -114,7 +116,7 @@ impl Drill {
                 .and_then(|_| self.move_to(name, key.as_ref()));
             cluster.fail_if_interrupted()?;
             if let Err(why) = moved {
-                say(format!("move to {name}: failed: {why}"));
+                print_progress(format!("move to {name}: failed: {why}"));
                 failed.push(name);
             }
         }
@@ -126,7 +128,7 @@ impl Drill {
             return Err(Exit::Failed.because(printable(why)));
         }
         let tested = Vec::from_iter(names.into_iter().filter(|name| *name != home)).join(", ");
-        say(match cluster.has_service {
+        print_progress(match cluster.has_service {
             true => format!("The service has worked on {tested}, and is back on {home}"),
             false => format!("Leadership has moved to {tested}, and {home} leads again"),
         });
@@ -135,7 +137,7 @@ impl Drill {
 
     fn await_replicas(&self) -> Result<&str, String> {
         match self.is_replicated {
-            true => await_in_sync(&self.cluster, self.patience).map(|()| ". Both replicas are in sync again"),
+            true => await_in_sync(&self.cluster, self.timeout).map(|()| ". Both replicas are in sync again"),
             false => Ok(""),
         }
     }
@@ -143,17 +145,17 @@ impl Drill {
     /// Moves to one host, and prints the times.
     fn move_to(&self, name: &str, key: Option<&TrialKey>) -> Result<(), String> {
         let (caller, value) = (
-            self.cluster.caller().patient(),
+            self.cluster.caller().with_long_timeout(),
             key.map(TrialKey::write).transpose()?,
         );
         let times = match (
-            caller.switch_over(Some(name), RETURN_TIME, self.patience)?,
+            caller.switch_over(Some(name), RETURN_TIME, self.timeout)?,
             key.zip(value),
         ) {
             (None, _) => {
                 let works = |view: &ClusterView<'_>| view.service_works() || !view.has_service();
                 let reply = caller
-                    .await_view(self.patience, works)?
+                    .await_view(self.timeout, works)?
                     .filter(|it| works(&it.view()));
                 reply.ok_or("the service was not ready there within --wait-ms")?;
                 "it already leads".to_owned()
@@ -178,7 +180,7 @@ impl Drill {
             }
             (Some(moved), None) => seconds(moved.begun, moved.ready),
         };
-        say(format!("move to {name}: {times}{}", self.await_replicas()?));
+        print_progress(format!("move to {name}: {times}{}", self.await_replicas()?));
         Ok(())
     }
 }

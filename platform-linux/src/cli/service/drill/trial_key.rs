@@ -5,7 +5,7 @@ use std::path::Path;
 
 use ostrakon_core::platform::time::Duration;
 
-use super::say;
+use super::print_progress;
 use crate::cli::Exit;
 use crate::kv::{Connection, Keys};
 use crate::{clock, entropy};
@@ -17,8 +17,8 @@ pub(super) struct TrialKey {
 }
 
 impl TrialKey {
-    pub(super) fn open(device: &Path, patience: Duration) -> Result<Self, Exit> {
-        let store = Connection::open(device, clock::std_duration(patience));
+    pub(super) fn open(device: &Path, timeout: Duration) -> Result<Self, Exit> {
+        let store = Connection::open(device, clock::std_duration(timeout));
         Ok(Self {
             store: store.map_err(|error| Exit::Failed.because(error))?,
             key: format!("/ostrakon/drill/{}", entropy::rid()),
@@ -49,7 +49,7 @@ impl TrialKey {
 impl Drop for TrialKey {
     fn drop(&mut self) {
         if let Err(error) = self.store.delete(Keys::One(self.key.as_bytes())) {
-            say(format!("the key {} may be left: {error}", self.key));
+            print_progress(format!("the key {} may be left: {error}", self.key));
         }
     }
 }

@@ -14,13 +14,13 @@ use serde_json::json;
 
 use crate::cli::daemon::Daemon;
 use crate::cli::etcd;
-use crate::complain::complain;
 use crate::runtime::RuntimeDir;
+use crate::stderr_log::log_error;
 use crate::sys::device_tag;
 use parser::parse;
 
 /// The directory in which a configuration NAME is looked up.
-pub(in crate::cli) const FOLDER: &str = "/etc/ostrakon";
+pub(in crate::cli) const CONFIG_DIR: &str = "/etc/ostrakon";
 
 /// Longest service file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -63,14 +63,14 @@ impl ServiceFile {
             .to_str()
             .filter(|name| !name.contains('/') && !name.starts_with('-'))?;
         let is_lost_witness = || RuntimeDir::default_dir().mirror_of(name.as_ref()).is_some();
-        let rest: String = match is_there(&Path::new(FOLDER).join(format!("{name}.conf"))) {
+        let rest: String = match entry_exists(&Path::new(CONFIG_DIR).join(format!("{name}.conf"))) {
             true => format!(
                 "{name}.conf counts only in a unit, through a line OSTRAKON_ARGS=... without `export`"
             ),
             false => format!("There is no {name}.conf either, and {name} is not a device"),
         };
-        (path_of(argument).is_none() && !is_lost_witness() && !is_there(name.as_ref()))
-            .then(|| format!("{FOLDER}/{name}.toml: no such configuration file. {rest}"))
+        (path_of(argument).is_none() && !is_lost_witness() && !entry_exists(name.as_ref()))
+            .then(|| format!("{CONFIG_DIR}/{name}.toml: no such configuration file. {rest}"))
     }
 
     fn load(
@@ -95,7 +95,7 @@ impl ServiceFile {
         file.hash = Some(crate::machine::fnv1a(
             json!(Vec::from_iter(meanings)).to_string().as_bytes(),
         ));
-        if is_there(&own) {
+        if entry_exists(&own) {
             file.overlay(read(&own)?);
         }
         // Resolve device tags only after hashing, because the paths may differ between hosts.
@@ -115,12 +115,12 @@ impl ServiceFile {
 
     /// Recovers the device and node name from an invalid file, and prints a warning. The service may
     /// still be running with an earlier version of the file, and must stay manageable.
-    fn despite(mistake: String, argument: &OsStr) -> Result<Self, String> {
+    fn load_despite_error(mistake: String, argument: &OsStr) -> Result<Self, String> {
         let file = path_of(argument).and_then(|path| Self::load(path, parser::salvage).ok());
         let Some(file) = file.filter(|file| file.device().is_ok()) else {
             return Err(mistake);
         };
-        complain(format_args!(
+        log_error(format_args!(
             "{mistake}. Fix this before ostrakon starts again on this host"
         ));
         Ok(Self { hash: None, ..file })
@@ -130,8 +130,8 @@ impl ServiceFile {
     /// mistake in another line is only a warning.
     pub(in crate::cli) fn with_device(argument: &Path) -> Result<(Option<Self>, PathBuf), String> {
         let name = argument.as_os_str();
-        Self::missing(name).into_iter().for_each(complain);
-        let file = Self::find(name).or_else(|mistake| Self::despite(mistake, name).map(Some))?;
+        Self::missing(name).into_iter().for_each(log_error);
+        let file = Self::find(name).or_else(|mistake| Self::load_despite_error(mistake, name).map(Some))?;
         let device = file.as_ref().map(Self::device).transpose()?;
         let device = device.map_or(argument, Path::new).to_owned();
         Ok((file, device))
@@ -154,7 +154,7 @@ impl ServiceFile {
     pub(in crate::cli) fn paths(&self) -> impl Iterator<Item = PathBuf> + use<> {
         [self.path.clone(), self.path.with_extension("host.toml")]
             .into_iter()
-            .filter(|path| is_there(path))
+            .filter(|path| entry_exists(path))
     }
 
     /// The explicit settings, without the built-in default.
@@ -255,7 +255,7 @@ impl ServiceFile {
         };
         let message: String = [message, hint].concat();
         let own = self.path.with_extension("host.toml");
-        let state = if is_there(&own) {
+        let state = if entry_exists(&own) {
             ""
         } else {
             ", which does not exist"
@@ -308,12 +308,12 @@ pub(in crate::cli) fn path_of(argument: &OsStr) -> Option<PathBuf> {
         return Some(argument.into());
     }
     let name = argument.to_str().filter(|name| !name.contains('/'))?;
-    Some(Path::new(FOLDER).join(format!("{name}.toml"))).filter(|path| is_there(path))
+    Some(Path::new(CONFIG_DIR).join(format!("{name}.toml"))).filter(|path| entry_exists(path))
 }
 
 /// Whether the path exists. A dangling symlink counts, so that it causes a read error instead of being
 /// ignored.
-pub(super) fn is_there(path: &Path) -> bool {
+pub(super) fn entry_exists(path: &Path) -> bool {
     path.symlink_metadata().is_ok()
 }
 

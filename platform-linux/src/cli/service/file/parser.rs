@@ -90,7 +90,7 @@ fn stray_character(text: &str, offset: usize) -> Option<&'static str> {
 }
 
 /// A boolean in TOML or systemd syntax.
-fn truth(value: &DeValue<'_>) -> Option<bool> {
+fn parse_bool(value: &DeValue<'_>) -> Option<bool> {
     value
         .as_bool()
         .or_else(|| match &*value.as_str()?.to_lowercase() {
@@ -125,7 +125,7 @@ impl Parser<'_> {
 
     fn push(&mut self, option: &str, value: Option<String>, at: &Value<'_>) {
         let (option, origin) = (option.to_owned(), self.origin(at.span().start));
-        let is_off = value.is_none() && truth(at.get_ref()) != Some(true);
+        let is_off = value.is_none() && parse_bool(at.get_ref()) != Some(true);
         self.settings.push(Setting {
             option,
             value,
@@ -238,7 +238,7 @@ impl Parser<'_> {
                 }
             }
             DeValue::Boolean(_) => self.push(option, None, value),
-            word if truth(word).is_some() && is_switch(option) => self.push(option, None, value),
+            word if parse_bool(word).is_some() && is_switch(option) => self.push(option, None, value),
             _ if option.ends_with("-ms") => {
                 let time = time::parse(&self.text_of(value)?).map_err(|why| self.error(value, why))?;
                 self.push(option, Some(time.as_millis().to_string()), value);

@@ -53,7 +53,7 @@ pub(in crate::cli::service) fn service_document(
         entry["settings"] = json!(host.profile.map(|it| &it.settings));
         Some(entry)
     });
-    let differing = view.edition.iter().flat_map(|it| it.disagreements().into_keys());
+    let differing = view.snapshot.iter().flat_map(|it| it.disagreements().into_keys());
     let running = view
         .leader()
         .and_then(|host| host.report)

@@ -17,13 +17,13 @@ pub(super) use json::service_document;
 pub(in crate::cli) use report::Verdict;
 
 use super::file::ServiceFile;
-use crate::cli::status::{copies, damage};
-use crate::offline::seats::{Seats, Tenant};
+use crate::cli::status::{corruption, replicas};
+use crate::offline::seats::{SeatOwner, Seats};
 use crate::offline::{Region, StoreHead, Table, Volume};
-use crate::placement::roster::{ARRIVAL_TIME, Caller, Silence, greets};
+use crate::placement::roster::{ARRIVAL_TIME, AdminClient, NoReplyReason, sends_challenge};
 use crate::placement::{ClusterView, HostView, LeaderReply, MountId, Subject};
 
-enum Leader {
+enum LeaderStatus {
     /// The superblock names no live leader.
     None,
     Answers(SocketAddr, Box<LeaderReply>),
@@ -32,7 +32,7 @@ enum Leader {
     /// It cannot admit this command, because the client table is full.
     TableFull(SocketAddr),
     /// It neither responds nor writes.
-    Silent(SocketAddr),
+    Unresponsive(SocketAddr),
 }
 
 /// The result of one check.
@@ -41,21 +41,21 @@ pub(in crate::cli) struct Health<'a> {
     file: &'a ServiceFile,
     subject: Subject,
     volume: Volume,
-    leader: Leader,
+    leader: LeaderStatus,
     pub(super) has_store: bool,
     /// The voters that are recorded on the volume, but not connected to the leader.
     absent: BTreeSet<SocketAddr>,
     /// The absent voters that answer as leaders themselves, which suggests a cloned disk.
-    rivals: BTreeSet<SocketAddr>,
+    other_leaders: BTreeSet<SocketAddr>,
     /// Advice derived from the on-disk state alone.
     device_advice: Option<String>,
 }
 
 /// The seat holders and the mounted voters.
 fn known_voters(volume: &Volume) -> Vec<(SocketAddr, Option<MountId>)> {
-    let tenants = Seats::tenants(volume).ok().flatten().into_iter().flatten();
+    let tenants = Seats::owners(volume).ok().flatten().into_iter().flatten();
     let seats = tenants.filter_map(|tenant| match tenant {
-        Tenant::Host(holder) => Some((holder.addr, None)),
+        SeatOwner::Host(holder) => Some((holder.addr, None)),
         _ => None,
     });
     let table = Table::read(volume);
@@ -72,18 +72,18 @@ impl<'a> Health<'a> {
         name: &'a str,
         file: &'a ServiceFile,
         mut volume: Volume,
-        caller: &Caller<'_>,
+        caller: &AdminClient<'_>,
     ) -> Result<Self, String> {
         let (known, has_store) = (known_voters(&volume), StoreHead::read(&volume).is_some());
         let absent_from = |view: &ClusterView<'_>| -> BTreeSet<SocketAddr> {
-            let is_heard = |addr, id| {
+            let is_connected = |addr, id| {
                 view.hosts
                     .iter()
                     .any(|it| it.addr() == Some(addr) || Some(it.id) == id)
             };
             let absent = known
                 .iter()
-                .filter(|&&(addr, id)| view.roster.is_some() && !is_heard(addr, id));
+                .filter(|&&(addr, id)| view.roster.is_some() && !is_connected(addr, id));
             absent.map(|&(addr, _)| addr).collect()
         };
         let is_settled = |view: &ClusterView<'_>| {
@@ -111,18 +111,24 @@ impl<'a> Health<'a> {
             .map(|reply| absent_from(&reply.view()))
             .unwrap_or_default();
         let leader = match (named(&volume).or(asked.filter(|_| reply.is_some())), reply) {
-            (None, _) => Leader::None,
-            (Some(addr), Some(reply)) => Leader::Answers(addr, Box::new(reply)),
-            (Some(addr), _) if caller.silence.get() == Silence::TableFull => Leader::TableFull(addr),
-            (Some(addr), _) if last_write(&volume) > before => Leader::Unreachable(addr),
-            (Some(addr), _) => Leader::Silent(addr),
+            (None, _) => LeaderStatus::None,
+            (Some(addr), Some(reply)) => LeaderStatus::Answers(addr, Box::new(reply)),
+            (Some(addr), _) if caller.no_reply.get() == NoReplyReason::TableFull => {
+                LeaderStatus::TableFull(addr)
+            }
+            (Some(addr), _) if last_write(&volume) > before => LeaderStatus::Unreachable(addr),
+            (Some(addr), _) => LeaderStatus::Unresponsive(addr),
         };
         Ok(Self {
             device_advice: match leader {
-                Leader::None | Leader::Silent(_) => copies::awaited(&volume),
-                _ => damage::advice(&volume),
+                LeaderStatus::None | LeaderStatus::Unresponsive(_) => replicas::leaderless_advice(&volume),
+                _ => corruption::advice(&volume),
             },
-            rivals: absent.iter().copied().filter(|&addr| greets(addr)).collect(),
+            other_leaders: absent
+                .iter()
+                .copied()
+                .filter(|&addr| sends_challenge(addr))
+                .collect(),
             subject: caller.subject,
             name,
             file,
@@ -135,7 +141,7 @@ impl<'a> Health<'a> {
 
     fn reply(&self) -> Option<&LeaderReply> {
         match &self.leader {
-            Leader::Answers(_, reply) => Some(reply),
+            LeaderStatus::Answers(_, reply) => Some(reply),
             _ => None,
         }
     }
@@ -147,8 +153,11 @@ impl<'a> Health<'a> {
     /// Whether the leader responded, and for a service, whether it published the service's status.
     pub(super) fn answers(&self) -> bool {
         match self.subject {
-            Subject::Voters => matches!(self.leader, Leader::Answers(..) | Leader::TableFull(_)),
-            _ => self.view().edition.is_some(),
+            Subject::Voters => matches!(
+                self.leader,
+                LeaderStatus::Answers(..) | LeaderStatus::TableFull(_)
+            ),
+            _ => self.view().snapshot.is_some(),
         }
     }
 

@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use super::{Health, Leader};
+use super::{Health, LeaderStatus};
 use crate::host::{CopyStanding, Part};
 use crate::placement::{Activity, Blocker, ClusterView, HostView, Obstacle};
 use crate::untrusted::printable;
@@ -37,7 +37,7 @@ impl Health<'_> {
     pub(in crate::cli) fn verdict(&self) -> Verdict {
         let view = self.view();
         match self.leader {
-            Leader::Unreachable(_) | Leader::TableFull(_) => Verdict::Unknown,
+            LeaderStatus::Unreachable(_) | LeaderStatus::TableFull(_) => Verdict::Unknown,
             _ if !self.works() => Verdict::Down,
             _ if view.has_service() && !view.service_works() && !self.has_store => Verdict::Down,
             _ if view.leader().is_none() => Verdict::Unknown,
@@ -66,11 +66,13 @@ impl Health<'_> {
     /// The findings, or where to look if nobody leads and the cause is unknown.
     pub(super) fn advice(&self) -> Vec<String> {
         match (self.findings(), &self.leader) {
-            (findings, Leader::None | Leader::Silent(_)) if findings.is_empty() => vec![format!(
-                "the quorum is {}. Check that enough voters are running, each with its disk and its links. On each \
+            (findings, LeaderStatus::None | LeaderStatus::Unresponsive(_)) if findings.is_empty() => {
+                vec![format!(
+                    "the quorum is {}. Check that enough voters are running, each with its disk and its links. On each \
                  host, run `ostrakon status` and `journalctl -u 'ostrakon*' -p warning`",
-                self.volume.state().quorum_count
-            )],
+                    self.volume.state().quorum_count
+                )]
+            }
             (findings, _) => findings,
         }
     }
@@ -79,7 +81,7 @@ impl Health<'_> {
     /// two is known.
     fn missing_hosts(&self, view: &ClusterView<'_>) -> Vec<[String; 2]> {
         let is_missing =
-            |node: &&str| view.edition.is_some() && view.hosts.iter().all(|it| it.node() != *node);
+            |node: &&str| view.snapshot.is_some() && view.hosts.iter().all(|it| it.node() != *node);
         let names = self.file.values("preferred-nodes").filter(is_missing);
         let mut hosts = Vec::from_iter(names.map(|node| [node.into(), NO_VALUE.into()]));
         // Otherwise the same hosts would be listed twice.
@@ -126,7 +128,7 @@ impl Health<'_> {
         advice.extend(missing.iter().flatten().filter(|cell| *cell != NO_VALUE).map(|host| {
             format!("{host}: not connected to the leader. Check its power, network and disk, and that an up-to-date ostrakon runs there")
         }));
-        advice.extend(self.rivals.iter().map(|addr| {
+        advice.extend(self.other_leaders.iter().map(|addr| {
             format!("{addr} leads too. If that lasts, the hosts have different disks: see docs/faults.md#a-copied-disk")
         }));
         if view.leader().is_some() && view.standbys().next().is_none() && missing.is_empty() {
@@ -140,7 +142,7 @@ impl Health<'_> {
                 .map(|it| it.to_string()),
         );
         advice.extend(view.replicas().and_then(|replicas| replicas.resync_risk.clone()));
-        for (key, hosts) in view.edition.iter().flat_map(|edition| edition.disagreements()) {
+        for (key, hosts) in view.snapshot.iter().flat_map(|edition| edition.disagreements()) {
             let values = Vec::from_iter(hosts.iter().map(|(node, value)| format!("{node} has {value}")));
             advice.push(format!(
                 "the hosts need the same {key}, but {}",

@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use super::{Health, Leader};
+use super::{Health, LeaderStatus};
 use crate::clock;
 use crate::offline::Region;
-use crate::placement::roster::Silence;
+use crate::placement::roster::NoReplyReason;
 use crate::placement::{Activity, Blocker, ClusterView, Subject};
 use crate::runtime::RuntimeDir;
 use crate::untrusted::{printable, shell_word};
@@ -26,7 +26,7 @@ impl Health<'_> {
     pub(super) fn leader_summary(&self) -> String {
         let view = self.view();
         printable(match (&self.leader, view.leader()) {
-            (Leader::Answers(_, reply), Some(leader)) => {
+            (LeaderStatus::Answers(_, reply), Some(leader)) => {
                 let mut text = format!("{} leads in term {}", view.name_of(leader), reply.server.term);
                 text.extend(self.store_fault().map(|fault| format!(", but {fault}")));
                 text.extend(view.replicas().map(|it| {
@@ -38,17 +38,19 @@ impl Health<'_> {
                 }));
                 text + &successors(&view)
             }
-            (Leader::Answers(addr, reply), None) => format!(
+            (LeaderStatus::Answers(addr, reply), None) => format!(
                 "the leader at {addr} answers, in term {}. It does not report who could take over",
                 reply.server.term
             ),
-            (Leader::TableFull(addr), _) => {
+            (LeaderStatus::TableFull(addr), _) => {
                 format!(
                     "the leader at {addr} is alive, but cannot be asked, because {}",
-                    Silence::TABLE_FULL
+                    NoReplyReason::TABLE_FULL
                 )
             }
-            (Leader::None | Leader::Silent(_) | Leader::Unreachable(_), _) => self.why_no_answer(),
+            (LeaderStatus::None | LeaderStatus::Unresponsive(_) | LeaderStatus::Unreachable(_), _) => {
+                self.why_no_answer()
+            }
         })
     }
 
@@ -68,14 +70,14 @@ impl Health<'_> {
                 shell_word(self.name),
                 victim.ballot
             ),
-            (None, Leader::Silent(addr)) if unsilenced.len() > 1 => {
+            (None, LeaderStatus::Unresponsive(addr)) if unsilenced.len() > 1 => {
                 format!("the leader at {addr} does not answer, and a failover has begun but not finished")
             }
-            (None, Leader::Silent(addr)) => format!(
+            (None, LeaderStatus::Unresponsive(addr)) => format!(
                 "the leader at {addr} does not answer. It is dead or cut off, and no other host has taken over. The \
                  log of each host says why"
             ),
-            (None, Leader::Unreachable(addr)) => {
+            (None, LeaderStatus::Unreachable(addr)) => {
                 format!(
                     "the leader at {addr} is alive, but does not answer this host. Retry, and check the network"
                 )
@@ -89,7 +91,7 @@ impl Health<'_> {
         let view = self.view();
         let Some((bulletin, host)) = view.bulletin().and_then(|it| Some((it, it.leading()?))) else {
             return match self.leader {
-                Leader::Answers(addr, _) => {
+                LeaderStatus::Answers(addr, _) => {
                     format!(
                         "stopped, because the leader at {addr} runs no service. Restart that voter, so that another host leads"
                     )

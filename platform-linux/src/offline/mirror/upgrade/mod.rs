@@ -11,7 +11,7 @@ use std::path::Path;
 use ostrakon_core::store::tools::{Codec, Placed};
 
 use super::content::open_exclusive;
-use super::undo::Held;
+use super::undo::LockedReplica;
 use super::{Result, read};
 use crate::offline::exclusive::{Write, write_all};
 use crate::offline::format::Leaders;
@@ -21,22 +21,22 @@ use crate::offline::{StoreHead, Volume, witness};
 
 /// Returns whether there was anything to do.
 pub(crate) fn upgrade(witness: &Path, replica: &Path, voters: Voters, write: &mut Write<'_>) -> Result<bool> {
-    let held: Held = Held::take(witness, replica)?;
+    let held: LockedReplica = LockedReplica::open(witness, replica)?;
     held.require_stopped(witness, voters)?;
     upgrade_held(witness, held, write)
 }
 
 /// [`upgrade`], for a caller that knows that no voter runs.
 pub(crate) fn upgrade_stopped(witness: &Path, replica: &Path, write: &mut Write<'_>) -> Result<bool> {
-    upgrade_held(witness, Held::take(witness, replica)?, write)
+    upgrade_held(witness, LockedReplica::open(witness, replica)?, write)
 }
 
-fn upgrade_held(witness: &Path, mut held: Held, write: &mut Write<'_>) -> Result<bool> {
+fn upgrade_held(witness: &Path, mut held: LockedReplica, write: &mut Write<'_>) -> Result<bool> {
     if is_converted(&held, &witness::open(witness, witness::TIMEOUT)?)? {
         return Ok(false);
     }
     held.claim(witness)?;
-    held.require_alone()?;
+    held.require_standalone()?;
     held.write_head(held.label.head)?;
     held.write_card(witness)?;
     let witness = Volume::on(open_exclusive(witness)?)?;
@@ -44,7 +44,7 @@ fn upgrade_held(witness: &Path, mut held: Held, write: &mut Write<'_>) -> Result
     let source = Source::open(&replica)?;
     write_all(
         &witness,
-        shared_labels(&source).map(|(at, block)| (source.number(at), block)),
+        shared_labels(&source).map(|(at, block)| (source.volume_block(at), block)),
         write,
     )?;
     Ok(true)
@@ -56,14 +56,15 @@ fn shared_labels(source: &Source<'_>) -> impl Iterator<Item = Placed> + use<> {
 
 /// Whether the upgrade is complete. For a stale replica, the witness shows whether the other one was
 /// upgraded.
-fn is_converted(held: &Held, witness: &Volume) -> Result<bool> {
+fn is_converted(held: &LockedReplica, witness: &Volume) -> Result<bool> {
     if held.is_stale() {
         return Ok(StoreHead::read(witness)
             .and_then(|head| head.layout())
             .is_some_and(|layout| layout.has_newest_format()));
     }
     let source = Source::open(&held.volume)?;
-    let is_shared =
-        |(at, block): Placed| read(witness.device(), source.number(at), 1).is_ok_and(|found| found == block);
+    let is_shared = |(at, block): Placed| {
+        read(witness.device(), source.volume_block(at), 1).is_ok_and(|found| found == block)
+    };
     Ok(rewrite::plan_upgrade(&source, Leaders::Seats)?.is_none() && shared_labels(&source).all(is_shared))
 }

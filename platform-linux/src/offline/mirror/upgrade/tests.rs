@@ -40,7 +40,7 @@ fn version(path: &Path) -> u32 {
 fn revision(path: &Path) -> u64 {
     let volume = Volume::open(path, Access::Read).unwrap();
     let mut source = Source::open(&volume).unwrap();
-    let survey = Survey::settled(&source, Scope::Everything, &mut |_, _| {}).unwrap();
+    let survey = Survey::scan(&source, Scope::Everything, &mut |_, _| {}).unwrap();
     assert!(survey.flaws.is_empty(), "{:?}", survey.flaws);
     Draft::of(&mut source, &survey).unwrap().revision()
 }
@@ -81,7 +81,10 @@ fn a_replica_whose_peer_has_claimed_the_witness_is_not_converted() {
     let images = images();
     let (_folder, [witness, ours, theirs]) = unpack(&images);
     // The peer dies before its card shows the claim.
-    Held::take(&witness, &theirs).unwrap().claim(&witness).unwrap();
+    LockedReplica::open(&witness, &theirs)
+        .unwrap()
+        .claim(&witness)
+        .unwrap();
     assert!(run(&witness, &ours).is_err() && fs::read(ours).unwrap() == images[1]);
     assert!(run(&witness, &theirs).unwrap());
 }

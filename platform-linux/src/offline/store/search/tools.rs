@@ -65,11 +65,11 @@ impl Tool {
     fn run(self, path: &Path, report: &mut Report, write: &mut Write<'_>) -> Result<()> {
         match self {
             Self::Repair => {
-                let tell = |flaws: &[Flaw], losses: &[Loss]| {
+                let record = |flaws: &[Flaw], losses: &[Loss]| {
                     report.flaws.extend_from_slice(flaws);
                     report.losses.extend_from_slice(losses);
                 };
-                repair(path, Voters::Stopped, &mut |_, _| {}, tell, write).map(drop)
+                repair(path, Voters::Stopped, &mut |_, _| {}, record, write).map(drop)
             }
             Self::Upgrade => upgrade(path, Voters::Stopped, Leaders::Linux, write).map(drop),
             Self::Grow(growth) => match grow(path, growth, write) {
@@ -125,8 +125,8 @@ impl Image {
         world.device.blocks = (0..world.layout.blocks()).zip(blocks.map(Vec::from)).collect();
     }
 
-    fn with_source<T>(&self, look: impl FnOnce(&Source<'_>) -> T) -> T {
-        look(&Source::open(&Volume::open(self.file.path(), Access::Read).unwrap()).unwrap())
+    fn with_source<T>(&self, inspect: impl FnOnce(&Source<'_>) -> T) -> T {
+        inspect(&Source::open(&Volume::open(self.file.path(), Access::Read).unwrap()).unwrap())
     }
 
     pub(super) fn layout(&self) -> Layout {
@@ -148,7 +148,7 @@ impl Image {
             &[(1, false), (4, false), (17, false), (400, true), (400, true)],
         );
         let leaves: Vec<u64> = self.with_source(|source| {
-            let survey: Survey = Survey::settled(source, Scope::Skeleton, &mut |_, _| {}).unwrap();
+            let survey: Survey = Survey::scan(source, Scope::Skeleton, &mut |_, _| {}).unwrap();
             let is_history = |link: Link| {
                 let sheet: Sheet = source.page(link).unwrap().unwrap();
                 sheet
@@ -180,7 +180,7 @@ impl Image {
     /// Splits leaves until hardly a page is free, as releases up to 0.6.0 could. The log stays.
     pub(super) fn exhaust(&self, rng: &mut Rng) {
         let blocks: Vec<Placed> = self.with_source(|source| {
-            let survey: Survey = Survey::settled(source, Scope::Skeleton, &mut |_, _| {}).unwrap();
+            let survey: Survey = Survey::scan(source, Scope::Skeleton, &mut |_, _| {}).unwrap();
             let mut draft: Draft = Draft::as_found(&survey);
             for (_, leaf) in &mut draft.leaves {
                 *leaf = Leaf::New(Box::new(leaf.read(source).unwrap()));

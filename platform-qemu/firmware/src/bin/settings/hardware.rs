@@ -4,7 +4,7 @@
 use ostrakon_core::{Duration, FenceParam, Unmounted};
 use ostrakon_devices::{Disk, Entropy, Exit};
 use ostrakon_firmware::controller::{Controller, Identity};
-use ostrakon_firmware::line::say;
+use ostrakon_firmware::line::write_line;
 use ostrakon_firmware::{board, uart};
 use ostrakon_kit::Kit;
 use ostrakon_kit::kv::{Error, Slot};
@@ -21,7 +21,7 @@ pub(crate) type BoardKit<C> = Kit<C, Disk, Controller, Link<'static, uart::Uart>
 #[riscv_rt::entry]
 fn main(_hart: usize, device_tree: usize) -> ! {
     // SAFETY: QEMU passes the address of its device tree, which is never written.
-    board::end_as(unsafe { board::command_line(device_tree) }.and_then(start))
+    board::exit_or_reset(unsafe { board::command_line(device_tree) }.and_then(start))
 }
 
 fn start(name: &str) -> Result<Unmounted, Exit> {
@@ -61,30 +61,30 @@ pub(crate) fn input<'a>(controller: &mut Controller, buffer: &'a mut [u8]) -> Op
     match (words.next()?, words.next().zip(words.next())) {
         (b"set", Some((key, value))) => return Some(Input::Set(key, value)),
         (b"reset", None) => return Some(Input::FactoryReset),
-        _ => say(format_args!("expected `set KEY VALUE` or `reset`")),
+        _ => write_line(format_args!("expected `set KEY VALUE` or `reset`")),
     }
     None
 }
 
 pub(crate) fn apply(key: &[u8], value: Option<&[u8]>) {
     match value {
-        Some(value) => say(format_args!(
+        Some(value) => write_line(format_args!(
             "setting {}={}",
             key.escape_ascii(),
             value.escape_ascii()
         )),
-        None => say(format_args!("default {}", key.escape_ascii())),
+        None => write_line(format_args!("default {}", key.escape_ascii())),
     }
 }
 
 pub(crate) fn apply_defaults() {
-    say(format_args!("defaults"));
+    write_line(format_args!("defaults"));
 }
 
 pub(crate) fn show_boots(boots: u32) {
-    say(format_args!("boot {boots}"));
+    write_line(format_args!("boot {boots}"));
 }
 
 pub(crate) fn log(error: Error) {
-    say(format_args!("event error {error}"));
+    write_line(format_args!("event error {error}"));
 }

@@ -1,0 +1,83 @@
+//! A leading elector's table of followers, from which it counts its standbys. Each follower periodically
+//! writes a report to the second doorbell block, and the leader reads that block before its next
+//! heartbeat there.
+//!
+//! Both sides count beats and not time, so a slow disk causes no false alarm.
+
+use crate::bounds::ELECTORS_MAX;
+use crate::format::ids::Rid;
+use crate::platform::event::Spares;
+
+/// The fewest rounds of both doorbells between two reports of a follower: a second.
+const REPORT_ROUNDS_MIN: u8 = 5;
+
+/// The leader forgets a follower after this many rounds: 20 s. A report is lost if another write
+/// comes before the leader's read, so this allows for about ten.
+const FORGET_ROUNDS: u8 = 100;
+
+/// The rounds until a follower's next report. They vary, or two followers would always collide.
+pub(super) const fn rounds_to_report(rid: Rid, written: u64) -> u8 {
+    let mixed = (rid.value() as u32 | 1)
+        .wrapping_mul(written as u32)
+        .wrapping_mul(0x9e37_79b9);
+    REPORT_ROUNDS_MIN + (mixed >> 29) as u8
+}
+
+/// The sequence number in a follower's report. It is odd if the follower would not lead.
+pub(super) const fn ring_number(written: u64, would_lead: bool) -> u64 {
+    2 * written + !would_lead as u64
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Follower {
+    /// The low half of the rid.
+    short_rid: u32,
+    /// 0 for a free slot.
+    rounds_left: u8,
+    would_lead: bool,
+}
+
+/// The followers that have reported recently.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Followers([Follower; ELECTORS_MAX - 1]);
+
+impl Followers {
+    /// One round of the default length has passed.
+    pub(super) fn age(&mut self) {
+        for follower in &mut self.0 {
+            follower.rounds_left = follower.rounds_left.saturating_sub(1);
+        }
+    }
+
+    /// Records a follower's report in its own slot, or else in the one that expires first.
+    pub(super) fn note(&mut self, rid: Rid, number: u64) {
+        let short_rid = rid.value() as u32;
+        let place = crate::base::least(self.0.iter_mut(), |follower| {
+            match follower.short_rid == short_rid {
+                true => 0,
+                false => follower.rounds_left + 1,
+            }
+        });
+        if let Some(place) = place {
+            *place = Follower {
+                short_rid,
+                rounds_left: FORGET_ROUNDS,
+                would_lead: number.is_multiple_of(2),
+            };
+        }
+    }
+
+    pub(super) fn standbys(&self, needed: u16) -> Spares {
+        let mut spares = Spares {
+            needed,
+            ..Spares::default()
+        };
+        for follower in self.0.iter().filter(|follower| follower.rounds_left > 0) {
+            match follower.would_lead {
+                true => spares.ready += 1,
+                false => spares.voting += 1,
+            }
+        }
+        spares
+    }
+}

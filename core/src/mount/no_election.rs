@@ -1,0 +1,86 @@
+//! A stub for the election in builds without the `voter` feature. The type is uninhabited, so `Mount`
+//! compiles unchanged, and a plain client pays for neither the election's code nor its memory.
+
+use crate::election::{Eagerness, LeaderFacts, Lost};
+use crate::format::ids::{Ballot, Rid};
+use crate::platform::disk::{DiskOutcome, DiskRequest, IoId};
+use crate::platform::event::{DiskTrouble, Event};
+use crate::platform::fence::{FenceOutcome, FenceRequest};
+use crate::platform::time::{Duration, Instant};
+use crate::superblock::{SuperError, SuperStore};
+
+/// An empty type with the methods of [`crate::election::Election`] that `Mount` calls.
+pub(super) enum Election {}
+
+macro_rules! never {
+    ($($call:ident(&mut self $(, $argument:ty)*) $(-> $result:ty)?;)*) => {$(
+        pub(super) fn $call(&mut self $(, _: $argument)*) $(-> $result)? {
+            match *self {}
+        }
+    )*};
+    ($($call:ident(&self $(, $argument:ty)*) $(-> $result:ty)?;)*) => {$(
+        pub(super) fn $call(&self $(, _: $argument)*) $(-> $result)? {
+            match *self {}
+        }
+    )*};
+}
+
+impl Election {
+    never! {
+        set_wanted(&mut self, Instant, bool, Option<Lost>);
+        set_admitted(&mut self, bool);
+        set_eagerness(&mut self, Eagerness);
+        set_others_write_time(&mut self, Duration);
+        reached_server(&mut self);
+        server_is_silent(&mut self, Instant);
+        set_facts(&mut self, Instant, LeaderFacts);
+        set_server_off(&mut self, Instant, bool);
+        leave(&mut self, Instant);
+        resign(&mut self, Instant);
+        leave_to_others(&mut self, Instant);
+        note_eviction(&mut self);
+        take_eviction(&mut self, Instant) -> bool;
+        only_vote(&mut self);
+        emit(&mut self, Event);
+        set_cut_off(&mut self, Instant, bool);
+        set_peer_signal(&mut self, Instant, crate::PeerSignal) -> bool;
+        set_disk_is_clone(&mut self, bool);
+        disk_begun(&mut self, Instant, &DiskRequest);
+        disk_ended(&mut self, Instant, IoId, DiskOutcome<'_>);
+        reading_failed(&mut self, Instant, &SuperError);
+        watch_disk(&mut self, Instant) -> bool;
+        handle_disk(&mut self, Instant, &mut SuperStore, IoId, DiskOutcome<'_>);
+        handle_fence(&mut self, Instant, Ballot, FenceOutcome);
+        poll(&mut self, Instant);
+        poll_disk(&mut self, Instant, &mut SuperStore, &mut [u8]) -> Option<DiskRequest>;
+        poll_fence(&mut self, Instant) -> Option<FenceRequest>;
+        poll_event(&mut self) -> Option<Event>;
+    }
+    never! {
+        elected(&self) -> Option<Ballot>;
+        fenced_predecessors(&self) -> core::iter::Empty<Rid>;
+        own(&self) -> Option<Ballot>;
+        wrote_since(&self, Rid, Instant) -> bool;
+        is_replaced(&self, Ballot) -> bool;
+        is_disk_failing(&self) -> bool;
+        bell_since(&self) -> Option<Instant>;
+        right(&self, Instant) -> Option<Ballot>;
+        is_rid_in_use(&self, &SuperStore) -> bool;
+        is_off(&self) -> bool;
+        stands_by_alone(&self) -> bool;
+        is_alarmed(&self, Instant, Instant) -> bool;
+        has_successor(&self) -> bool;
+        is_willing(&self, Instant) -> bool;
+        may_use_seat(&self) -> bool;
+        disk_trouble(&self) -> Option<DiskTrouble>;
+        disk_watch_due(&self) -> Instant;
+        is_abandoned(&self) -> bool;
+        is_stopping(&self) -> bool;
+        gives_others_a_turn(&self, Instant) -> bool;
+        right_until(&self) -> Instant;
+        writes_until(&self, Instant) -> Option<(Ballot, Instant)>;
+        settles_at(&self) -> Instant;
+        votes_while_asking(&self) -> Option<(u16, u16)>;
+        next_deadline(&self) -> Option<Instant>;
+    }
+}

@@ -1,0 +1,359 @@
+//! Restores consistency between tables after rows were lost. Online repair runs it on the leader's tree,
+//! and `ostrakon kv repair` on an in-memory copy. An interrupted run can be restarted.
+//!
+//! It first removes incomplete values and restores missing lease rows, then deletes orphaned chunks. It
+//! sees only the last row of a long key: the offline tool repairs that key's branches and attachments.
+
+use super::long::names::{NODES, Tail};
+use super::private::PrivatePart;
+use super::rows::{Lease, SavedResult, Table};
+use super::tools::{LongValue, Row};
+use crate::store::limits::SERVES_LARGE;
+use crate::store::protocol::frames::Outcome;
+use crate::store::protocol::request::LeaseId;
+use crate::store::tree::{RowKey, set_key, skip_row};
+
+/// The TTL of a lease whose row is lost: ten years, because a shorter guess could expire it early.
+const LOST_LEASE_MS: u64 = 10 * 365 * 86_400_000;
+
+/// Takes the key and the value of a row.
+pub type RowVisitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]);
+
+/// Access to the surviving rows. A method that fails changes nothing.
+pub trait Rows {
+    /// Why a row cannot be reached now.
+    type Error;
+
+    /// Visits the first row that is not below `from`, if there is one.
+    fn first_from(&mut self, from: &[u8], visit: RowVisitor<'_>) -> Result<(), Self::Error>;
+
+    /// Sets the value of a row. `None` removes the row.
+    fn set(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), Self::Error>;
+
+    /// Whether a row from `first` to `last` may have been lost. Both are of one table.
+    fn may_be_lost(&self, first: &[u8], last: &[u8]) -> bool;
+
+    /// The rid of the mount that has this lease, or the id of the lease if that mount is gone.
+    fn holder(&self, lease: LeaseId) -> u64 {
+        lease.0
+    }
+
+    /// Whether any lease row may be lost, including one that no key refers to.
+    fn may_lack_leases(&self) -> bool {
+        self.may_be_lost(&Lease::key(LeaseId::NONE), &Lease::key(LeaseId(u64::MAX)))
+    }
+}
+
+/// The result of a repair step. A loss is reported one step before the change that repairs it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Mended {
+    /// Further steps follow.
+    More,
+    /// The value of [`Mender::key`] lacks a chunk.
+    LostValue,
+    /// The row of this lease is lost.
+    LostLeaseTime(LeaseId),
+    /// The private value in this slot lacks a part.
+    LostPrivate(u8),
+    /// The tables are consistent. Holds the recounted history size in bytes.
+    Done(u64),
+}
+
+/// A chunked value, and whether a key or the history references it. Each pass over the rows checks as
+/// many values as fit in the caller's buffer.
+pub type Candidate = (LongValue, bool);
+
+#[derive(Clone, Copy, Debug)]
+enum Task {
+    /// Validates the next row.
+    Next,
+    /// Removes the row at the cursor.
+    Remove,
+    /// Checks that a private value has all its parts.
+    Private {
+        slot: u8,
+        record: u64,
+        missing: usize,
+    },
+    RemovePrivate(u8),
+    /// Checks that the key at the cursor has all chunks below this index.
+    Chunks(LongValue, u16, LeaseId),
+    Attach(LeaseId),
+    FindLease(LeaseId),
+    /// Recreates a lease row with this TTL in milliseconds.
+    RestoreLease(LeaseId, u64),
+    /// Collects the next batch of candidates from the chunk table.
+    Gather,
+    FindOwners,
+    /// Deletes the chunks of unreferenced candidates, from this index on.
+    Purge(usize),
+    Done,
+}
+
+/// The row repair state machine. A step reads one row, and changes at most one.
+#[doc(alias = "repair")]
+#[derive(Clone, Debug)]
+pub struct Mender {
+    task: Task,
+    candidates: usize,
+    history_bytes: u64,
+    clock: u64,
+    cursor: RowKey,
+}
+
+/// Finds the first row that is not below `from`. Returns its key, and what `read` makes of it.
+fn find<R: Rows, T>(
+    rows: &mut R,
+    from: &[u8],
+    mut read: impl FnMut(Row<'_>) -> T,
+) -> Result<Option<(RowKey, T)>, R::Error> {
+    let mut found = None;
+    rows.first_from(from, &mut |key, value| {
+        found = RowKey::from_slice(key)
+            .ok()
+            .zip(Some(read(Row::decode(key, value).unwrap_or(Row::Other))));
+    })?;
+    Ok(found)
+}
+
+fn has<R: Rows>(rows: &mut R, key: &[u8]) -> Result<bool, R::Error> {
+    let mut is_there = false;
+    rows.first_from(key, &mut |found, _| is_there = found == key)?;
+    Ok(is_there)
+}
+
+fn put_if_missing<R: Rows>(rows: &mut R, key: &[u8], value: &[u8]) -> Result<(), R::Error> {
+    if has(rows, key)? {
+        Ok(())
+    } else {
+        rows.set(key, Some(value))
+    }
+}
+
+/// Removes one part of the long or private value that begins at this row. Returns whether it had one.
+fn remove_part<R: Rows>(rows: &mut R, first: &[u8]) -> Result<bool, R::Error> {
+    match find(rows, first, |_| ())? {
+        Some((key, ())) if key.starts_with(&first[..first.len() - size_of::<u16>()]) => {
+            rows.set(&key, None).map(|()| true)
+        }
+        _ => Ok(false),
+    }
+}
+
+impl Mender {
+    /// Starts a repair. Restored leases count from this value of the lease clock.
+    pub const fn new(clock: u64) -> Self {
+        Self {
+            task: Task::Next,
+            candidates: 0,
+            history_bytes: 0,
+            clock,
+            cursor: RowKey::new(),
+        }
+    }
+
+    /// The key of the last [`Mended::LostValue`].
+    pub fn key(&self) -> &[u8] {
+        Table::Keys.within(&self.cursor).unwrap_or_default()
+    }
+
+    /// That key's row key, which is all that identifies a long key here.
+    pub fn row(&self) -> &[u8] {
+        &self.cursor
+    }
+
+    /// Runs one step. `scratch` must not be empty, and must be preserved between steps.
+    ///
+    /// # Errors
+    /// Those of `rows`. The step may then be repeated.
+    pub fn step<R: Rows>(&mut self, rows: &mut R, scratch: &mut [Candidate]) -> Result<Mended, R::Error> {
+        let mut result = Mended::More;
+        self.task = match self.task {
+            Task::Next => self.validate_next(rows)?,
+            Task::Remove => rows.set(&self.cursor, None).map(|()| Task::Next)?,
+            Task::Private {
+                slot,
+                record,
+                missing,
+            } => self.add_part(rows, slot, record, missing)?.unwrap_or_else(|| {
+                result = Mended::LostPrivate(slot);
+                Task::RemovePrivate(slot)
+            }),
+            Task::RemovePrivate(slot) if remove_part(rows, &PrivatePart::key(slot, 0))? => self.task,
+            Task::RemovePrivate(_) => Task::Next,
+            Task::Chunks(_, 0, LeaseId::NONE) => self.advance(Task::Next),
+            Task::Chunks(_, 0, lease) if Tail::of(&self.cursor).is_some() => Task::FindLease(lease),
+            Task::Chunks(_, 0, lease) => Task::Attach(lease),
+            Task::Chunks(name, below, lease) if has(rows, &name.chunk(below - 1))? => {
+                Task::Chunks(name, below - 1, lease)
+            }
+            Task::Chunks(..) => {
+                result = Mended::LostValue;
+                Task::Remove
+            }
+            Task::Attach(lease) => {
+                put_if_missing(
+                    rows,
+                    &Table::Attached.key(&[&lease.0.to_be_bytes(), self.key()]),
+                    &[],
+                )?;
+                Task::FindLease(lease)
+            }
+            Task::FindLease(lease) if lease.is_of_mount() => {
+                // The leader finds departed mounts by scanning saved results, so this one needs such a row.
+                let saved = SavedResult {
+                    ticket: 0,
+                    index: 0,
+                    outcome: Outcome::default(),
+                };
+                put_if_missing(rows, &SavedResult::key(rows.holder(lease), 0), &saved.to_bytes())?;
+                self.advance(Task::Next)
+            }
+            Task::FindLease(lease) => match Lease::key(lease) {
+                row if has(rows, &row)? => self.advance(Task::Next),
+                row if rows.may_be_lost(&row, &row) => {
+                    result = Mended::LostLeaseTime(lease);
+                    Task::RestoreLease(lease, LOST_LEASE_MS)
+                }
+                // Log replay revoked the lease, but missed this key. Let it expire again at once.
+                _ => Task::RestoreLease(lease, 0),
+            },
+            Task::RestoreLease(lease, time_ms) => {
+                let value = Lease {
+                    time_ms,
+                    term: 0,
+                    renewed: self.clock,
+                };
+                rows.set(&Lease::key(lease), Some(&value.to_bytes()))?;
+                self.advance(Task::Next)
+            }
+            Task::Gather => self.gather(rows, scratch)?,
+            Task::FindOwners => self.find_owner(rows, &mut scratch[..self.candidates])?,
+            Task::Purge(index) => self.purge(rows, &scratch[..self.candidates], index)?,
+            Task::Done => return Ok(Mended::Done(self.history_bytes)),
+        };
+        Ok(result)
+    }
+
+    fn advance(&mut self, then: Task) -> Task {
+        skip_row(&mut self.cursor);
+        then
+    }
+
+    fn validate_next<R: Rows>(&mut self, rows: &mut R) -> Result<Task, R::Error> {
+        let found = find(rows, &self.cursor, |row| match row {
+            Row::Key(item, name, chunks) => (Some(Task::Chunks(name, chunks, item.lease)), 0),
+            Row::Private(
+                slot,
+                _,
+                PrivatePart {
+                    record, value_bytes, ..
+                },
+            ) => (
+                Some(Task::Private {
+                    slot,
+                    record,
+                    missing: value_bytes as usize,
+                }),
+                0,
+            ),
+            Row::Change(_, bytes) => (None, bytes),
+            _ => (None, 0),
+        })?;
+        let Some((key, (task, history_bytes))) = found else {
+            self.cursor = Table::Chunks.key(&[]);
+            return Ok(Task::Gather);
+        };
+        (self.cursor, self.history_bytes) = (key, self.history_bytes + history_bytes);
+        Ok(match Table::Results.number(&self.cursor) {
+            // End the session: without its saved results, a retry could be applied twice (S8).
+            Some((client, [])) if rows.may_be_lost(&self.cursor, &SavedResult::key(client, u8::MAX)) => {
+                Task::Remove
+            }
+            _ => task.unwrap_or_else(|| self.advance(Task::Next)),
+        })
+    }
+
+    /// Checks the next part of a private value. `None` if the value is incomplete or inconsistent.
+    fn add_part<R: Rows>(
+        &mut self,
+        rows: &mut R,
+        slot: u8,
+        record: u64,
+        missing: usize,
+    ) -> Result<Option<Task>, R::Error> {
+        let found = find(rows, &self.cursor, |row| match row {
+            Row::Private(of, _, part) if of == slot => Some((part.record, part.bytes.len())),
+            _ => None,
+        })?;
+        let Some((key, Some((of, bytes)))) = found else {
+            return Ok((missing == 0).then_some(Task::Next));
+        };
+        self.cursor = key;
+        let missing = missing.checked_sub(bytes).filter(|_| of == record);
+        Ok(missing.map(|missing| {
+            self.advance(Task::Private {
+                slot,
+                record,
+                missing,
+            })
+        }))
+    }
+
+    fn gather<R: Rows>(&mut self, rows: &mut R, scratch: &mut [Candidate]) -> Result<Task, R::Error> {
+        let found = find(rows, &self.cursor, |row| match row {
+            Row::Chunk(name, _) => Some(name),
+            _ => None,
+        })?;
+        if let (Some((_, Some(name))), Some(free)) = (found, scratch.get_mut(self.candidates)) {
+            (*free, self.candidates, self.cursor) =
+                ((name, false), self.candidates + 1, name.chunk(u16::MAX));
+            return Ok(self.advance(Task::Gather));
+        }
+        set_key(
+            &mut self.cursor,
+            &[if SERVES_LARGE { &NODES } else { Table::KEYS }],
+        );
+        Ok(if self.candidates == 0 {
+            Task::Done
+        } else {
+            Task::FindOwners
+        })
+    }
+
+    fn find_owner<R: Rows>(&mut self, rows: &mut R, candidates: &mut [Candidate]) -> Result<Task, R::Error> {
+        let found = find(rows, &self.cursor, |row| {
+            // A history row owns the chunks of the value that it replaced.
+            if let Row::Key(_, name, 1..) | Row::Change(name, _) = row
+                && let Ok(index) = candidates.binary_search_by_key(&name, |candidate| candidate.0)
+            {
+                candidates[index].1 = true;
+            }
+        })?;
+        let Some((key, ())) = found else {
+            return Ok(Task::Purge(0));
+        };
+        self.cursor = match Table::Chunks.within(&key) {
+            Some(_) => Table::History.key(&[]),
+            None => key,
+        };
+        Ok(self.advance(Task::FindOwners))
+    }
+
+    fn purge<R: Rows>(
+        &mut self,
+        rows: &mut R,
+        candidates: &[Candidate],
+        index: usize,
+    ) -> Result<Task, R::Error> {
+        let (name, has_owner) = candidates[index];
+        if !has_owner && remove_part(rows, &name.chunk(0))? {
+            Ok(Task::Purge(index))
+        } else if index + 1 < candidates.len() {
+            Ok(Task::Purge(index + 1))
+        } else {
+            (self.candidates, self.cursor) = (0, name.chunk(u16::MAX));
+            Ok(self.advance(Task::Gather))
+        }
+    }
+}

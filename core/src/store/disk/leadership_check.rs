@@ -1,0 +1,45 @@
+//! Leadership checks. A leader learns of a successor by reading the next epoch's record.
+//!
+//! It must do so before it acknowledges a request (S5), relies on a checkpoint (S4), or reports
+//! corruption (S7). One check runs at a time. This file counts them, and `Disk` issues the reads.
+
+/// The number of the first check that starts after some read. A successor reuses its predecessor's
+/// blocks, so an invalid block counts as corrupt only once that check has passed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct RequiredCheck(u64);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) enum CheckState {
+    #[default]
+    None,
+    Due,
+    Issued,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct LeadershipChecks {
+    pub(super) current: CheckState,
+    /// How many checks have passed, and how many the newest `RequiredCheck` needs.
+    pub(super) passed: u64,
+    needed: u64,
+}
+
+impl LeadershipChecks {
+    /// Requests a check that starts after now. One that is already in flight does not count.
+    pub(super) fn require(&mut self) -> RequiredCheck {
+        self.needed = self.passed + 1 + u64::from(self.current == CheckState::Issued);
+        RequiredCheck(self.needed)
+    }
+
+    pub(super) const fn is_required(&self) -> bool {
+        self.passed < self.needed
+    }
+
+    pub(super) const fn confirms(&self, RequiredCheck(needed): RequiredCheck) -> bool {
+        self.passed >= needed
+    }
+
+    pub(super) const fn pass(&mut self) {
+        (self.current, self.passed) = (CheckState::None, self.passed + 1);
+    }
+}

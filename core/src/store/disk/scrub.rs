@@ -1,0 +1,157 @@
+//! The background scrub: slowly reads every B+tree page from the device, to find corruption before a
+//! request does. The scheduler polls it while the store serves.
+//!
+//! It goes level by level, leaves first. The checked page bypasses the cache, but its ancestors do not.
+
+use super::checkpoint::checkpoint_tag;
+use super::leadership_check::RequiredCheck;
+use super::reader::TRIES;
+use super::{Disk, Tag};
+use crate::platform::disk::{DiskError, DiskOutcome};
+use crate::platform::time::{Duration, Instant};
+use crate::server::stream::{Action, Transfer};
+use crate::store::tree::{Link, RowKey, Scanned, Stall};
+
+/// The target duration of a full pass, within the following bounds on the pause between pages.
+const ROUND_TIME: Duration = Duration::from_secs(24 * 3600);
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+const PAUSE_MAX: Duration = Duration::from_secs(10);
+
+/// The pause between passes. It also limits how often a corrupt page is reported.
+const ROUND_PAUSE: Duration = Duration::from_secs(3600);
+
+#[derive(Clone, Copy, Debug, Default)]
+#[repr(u8)]
+enum Stage {
+    #[default]
+    Off,
+    Pause(Instant),
+    /// Looks for the next page.
+    Find,
+    Due(Link),
+    Issued(Link),
+    /// The read has completed. Its result is discarded if the page has left the tree meanwhile.
+    Read {
+        link: Link,
+        damage: Option<RequiredCheck>,
+    },
+}
+
+#[derive(Clone, Debug, Default)]
+pub(in crate::store) struct Scrub {
+    stage: Stage,
+    /// The next page is the one on this level that covers `cursor`.
+    level: u8,
+    cursor: RowKey,
+    /// The page budget for this level. Without it, history could grow faster than the scrub advances.
+    steps_left: u32,
+    /// Failed reads of the current page, other than medium errors.
+    failures: u8,
+}
+
+impl Scrub {
+    pub(super) const fn next_deadline(&self) -> Option<Instant> {
+        match self.stage {
+            Stage::Pause(until) => Some(until),
+            _ => None,
+        }
+    }
+
+    pub(in crate::store) const fn stop(&mut self) {
+        self.stage = Stage::Off;
+    }
+}
+
+impl Disk<'_> {
+    /// Runs one step, if due. Returns the number of a corrupt page, once a leadership check confirms it (S7).
+    pub(in crate::store) fn scrub(&mut self, now: Instant) -> Option<u32> {
+        let read = match self.reads.scrub.stage {
+            Stage::Off => {
+                self.reads.scrub.stage = Stage::Pause(now + PAUSE_MAX);
+                return None;
+            }
+            Stage::Pause(until) if now < until => return None,
+            Stage::Due(_) | Stage::Issued(_) => return None,
+            Stage::Pause(_) | Stage::Find => {
+                self.reads.scrub.stage = Stage::Find;
+                None
+            }
+            Stage::Read {
+                damage: Some(check), ..
+            } if !self.reads.checks.confirms(check) => return None,
+            Stage::Read { link, damage } => Some((link, damage.is_some())),
+        };
+        let mut next = self.reads.scrub.cursor.clone();
+        let (found, scanned) = self.tree.skip_page(self.reads.scrub.level, &mut next);
+        let damaged = match (found, read) {
+            (Err(Stall::Wait), _) => return None,
+            (Ok(found), Some((link, is_damaged))) if found == link && self.reads.scrub.failures == 0 => {
+                is_damaged.then_some(link.place)
+            }
+            (Ok(link), _) if self.is_written(link) => {
+                self.reads.scrub.stage = Stage::Due(link);
+                return None;
+            }
+            // Not on disk yet, or below a corrupt inner page, which the cache's own read reports.
+            (Ok(_) | Err(Stall::Damaged(_)), _) => None,
+        };
+        let is_root = found.map_or_else(
+            |stall| stall == Stall::Damaged(self.tree.root.place),
+            |link| link == *self.tree.root,
+        );
+        self.advance_scrub(now, (scanned == Scanned::More).then_some(next), is_root);
+        damaged
+    }
+
+    /// Moves to the next page of this level, or else to the next level.
+    fn advance_scrub(&mut self, now: Instant, next: Option<RowKey>, ends_round: bool) {
+        let pause = Duration(ROUND_TIME.0 / u64::from(self.tree.space.state.used.max(1)));
+        let (scrub, pause) = (&mut self.reads.scrub, pause.clamp(PAUSE_MIN, PAUSE_MAX));
+        scrub.failures = 0;
+        scrub.steps_left = match scrub.cursor.is_empty() {
+            true => self.tree.space.state.used,
+            false => scrub.steps_left.saturating_sub(1),
+        };
+        let next = next.filter(|_| scrub.steps_left > 0);
+        scrub.level = if ends_round {
+            0
+        } else {
+            scrub.level + u8::from(next.is_none())
+        };
+        scrub.cursor = next.filter(|_| !ends_round).unwrap_or_default();
+        scrub.stage = Stage::Pause(now + if ends_round { ROUND_PAUSE } else { pause });
+    }
+
+    /// Whether a checkpoint has written this page.
+    pub(in crate::store) fn is_written(&self, link: Link) -> bool {
+        let may_be_frozen =
+            !self.checkpoint.is_settled() && link.birth == checkpoint_tag(self.checkpoint.root.name);
+        link.birth != *self.tree.dirty_tag && !may_be_frozen
+    }
+
+    pub(super) fn poll_scrub(&mut self) -> Option<Transfer> {
+        let Stage::Due(link) = self.reads.scrub.stage else {
+            return None;
+        };
+        self.reads.scrub.stage = Stage::Issued(link);
+        Some(Tag::Scrub.transfer(Action::Read, self.context.layout.page(link.place), 1))
+    }
+
+    pub(super) fn handle_scrub_read(&mut self, outcome: DiskOutcome<'_>) {
+        let Stage::Issued(link) = self.reads.scrub.stage else {
+            return;
+        };
+        let failures = core::mem::take(&mut self.reads.scrub.failures) + 1;
+        let is_damaged = match outcome {
+            DiskOutcome::Read(bytes) => self.verify_page(bytes, link).is_none(),
+            DiskOutcome::Failed(DiskError::Medium) => true,
+            _ => {
+                // Retry after the leadership check, which proves that the device still responds.
+                self.reads.scrub.failures = failures % TRIES;
+                true
+            }
+        };
+        let damage = is_damaged.then(|| self.reads.checks.require());
+        self.reads.scrub.stage = Stage::Read { link, damage };
+    }
+}

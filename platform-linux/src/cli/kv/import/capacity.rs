@@ -1,0 +1,221 @@
+//! Capacity checks that `kv import` runs before its first write: request limits and the store's quota.
+//! Also finds the point at which an interrupted import can resume.
+
+use ostrakon_core::store::Layout;
+use ostrakon_core::store::tools::{LEASE_CHARGE, Packing, put_charge};
+
+use super::reader::Origin;
+use super::refused;
+use super::spool::{KeyIndex, SpooledKey, Values};
+use crate::cli::kv::limits;
+use crate::cli::kv::session::CommandError;
+use crate::cli::kv::users::Users;
+use crate::kv::{
+    Connection, Detail, Entry, Error, Extension, Keys, LeaseId, Op, Part, Range, Request, USERS_SLOT,
+};
+use crate::offline::store::limit::Limit;
+use crate::stderr_log::log_error;
+use crate::untrusted::printable;
+
+/// The length of a request that puts only this key.
+pub(super) fn request_bytes(key: &[u8], value: &[u8]) -> usize {
+    let (Ok(length) | Err(length)) = Request::of(&[Op::put(key, value)]).encode(&mut []);
+    length
+}
+
+pub(super) fn check_put(key: &[u8], value: &[u8], layout: Layout) -> Result<(), CommandError> {
+    const SHOWN_BYTES: usize = 60;
+    let checked =
+        limits::check_key(key, Some(layout)).and_then(|()| check_request(request_bytes(key, value), layout));
+    checked.map_err(|why| {
+        refused(format!(
+            "key \"{}\": {why}",
+            printable(&key[..key.len().min(SHOWN_BYTES)])
+        ))
+    })
+}
+
+fn check_request(needed: usize, layout: Layout) -> Result<(), String> {
+    match layout.request_bytes() {
+        allowed if needed <= allowed => Ok(()),
+        allowed => Err(format!(
+            "it needs a request of {needed} bytes, but this store allows {allowed}. {}",
+            Limit::Request.remedy(&layout, needed)
+        )),
+    }
+}
+
+pub(super) fn check_users(users: &Users, layout: Layout) -> Result<(), CommandError> {
+    let (slot, value) = (USERS_SLOT, &users.directory[..]);
+    let (Ok(needed) | Err(needed)) = Extension::SetPrivate { slot, value }.encode(&mut []);
+    match users.is_empty() || layout.has_private_values() {
+        true => check_request(needed, layout),
+        false => Err(format!(
+            "a store of format {} cannot keep it: {}",
+            layout.version(),
+            limits::UPGRADE
+        )),
+    }
+    .map_err(|why| refused(format!("the input has a list of users: {why}")))
+}
+
+pub(super) fn check_capacity(needed: u64, available: u64) -> Result<(), CommandError> {
+    let why = || {
+        format!(
+            "the keys need at least {} KiB, but this store has room for {}: format a larger one, or use `ostrakon grow`",
+            needed.div_ceil(1024),
+            available >> 10
+        )
+    };
+    (needed <= available).then_some(()).ok_or_else(|| refused(why()))
+}
+
+/// Sums the space needed by keys that are added in sorted order.
+#[derive(Default)]
+struct SpaceEstimate {
+    packing: Packing,
+    charged_bytes: u64,
+    last: Vec<u8>,
+}
+
+impl SpaceEstimate {
+    fn add(
+        &mut self,
+        SpooledKey {
+            key,
+            value_bytes,
+            lease,
+            ..
+        }: SpooledKey,
+    ) {
+        let shared = key
+            .iter()
+            .zip(&self.last)
+            .take_while(|(one, other)| one == other)
+            .count();
+        self.packing.add(key.len(), shared, value_bytes);
+        if lease != LeaseId::NONE {
+            self.packing.attach(key.len(), shared, value_bytes);
+        }
+        self.charged_bytes += put_charge(key.len(), value_bytes, lease);
+        self.last = key;
+    }
+
+    /// What the keys add to the usage.
+    const fn usage_bytes(&self, layout: Layout) -> u64 {
+        match layout.is_large() {
+            true => self.charged_bytes,
+            false => self.packing.bytes(),
+        }
+    }
+}
+
+/// Checks that the input fits into an empty store. A backup may exceed the quota if it physically fits,
+/// because its source may have had another format or smaller logs.
+pub(super) fn check_empty_store(
+    index: &mut KeyIndex,
+    leases: usize,
+    origin: &Origin,
+    layout: Layout,
+) -> Result<(), CommandError> {
+    let mut estimate = SpaceEstimate {
+        charged_bytes: leases as u64 * LEASE_CHARGE,
+        ..SpaceEstimate::default()
+    };
+    // The row of a lease is about as long as that of an empty key.
+    (0..leases).for_each(|_| estimate.packing.add(0, 0, 0));
+    if !origin.users.is_empty() {
+        estimate.packing.add(1, 0, origin.users.directory.len() as u32);
+    }
+    index
+        .by_key()
+        .try_for_each(|spooled| spooled.map(|slip| estimate.add(slip)))?;
+    let (needed, quota): (u64, u64) = (estimate.usage_bytes(layout), layout.capacity_bytes());
+    if needed > quota
+        && origin.revision.is_some()
+        && estimate.packing.bytes() <= layout.restore_capacity_bytes()
+    {
+        log_error(format_args!(
+            "the keys need {} KiB, and the quota is {}. They are restored, but the store will refuse puts until you \
+             delete keys or use `ostrakon grow`",
+            needed.div_ceil(1024),
+            quota >> 10
+        ));
+        return Ok(());
+    }
+    check_capacity(needed, quota)
+}
+
+fn entries(
+    store: &Connection,
+    from: &[u8],
+    detail: Detail,
+) -> impl Iterator<Item = Result<Entry, Error>> + use<> {
+    let range = Range {
+        detail,
+        salvage: true,
+        ..Range::of(Keys::From(from))
+    };
+    let parts = store.send(&Request::of(&[Op::Range(range)]));
+    parts.filter_map(|part| match part {
+        Ok(Part::Entry(_, entry)) => Some(Ok(entry)),
+        other => other.err().map(Err),
+    })
+}
+
+/// Checks that the new keys fit beside the stored ones. Assumes that overwriting a key needs no extra
+/// space, and that the history can be discarded. Returns whether the store has keys that the input lacks.
+pub(super) fn check_beside_keys(
+    store: &Connection,
+    index: &mut KeyIndex,
+    layout: Layout,
+) -> Result<bool, CommandError> {
+    let mut stored = entries(store, b"", Detail::Keys);
+    let (mut next, mut new, mut has_others) = (stored.next().transpose()?, SpaceEstimate::default(), false);
+    for spooled in index.by_key() {
+        let spooled = spooled?;
+        while next.as_ref().is_some_and(|entry| entry.key < spooled.key) {
+            (next, has_others) = (stored.next().transpose()?, true);
+        }
+        match next.as_ref().is_some_and(|entry| entry.key == spooled.key) {
+            true => next = stored.next().transpose()?,
+            false => new.add(spooled),
+        }
+    }
+    drop(stored);
+    if !has_others && next.is_none() {
+        // The store will have just these keys, and they fit into an empty one.
+        return Ok(false);
+    }
+    let usage = store.usage()?;
+    let kept: u64 = match layout.has_elastic_history() {
+        true => usage.used_bytes,
+        false => usage.used_bytes.saturating_sub(usage.history_bytes),
+    };
+    check_capacity(new.usage_bytes(layout), usage.used_bytes_max.saturating_sub(kept)).map(|()| true)
+}
+
+/// The number of leading puts that would change nothing, as after an interrupted import.
+pub(super) fn count_done(
+    store: &Connection,
+    index: &mut KeyIndex,
+    values: &Values,
+) -> Result<u64, CommandError> {
+    let (mut stored, mut done, mut value_of) = (None, 0, values.reader()?);
+    for spooled in index.in_order_of_puts() {
+        let spooled = spooled?;
+        let stored = stored.get_or_insert_with(|| entries(store, &spooled.key, Detail::Values));
+        let is_ahead = |entry: &Result<Entry, _>| !entry.as_ref().is_ok_and(|entry| entry.key < spooled.key);
+        match stored.find(is_ahead).transpose()? {
+            Some(entry)
+                if entry.key == spooled.key
+                    && [entry.lease, spooled.lease] == [LeaseId::NONE; 2]
+                    && entry.value == value_of(&spooled)? =>
+            {
+                done += 1
+            }
+            _ => break,
+        }
+    }
+    Ok(done)
+}

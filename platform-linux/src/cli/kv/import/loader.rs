@@ -1,0 +1,239 @@
+//! The last phase of `kv import`: grants the leases, and writes the keys in pipelined transactions.
+//! Leased keys keep their creation order, because it decides who holds an etcd lock.
+
+use std::collections::BTreeMap;
+
+use ostrakon_core::store::{LIST_LENGTH_MAX, Layout};
+
+use super::capacity::request_bytes;
+use super::input::Content;
+use crate::cli::kv::progress;
+use crate::cli::kv::session::CommandError;
+use crate::kv::{
+    Answer, Compare, Connection, Control, Error, Extension, Failure, Field, Keys, LeaseId, Op, Part,
+    Relation, Request,
+};
+
+/// Size limit of a transaction, so that other clients are not starved.
+const BATCH_BYTES: usize = 1 << 20;
+
+/// A large transaction gets one put per this many bytes of quota, because each put needs two free pages.
+const QUOTA_BYTES_PER_PUT: u64 = 64 << 10;
+
+/// This many leases are granted concurrently, and then get their keys concurrently, to share log writes.
+const GRANTS_AT_ONCE: usize = 32;
+
+/// An upper bound for the encoding of a condition, without its key.
+const CONDITION_BYTES: usize = 32;
+
+type Pair = (Vec<u8>, Vec<u8>);
+
+/// One transaction, whose keys all have the same lease. Keys of different leases need different
+/// revisions, or two clients could both hold one lock.
+struct Batch {
+    pairs: Vec<Pair>,
+    lease: LeaseId,
+}
+
+/// Batches that are sent together.
+#[derive(Default)]
+struct Group {
+    batches: Vec<Batch>,
+    puts: usize,
+    bytes: usize,
+}
+
+/// Keeps one group in flight while the next is prepared.
+struct Loader<'a> {
+    store: &'a Connection,
+    layout: Layout,
+    may_use_reserve: bool,
+    in_flight: Vec<(Batch, Answer)>,
+    /// The leases not yet granted, with their TTLs in milliseconds.
+    leases: BTreeMap<LeaseId, u64>,
+    /// The number of keys skipped because their lease had expired.
+    ended: u64,
+}
+
+/// Puts all keys except the first `done`. Returns the number skipped because their lease had expired.
+pub(super) fn put_all(
+    store: &Connection,
+    content: Content,
+    done: u64,
+    layout: Layout,
+) -> Result<u64, CommandError> {
+    let Content {
+        mut index,
+        values,
+        leases,
+        may_use_reserve,
+        ..
+    } = content;
+    let (count, mut progress) = (index.count(), progress::of("keys imported"));
+    let bytes_max: usize = layout.request_bytes().min(BATCH_BYTES);
+    let puts_max: usize = ((layout.capacity_bytes() / QUOTA_BYTES_PER_PUT) as usize)
+        .clamp(LIST_LENGTH_MAX, layout.list_length());
+    let mut loader = Loader {
+        store,
+        layout,
+        may_use_reserve: may_use_reserve && layout.is_large(),
+        in_flight: Vec::new(),
+        leases,
+        ended: 0,
+    };
+    let (mut group, mut value_of) = (Group::default(), values.reader()?);
+    for (spooled, number) in index.in_order_of_puts().zip(0..) {
+        let spooled = spooled?;
+        if number < done {
+            continue;
+        }
+        let value = value_of(&spooled)?;
+        let length: usize = request_bytes(&spooled.key, &value);
+        // A batch's condition names a key of the previous batch, whose length `group.bytes` already includes.
+        if group.puts == puts_max
+            || group.bytes + length + CONDITION_BYTES > bytes_max
+            || group.batches.len() == GRANTS_AT_ONCE
+        {
+            loader.send(std::mem::take(&mut group))?;
+            progress(number, count);
+        }
+        (group.puts, group.bytes) = (group.puts + 1, group.bytes + length);
+        match group
+            .batches
+            .last_mut()
+            .filter(|batch| batch.lease == spooled.lease)
+        {
+            Some(batch) => batch.pairs.push((spooled.key, value)),
+            None => group.batches.push(Batch {
+                pairs: vec![(spooled.key, value)],
+                lease: spooled.lease,
+            }),
+        }
+    }
+    loader.send(group)?;
+    loader.drain()?;
+    for some in Vec::from_iter(std::mem::take(&mut loader.leases)).chunks(GRANTS_AT_ONCE) {
+        loader.retry_if_full(|| grant(store, some))?;
+    }
+    Ok(loader.ended)
+}
+
+impl Batch {
+    /// A condition that holds once this batch is applied. `None` without a lease, where order does not
+    /// matter.
+    fn is_applied(&self) -> Option<Compare<'_>> {
+        let (key, _) = self.pairs.last().filter(|_| self.lease != LeaseId::NONE)?;
+        Some(Compare {
+            keys: Keys::One(key),
+            relation: Relation::Equal,
+            field: Field::Lease(self.lease),
+        })
+    }
+}
+
+impl Loader<'_> {
+    /// Sends a group after the previous one completes. Concurrent requests can be reordered, so a batch
+    /// that follows a leased batch is conditional on it.
+    fn send(&mut self, Group { batches, .. }: Group) -> Result<(), Error> {
+        // Grant each lease as late as possible, so that it does not expire during the import.
+        let due: Vec<(LeaseId, u64)> = batches
+            .iter()
+            .filter_map(|batch| self.leases.remove_entry(&batch.lease))
+            .collect();
+        let store: &Connection = self.store;
+        self.retry_if_full(|| grant(store, &due))?;
+        self.drain()?;
+        for batch in batches {
+            let before: Option<Compare<'_>> =
+                self.in_flight.last().and_then(|(before, _)| before.is_applied());
+            let answer: Answer = put(store, before.as_slice(), &batch.pairs, batch.lease);
+            self.in_flight.push((batch, answer));
+        }
+        Ok(())
+    }
+
+    /// Waits for the group in flight, and resends, in order, each batch that overtook its predecessor.
+    fn drain(&mut self) -> Result<(), Error> {
+        for (Batch { pairs, lease }, mut answer) in std::mem::take(&mut self.in_flight) {
+            let result: Result<(), Error> = match answer.next() {
+                Some(Ok(Part::Outcome { succeeded: false, .. })) => wait(put(self.store, &[], &pairs, lease)),
+                first => first.transpose().and_then(|_| wait(answer)),
+            };
+            self.handle_result(&pairs, lease, result)?;
+        }
+        Ok(())
+    }
+
+    fn handle_result(
+        &mut self,
+        pairs: &[Pair],
+        lease: LeaseId,
+        result: Result<(), Error>,
+    ) -> Result<(), Error> {
+        let store: &Connection = self.store;
+        match (result, pairs.split_at(pairs.len() / 2)) {
+            (Err(Error::Store(Failure::NoSuchLease)), _) => {
+                self.ended += pairs.len() as u64;
+                Ok(())
+            }
+            // The store reserves space for the worst case of each put, so half the batch may still fit.
+            (Err(Error::Store(Failure::Full)), (first @ [_, ..], second)) => [first, second]
+                .into_iter()
+                .try_for_each(|half| self.handle_result(half, lease, wait(put(store, &[], half, lease)))),
+            (Err(Error::Store(Failure::Full)), _) => {
+                self.retry_if_full(|| wait(put(store, &[], pairs, lease)))
+            }
+            (result, _) => result,
+        }
+    }
+
+    /// Runs a request. If the store is full, retries after compacting a fixed-size history, and then with
+    /// the store's reserved space if that is allowed.
+    fn retry_if_full(&mut self, request: impl Fn() -> Result<(), Error>) -> Result<(), Error> {
+        match request() {
+            Err(Error::Store(Failure::Full)) => self.drain()?,
+            result => return result,
+        }
+        if !self.layout.has_elastic_history() {
+            let compact = Control::Compact(self.store.txn(&[], &[], &[])?.revision);
+            wait(self.store.send(&Request::Control(compact)))?;
+        }
+        match request() {
+            Err(Error::Store(Failure::Full)) if self.may_use_reserve => {
+                self.store.use_reserve().and_then(|()| request())
+            }
+            result => result,
+        }
+    }
+}
+
+fn wait(mut answer: Answer) -> Result<(), Error> {
+    answer.try_for_each(|part| part.map(drop))
+}
+
+/// Grants the leases, and renews those that exist: an interrupted import may have granted them long ago.
+fn grant(store: &Connection, leases: &[(LeaseId, u64)]) -> Result<(), Error> {
+    let ask = |&(id, time_ms)| (id, store.send_extension(&Extension::Grant { id, time_ms }));
+    for (id, answer) in Vec::from_iter(leases.iter().map(ask)) {
+        let parts = answer.collect::<Result<Vec<_>, _>>()?;
+        if !parts.iter().any(|part| matches!(part, Part::Lease(_))) {
+            store.keep_alive(id)?;
+        }
+    }
+    Ok(())
+}
+
+fn put(store: &Connection, compares: &[Compare<'_>], pairs: &[Pair], lease: LeaseId) -> Answer {
+    let previous = false;
+    let puts = Vec::from_iter(pairs.iter().map(|(key, value)| Op::Put {
+        key,
+        value,
+        lease,
+        previous,
+    }));
+    store.send(&Request::Txn {
+        compares,
+        then: &puts,
+        otherwise: &[],
+    })
+}

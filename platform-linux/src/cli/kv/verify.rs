@@ -1,0 +1,167 @@
+//! `ostrakon kv verify` and `kv repair`, which access the device directly instead of asking a leader.
+//! `offline::store` scans for corrupt blocks and plans the repair. `verify` prints what that repair would
+//! lose, without writing it.
+
+use std::path::PathBuf;
+
+use serde_json::json;
+
+use super::archive::set_bytes;
+use super::progress;
+use super::session::CommandError;
+use crate::cli::Exit;
+use crate::cli::seat::Stopped;
+use crate::cli::show::print_line;
+use crate::disk::Access;
+use crate::offline::Volume;
+use crate::offline::change::ChangeError;
+use crate::offline::exclusive::write_durably;
+use crate::offline::store::{Draft, Flaw, FlawKind, Loss, Scope, Source, StoreError, Survey, rewrite};
+use crate::untrusted::{printable_json, shell_word};
+
+// The arguments of the commands that need no leader.
+#[derive(clap::Args, Debug)]
+pub(in crate::cli) struct Args {
+    /// Block device or image file
+    device: PathBuf,
+    /// Print JSON, one object per line
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(clap::Args, Debug)]
+pub(in crate::cli) struct RepairArgs {
+    #[command(flatten)]
+    args: Args,
+    #[command(flatten)]
+    stopped: Stopped,
+}
+
+impl Args {
+    fn print(&self, object: &serde_json::Value, text: &str) {
+        print_line(&if self.json {
+            printable_json(&object.to_string())
+        } else {
+            text.to_owned()
+        });
+    }
+
+    fn report(&self, flaws: &[Flaw], losses: &[Loss]) {
+        for Flaw { block, part, .. } in flaws {
+            let mut object = json!({ "type": "damaged", "block": block.0, "loses_data": part.loses_data(), "message": part.to_string() });
+            if let Some((from, below)) = part.keys() {
+                set_bytes(&mut object, "from", from);
+                below.inspect(|below| set_bytes(&mut object, "below", below));
+            }
+            self.print(&object, &format!("damaged  block {block}: {part}"));
+        }
+        for loss in losses {
+            let mut object = json!({ "type": "lost", "message": loss.to_string() });
+            if let Loss::Value(key) = loss {
+                set_bytes(&mut object, "key", key);
+            } else if let Loss::LongKeys(prefix) = loss {
+                set_bytes(&mut object, "prefix", prefix);
+            }
+            self.print(&object, &format!("lost     {loss}"));
+        }
+    }
+}
+
+pub(super) fn verify(args: &Args) -> Result<Exit, CommandError> {
+    let volume = Volume::open(&args.device, Access::Read).map_err(StoreError::from)?;
+    if let Some(why) = volume.inconsistency() {
+        return Ok(Exit::Failed.because(why));
+    }
+    let mut source = Source::open(&volume)?;
+    let survey = Survey::scan(&source, Scope::Everything, &mut progress::of("pages checked"))?;
+    args.report(&survey.flaws, &[]);
+    let lacks_pages: bool = match Draft::of(&mut source, &survey) {
+        Ok(draft) => {
+            args.report(&[], &draft.losses);
+            draft.lacked_pages
+        }
+        // A leader wrote a checkpoint meanwhile, which proves that it could replay the log.
+        Err(StoreError::Change(ChangeError::Changed)) => false,
+        Err(error) => return Err(error.into()),
+    };
+    let repair: String = format!(
+        "`ostrakon kv repair {}{}`",
+        shell_word(&args.device),
+        if volume.state().geometry.has_seats() {
+            " --voters-are-stopped"
+        } else {
+            ""
+        }
+    );
+    let (pages, damaged) = (survey.pages(), survey.flaws.len());
+    let (exit, verdict) = match damaged {
+        0 if lacks_pages => (
+            Exit::Failed,
+            format!(
+                "no block is damaged, but a leader cannot free the pages that the log needs. Stop all mounts, and run \
+                 {}{repair}, which loses no key",
+                if volume.mirror().is_some() {
+                    "`ostrakon mirror undo`, and then "
+                } else {
+                    ""
+                }
+            ),
+        ),
+        0 => (Exit::Done, "the store is whole".to_owned()),
+        _ if volume.mirror().is_some() => (
+            Exit::Failed,
+            format!(
+                "damaged blocks: {damaged}. Let both hosts run: the scrub repairs them within a day. If the other \
+                 replica is intact and in sync, deleting this one is faster. If both are corrupt, \
+                 run `ostrakon mirror undo`, and then `ostrakon kv repair`"
+            ),
+        ),
+        _ if survey
+            .flaws
+            .iter()
+            .all(|flaw| matches!(flaw.part, FlawKind::Head | FlawKind::LogCopy)) =>
+        {
+            (
+                Exit::Failed,
+                format!("damaged copies: {damaged}. `ostrakon kv repair` can wait for your next stop"),
+            )
+        }
+        _ => (
+            Exit::Failed,
+            format!("damaged blocks: {damaged}. Stop all mounts, and run {repair}"),
+        ),
+    };
+    args.print(
+        &json!({ "type": "verified", "pages": pages, "damaged": damaged }),
+        &format!("pages checked: {pages}; {verdict}"),
+    );
+    Ok(exit)
+}
+
+pub(super) fn repair(RepairArgs { args, stopped }: &RepairArgs) -> Result<Exit, CommandError> {
+    let mut has_lost = false;
+    let report = |flaws: &[Flaw], losses: &[Loss]| {
+        has_lost = !losses.is_empty();
+        args.report(flaws, losses);
+    };
+    let was_damaged = rewrite::repair(
+        &args.device,
+        stopped.voters(),
+        &mut progress::of("pages checked"),
+        report,
+        &mut write_durably,
+    )?;
+    let (exit, message) = match (was_damaged, has_lost) {
+        (false, _) => (Exit::Done, "the store is whole, and needs no repair"),
+        (true, false) => (Exit::Done, "the store is whole again, and nothing is lost"),
+        (true, true) => (
+            Exit::Salvaged,
+            "the store is whole again, but what is named above is lost",
+        ),
+    };
+    args.print(
+        &json!({ "type": "repaired", "was_damaged": was_damaged, "has_lost": has_lost }),
+        message,
+    );
+    Ok(exit)
+}

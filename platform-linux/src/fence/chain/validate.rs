@@ -1,0 +1,211 @@
+//! Preflight validation of the fence agents and the fence map, so that mistakes surface before the first
+//! failover. It reads agent metadata, but contacts no fence device.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::{Chain, TIME_DEFAULT};
+use crate::fence::map::{Section, Sections};
+use crate::fence::{FenceAgent, FenceEffect, keys};
+
+/// Something that may keep a fence from working.
+pub(crate) struct FenceWarning {
+    pub(crate) text: String,
+    pub(crate) remedy: &'static str,
+}
+
+impl Chain<'_> {
+    /// Checks that each map section is used by an agent, and that each agent's parameters are unambiguous.
+    ///
+    /// # Errors
+    /// The first mistake, and what to do.
+    pub(crate) fn check(&self) -> Result<(), String> {
+        let sections = self.sections()?;
+        for agent in self.agents {
+            let section = sections.of(agent);
+            if agent.names_section() && section.name().is_none() {
+                return Err(format!(
+                    "{agent} has section={0}; expected [{0}] in the fence map",
+                    agent.section()
+                ));
+            }
+            for (line, params) in section.all_params() {
+                self.pairs(&sections, agent, &params)
+                    .map_err(|why| self.at_line(line, &why))?;
+            }
+            self.check_targets(section, agent)?;
+        }
+        let is_unread = |section: &&Section| self.readers(&sections, section).next().is_none();
+        let unread = sections
+            .iter()
+            .filter(is_unread)
+            .find(|section| section.begins.is_some());
+        let Some(unread) = unread.filter(|_| !self.agents.is_empty()) else {
+            return Ok(());
+        };
+        let lines = unread
+            .name()
+            .map_or("the lines that begin here".to_owned(), |name| {
+                format!("the lines of the unknown section {name:?}")
+            });
+        let names = Vec::from_iter(self.agents.iter().map(|agent| format!("[{}]", agent.section())));
+        let why = format!(
+            "no agent reads {lines}; expected them after {}. Move or remove them",
+            names.join(" or ")
+        );
+        Err(self.at_line(unread.begins, &why))
+    }
+
+    /// Refuses two hosts that differ only in parameters which this agent ignores.
+    pub(super) fn check_targets(&self, section: &Section, agent: &FenceAgent) -> Result<(), String> {
+        let Some((first, second)) = section.collision(|params| agent.target(&agent.pairs(params).ok()?))
+        else {
+            return Ok(());
+        };
+        let why = format!(
+            "{agent} would switch off the same machine as for line {first}, because it ignores what differs. Give each host \
+             its own plug, or the ip= of its own BMC"
+        );
+        Err(self.at_line(Some(second), &why))
+    }
+
+    /// The time that all agents together may need for the slowest host.
+    pub(crate) fn time_needed(&self) -> Duration {
+        let sections = self.sections().unwrap_or_else(|_| Sections::without_map());
+        let longest = |agent: &FenceAgent| {
+            let pairs = sections
+                .of(agent)
+                .all_params()
+                .flat_map(|(_, params)| agent.pairs(&params));
+            pairs.map(|pairs| Self::estimated_time(agent, &pairs)).max()
+        };
+        let sum: Duration = self.agents.iter().filter_map(longest).sum();
+        TIME_DEFAULT.max(Duration::from_secs(sum.as_secs()))
+    }
+
+    /// The addresses or names of the fence devices.
+    pub(crate) fn devices(&self) -> BTreeSet<String> {
+        let sections = self.sections().unwrap_or_else(|_| Sections::without_map());
+        let all = self.agents.iter().flat_map(|agent| {
+            sections
+                .of(agent)
+                .all_params()
+                .flat_map(|(_, params)| agent.pairs(&params))
+        });
+        all.filter_map(|pairs| keys::value(&pairs, "ip").map(str::to_owned))
+            .collect()
+    }
+
+    /// What may keep a fence from working within `time_max`.
+    pub(crate) fn warnings(&self, time_max: Duration) -> Vec<FenceWarning> {
+        let mut warnings = Vec::new();
+        let needed = self.time_needed();
+        if needed > time_max.max(TIME_DEFAULT) {
+            warnings.push(FenceWarning {
+                text: format!(
+                    "the fence agents may need {} s, but are killed after {} ms",
+                    needed.as_secs(),
+                    time_max.as_millis()
+                ),
+                remedy: "Leave out --fence-timeout-ms, or raise it",
+            });
+        }
+        for agent in self.agents {
+            let (problem, remedy) = match agent.effect() {
+                FenceEffect::Nothing => ("switches nothing off", "Use another agent for real data"),
+                FenceEffect::Storage => (
+                    "cuts a port, and ends no program",
+                    "Reboot a fenced host before you enable its port",
+                ),
+                FenceEffect::Crashed if self.agents.len() == 1 => (
+                    "confirms only after a crash of the kernel",
+                    "Add an agent that switches the power",
+                ),
+                FenceEffect::Crashed | FenceEffect::Power => continue,
+            };
+            let text = format!("{agent} {problem}");
+            warnings.push(FenceWarning { text, remedy });
+        }
+        if let Ok(sections) = self.sections() {
+            warnings.extend(
+                sections
+                    .iter()
+                    .flat_map(|section| self.unknown_keys(&sections, section)),
+            );
+            warnings.extend(
+                self.agents
+                    .iter()
+                    .filter_map(|agent| self.long_delay(&sections, agent, time_max)),
+            );
+            warnings.extend(
+                sections
+                    .iter()
+                    .filter_map(|section| self.shared_device(&sections, section)),
+            );
+        }
+        warnings
+    }
+
+    fn long_delay(
+        &self,
+        sections: &Sections,
+        agent: &FenceAgent,
+        time_max: Duration,
+    ) -> Option<FenceWarning> {
+        sections.of(agent).all_params().find_map(|(line, params)| {
+            let seconds: u64 = keys::value(&agent.pairs(&params).ok()?, "delay")?.parse().ok()?;
+            let why = format!(
+                "{agent} cannot fence: it waits for delay={seconds}, but is killed after {} ms",
+                time_max.as_millis()
+            );
+            (agent.reads("delay") && Duration::from_secs(seconds) >= time_max).then(|| FenceWarning {
+                text: self.at_line(line, &why),
+                remedy: "Shorten the delay, or raise --fence-timeout-ms",
+            })
+        })
+    }
+
+    /// Warns if different agents get the same address or secret, since they rarely share a device.
+    fn shared_device(&self, sections: &Sections, section: &Section) -> Option<FenceWarning> {
+        section.all_params().find_map(|(line, params)| {
+            let mut keys = params.pairs().map(|(key, _)| keys::canonical(key));
+            let key = keys.find(|key| key == "ip" || keys::is_secret(key))?;
+            let mut readers = self.readers(sections, section).filter(|agent| agent.reads(&key));
+            let first = readers.next()?;
+            let second = readers.find(|agent| agent.name() != first.name())?;
+            Some(FenceWarning {
+                text: self.at_line(line, &format!("{first} and {second} get the same {key}=")),
+                remedy: "If they use different devices, give each a section: see docs/fences.md#several-agents",
+            })
+        })
+    }
+
+    fn unknown_keys(&self, sections: &Sections, section: &Section) -> Vec<FenceWarning> {
+        let readers = || self.readers(sections, section).filter(|agent| !agent.is_kill());
+        let (mut seen, mut warnings) = (BTreeSet::new(), Vec::new());
+        for (line, params) in section.all_params() {
+            for (key, _) in params.pairs().filter(|(key, _)| seen.insert(key.clone())) {
+                let is_read = keys::names_machine(key) || readers().any(|agent| agent.reads(key));
+                if let Some(agent) = readers().next().filter(|_| !is_read) {
+                    let why = format!("{agent} has no parameter {key}=, and ignores it");
+                    warnings.push(FenceWarning {
+                        text: self.at_line(line, &why),
+                        remedy: "Correct or remove it",
+                    });
+                }
+            }
+        }
+        warnings
+    }
+
+    fn readers(&self, sections: &Sections, section: &Section) -> impl Iterator<Item = &FenceAgent> {
+        (self.agents.iter()).filter(move |agent| sections.of(agent).name() == section.name())
+    }
+
+    fn at_line(&self, line: Option<usize>, why: &str) -> String {
+        match self.map.zip(line) {
+            Some((map, line)) => map.named(format_args!("line {line}: {why}")),
+            None => why.to_owned(),
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! Fixtures shared by the fence unit tests: a host to fence (the *victim*), and the configuration of the
+//! host that fences it.
+
+use std::path::Path;
+use std::time::Duration;
+
+use ostrakon_core::format::ids::{Ballot, BootId, HostId, Rid, Term, VolumeId};
+use ostrakon_core::format::{FenceParam, LogEntry};
+
+use super::{FenceAgent, Means};
+use crate::runtime::RuntimeDir;
+
+/// A victim with this address and published fence parameter, which is not validated.
+pub(super) fn victim(addr: &str, param: &str) -> LogEntry {
+    let mut fence_param = FenceParam::default();
+    fence_param.0[..param.len()].copy_from_slice(param.as_bytes());
+    LogEntry {
+        ballot: Ballot {
+            term: Term(3),
+            rid: Rid::new(0x1f).unwrap(),
+        },
+        host: HostId(1),
+        boot: BootId([2; 16]),
+        addr: addr.parse().unwrap(),
+        quiet_ms: 0,
+        fence_confirmed: false,
+        fence_param,
+    }
+}
+
+/// The fence configuration of the host at 10.0.0.1.
+pub(super) fn means(agents: &[&str], runtime: &Path) -> Means {
+    let own = LogEntry {
+        host: HostId(3),
+        boot: BootId([3; 16]),
+        ..victim("10.0.0.1:7", "")
+    };
+    Means {
+        agents: agents
+            .iter()
+            .map(|line| FenceAgent::parse(line).unwrap())
+            .collect(),
+        reservation: None,
+        map: None,
+        time_max: Duration::from_secs(10),
+        write_time_max: Duration::from_millis(150),
+        own,
+        device: "/nonexistent".into(),
+        volume: VolumeId([1; 16]),
+        runtime: RuntimeDir::at(runtime),
+        on_deposed: None,
+        disks: crate::leftovers::Disks::All,
+    }
+}

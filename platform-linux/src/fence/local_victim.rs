@@ -1,0 +1,237 @@
+//! Lets the `Fencer` confirm, without an agent, that a former leader (the *victim*) on this host is dead.
+//!
+//! Any node can claim in its log entry that it ran here, so only a lock file proves it. A victim from an
+//! earlier boot must also be seen not to write, because a clone of this virtual machine may run
+//! elsewhere. W is the longest time that a write can stay in flight.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::time::{Duration, Instant};
+
+use ostrakon_core::bounds::{DEAD_AFTER_MIN, LEFT_OUT_MAX};
+use ostrakon_core::format::LogEntry;
+use ostrakon_core::format::ids::{HostId, Rid, WriteNr};
+
+use super::{FenceAgent, Means};
+use crate::clock;
+use crate::disk::Access;
+use crate::leftovers::{self, DueHook, Footprint, HookOwner, Occasion};
+use crate::offline::{Damage, Region, RegionState, Volume};
+use crate::runtime::Found;
+use crate::sys::inspect;
+
+/// How often the device is checked for writes of the victim.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// What this host can determine locally about a victim.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum VictimState {
+    /// A process of this boot. Its last thread and its last I/O are gone.
+    Dead,
+    /// A process of this boot that still lives.
+    Alive,
+    /// According to its log entry, the victim ran on this machine before the last reboot.
+    EarlierBoot,
+    /// The victim runs on another host, or its lock file is not visible to this process.
+    Unknown,
+}
+
+pub(super) fn classify(means: &Means, victim: &LogEntry) -> VictimState {
+    match means.runtime.look(means.volume, victim.ballot.rid) {
+        Found::Dead => VictimState::Dead,
+        Found::Alive(_) => VictimState::Alive,
+        Found::Unknown if is_earlier_boot(&means.own, victim) => VictimState::EarlierBoot,
+        Found::Unknown => VictimState::Unknown,
+    }
+}
+
+fn is_earlier_boot(own: &LogEntry, victim: &LogEntry) -> bool {
+    // 0 stands for every machine without an id.
+    let same_machine = own.host == victim.host && own.host != HostId(0);
+    // Cloned machines may share a machine id, but have different addresses.
+    same_machine && own.boot.differs_from(&victim.boot) && is_local_address(victim.addr.ip(), own.addr.ip())
+}
+
+/// Whether this machine has this address.
+pub(super) fn is_local_address(ip: IpAddr, own: IpAddr) -> bool {
+    // Nothing is sent. The system only chooses the source address, and for a destination on this
+    // machine both are the same.
+    let any = if ip.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
+    let from = UdpSocket::bind(any).and_then(|socket| {
+        socket.connect(SocketAddr::new(ip, 9))?;
+        socket.local_addr()
+    });
+    ip == own || from.is_ok_and(|from| from.ip() == ip)
+}
+
+/// Verifies that a victim from an earlier boot no longer writes, by watching the quorum region for as
+/// long as a live leader may take to answer the doorbell, plus W. This host already rang the doorbell
+/// when it asked for votes.
+///
+/// # Errors
+/// If the region cannot be read. Also if the victim writes, or wrote during an earlier call. It
+/// then runs elsewhere, and its filesystems may stay mounted there after its last write.
+pub(super) fn await_quiesced(means: &Means, victim: &LogEntry) -> Result<(), String> {
+    let rid = victim.ballot.rid;
+    let runs_elsewhere = format!(
+        "the victim says that it ran on an earlier boot of this host, but it still writes, or wrote after this boot: a copy \
+         of this machine runs elsewhere. Switch that copy off, then confirm it with `ostrakon fence DEVICE {rid} --confirmed`"
+    );
+    let note = means.runtime.copy_note(means.volume, rid);
+    let note = note.map_err(|error| error.to_string())?;
+    if inspect::exists(&note) {
+        return Err(runs_elsewhere);
+    }
+    let time = clock::std_duration(DEAD_AFTER_MIN) + means.write_time_max;
+    let volume = Volume::open(&means.device, Access::Read).map_err(|error| error.to_string())?;
+    let first = read_writes(&volume, rid)?;
+    let begun = Instant::now();
+    while begun.elapsed() < time {
+        std::thread::sleep(POLL_INTERVAL.min(time));
+        if has_written(&first, &read_writes(&volume, rid)?)? {
+            return Err(match std::fs::write(&note, "") {
+                Ok(()) => runs_elsewhere,
+                Err(error) => format!("{runs_elsewhere}; this cannot be noted: {error}"),
+            });
+        }
+    }
+    Ok(())
+}
+
+/// Verifies that a victim that died on this host left nothing running or in flight. Runs its --on-deposed
+/// command if that is still due. Waits the full W regardless of the agent timeout, as no agent is
+/// involved.
+///
+/// # Errors
+/// What is left, and what to do.
+pub(super) fn prove_gone(means: &Means, victim: &LogEntry) -> Result<(), String> {
+    let rid = victim.ballot.rid;
+    let hooked = means.runtime.hooked(means.volume, rid);
+    let hook = DueHook {
+        command: means.on_deposed.as_deref(),
+        environment: vec![
+            ("OSTRAKON_HOOK", "deposed".to_owned()),
+            ("OSTRAKON_TERM", victim.ballot.term.0.to_string()),
+            ("OSTRAKON_SERVER_RID", rid.to_string()),
+            ("OSTRAKON_RID", rid.to_string()),
+            ("OSTRAKON_SERVER_ADDR", victim.addr.to_string()),
+            ("OSTRAKON_VOLUME", means.volume.to_string()),
+        ],
+        of: HookOwner::DeadMount {
+            hooked: &hooked,
+            timeout: means.time_max,
+        },
+    };
+    let footprint = Footprint {
+        hook: Some(hook),
+        is_alone_on_host: !means.agents.iter().any(FenceAgent::is_kill),
+        ..Footprint::on(&means.device, &means.disks, means.write_time_max)
+    };
+    let footprint = footprint.with_notes_of(&means.runtime, means.volume, rid);
+    leftovers::prove(&footprint, Occasion::DeadMount).map_err(|left| left.of_dead_mount(rid))
+}
+
+/// The readable blocks of the quorum region by index, with the write number if the victim wrote the block.
+type Writes = BTreeMap<usize, Option<WriteNr>>;
+
+/// Whether the victim wrote between two reads. An error if that is not known.
+fn has_written(first: &Writes, now: &Writes) -> Result<bool, String> {
+    let newest = first.values().copied().max().flatten();
+    let newer = || now.iter().filter(|(_, write)| **write > newest);
+    let is_sure = newer().any(|(block, _)| first.contains_key(block));
+    if !is_sure && newer().next().is_some() {
+        return Err("the victim may still write: its newest block could not be read at first".to_owned());
+    }
+    Ok(is_sure)
+}
+
+/// Reads the quorum region. Like the election, it tolerates up to `LEFT_OUT_MAX` unreadable blocks.
+fn read_writes(volume: &Volume, rid: Rid) -> Result<Writes, String> {
+    let write = |(block, state): (usize, &RegionState)| match state {
+        RegionState::Damaged(Damage::Unreadable(_)) => None,
+        RegionState::Written(head, _) if head.writer == rid => Some((block, Some(head.write_nr))),
+        _ => Some((block, None)),
+    };
+    let region = Region::read(volume);
+    let mut unreadable = region
+        .damaged()
+        .filter(|(_, damage)| matches!(damage, Damage::Unreadable(_)));
+    match unreadable.nth(LEFT_OUT_MAX) {
+        Some((_, damage)) => Err(format!(
+            "the victim may still write, because the quorum region is {damage}"
+        )),
+        None => Ok(region.blocks.iter().enumerate().filter_map(write).collect()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::fixtures::{means, victim};
+    use ostrakon_core::format::ids::BootId;
+
+    use super::*;
+
+    #[test]
+    fn a_write_in_a_block_that_was_unreadable_proves_neither_a_copy_nor_silence() {
+        let first = Writes::from([(0, Some(WriteNr(5))), (1, None)]);
+        let with = |writes: &[(usize, _)]| {
+            let mut now = first.clone();
+            now.extend(writes.iter().map(|&(block, nr)| (block, Some(WriteNr(nr)))));
+            has_written(&first, &now).ok()
+        };
+        assert_eq!(with(&[(2, 4)]), Some(false));
+        assert_eq!(with(&[(2, 6)]), None);
+        assert_eq!(with(&[(1, 6)]), Some(true));
+        assert_eq!(with(&[(1, 6), (2, 7)]), Some(true));
+    }
+
+    #[test]
+    fn only_what_ran_before_on_this_machine_is_its_earlier_boot() {
+        let own = LogEntry {
+            boot: BootId([9; 16]),
+            ..victim("10.0.0.1:7", "")
+        };
+        let seen = |host: u64, boot: u8, addr: &str| {
+            let victim = LogEntry {
+                host: HostId(host),
+                boot: BootId([boot; 16]),
+                ..victim(addr, "")
+            };
+            is_earlier_boot(&own, &victim)
+        };
+        let host = own.host.0;
+        assert!(seen(host, 8, "10.0.0.1:7"));
+        assert!(seen(host, 8, "127.0.0.1:7"), "another address of this machine");
+        assert!(!seen(host + 1, 8, "10.0.0.1:7"), "another host");
+        assert!(!seen(host, 8, "10.0.0.2:7"), "a clone of it");
+        assert!(!seen(host, 0, "10.0.0.1:7"), "no boot id");
+        assert!(!seen(host, 9, "10.0.0.1:7"), "this boot");
+        let nameless = LogEntry {
+            host: HostId(0),
+            ..own
+        };
+        let older = LogEntry {
+            boot: BootId([8; 16]),
+            ..nameless
+        };
+        assert!(!is_earlier_boot(&nameless, &older), "machines without a name");
+    }
+
+    #[test]
+    fn a_process_of_this_boot_is_known_by_its_lock_and_not_by_what_it_says() {
+        let folder = tempfile::tempdir().unwrap();
+        let means = means(&[], folder.path());
+        let mut victim = victim("10.0.0.7:9", "");
+        let lock = means.runtime.lock(means.volume, victim.ballot.rid).unwrap();
+        assert_eq!(classify(&means, &victim), VictimState::Alive);
+        lock.end();
+        assert_eq!(classify(&means, &victim), VictimState::Dead);
+        victim.ballot.rid = Rid::new(77).unwrap();
+        (victim.host, victim.boot) = (means.own.host, means.own.boot);
+        assert_eq!(
+            classify(&means, &victim),
+            VictimState::Unknown,
+            "it only says that it is here"
+        );
+    }
+}

@@ -1,0 +1,112 @@
+//! Commands (*orders*) from other threads, such as the signal handler, to a node's event loop: unmount,
+//! or forward a signal. They stay in effect when the node remounts after an eviction.
+
+use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::{Arc, Mutex};
+
+/// A command to the event loop, in order of increasing urgency.
+#[doc(alias = "command")]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Order {
+    /// Stay mounted.
+    Stay = 0,
+    /// Leave cleanly.
+    Unmount = 1,
+    /// Leave at once.
+    Force = 2,
+}
+
+type Wake = Arc<dyn Fn() + Send + Sync>;
+
+/// A handle through which other threads command the event loop. The command can only escalate.
+#[doc(alias = "commands")]
+#[derive(Clone, Default)]
+pub struct Orders {
+    current: Arc<AtomicU8>,
+    signals: Arc<Mutex<Vec<i32>>>,
+    wake: Arc<Mutex<Option<Wake>>>,
+}
+
+impl Orders {
+    /// Escalates to this command, and wakes the loop.
+    pub fn give(&self, order: Order) {
+        self.current.fetch_max(order as u8, Ordering::SeqCst);
+        self.wake_up();
+    }
+
+    /// The command in effect.
+    #[doc(alias = "current")]
+    pub fn standing(&self) -> Order {
+        match self.current.load(Ordering::SeqCst) {
+            0 => Order::Stay,
+            1 => Order::Unmount,
+            _ => Order::Force,
+        }
+    }
+
+    /// Passes a signal on to the program that runs while this mount leads.
+    pub fn pass_on(&self, signal: i32) {
+        let mut signals = locked(&self.signals);
+        // A signal that is waiting already is not added again.
+        if !signals.contains(&signal) {
+            signals.push(signal);
+        }
+        drop(signals);
+        self.wake_up();
+    }
+
+    pub(super) fn take_signals(&self) -> Vec<i32> {
+        std::mem::take(&mut *locked(&self.signals))
+    }
+
+    pub(crate) fn set_wake(&self, wake: Wake) {
+        *self.slot() = Some(wake);
+    }
+
+    /// Wakes the event loop.
+    pub(crate) fn wake_up(&self) {
+        if let Some(wake) = self.slot().as_ref() {
+            wake();
+        }
+    }
+
+    fn slot(&self) -> std::sync::MutexGuard<'_, Option<Wake>> {
+        locked(&self.wake)
+    }
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+}
+
+impl std::fmt::Debug for Orders {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Orders({:?})", self.standing())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn signals_are_taken_once() {
+        let orders = Orders::default();
+        for signal in [1, 10, 1] {
+            orders.clone().pass_on(signal);
+        }
+        assert_eq!(orders.take_signals(), [1, 10]);
+        assert!(orders.take_signals().is_empty());
+    }
+
+    #[test]
+    fn orders_are_raised_and_never_taken_back() {
+        let orders = Orders::default();
+        assert_eq!(orders.standing(), Order::Stay);
+        orders.give(Order::Unmount);
+        assert_eq!(orders.standing(), Order::Unmount);
+        orders.clone().give(Order::Force);
+        orders.give(Order::Unmount);
+        assert_eq!(orders.standing(), Order::Force);
+    }
+}

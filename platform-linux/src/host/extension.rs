@@ -1,0 +1,82 @@
+//! The extension point of a node's event loop. A [`Steer`] sees the events, and runs once per loop
+//! iteration (*turn*) with access to core's `Mount`. Service placement, health monitoring and operator
+//! commands are built on it.
+
+use ostrakon_core::mount::Mount;
+use ostrakon_core::platform::time::{Instant, earliest};
+
+use super::{HeapMemory, HostEvent, Notice};
+
+/// Whether a leader runs its hooks and its program.
+#[doc(alias = "service policy")]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Course {
+    /// Starts them, and handles their failures.
+    #[default]
+    Run,
+    /// Leaves a program that runs alone, and starts nothing.
+    Keep,
+    /// Stops them, but remains the leader.
+    Stop,
+}
+
+/// What a [`Steer`] has decided in one loop iteration.
+#[derive(Debug, Default)]
+pub struct Steering {
+    /// Applies until the next turn.
+    pub course: Course,
+    /// Events to report.
+    pub notices: Vec<Notice>,
+    /// The latest time for the next turn.
+    pub next_turn: Option<Instant>,
+}
+
+/// An event loop extension, which can send requests through the mount and chooses the [`Course`]. No
+/// method may block.
+#[doc(alias = "extension")]
+pub trait Steer<S> {
+    /// Handles an event. Returns `true` to consume it, so that it is not reported.
+    #[doc(alias = "handle_event")]
+    fn hear(&mut self, event: &HostEvent) -> bool;
+
+    /// Runs once per loop iteration, after the mount's events. `acts` is true if a hook, the program or
+    /// one of their leftovers may be running on this host.
+    fn turn(&mut self, now: Instant, mount: &mut Mount<HeapMemory, S>, acts: bool) -> Steering;
+}
+
+/// No extension: a leader always runs its hooks and its program.
+impl<S> Steer<S> for () {
+    fn hear(&mut self, _event: &HostEvent) -> bool {
+        false
+    }
+
+    fn turn(&mut self, _now: Instant, _mount: &mut Mount<HeapMemory, S>, _acts: bool) -> Steering {
+        Steering::default()
+    }
+}
+
+/// Combines two optional extensions. The second chooses the `Course`.
+pub(crate) struct ExtensionPair<'a, A, B>(pub(crate) Option<&'a mut A>, pub(crate) Option<&'a mut B>);
+
+impl<S, A: Steer<S>, B: Steer<S>> Steer<S> for ExtensionPair<'_, A, B> {
+    fn hear(&mut self, event: &HostEvent) -> bool {
+        self.0.as_mut().is_some_and(|first| first.hear(event))
+            || self.1.as_mut().is_some_and(|second| second.hear(event))
+    }
+
+    fn turn(&mut self, now: Instant, mount: &mut Mount<HeapMemory, S>, acts: bool) -> Steering {
+        let first = self
+            .0
+            .as_mut()
+            .map(|first| first.turn(now, mount, acts))
+            .unwrap_or_default();
+        let mut steering = self
+            .1
+            .as_mut()
+            .map(|second| second.turn(now, mount, acts))
+            .unwrap_or_default();
+        steering.notices.extend(first.notices);
+        steering.next_turn = earliest(&[first.next_turn, steering.next_turn]);
+        steering
+    }
+}

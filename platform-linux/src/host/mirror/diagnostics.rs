@@ -1,0 +1,291 @@
+//! Turns the mirror's status `Report` into operator messages with cause and remedy, and suppresses
+//! transient faults. `MirrorDriver` passes the result to the voter's health monitor.
+
+use std::collections::BTreeMap;
+
+use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_mirror::rules::Standing;
+use ostrakon_mirror::{
+    Degraded, Fallback, Obstacle, Redundancy, ReplicaTrouble, Report, Stall, WitnessTrouble,
+};
+
+use super::drive::Drive;
+use crate::host::{Copies, Part};
+use crate::untrusted::shell_word;
+
+/// How long a fault must last to be reported. A slow witness needs longer, because a single slow request
+/// marks it as slow for 3 s.
+const LASTING_TIME: Duration = Duration::from_secs(2);
+const LASTING_SLOW_TIME: Duration = Duration::from_secs(6);
+
+/// The replication status, and the failed components.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct MirrorHealth {
+    /// `None` until the mirror has had time to find out.
+    pub(crate) copies: Option<Copies>,
+    pub(crate) impaired: BTreeMap<Part, String>,
+}
+
+/// Debounces faults, and detects changes in the report.
+#[derive(Debug)]
+pub(super) struct Diagnostics {
+    started_at: Instant,
+    /// Since when the replica and the witness have had trouble.
+    troubled_at: [Option<Instant>; 2],
+    /// The witness was missing at the start or has been reported, and in-sync replicas have not used it
+    /// since. A failover could fail until then, so each problem is reported at once.
+    is_witness_unverified: bool,
+    has_witness_worked: bool,
+    last: Option<(Report, [bool; 5])>,
+    pub(super) is_stopping: bool,
+}
+
+impl Diagnostics {
+    pub(super) const fn new(now: Instant) -> Self {
+        Self {
+            started_at: now,
+            troubled_at: [None; 2],
+            is_witness_unverified: false,
+            has_witness_worked: false,
+            last: None,
+            is_stopping: false,
+        }
+    }
+
+    /// `None` if nothing has changed.
+    pub(super) fn update(
+        &mut self,
+        now: Instant,
+        report: Report,
+        [copy, witness]: [&Drive; 2],
+        undo_error: Option<&str>,
+    ) -> Option<MirrorHealth> {
+        self.has_witness_worked |= report.witness.is_none();
+        self.is_witness_unverified = match report.witness {
+            Some(_) => self.is_witness_unverified || !self.has_witness_worked && witness.error.is_some(),
+            None => self.is_witness_unverified && report.replicas != Redundancy::Two,
+        };
+        let mut lasts = |index: usize, is_troubled: bool, time| {
+            self.troubled_at[index] = is_troubled.then(|| self.troubled_at[index].unwrap_or(now));
+            self.troubled_at[index].is_some_and(|at| now.since(at) >= time)
+        };
+        let is_slow = report.witness == Some(WitnessTrouble::Slow);
+        let reportable = [
+            lasts(
+                0,
+                report.replica.is_some() || report.corrupt.or(report.mismatched).is_some(),
+                LASTING_TIME,
+            ),
+            lasts(
+                1,
+                report.witness.is_some(),
+                if is_slow { LASTING_SLOW_TIME } else { LASTING_TIME },
+            ) || self.is_witness_unverified,
+            now.since(self.started_at) >= LASTING_TIME || !matches!(report.replicas, Redundancy::One(_)),
+            self.is_stopping,
+            copy.extension_error.is_some(),
+        ];
+        self.is_witness_unverified |= reportable[1] && !is_slow;
+        if self.last.replace((report, reportable)) == Some((report, reportable)) {
+            return None;
+        }
+        let impaired = [
+            (copy.extension_error.as_ref()).map(|why| {
+                (
+                    Part::Copy,
+                    format!("the replica must grow with the store, but {why}"),
+                )
+            }),
+            report
+                .mismatched
+                .filter(|_| reportable[0])
+                .map(|block| (Part::Copy, describe_mismatch(block))),
+            report
+                .corrupt
+                .filter(|_| reportable[0])
+                .map(|block| (Part::Copy, describe_corruption(block, copy))),
+            report
+                .replica
+                .filter(|_| reportable[0])
+                .map(|trouble| (Part::Copy, describe_replica(trouble, copy))),
+            report
+                .witness
+                .filter(|_| reportable[1])
+                .map(|trouble| (Part::Witness, describe_witness(trouble, witness))),
+        ];
+        Some(MirrorHealth {
+            copies: reportable[2].then(|| replication_status(&report, self.is_stopping, undo_error)),
+            impaired: impaired.into_iter().flatten().collect(),
+        })
+    }
+}
+
+fn describe_corruption(block: u64, drive: &Drive) -> String {
+    format!(
+        "block {block} of the store is corrupt, and was not repaired from the other replica. If the other host is down, start \
+         it before any repair. Otherwise run `ostrakon kv verify {}`",
+        shell_word(&drive.path)
+    )
+}
+
+fn describe_mismatch(block: u64) -> String {
+    format!(
+        "block {block} differs between the replicas, or its reads time out, so both versions are kept. Take a \
+         backup, run `ostrakon kv verify` on each replica, and replace the disk that is wrong"
+    )
+}
+
+fn describe_replica(trouble: ReplicaTrouble, drive: &Drive) -> String {
+    let path = drive.path.display();
+    match (trouble, &drive.error) {
+        (ReplicaTrouble::Slow, _) => {
+            format!("the replica {path} needs more than a second for a request. Check its disk")
+        }
+        (ReplicaTrouble::Vanished, None) => {
+            format!(
+                "the replica {path} was deleted or replaced. Keep this voter running until both replicas are in sync again"
+            )
+        }
+        (_, Some(error)) if error.contains(". ") => format!("the replica cannot be used: {error}"),
+        (ReplicaTrouble::Foreign, _) => {
+            format!(
+                "something has overwritten the replica {path}. Delete it, and this voter creates a new one"
+            )
+        }
+        (_, error) => format!(
+            "the replica {path} cannot be used: {}. Repair or replace its disk. This voter keeps retrying",
+            error.as_deref().unwrap_or("opening it does not finish")
+        ),
+    }
+}
+
+fn describe_witness(trouble: WitnessTrouble, drive: &Drive) -> String {
+    const RISK: &str = "The store stops if the other host fails too";
+    let path = drive.path.display();
+    match trouble {
+        WitnessTrouble::Fails => format!(
+            "the witness {path} cannot be used: {}. {RISK}. Bring it back, or run `ostrakon mirror witness`",
+            drive.error.as_deref().unwrap_or("it does not answer")
+        ),
+        WitnessTrouble::Invalid => {
+            format!(
+                "{path} is corrupt, or is not the witness of this replica. {RISK}. Run `ostrakon mirror witness`"
+            )
+        }
+        WitnessTrouble::NotShared => format!(
+            "the witness {path} does not show the writes of the other host. {RISK}. Give both hosts the same device or \
+             file, without a cache"
+        ),
+        WitnessTrouble::Slow => {
+            format!(
+                "the witness {path} needs more than 0.25 s for a request. Check its server and the network"
+            )
+        }
+        WitnessTrouble::Unnamed => {
+            format!(
+                "the witness {path} is new, and counts only after both hosts have used it. {RISK}. Check it on the other host"
+            )
+        }
+    }
+}
+
+fn describe_degraded(cause: Degraded, peer: &str) -> String {
+    const STALLED: &str = "the resync makes no progress, because";
+    match cause {
+        Degraded::Peer => format!(
+            "{peer} is not connected. Start its voter, and open the port of --copy-addr between the hosts"
+        ),
+        Degraded::PeerReplica => format!("the replica of {peer} fails or is slow. See its log"),
+        Degraded::OwnReplica => "the replica of this host fails or is slow".to_owned(),
+        Degraded::Split => Copies::SPLIT_BRAIN.to_owned(),
+        Degraded::Current => {
+            "neither replica is up to date. Check --copy on both hosts. If the up-to-date one is \
+                              permanently lost, see `ostrakon mirror promote --help`"
+                .to_owned()
+        }
+        Degraded::Resync => "a resync is about to begin".to_owned(),
+        Degraded::Stalled(Stall::Link) => format!(
+            "{STALLED} the link to {peer} connects and then breaks. Check the MTU, packet loss and bandwidth between \
+             the hosts, and whether that voter keeps restarting"
+        ),
+        Degraded::Stalled(Stall::Peer) => {
+            format!("{STALLED} {peer} fails or responds too slowly. Check its disk and the link's bandwidth")
+        }
+        Degraded::Stalled(Stall::OwnDisk) => {
+            format!("{STALLED} the leader cannot read its replica. Check its disk with `dmesg`")
+        }
+    }
+}
+
+fn describe_obstacle(obstacle: Obstacle, replicas: Redundancy, peer: &str) -> String {
+    match (obstacle, replicas) {
+        (Obstacle::Copy, _) => "its replica fails or is slow".to_owned(),
+        (Obstacle::Behind, Redundancy::One(Degraded::Current)) => "its replica is out of date".to_owned(),
+        (
+            Obstacle::Behind | Obstacle::Outclaimed,
+            Redundancy::Resyncing(_) | Redundancy::One(Degraded::Resync | Degraded::Stalled(_)),
+        ) => "its replica is out of date until the resync ends".to_owned(),
+        (Obstacle::Behind | Obstacle::Outclaimed, _) => format!(
+            "only {peer} is known to have an up-to-date replica. Wait for that host. If its replica is \
+             permanently lost, see `ostrakon mirror promote --help`"
+        ),
+        (Obstacle::Unconfirmed, _) => format!(
+            "neither the witness nor {peer} confirms that its replica is up to date. Bring one of them back. \
+             If both are permanently lost, see `ostrakon mirror promote --help`"
+        ),
+        (Obstacle::CutOff, _) => "it has lost its network".to_owned(),
+        (Obstacle::Split, _) => "the split brain is not resolved".to_owned(),
+    }
+}
+
+fn describe_fallback(fallback: Fallback, peer: &str, undo_error: Option<&str>) -> Option<String> {
+    const RISK: &str = "cannot be promoted until the resync ends";
+    Some(match fallback {
+        Fallback::Promotable => return None,
+        Fallback::Incomplete => {
+            format!("the standby's replica is incomplete, and {RISK}. Keep the other replica")
+        }
+        Fallback::UndoFailed => format!(
+            "the standby's undo file cannot be used{}, so its replica {RISK}. Run `ostrakon check` there",
+            undo_error.map(|error| format!(" ({error})")).unwrap_or_default()
+        ),
+        Fallback::OldRelease => format!(
+            "{peer} runs release 0.5.0, so its replica cannot be promoted during a resync. Upgrade it"
+        ),
+    })
+}
+
+fn replication_status(report: &Report, is_stopping: bool, undo_error: Option<&str>) -> Copies {
+    let peer: String = report.peer.map_or("the other host".to_owned(), |addr| {
+        format!("the other host ({addr})")
+    });
+    let is_behind: bool = report.standing == Some(Standing::Behind);
+    let (count, swept_percent, message): (u8, Option<u8>, String) = match report.replicas {
+        Redundancy::Two => (2, None, "both replicas are in sync".to_owned()),
+        Redundancy::Resyncing(percent) if is_stopping && !is_behind => (
+            1,
+            Some(percent),
+            "the leader finishes the resync before it stops".to_owned(),
+        ),
+        Redundancy::Resyncing(percent) => (1, Some(percent), "a resync is running".to_owned()),
+        Redundancy::One(cause) => (1, None, describe_degraded(cause, &peer)),
+    };
+    let standing = report.standing.map(|standing| match standing {
+        Standing::Behind => crate::host::CopyStanding::Behind,
+        Standing::Paired => crate::host::CopyStanding::Paired,
+        Standing::Alone => crate::host::CopyStanding::Alone,
+    });
+    Copies {
+        count,
+        standing,
+        swept_percent,
+        healed_blocks: report.healed,
+        message,
+        obstacle: report
+            .obstacle
+            .map(|obstacle| describe_obstacle(obstacle, report.replicas, &peer)),
+        resync_risk: report
+            .fallback
+            .and_then(|fallback| describe_fallback(fallback, &peer, undo_error.filter(|_| is_behind))),
+    }
+}

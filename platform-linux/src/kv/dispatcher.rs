@@ -1,0 +1,323 @@
+//! The event loop's side of a `Connection`. It assigns queued requests to *lanes* (the request slots of
+//! core's store client), reassembles responses, and enforces the timeout.
+//!
+//! It never waits for a slow reader, but asks the leader to pause that response.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::mpsc::Receiver;
+use std::thread::JoinHandle;
+
+use ostrakon_core::NoService;
+use ostrakon_core::mount::Mount;
+use ostrakon_core::platform::event::Event;
+use ostrakon_core::platform::time::{Duration, Instant, earliest};
+use ostrakon_core::store::{
+    Application, Client, Failure, Item, LANES_MAX, Lane, Piece, REQUEST_BYTES_LIMIT, Request, Role,
+    WithStreams,
+};
+
+use super::connection::SharedState;
+use super::mailbox::{Mailbox, ResponseEnd};
+use super::{Entry, Error, Lease, Part};
+use crate::clock;
+use crate::host::{HeapMemory, HostEvent, Order, Steer, Steering};
+use crate::offline::allocation::lacks_space;
+
+pub(super) type Caller = WithStreams<NoService, (), Client<Calls, LANES_MAX>>;
+
+pub(super) fn caller() -> Caller {
+    WithStreams {
+        service: NoService,
+        backend: (),
+        caller: Client::new(Calls([const { None }; LANES_MAX])),
+    }
+}
+
+/// An encoded request, and the state of its response.
+pub(super) struct Call {
+    request: Vec<u8>,
+    /// Watches are exempt from the response timeout.
+    is_watch: bool,
+    mailbox: Arc<Mailbox>,
+    /// The parts received in this loop iteration, to be delivered together.
+    parts: Vec<Part>,
+    /// The result that the reader gets when this call is dropped.
+    ending: ResponseEnd,
+    is_paused: bool,
+    /// Since when the response has made no progress, although it is not paused.
+    idle_since: Option<Instant>,
+    /// An entry whose value is still arriving, and that value's full length.
+    partial_entry: Option<(Role, Entry, usize)>,
+    /// Accumulates the next entry's key, if that is sent in fragments.
+    long_key: Vec<u8>,
+}
+
+impl Call {
+    pub(super) fn new(
+        encode: impl Fn(&mut [u8]) -> Result<usize, usize>,
+        is_watch: bool,
+        mailbox: Arc<Mailbox>,
+    ) -> Self {
+        let (Ok(length) | Err(length)) = encode(&mut []);
+        let mut request = vec![0; length];
+        encode(&mut request).expect("the length was measured");
+        Self {
+            request,
+            is_watch,
+            mailbox,
+            parts: Vec::new(),
+            ending: ResponseEnd::Abandoned,
+            is_paused: false,
+            idle_since: None,
+            partial_entry: None,
+            long_key: Vec::new(),
+        }
+    }
+
+    fn handle_piece(&mut self, piece: Piece<'_>) -> Option<Part> {
+        self.idle_since = None;
+        Some(match piece {
+            Piece::Item(item) => {
+                self.partial_entry = Some((
+                    item.role,
+                    entry(&item, std::mem::take(&mut self.long_key)),
+                    item.value_bytes as usize,
+                ));
+                return self.fill(item.value);
+            }
+            Piece::Value(bytes) => return self.fill(bytes),
+            Piece::Lost(block) => {
+                let key = self.partial_entry.take().map(|(_, entry, _)| entry.key);
+                Part::Lost { block, key }
+            }
+            Piece::Outcome { revision, succeeded } => Part::Outcome { revision, succeeded },
+            Piece::Done { count, more } => Part::Done { count, more },
+            Piece::Through(revision) => Part::Through(revision),
+            Piece::Lease { id, time_ms, left_ms } => Part::Lease(Lease { id, time_ms, left_ms }),
+            Piece::Usage(usage) => Part::Usage(usage),
+        })
+    }
+
+    fn fill(&mut self, bytes: &[u8]) -> Option<Part> {
+        self.partial_entry.as_mut()?.1.value.extend_from_slice(bytes);
+        let whole = self
+            .partial_entry
+            .take_if(|(_, entry, length)| entry.value.len() >= *length);
+        whole.map(|(role, entry, _)| Part::Entry(role, entry))
+    }
+}
+
+impl Drop for Call {
+    fn drop(&mut self) {
+        self.mailbox.deliver(&mut self.parts, Some(self.ending));
+    }
+}
+
+fn entry(item: &Item<'_>, long_key: Vec<u8>) -> Entry {
+    Entry {
+        key: if item.key.is_empty() {
+            long_key
+        } else {
+            item.key.to_vec()
+        },
+        value: Vec::with_capacity((item.value_bytes as usize).min(REQUEST_BYTES_LIMIT)),
+        created: item.created,
+        modified: item.modified,
+        version: item.version,
+        lease: item.lease,
+    }
+}
+
+/// The call of each busy lane.
+pub(super) struct Calls([Option<Call>; LANES_MAX]);
+
+impl Calls {
+    fn on(&mut self, lane: Lane) -> &mut Option<Call> {
+        &mut self.0[usize::from(lane.0)]
+    }
+}
+
+impl Application for Calls {
+    fn request(&self, lane: Lane) -> &[u8] {
+        self.0[usize::from(lane.0)]
+            .as_ref()
+            .map_or(&[], |call| &call.request)
+    }
+
+    fn piece(&mut self, lane: Lane, piece: Piece<'_>) {
+        if let Some(call) = self.on(lane)
+            && let Some(part) = call.handle_piece(piece)
+        {
+            call.parts.push(part);
+        }
+    }
+
+    fn takes_long_keys(&self) -> bool {
+        true
+    }
+
+    fn key_part(&mut self, lane: Lane, offset: usize, bytes: &[u8]) {
+        if let Some(call) = self.on(lane) {
+            call.long_key.truncate(offset);
+            call.long_key.extend_from_slice(bytes);
+        }
+    }
+
+    fn ended(&mut self, lane: Lane, result: Result<(), Failure>) {
+        if let Some(mut call) = self.on(lane).take() {
+            call.ending = result.map_or_else(ResponseEnd::Failed, |()| ResponseEnd::Complete);
+        }
+    }
+}
+
+/// What the connection's timeout applies to: only reaching a leader, or responses too.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum TimeoutScope {
+    Leader,
+    /// Reaching a leader, and the next piece of each response.
+    Responses,
+}
+
+/// Idle watches trigger a probe after the timeout divided by this.
+const PROBES_PER_TIMEOUT: u64 = 8;
+
+/// Assigns calls to free lanes, and ends the connection when it times out.
+pub(super) struct Dispatcher {
+    pub(super) waiting: Receiver<Call>,
+    pub(super) link: Arc<SharedState>,
+    pub(super) timeout: Duration,
+    pub(super) timeout_scope: TimeoutScope,
+    /// Since when no leader has been connected.
+    pub(super) leaderless_since: Option<Instant>,
+    /// The path for the free space check. `None` for a replicated volume, whose witness holds no store
+    /// and may hang.
+    pub(super) device: Option<PathBuf>,
+    pub(super) space_check: Option<JoinHandle<()>>,
+}
+
+impl Dispatcher {
+    /// Ends the connection if the image's filesystem is full. Runs in a thread, because that may hang.
+    fn check_free_space(&mut self) {
+        if self.space_check.as_ref().is_none_or(JoinHandle::is_finished) {
+            let (device, link) = (self.device.clone(), Arc::clone(&self.link));
+            let check = move || {
+                if device.as_deref().is_some_and(lacks_space) {
+                    link.end(Error::NoRoom);
+                }
+            };
+            self.space_check = std::thread::Builder::new().spawn(check).ok();
+        }
+    }
+
+    /// Starts queued calls on free lanes. Returns whether it started any.
+    fn begin_calls(&self, client: &mut Client<Calls, LANES_MAX>) -> bool {
+        let mut has_begun = false;
+        while let Some(lane) = client.free_lane()
+            && let Some(call) = self.waiting.try_iter().find(|call| !call.mailbox.is_cancelled())
+        {
+            *client.application.on(lane) = Some(call);
+            client.begin(lane);
+            has_begun = true;
+        }
+        has_begun
+    }
+
+    /// Updates each call's idle time, and returns the earliest among those that are not watches.
+    fn oldest_idle_since(now: Instant, calls: &mut Calls) -> Option<Instant> {
+        let waiting = calls.0.iter_mut().flatten().filter_map(|call| {
+            call.idle_since = (!call.is_paused).then(|| call.idle_since.unwrap_or(now));
+            call.idle_since.filter(|_| !call.is_watch)
+        });
+        waiting.min()
+    }
+
+    /// Sends an empty transaction when all watches are idle, to distinguish a quiet store from a hung
+    /// leader. Returns when to run again.
+    fn probe(&self, now: Instant, client: &mut Client<Calls, LANES_MAX>) -> Option<Instant> {
+        let watches = client.application.0.iter().flatten();
+        let due =
+            watches.filter_map(|call| call.idle_since).max()? + Duration(self.timeout.0 / PROBES_PER_TIMEOUT);
+        if now < due {
+            return Some(due);
+        }
+        let lane = client.free_lane()?;
+        let watches = client.application.0.iter_mut().flatten();
+        watches.for_each(|call| call.idle_since = None);
+        let nothing = |bytes: &mut [u8]| Request::of(&[]).encode(bytes);
+        *client.application.on(lane) = Some(Call::new(nothing, false, Arc::default()));
+        client.begin(lane);
+        Some(now)
+    }
+
+    /// Ends the connection if the timeout that started at `since` has expired. Otherwise returns its
+    /// deadline.
+    fn check_timeout(&self, now: Instant, since: Instant) -> Option<Instant> {
+        let until = since + self.timeout;
+        if now >= until && self.link.orders.standing() == Order::Stay {
+            self.link
+                .end(match self.device.as_deref().is_some_and(lacks_space) {
+                    true => Error::NoRoom,
+                    false => Error::NoServer(clock::std_duration(self.timeout)),
+                });
+        }
+        Some(until).filter(|&until| now < until)
+    }
+}
+
+/// Delivers a call's new parts, and cancels, pauses or resumes it to match its reader. Returns whether it
+/// did one of these three.
+fn deliver_to_reader(client: &mut Client<Calls, LANES_MAX>, lane: Lane) -> bool {
+    let Some(call) = client.application.on(lane) else {
+        return false;
+    };
+    if call.mailbox.is_cancelled() {
+        *client.application.on(lane) = None;
+        client.cancel(lane);
+        return true;
+    }
+    if !call.parts.is_empty() {
+        call.mailbox.deliver(&mut call.parts, None);
+    }
+    let is_paused = call.mailbox.should_pause(call.is_paused);
+    let has_changed = std::mem::replace(&mut call.is_paused, is_paused) != is_paused;
+    if has_changed {
+        client.hold(lane, is_paused);
+    }
+    has_changed
+}
+
+impl Steer<Caller> for Dispatcher {
+    fn hear(&mut self, event: &HostEvent) -> bool {
+        match event {
+            HostEvent::Mount(Event::Evicted) => self.link.end(Error::Evicted),
+            // The leader may have stopped on a full filesystem, and its successors would do the same.
+            HostEvent::Mount(Event::Disconnected { .. }) => self.check_free_space(),
+            _ => {}
+        }
+        true
+    }
+
+    fn turn(&mut self, now: Instant, mount: &mut Mount<HeapMemory, Caller>, _acts: bool) -> Steering {
+        let server = mount.connected_to().map(|(ballot, _)| ballot);
+        self.link.begin_turn(server);
+        self.leaderless_since = server.is_none().then(|| self.leaderless_since.unwrap_or(now));
+        let client = &mut mount.service().caller;
+        let mut is_due = false;
+        for lane in (0..LANES_MAX as u8).map(Lane) {
+            is_due |= deliver_to_reader(client, lane);
+        }
+        is_due |= self.link.orders.standing() == Order::Stay && self.begin_calls(client);
+        let (mut idle_since, mut probe_at) = (None, None);
+        if self.timeout_scope == TimeoutScope::Responses && self.link.orders.standing() == Order::Stay {
+            idle_since = Self::oldest_idle_since(now, &mut client.application);
+            probe_at = idle_since.is_none().then(|| self.probe(now, client)).flatten();
+        }
+        let until =
+            earliest(&[self.leaderless_since, idle_since]).and_then(|since| self.check_timeout(now, since));
+        Steering {
+            next_turn: earliest(&[is_due.then_some(now), until, probe_at]),
+            ..Steering::default()
+        }
+    }
+}

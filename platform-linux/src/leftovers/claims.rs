@@ -1,0 +1,59 @@
+//! Tests with an `O_EXCL` open whether a filesystem or another kernel user still holds a block device.
+//! The checks before a service starts and after it stops use this, as it sees mounts in every namespace.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use rustix::fd::OwnedFd;
+use rustix::fs::{Mode, OFlags};
+use rustix::io::Errno;
+
+use crate::sys::devices::{Device, name};
+use crate::sys::inspect;
+
+/// How long a device may stay busy after the last process of the program and its mount table are
+/// gone.
+pub(crate) const BUSY_TIME: Duration = Duration::from_secs(1);
+
+/// How often a busy device is tried again.
+pub(crate) const BUSY_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Describes one of these devices that is still in use. If there is none, the kernel has no more
+/// writes of the program for them.
+pub(crate) fn held(devices: &BTreeSet<Device>) -> Option<String> {
+    let deadline = Instant::now() + BUSY_TIME;
+    devices.iter().find_map(|&device| {
+        let path = name(device)?;
+        loop {
+            match open(&path, OFlags::EXCL) {
+                Err(Errno::BUSY) if Instant::now() < deadline => thread::sleep(BUSY_INTERVAL),
+                Ok(_) | Err(Errno::NXIO | Errno::NODEV | Errno::NOMEDIUM) => return None,
+                Err(Errno::NOENT) if name(device).is_none() => return None,
+                Err(Errno::BUSY) => return Some(format!("{} is still in use", path.display())),
+                Err(errno) => return Some(format!("{} cannot be looked at: {errno}", path.display())),
+            }
+        }
+    })
+}
+
+/// Whether a filesystem or another user in the kernel has claimed this device.
+pub(crate) fn is_busy(node: &Path) -> bool {
+    open(node, OFlags::EXCL).err() == Some(Errno::BUSY)
+}
+
+pub(crate) fn open(path: &Path, more: OFlags) -> Result<OwnedFd, Errno> {
+    let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC | more;
+    inspect::retry_on_shortage(path, |path| rustix::fs::open(path, flags, Mode::empty()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_device_that_is_gone_is_held_by_nobody() {
+        assert_eq!(held(&[(4095, 1)].into()), None);
+    }
+}

@@ -1,0 +1,121 @@
+//! The result of a failed clean-stop check: what a former leader has left on this host, the message for
+//! the operator, and what must be recorded for the next node on this host.
+
+use std::fmt;
+use std::net::IpAddr;
+
+use ostrakon_core::format::ids::Rid;
+
+use super::OpenDevice;
+
+/// Something from a former leadership that is, or may be, still active.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Leftover {
+    StuckAddress(String),
+    NewAddress(IpAddr),
+    /// The addresses cannot be read, with this error.
+    UnknownAddresses(String),
+    NotStopped(String),
+    Mounted(String),
+    UnseenMounts,
+    Unwatched,
+    /// A dead node's hook is still running, with this pid.
+    HookRuns(i32),
+    HookFailed(String),
+    User(String),
+    /// A write in a cache, a queue or a socket.
+    Write(String),
+    OpenDevice(OpenDevice),
+}
+
+/// How a leftover is made known to the next node on this host.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum RemountAction {
+    /// Remove the lock file. A free lock would wrongly suggest that this host is quiesced.
+    RemoveLock,
+    /// Record that writes were pending, which the next node can check again.
+    NoteWrites,
+    /// The existing marker files already say what to check.
+    Nothing,
+}
+
+impl Leftover {
+    pub(super) const fn remount_action(&self) -> RemountAction {
+        match self {
+            Self::StuckAddress(_)
+            | Self::NewAddress(_)
+            | Self::NotStopped(_)
+            | Self::Mounted(_)
+            | Self::UnseenMounts
+            | Self::User(_)
+            | Self::OpenDevice(_) => RemountAction::RemoveLock,
+            Self::Write(_) => RemountAction::NoteWrites,
+            Self::UnknownAddresses(_) | Self::Unwatched | Self::HookRuns(_) | Self::HookFailed(_) => {
+                RemountAction::Nothing
+            }
+        }
+    }
+
+    /// The message and remedy, if this is a leftover of the dead node `rid`.
+    pub(crate) fn of_dead_mount(&self, rid: Rid) -> String {
+        let confirm = format!("run `ostrakon fence DEVICE {rid} --confirmed`");
+        let rest = match self {
+            Self::Mounted(held) => format!("but a device that its program or hook mounted is left: {held}"),
+            Self::NotStopped(why) => {
+                format!(
+                    "and {why}. Another host must fence this one. Or stop the resource by hand, then {confirm}"
+                )
+            }
+            Self::HookRuns(_) => format!("and {self}: wait until it ends, or end it"),
+            Self::HookFailed(error) => {
+                format!("and --on-deposed failed: {error}. Do its work by hand, then {confirm}")
+            }
+            Self::NewAddress(_) => format!(
+                "and {self} was added while its program ran. Remove the address. If it is not the program's, {confirm}"
+            ),
+            Self::UnknownAddresses(error) => format!("and an address may be left: {error}"),
+            _ => return self.to_string(),
+        };
+        format!("the victim died on this host, {rest}")
+    }
+
+    /// The message and remedy, if this prevents a node from registering its reservation key.
+    pub(crate) fn before_registering(&self) -> String {
+        let remedy = match self {
+            Self::OpenDevice(OpenDevice::Noted(note)) => format!(
+                "Reboot this host. If you have closed that device, remove {} instead",
+                note.display()
+            ),
+            _ => "End what uses them, or reboot this host".to_owned(),
+        };
+        format!(
+            "{self}; expected that nothing on this host can write to the disks before it registers. {remedy}"
+        )
+    }
+}
+
+impl fmt::Display for Leftover {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::StuckAddress(words)
+            | Self::NotStopped(words)
+            | Self::Mounted(words)
+            | Self::HookFailed(words)
+            | Self::User(words)
+            | Self::Write(words) => f.write_str(words),
+            Self::NewAddress(address) => write!(f, "address {address}"),
+            Self::UnknownAddresses(error) => write!(f, "cannot check what the program left: {error}"),
+            Self::UnseenMounts => f.write_str("its mounts could not all be checked in time"),
+            Self::Unwatched => f.write_str(
+                "the process that watches the program was killed, so nobody knows what is still mounted",
+            ),
+            Self::HookRuns(process) => write!(f, "its hook still runs as process {process}"),
+            Self::OpenDevice(OpenDevice::Seen) => {
+                f.write_str("a device that it opened is still open, perhaps for a write under way")
+            }
+            Self::OpenDevice(OpenDevice::Noted(_)) => f.write_str(
+                "an earlier program of this host left a device open, perhaps for a write under way",
+            ),
+        }
+    }
+}

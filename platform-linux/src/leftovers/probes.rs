@@ -1,0 +1,80 @@
+//! The kernel queries and waits that the clean-stop checks in `proof` need. They are behind a trait, so
+//! that tests can fake them without root.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::IpAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use super::disk_sockets::DiskSockets;
+use super::{AddressesBefore, DiskErrors, Disks, claims};
+use crate::sys::devices::Device;
+
+/// Each returned string describes a leftover; `None` means that the check passed.
+pub(super) trait Probes {
+    fn new_address(&self, before: &AddressesBefore) -> io::Result<Option<IpAddr>>;
+    fn held(&self, devices: &BTreeSet<Device>) -> Option<String>;
+    fn busy(&self, disks: &Disks, volume: &Path) -> Option<String>;
+    fn writer(&self, disks: &Disks, volume: &Path) -> Option<String>;
+    fn write_out(&self, disks: &Disks) -> Option<String>;
+    fn write_out_disks(&self, disks: &Disks) -> Option<String>;
+    fn write_out_shares(&self) -> Option<String>;
+    fn unsent(&self) -> Option<String>;
+    fn wait_out(&self, errors: &DiskErrors, write_time_max: Duration) -> Option<String>;
+    fn lost_connection(&self, disks: &Disks) -> Option<String>;
+    fn has_failed(&self, disks: &Disks) -> bool;
+    fn wait(&self, time: Duration);
+}
+
+pub(super) struct ThisHost;
+
+impl Probes for ThisHost {
+    fn new_address(&self, before: &AddressesBefore) -> io::Result<Option<IpAddr>> {
+        before.added()
+    }
+
+    fn held(&self, devices: &BTreeSet<Device>) -> Option<String> {
+        claims::held(devices)
+    }
+
+    fn busy(&self, disks: &Disks, volume: &Path) -> Option<String> {
+        disks.busy(volume)
+    }
+
+    fn writer(&self, disks: &Disks, volume: &Path) -> Option<String> {
+        disks.writer(volume)
+    }
+
+    fn write_out(&self, disks: &Disks) -> Option<String> {
+        disks.write_out()
+    }
+
+    fn write_out_disks(&self, disks: &Disks) -> Option<String> {
+        disks.write_out_disks()
+    }
+
+    fn write_out_shares(&self) -> Option<String> {
+        super::write_out_shares(&BTreeSet::new())
+    }
+
+    fn unsent(&self) -> Option<String> {
+        DiskSockets::of_this_host().unsent()
+    }
+
+    fn wait_out(&self, errors: &DiskErrors, write_time_max: Duration) -> Option<String> {
+        errors.wait_out(write_time_max)
+    }
+
+    fn lost_connection(&self, disks: &Disks) -> Option<String> {
+        disks.lost_connection()
+    }
+
+    fn has_failed(&self, disks: &Disks) -> bool {
+        disks.has_failed()
+    }
+
+    fn wait(&self, time: Duration) {
+        std::thread::sleep(time);
+    }
+}

@@ -1,0 +1,231 @@
+//! Supervises the etcd gateway, a child process of `ostrakon etcd`.
+//!
+//! The gateway's stdin is a socket, on which it sends one byte when it is ready and then one per second.
+//! It is killed if these heartbeats stop. It exits at EOF, and so never outlives this process. Exit code
+//! 0 means that it was stopped on purpose, and this process then stops too. After any other exit it is
+//! restarted.
+
+use std::io::{self, Read};
+use std::net::Shutdown;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
+
+use crate::stderr_log::log_error;
+use crate::sys::child::{describe, wait_for_end};
+
+/// The restart backoff in milliseconds. The gateway itself sleeps, because the thread that restarts it
+/// also handles signals and must not block.
+pub(crate) const PAUSE_VARIABLE: &str = "OSTRAKON_START_PAUSE_MS";
+
+/// The backoff doubles with each crash, and is reset if the gateway ran for `STEADY_TIME`.
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+const PAUSE_MAX: Duration = Duration::from_secs(5);
+const STEADY_TIME: Duration = Duration::from_secs(10);
+
+/// The gateway counts as hung after `HEARTBEATS_MISSED_MAX` such intervals without a heartbeat.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
+const HEARTBEATS_MISSED_MAX: u32 = 15;
+
+/// A gateway that takes longer to stop is killed.
+const STOP_TIME: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Debug)]
+pub(crate) struct GatewayProcess(Arc<Mutex<State>>);
+
+#[derive(Debug)]
+struct State {
+    command: Command,
+    running: Option<Running>,
+    is_wanted: bool,
+    pause: Duration,
+    restart_failed: bool,
+}
+
+#[derive(Debug)]
+struct Running {
+    process: Child,
+    socket: UnixStream,
+    since: Instant,
+}
+
+#[derive(Debug)]
+pub(crate) enum GatewayStartError {
+    CannotStart(io::Error),
+    /// It exited before it was ready, and has printed the reason.
+    Ended(ExitStatus),
+}
+
+impl Running {
+    fn start(command: &mut Command) -> io::Result<Self> {
+        let (socket, other_end) = UnixStream::pair()?;
+        let process = command.stdin(OwnedFd::from(other_end)).spawn();
+        // Drop `command`'s copy of the child's socket, or this process would never see EOF.
+        command.stdin(Stdio::null());
+        Ok(Self {
+            process: process?,
+            socket,
+            since: Instant::now(),
+        })
+    }
+
+    /// Starts a thread that kills the gateway if it hangs. It is then restarted, as after any crash.
+    fn watch(&self) -> io::Result<()> {
+        let (socket, process) = (
+            self.socket.try_clone()?,
+            pidfd_open(Pid::from_child(&self.process), PidfdFlags::empty())?,
+        );
+        socket.set_read_timeout(Some(HEARTBEAT_INTERVAL))?;
+        let thread = std::thread::Builder::new().name("ostrakon-front".to_owned());
+        let watch = move || {
+            if misses_heartbeats(socket) {
+                log_error(format_args!(
+                    "the etcd front has hung for {HEARTBEATS_MISSED_MAX} s, and is killed"
+                ));
+                let _ = pidfd_send_signal(process, Signal::KILL);
+            }
+        };
+        thread.spawn(watch).map(drop)
+    }
+}
+
+/// Blocks until the heartbeats stop (`true`) or the socket closes (`false`). Counts timeouts instead of
+/// elapsed time, so that a paused host misses only one heartbeat.
+fn misses_heartbeats(mut socket: impl Read) -> bool {
+    // Count only from the first heartbeat: until then, the gateway may be waiting for its device.
+    let mut missed = None;
+    while missed < Some(HEARTBEATS_MISSED_MAX) {
+        missed = match socket.read(&mut [0; 64]).map_err(|error| error.kind()) {
+            Ok(1..) => Some(0),
+            Err(io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => missed.map(|missed| missed + 1),
+            Ok(0) | Err(_) => return false,
+        };
+    }
+    true
+}
+
+impl GatewayProcess {
+    /// Starts the process, and waits until it is ready.
+    pub(crate) fn start(mut command: Command) -> Result<Self, GatewayStartError> {
+        let mut running =
+            Running::start(command.env(PAUSE_VARIABLE, "0")).map_err(GatewayStartError::CannotStart)?;
+        if running.socket.read_exact(&mut [0]).is_err() {
+            let ended = running.process.wait();
+            return Err(ended.map_or_else(GatewayStartError::CannotStart, GatewayStartError::Ended));
+        }
+        running.watch().map_err(GatewayStartError::CannotStart)?;
+        Ok(Self(Arc::new(Mutex::new(State {
+            command,
+            running: Some(running),
+            is_wanted: true,
+            pause: Duration::ZERO,
+            restart_failed: false,
+        }))))
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Restarts the gateway if it has crashed. Returns whether it is running.
+    pub(crate) fn restart_if_crashed(&self) -> bool {
+        let state = &mut *self.state();
+        let Some(running) = &mut state.running else {
+            return false;
+        };
+        let Ok(Some(status)) = running.process.try_wait() else {
+            return true;
+        };
+        state.pause = match running.since.elapsed() < STEADY_TIME {
+            true => (state.pause * 2).clamp(PAUSE_MIN, PAUSE_MAX),
+            false => Duration::ZERO,
+        };
+        state.running = None;
+        if status.success() || !state.is_wanted {
+            return false;
+        }
+        log_error(format_args!(
+            "the etcd front has ended ({}), and starts again",
+            describe(status)
+        ));
+        match Running::start(
+            state
+                .command
+                .env(PAUSE_VARIABLE, state.pause.as_millis().to_string()),
+        ) {
+            Ok(running) => {
+                if let Err(error) = state.running.insert(running).watch() {
+                    log_error(format_args!(
+                        "a hang of the etcd front would go unnoticed: {error}"
+                    ));
+                }
+            }
+            Err(error) => {
+                state.restart_failed = true;
+                log_error(format_args!("the etcd front cannot start again: {error}"));
+            }
+        }
+        !state.restart_failed
+    }
+
+    /// Asks the gateway to stop, without waiting.
+    pub(crate) fn request_stop(&self) {
+        let mut state = self.state();
+        state.is_wanted = false;
+        if let Some(running) = &state.running {
+            // This fails only if the gateway has already exited.
+            let _ = running.socket.shutdown(Shutdown::Write);
+        }
+    }
+
+    /// Stops the gateway, and waits for it to exit. Returns `false` if an earlier restart failed.
+    pub(crate) fn finish(&self) -> bool {
+        self.request_stop();
+        let running = self.state().running.take();
+        if let Some(Running { mut process, .. }) = running {
+            let handle = pidfd_open(Pid::from_child(&process), PidfdFlags::empty());
+            if !handle.is_ok_and(|handle| wait_for_end(&handle, STOP_TIME).unwrap_or(false)) {
+                let _ = process.kill();
+            }
+            let _ = process.wait();
+        }
+        !self.state().restart_failed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `+` is a sign of life, and `.` a second without one.
+    struct Line(std::vec::IntoIter<u8>);
+
+    impl Read for Line {
+        fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
+            match self.0.next() {
+                Some(b'.') => Err(io::ErrorKind::WouldBlock.into()),
+                sign => Ok(sign.is_some().into()),
+            }
+        }
+    }
+
+    #[test]
+    fn only_a_long_silence_after_a_first_sign_is_a_hang() {
+        let (short, long) = (".".repeat(14), ".".repeat(15));
+        for (line, hangs) in [
+            (format!("+{long}"), true),
+            (format!("+{short}+{short}"), false),
+            (long.repeat(2), false),
+        ] {
+            assert_eq!(
+                misses_heartbeats(Line(line.clone().into_bytes().into_iter())),
+                hangs,
+                "{line}"
+            );
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! Applies the write-ahead log on disk in steps, if `rewrite` has too few free pages to commit it at once.
+//!
+//! The replay runs in memory as usual, but each of its checkpoints is also written to disk, as the next
+//! checkpoint of the leader epoch that owns the log (S4). The log is never changed, and its records are
+//! safe to repeat, so a leader can recover from any step. A `Root` is a checkpoint record.
+
+use std::ops::Range;
+
+use ostrakon_core::store::rules::RootName;
+use ostrakon_core::store::tools::{Codec, Placed, Root};
+
+use super::draft::mask_flaws;
+use super::packing::free_pages;
+use super::replay::{Target, replay};
+use super::{Flaw, FlawKind, Result, Source, StoreError, Survey};
+
+/// Writes blocks durably, in their order.
+pub(super) type WriteBlocks<'a> = &'a mut dyn FnMut(&Source<'_>, Vec<Placed>) -> Result<()>;
+
+/// What the replay does with corrupt pages.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum DamagePolicy {
+    /// Keep them, so the store serves as before. The replay stops at a record that needs one.
+    Keep,
+    /// Drop them. If that loses rows, no leader serves until a repair has finished.
+    Drop,
+}
+
+impl DamagePolicy {
+    fn suits(self, source: &Source<'_>, survey: &Survey) -> bool {
+        let mut parts = survey.flaws.iter().map(|Flaw { part, .. }| part);
+        match self {
+            _ if source.is_closed => false,
+            Self::Keep => {
+                survey.loses_data()
+                    && !survey.is_under_repair()
+                    && parts.all(|part| {
+                        matches!(
+                            part,
+                            FlawKind::Rows(..) | FlawKind::Inner | FlawKind::Head | FlawKind::LogCopy
+                        )
+                    })
+            }
+            // A step would hide that revisions were lost, and older formats cannot mark a repair.
+            Self::Drop => parts.all(|part| match part {
+                FlawKind::Rows(..) => source.codec.layout().version() >= 3,
+                part => !part.loses_data(),
+            }),
+        }
+    }
+}
+
+/// Writes the replay's checkpoints, and tracks the newest one on disk.
+pub(super) struct CheckpointWriter<'a> {
+    name: RootName,
+    log: Range<u64>,
+    is_under_repair: bool,
+    /// By page number: whether that checkpoint's tree uses the page.
+    is_used: Vec<bool>,
+    write: WriteBlocks<'a>,
+}
+
+fn marked(codec: &Codec, places: impl Iterator<Item = u32>) -> Vec<bool> {
+    let mut is_used: Vec<bool> = vec![false; codec.places().end as usize];
+    for place in places.filter(|place| codec.places().contains(place)) {
+        is_used[place as usize] = true;
+    }
+    is_used
+}
+
+impl CheckpointWriter<'_> {
+    /// Moves a checkpoint's new pages from memory to disk, followed by its allocation map and its record.
+    pub(super) fn write(&mut self, source: &mut Source<'_>, found: &Root) -> Result<()> {
+        let (codec, mut map): (Codec, Vec<u8>) = (source.codec, Vec::new());
+        for at in codec.map_blocks(found.name) {
+            let bytes: Vec<u8> = source.read(at)?;
+            map.extend(
+                codec
+                    .read_map(&bytes, at, found.name)
+                    .expect("a map precedes its root"),
+            );
+        }
+        let in_zone: Vec<bool> = marked(&codec, codec.zones(&map));
+        let places: Vec<u32> = codec
+            .taken(&map)
+            .filter(|&place| !in_zone[place as usize])
+            .collect();
+
+        let pages: Range<u64> = codec.page_block(codec.places().start)..codec.page_block(codec.places().end);
+        let new_pages = source.overlay.extract_if(|at, _| pages.contains(at));
+        let mut blocks: Vec<Placed> = new_pages.map(|(at, block)| (at, *block)).collect();
+        blocks.sort_by_key(|(at, _)| *at);
+        assert!(
+            blocks
+                .iter()
+                .all(|(at, _)| !self.is_used[(at - codec.page_block(0)) as usize]),
+            "a step overwrites no page of the newest root"
+        );
+
+        self.name.seq += 1;
+        assert_eq!(
+            self.name.seq, found.name.seq,
+            "the births of the pages fit their root"
+        );
+        let mut root: Root = *found;
+        (root.name, root.log_from, root.log_until) = (self.name, self.log.start, self.log.end);
+        if self.is_under_repair {
+            root.damaged = Root::UNDER_REPAIR;
+        }
+        self.is_used = marked(&codec, places.iter().copied());
+        blocks.extend(codec.map(
+            root.name,
+            places.into_iter(),
+            &mut vec![0; codec.layout().map_bytes()],
+        ));
+        blocks.extend(codec.root(&root));
+        (self.write)(source, blocks)
+    }
+}
+
+/// How much of the log was applied.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Applied {
+    /// Nothing was written.
+    Nothing,
+    /// The rest of the log needs a corrupt page, or more free pages.
+    Part,
+    All,
+}
+
+/// Applies as much of the log on disk as the policy allows.
+pub(super) fn apply_log(
+    source: &mut Source<'_>,
+    survey: &Survey,
+    damage: DamagePolicy,
+    write: WriteBlocks<'_>,
+) -> Result<Applied> {
+    if !damage.suits(source, survey) {
+        return Ok(Applied::Nothing);
+    }
+    let mut target = Target::Device(CheckpointWriter {
+        name: survey.root.name,
+        log: survey.root.log_from..survey.log_end,
+        is_under_repair: damage == DamagePolicy::Drop && survey.loses_data(),
+        is_used: marked(&source.codec, survey.places.iter().copied()),
+        write,
+    });
+    let covered: Result<()> = match damage == DamagePolicy::Drop && !survey.flaws.is_empty() {
+        true => mask_flaws(source, survey, &target).map(drop),
+        false => Ok(()),
+    };
+    let replayed: Result<bool> = covered.and_then(|()| replay(source, &mut target));
+    let applied: Result<Applied> = match replayed {
+        // Dropping the corrupt pages afterwards needs free pages.
+        Err(StoreError::Unrecoverable(_) | StoreError::NoFreePages) if damage == DamagePolicy::Keep => {
+            free_pages(source, &mut target).map(|_| Applied::Part)
+        }
+        replayed => replayed.map(|_| Applied::All),
+    };
+    source.overlay.clear();
+    applied
+}

@@ -1,0 +1,235 @@
+//! Edits the rows of a [`Draft`], the in-memory version of the B+tree that offline tools work on.
+//!
+//! Its main job is to run core's [`Mender`], which makes keys, leases and value chunks consistent with
+//! each other after some rows were lost. A `Sheet` is a page's content.
+
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use ostrakon_core::store::PRIVATE_SLOTS;
+use ostrakon_core::store::tools::{
+    Candidate, Link, Mended, Mender, PrivatePart, Row, RowVisitor, Rows, Sheet, Tail,
+};
+
+use super::draft::{Leaf, pack};
+use super::long_keys;
+use super::{Draft, Flaw, Loss, Result, Source, StoreError};
+
+/// The size of the leaf cache: 64 MiB.
+const CACHED_LEAVES_MAX: usize = 1 << 14;
+
+/// A leaf holds chunks of at most this many values.
+const LONG_VALUES_PER_LEAF: usize = 13;
+
+/// How many long values one pass can match with their owners: 96 MiB of memory.
+const CANDIDATES_MAX: usize = 1 << 22;
+
+/// The new value of each row that may change. `None` removes the row.
+type Edits = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
+
+/// The rows of a draft, with the edits so far.
+pub(super) struct EditedRows<'a> {
+    source: &'a Source<'a>,
+    draft: &'a Draft,
+    flaws: &'a [Flaw],
+    edits: Edits,
+    sheets: HashMap<usize, Sheet>,
+}
+
+impl<'a> EditedRows<'a> {
+    pub(super) fn new(source: &'a Source<'a>, draft: &'a Draft, flaws: &'a [Flaw]) -> Self {
+        Self {
+            source,
+            draft,
+            flaws,
+            edits: Edits::new(),
+            sheets: HashMap::new(),
+        }
+    }
+
+    /// The first row at or after this key, ignoring the edits.
+    fn stored_from(&mut self, from: &[u8]) -> Result<Option<(Vec<u8>, Vec<u8>)>> {
+        for index in self.draft.leaf_of(from)..self.draft.leaves.len() {
+            if self.sheets.len() == CACHED_LEAVES_MAX {
+                self.sheets.clear();
+            }
+            let sheet = match self.sheets.entry(index) {
+                Entry::Occupied(cached) => cached.into_mut(),
+                Entry::Vacant(free) => free.insert(self.draft.leaves[index].1.read(self.source)?),
+            };
+            if let Some((key, value)) = sheet.row_from(from) {
+                return Ok(Some((key.to_vec(), value.to_vec())));
+            }
+        }
+        Ok(None)
+    }
+}
+
+impl Rows for EditedRows<'_> {
+    type Error = StoreError;
+
+    fn first_from(&mut self, from: &[u8], visit: RowVisitor<'_>) -> Result<()> {
+        let mut from = from.to_vec();
+        loop {
+            let stored = self.stored_from(&from)?.map(|(key, value)| (key, Some(value)));
+            let edited = self
+                .edits
+                .range(from..)
+                .next()
+                .map(|(key, value)| (key.clone(), value.clone()));
+            // On equal keys `min_by` returns the first, so an edit overrides the stored row.
+            match edited
+                .into_iter()
+                .chain(stored)
+                .min_by(|one, other| one.0.cmp(&other.0))
+            {
+                Some((removed, None)) => from = [&removed[..], &[0]].concat(),
+                Some((key, Some(value))) => break visit(&key, &value),
+                None => break,
+            }
+        }
+        Ok(())
+    }
+
+    fn set(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<()> {
+        self.edits.insert(key.to_vec(), value.map(<[u8]>::to_vec));
+        Ok(())
+    }
+
+    fn may_be_lost(&self, first: &[u8], last: &[u8]) -> bool {
+        self.flaws.iter().any(|flaw| flaw.part.overlaps(first, last))
+    }
+}
+
+/// Repairs the rows, and records the losses in the draft. Orphaned chunks are only listed as its garbage.
+pub(super) fn repair_rows(source: &Source<'_>, flaws: &[Flaw], draft: &mut Draft) -> Result<()> {
+    let (counters, mut losses) = (draft.root.counters, Vec::new());
+    let mut rows = EditedRows::new(source, draft, flaws);
+    let mut candidates =
+        vec![Candidate::default(); (draft.leaves.len() * LONG_VALUES_PER_LEAF).clamp(1, CANDIDATES_MAX)];
+    let [first, last] = [0, PRIVATE_SLOTS].map(|slot| PrivatePart::key(slot, 0));
+    losses.extend(
+        (counters.private_version > 0 && rows.may_be_lost(&first, &last)).then_some(Loss::PrivateValues),
+    );
+    losses.extend(rows.may_lack_leases().then_some(Loss::Leases));
+    let mut mender = Mender::new(counters.clock);
+    let mut lost_tails: HashSet<Vec<u8>> = HashSet::new();
+    let history_bytes = loop {
+        match mender.step(&mut rows, &mut candidates)? {
+            Mended::More => {}
+            Mended::LostValue if Tail::of(mender.row()).is_some() => {
+                _ = lost_tails.insert(mender.row().to_vec())
+            }
+            Mended::LostValue => losses.push(Loss::Value(mender.key().to_vec())),
+            Mended::LostLeaseTime(lease) => losses.push(Loss::LeaseTime(lease)),
+            Mended::LostPrivate(slot) => losses.push(Loss::Private(slot)),
+            Mended::Done(history_bytes) => break history_bytes,
+        }
+    };
+    if !lost_tails.is_empty() {
+        let keys: Vec<Vec<u8>> = long_keys::keys_of(&mut EditedRows::new(source, draft, flaws), &lost_tails)?;
+        losses.extend(keys.into_iter().map(Loss::Value));
+        long_keys::repair(&mut rows)?;
+    }
+    let mut edits: Edits = rows.edits;
+    // One lost leaf can orphan chunks in more leaves than one checkpoint has pages for.
+    draft.garbage = Vec::new();
+    edits.retain(|row, value| {
+        let is_garbage: bool = value.is_none() && matches!(Row::decode(row, &[]), Some(Row::Chunk(..)));
+        draft.garbage.extend(is_garbage.then(|| row.clone()));
+        !is_garbage
+    });
+    draft.root.counters.history_bytes = history_bytes;
+    draft.root.charged_bytes = 0;
+    draft.losses.extend(losses);
+    apply(source, draft, edits)
+}
+
+/// Removes these rows.
+pub(super) fn remove(source: &Source<'_>, draft: &mut Draft, rows: &[Vec<u8>]) -> Result<()> {
+    apply(
+        source,
+        draft,
+        rows.iter().map(|row| (row.clone(), None)).collect(),
+    )
+}
+
+/// Repairs the tries of long keys. This precedes log replay, whose deletions must find every key.
+pub(super) fn repair_branches(source: &Source<'_>, flaws: &[Flaw], draft: &mut Draft) -> Result<()> {
+    // The other flaws already say that any key may be lost.
+    let flaws = Vec::from_iter(
+        flaws
+            .iter()
+            .filter(|flaw| flaw.part.keys() != Some((&[], None)))
+            .cloned(),
+    );
+    let mut rows = EditedRows::new(source, draft, &flaws);
+    let prefixes: Vec<Vec<u8>> = long_keys::repair(&mut rows)?;
+    let edits: Edits = rows.edits;
+    draft.losses.extend(prefixes.into_iter().map(Loss::LongKeys));
+    apply(source, draft, edits)
+}
+
+/// Moves the rows of these leaves into the draft.
+pub(super) fn adopt(source: &Source<'_>, orphans: &[Link], draft: &mut Draft) -> Result<()> {
+    let mut edits = Edits::new();
+    for &link in orphans {
+        let sheet = Leaf::Stored(link).read(source)?;
+        edits.extend(
+            sheet
+                .rows()
+                .map(|(key, value)| (key.to_vec(), Some(value.to_vec()))),
+        );
+    }
+    if draft.leaves.is_empty() {
+        draft
+            .leaves
+            .push((Vec::new(), Leaf::New(Box::new(Sheet::new(0)))));
+    }
+    apply(source, draft, edits)
+}
+
+/// Removes a private value: the etcd gateway's metadata outside the key space. Returns whether the slot
+/// had one.
+pub(super) fn clear_private(source: &Source<'_>, draft: &mut Draft, slot: u8) -> Result<bool> {
+    let [first, end] = [slot, slot + 1].map(|slot| PrivatePart::key(slot, 0));
+    let mut edits = Edits::new();
+    for (_, leaf) in draft.leaves.iter().take(draft.leaf_of(&end) + 1) {
+        let sheet: Sheet = leaf.read(source)?;
+        let parts = sheet
+            .rows()
+            .filter(|(key, _)| (&first[..]..&end[..]).contains(key));
+        edits.extend(parts.map(|(key, _)| (key.to_vec(), None)));
+    }
+    if edits.is_empty() {
+        return Ok(false);
+    }
+    // The change counts as a record, so that every cached copy of the private values is stale.
+    draft.root.counters.applied += 1;
+    draft.root.counters.private_version = draft.root.counters.applied;
+    apply(source, draft, edits).map(|()| true)
+}
+
+/// Replaces the leaves that the edits really change. Works backwards, so that earlier indices stay valid.
+fn apply(source: &Source<'_>, draft: &mut Draft, mut edits: Edits) -> Result<()> {
+    while let Some(index) = edits.keys().next_back().map(|last| draft.leaf_of(last)) {
+        let (from, leaf) = &draft.leaves[index];
+        let (own, sheet) = (
+            edits.split_off(if index == 0 { &[][..] } else { from }),
+            leaf.read(source)?,
+        );
+        let mut rows = Edits::from_iter(
+            sheet
+                .rows()
+                .map(|(key, value)| (key.to_vec(), Some(value.to_vec()))),
+        );
+        if own.iter().any(|(key, value)| rows.get(key) != Some(value)) {
+            rows.extend(own);
+            draft.leaves.splice(
+                index..=index,
+                pack(0, rows.into_iter().filter_map(|(key, value)| Some((key, value?)))),
+            );
+        }
+    }
+    Ok(())
+}

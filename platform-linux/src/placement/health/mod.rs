@@ -1,0 +1,417 @@
+//! A voter's health monitor, which runs in the event loop.
+//!
+//! It polls the sources below for failed components ([`Part`]). It emits an event for each change,
+//! reports to the leader's *roster* of voters, and informs core whether this host is reachable, which can
+//! trigger a switchover. The *bulletin* is the leader's service status.
+//!
+//! | source | components |
+//! |---|---|
+//! | `network` | link, address, route |
+//! | core, and `self_check` | disk |
+//! | core, with `cloned_disk` | shared disk |
+//! | `space` | free space |
+//! | the store | store |
+//! | the mirror | replica, witness |
+
+mod cloned_disk;
+mod growth;
+mod space;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use ostrakon_core::DiskTrouble;
+use ostrakon_core::format::ids::VolumeId;
+use ostrakon_core::mount::Eagerness;
+use ostrakon_core::platform::event::{Event, Fault};
+use ostrakon_core::platform::time::{Duration, Instant, earliest};
+use ostrakon_core::server::stream::Backend;
+
+pub(crate) use self::growth::Grower;
+
+use self::cloned_disk::CopiedDisk;
+use self::space::{HistoryDrops, SpaceMonitor};
+use super::exchange::Exchange;
+use super::network::{Network, NetworkState, lost_link};
+use super::roster::{COMMANDS, Message, Role, Roster, Voter};
+use super::self_check::{SelfCheck, truncate_reason};
+use super::successors::SuccessorWatch;
+use super::{Board, Member, MountId, SelfCheckFn, ServiceSnapshot, StateDir, VoterMount};
+use crate::host::{Fill, HostEvent, MirrorHealthChannel, Notice, Orders, Part, Steer, Steering, WithStore};
+
+const NO_STORE_MEMORY: &str = "the system refuses the memory for the store. Raise the limits of memory and of \
+    locked memory, or lower --store-cache. This node tries again";
+const STORE_UNREADABLE: &str = "the store cannot be opened, because one of its first blocks is unreadable. Check \
+    the device. This leader tries again";
+
+/// How often the roster is polled.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+const DISK_REMEDY: &str = "Repair the path to it: `dmesg` has the kernel's errors";
+
+/// The health of one voter. It survives remounts.
+#[derive(Debug)]
+pub(crate) struct HealthMonitor {
+    own: Voter,
+    pub(crate) network: Network,
+    space: SpaceMonitor,
+    grower: Grower,
+    history_drops: HistoryDrops,
+    copied_disk: CopiedDisk,
+    /// `None` on a volume with one disk.
+    mirror: Option<Arc<MirrorHealthChannel>>,
+    self_check: SelfCheck,
+    /// Why the last test write failed.
+    write_fault: Option<String>,
+    exchange: Exchange,
+    /// The last entry sent to the current leader.
+    posted: Option<Voter>,
+    roster: Option<Roster>,
+    /// For a voter without the service, which has no [`Member`] to fetch the bulletin.
+    bulletin: Exchange,
+    snapshot: Option<ServiceSnapshot>,
+    /// Whether the view may have changed. Most loop iterations only serve the store.
+    has_response: bool,
+    /// Before this time, a voter with a seat does not become a candidate.
+    ready_at: Instant,
+    /// Whether no other voter could run the service, as of the last contact with any.
+    others_only_vote: bool,
+    /// Whether all voters had lost the route. The ping target itself is then down, so the loss is ignored.
+    is_route_excused: bool,
+    /// The self-check failures that were last reported.
+    reasons: Vec<String>,
+    successors: SuccessorWatch,
+}
+
+impl HealthMonitor {
+    pub(crate) fn watch(
+        volume: VolumeId,
+        own: Voter,
+        network: Network,
+        check: SelfCheckFn,
+        grower: Grower,
+        orders: &Orders,
+    ) -> Self {
+        Self {
+            self_check: SelfCheck::new(check, orders),
+            network,
+            space: SpaceMonitor::default(),
+            grower,
+            history_drops: HistoryDrops::default(),
+            copied_disk: CopiedDisk::load(StateDir::of(volume, &own.addr.to_string()), orders.clone()),
+            mirror: None,
+            exchange: Exchange::of(COMMANDS, POLL_INTERVAL),
+            posted: None,
+            roster: None,
+            bulletin: Exchange::new(POLL_INTERVAL),
+            snapshot: None,
+            has_response: false,
+            write_fault: None,
+            ready_at: Instant(0),
+            others_only_vote: false,
+            is_route_excused: false,
+            reasons: Vec::new(),
+            successors: SuccessorWatch::default(),
+            own,
+        }
+    }
+
+    pub(crate) fn watch_mirror(&mut self, channel: Arc<MirrorHealthChannel>) {
+        self.mirror = Some(channel);
+    }
+
+    /// Marks the disk as a clone, because a leader was found that it does not show.
+    pub(crate) const fn distrust_disk(&mut self) {
+        self.copied_disk.distrust();
+    }
+
+    /// Records that this voter will not lead before this time.
+    pub(crate) const fn wait_until(&mut self, at: Instant) {
+        self.ready_at = at;
+    }
+
+    fn handle_event(&mut self, event: &HostEvent) -> bool {
+        match event {
+            HostEvent::Mount(Event::Started) => {
+                self.exchange = Exchange::of(COMMANDS, POLL_INTERVAL);
+                self.bulletin = Exchange::new(POLL_INTERVAL);
+            }
+            HostEvent::Mount(Event::Connected { .. }) => {
+                self.exchange.on_new_leader();
+                (self.posted, self.roster) = (None, None);
+            }
+            // Consume these: the state behind them is polled and reported by this monitor instead.
+            HostEvent::Mount(
+                Event::Fault(Fault::DiskTrouble(_) | Fault::DiskNotShared { .. })
+                | Event::DiskReturned
+                | Event::DiskShared
+                | Event::Spares(_),
+            ) => return true,
+            _ => {}
+        }
+        self.exchange.handle_event(event) || self.bulletin.handle_event(event)
+    }
+
+    /// Processes pending responses. Call this before any new request is submitted to the mount.
+    fn receive(&mut self, now: Instant, mount: &VoterMount) {
+        self.snapshot = self.bulletin.receive(now, mount).or(self.snapshot.take());
+        let text = self.exchange.receive_text(now, mount);
+        if let Some(roster) = text.and_then(|text| serde_json::from_slice::<Roster>(&text).ok()) {
+            // Report again if the leader has dropped this voter as absent.
+            self.posted
+                .take_if(|_| !roster.voters.contains_key(&mount.rid().value()));
+            self.roster = Some(roster);
+        }
+    }
+
+    /// Polls each source, and returns an event for each change.
+    fn poll_components(
+        &mut self,
+        now: Instant,
+        mount: &mut VoterMount,
+        network: NetworkState,
+    ) -> Vec<Notice> {
+        let mut found: BTreeMap<Part, String> = network.lost;
+        if let Some((_, nic)) = network.floating {
+            found
+                .entry(Part::Link)
+                .or_insert(lost_link(&nic, "a floating IP"));
+        }
+        let write_fault = self
+            .write_fault
+            .as_ref()
+            .map(|why| format!("{why}. {DISK_REMEDY}"));
+        let store = &mut mount.service().backend;
+        self.own.has_large_store =
+            self.own.has_large_store || store.dimensions().is_some_and(|it| it.layout.is_large());
+        let fill = store.room().map(|(used, most)| Fill::new(used, most));
+        self.space.update(now, fill, store.refusals());
+        let dropped: Option<u64> = self.history_drops.report(now, store.young_revisions_dropped());
+        let store_fault: Option<&str> = match store.is_unfit() {
+            true => Some(NO_STORE_MEMORY),
+            false => store.is_retrying().then_some(STORE_UNREADABLE),
+        };
+        let is_copy = self.copied_disk.poll(mount);
+        let more = [
+            (
+                Part::Disk,
+                mount.disk_trouble().map(describe_disk_trouble).or(write_fault),
+            ),
+            (Part::SharedDisk, is_copy.then(|| Part::COPIED_DISK.to_owned())),
+            (Part::Room, self.space.warning()),
+            (Part::Store, store_fault.map(str::to_owned)),
+        ];
+        found.extend(more.into_iter().filter_map(|(part, why)| Some((part, why?))));
+        let mirror = self
+            .mirror
+            .as_ref()
+            .map(|mirror| mirror.condition())
+            .unwrap_or_default();
+        found.extend(mirror.impaired);
+        let changed = Part::WATCHED
+            .into_iter()
+            .filter(|part| found.get(part) != self.own.impaired.get(part));
+        let mut notices =
+            Vec::from_iter(changed.map(|part| Notice::Impaired(part, found.get(&part).cloned())));
+        self.own.impaired = found;
+        notices.extend(dropped.map(Notice::HistoryDropped));
+        if mirror.copies != self.own.copies {
+            notices.extend(mirror.copies.clone().map(Notice::Copies));
+            self.own.copies = mirror.copies;
+        }
+        if std::mem::replace(&mut self.own.store, self.space.published) != self.own.store {
+            notices.push(Notice::StoreFill(self.own.store));
+        }
+        notices
+    }
+
+    /// Runs a follower's self-check. One that is not meant to take over only tests that it can vote.
+    fn run_self_check(
+        &mut self,
+        now: Instant,
+        mount: &VoterMount,
+        leader: Option<MountId>,
+        is_standby: bool,
+    ) -> Option<Notice> {
+        (self.own.examines, self.own.cannot_lead, self.own.unfit) = (false, false, None);
+        let Some(leader) = leader else {
+            self.write_fault.take_if(|_| mount.writes_until(now).is_some());
+            self.self_check.forget();
+            return None;
+        };
+        let reasons = self.self_check.poll(now, leader, is_standby);
+        if let Some(fault) = self.self_check.write_fault() {
+            self.write_fault = fault.map(|reason| truncate_reason(&reason.text));
+        }
+        if !is_standby {
+            self.own.examines = self.self_check.write_fault().is_none();
+            return None;
+        }
+        let lacks_report = self.mirror.is_some() && self.own.copies.is_none();
+        self.own.examines =
+            reasons.is_none() || lacks_report || now < self.ready_at || mount.shares_disk().is_none();
+        self.own.cannot_lead = self.self_check.has_own_fault();
+        self.own.unfit = reasons.iter().flatten().next().map(|why| truncate_reason(why));
+        self.reasons = reasons.filter(|reasons| *reasons != self.reasons)?;
+        Some(Notice::Fitness(self.reasons.clone()))
+    }
+
+    /// Without a service: sets the election priority, and resigns if the operator requested a switchover.
+    fn apply_switchover(&self, now: Instant, mount: &mut VoterMount) -> Option<Notice> {
+        mount.set_eagerness(match self.roster.as_ref().and_then(|roster| roster.target) {
+            Some(target) if target == mount.rid().value() => Eagerness::Invited,
+            Some(_) => Eagerness::Reluctant,
+            // If this voter won, the service would run nowhere.
+            None if self.roster.as_ref().is_some_and(Roster::has_service) => Eagerness::Reluctant,
+            None => Eagerness::Usual,
+        });
+        let heir = mount.service().service.roster_server().take_target()?;
+        mount.resign(now);
+        Some(Notice::HandOver(heir))
+    }
+
+    /// Caches what the roster says about the other voters, for use once they are unreachable.
+    fn compare_with_others(&mut self, network: &NetworkState) {
+        self.is_route_excused &= network.lost.contains_key(&Part::Route);
+        let Some(roster) = self.roster.as_ref().filter(|roster| roster.voters.len() > 1) else {
+            return;
+        };
+        if network.lost.contains_key(&Part::Route) {
+            self.is_route_excused = roster
+                .voters
+                .values()
+                .all(|voter| voter.impaired.contains_key(&Part::Route));
+        }
+        if !network.is_unstable && !network.is_route_unstable {
+            self.others_only_vote = roster.others().all(|(_, voter)| voter.role != Role::Service);
+        }
+    }
+
+    /// The reachability to report to core. An unreachable leader hands over to a reachable voter. So a
+    /// leader that must stay claims to be reachable, and a standby that would not serve claims not to be.
+    fn is_reachable(&self, network: &NetworkState, leads: bool, member: Option<&Member>) -> bool {
+        if leads {
+            let must_stay = member.is_some_and(|member| self.others_only_vote || member.must_stay());
+            return must_stay
+                || network
+                    .lost
+                    .keys()
+                    .all(|&part| part == Part::Route && self.is_route_excused);
+        }
+        self.has_network(network) && !self.own.cannot_lead && member.is_none_or(Member::may_run)
+    }
+
+    const fn has_network(&self, network: &NetworkState) -> bool {
+        !network.is_unstable && (!network.is_route_unstable || self.is_route_excused)
+    }
+
+    fn turn(
+        &mut self,
+        now: Instant,
+        mount: &mut VoterMount,
+        mut member: Option<&mut Member>,
+        acts: bool,
+    ) -> Steering {
+        let network = self.network.state();
+        self.compare_with_others(&network);
+        if let Some(mirror) = &self.mirror {
+            mirror
+                .is_cut_off
+                .store(!self.has_network(&network), Ordering::Relaxed);
+        }
+        let leads = mount.writes_until(now).is_some();
+        mount.set_reachable(now, self.is_reachable(&network, leads, member.as_deref()));
+        let leader = mount.connected_to().map(|(server, _)| server.rid.value());
+        let leader = leader.filter(|&leader| leader != mount.rid().value());
+        let is_eligible = member.as_ref().is_none_or(|member| !acts && member.is_eligible());
+        let is_standby = leader.is_some() && is_eligible && self.own.role != Role::OnlyVotes;
+        let fitness = self.run_self_check(now, mount, leader, is_standby);
+        let mut notices = self.poll_components(now, mount, network);
+        notices.extend(fitness);
+        // While the store reopens, this voter reconnects and has no roster.
+        if let Some(roster) = self.roster.as_ref().filter(|_| self.own.role != Role::OnlyVotes) {
+            self.grower
+                .turn(now, mount, roster.growth, self.mirror.as_deref());
+            self.own.growth.clone_from(&self.grower.answer);
+        }
+        match &mut member {
+            Some(member) => member.reporter.copy_health(&self.own, is_standby),
+            None => notices.extend(self.apply_switchover(now, mount)),
+        }
+        let has_service = member.is_some()
+            || self
+                .roster
+                .as_ref()
+                .and_then(Roster::leading)
+                .is_some_and(|it| it.role == Role::Service);
+        let snapshot = member
+            .as_ref()
+            .map_or(&self.snapshot, |it| &it.snapshot)
+            .as_ref()
+            .filter(|_| has_service);
+        let is_complete =
+            (self.roster.is_some() || self.exchange.is_unsupported()) && snapshot.is_some() == has_service;
+        if std::mem::take(&mut self.has_response) && is_complete {
+            notices.extend(self.successors.poll(now, mount, self.roster.as_ref(), snapshot));
+        }
+        let bulletin = (has_service && member.is_none()).then(|| self.bulletin.send(now, mount));
+        if self.exchange.is_free() && self.posted.as_ref() != Some(&self.own) {
+            self.exchange.post(&Message::Voter(Box::new(
+                self.posted.insert(self.own.clone()).clone(),
+            )));
+        }
+        let is_asked = mount.connected_to().is_some() && !self.exchange.is_unsupported();
+        Steering {
+            notices,
+            next_turn: earliest(&[
+                is_asked.then(|| self.exchange.send(now, mount)).flatten(),
+                bulletin.flatten(),
+            ]),
+            ..Steering::default()
+        }
+    }
+}
+
+fn describe_disk_trouble(trouble: DiskTrouble) -> String {
+    let how = match trouble {
+        DiskTrouble::Hangs => "does not answer",
+        DiskTrouble::Slow => "is slow",
+        _ => "fails",
+    };
+    format!("the shared disk {how} on this host. {DISK_REMEDY}")
+}
+
+/// The event loop extension of a voter: its health monitor, and its `Member` if it has a service.
+pub(crate) struct VoterExtension<'a> {
+    pub(crate) health: &'a mut HealthMonitor,
+    pub(crate) member: Option<&'a mut Member>,
+}
+
+impl Steer<WithStore<Board>> for VoterExtension<'_> {
+    fn hear(&mut self, event: &HostEvent) -> bool {
+        let is_own =
+            self.health.handle_event(event) || self.member.as_mut().is_some_and(|member| member.hear(event));
+        self.health.has_response |= is_own;
+        is_own
+    }
+
+    fn turn(&mut self, now: Instant, mount: &mut VoterMount, acts: bool) -> Steering {
+        self.health.receive(now, mount);
+        let mut steering = Steering::default();
+        if let Some(member) = &mut self.member {
+            steering = member.decide(now, mount, acts, self.health.roster.as_ref());
+            if std::mem::take(&mut member.wants_recheck) {
+                self.health.self_check.forget();
+            }
+        }
+        let own = self.health.turn(now, mount, self.member.as_deref_mut(), acts);
+        let report = self
+            .member
+            .as_mut()
+            .and_then(|member| member.send_report(now, mount));
+        steering.notices.extend(own.notices);
+        steering.next_turn = earliest(&[steering.next_turn, own.next_turn, report]);
+        steering
+    }
+}

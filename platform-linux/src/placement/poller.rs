@@ -1,0 +1,278 @@
+//! The event loop side of an operator command such as `status` or `move`. The command joins the cluster
+//! as a plain client, and polls the leader's *roster* (voter health) and *bulletin* (service status). A
+//! callback sees each update, and decides to send a message, wait, or finish and unmount.
+
+use ostrakon_core::format::ids::Ballot;
+use ostrakon_core::mount::Mount;
+use ostrakon_core::platform::event::Event;
+use ostrakon_core::platform::time::{Duration, Instant, earliest};
+use ostrakon_core::server::service::NoService;
+
+use super::exchange::Exchange;
+use super::roster::{self, Role, Roster};
+use super::snapshot::ExtendedMessage;
+use super::{Bulletin, ClusterView, Message, ServiceSnapshot, StandbyCommand};
+use crate::host::{HeapMemory, HostEvent, Steer, Steering};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// How long a slow leader may take to admit a switchover, or to complete its reply to any command.
+pub(super) const SLOW_LEADER_TIME: Duration = Duration::from_secs(10);
+
+/// The next step of a command, after a bulletin.
+#[derive(Debug)]
+pub enum Progress<T> {
+    /// Sends a message. The next bulletin is fetched after the leader has received it.
+    Send(Message),
+    /// Waits for another bulletin.
+    Wait,
+    /// Ends with this result.
+    Done(T),
+}
+
+/// An operator command: passes each new service status to a callback, until that returns a result.
+#[doc(alias = "admin client")]
+pub struct Visitor<F, T> {
+    decide: F,
+    poller: Poller,
+    /// The callback's result. `None` after a timeout.
+    pub result: Option<T>,
+}
+
+impl<F: FnMut(&Bulletin) -> Progress<T>, T> Visitor<F, T> {
+    /// The first bulletin must come before `until`, and the result within `patience` after it.
+    pub const fn new(decide: F, until: Instant, patience: Duration) -> Self {
+        Self {
+            decide,
+            poller: Poller::new(Subject::Bulletin, until, patience),
+            result: None,
+        }
+    }
+}
+
+impl<F: FnMut(&Bulletin) -> Progress<T>, T> Steer<NoService> for Visitor<F, T> {
+    fn hear(&mut self, event: &HostEvent) -> bool {
+        self.poller.handle_event(event)
+    }
+
+    fn turn(&mut self, now: Instant, mount: &mut Mount<HeapMemory, NoService>, _acts: bool) -> Steering {
+        let decide = |view: &ClusterView<'_>| view.bulletin().map_or(Progress::Wait, &mut self.decide);
+        self.poller.turn(now, mount, decide, &mut self.result)
+    }
+}
+
+/// What a command asks the leader about.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Subject {
+    /// The roster, and the bulletin only if the roster shows a service. The leader may be firmware,
+    /// to which the bulletin's commands mean something else.
+    Voters,
+    /// Both, from a leader that runs the service.
+    Service,
+    /// Only the bulletin.
+    Bulletin,
+}
+
+/// What a leader has reported.
+#[derive(Clone, Debug)]
+pub(crate) struct LeaderReply {
+    pub(crate) server: Ballot,
+    quorum: usize,
+    pub(crate) roster: Option<Roster>,
+    pub(crate) snapshot: Option<ServiceSnapshot>,
+    /// Whether this host's device shows the client record that the leader has written for the
+    /// command. `None` if that is unknown.
+    pub(crate) shares_disk: Option<bool>,
+}
+
+impl LeaderReply {
+    pub(crate) fn view(&self) -> ClusterView<'_> {
+        ClusterView::new(self.quorum, self.roster.as_ref(), self.snapshot.as_ref())
+    }
+}
+
+pub(super) struct Poller {
+    subject: Subject,
+    roster: Exchange,
+    bulletin: Exchange,
+    /// A message that waits for the request in flight.
+    outbox: Option<Message>,
+    /// Whether the reply has changed since the command last saw it.
+    has_update: bool,
+    reply: Option<LeaderReply>,
+    /// When the command times out. `NEVER` once it is unmounting.
+    until: Instant,
+    /// Since when we have been connected to the leader and waiting for its reply.
+    owed_since: Option<Instant>,
+    /// How long the command may take after the first complete reply.
+    timeout: Option<Duration>,
+}
+
+impl Poller {
+    pub(super) const fn new(subject: Subject, until: Instant, timeout: Duration) -> Self {
+        Self {
+            subject,
+            roster: Exchange::of(roster::COMMANDS, POLL_INTERVAL),
+            bulletin: Exchange::new(POLL_INTERVAL),
+            outbox: None,
+            has_update: false,
+            reply: None,
+            owed_since: None,
+            until,
+            timeout: Some(timeout),
+        }
+    }
+
+    /// Sends this before the first poll.
+    pub(super) fn begin_with(&mut self, command: StandbyCommand) {
+        self.bulletin.post(&ExtendedMessage::Standby(command));
+    }
+
+    pub(super) fn begin_with_growth(&mut self, command: roster::GrowthCommand) {
+        self.roster.post(&roster::Message::Grow(command));
+    }
+
+    pub(super) fn handle_event(&mut self, event: &HostEvent) -> bool {
+        if let HostEvent::Mount(Event::Connected { .. }) = event {
+            self.roster.on_new_leader();
+        }
+        self.roster.handle_event(event) || self.bulletin.handle_event(event)
+    }
+
+    /// The last reply, unless a timeout left it incomplete: it would then look like one from an old
+    /// release, or from a leader without the service.
+    pub(super) fn into_reply(self) -> Option<LeaderReply> {
+        self.reply.filter(|reply| match &reply.roster {
+            None => self.roster.is_unsupported(),
+            Some(roster) => {
+                reply.snapshot.is_some() || roster.leading().is_none_or(|it| it.role != Role::Service)
+            }
+        })
+    }
+
+    /// The command's deadline, extended while a reply is outstanding.
+    fn deadline(&mut self, now: Instant, is_complete: bool) -> Instant {
+        let is_owed = self.reply.as_ref().is_some_and(|reply| {
+            let leader = reply.roster.as_ref().and_then(Roster::leading);
+            self.outbox.is_some() || !is_complete && leader.is_none_or(|it| it.role == Role::Service)
+        });
+        // The public `Visitor` promises its own deadlines.
+        self.owed_since =
+            (is_owed && self.subject != Subject::Bulletin).then(|| self.owed_since.unwrap_or(now));
+        self.owed_since
+            .map_or(self.until, |since| self.until.max(since + SLOW_LEADER_TIME))
+    }
+
+    /// Processes responses, and returns whether the reply is complete.
+    fn receive(&mut self, now: Instant, mount: &Mount<HeapMemory, NoService>) -> Option<bool> {
+        let text = self.roster.receive_text(now, mount);
+        let roster = text.and_then(|text| serde_json::from_slice::<Roster>(&text).ok());
+        let snapshot = self.bulletin.receive(now, mount);
+        if let Some((server, _)) = mount.connected_to() {
+            self.reply.take_if(|reply| reply.server != server);
+            let quorum = mount.super_view()?.state.quorum_count.into();
+            self.reply.get_or_insert(LeaderReply {
+                server,
+                quorum,
+                roster: None,
+                snapshot: None,
+                shares_disk: None,
+            });
+        }
+        let reply = self.reply.as_mut()?;
+        self.has_update |= roster.is_some() || snapshot.is_some();
+        reply.roster = roster.or(reply.roster.take());
+        // Ignore a new leader's bulletin until it contains the leader's own report.
+        let snapshot = snapshot.filter(|edition| edition.bulletin.leading().is_some());
+        reply.snapshot = snapshot.or(reply.snapshot.take());
+        let is_free = self.roster.is_free() && self.bulletin.is_free();
+        match self.outbox.take_if(|_| is_free) {
+            Some(Message::Move(to)) if self.subject == Subject::Voters => {
+                self.roster.post(&roster::Message::HandOver(to));
+                reply.roster = None;
+            }
+            Some(message) => {
+                self.bulletin.post(&message);
+                reply.snapshot = None;
+            }
+            None => {}
+        }
+        Some(match self.subject {
+            Subject::Voters => {
+                reply.roster.as_ref()?.leading()?.role != Role::Service || reply.snapshot.is_some()
+            }
+            Subject::Service => {
+                reply.snapshot.is_some() && (reply.roster.is_some() || self.roster.is_unsupported())
+            }
+            Subject::Bulletin => reply.snapshot.is_some(),
+        })
+    }
+
+    /// Runs one loop iteration, and passes a changed view to `decide`.
+    pub(super) fn turn<T>(
+        &mut self,
+        now: Instant,
+        mount: &mut Mount<HeapMemory, NoService>,
+        decide: impl FnOnce(&ClusterView<'_>) -> Progress<T>,
+        result: &mut Option<T>,
+    ) -> Steering {
+        if self.until == Instant::NEVER {
+            return Steering::default();
+        }
+        let is_complete = self.receive(now, mount) == Some(true);
+        let is_due = is_complete && self.has_update && self.outbox.is_none();
+        if let Some(reply) = self.reply.as_ref().filter(|_| is_due) {
+            self.has_update = false;
+            self.until = self.timeout.take().map_or(self.until, |patience| now + patience);
+            match decide(&reply.view()) {
+                Progress::Send(message) => self.outbox = Some(message),
+                Progress::Wait => {}
+                Progress::Done(done) => (*result, self.until) = (Some(done), now),
+            }
+        }
+        let deadline = self.deadline(now, is_complete);
+        let next_turn = if now >= deadline || self.subject == Subject::Voters && self.roster.is_unsupported()
+        {
+            self.until = Instant::NEVER;
+            mount.unmount(now);
+            Some(now)
+        } else if self.outbox.is_some() {
+            Some(if is_due { now } else { deadline })
+        } else {
+            let roster = self.reply.as_ref().and_then(|reply| reply.roster.as_ref());
+            let has_service = self.subject != Subject::Voters || roster.is_some_and(Roster::has_service);
+            let bulletin = has_service.then(|| self.bulletin.send(now, mount));
+            let roster = (self.subject != Subject::Bulletin).then(|| self.roster.send(now, mount));
+            earliest(&[bulletin.flatten(), roster.flatten(), Some(deadline)])
+        };
+        Steering {
+            next_turn,
+            ..Steering::default()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ostrakon_core::format::ids::{Rid, Term};
+
+    use super::*;
+
+    #[test]
+    fn a_slow_leader_gets_more_time_and_is_not_taken_for_an_old_release() {
+        let (now, rid) = (Instant(5), Rid::new(1).unwrap());
+        let mut poller = Poller::new(Subject::Voters, now, Duration::ZERO);
+        assert_eq!(poller.deadline(now, false), now, "not admitted");
+        let server = Ballot { term: Term(1), rid };
+        poller.reply = Some(LeaderReply {
+            server,
+            quorum: 1,
+            roster: None,
+            snapshot: None,
+            shares_disk: None,
+        });
+        let end = now + SLOW_LEADER_TIME;
+        assert_eq!([now, end].map(|at| poller.deadline(at, false)), [end; 2]);
+        assert!(poller.into_reply().is_none());
+    }
+}

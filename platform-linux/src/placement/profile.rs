@@ -1,0 +1,78 @@
+//! Maintains the `Profile` that a service host (`Member`) sends to the leader with each report. Also
+//! executes the `ostrakon standby` commands that the leader relays, and acknowledges them in the profile.
+
+use std::collections::BTreeSet;
+
+use ostrakon_core::format::ids::Rid;
+
+use super::background::Background;
+use super::roster::Voter;
+use super::self_check::truncate_reason;
+use super::{MountId, Profile, ServiceSnapshot, StateDir};
+use crate::host::{Notice, Orders};
+
+#[derive(Debug)]
+pub(super) struct ProfileReporter {
+    pub(super) profile: Profile,
+    state: StateDir,
+    standby_job: Background<(u64, Result<(), String>)>,
+    /// The hosts whose names were reported.
+    named: BTreeSet<MountId>,
+}
+
+impl ProfileReporter {
+    pub(super) fn new(profile: Profile, state: StateDir, orders: Orders) -> Self {
+        Self {
+            profile,
+            state,
+            standby_job: Background::new(orders),
+            named: BTreeSet::new(),
+        }
+    }
+
+    /// Handles a new snapshot: reports the names of new hosts, and starts a pending standby command.
+    pub(super) fn handle_snapshot(
+        &mut self,
+        snapshot: &ServiceSnapshot,
+        own: MountId,
+        notices: &mut Vec<Notice>,
+    ) {
+        let hosts = &snapshot.bulletin.hosts;
+        let new = hosts.iter().filter(|(id, _)| !self.named.contains(id));
+        notices.extend(new.filter_map(|(&id, host)| Some(Notice::Host(Rid::new(id)?, host.node.clone()))));
+        self.named = hosts.keys().copied().collect();
+        let obeyed = self.profile.obeyed.as_ref().map(|&(number, _)| number);
+        if let Some(&order) = snapshot
+            .annex
+            .orders
+            .get(&own)
+            .filter(|order| Some(order.number) != obeyed)
+        {
+            let state = self.state.clone();
+            self.standby_job.begin(move || {
+                (
+                    order.number,
+                    state
+                        .set_standby(order.on)
+                        .map_err(|error| truncate_reason(&error.to_string())),
+                )
+            });
+        }
+    }
+
+    pub(super) fn collect_result(&mut self) {
+        if let Some(obeyed) = self.standby_job.take() {
+            self.profile.obeyed = Some(obeyed);
+        }
+    }
+
+    /// Repeats this host's roster entry in its profile, where releases up to 0.5.0 look for it.
+    pub(super) fn copy_health(&mut self, voter: &Voter, is_standby: bool) {
+        let profile = &mut self.profile;
+        profile.impaired = voter.impaired.values().next().cloned();
+        let fault = profile.impaired.as_deref().filter(|_| is_standby);
+        profile.examines = voter.examines;
+        profile.cannot_run = voter.cannot_lead || fault.is_some();
+        profile.unfit = fault.or(voter.unfit.as_deref()).map(truncate_reason);
+    }
+}

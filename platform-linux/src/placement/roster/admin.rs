@@ -1,0 +1,205 @@
+//! A blocking client for operator commands such as `status`, `move` and `grow`. Each call is one session:
+//! it mounts the volume as a plain client, polls the leader for the cluster's state until a condition
+//! holds or time runs out, and unmounts.
+
+use std::cell::Cell;
+use std::path::Path;
+
+use ostrakon_core::NoService;
+use ostrakon_core::format::wire::Status;
+use ostrakon_core::mount::Mount;
+use ostrakon_core::platform::event::{Event, Fault};
+use ostrakon_core::platform::time::{Duration, Instant};
+
+use super::{GrowthCommand, Roster};
+use crate::clock;
+use crate::disk::Access;
+use crate::host::{HeapMemory, Host, HostEvent, HostOptions, Orders, Steer, Steering};
+use crate::offline::{Table, Volume};
+use crate::placement::poller::{Poller, SLOW_LEADER_TIME};
+use crate::placement::{ClusterView, LeaderReply, MountId, Progress, StandbyCommand, Subject};
+
+/// A leader that has not responded after this time counts as unresponsive.
+const ANSWER_TIME: Duration = Duration::from_millis(1_500);
+
+/// The time for all voters to report to a newly elected leader.
+pub(crate) const ARRIVAL_TIME: Duration = Duration::from_secs(1);
+
+const LEAVE_TIME: Duration = Duration::from_secs(1);
+
+/// Why the leader did not admit this client.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) enum NoReplyReason {
+    #[default]
+    Unexplained,
+    /// The leader is alive, but its client table is full.
+    TableFull,
+    /// The peer at its address has not proved that it knows the volume's key.
+    Unproven,
+}
+
+impl NoReplyReason {
+    pub(crate) const TABLE_FULL: &str =
+        "its client table is full. End a client, or format a volume with a higher --clients-max";
+}
+
+/// Queries and commands the cluster on one device. Each session blocks.
+#[derive(Debug)]
+pub(crate) struct AdminClient<'a> {
+    pub(crate) device: &'a Path,
+    pub(crate) subject: Subject,
+    /// Lets another thread end a session early.
+    pub(crate) orders: Orders,
+    /// How long to wait for a leader.
+    pub(crate) wait: Duration,
+    /// Why the last session got no reply.
+    pub(crate) no_reply: Cell<NoReplyReason>,
+}
+
+impl<'a> AdminClient<'a> {
+    pub(crate) fn of(device: &'a Path) -> Self {
+        Self {
+            device,
+            subject: Subject::Voters,
+            orders: Orders::default(),
+            wait: ANSWER_TIME,
+            no_reply: Cell::default(),
+        }
+    }
+
+    /// For a switchover, which should not fail because the leader is slow.
+    pub(crate) fn with_long_timeout(self) -> Self {
+        Self {
+            wait: SLOW_LEADER_TIME,
+            ..self
+        }
+    }
+
+    /// Fetches the cluster's state once. `None` if no leader responds.
+    pub(crate) fn query(&self) -> Result<Option<LeaderReply>, String> {
+        self.await_roster(ARRIVAL_TIME, |_| true)
+    }
+
+    /// The first roster for which the condition holds, or the last one before `timeout`.
+    pub(crate) fn await_roster(
+        &self,
+        timeout: Duration,
+        holds: impl Fn(&Roster) -> bool,
+    ) -> Result<Option<LeaderReply>, String> {
+        self.await_view(timeout, |view| view.roster.is_some_and(&holds))
+    }
+
+    /// The same for the whole view.
+    pub(crate) fn await_view(
+        &self,
+        timeout: Duration,
+        holds: impl Fn(&ClusterView<'_>) -> bool,
+    ) -> Result<Option<LeaderReply>, String> {
+        let decide = |view: &ClusterView<'_>| {
+            if holds(view) {
+                Progress::Done(())
+            } else {
+                Progress::Wait
+            }
+        };
+        Ok(self.run_session(None, timeout, decide)?.0)
+    }
+
+    /// Sends the command, and passes each new view to `decide`. Returns the last reply, and the result
+    /// unless `timeout` expired or a signal arrived.
+    pub(crate) fn run_session<T>(
+        &self,
+        command: Option<StandbyCommand>,
+        timeout: Duration,
+        decide: impl FnMut(&ClusterView<'_>) -> Progress<T>,
+    ) -> Result<(Option<LeaderReply>, Option<T>), String> {
+        self.run_session_with(
+            |poller| command.into_iter().for_each(|order| poller.begin_with(order)),
+            timeout,
+            decide,
+        )
+    }
+
+    /// Posts the command. Returns the first later roster for which the condition holds, or the last one.
+    pub(crate) fn request_growth(
+        &self,
+        command: GrowthCommand,
+        timeout: Duration,
+        holds: impl Fn(&Roster) -> bool,
+    ) -> Result<Option<Roster>, String> {
+        let decide = |view: &ClusterView<'_>| match view.roster.is_some_and(&holds) {
+            true => Progress::Done(()),
+            false => Progress::Wait,
+        };
+        let (reply, _) =
+            self.run_session_with(|poller| poller.begin_with_growth(command), timeout, decide)?;
+        Ok(reply.and_then(|reply| reply.roster))
+    }
+
+    fn run_session_with<T>(
+        &self,
+        post: impl FnOnce(&mut Poller),
+        timeout: Duration,
+        mut decide: impl FnMut(&ClusterView<'_>) -> Progress<T>,
+    ) -> Result<(Option<LeaderReply>, Option<T>), String> {
+        let volume = Volume::open(self.device, Access::Read).map_err(|error| error.to_string())?;
+        let mut options =
+            HostOptions::client(volume, self.orders.clone()).map_err(|error| error.to_string())?;
+        options.config.unmount_time_max = Some(LEAVE_TIME);
+        let mut session = AdminSession {
+            device: self.device,
+            poller: Poller::new(self.subject, clock::now() + self.wait, timeout),
+            decide: &mut decide,
+            result: None,
+            shares_disk: None,
+        };
+        post(&mut session.poller);
+        let mut host = Host::start(options, NoService).map_err(|error| error.to_string())?;
+        self.no_reply.take();
+        let ended = host.run_unprivileged(&mut session, |event| match event {
+            HostEvent::Mount(Event::Fault(Fault::Refused(Status::Full))) => {
+                self.no_reply.set(NoReplyReason::TableFull)
+            }
+            HostEvent::Mount(Event::Fault(Fault::Unproven(_))) => self.no_reply.set(NoReplyReason::Unproven),
+            _ => {}
+        });
+        ended.map_err(|error| error.to_string())?;
+        let mut reply = session.poller.into_reply();
+        if let Some(reply) = &mut reply {
+            reply.shares_disk = session.shares_disk.flatten();
+        }
+        Ok((reply, session.result))
+    }
+}
+
+struct AdminSession<'a, T> {
+    device: &'a Path,
+    poller: Poller,
+    decide: &'a mut dyn FnMut(&ClusterView<'_>) -> Progress<T>,
+    result: Option<T>,
+    /// `None` until a leader has admitted this client.
+    shares_disk: Option<Option<bool>>,
+}
+
+/// Whether our disk shows our client record, which proves that it is the leader's disk: the leader admits
+/// a client only after the record is durable, and our rid is newer than any clone.
+fn has_record(device: &Path, own: MountId) -> Option<bool> {
+    let volume = Volume::open(device, Access::Read).ok()?;
+    // A witness may lag, so it proves nothing. The voters verify it through their status records.
+    let table = Table::read(Some(&volume).filter(|volume| volume.mirror().is_none())?);
+    let is_there = table.records(0).any(|record| record.rid.value() == own);
+    (is_there || table.damaged().next().is_none()).then_some(is_there)
+}
+
+impl<T> Steer<NoService> for AdminSession<'_, T> {
+    fn hear(&mut self, event: &HostEvent) -> bool {
+        self.poller.handle_event(event)
+    }
+
+    fn turn(&mut self, now: Instant, mount: &mut Mount<HeapMemory, NoService>, _acts: bool) -> Steering {
+        if self.shares_disk.is_none() && mount.connected_to().is_some() {
+            self.shares_disk = Some(has_record(self.device, mount.rid().value()));
+        }
+        self.poller.turn(now, mount, &mut *self.decide, &mut self.result)
+    }
+}

@@ -1,0 +1,167 @@
+//! The leader's side of the *roster*, the list of reachable voters and their health. `Board` forwards the
+//! requests. It collects the voters' reports, drops voters that stop polling, and relays the operator's
+//! switchover and growth commands.
+
+use std::collections::BTreeMap;
+
+use ostrakon_core::format::wire::Command;
+use ostrakon_core::platform::time::{Duration, Instant};
+
+use super::{Message, Roster};
+use crate::placement::chunks::{Arrival, Commands, GetRequest, HOSTS_MAX, Inbox, Published};
+use crate::placement::{ClusterView, MountId};
+
+/// Far from the first command codes, which a firmware leader may use for its own service.
+pub(in crate::placement) const COMMANDS: Commands = Commands {
+    put: Command(0xf10f),
+    get: Command(0xf110),
+};
+
+/// A voter that has not polled for this long is dropped.
+const ABSENT_TIME: Duration = Duration::from_secs(3);
+
+#[derive(Debug, Default)]
+pub(in crate::placement) struct RosterServer {
+    roster: Roster,
+    inbox: Inbox,
+    published: Published,
+    /// When each voter last polled, and the version that it has fetched completely.
+    last_polls: BTreeMap<MountId, (Instant, Option<u64>)>,
+    /// The target for which the leader has resigned.
+    resigned_for: Option<MountId>,
+    /// The client that sent the current growth command, which is withdrawn when that client leaves.
+    grower: Option<MountId>,
+}
+
+impl RosterServer {
+    pub(in crate::placement) fn of(leader: MountId) -> Self {
+        let mut server = Self {
+            published: Published::begin(),
+            ..Self::default()
+        };
+        server.roster.leader = leader;
+        server.publish();
+        server
+    }
+
+    /// The switchover target's name, once it has fetched the roster that names it. Returned only once.
+    pub(in crate::placement) fn take_target(&mut self) -> Option<String> {
+        let target = self.roster.target?;
+        let knows = self.last_polls.get(&target)?.1 == Some(self.published.version);
+        let heir = self.roster.voters.get(&target).filter(|_| knows)?;
+        (self.resigned_for.replace(target) != Some(target)).then(|| self.roster.name_of(heir))
+    }
+
+    /// Receives a chunk of a message. `None` if either is invalid.
+    pub(in crate::placement) fn put(&mut self, now: Instant, from: MountId, body: &[u8]) -> Option<()> {
+        if let Arrival::Message(text) = self.inbox.put(from, body)? {
+            self.handle_message(now, from, serde_json::from_slice(&text).ok()?);
+        }
+        Some(())
+    }
+
+    fn handle_message(&mut self, now: Instant, from: MountId, message: Message) {
+        let voters = &mut self.roster.voters;
+        match message {
+            Message::Voter(voter) if voters.len() < HOSTS_MAX || voters.contains_key(&from) => {
+                let voter = *voter;
+                // A restarted voter reports before its old entry expires, so replace entries by address.
+                voters.retain(|&id, old| old.addr != voter.addr || id == self.roster.leader);
+                voters.insert(from, voter);
+                self.last_polls.insert(from, (now, None));
+            }
+            Message::Voter(_) => {}
+            Message::Grow(order) => (self.roster.growth, self.grower) = (Some(order), Some(from)),
+            Message::HandOver(to) => self.roster.target = Some(to),
+        }
+        self.publish();
+    }
+
+    pub(in crate::placement) fn get(&mut self, now: Instant, from: MountId, body: &[u8]) -> Option<Vec<u8>> {
+        let request = GetRequest::parse(body)?;
+        if let Some((at, version)) = self.last_polls.get_mut(&from) {
+            (*at, *version) = (now, self.published.confirmed_by(&request).or(*version));
+        }
+        self.keep(|_, at| now.since(at) < ABSENT_TIME);
+        self.published.answer(&request)
+    }
+
+    pub(in crate::placement) fn client_gone(&mut self, client: MountId) {
+        self.inbox.0.remove(&client);
+        if self.grower == Some(client) {
+            self.roster.growth = None;
+            self.publish();
+        }
+        self.keep(|id, _| id != client);
+    }
+
+    fn keep(&mut self, keeps: impl Fn(MountId, Instant) -> bool) {
+        let before = self.last_polls.len();
+        self.last_polls.retain(|&id, &mut (at, _)| keeps(id, at));
+        if self.last_polls.len() < before {
+            self.roster
+                .voters
+                .retain(|id, _| self.last_polls.contains_key(id));
+            self.publish();
+        }
+    }
+
+    fn publish(&mut self) {
+        let view = ClusterView::new(0, Some(&self.roster), None);
+        let target = view.standbys().find(|host| Some(host.id) == self.roster.target);
+        let target = target.filter(|&host| !view.host_blocker(host).is_some_and(|it| it.blocks_move()));
+        // With a service, switchovers use the service status (`Bulletin`) instead.
+        self.roster.target = target.filter(|_| !view.has_service()).map(|host| host.id);
+        self.published.set(&self.roster);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::host::Part;
+    use crate::placement::roster::{Role, Voter};
+
+    const NOW: Instant = Instant(1);
+
+    fn desk() -> RosterServer {
+        let mut desk = RosterServer::of(1);
+        for (id, node) in [(1, "a"), (2, "b")] {
+            let voter = Voter::new(node.to_owned(), ([10, 0, 0, id as u8], 340).into(), Role::Server);
+            desk.handle_message(NOW, id, Message::Voter(Box::new(voter)));
+        }
+        desk
+    }
+
+    fn confirm(desk: &mut RosterServer, now: Instant, id: MountId) {
+        let Published { text, version } = &desk.published;
+        let body = [&version.to_le_bytes()[..], &(text.len() as u16).to_le_bytes()].concat();
+        desk.get(now, id, &body).unwrap();
+    }
+
+    #[test]
+    fn a_hand_over_waits_until_its_target_knows_and_ends_if_that_is_impaired() {
+        let mut desk = desk();
+        desk.handle_message(NOW, 9, Message::HandOver(2));
+        assert_eq!(desk.take_target(), None);
+        confirm(&mut desk, NOW, 2);
+        assert_eq!(desk.take_target().as_deref(), Some("b"));
+        let mut voter = desk.roster.voters[&2].clone();
+        voter.impaired.insert(Part::Disk, String::new());
+        desk.handle_message(NOW, 2, Message::Voter(Box::new(voter)));
+        assert_eq!(desk.roster.target, None);
+    }
+
+    #[test]
+    fn a_voter_that_asks_no_more_is_no_successor() {
+        let mut desk = desk();
+        assert_eq!(ClusterView::new(1, Some(&desk.roster), None).successors(), ["b"]);
+        confirm(&mut desk, NOW + ABSENT_TIME, 1);
+        assert!(
+            desk.roster.leading().is_some()
+                && ClusterView::new(1, Some(&desk.roster), None)
+                    .successors()
+                    .is_empty()
+        );
+    }
+}

@@ -1,0 +1,219 @@
+//! Schedules a follower's periodic self-check: could it take over from the current leader? The health
+//! monitor drives it, and publishes the result. The checks block, so they run in background threads.
+//!
+//! The result never bars a host from an election, because it may be wrong or out of date.
+
+use std::fmt;
+use std::panic::RefUnwindSafe;
+use std::sync::Arc;
+
+use ostrakon_core::platform::time::{Duration, Instant};
+
+use super::MountId;
+use super::background::Background;
+use crate::host::Orders;
+
+/// A host check that takes longer is assumed to hang on a disk or a filesystem.
+const HANGS_AFTER: Duration = Duration::from_secs(30);
+
+/// A reason is cut to this many characters for other hosts. The host's own log has all of it.
+const REASON_CHARS_MAX: usize = 240;
+
+pub(super) fn truncate_reason(why: &str) -> String {
+    why.chars().take(REASON_CHARS_MAX).collect()
+}
+
+/// Why this host could not take over.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Reason {
+    pub(crate) text: String,
+    /// Whether the host cannot write to the volume.
+    pub(crate) blocks_vote: bool,
+}
+
+impl From<String> for Reason {
+    fn from(text: String) -> Self {
+        Self {
+            text,
+            blocks_vote: false,
+        }
+    }
+}
+
+/// What a self-check covers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum CheckScope {
+    /// A test write to the volume, for a host that only votes.
+    Vote,
+    /// The test write, and this host's files, users and disks.
+    Host,
+    /// Also whether the leader can be fenced. Runs less often, as each agent logs in to its device.
+    HostAndFence,
+}
+
+impl CheckScope {
+    const fn interval(self) -> Duration {
+        Duration::from_secs(match self {
+            Self::Vote | Self::Host => 10,
+            Self::HostAndFence => 60,
+        })
+    }
+}
+
+/// Returns the reasons why this host could not take over. It may block.
+#[derive(Clone)]
+pub(crate) struct SelfCheckFn(
+    pub(crate) Arc<dyn Fn(CheckScope) -> Vec<Reason> + Send + Sync + RefUnwindSafe>,
+);
+
+impl fmt::Debug for SelfCheckFn {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Examination")
+    }
+}
+
+/// A repeating check of one scope.
+#[derive(Debug)]
+struct PeriodicCheck {
+    scope: CheckScope,
+    running: Background<((MountId, CheckScope), Vec<Reason>)>,
+    /// When the last check began. `None` if the next one is due at once.
+    began: Option<Instant>,
+    found: Option<Vec<Reason>>,
+}
+
+impl PeriodicCheck {
+    /// Collects a result, and starts the next check if due. Returns whether an earlier result has changed.
+    fn poll(&mut self, now: Instant, leader: MountId, check: &SelfCheckFn) -> bool {
+        let result = self.running.take().filter(|(of, _)| *of == (leader, self.scope));
+        let before = result.and_then(|(_, found)| self.found.replace(found));
+        if !self.running.is_busy() && self.began.is_none_or(|at| now.since(at) >= self.scope.interval()) {
+            let (scope, examine) = (self.scope, Arc::clone(&check.0));
+            self.running.begin(move || ((leader, scope), examine(scope)));
+            self.began = Some(now);
+        }
+        before.is_some() && before != self.found
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct SelfCheck {
+    check: SelfCheckFn,
+    leader: Option<MountId>,
+    host: PeriodicCheck,
+    fence: PeriodicCheck,
+    /// The last time at which no host check was in progress.
+    idle_at: Instant,
+}
+
+impl SelfCheck {
+    pub(super) fn new(check: SelfCheckFn, orders: &Orders) -> Self {
+        let series = |scope| PeriodicCheck {
+            scope,
+            running: Background::new(orders.clone()),
+            began: None,
+            found: None,
+        };
+        Self {
+            check,
+            leader: None,
+            host: series(CheckScope::Host),
+            fence: series(CheckScope::HostAndFence),
+            idle_at: Instant(0),
+        }
+    }
+
+    /// Whether the last check found a fault unrelated to fencing.
+    pub(super) fn has_own_fault(&self) -> bool {
+        self.host.found.as_ref().is_some_and(|found| !found.is_empty())
+    }
+
+    /// Why the last test write failed, if it did. `None` while there is no result.
+    pub(super) fn write_fault(&self) -> Option<Option<&Reason>> {
+        Some(self.host.found.as_ref()?.iter().find(|reason| reason.blocks_vote))
+    }
+
+    /// Makes the next `poll` discard all results and check again.
+    pub(super) fn forget(&mut self) {
+        self.leader = None;
+    }
+
+    /// The reasons why this host could not succeed that leader. `None` while they are not known.
+    pub(super) fn poll(&mut self, now: Instant, leader: MountId, is_standby: bool) -> Option<Vec<String>> {
+        let scope = if is_standby {
+            CheckScope::Host
+        } else {
+            CheckScope::Vote
+        };
+        if self.leader.replace(leader) != Some(leader) || self.host.scope != scope {
+            (self.idle_at, self.host.scope) = (now, scope);
+            for series in [&mut self.host, &mut self.fence] {
+                (series.began, series.found) = (None, None);
+            }
+        }
+        let began = self.host.began;
+        if self.host.poll(now, leader, &self.check) {
+            self.fence.began = None;
+        }
+        if is_standby {
+            self.fence.poll(now, leader, &self.check);
+        }
+        if !self.host.running.is_busy() || self.host.began != began {
+            self.idle_at = now;
+        }
+        let texts = |found: &[Reason]| found.iter().map(|reason| reason.text.clone()).collect();
+        match &self.host.found {
+            _ if now.since(self.idle_at) >= HANGS_AFTER => {
+                Some(vec!["a disk or a filesystem does not answer".to_owned()])
+            }
+            Some(found) if !found.is_empty() => Some(texts(found)),
+            _ => self.fence.found.as_deref().map(texts),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Mutex;
+
+    use super::*;
+
+    fn finding(reasons: &Arc<Mutex<Vec<Reason>>>) -> SelfCheck {
+        let reasons = Arc::clone(reasons);
+        SelfCheck::new(
+            SelfCheckFn(Arc::new(move |_| reasons.lock().unwrap().clone())),
+            &Orders::default(),
+        )
+    }
+
+    fn reasons_at(fitness: &mut SelfCheck, seconds: u64) -> usize {
+        for _ in 0..20_000 {
+            let found = fitness.poll(Instant(seconds * 1_000_000), 1, true);
+            if !fitness.host.running.is_busy() && !fitness.fence.running.is_busy() {
+                return found.unwrap().len();
+            }
+            std::thread::sleep(std::time::Duration::from_millis(1));
+        }
+        panic!("no result");
+    }
+
+    #[test]
+    fn a_reason_appears_and_disappears_and_a_new_leader_needs_a_new_result() {
+        let reasons = Arc::default();
+        let mut fitness = finding(&reasons);
+        assert_eq!(reasons_at(&mut fitness, 0), 0);
+        reasons.lock().unwrap().push("no mount point".to_owned().into());
+        assert_eq!([9, 10].map(|at| reasons_at(&mut fitness, at)), [0, 1]);
+        reasons.lock().unwrap().clear();
+        assert_eq!(reasons_at(&mut fitness, 20), 0);
+        assert_eq!(fitness.poll(Instant(20_000_000), 2, true), None);
+    }
+
+    #[test]
+    fn an_examination_that_hangs_is_a_reason() {
+        let reasons = Arc::default();
+        let (mut fitness, _hangs) = (finding(&reasons), reasons.lock().unwrap());
+        assert_eq!(fitness.poll(Instant(1), 1, true), None);
+        assert!(fitness.poll(Instant(1) + HANGS_AFTER, 1, true).unwrap()[0].contains("does not answer"));
+    }
+}

@@ -1,0 +1,137 @@
+//! `ServiceSnapshot`, the document that the leader publishes about a service: the `Bulletin` (each host's
+//! service status), plus host profiles and pending standby commands.
+//!
+//! These extras are additional fields in the same JSON objects. Release 0.1.0 ignores them, so any of
+//! them may be missing.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::{Bulletin, HostReport, MountId};
+
+/// A host's settings and health, sent along with its [`HostReport`].
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Profile {
+    /// The settings that must agree on all hosts, by their keys.
+    pub(crate) settings: BTreeMap<String, String>,
+    /// The host's `fence-param`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(crate) plug: String,
+    /// Whether the host's self-check under the current leader is still pending.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) examines: bool,
+    /// The first reason why the host could not take over.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) unfit: Option<String>,
+    /// Whether that reason also prevents a planned switchover, which needs no fence.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) cannot_run: bool,
+    /// The host's first component failure. Unlike `unfit`, a leader reports it too.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) impaired: Option<String>,
+    /// The number and result of the last `StandbyCommand` that the host has executed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) obeyed: Option<(u64, Result<(), String>)>,
+}
+
+/// Begins or ends the standby of a host.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct StandbyCommand {
+    /// Random, so that the sender can recognize its own acknowledgement.
+    pub(crate) number: u64,
+    pub(crate) host: MountId,
+    pub(crate) on: bool,
+}
+
+/// A message with fields that 0.1.0 lacks. A `Report` also parses as a [`Message`](super::Message).
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum ExtendedMessage {
+    Report {
+        #[serde(flatten)]
+        report: Box<HostReport>,
+        profile: Profile,
+    },
+    Standby(StandbyCommand),
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct BulletinExtras {
+    pub(crate) profiles: BTreeMap<MountId, Profile>,
+    /// The standby commands that their hosts have not acknowledged yet.
+    pub(crate) orders: BTreeMap<MountId, StandbyCommand>,
+    /// The number of voters that run no service.
+    #[serde(rename = "witnesses")]
+    pub(crate) mere_voters: usize,
+}
+
+/// Everything that the leader publishes about the service.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize)]
+pub(crate) struct ServiceSnapshot {
+    #[serde(flatten)]
+    pub(crate) bulletin: Bulletin,
+    #[serde(flatten)]
+    pub(crate) annex: BulletinExtras,
+}
+
+impl ServiceSnapshot {
+    pub(super) fn parse(text: &[u8]) -> Option<Self> {
+        Some(Self {
+            bulletin: serde_json::from_slice(text).ok()?,
+            annex: serde_json::from_slice(text).unwrap_or_default(),
+        })
+    }
+
+    /// Each key on which the hosts disagree, with the value of each host by its name.
+    pub(crate) fn disagreements(&self) -> BTreeMap<&str, BTreeSet<(&str, &str)>> {
+        let mut keys = BTreeMap::<&str, BTreeSet<(&str, &str)>>::new();
+        for (id, host) in &self.bulletin.hosts {
+            for (key, value) in self
+                .annex
+                .profiles
+                .get(id)
+                .into_iter()
+                .flat_map(|host| &host.settings)
+            {
+                keys.entry(key).or_default().insert((&host.node, value));
+            }
+        }
+        keys.retain(|_, hosts| BTreeSet::from_iter(hosts.iter().map(|(_, value)| value)).len() > 1);
+        keys
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::placement::{ClusterView, Message};
+
+    /// Host a leads.
+    fn pair() -> ServiceSnapshot {
+        let mut edition = ServiceSnapshot::default();
+        for (id, node) in (0..).zip(["a", "b"]) {
+            edition.bulletin.hosts.entry(id).or_default().node = node.to_owned();
+            edition.annex.profiles.insert(id, Profile::default());
+        }
+        edition
+    }
+
+    #[test]
+    fn a_release_without_the_annex_understands_and_is_understood() {
+        let edition = pair();
+        assert_eq!(
+            ServiceSnapshot::parse(&serde_json::to_vec(&edition).unwrap()).unwrap(),
+            edition
+        );
+        let old = ServiceSnapshot::parse(&serde_json::to_vec(&edition.bulletin).unwrap()).unwrap();
+        assert_eq!(ClusterView::new(1, None, Some(&old)).successors(), ["b"]);
+        let (report, profile) = Default::default();
+        let text = serde_json::to_vec(&ExtendedMessage::Report { report, profile }).unwrap();
+        assert_eq!(
+            serde_json::from_slice::<Message>(&text).unwrap(),
+            Message::Report(HostReport::default())
+        );
+    }
+}

@@ -1,0 +1,85 @@
+//! Log events about a host's health: a component ([`Part`]) that fails or recovers, store usage, the
+//! state of the replicas, and the number of ready standbys.
+
+use ostrakon_core::platform::event::Event;
+use serde_json::json;
+
+use super::{Description, new_description};
+use crate::host::{Copies, Fill, Part};
+
+pub(super) fn impaired(part: Part, why: Option<&str>) -> Description {
+    if let Some(why) = why {
+        return new_description("impaired", json!({ "part": part.name(), "message": why }), why);
+    }
+    let text = match part {
+        Part::Link => "the link is back",
+        Part::Address => "the address is back",
+        Part::Route => "each address of must-reach answers again",
+        Part::Disk => "the shared disk works again",
+        Part::SharedDisk => "the disk shows the leader's writes again",
+        Part::Room => "the store has free space again, or this host no longer leads",
+        Part::Copy => "the copy works again",
+        Part::Witness => "the witness works again",
+        Part::Store => "this host can open the store again, or no longer leads",
+        Part::Other => "the part works again",
+    };
+    new_description("restored", json!({ "part": part.name() }), text)
+}
+
+pub(super) fn fill(fill: Option<Fill>) -> Description {
+    let text = fill.map_or("the store does not serve here".to_owned(), |fill| {
+        format!("{}% of the store is used", fill.percent())
+    });
+    new_description("store_fill", json!({ "fill": fill }), text)
+}
+
+pub(super) fn history_dropped(revisions: u64) -> Description {
+    let text: String = format!(
+        "the store has dropped history younger than five minutes for lack of space (revisions: {revisions}), so \
+         paged lists and lagging watches may fail as compacted. Expand the store, or raise --store-history if it \
+         is set: see docs/store.md#history"
+    );
+    new_description("history_dropped", json!({ "revisions": revisions }), text)
+}
+
+pub(super) fn copies(copies: &Copies) -> Description {
+    let obstacle = copies
+        .obstacle
+        .iter()
+        .map(|why| format!(". This host cannot lead: {why}"));
+    let healed = (copies.healed_blocks > 0).then(|| {
+        format!(
+            ". Blocks repaired from the other replica: {}",
+            copies.healed_blocks
+        )
+    });
+    let text = format!(
+        "{copies}{}{}{}",
+        String::from_iter(copies.resync_risk.iter().map(|risk| format!(". Warning: {risk}"))),
+        String::from_iter(obstacle),
+        healed.unwrap_or_default()
+    );
+    new_description("copies", json!(copies), text)
+}
+
+/// Describes one of core's health events. `None` for any other event.
+pub(super) fn of_core(event: &Event) -> Option<Description> {
+    Some(match event {
+        Event::DiskReturned => impaired(Part::Disk, None),
+        Event::DiskShared => impaired(Part::SharedDisk, None),
+        Event::HandingOver => new_description(
+            "handing_over",
+            json!({ "to": "any other host" }),
+            "to a host that has its network and can serve",
+        ),
+        Event::Spares(spares) => new_description(
+            "spares",
+            json!({ "ready": spares.ready, "voting": spares.voting, "unknown": spares.unknown, "needed": spares.needed }),
+            format!(
+                "other voters that are ready: {} of {}",
+                spares.ready, spares.needed
+            ),
+        ),
+        _ => return None,
+    })
+}

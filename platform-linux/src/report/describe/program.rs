@@ -1,0 +1,66 @@
+//! Log events for the lifecycle of the service that `ostrakon run` manages: its start, readiness, health
+//! checks, stop and cleanup.
+
+use serde_json::json;
+
+use super::{Description, new_description};
+use crate::program::{Condition, End, Ending, Limit, RunnerEvent};
+
+pub(super) fn describe_program(event: &RunnerEvent) -> Description {
+    match event {
+        RunnerEvent::Started(pid, ballot) => new_description(
+            "program_started",
+            json!({ "pid": pid, "term": ballot.term.0 }),
+            format!("process {pid}, term {}", ballot.term),
+        ),
+        RunnerEvent::Condition(Condition::Launched) => {
+            new_description("program_launched", json!({}), "the start has succeeded")
+        }
+        RunnerEvent::Condition(Condition::Healthy) => {
+            new_description("program_ready", json!({}), "the service works")
+        }
+        RunnerEvent::Condition(Condition::Failing(why) | Condition::Failed(why)) => {
+            new_description("check_failed", json!({ "message": why }), why.clone())
+        }
+        RunnerEvent::Stopping(ballot) => new_description(
+            "program_stopping",
+            json!({ "term": ballot.term.0 }),
+            format!("asked to end, in term {}", ballot.term),
+        ),
+        RunnerEvent::Ended(ending) => {
+            let (code, signal) = match *ending {
+                Ending::Code(code) => (Some(code), None),
+                Ending::Signal(signal) => (None, Some(signal)),
+            };
+            new_description(
+                "program_ended",
+                json!({ "code": code, "signal": signal }),
+                ending.to_string(),
+            )
+        }
+        RunnerEvent::Unmounting(devices) => {
+            let devices = Vec::from_iter(devices.iter().map(|device| device.display().to_string()));
+            let text = format!("the kernel writes its cache of {}", devices.join(", "));
+            new_description("program_unmounting", json!({ "devices": devices }), text)
+        }
+        RunnerEvent::Gone(end) => {
+            let left = match end {
+                End::Left(what) => Some(what),
+                End::InTime | End::Killed => None,
+            };
+            new_description(
+                "program_gone",
+                json!({ "in_time": *end == End::InTime, "left": left }),
+                end.to_string(),
+            )
+        }
+        RunnerEvent::Limited(limit) => {
+            let name = match limit {
+                Limit::NoNamespaces => "no_namespaces",
+                Limit::NoBlockDevices => "no_block_devices",
+            };
+            new_description("program_limited", json!({ "limit": name }), limit.to_string())
+        }
+        RunnerEvent::Failed(why) => new_description("program_failed", json!({ "message": why }), why.clone()),
+    }
+}

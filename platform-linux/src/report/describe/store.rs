@@ -1,0 +1,101 @@
+//! Log events for the key-value store on a leader: recovery, corruption, and why it cannot serve.
+//! In `store_ready`, `generation` is this leader's epoch of the store.
+
+use ostrakon_core::platform::time::Duration;
+use ostrakon_core::store::{Failure, Notice};
+use serde_json::json;
+
+use super::{Description, new_description};
+
+pub(super) const SEAT_TAKEN: &str =
+    "the seat of this voter was given to another host, so it cannot serve. End this voter";
+
+pub(super) fn describe_refused_ring(error: &str) -> Description {
+    new_description(
+        "io_uring_refused",
+        json!({ "message": error }),
+        format!(
+            "the system refuses io_uring: {error}. The store uses threads, which take about twice the CPU \
+             time. io_uring needs Linux 5.19, kernel.io_uring_disabled = 0, and no seccomp filter against it"
+        ),
+    )
+}
+
+/// `age` is the time since this leader began to open the store.
+pub(super) fn describe_store(notice: Notice, age: Duration) -> Description {
+    match notice {
+        Notice::Recovered {
+            generation,
+            revision,
+            records,
+        } => new_description(
+            "store_ready",
+            json!({
+                "generation": generation,
+                "revision": revision,
+                "records": records,
+                "recovery_us": age.0,
+            }),
+            format!("revision {revision}; log records replayed: {records}"),
+        ),
+        Notice::LacksMemory(_) => new_description(
+            "store_off",
+            json!({ "why": "no_memory" }),
+            "the system refuses the memory for the store: raise the limits of memory and of locked memory. \
+             This node tries again",
+        ),
+        Notice::NoLabel => new_description(
+            "store_off",
+            json!({ "why": "no_label" }),
+            "the label of the store is damaged or of another release, or `ostrakon upgrade` or `grow` was \
+             interrupted: `ostrakon kv verify` says which",
+        ),
+        Notice::Unreadable(block) => new_description(
+            "store_off",
+            json!({ "why": "unreadable", "block": block.0 }),
+            format!(
+                "block {block} cannot be read or is damaged, so no store can be opened: check the device. This leader \
+                 tries again"
+            ),
+        ),
+        Notice::Unwritable(block) => new_description(
+            "store_off",
+            json!({ "why": "unwritable", "block": block.0 }),
+            format!(
+                "block {block} cannot be written, so requests wait. This leader tries again. If the error stays, \
+                 stop all mounts, and copy the volume to a sound device"
+            ),
+        ),
+        Notice::HasMirror => new_description(
+            "store_off",
+            json!({ "why": "mirror" }),
+            "the store has a mirror on a second device, but this release can use only one: upgrade ostrakon",
+        ),
+        Notice::Damaged(block) => new_description(
+            "store_damaged",
+            json!({ "block": block.0 }),
+            Failure::Damaged(block).to_string(),
+        ),
+        Notice::Stuck {
+            block: block @ Failure::NO_FREE_PAGE,
+            revision,
+        } => new_description(
+            "store_stuck",
+            json!({ "block": block.0, "revision": revision }),
+            Failure::Stuck { block, revision }.to_string(),
+        ),
+        Notice::Stuck { block, revision } => new_description(
+            "store_stuck",
+            json!({ "block": block.0, "revision": revision }),
+            format!(
+                "{}. This leader tries the block again",
+                Failure::Stuck { block, revision }
+            ),
+        ),
+        Notice::Superseded => new_description(
+            "store_superseded",
+            json!({}),
+            "another leader uses the store, or a marker block is damaged; this leader stops",
+        ),
+    }
+}

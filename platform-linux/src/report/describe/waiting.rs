@@ -1,0 +1,152 @@
+//! The `waiting` event, which explains why a node makes no progress: what it waits for, what the operator
+//! can do, and during shutdown, how to force an exit.
+
+use serde_json::json;
+
+use super::{Description, new_description};
+use crate::host::{Wait, Waiting};
+
+pub(super) fn describe(waiting: &Waiting) -> Description {
+    let (kind, about, mut text) = match &waiting.wait {
+        Wait::Device(error) => (
+            "device",
+            json!({}),
+            format!("the device fails: {error}; this mount continues when it answers"),
+        ),
+        Wait::SuperBlock => (
+            "super_block",
+            json!({}),
+            "no copy of this volume's superblock can be read; if the device was reformatted, restart this node; if \
+             both copies are lost, stop all mounts and format the device".to_owned(),
+        ),
+        Wait::Fence { victim, attempts } => (
+            "fence",
+            json!({ "victim_rid": victim.rid.to_string(), "victim_term": victim.term.0, "attempts": attempts }),
+            match attempts {
+                0 => format!(
+                    "leader {victim} may be alive, and this host has no agent to fence it; start this mount again with \
+                     the agent that other hosts have"
+                ),
+                _ => format!(
+                    "leader {victim} is not fenced yet, in try {attempts}; if this lasts, repair what the event \
+                     fence_report names, or make sure that its host is off and run `ostrakon fence DEVICE {} --confirmed`",
+                    victim.rid
+                ),
+            },
+        ),
+        Wait::Votes { votes, needed } => (
+            "votes",
+            json!({ "votes": votes, "needed": needed }),
+            format!("{votes} of {needed} votes to elect a leader; start another voter"),
+        ),
+        Wait::Server { server, addr } => (
+            "server",
+            json!({ "server_rid": server.rid.to_string(), "server_addr": addr.to_string(), "term": server.term.0 }),
+            match waiting.voter {
+                true => format!(
+                    "server {server} at {addr} does not answer here, and no successor serves yet. If that server runs, \
+                     check the network. If not, wait for the election and the fence. After slow I/O, the election \
+                     can take minutes"
+                ),
+                false => format!(
+                    "server {server} at {addr} does not answer; check the network, or start a voter that takes over"
+                ),
+            },
+        ),
+        Wait::Voter => (
+            "voter",
+            json!({}),
+            "there is no leader, and this node does not vote; start a node with --server-addr".to_owned(),
+        ),
+        Wait::Hook(occasion) => (
+            "hook",
+            json!({ "hook": occasion.name() }),
+            format!(
+                "--on-{} still runs, and everything else waits for it; if it hangs, stop ostrakon on this host, and \
+                 another one takes over",
+                occasion.name()
+            ),
+        ),
+        Wait::Others => (
+            "others",
+            json!({}),
+            "the last voters of a volume leave together, and after all plain clients, such as an etcd gateway or a watch; \
+             stop the others too".to_owned(),
+        ),
+    };
+    if waiting.leaving {
+        text += ". A second signal leaves at once; the next server then removes the record of this mount";
+    }
+    let mut description = new_description("waiting", json!({ "for": kind }), text);
+    let fields = &mut description.fields;
+    fields.insert("seconds".to_owned(), json!(waiting.time.as_millis_ceil() / 1000));
+    fields.insert("message".to_owned(), json!(description.text));
+    fields.extend(about.as_object().cloned().unwrap_or_default());
+    description
+}
+
+#[cfg(test)]
+mod tests {
+    use ostrakon_core::format::ids::{Ballot, Rid, Term};
+    use ostrakon_core::platform::time::Duration;
+
+    use super::*;
+    use crate::host::Occasion;
+
+    #[test]
+    fn each_wait_says_what_would_end_it() {
+        let ballot = Ballot {
+            term: Term(1),
+            rid: Rid::new(0x28d5).unwrap(),
+        };
+        let server = Wait::Server {
+            server: ballot,
+            addr: "10.77.0.1:4790".parse().unwrap(),
+        };
+        let fence = |attempts| Wait::Fence {
+            victim: ballot,
+            attempts,
+        };
+        let votes = Wait::Votes { votes: 1, needed: 2 };
+        for (wait, voter, kind, word) in [
+            (Wait::Device("gone".to_owned()), true, "device", "when it answers"),
+            (
+                fence(3),
+                true,
+                "fence",
+                "fence DEVICE 00000000000028d5 --confirmed",
+            ),
+            (fence(0), true, "fence", "no agent"),
+            (votes, true, "votes", "start another voter"),
+            (
+                server.clone(),
+                true,
+                "server",
+                "If that server runs, check the network. If not, wait",
+            ),
+            (server, false, "server", "start a voter"),
+            (Wait::Voter, false, "voter", "--server-addr"),
+            (Wait::Others, true, "others", "stop the others too"),
+            (Wait::Hook(Occasion::Elected), true, "hook", "--on-elected"),
+        ] {
+            let mut waiting = Waiting {
+                wait,
+                voter,
+                leaving: false,
+                time: Duration::from_secs(20),
+            };
+            let told = describe(&waiting);
+            assert_eq!(
+                (&told.fields["for"], &told.fields["seconds"]),
+                (&json!(kind), &json!(20))
+            );
+            assert!(
+                told.text.contains(word) && !told.text.contains("signal"),
+                "{}",
+                told.text
+            );
+            waiting.leaving = true;
+            assert!(describe(&waiting).text.contains("second signal leaves at once"));
+        }
+    }
+}

@@ -1,0 +1,260 @@
+//! Preflight warnings about the service's environment on this host: privileges, tools, health checks,
+//! address conflicts, network shares and systemd's stop timeout.
+
+use std::time::Duration;
+
+use crate::clock::std_duration;
+use crate::fence::FenceEffect;
+use crate::program::service::Launch;
+use crate::setup::{Findings, Options, Setup, Topic, rules};
+use crate::sys::mounted;
+use crate::untrusted::shell_line;
+
+/// Extra time for a stop, beyond its timeouts, in which the kernel flushes its caches.
+const STOP_MARGIN: Duration = Duration::from_secs(20);
+
+/// Warns if the service could keep running after this host is fenced.
+pub(super) fn reach_of_fence(options: &Options, findings: &mut Findings) {
+    const POWER: &str = "Use a fence agent that switches the host off";
+    let (service, mut about) = (options.service.as_ref(), findings.about(Topic::FenceAgent));
+    let outlives =
+        options.unit().is_some() || service.is_some_and(|service| service.parts.launch.is_open_agent());
+    for agent in options.agents() {
+        if agent.is_kill() && !options.is_on_image() {
+            about.warn("ostrakon fence-kill cannot fence another host", POWER);
+        } else if outlives && agent.effect() == FenceEffect::Storage {
+            about.warn(
+                format!("the unit or resource goes on after a fence by {agent}"),
+                POWER,
+            );
+        }
+    }
+    if let Some(client) = service.and_then(|service| rules::daemon_client(&service.command)) {
+        findings.about(Topic::Program).warn(
+            format!("{client} has a daemon start the service, and ostrakon cannot end that"),
+            "Start it in a systemd unit, and give --unit. See docs/services.md#containers",
+        );
+    }
+}
+
+/// Warns about missing privileges. Startup reports these with its own messages.
+pub(super) fn privileges(setup: &Setup, findings: &mut Findings) {
+    let (options, mut about) = (&setup.options, findings.about(Topic::Rights));
+    if options.unit().is_none() && setup.program.as_ref().is_some_and(|program| !program.namespaces) {
+        about.warn(
+            "PROGRAM gets no namespaces, so its processes could outlive it",
+            "Run ostrakon as root, and PROGRAM with --user",
+        );
+    }
+    if let Some(why) = options.disks().blind_spot().filter(|_| options.has_workload()) {
+        about.warn_error(why, "Run ostrakon as root");
+    }
+}
+
+/// Checks that the programs that mount and unmount the filesystems are installed.
+pub(in crate::setup) fn tools(options: &Options, findings: &mut Findings) {
+    if options.filesystems().is_empty() {
+        return;
+    }
+    let (lacks, mut about) = (
+        |tool| options.root.program(tool).is_none(),
+        findings.about(Topic::Program),
+    );
+    if lacks("mount") {
+        about.no_failover(
+            "mount is missing, and the start of the service needs it",
+            "Install the package mount",
+        );
+    }
+    for (tool, package) in [("findmnt", "util-linux"), ("fuser", "psmisc")] {
+        if options.unit().is_some() && lacks(tool) {
+            about.warn(
+                format!("{tool} is missing, and the stop of the service needs it"),
+                format!("Install the package {package}"),
+            );
+        }
+    }
+}
+
+/// Checks that the programs in the hooks and the health check exist.
+pub(super) fn commands(options: &Options, findings: &mut Findings) {
+    let (service, mut about) = (options.service.as_ref(), findings.about(Topic::Program));
+    let hooks = [
+        ("--on-elected", &options.on_elected),
+        ("--on-deposed", &options.on_deposed),
+        ("--on-connected", &options.on_connected),
+    ];
+    for (option, line) in hooks
+        .into_iter()
+        .chain(service.map(|service| ("--check", &service.parts.health.check)))
+    {
+        // Check only plain absolute paths: anything else may be a shell builtin.
+        let first = line
+            .as_deref()
+            .and_then(|line| shlex::Shlex::new(line).next())
+            .unwrap_or_default();
+        let is_path = first.starts_with('/')
+            && first
+                .chars()
+                .all(|sign| sign.is_alphanumeric() || "/._-".contains(sign));
+        let is_shared = options
+            .filesystems()
+            .iter()
+            .any(|shared| first.starts_with(&shared.directory));
+        if is_path && !is_shared && crate::program::find_program(first.as_ref()).is_none() {
+            about.warn(
+                format!("{option}: {first} is no program of this host"),
+                "Install it on every host, and make it executable",
+            );
+        }
+    }
+}
+
+pub(super) fn health(options: &Options, findings: &mut Findings) {
+    let Some(service) = &options.service else { return };
+    let mut about = findings.about(Topic::Program);
+    if service
+        .parts
+        .health
+        .check
+        .as_ref()
+        .is_some_and(|line| line.trim().is_empty())
+    {
+        about.warn(
+            "--check is empty, so the service always counts as healthy",
+            "Give a command, or leave it out",
+        );
+    }
+    let Launch::Ocf(ocf) = &service.parts.launch else {
+        return;
+    };
+    let advised = match ocf.advice() {
+        Ok(advised) => advised,
+        Err(_) if !ocf.path().exists() => return,
+        Err(why) => {
+            return about.warn(
+                format!("--ocf: the agent advises no timeouts, because its meta-data {why}"),
+                "Set ready-timeout and stop-timeout yourself",
+            );
+        }
+    };
+    for (option, given, advised) in [
+        ("--ready-timeout-ms", ocf.timeouts.start, advised.start),
+        ("--check-timeout-ms", ocf.timeouts.monitor, advised.monitor),
+        ("--stop-timeout-ms", ocf.timeouts.stop, advised.stop),
+    ] {
+        if let Some((given, advised)) = given.zip(advised).filter(|(given, advised)| given < advised) {
+            about.warn(
+                format!("{option} is {given:?}, but the agent advises at least {advised:?}"),
+                "Leave it out",
+            );
+        }
+    }
+}
+
+/// Warns if another machine has a floating IP. Call it only while there is no leader, which would have it
+/// too.
+pub(in crate::setup) fn address_conflicts(options: &Options, findings: &mut Findings) {
+    for address in options
+        .service
+        .iter()
+        .flat_map(|service| &service.parts.addresses)
+    {
+        if let Ok(Some(rival)) = address.conflicting_mac() {
+            findings.about(Topic::Address).warn(
+                format!("--address {address}: the machine {rival} answers for it"),
+                "Remove the address there, or choose a free one",
+            );
+        }
+    }
+}
+
+pub(super) fn shares(options: &Options, findings: &mut Findings) {
+    if !options.has_workload() {
+        return;
+    }
+    let (table, mut about) = (options.root.mounts(), findings.about(Topic::Shares));
+    let shares = mounted::shares_in(&table);
+    for share in table.iter().filter(|mount| shares.contains(&mount.path)) {
+        let path = share.path.display();
+        let hide = format!(
+            "If the service does not use it, mount it read-only, or add TemporaryFileSystem={path}:ro to ostrakon's unit"
+        );
+        if options.is_lease_alone() {
+            about.warn(
+                format!("the kernel could write to the share {path} after the lease"),
+                format!("{hide}. Otherwise give --watchdog too"),
+            );
+        } else if share.filesystem_has("soft") || share.filesystem_has("softerr") {
+            about.warn(
+                format!("the share {path} is soft, so a stop can miss its writes"),
+                format!("{hide}. Otherwise mount it with `hard`"),
+            );
+        } else {
+            about.warn(
+                format!("a stop waits for the share {path}, and this host is fenced if its server is down"),
+                format!("{hide}. Otherwise add RequiresMountsFor={path}"),
+            );
+        }
+    }
+    about.otherwise("no stop has to wait for a network filesystem");
+}
+
+pub(super) fn stop_time(options: &Options, findings: &mut Findings) {
+    let Some((service, name)) = options
+        .service
+        .as_ref()
+        .and_then(|service| Some((service, service.name.as_ref()?)))
+    else {
+        return;
+    };
+    let unit = format!("ostrakon-run@{name}.service");
+    let shown = options
+        .root
+        .query(
+            "systemctl",
+            &["show", "--property=LoadState,TimeoutStopUSec", "--", &unit],
+        )
+        .unwrap_or_default();
+    // "infinity" is no duration, and is enough.
+    let ("loaded", Ok(limit)) = (
+        shown.value("LoadState"),
+        humantime::parse_duration(shown.value("TimeoutStopUSec")),
+    ) else {
+        return;
+    };
+    let writes = options
+        .io_timeout
+        .times(if options.hooks().deposed.is_some() { 2 } else { 1 });
+    let needed = std_duration(options.unmount_timeout + writes) + service.parts.stop_time + STOP_MARGIN;
+    let (mut about, seconds) = (findings.about(Topic::StopTime), needed.as_millis().div_ceil(1000));
+    if limit < needed {
+        about.warn(
+            format!(
+                "systemd kills {unit} after {} s, but a stop may take {seconds} s. This host is then fenced",
+                limit.as_secs()
+            ),
+            format!(
+                "Run `{}`, and add TimeoutStopSec={seconds} under [Service]",
+                shell_line(&["systemctl", "edit", &unit])
+            ),
+        );
+    }
+    about.otherwise(format!("systemd leaves {unit} enough time to stop"));
+}
+
+pub(super) fn metrics(options: &Options, findings: &mut Findings) {
+    if let Some(path) = options
+        .metrics_file
+        .as_ref()
+        .filter(|path| path.extension().is_none_or(|end| end != "prom"))
+    {
+        findings.about(Topic::Files).warn(
+            format!(
+                "--metrics-file {}: node_exporter ignores this name",
+                path.display()
+            ),
+            format!("Name it {}", path.with_extension("prom").display()),
+        );
+    }
+}

@@ -1,0 +1,67 @@
+//! Reads the first blocks of a disk, bypassing the page cache and with a timeout.
+//! The preflight checks use this to test that a data disk responds, and to identify its contents.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use ostrakon_core::bounds::BLOCK_BYTES;
+use ostrakon_core::format::ids::BlockNo;
+
+use super::{Findings, Options, Topic};
+use crate::clock;
+use crate::disk::{Access, AlignedBuffer, DeviceFile};
+use crate::sys::bounded;
+
+/// Enough to include the btrfs superblock, which is at 64 KiB.
+const HEAD_BLOCKS: u64 = 17;
+
+type Head = Result<Vec<u8>, Box<dyn std::error::Error>>;
+
+/// Returns the first bytes, or adds a finding.
+pub(super) fn read(options: &Options, disk: &Path, findings: &mut Findings) -> Option<Vec<u8>> {
+    let head = with_timeout(disk.to_owned(), clock::std_duration(options.io_timeout), read_now);
+    let report = |why| {
+        findings.about(Topic::Disk).no_failover(
+            format!("{} cannot be read: {why}", disk.display()),
+            "Repair the path to this disk. `dmesg` has the kernel's errors",
+        );
+    };
+    head.map_err(report).ok()
+}
+
+/// Does some I/O on a disk in a thread, and waits for it for at most `limit`.
+pub(super) fn with_timeout<T: Send + 'static>(
+    disk: PathBuf,
+    limit: Duration,
+    read_now: impl FnOnce(&Path) -> Result<T, Box<dyn std::error::Error>> + Send + 'static,
+) -> Result<T, String> {
+    bounded::call(&disk, limit, |disk| {
+        read_now(disk).map_err(|error| error.to_string())
+    })
+    .map_err(|error| error.to_string())?
+}
+
+fn read_now(disk: &Path) -> Head {
+    let device = DeviceFile::open_with_any_sectors(disk, Access::Read)?;
+    let blocks = (device.size()? / BLOCK_BYTES as u64).clamp(1, HEAD_BLOCKS);
+    let mut head = AlignedBuffer::blocks(blocks as usize);
+    device.read_at(BlockNo(0), head.bytes_mut())?;
+    Ok(head.bytes().to_vec())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Mutex;
+
+    use super::*;
+
+    #[test]
+    fn only_a_read_that_is_overdue_keeps_others_from_its_disk() {
+        static DISK: Mutex<()> = Mutex::new(());
+        let _hangs = DISK.lock();
+        let (short, long) = (Duration::from_millis(200), Duration::from_secs(600));
+        assert!(with_timeout("disk".into(), short, |_| Ok(DISK.lock().map(|_| vec![1])?)).is_err());
+        assert!(with_timeout("disk".into(), short, |_| Ok(vec![2])).is_err());
+        assert_eq!(with_timeout("disk".into(), long, |_| Ok(vec![3])), Ok(vec![3]));
+    }
+}

@@ -1,0 +1,207 @@
+//! A dry run of startup for `ostrakon check`: predicts whether the node could acquire its port, watchdog,
+//! files and SCSI registration. It must not disturb a node that is already running on this host.
+
+use std::path::{Path, PathBuf};
+
+use ostrakon_core::format::ids::VolumeId;
+use rustix::fs::Access;
+
+use super::{Cause, Findings, Options, Setup, Topic, boot_mounts, hold_port};
+use crate::entropy;
+use crate::fence::Covered;
+use crate::host::Watchdog;
+use crate::leftovers::{Leftover, OpenDevice};
+use crate::untrusted::shell_line;
+
+/// Whether a node of this volume runs on this host, and so already holds the port and the watchdog.
+pub(super) fn runs_here(options: &Options, volume: VolumeId) -> bool {
+    options.runtime().neighbour(volume, entropy::rid()).is_some()
+}
+
+/// The steps before the volume is opened.
+pub(super) fn before_volume(options: &Options, runs_here: bool, findings: &mut Findings) {
+    let has_directory = |path: &&PathBuf| !options.awaits_directory(directory_of(path));
+    if let Some(path) = options.events_file.as_ref().filter(has_directory) {
+        check_writable(
+            "--events",
+            path,
+            if path.exists() { path } else { directory_of(path) },
+            findings,
+        );
+    }
+    if let Some(addr) = options.server_addr {
+        let mut about = findings.about(Topic::Port);
+        match hold_port(addr) {
+            Ok(_) => about.good(format!("this host can listen at {addr}")),
+            Err(failure) if failure.cause == Cause::Unusable && runs_here => {
+                about.good(format!("{addr} is taken, and ostrakon runs on this host"));
+            }
+            Err(failure) => about.refuse_error(
+                failure.cause,
+                failure.why,
+                "Compare it with `ip address`, and run ostrakon as root",
+            ),
+        }
+    }
+    if let Some(path) = options
+        .watchdog
+        .as_ref()
+        .filter(|_| options.test_device.watchdog_timeout.is_none())
+    {
+        let (mut about, runtime) = (findings.about(Topic::Watchdog), options.runtime());
+        match Watchdog::preflight(
+            path,
+            &options.root,
+            (!runs_here).then_some(&runtime),
+            options.lease_time,
+        ) {
+            Ok(()) => about.good(format!(
+                "{} is a watchdog, and a reboot does not stop it",
+                path.display()
+            )),
+            Err(error) => about.refuse_error(
+                Cause::Host,
+                error,
+                "Choose a free one from /sys/class/watchdog, or run `modprobe softdog`",
+            ),
+        }
+    }
+    if let Some(path) = options.metrics_file.as_ref().filter(has_directory) {
+        check_writable("--metrics-file", path, directory_of(path), findings);
+    }
+}
+
+/// The steps after the volume is opened.
+pub(super) fn after_volume(setup: &Setup, volume: VolumeId, runs_here: bool, findings: &mut Findings) {
+    let (options, runtime) = (&setup.options, setup.options.runtime());
+    // Do not touch a witness, which may be missing or hung.
+    let written = match &options.replica {
+        Some(replica) => replica.exists().then(|| (replica, may_write(replica))),
+        None => (!options.has_witness()).then(|| (&options.device, may_write(&options.device))),
+    };
+    if let Some((path, Err(error))) = written {
+        let text = format!("{}: this user cannot write to it: {error}", path.display());
+        findings
+            .about(Topic::Volume)
+            .refuse(Cause::Host, text, "Run ostrakon as root");
+    }
+    if let Some(program) = setup.program.as_ref().filter(|_| !runs_here)
+        && let Err(why) = program.service.probe(volume)
+    {
+        findings
+            .about(Topic::Program)
+            .refuse_error(Cause::Host, why, "See docs/services.md");
+    }
+    let nearest = runtime.path().ancestors().find(|directory| directory.exists());
+    let closed = || {
+        nearest.and_then(|directory| {
+            Some(format!(
+                "{}: {}",
+                directory.display(),
+                may_write(directory).err()?
+            ))
+        })
+    };
+    if let Some(why) = runtime
+        .distrust()
+        .or_else(|| closed().filter(|_| !runtime.path().join("ostrakon").exists()))
+    {
+        findings.about(Topic::Files).refuse(
+            Cause::Host,
+            format!("a mount cannot take its lock: {why}"),
+            "Set OSTRAKON_RUNTIME_DIR to a directory that only this user can write to",
+        );
+    }
+    if !runs_here {
+        if options.is_scsi() {
+            registration(options, volume, findings);
+        }
+        mounted_disks(options, findings);
+    }
+}
+
+/// What would keep this host from registering, as far as it can tell without a write.
+fn registration(options: &Options, volume: VolumeId, findings: &mut Findings) {
+    let (runtime, mut about) = (options.runtime(), findings.about(Topic::Disk));
+    let mut refuse =
+        |cause, why| about.refuse_error(cause, format!("--fence scsi: {why}"), "Reboot this host");
+    // Disks that cannot be reserved have their own finding.
+    let covered = Covered::find(&options.device, &options.disks()).ok();
+    if let Some(covered) = &covered
+        && let Err(why) = covered.check_assignment(&runtime, volume)
+    {
+        refuse(Cause::Host, why);
+    }
+    let open = runtime
+        .open_device(volume)
+        .map(|note| Leftover::OpenDevice(OpenDevice::Noted(note)));
+    for left in open.into_iter().chain(covered.as_ref().and_then(Covered::user)) {
+        refuse(Cause::Unusable, left.before_registering());
+    }
+}
+
+/// Checks that no data disk is mounted here. Reads only the mount table, because an exclusive open could
+/// make a concurrent takeover fail.
+pub(super) fn mounted_disks(options: &Options, findings: &mut Findings) {
+    let (root, runtime, mut about) = (&options.root, options.runtime(), findings.about(Topic::Disk));
+    for mount in root
+        .mounts()
+        .iter()
+        .filter(|mount| mount.source.starts_with("/dev"))
+    {
+        let is_mounted = |disk: &&PathBuf| boot_mounts::is_on(root, &mount.source.to_string_lossy(), disk);
+        let Some(disk) = options.named_disks.iter().flatten().find(is_mounted) else {
+            continue;
+        };
+        let text = format!(
+            "--disk {}: this host has mounted it at {}",
+            disk.display(),
+            mount.path.display()
+        );
+        let remedy = "Unmount it. If another host has served meanwhile, switch this host off instead";
+        if options.is_scsi() {
+            about.refuse(Cause::Unusable, text, remedy);
+        } else if options.has_workload() && !runtime.has_hooked() {
+            about.no_failover(text, remedy);
+        }
+    }
+}
+
+/// `written` is the file itself, or the directory in which it is created.
+fn check_writable(option: &str, path: &Path, written: &Path, findings: &mut Findings) {
+    let (mut about, option) = (
+        findings.about(Topic::Files),
+        format!("{option} {}", path.display()),
+    );
+    match may_write(written) {
+        _ if path.is_dir() => about.refuse(
+            Cause::Host,
+            format!("{option}: this is a folder"),
+            "Name a file in it",
+        ),
+        Ok(()) => about.good(format!("{option} can be written")),
+        Err(error) => {
+            let make = shell_line(&["mkdir", "-p", &directory_of(path).to_string_lossy()]);
+            about.refuse(
+                Cause::Host,
+                format!("{option} cannot be written: {error}"),
+                format!("Run `{make}`, and let this user write there"),
+            );
+        }
+    }
+}
+
+fn directory_of(file: &Path) -> &Path {
+    file.parent()
+        .filter(|directory| !directory.as_os_str().is_empty())
+        .unwrap_or(Path::new("."))
+}
+
+pub(super) fn may_write(path: &Path) -> rustix::io::Result<()> {
+    rustix::fs::accessat(
+        rustix::fs::CWD,
+        path,
+        Access::WRITE_OK,
+        rustix::fs::AtFlags::EACCESS,
+    )
+}

@@ -1,0 +1,82 @@
+//! The checks that `ostrakon check` adds for the etcd gateway: the volume has a store with sufficient
+//! limits, the certificates are usable, and the client ports are free.
+
+use std::io::ErrorKind;
+use std::net::{SocketAddr, TcpListener};
+
+use super::{Cause, Findings, Options, Topic, dry_run};
+use crate::disk::Access;
+use crate::offline::StoreHead;
+use crate::offline::store::limit::Limit;
+
+/// The facts about the gateway that `cli` has collected.
+pub(crate) struct GatewaySetup {
+    /// Each listen address, with its option.
+    pub(crate) listeners: Vec<(&'static str, SocketAddr)>,
+    /// Whether the gateway program is installed, and can load its certificates.
+    pub(crate) files: Result<(), String>,
+    /// The options that set a limit, with their values.
+    pub(crate) limits: Vec<(&'static str, Limit, usize)>,
+    /// The options that have no effect.
+    pub(crate) notes: Vec<String>,
+}
+
+impl GatewaySetup {
+    pub(crate) fn examine(&self, options: &Options, findings: &mut Findings) {
+        let mut about = findings.about(Topic::Front);
+        let volume = options
+            .open(Access::Read, || true)
+            .ok()
+            .flatten()
+            .map(|(volume, _)| volume);
+        if volume
+            .as_ref()
+            .is_some_and(|volume| StoreHead::read(volume).is_none())
+        {
+            about.refuse(
+                Cause::NoVolume,
+                format!(
+                    "{} has no store, so the gateway would have nothing to serve",
+                    options.device.display()
+                ),
+                "Format a volume with --store",
+            );
+        } else {
+            match &self.files {
+                Ok(()) => about
+                    .good("the gateway is installed, and the files that its options name have valid content"),
+                Err(why) => about.refuse_error(Cause::Host, why, "Correct that file, or its option"),
+            }
+        }
+        let layout = volume
+            .as_ref()
+            .and_then(|volume| StoreHead::read(volume)?.layout());
+        for &(option, limit, asked) in &self.limits {
+            if let Some(warning) = layout.and_then(|layout| limit.warning(option, asked, &layout)) {
+                about.warn_error(warning, "Lower it");
+            }
+        }
+        for note in &self.notes {
+            about.warn_error(note, "Leave it out");
+        }
+        let runs_here = volume.is_some_and(|volume| dry_run::runs_here(options, volume.state().volume));
+        for (option, addr) in &self.listeners {
+            let taken = format!("{option}: another program listens at {addr}");
+            let end_it =
+                "Unless that is this front, end it or choose another port. `ss -tanp` names the program";
+            match TcpListener::bind(addr) {
+                Ok(_) => about.good(format!("the gateway could listen at {addr}")),
+                Err(error) if error.kind() != ErrorKind::AddrInUse => about.refuse(
+                    Cause::Host,
+                    format!("{option}: the gateway cannot listen at {addr}: {error}"),
+                    "Choose an address from `ip address`",
+                ),
+                Err(_) if runs_here => {
+                    about.good(format!("{addr} is in use, and the voter runs on this host"))
+                }
+                Err(_) if options.is_voter() => about.refuse(Cause::Host, taken, end_it),
+                Err(_) => about.warn(taken, end_it),
+            }
+        }
+    }
+}
