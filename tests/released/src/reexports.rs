@@ -31,9 +31,15 @@ fn merge(document: &mut Value, mut dependency: Value) {
         .collect();
     let new_id: &dyn Fn(u64) -> u64 = &|id| shared.get(&id).copied().unwrap_or(id + ID_OFFSET);
     let crate_name: Value = document["index"][document["root"].to_string()]["name"].clone();
+    let implementations: Vec<(Value, Value)> = implementations(document);
     for table in ["index", "paths"] {
         for (id, entry) in dependency[table].as_object_mut().into_iter().flatten() {
             renumber(entry, new_id);
+            for (type_id, impl_id) in &implementations {
+                if entry["id"] == *type_id {
+                    attach(entry, impl_id);
+                }
+            }
             if table == "paths" && entry["crate_id"] == 0 {
                 entry["path"][0] = crate_name.clone();
             }
@@ -41,6 +47,26 @@ fn merge(document: &mut Value, mut dependency: Value) {
             if slot.is_null() || entry["crate_id"] == 0 {
                 *slot = entry.take();
             }
+        }
+    }
+}
+
+/// Pairs of type id and impl id. Rustdoc lists `impl From<A> for B` under both types, but only within a crate.
+fn implementations(document: &Value) -> Vec<(Value, Value)> {
+    const TYPE_IDS: [&str; 2] = [
+        "/inner/impl/for/resolved_path/id",
+        "/inner/impl/trait/args/angle_bracketed/args/0/type/resolved_path/id",
+    ];
+    (document["index"].as_object().into_iter().flatten())
+        .flat_map(|(_, item)| TYPE_IDS.map(|place| Some((item.pointer(place)?.clone(), item["id"].clone()))))
+        .flatten()
+        .collect()
+}
+
+fn attach(item: &mut Value, impl_id: &Value) {
+    for place in ["/inner/struct/impls", "/inner/enum/impls"] {
+        if let Some(Value::Array(ids)) = item.pointer_mut(place) {
+            ids.push(impl_id.clone());
         }
     }
 }
