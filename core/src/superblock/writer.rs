@@ -189,6 +189,7 @@ impl SuperWriter {
             return Some(Err(Refused { copy, error }));
         }
         if core::mem::take(&mut self.second_due) {
+            debug_assert!(!self.state.alone, "R8: no second write follows the flag alone");
             self.update = Some(Step::Due(1 - copy));
             return None;
         }

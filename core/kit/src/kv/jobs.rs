@@ -67,6 +67,7 @@ impl Jobs {
 
     /// Starts a call that has passed `check`.
     pub(super) fn begin(&mut self, call: &Call<'_>) {
+        debug_assert!(self.check(call).is_ok(), "the call was validated");
         let job = &mut self.lanes[CALL];
         let (keys, condition, value) = match *call {
             Call::Get(key) => return job.start_with(Operation::Get, key),

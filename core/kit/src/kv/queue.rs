@@ -112,6 +112,7 @@ impl ResultQueue {
 
     /// Removes the next record. The queue must not be empty.
     pub(super) fn pop<'a>(&mut self, buffer: &'a [u8]) -> Progress<'a> {
+        debug_assert!(!self.is_empty(), "pop needs an unread record");
         let record = &buffer[self.next..self.complete];
         let (key, value) = key_and_value(record);
 

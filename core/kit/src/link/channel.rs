@@ -286,6 +286,10 @@ impl<'a> Channel<'a> {
             (self.sent, self.frame_pending, self.retransmit_at) = (0, true, Some(now + self.ack_timeout));
             self.retransmissions = self.retransmissions.wrapping_add(1);
         }
+        debug_assert!(
+            self.sent <= WINDOW_BYTES.min(self.buffers.outgoing.len()),
+            "bytes in flight fit the send window"
+        );
         let end = match kind {
             FrameKind::Data => (self.sent + PAYLOAD_BYTES_MAX).min(WINDOW_BYTES),
             FrameKind::Open | FrameKind::Reset => 0,

@@ -472,6 +472,7 @@ impl Task {
             (self.stage, self.theirs) = (Stage::Rereading(wanted), WorkResult::Blocks(theirs));
             return self.read(context);
         }
+        debug_assert!(takes & gives == 0, "a block is repaired in one direction");
         let free: usize = MISMATCHED_MAX - context.replica.mismatched.len();
         let undecided = indices(undecided).map(|index| self.blocks.start + index as u64);
         context.replica.mismatched.extend(undecided.take(free));

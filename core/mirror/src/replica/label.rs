@@ -130,6 +130,10 @@ impl Replica {
     }
 
     fn begin_step(&mut self, now: Instant, io: &mut Io, step: Step) {
+        debug_assert!(
+            self.update.is_none(),
+            "a label step starts after the previous one has completed"
+        );
         let before: usize = self.transfers.len();
         match (step, self.pending_label) {
             (Step::Flush, _) => self.track(now, io.flush(Device::Copy), Purpose::LabelStep),

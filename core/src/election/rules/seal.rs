@@ -230,6 +230,10 @@ impl SealCheck {
 
     /// The collect completed.
     pub const fn complete(&mut self) {
+        debug_assert!(
+            self.seen.written.and(self.seen.bad).count() == 0,
+            "no block is both valid and invalid"
+        );
         self.completed = true;
         self.spread = self.spread.and(self.carries);
     }

@@ -241,6 +241,10 @@ impl Peers {
             }
             self.peers.pop();
         }
+        debug_assert!(
+            self.peers.len() < self.limit,
+            "a full peer table has dropped an entry"
+        );
         // Cannot fail: a full list has just lost an entry.
         let _ = self.peers.push(peer);
     }

@@ -104,6 +104,7 @@ impl Silence {
                 state: VictimState::Grace,
                 due: now + asked,
             };
+            debug_assert!(!voter.victims.is_full(), "R7: no victim is dropped");
             // Cannot fail: this list is as large as the log.
             let _ = voter.victims.push(victim);
         }
@@ -183,6 +184,10 @@ impl Silence {
             // R7 runs again after the seal, and finds these confirmed fences in the log.
             return (Some(voter.begin_seal(self.ballot)), Next::Vote);
         }
+        debug_assert!(
+            self.is_over(voter),
+            "R7: sealed and all victims silent before the claim"
+        );
         (
             Some(VoterStage::Claim(Claim::begin(self.ballot))),
             Next::ReadSuperAgain,

@@ -169,6 +169,7 @@ impl Committer {
 
     /// Starts a group with the pending changes that are safe to write. `false` if there are none.
     fn begin(&mut self, clients: &mut [ClientSlot]) -> bool {
+        debug_assert!(self.is_idle() && self.issued.is_none(), "one group at a time");
         let mut any = false;
         if core::mem::take(&mut self.waiting) {
             for block in 0..self.layout.blocks() {

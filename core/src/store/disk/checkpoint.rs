@@ -122,6 +122,10 @@ impl Disk<'_> {
 
     /// Step 1: captures the tree, map and counters without any I/O. A log record may be partly applied.
     pub(in crate::store) fn begin_checkpoint(&mut self, counters: &Counters, log_from: u64) {
+        debug_assert!(
+            self.checkpoint.is_settled(),
+            "the previous checkpoint has settled (S4)"
+        );
         if !self.tree.space.is_taken(self.checkpoint.damaged) && !self.checkpoint.is_under_repair() {
             self.checkpoint.damaged = 0;
         }
@@ -276,6 +280,10 @@ impl Disk<'_> {
         self.checkpoint.writes -= 1;
         match self.checkpoint.stage {
             Stage::Flush => {
+                debug_assert!(
+                    self.checkpoint.writes == 0,
+                    "the flush follows all page and map writes (S4)"
+                );
                 self.tree.cache.thaw();
                 self.checkpoint.stage = Stage::Root { copy: 0 };
             }

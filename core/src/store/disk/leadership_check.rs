@@ -40,6 +40,10 @@ impl LeadershipChecks {
     }
 
     pub(super) const fn pass(&mut self) {
+        debug_assert!(
+            matches!(self.current, CheckState::Issued),
+            "only an issued leadership check can pass"
+        );
         (self.current, self.passed) = (CheckState::None, self.passed + 1);
     }
 }

@@ -185,6 +185,10 @@ impl Log<'_> {
         if copies.end == layout.log_copies() {
             state.copied += count;
         }
+        debug_assert!(
+            state.durable <= state.copied && state.copied <= state.issued && state.issued <= state.end,
+            "log positions are ordered"
+        );
         state.writes += 1;
         Some(self.write(context, from..from + count, copies, out))
     }

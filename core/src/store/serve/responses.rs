@@ -71,6 +71,10 @@ impl Engine<'_> {
     fn wake_matching_watches(&mut self) {
         let (confirmed, oldest) = (self.work.confirmed, self.counters.oldest());
         let above = core::mem::replace(&mut self.work.dispatched, confirmed);
+        debug_assert!(
+            above <= confirmed,
+            "watches never pass the confirmed revision (S5)"
+        );
         let mut data = Data::new(&mut self.disk, self.counters, self.work.times);
         let Some(filter) = (self.calls.state.watches > 1)
             .then(|| ChangeFilter::of(&mut data, above, confirmed))

@@ -168,6 +168,10 @@ impl Tree<'_> {
 
     /// Inserts a row into the leaf of a dirty path, and splits pages as far up as needed.
     fn insert_upwards(&mut self, path: &[Hop], end: ZoneEnd, key: &[u8], value: &[u8]) {
+        debug_assert!(
+            path.iter().all(|hop| self.cache.is_dirty(hop.frame)),
+            "only dirty pages change in place"
+        );
         let Some((leaf, above)) = path.split_last() else {
             return;
         };

@@ -115,6 +115,10 @@ impl Conns {
 
     /// Appends a slot to a queue. The slot must not be in any queue.
     fn push(&mut self, slots: &mut [ConnSlot], slot: u32, queue: Queue) {
+        debug_assert!(
+            slots[slot as usize].queue == Queue::None,
+            "a slot is in at most one queue"
+        );
         let Some(ends) = self.ends(queue) else { return };
         let last = core::mem::replace(&mut ends.tail, slot);
         if last == NONE {
