@@ -87,6 +87,10 @@ impl Batch {
 
     /// Charges this batch to the stream's budget. The batch must still be empty.
     pub(super) fn charge_to(&mut self, backlog: &Backlog) {
+        debug_assert!(
+            self.events.is_empty(),
+            "only an empty batch is charged to a backlog"
+        );
         self.share = Some(Share {
             total: Arc::clone(&backlog.bytes[usize::from(self.left.bytes > BatchSize::DEFAULT.bytes)]),
             total_max: self.left.bytes,

@@ -234,6 +234,7 @@ impl FeedState {
 
     /// Records that a watch has read all revisions below `next`.
     pub(super) fn set_position(&self, inbox: &Inbox, id: WatchId, next: u64) {
+        debug_assert!(self.through <= self.newest);
         match next > self.newest {
             true => inbox.due().remove(&id),
             false => inbox.due().insert(id, next),

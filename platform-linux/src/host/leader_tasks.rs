@@ -202,6 +202,10 @@ impl LeaderTasks {
         };
         let next = match (self.stage, lead) {
             (Stage::Idle, Some((ballot, _))) => {
+                debug_assert!(
+                    self.is_program_gone(),
+                    "a leadership starts only after the last program is gone"
+                );
                 if !self.left_behind {
                     self.remains = Remains::Nothing;
                 }

@@ -139,6 +139,7 @@ impl Node {
         let (Some(means), Some(voter)) = (&mut host.means, &mut host.config.voter) else {
             return Ok(true);
         };
+        debug_assert!(host.lock.is_some(), "the mount lock precedes the registration");
         let registered = reserve::register(self, means, host.claim.is_some());
         let Ok(Some(reservation)) = registered else {
             // A mount that never wrote is never fenced, so its lock file is not needed. Remove it, or
@@ -218,6 +219,10 @@ impl Node {
         host.heartbeat = heartbeat().map_err(failed("no thread to watch the loop"))?;
         let mut service = with_store(Board::default());
         service.backend.memory().cache_size = self.setup.options.cache_size();
+        debug_assert!(
+            seat.is_none() || mirror.is_none(),
+            "a replica takes the place of the held seat"
+        );
         let of_copy = mirror
             .as_ref()
             .map(|mirror| (mirror.settings.seat, holder(mirror.settings.seat)));

@@ -210,6 +210,11 @@ impl TopicFindings<'_> {
     }
 
     fn add(&mut self, level: Level, text: impl Display, remedy: Option<String>) {
+        debug_assert_eq!(
+            remedy.is_none(),
+            level == Level::Good,
+            "only a good finding has no remedy"
+        );
         self.is_empty = false;
         self.findings.0.push(Finding {
             topic: self.topic,

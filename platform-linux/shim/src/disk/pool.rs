@@ -440,6 +440,7 @@ impl Pool {
 
     /// A stuck request has returned, so its replacement thread can exit.
     fn stuck_returned(&mut self) {
+        debug_assert!(self.replaced <= self.stuck, "only stuck threads are replaced");
         self.stuck -= 1;
         if self.replaced > self.stuck {
             self.replaced -= 1;

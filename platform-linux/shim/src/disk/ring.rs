@@ -98,6 +98,7 @@ impl Ring {
             unsubmitted.append(&mut self.queued);
             return unsubmitted;
         };
+        debug_assert!(!self.is_broken, "a broken ring must never submit again");
         let mut serials = Vec::new();
         for mut job in self.queued.drain(..) {
             let entry = entry(file, &mut job);

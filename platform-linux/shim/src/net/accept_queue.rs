@@ -83,6 +83,7 @@ impl<T> AcceptQueue<T> {
 
     fn take(&mut self, source: Source, index: usize) -> Option<T> {
         let queue = self.queues.get_mut(&source)?;
+        debug_assert!(!queue.is_empty(), "empty queues are removed");
         let taken = queue.remove(index);
         if queue.is_empty() {
             self.queues.remove(&source);

@@ -343,6 +343,7 @@ impl Fencer {
             if running.serial != serial {
                 continue;
             }
+            debug_assert!(running.methods_left > 0, "each fence method reports once");
             running.methods_left -= 1;
             running.failures.extend(tried.failures);
             if tried.how.is_none() && running.methods_left > 0 {

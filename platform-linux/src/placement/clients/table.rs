@@ -43,6 +43,7 @@ impl Table {
     }
 
     pub(super) fn put(&mut self, slot: u16, connection: Connection) {
+        debug_assert_eq!(self.changes.len(), self.slots.len(), "each slot has one change");
         self.latest += 1;
         self.changes.insert(self.latest, slot);
         if let Some((replaced, _)) = self.slots.insert(slot, (self.latest, connection)) {
