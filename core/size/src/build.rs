@@ -95,7 +95,7 @@ impl Variant {
 /// Builds the probe and returns its static library. `RUSTC_BOOTSTRAP` is set only to get the sizes
 /// of stack frames from a stable compiler.
 pub(crate) fn probe(target: &str, variant: Variant) -> Result<PathBuf> {
-    // All variants share one folder, so common parts are built once. Each library overwrites the
+    // All variants share one directory, so common parts are built once. Each library overwrites the
     // previous one.
     let folder = workspace().join("target/size");
     let status = cargo("rustc")

@@ -170,7 +170,7 @@ impl Board for Host {
     fn next_order(&mut self, now: Instant) -> Option<KitOrder> {
         self.control.transmit();
         while let Some(command) = self.control.next_command() {
-            debug!("control: {}", Debug(&order));
+            debug!("control: {}", Debug(&command));
             let (victim, outcome) = match command {
                 // The victim's process has exited, so none of its writes is in flight.
                 Command::Done(victim) => (victim, FenceOutcome::Drained),

@@ -10,13 +10,13 @@ use ostrakon_kit::Error;
 use crate::hardware::{Controller, Hardware};
 use crate::network::{self, Net};
 #[cfg(feature = "store")]
-use crate::store::{self, Ends, Room, User};
+use crate::store::{self, Ends, ServiceMemory, User};
 #[cfg(not(feature = "store"))]
 use ostrakon_core::NoService as Ends;
 
 /// Without the store there is no further memory.
 #[cfg(not(feature = "store"))]
-type Room = ();
+type ServiceMemory = ();
 
 /// Slots for eight clients and four unauthenticated connections.
 #[cfg(feature = "voter")]
@@ -29,8 +29,8 @@ type Node = Mount<Slots, Ends>;
 
 /// As large as all RAM needed. `ostrakon-size` reads the length of this symbol.
 #[unsafe(no_mangle)]
-pub static OSTRAKON_PROBE_RAM: [u8; size_of::<(Node, Controller<Net>, network::Room, Room)>() + BLOCK_BYTES] =
-    [0; _];
+pub static OSTRAKON_PROBE_RAM: [u8; size_of::<(Node, Controller<Net>, network::Buffers, ServiceMemory)>()
+    + BLOCK_BYTES] = [0; _];
 
 /// As large as the mount.
 #[unsafe(no_mangle)]

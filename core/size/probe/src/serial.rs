@@ -5,7 +5,7 @@ use ostrakon_kit::Error;
 use ostrakon_kit::link::{Link, LinkMemory};
 
 /// The buffers of the link.
-pub type Room = LinkMemory;
+pub type Buffers = LinkMemory;
 
 /// A serial port.
 pub trait Port: ErrorType<Error = ErrorKind> + Read + ReadReady + Write + WriteReady {}
@@ -14,7 +14,7 @@ pub trait Port: ErrorType<Error = ErrorKind> + Read + ReadReady + Write + WriteR
 pub type Net = Link<'static, &'static mut dyn Port>;
 
 /// The parts that a firmware supplies.
-pub struct Hardware(&'static mut dyn Port, &'static mut Room);
+pub struct Hardware(&'static mut dyn Port, &'static mut Buffers);
 
 impl Hardware {
     #[inline(always)]

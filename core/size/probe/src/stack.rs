@@ -6,7 +6,7 @@ use ostrakon_core::{Closed, ConnId, Instant, NetRequest};
 use ostrakon_kit::{Error, Network};
 
 /// The buffer of a message.
-pub type Room = [u8; MESSAGE_BYTES_MAX];
+pub type Buffers = [u8; MESSAGE_BYTES_MAX];
 
 /// Input of the stack.
 pub enum Input<'a> {
@@ -39,7 +39,7 @@ pub trait Stack {
 }
 
 /// A network on the stack.
-pub struct Net(&'static mut dyn Stack, &'static mut Room);
+pub struct Net(&'static mut dyn Stack, &'static mut Buffers);
 
 /// The parts that a firmware supplies.
 pub struct Hardware(Net);

@@ -23,7 +23,7 @@ const LAYOUT: store::Layout = match store::Layout::plan_for(1024, store::SMALL_R
 
 /// The least memory of that store, with eight call slots and eight clients.
 #[cfg(feature = "voter")]
-pub type Room = (
+pub type ServiceMemory = (
     [(store::Block, store::Frame); LAYOUT.cache_pages_min()],
     [store::Block; store::LOG_BLOCKS_MIN],
     [(store::CallSlot, store::SeatSlot); 8],
@@ -32,15 +32,15 @@ pub type Room = (
 
 /// A client needs no memory besides its requests.
 #[cfg(not(feature = "voter"))]
-pub type Room = ();
+pub type ServiceMemory = ();
 
 /// The wishes of the store's user.
-pub enum Wish<'a> {
+pub enum Command<'a> {
     /// Encodes a request into a buffer, and sends it.
     Begin(Lane, Request<'a>, &'a mut [u8]),
     /// Cancels a request.
     Cancel(Lane),
-    /// Holds an answer back, or goes on.
+    /// Pauses or resumes a response.
     Hold(Lane, bool),
 }
 
@@ -50,8 +50,8 @@ pub trait User {
     fn areas(&mut self) -> store::Areas<'static>;
     /// The owner of requests and answers.
     fn application(&mut self) -> &'static mut dyn Application;
-    /// The next wish.
-    fn wish(&mut self) -> Option<Wish<'_>>;
+    /// The next command.
+    fn next_command(&mut self) -> Option<Command<'_>>;
     /// Prints.
     fn notice(&mut self, notice: store::Notice);
 }
@@ -91,15 +91,15 @@ pub(crate) fn serve(user: &mut dyn User, ends: &mut Ends) {
     if let Some(notice) = ends.backend.poll_notice() {
         user.notice(notice);
     }
-    match user.wish() {
-        Some(Wish::Begin(lane, request, buffer)) => {
+    match user.next_command() {
+        Some(Command::Begin(lane, request, buffer)) => {
             if request.encode(buffer).is_err() {
                 return;
             }
             ends.caller.begin(lane);
         }
-        Some(Wish::Cancel(lane)) => ends.caller.cancel(lane),
-        Some(Wish::Hold(lane, holds)) => ends.caller.hold(lane, holds),
+        Some(Command::Cancel(lane)) => ends.caller.cancel(lane),
+        Some(Command::Hold(lane, holds)) => ends.caller.hold(lane, holds),
         None => {}
     }
 }
