@@ -48,6 +48,7 @@ pub(super) struct BackendRun {
     state: BackendState,
     /// The leader had the right to act at the last poll.
     may_act: bool,
+    /// The first block of the backend's disk area, which is `blocks` long.
     first: u64,
     blocks: u64,
     serial: u16,
@@ -274,6 +275,7 @@ impl<S: Service> Parts<'_, S> {
         }
     }
 
+    /// Closes all client connections, so that the clients reconnect and resend their requests.
     fn restart_streams(&mut self, now: Instant) {
         for slot in 0..self.slots.len() {
             if self.slots[slot].role == Role::Client {
@@ -289,6 +291,7 @@ impl<S: Service> Parts<'_, S> {
         }
     }
 
+    /// Notifies the backend that this client has left or was evicted.
     pub(super) fn leave_backend(&mut self, client: u32) {
         if let Some(backend) = self.run.backend.active(self.service) {
             backend.end_stream(Seat(client));

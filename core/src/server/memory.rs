@@ -135,7 +135,7 @@ impl ClientSlot {
     }
 
     /// Whether the client takes part in an election when it loses this server. A voter that was denied a
-    /// voter slot does so too, after the entry wait.
+    /// voter slot does so too, after a delay.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub(super) fn is_elector(&self) -> bool {
         self.record
@@ -199,6 +199,7 @@ pub(super) enum Queue {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct Due {
     pub(super) challenge: bool,
+    /// The handshake's reply, which needs the key exchange.
     pub(super) reply: bool,
     pub(super) refusal: bool,
     pub(super) welcome: bool,
@@ -235,7 +236,7 @@ pub struct ConnSlot {
     pub(super) refusal: Option<Status>,
     /// Whether the welcome says that the client was known.
     pub(super) known: bool,
-    /// Whether the platform has the proof of death for this connection.
+    /// Whether the platform has fetched the frame to send on this connection if the process dies.
     pub(super) has_proof: bool,
     /// The state that the client reported in its last ping.
     pub(super) readiness: Readiness,

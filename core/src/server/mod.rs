@@ -75,7 +75,8 @@ pub struct Server<M, S> {
 
 type Events = heapless::Deque<Event, EVENTS_MAX>;
 
-/// Separate borrows of the fields of a server that was started.
+/// Separate borrows of a started server's fields. `clients` holds the client slots, and `slots` the
+/// connection slots.
 struct Parts<'a, S> {
     config: &'a BaseConfig,
     service: &'a mut S,
@@ -545,7 +546,8 @@ impl<M: Memory, S: Service> Server<M, S> {
         }
     }
 
-    /// The next [`ProofOfDeath`] for the platform, with the remote voter's connection.
+    /// The next [`ProofOfDeath`] for the platform, which sends it on this remote voter's connection if
+    /// the process dies.
     pub fn poll_proof_of_death(&mut self) -> Option<(ConnId, ProofOfDeath)> {
         let parts = self.serving_parts()?;
         let conns = parts

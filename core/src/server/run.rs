@@ -40,8 +40,7 @@ pub enum State {
     Serving,
     /// The server closes its connections.
     Stopping,
-    /// The server could not start, or its disk has failed. An event has reported why. The server sends
-    /// nothing more.
+    /// The server could not start, its disk has failed, or it was aborted. It sends nothing more.
     Failed,
 }
 
@@ -102,6 +101,7 @@ pub(super) enum DiskCompletion {
 // Large fields come last, because a short offset takes less code.
 #[repr(C)]
 pub(super) struct Run {
+    /// Another node has tried to join.
     pub(super) remote_seen: bool,
     /// The unmount barrier has released all clients at least once.
     pub(super) released_all: bool,

@@ -1,9 +1,9 @@
 //! Application-defined requests, which the leader executes for its clients.
 //!
 //! A [`Service`] gets every request whose command is [`crate::format::wire::Command::SERVICE`] or higher.
-//! A client retries a request until it has a response, also across a failover. One leader executes it
-//! once and replays its cached response, but the next leader may execute it again. If that is harmful,
-//! the service must store the last client id and request id atomically with its data.
+//! A client retries a request until it has a response, also across a failover. A leader replays a
+//! response that was short enough to cache, but the next leader may execute the request again. If that is
+//! harmful, the service must store the last client id and request id atomically with its data.
 
 #[cfg(feature = "store")]
 use super::stream::{Backend, Caller};

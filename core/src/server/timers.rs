@@ -18,7 +18,7 @@ pub(super) enum Timer {
     Drain,
     /// A stopping server closes the connections that are still open.
     Stop,
-    /// From then on, no failed write can still reach the disk (A3). Only then is the server off.
+    /// From then on, no failed write can still reach the disk (assumption A3). Only then is the server off.
     Quiet,
     /// The same for failed writes to the client table. Checked before the next write.
     TableQuiet,

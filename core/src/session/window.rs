@@ -1,7 +1,7 @@
 //! The server's side of a session: a sliding window over one client's requests.
 //!
-//! It caches responses, so that a retransmitted request is not executed twice. The window advances when
-//! the client *releases* requests, by confirming that it has their responses.
+//! It caches short responses, so that their requests are not executed again when retransmitted. The
+//! window advances when the client *releases* requests, by confirming that it has their responses.
 
 use super::ring_index;
 use crate::bounds::{ANSWER_KEPT_BYTES, REQUEST_KEPT_BYTES, REQUESTS_IN_FLIGHT_MAX};

@@ -35,8 +35,8 @@ pub trait Application {
     fn key_part(&mut self, _lane: Lane, _offset: usize, _bytes: &[u8]) {}
 }
 
-/// A store client with `LANES` request slots. The leader executes each request once, even across
-/// failovers. Requests on different lanes are unordered.
+/// A store client with `LANES` request slots. A write is applied at most once, even across failovers.
+/// Requests on different lanes are unordered.
 ///
 /// Call `Mount::turn` after `begin`, `cancel` or `hold`. A client belongs to one mount. If that mount
 /// ends, the outcome of an unacknowledged request is unknown.
@@ -82,6 +82,7 @@ struct LaneState {
     sent: Option<usize>,
     /// The server has asked for the request again.
     is_again: bool,
+    /// Where the response continues if the request is resent.
     mark: Option<ResumeMark>,
     /// The response skipped this corrupt block. Another leader might not, so it cannot be resumed.
     lost: Option<BlockNo>,
@@ -162,6 +163,7 @@ impl<A: Application, const LANES: usize> Client<A, LANES> {
         self.touch_lane(lane).holds = holds;
     }
 
+    /// Returns a lane's state, and marks the lane as possibly having a frame to send.
     fn touch_lane(&mut self, lane: Lane) -> &mut LaneState {
         let state = &mut self.lanes[usize::from(lane.0)];
         self.due |= 1 << lane.0;

@@ -23,7 +23,8 @@ pub struct Counters {
     pub clock: u64,
     /// Lease ids that the store assigns are above this one. 0 in format 1.
     pub last_lease: u64,
-    /// The index of the last record that has changed a private value or the guard. 0 before format 3.
+    /// The index of the last record that changed `is_guarded`, or a private value (one outside the key
+    /// space). 0 before format 3.
     pub private_version: u64,
     /// Whether clients of releases before 0.4.0 are refused.
     pub is_guarded: bool,

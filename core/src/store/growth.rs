@@ -58,7 +58,8 @@ enum Step {
 pub(super) struct Growth {
     site: Site,
     step: Step,
-    /// The label copy to check or rewrite next. Labels are updated lazily after a growth (G3).
+    /// The copy of the label (the store's layout block) to check or rewrite next. Labels are updated
+    /// lazily after a growth (G3).
     label: Option<(usize, Action)>,
     /// After this time, no write of a fenced predecessor can land.
     pub(super) quiet_at: Instant,
@@ -68,6 +69,7 @@ pub(super) struct Growth {
     /// The number of the store's transfers in flight, including `issued`, which is the growth's own.
     pub(super) outstanding: u32,
     issued: Option<Transfer>,
+    /// The server must close all client connections, so that clients resend their requests.
     pub(super) needs_restart: bool,
 }
 

@@ -24,7 +24,7 @@ pub const ONLINE_GROWTHS_MAX: usize = 16;
 /// Whether this build can lead a store of format 4.
 pub const SERVES_LARGE: bool = cfg!(feature = "store-large");
 
-/// No value in a store that this build can lead is longer.
+/// An upper bound on the length of a value, in any store that this build can lead.
 pub(super) const VALUE_BYTES_LIMIT: usize = if SERVES_LARGE {
     LARGE_REQUEST_BYTES_LIMIT
 } else {

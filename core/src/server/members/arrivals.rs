@@ -113,7 +113,7 @@ impl<S: Service> Parts<'_, S> {
             }
             (Admission::Evicted, _) => self.refuse(slot, Status::Evicted),
             (Admission::Forgotten, _) => {
-                // The connection may stay as long as any authenticated one.
+                // The client only has to send its farewell. The timeout scan closes the connection otherwise.
                 self.slots[slot as usize].role = Role::Departing;
                 self.conns.mark(self.slots, slot, |due| due.welcome = true);
             }

@@ -104,7 +104,8 @@ impl Committer {
         }
     }
 
-    /// Whether everything that changed is durable in both copies.
+    /// Whether no group is in progress or pending. After a failed write, a block may still have only one
+    /// current copy.
     pub(crate) fn is_settled(&self) -> bool {
         self.is_idle() && !self.waiting
     }

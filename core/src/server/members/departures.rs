@@ -192,7 +192,6 @@ impl<S: Service> Parts<'_, S> {
         }
         self.run.farewells.changed = true;
         debug_assert!(!self.events.is_full(), "the caller has checked the event queue");
-        // The caller has checked that the queue is not full.
         let _ = self.events.push_back(Event::ClientEvicted(rid));
     }
 

@@ -1,8 +1,8 @@
 //! Reclaims the slots of evicted voters.
 //!
-//! The election assumes a bounded number of voters (A5), so an evicted one keeps its *voter slot* until
-//! it is known to have stopped writing. The server never fences a host to free a slot: a record holds
-//! only what its client reported, and unverified data must not power off a host.
+//! The election assumes a bounded number of voters (assumption A5), so an evicted one normally keeps its
+//! *voter slot* until it has stopped writing. The server never fences a host to free a slot: a record
+//! holds only what its client reported, and unverified data must not power off a host.
 
 use core::net::SocketAddr;
 

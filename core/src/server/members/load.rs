@@ -47,6 +47,7 @@ pub(crate) struct Loader {
     layout: Layout,
     /// The superblock's unmount barrier. Records with a lower value count as deleted.
     barrier: u64,
+    /// The first logical block of the current chunk, which has `count` blocks.
     first: u32,
     count: u32,
     /// Both copies of the current chunk are read in parallel.
@@ -242,6 +243,7 @@ impl Loader {
         &mut self.layout.first_slot(clients, block).disconnected_at.0
     }
 
+    /// Tracks the highest sequence number, and returns the copy's rank.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     fn note_seq(&mut self, found: Option<&TableBlock<'_>>) -> u64 {
         let Some(found) = found else { return INVALID };

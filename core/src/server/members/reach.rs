@@ -54,7 +54,7 @@ impl<M: Memory, S: Service> Server<M, S> {
                 && parts.is_active_since(client.conn, since)
                 && client.record.is_some_and(votes)
         });
-        // At most VOTERS_MAX.
+        // `voter_slots` is short, so the count fits.
         heard.count() as u16
     }
 

@@ -76,7 +76,7 @@ impl KeyPair {
         Self::of(entropy.draw())
     }
 
-    /// The pair in `place`, which is generated on first use.
+    /// The pair in `slot`, which is generated on first use.
     pub(crate) fn get_or_generate<'a>(place: &'a mut Option<Self>, entropy: &mut Entropy) -> &'a Self {
         place.get_or_insert_with(|| Self::draw(entropy))
     }

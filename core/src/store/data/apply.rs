@@ -164,6 +164,8 @@ fn next_version<'a>(old: &Version<'_>, stamp: Stamp, mutation: KeyMutation<'a>) 
     (version, value)
 }
 
+/// Writes these versions as one row, and returns whether the row is new. `end` selects the end of the
+/// allocation zone from which new pages are taken.
 fn put_versions(
     data: &mut Data<'_, '_>,
     end: ZoneEnd,

@@ -42,7 +42,7 @@ pub fn row_charge(row: &[u8], value: &[u8]) -> u64 {
     }
 }
 
-/// Whether this row or a later one may have a charge.
+/// Whether this row or a later one may have a charge. All charged tables sort before `Results`.
 pub(super) fn may_be_charged(row: &[u8]) -> bool {
     row < &[Table::Results as u8][..]
 }
@@ -67,7 +67,8 @@ fn attachment_charge(key_bytes: usize) -> u64 {
     keyed_rows(1 + size_of::<LeaseId>(), key_bytes, 0)
 }
 
-/// A long key pays for all its branches, even if it shares them with other keys.
+/// The charge of the rows that store one key in one table. A long key pays for all its trie branches,
+/// even if it shares them with other keys.
 fn keyed_rows(prefix_bytes: usize, key_bytes: usize, value_bytes: usize) -> u64 {
     let branches: u8 = levels(key_bytes);
     let last_row_bytes: usize = match branches.checked_sub(1) {
@@ -83,7 +84,8 @@ const fn leaf_share(key_bytes: usize, value_bytes: usize) -> u64 {
     (BLOCK_BYTES * PAGE_CAPACITY).div_ceil(rows_per_leaf * (PAGE_CAPACITY - key_bytes * 5 / 2)) as u64
 }
 
-/// Simulates filling some leaves with such values, because a short last chunk can displace a full one.
+/// The charge of a value's chunks. It simulates filling some leaves with such values, because a short
+/// last chunk can displace a full one.
 fn chunks_charge(value_bytes: u32, chunks: u16) -> u64 {
     const LEAVES: u64 = 12;
     let (mut index, mut placed): (u16, u64) = (0, 0);

@@ -10,13 +10,15 @@ use crate::store::limits::CHUNK_BYTES;
 use crate::store::protocol::request::{Compare, Field};
 use crate::store::tree::{Flow, RowKey, Scanned, Stall, skip_row};
 
+/// The progress of one compare.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) enum Comparer {
     #[default]
     Begin,
     /// The condition holds for the keys before the cursor.
     Scan { has_seen_a_key: bool },
-    /// The value at the cursor matches the operand up to, but excluding, this chunk.
+    /// The chunks before `chunk` equal the operand. `value` is the stamp and length of the value at the
+    /// cursor.
     Value { value: (Stamp, u32), chunk: u16 },
 }
 

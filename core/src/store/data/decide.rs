@@ -1,8 +1,9 @@
 //! Evaluates a request before it enters the write-ahead log: deduplication, compares, validation and
 //! space admission. `serve` calls it step by step.
 //!
-//! A logged record can no longer be rejected, so all checks happen here. This also reads every leaf whose
-//! keys the request changes, so that a corrupt page fails only this request, and not the store.
+//! A logged record can no longer be rejected, so all checks happen here. This also reads the leaves of
+//! the keys that the request changes, so that corruption there fails only this request. Corruption that
+//! is first found while the record is applied halts the store.
 
 use super::compare::Comparer;
 use super::long::{is_long, names};
@@ -60,12 +61,15 @@ enum Stage {
     Space,
 }
 
+/// The progress of evaluating one request.
 #[derive(Clone, Debug, Default)]
 // Large fields come last, because a short offset takes less code.
 #[repr(C)]
 pub(in crate::store) struct Decider {
     stage: Stage,
+    /// Reported to the client. For a transaction: all compares hold.
     succeeded: bool,
+    /// The request changes a key, and so creates a revision.
     changes: bool,
     changes_long_key: bool,
     /// The offset of the first operation that changes a key, and the number of keys that it deletes.
@@ -79,11 +83,12 @@ pub(in crate::store) struct Decider {
     pub(in crate::store) lease: LeaseId,
     /// The revision that the store advances to.
     advance: u64,
-    /// The version that the private values must have.
+    /// The version that the private values, which lie outside the key space, must have.
     precondition: Option<u64>,
     cursor: RowKey,
 }
 
+/// `Ok(None)` means that more steps follow.
 type Decided = Result<Option<Verdict>, StepError>;
 
 impl Decider {

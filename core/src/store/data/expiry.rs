@@ -1,8 +1,9 @@
 //! Background scans for expired leases and departed nodes. The scheduler runs them, and executes each
 //! resulting `InternalRequest` like a client's request.
 //!
-//! Every mount that has put a key has a saved result. Scanning the results table therefore also finds
-//! mounts whose departure an earlier leader did not get to log.
+//! A *mount* is a node's membership in the cluster. Each one that has put a key has a saved result, for
+//! deduplication. Scanning the results table therefore also finds mounts whose departure an earlier
+//! leader did not get to log.
 
 use super::rows::{Lease, Table};
 use super::{Data, LeaseClock};
@@ -37,6 +38,7 @@ pub(in crate::store) struct ExpiryScan {
     leaves: u64,
     /// The earliest expiry among the leases scanned or granted so far.
     first_expiry: Instant,
+    /// The earliest start of a lease scan.
     leases_after: Instant,
 }
 

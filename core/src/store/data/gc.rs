@@ -29,7 +29,7 @@ pub(in crate::store) struct HistoryGc {
     row: RowKey,
 }
 
-/// The oldest change.
+/// What garbage collection needs to know about the first history row.
 #[derive(Clone, Copy)]
 struct OldestChange {
     stamp: Stamp,

@@ -1,7 +1,7 @@
 //! The data model: keys, MVCC history, leases and saved results, stored as B+tree rows.
 //!
-//! `serve` drives this layer in *steps*, so that the event loop never blocks. A step changes at most one
-//! row. If it *stalls*, for example on a cache miss, it changes nothing and is retried later.
+//! `serve` drives this layer in *steps*, so that the event loop never blocks. A step usually changes at
+//! most one row. If it *stalls*, on a cache miss or a corrupt page, it can safely be repeated later.
 //!
 //! - `rows`, `long`: the table schemas, and keys that need several rows.
 //! - `decide`, `compare`: evaluate a request before it is logged.
@@ -121,7 +121,7 @@ impl<'a, 'b> Data<'a, 'b> {
         })
     }
 
-    /// Visits one chunk of the value that was put at this stamp.
+    /// Visits one chunk of the value that was put at this stamp (revision and operation index).
     fn chunk<T>(
         &mut self,
         (stamp, value_bytes): (Stamp, u32),

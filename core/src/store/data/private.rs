@@ -1,5 +1,6 @@
-//! Private values: a few slots outside the key space, in which the etcd gateway keeps its users and
-//! members. They have no MVCC history, so an update overwrites their rows, and a concurrent read fails.
+//! Private values: a few slots outside the key space, in which the etcd gateway keeps its users, members
+//! and token signing key. They have no MVCC history, so an update overwrites their rows, and a concurrent
+//! read fails.
 
 use super::Data;
 use super::rows::{self, Table};
@@ -44,7 +45,8 @@ impl<'a> PrivatePart<'a> {
 }
 
 impl Data<'_, '_> {
-    /// Reads one leaf of a slot. The cursor is empty at first.
+    /// Reads one leaf of a slot, to detect corruption before an update is logged. The cursor must start
+    /// empty.
     pub(super) fn visit_private(&mut self, slot: u8, cursor: &mut RowKey) -> Result<Scanned, Stall> {
         if cursor.is_empty() {
             *cursor = PrivatePart::key(slot, 0);

@@ -46,7 +46,7 @@ impl Demand {
         self.rows += (1 + u32::from(levels(key_bytes))) * (1 + u32::from(lease != LeaseId::NONE));
         self.bytes += match SERVES_LARGE {
             true => put_charge(key_bytes, value_bytes as u32, lease) as u32,
-            // Above the charge of any key that firmware takes, with its attachment.
+            // An upper bound on the charge of any key that firmware accepts, with its lease index row.
             false => (5 * key_bytes + 2 * value_bytes + 128) as u32,
         };
     }

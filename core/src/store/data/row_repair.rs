@@ -2,7 +2,8 @@
 //! and `ostrakon kv repair` on an in-memory copy. An interrupted run can be restarted.
 //!
 //! It first removes incomplete values and restores missing lease rows, then deletes orphaned chunks. It
-//! sees only the last row of a long key: the offline tool repairs that key's branches and attachments.
+//! sees only the last row of a long key: the offline tool repairs that key's trie branches and lease
+//! index rows.
 
 use super::long::names::{NODES, Tail};
 use super::private::PrivatePart;
@@ -33,7 +34,7 @@ pub trait Rows {
     /// Whether a row from `first` to `last` may have been lost. Both are of one table.
     fn may_be_lost(&self, first: &[u8], last: &[u8]) -> bool;
 
-    /// The rid of the mount that has this lease, or the id of the lease if that mount is gone.
+    /// The id of the mount that owns this lease, or the id of the lease if that mount is gone.
     fn holder(&self, lease: LeaseId) -> u64 {
         lease.0
     }
@@ -78,12 +79,15 @@ enum Task {
     RemovePrivate(u8),
     /// Checks that the key at the cursor has all chunks below this index.
     Chunks(LongValue, u16, LeaseId),
+    /// Restores the row that lists the cursor's key under its lease.
     Attach(LeaseId),
+    /// Checks that the key's lease exists.
     FindLease(LeaseId),
     /// Recreates a lease row with this TTL in milliseconds.
     RestoreLease(LeaseId, u64),
     /// Collects the next batch of candidates from the chunk table.
     Gather,
+    /// Marks the candidates that a key or a history row references.
     FindOwners,
     /// Deletes the chunks of unreferenced candidates, from this index on.
     Purge(usize),

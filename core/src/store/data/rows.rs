@@ -96,6 +96,7 @@ impl Stamp {
         Self { revision, op: 0 }
     }
 
+    /// The row key of the history row for the change of `key` at this stamp.
     pub(super) fn history(self, key: &[u8]) -> RowKey {
         self.row(Table::History, key)
     }
@@ -117,6 +118,7 @@ impl Stamp {
         Some((Self { revision, op }, rest.0))
     }
 
+    /// The row key of one chunk of the value that was put at this stamp.
     pub(super) fn chunk(self, index: u16) -> RowKey {
         self.row(Table::Chunks, &index.to_be_bytes())
     }
@@ -282,6 +284,7 @@ impl Lease {
 /// A row of [`Table::Results`]: the result of a request slot's last write, to deduplicate retries (S6).
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SavedResult {
+    /// The request's sequence number within its slot.
     pub(super) ticket: u64,
     /// The index of the record. For a grant, the id of its lease.
     pub(super) index: u64,

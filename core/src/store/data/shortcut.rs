@@ -98,6 +98,7 @@ impl Data<'_, '_> {
         }
     }
 
+    /// Advances the forward scan a little, and stores each key's first change after the snapshot as a hint.
     fn scan_forward(&mut self, past: Snapshot<'_>) {
         let name = past.scan_hint_key();
         let from = self

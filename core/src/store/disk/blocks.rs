@@ -1,8 +1,8 @@
-//! The on-disk encoding of all store blocks except B+tree pages.
+//! The on-disk encoding of the store's metadata and write-ahead log blocks.
 //!
-//! The *label* describes the layout. A *marker* is an epoch record: it names the generation (leader
-//! epoch) that owns a block set. A *root* is a checkpoint record, and has its own page allocation *map*.
-//! Log blocks hold the write-ahead log.
+//! The *label* describes the layout. An *epoch record* names the generation (leader epoch) that owns a
+//! block set. A [`Root`] is a checkpoint record, and has its own page allocation *map*. `seat` encodes
+//! the epoch records of a store without a fence.
 
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned, transmute_mut, transmute_ref};
@@ -169,7 +169,8 @@ impl Headers {
         fields(&mut input).filter(|_| all_zero(input.0))
     }
 
-    /// `reserved_blocks` are those of the volume.
+    /// Encodes a label copy. In format 3, the one at `OLD_LABEL` may show a layout for older clients,
+    /// which depends on the volume's `reserved_blocks`.
     pub(super) fn write_label(&self, block: &mut Block, at: u64, label: Label, reserved_blocks: u64) {
         let shown = label
             .layout
@@ -321,6 +322,7 @@ fn read_layout(input: &mut Input<'_>) -> Option<LargeOnly<Layout>> {
     Some(found)
 }
 
+/// Decodes a counter, and rejects a value above `COUNTER_MAX`.
 pub(super) fn counter(input: &mut Input<'_>) -> Option<u64> {
     input.u64().filter(|&number| number <= COUNTER_MAX)
 }

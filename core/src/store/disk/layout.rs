@@ -1,9 +1,9 @@
 //! Sizes a store, and computes its block addresses, relative to the store's first block.
 //!
-//! A new store has, in order: labels, epoch records (`MARKERS`), checkpoint records (`ROOTS`), allocation
-//! maps, write-ahead log rings, and B+tree pages, which are numbered by `place`. Leaders rotate through
-//! four block sets (`TURNS`). Each has an epoch record, two checkpoint slots with maps, a log ring, and
-//! an allocation zone: the free pages that its leader may write.
+//! A new store has, in order: labels, epoch records, checkpoint records (`ROOTS`), allocation maps,
+//! write-ahead log rings, and B+tree pages. Leaders rotate through four block sets (`TURNS`). Each has an
+//! epoch record, two checkpoint slots with maps, a log ring, and an allocation zone: the free pages that
+//! its leader may write.
 
 mod growth;
 mod large;
@@ -20,7 +20,8 @@ use crate::store::limits::{
 use crate::store::rules::{SLOTS, TURNS};
 use crate::store::tree::{Retired, map_bytes};
 
-/// Copies of the label, and of each checkpoint record.
+/// Copies of each checkpoint record, and label copies before the epoch records. The next three constants
+/// are the first blocks of their areas.
 pub(super) const COPIES: u64 = 2;
 pub(super) const MARKERS: u64 = COPIES;
 pub(super) const ROOTS: u64 = MARKERS + TURNS;
@@ -180,6 +181,7 @@ impl Layout {
         self.has_small_caches
     }
 
+    /// The layout that fills `blocks`, or `None` if they are too few.
     const fn fit(blocks: u64, request_bytes: u64, scale: Scale, format: Format) -> Option<Self> {
         let share = blocks / 64;
         let mut layout = Self {
@@ -496,6 +498,7 @@ impl Layout {
         self.map(TURNS, 0) + TURNS * self.ring_blocks as u64
     }
 
+    /// The address of a page.
     pub(in crate::store) const fn page(&self, place: u32) -> u64 {
         self.pages_from as u64 + place as u64
     }

@@ -1,4 +1,5 @@
-//! Leadership checks. A leader learns of a successor by reading the next epoch's record.
+//! Leadership checks. A leader learns of a successor by reading the next epoch's record, or all epoch
+//! records in a store without a fence.
 //!
 //! It must do so before it acknowledges a request (S5), relies on a checkpoint (S4), or reports
 //! corruption (S7). One check runs at a time. This file counts them, and `Disk` issues the reads.

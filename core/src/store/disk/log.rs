@@ -22,7 +22,8 @@ pub(in crate::store) struct RecordHead {
     pub(in crate::store) request_bytes: u32,
     /// Counts the records of the store, from 1.
     pub(in crate::store) index: u64,
-    /// The client's mount id, or 0 for an internal request. With `lane` and `ticket`, it identifies retries.
+    /// The client's mount id, or 0 for an internal request. With the request slot (`lane`) and its
+    /// sequence number (`ticket`), it identifies retries.
     pub(in crate::store) client: u64,
     pub(in crate::store) lane: u8,
     pub(in crate::store) ticket: u64,

@@ -32,6 +32,7 @@ pub(super) struct LogScan {
 pub(super) enum LogStep<'a> {
     /// This is the log's next block.
     Block(&'a LogBlock),
+    /// No result yet. The scan continues.
     Nothing,
     /// The scan goes back, and needs a new read.
     Again,

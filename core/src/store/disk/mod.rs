@@ -1,7 +1,7 @@
 //! The store's disk I/O. `serve` polls [`Disk`] for transfers, and passes their completions back.
 //!
-//! A *generation* is one leader's epoch. It claims one of four block sets (`turn`) by writing an epoch
-//! record (`marker`). A `root` is a checkpoint record, and a `place` is a page number.
+//! A *generation* is one leader's epoch. It claims one of four block sets by writing an epoch record. A
+//! `Root` is a checkpoint record.
 //!
 //! - `layout`, `blocks`, `retired`, `new_store`: block addresses, encodings and formatting.
 //! - `opening`, `recovery`, `replay`: starting a generation.
@@ -74,6 +74,7 @@ pub(super) struct Context {
 }
 
 impl Context {
+    /// The block set that this generation writes.
     fn turn(&self) -> u64 {
         self.rules.turn(self.generation.number)
     }
@@ -150,7 +151,7 @@ pub(super) struct Reads {
 pub(super) enum DiskEvent {
     /// A leadership check found no successor.
     StillLeader,
-    /// A leadership check found a successor, or a corrupt epoch record.
+    /// A leadership check found a successor or a corrupt epoch record, or this host cannot use its seat.
     Superseded,
     /// Recovery restarts under this generation number (S1).
     Renumbered(u64),
@@ -160,6 +161,7 @@ pub(super) enum DiskEvent {
     Failed(Fault),
 }
 
+/// The borrowed state that disk I/O works on.
 pub(super) struct Disk<'a> {
     pub(super) context: &'a Context,
     pub(super) tree: Tree<'a>,
@@ -183,6 +185,7 @@ impl Reads {
 }
 
 impl Disk<'_> {
+    /// Ends the retry pauses that have expired.
     pub(super) fn wake(&mut self, now: Instant) {
         self.reads.retry_at.take_if(|at| now >= *at);
         self.recovery.reader.wake(now);
@@ -212,6 +215,7 @@ impl Disk<'_> {
             .or_else(|| self.poll_scrub())
     }
 
+    /// The block in which a successor would write its epoch record.
     fn next_marker(&self) -> u64 {
         Self::marker_at(self.context.generation.number + 1)
     }
@@ -296,6 +300,7 @@ impl Disk<'_> {
         None
     }
 
+    /// Handles a page read, which may have merged several of the cache's reads.
     fn pages_read(&mut self, now: Instant, mut tag: u8, outcome: DiskOutcome<'_>) {
         let is_bad = outcome == DiskOutcome::Failed(DiskError::Medium);
         let DiskOutcome::Read(bytes) = outcome else {

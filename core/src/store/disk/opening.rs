@@ -1,5 +1,5 @@
-//! A new leader's read-only first step: finds the store's label, and the highest generation (leader
-//! epoch) in its epoch records (`marker`).
+//! A new leader's read-only first step: finds the store's label, which describes its layout, and the
+//! highest generation (leader epoch) in its epoch records.
 //!
 //! It needs none of the store's memory. `Store::open` uses the result to size that memory and start recovery.
 
@@ -26,6 +26,7 @@ pub(in crate::store) struct Opening {
     pub(in crate::store) site: Site,
     pub(in crate::store) headers: Headers,
     reader: BlockReader,
+    /// The next block to read.
     next: u64,
     /// One bit for each block that the device cannot read.
     unreadable: u32,
@@ -156,6 +157,7 @@ impl Opening {
         }
     }
 
+    /// Whether the newest checkpoint record lists member devices, which this release does not support.
     pub(in crate::store) fn has_mirror(&self) -> bool {
         self.root.is_some_and(|root| root.has_mirror)
     }

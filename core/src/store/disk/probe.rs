@@ -43,6 +43,7 @@ enum State {
     Read(u64, Target),
     /// Holds a page's checkpoint tag, or 0.
     Intact(u32),
+    /// The block is invalid. It counts as corrupt once this leadership check has passed.
     Suspect(RequiredCheck),
 }
 

@@ -1,7 +1,7 @@
 //! Recovery, which starts every generation (one leader's epoch) after `opening` (S1 to S3).
 //!
-//! 1. Write the epoch record (`marker`), claiming one of four block sets (`turn`). Earlier leaders now
-//!    fail their leadership checks, so the following reads see everything that they ever acknowledge.
+//! 1. Write the epoch record, claiming one of four block sets. Earlier leaders now fail their leadership
+//!    checks, so the following reads see everything that they ever acknowledge.
 //! 2. Read all checkpoint records (`root`), and take the newest. If it lies in the claimed block set,
 //!    restart with the next number. Check that no newer record was lost (S9).
 //! 3. Load its allocation map.
@@ -32,9 +32,11 @@ use crate::store::tree::Link;
 #[derive(Clone, Debug)]
 #[repr(u8)]
 pub(super) enum RecoveryStage {
+    /// Step 1.
     Marker {
         is_issued: bool,
     },
+    /// Step 2: reads the checkpoint records.
     Roots,
     /// The newest checkpoint record names another layout, so the store must resize its memory (G3).
     OtherLayout,
@@ -45,14 +47,19 @@ pub(super) enum RecoveryStage {
         copy: u64,
         is_issued: bool,
     },
+    /// Step 2: checks that no newer record was lost.
     LostRoot(LossScan),
+    /// Step 3, from this block of the map on.
     Map {
         next: u64,
     },
+    /// Step 4.
     Copy(LogScan),
     /// Seats only: waits for this leadership check (F5).
     CheckBeforeRoot(RequiredCheck),
+    /// Step 5.
     FirstRoot,
+    /// Step 6.
     Replay(Replay),
     Done,
 }
@@ -134,6 +141,7 @@ impl Disk<'_> {
         }
     }
 
+    /// Halts recovery at this corrupt block, until `try_again`.
     pub(super) fn get_stuck(&mut self, at: u64) {
         self.recovery.stuck = Some((at, self.reads.checks.require()));
     }
@@ -198,6 +206,7 @@ impl Disk<'_> {
         self.recovery.reader.back_off(now);
     }
 
+    /// Advances after a write of the epoch record, or of a checkpoint record's missing copy.
     pub(super) fn marker_written(&mut self) {
         let copies = &mut self.recovery.seat.marker_copies;
         copies.split_off_first();

@@ -1,7 +1,7 @@
 //! Finds the newest checkpoint record (`Root`, S3), and detects whether a newer one was lost (S9), which
 //! would silently drop acknowledged writes. Recovery and the offline tools share this code.
 //!
-//! A *generation* is one leader's epoch, and its `turn` is the one of four block sets that it writes.
+//! A *generation* is one leader's epoch. It writes to one of four block sets (`TURNS`).
 
 use super::Context;
 use super::blocks::{LogBlock, Root};
@@ -53,6 +53,7 @@ impl RootScan {
         self.next_read(context).1 == 0
     }
 
+    /// Ranks a valid copy against the two newest records so far.
     fn count(&mut self, context: &Context, root: Root) {
         let older = match self.newest {
             Some(newest) if newest.name == root.name => return self.copies += 1,

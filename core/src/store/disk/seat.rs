@@ -1,7 +1,7 @@
 //! Seats, and the encoding of their epoch records (`Marker`), for a store without a fence (F1 to F8).
 //!
-//! A *seat* gives one host exclusive use of two of the store's four block sets (`turn`). So an old leader
-//! that is still running cannot overwrite what its successor on the other host writes.
+//! A *seat* gives one host exclusive use of two of the store's four block sets. So an old leader that is
+//! still running cannot overwrite what its successor on the other host writes.
 
 use core::net::SocketAddr;
 

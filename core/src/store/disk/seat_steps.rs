@@ -1,7 +1,7 @@
 //! The extra recovery steps and leadership checks of a store without a fence (F1 to F5).
 //!
-//! Each host's *seat* owns two of the four block sets (`turn`). A generation (one leader's epoch) claims
-//! one by writing both copies of its epoch record (`marker`). A successor may be in any block set, so a
+//! Each host's *seat* owns two of the four block sets. A generation (one leader's epoch) claims one by
+//! writing both copies of its epoch record (`Marker`). A successor may be in any block set, so a
 //! leadership check reads all epoch records. A `root` is a checkpoint record.
 
 use super::blocks::Headers;
@@ -25,6 +25,7 @@ pub(in crate::store) type SeenMarkers = Markers<bool>;
 #[derive(Clone, Debug, Default)]
 pub(super) struct MarkerReader {
     pub(super) reader: BlockReader,
+    /// The copies read or skipped in the current pass.
     done: u64,
     markers: SeenMarkers,
     /// One bit per copy found unreadable earlier. A retry may take seconds, so such a copy is skipped as
@@ -110,6 +111,7 @@ impl OwnSeat {
         Some(BlockSetClaim { number, copies })
     }
 
+    /// Whether every valid copy of the seat's epoch records names this host.
     pub(in crate::store) fn is_held(&self, rules: Rules, markers: &SeenMarkers) -> bool {
         rules.has_seat(self.number.index(), true, markers)
     }

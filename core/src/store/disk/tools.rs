@@ -1,8 +1,7 @@
 //! Block-level access to a store, for offline tools such as verify, repair and upgrade.
 //!
-//! Block numbers are relative to the store. In these names, a `marker` is an epoch record, a `root` a
-//! checkpoint record, a `turn` one of four block sets, and a `place` a page number. A *generation* is one
-//! leader's epoch.
+//! Block numbers are relative to the store. In the public names, a `marker` is an epoch record, and a
+//! `root` a checkpoint record. A *generation* is one leader's epoch.
 
 use core::ops::Range;
 
@@ -97,7 +96,8 @@ impl Codec {
         &self.layout
     }
 
-    /// The same store in the newest format. Its pages stay, but it has fewer [`places`](Self::places).
+    /// The same store in the newest format. Its pages stay, but an upgrade from format 1 or 2 removes the
+    /// lowest [page numbers](Self::places).
     #[must_use]
     pub const fn upgraded(mut self) -> Self {
         self.layout = self.layout.upgraded();

@@ -1,7 +1,7 @@
 //! The requests added by store formats 2 to 4, and their encoding.
 //!
-//! They include *private values*: a few slots outside the key space, for the etcd gateway's users and
-//! members.
+//! They include *private values*: a few slots outside the key space, for the etcd gateway's users,
+//! members and token signing key.
 
 use super::bytes::{Input, Output};
 use super::request::LeaseId;
@@ -174,6 +174,7 @@ impl<'a> Extension<'a> {
         }
     }
 
+    /// Whether the request is never logged. `UseReserve` changes only the leader's memory.
     pub(super) const fn only_reads(&self) -> bool {
         matches!(
             self,

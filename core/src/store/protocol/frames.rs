@@ -47,8 +47,8 @@ pub(in crate::store) enum ClientFrame<'a> {
     Hold(bool),
     /// Ends the call.
     Cancel,
-    /// Identifies a client of release 0.4.0 or later, which may use a guarded store. It is encoded as a
-    /// `More` frame that older servers ignore.
+    /// Identifies a client of release 0.4.0 or later, which `Extension::Guard` does not lock out. It is
+    /// encoded as a `More` frame that older servers ignore.
     Greeting,
 }
 

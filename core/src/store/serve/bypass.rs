@@ -112,6 +112,7 @@ impl Engine<'_> {
         }
     }
 
+    /// Renews the lease, and logs the keep-alive. The caller has checked that the log has space.
     fn record_keep_alive(&mut self, call: u32, lease: LeaseId) -> Result<(), Stall> {
         let clock = self.record_clock();
         Data::new(&mut self.disk, self.counters, self.work.times).keep_alive(lease, clock)?;

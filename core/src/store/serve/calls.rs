@@ -1,7 +1,7 @@
 //! The leader's table of calls (requests with their responses). Each call is in exactly one queue, which
 //! says what it is waiting for.
 //!
-//! A `seat` here is a client table index, and a `lane` is one of that client's request slots. A request
+//! `client_no` is a client table index, and a `lane` is one of that client's request slots. A request
 //! that finds no memory is dropped, and its client is later *invited* to resend it.
 
 use super::key_buffers::KeyBuffers;
@@ -61,7 +61,8 @@ pub struct CallSlot {
     /// The client was, or is about to be, asked to resend its request.
     pub(super) is_invited: bool,
     pub(super) is_held: bool,
-    /// The client may use a guarded store.
+    /// The client has identified itself as release 0.4.0 or later, so `Extension::Guard` does not lock it
+    /// out.
     pub(super) has_greeted: bool,
     pub(super) is_watch: bool,
     /// The Bloom filter bit for the watch's keys.
@@ -135,6 +136,7 @@ pub struct SeatSlot {
     busy: u64,
     /// Round-robin position among the refused lanes.
     next_lane: u32,
+    /// The head of the list of this client's calls.
     first: u32,
     pub(super) has_greeted: bool,
     pub(super) takes_long_keys: bool,
@@ -378,6 +380,7 @@ impl Calls<'_> {
         }
     }
 
+    /// Removes a call from its client's list, which frees the lane. The call stays in its queue.
     fn detach(&mut self, call: u32) {
         let slot = &mut self.slots[call as usize];
         let Some(seat) = self

@@ -89,8 +89,8 @@ impl Engine<'_> {
         }
     }
 
-    /// Pins the history that a call needs, and returns its decider. A resumed or barred call needs none,
-    /// and is concluded here.
+    /// Pins the history that a call needs, and returns its decider. A call that resumes a response, or
+    /// whose client is locked out as too old, needs no decision and is concluded here.
     pub(super) fn prepare(&mut self, call: u32) -> Option<Decider> {
         let (slot, revision) = (&mut self.calls.slots[call as usize], self.counters.revision);
         let (request, response) = slot.split(self.calls.long);

@@ -23,7 +23,7 @@ const RECONNECT_TIME: Duration = Duration::from_secs(10);
 /// The minimum interval for recomputing `needed_from` in the background.
 const RECOUNT_PAUSE: Duration = Duration::from_millis(50);
 
-/// Four chunks, less their share of the inner pages.
+/// The value bytes that one page stores: four chunks, less their share of the inner pages.
 const VALUE_BYTES_PER_PAGE: u32 = 3700;
 
 #[derive(Clone, Debug, Default)]

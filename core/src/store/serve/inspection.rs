@@ -3,7 +3,7 @@
 //! Both read all metadata and pages from the device. A repair then unlinks corrupt pages, reinserts the
 //! rows of *orphans* (pages below a lost inner page), applies the log, and restores consistency between
 //! tables. It changes the cached B+tree like any request, and ordinary checkpoints write it. So it needs
-//! constant memory, and rules S1 to S10 cover its writes. A `place` is a page number.
+//! constant memory, and rules S1 to S10 cover its writes.
 
 use super::pause::{LiveRows, LostTables};
 use super::{Engine, Mode, ROUNDS_PER_POLL};
@@ -39,10 +39,12 @@ enum Stage {
     Quiesce,
     /// The store is stuck on this block, which has been reported.
     Stuck(BlockNo),
+    /// Verifies this metadata block. With `restores`, rewrites it first.
     Metadata {
         index: u64,
         restores: bool,
     },
+    /// Traverses the tree.
     Walk(Purpose, Visit),
     /// Checks whether this page is an orphan.
     Orphan(u32),
@@ -50,6 +52,7 @@ enum Stage {
     Adopt(Link, usize),
     /// This orphan is corrupt, so its key range is unknown.
     Lost(u32),
+    /// Frees this orphan's page.
     Free(u32),
     /// Applies the records of the log.
     Apply,
@@ -67,6 +70,7 @@ enum Purpose {
     RebuildMap,
     /// Reads each page from the device, and reports the corrupt ones.
     Check,
+    /// Unlinks the corrupt pages.
     Prune,
     /// Marks the reachable pages, in the window that starts at this page number.
     Reach(u32),
@@ -104,6 +108,7 @@ pub(in crate::store) struct Inspection {
     /// After this time, no write of an earlier leader can land.
     quiet_at: Instant,
     pub(in crate::store) probe: Probe,
+    /// One bit for each page of the current window that is not an orphan.
     reached: [u8; WINDOW_PAGES as usize / 8],
     candidates: [Candidate; CANDIDATES],
     row_repair: Mender,

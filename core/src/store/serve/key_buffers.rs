@@ -7,6 +7,7 @@ use crate::store::disk::Layout;
 use crate::store::limits::{KEY_BUFFER_BYTES, LONG_KEY_CALL_BYTES, LONG_WATCH_BYTES, SERVES_LARGE};
 use crate::store::memory::Areas;
 
+// Garbage collection's buffer takes the space of the internal call's watch request, which never exists.
 const _: () = assert!(
     KEY_BUFFER_BYTES <= LONG_WATCH_BYTES,
     "the sweep has the room of the chores' watch"

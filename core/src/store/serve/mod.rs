@@ -57,7 +57,8 @@ const LOG_TIME_MAX: Duration = Duration::from_secs(5);
 enum Mode {
     Recovering,
     Serving,
-    /// This corrupt block has halted the store. Only reads at an explicit revision are served.
+    /// This corrupt block, or a lack of free pages, has halted the store. Only reads at an explicit
+    /// revision are served.
     Stuck(BlockNo),
 }
 
@@ -80,6 +81,7 @@ struct SchedulerState {
     tick_at: Option<Instant>,
     /// The value of `confirmed` when watches were last woken.
     dispatched: u64,
+    /// The current time, and the lease clock.
     times: LeaseClock,
     /// Work remains, so the next poll is due immediately.
     is_busy: bool,
@@ -318,7 +320,8 @@ impl Engine<'_> {
 
     /// Runs up to [`ROUNDS_PER_POLL`] rounds. Each advances the current request, garbage collection and
     /// the expiry scan, so that none starves. A round follows recovery or starts a checkpoint only if no
-    /// request made progress. `is_mounted` is `None` until the client table is loaded. The flags:
+    /// request made progress. `is_mounted` is `None` until the server serves and knows its clients. The
+    /// flags:
     ///
     /// - `executed`: the request, or the replay, made progress in this round.
     /// - `gc_active`, `scan_active`: cleared when that task is idle or blocked, so later rounds skip it.

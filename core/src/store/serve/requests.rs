@@ -1,7 +1,7 @@
 //! Reassembles requests from client frames, validates them, and queues them for execution.
 //!
 //! A request that finds no memory is dropped. Once memory is reserved, its client is *invited* to resend
-//! it, so partly received requests cannot deadlock. A `seat` here is a client table index, a `lane` is a
+//! it, so partly received requests cannot deadlock. `client_no` is a client table index, a `lane` is a
 //! request slot, and a `ticket` numbers its requests.
 
 use super::calls::{Calls, Queue};
@@ -135,7 +135,7 @@ impl Calls<'_> {
         Ok(())
     }
 
-    /// `None` if the lane has this call already, or must wait for a slot.
+    /// The call slot for a `Begin` frame. `None` if the frame is a duplicate, or must wait for a slot.
     fn slot_for(
         &mut self,
         (seat, lane): (u32, u8),

@@ -154,6 +154,7 @@ impl Engine<'_> {
         self.calls.invite_long();
     }
 
+    /// Fills one frame with the next pieces of a call's response.
     fn read(&mut self, call: u32, out: &mut Output<'_>) -> Result<Progress, StepError> {
         let slot = &mut self.calls.slots[call as usize];
         if self.disk.context.layout.is_large() && self.calls.seats[slot.seat as usize].takes_long_keys {

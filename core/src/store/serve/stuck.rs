@@ -37,6 +37,7 @@ impl Stuck {
 }
 
 impl Engine<'_> {
+    /// Halts the store at this block, and schedules a retry or decides to step down.
     pub(super) fn get_stuck(&mut self, block: BlockNo) {
         let (now, before) = (self.work.times.now, self.work.stuck);
         if before.is_none_or(|before| before.block != block) {

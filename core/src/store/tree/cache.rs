@@ -41,7 +41,7 @@ pub struct Frame {
     passes: u8,
     /// The last search result in this page. A request looks up the same keys several times.
     guess: u16,
-    /// The first frame whose place hashes to this frame, and the next frame with the same hash.
+    /// The first frame whose page number hashes to this frame, and the next frame with the same hash.
     bucket: u32,
     chain: u32,
     /// The next frame in the list of empty, dirty or frozen frames.
@@ -67,7 +67,7 @@ struct List {
     head: u32,
     tail: u32,
     count: usize,
-    /// The frames of the first part.
+    /// The number of frames from the high end, which hold MVCC history.
     high: usize,
 }
 
@@ -554,7 +554,7 @@ impl<'a> Cache<'a> {
         (frame.state, frame.next) = (State::Empty, core::mem::replace(&mut self.state.empty, index));
     }
 
-    /// Takes an empty frame, or evicts a page that was not used lately.
+    /// Takes an empty frame, or evicts a page. `may_grow` allows a frame that was never used.
     fn evict(&mut self, may_grow: bool) -> u32 {
         assert!(self.spare() > 0, "a change checks its room first");
         let grows = SERVES_LARGE && self.state.empty == self.state.untouched;

@@ -1,7 +1,7 @@
 //! Inserts and removes rows in the copy-on-write B+tree, with page splits and merges.
 //!
-//! A change first checks that its pages are cached, and that enough frames and free page numbers
-//! (`place`) are available. So it either stalls without effect, or completes.
+//! A change first checks that its pages are cached, and that enough frames and free page numbers are
+//! available. So it either stalls without changing a row, or completes.
 
 use super::page::{PAGE_CAPACITY, ROW_BYTES_MAX, row_bytes};
 use super::{Hop, Link, Path, RowKey, Stall, Tree, ZoneEnd, set_key};

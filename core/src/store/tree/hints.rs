@@ -33,7 +33,7 @@ impl<'a> Hints<'a> {
         (SERVES_LARGE && !entries.is_empty()).then_some(Self(entries.as_chunks_mut().0))
     }
 
-    /// The bucket of a name, and the name's index in it.
+    /// The bucket of a hash, and the index of its entry there, if any.
     fn find(&self, name: u64) -> (usize, Option<usize>) {
         let bucket = (((name >> 32) * self.0.len() as u64) >> 32) as usize;
         let tag = &name.to_le_bytes()[..TAG_BYTES];
@@ -43,7 +43,6 @@ impl<'a> Hints<'a> {
         )
     }
 
-    /// `name` is a hash, here and below.
     pub(in crate::store) fn get(&self, name: u64) -> Option<Hint> {
         let (bucket, index) = self.find(name);
         self.0[bucket][index?].last_chunk().copied()

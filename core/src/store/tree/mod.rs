@@ -1,8 +1,8 @@
 //! The copy-on-write B+tree in which the `data` layer stores its rows. A checkpointed page is never
-//! updated in place: its first change moves it, and its ancestors, to a new page number (`place`).
+//! updated in place: its first change moves it, and its ancestors, to a new page number (`Link::place`).
 //!
 //! The tree does no I/O. Each method either completes in the cache, or changes no row and returns a
-//! [`Stall`], to be retried after `disk` has read a page or written a checkpoint.
+//! [`Stall`]: a page is corrupt, or `disk` must first read a page or write a checkpoint.
 //!
 //! - `page`: the slotted page format.
 //! - `cache`, `read_ahead`, `hints`: the page cache, prefetching, and a lossy hash table.
@@ -241,7 +241,7 @@ impl Tree<'_> {
         depth >= DEPTH_MAX || !self.cache.holds_levels(depth)
     }
 
-    /// Starts a checkpoint: freezes the dirty pages, and refills the allocation zone of block set `turn`.
+    /// Starts a checkpoint: freezes the dirty pages, and refills the allocation zone of `block_set`.
     /// Pages dirtied from now on get `next_tag`.
     pub(super) fn freeze(&mut self, turn: u64, next_tag: u32) {
         self.cache.freeze();

@@ -33,6 +33,7 @@ enum Packed {
     /// The cursor stays at its leaf.
     Stays,
     FreedPage,
+    /// The cursor has moved past the page.
     Passed(Scanned),
 }
 
@@ -80,6 +81,7 @@ impl Packer {
 }
 
 impl Tree<'_> {
+    /// Adds to the packing budget, after a split or removal.
     pub(super) const fn note_gap(&mut self) {
         self.space.state.pack_budget = self.space.state.pack_budget.saturating_add(BUDGET_PER_GAP);
     }

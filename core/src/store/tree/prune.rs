@@ -1,5 +1,5 @@
 //! B+tree operations for online repair (`serve::inspection`): traverses all links, unlinks corrupt pages,
-//! and reinserts the rows of the leaves that this orphans. A `place` is a page number.
+//! and reinserts the rows of the leaves that this orphans.
 
 use super::{Hop, Link, Path, ROW_BYTES_MAX, RowKey, RowTest, Scanned, Stall, Tree, ZoneEnd};
 
@@ -15,7 +15,7 @@ pub(in crate::store) struct Traversal {
 }
 
 impl Traversal {
-    /// The link to the current page. After `Damaged`, the traversal continues past the corrupt page.
+    /// The link to the current page. After `Stall::Corrupt`, the traversal continues past the corrupt page.
     pub(in crate::store) fn link(&mut self, tree: &mut Tree<'_>) -> Result<Link, Stall> {
         self.next.clone_from(&self.from);
         let (link, scanned) = match self.level {

@@ -1,8 +1,9 @@
-//! The B+tree's page allocator. Each checkpoint saves its map. A `place` is a page number.
+//! The B+tree's page allocator. Each checkpoint saves its map.
 //!
-//! The map starts with four *allocation zones*, one per block set (`turn`): lists of free pages that only
-//! that set's leader may write, so that its delayed writes cannot hit a successor's pages (S1). A bitmap
-//! follows, which marks the pages in the tree or in a zone. Page 0 stands for an empty zone entry.
+//! Leaders rotate through four block sets (`TURNS`). The map starts with an *allocation zone* for each: a
+//! list of free pages that only that set's leader may write, so that its delayed writes cannot hit a
+//! successor's pages (S1). A bitmap follows, which marks the pages in the tree or in a zone. Page 0
+//! stands for an empty zone entry.
 
 use super::{Meter, Retired};
 use crate::store::large_only::LargeOnly;
@@ -90,6 +91,7 @@ pub(in crate::store) struct Space<'a> {
 }
 
 impl Space<'_> {
+    /// The zone entries and the bitmap.
     fn split(&mut self) -> (&mut [[u8; ENTRY_BYTES]], &mut [u8]) {
         let (zones, bits) = self.map.split_at_mut(map_bytes(0, self.state.zone_pages));
         (zones.as_chunks_mut().0, bits)

@@ -1,6 +1,6 @@
 //! Reads and builds single B+tree pages without a cache, and locates entries in the allocation map.
 //!
-//! The offline tools and formatting use this. A `place` is a page number.
+//! The offline tools and formatting use this.
 
 pub use super::RowKey;
 pub use super::page::Link;

@@ -1,5 +1,6 @@
 //! Maintains the trie of long keys for `apply` and `gc`, one level per step. A *branch* is a row that
-//! leads to a *node*, the run of rows with the next key segments.
+//! leads to a *node*, the run of rows with the next key segments. A `Stall` means that a page is corrupt,
+//! or that a read or checkpoint must complete first.
 //!
 //! Linking and unlinking both go bottom-up, and only an empty node loses its branch. So garbage
 //! collection may run between any two steps of a put without making its key unreachable.
@@ -10,12 +11,13 @@ use crate::store::data::rows::{Stamp, Table};
 use crate::store::tree::{Flow, RowKey, Scanned, Stall, ZoneEnd, set_key};
 
 impl Data<'_, '_> {
-    /// Reads the leaves that [`link`](Self::link) needs for a new key.
+    /// Reads the leaves that [`link`](Self::link) needs for a new key, so that `decide` finds corruption
+    /// before the request is logged.
     pub(in crate::store::data) fn visit_branch(&mut self, key: &[u8], level: u8) -> Result<(), Stall> {
         self.missing_row(branch_of(Table::KEYS, key, level)).map(drop)
     }
 
-    /// Reads the leaf that gets the history nodes of the next revision.
+    /// Reads the leaf that will hold the next revision's history nodes, for the same reason.
     pub(in crate::store::data) fn visit_next_history_node(&mut self) -> Result<(), Stall> {
         let mut row = RowKey::new();
         set_key(
@@ -25,7 +27,8 @@ impl Data<'_, '_> {
         self.tree.get(&row).map(drop)
     }
 
-    /// The row to insert, if any: the branch itself, or its backup copy once a second key shares it.
+    /// The row to insert, if any: the branch itself, or its backup copy once a second key shares it. The
+    /// copy lets a repair recover the keys below a lost branch. Only the keys table has copies.
     fn missing_row(&mut self, branch: RowKey) -> Result<Option<RowKey>, Stall> {
         if self.tree.get(&branch)?.is_none() {
             return Ok(Some(branch));
@@ -38,6 +41,7 @@ impl Data<'_, '_> {
 
     /// Adds the branch of this level above a new row.
     pub(in crate::store::data) fn link(&mut self, prefix: &[u8], key: &[u8], level: u8) -> Result<(), Stall> {
+        // History pages are allocated apart from the others, because they are freed in write order.
         let end: ZoneEnd = Table::History
             .within(prefix)
             .map_or(ZoneEnd::Low, |_| ZoneEnd::High);
@@ -64,8 +68,9 @@ impl Data<'_, '_> {
         Ok(())
     }
 
-    /// Removes the branch to the cursor's node, if that is empty. A scan that removes attachments or
-    /// history calls this before each step, and so also clears what a crash has left.
+    /// Removes the branch to the node that the cursor is in, if that node is empty. A scan that removes
+    /// lease index rows or history calls this before each step, and so also clears what a crash has left.
+    /// Those two tables have no backup copies to remove.
     #[inline]
     pub(in crate::store::data) fn unlink_at(&mut self, cursor: &[u8]) -> Result<(), Stall> {
         if let Some(tail) = self.tail_at(cursor)
@@ -77,7 +82,7 @@ impl Data<'_, '_> {
         Ok(())
     }
 
-    /// Reads two leaves at most, because no leaf is empty.
+    /// Whether a node has no rows. Reads two leaves at most, because only the root can be an empty leaf.
     fn is_empty(&mut self, node: &[u8]) -> Result<bool, Stall> {
         let mut cursor = RowKey::new();
         set_key(&mut cursor, &[node]);

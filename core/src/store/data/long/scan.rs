@@ -27,7 +27,7 @@ impl<'a> Data<'a, '_> {
         SERVES_LARGE && !self.key_buffer.is_empty()
     }
 
-    /// The node that a cursor is in.
+    /// Parses a cursor that is inside a trie node. `None` elsewhere, or without a key buffer.
     pub(in crate::store::data) fn tail_at<'c>(&self, cursor: &'c [u8]) -> Option<Tail<'c>> {
         self.follows_branches().then(|| Tail::of(cursor))?
     }
@@ -85,7 +85,7 @@ impl<'a> Data<'a, '_> {
         })
     }
 
-    /// [`scan_while`](Self::scan_while) for a cursor in a node. It reads one leaf, too.
+    /// [`scan_while`](Self::scan_while) for a cursor in a node.
     pub(in crate::store::data) fn scan_node(
         &mut self,
         cursor: &mut RowKey,

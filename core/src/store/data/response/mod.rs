@@ -75,7 +75,7 @@ pub(in crate::store) struct ResponseCursor {
     ahead_in: u8,
     /// The oldest revision that a range names explicitly. The history above it is needed too.
     history_after: u64,
-    /// The revision in the last mark that a watch has sent.
+    /// The revision after a watch's last progress notification, or 0 before the first.
     reported: u64,
     /// If the request's first change is a deletion: its offset, and the number of keys deleted.
     pub(super) deleted: Option<(u32, u32)>,
@@ -395,6 +395,7 @@ impl ResponseCursor {
         }
     }
 
+    /// Reports a corrupt page to a salvaging range, and continues after the keys that it affects.
     fn skip_damage(&mut self, data: &mut Data<'_, '_>, place: u32, out: &mut Output<'_>) -> Progress {
         let was_scanning = self.stage == ResponseStage::Scan;
         let read = self.emit(
@@ -433,6 +434,7 @@ impl ResponseCursor {
         })
     }
 
+    /// Steps back to the version of the cursor's key before the change at `stamp`, and emits it if visible.
     fn undo(
         &mut self,
         data: &mut Data<'_, '_>,

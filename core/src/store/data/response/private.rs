@@ -12,6 +12,7 @@ use crate::store::protocol::bytes::Output;
 use crate::store::protocol::response::{Failure, Piece, Role};
 
 impl ResponseCursor {
+    /// Remembers the version that the response reflects. `count` holds it, and `offset` the next part.
     pub(in crate::store::data) const fn note_private_version(&mut self, version: u64) {
         self.count = version;
     }

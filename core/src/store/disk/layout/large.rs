@@ -10,11 +10,11 @@ use crate::store::limits::{Format, LARGE_REQUEST_BYTES_LIMIT, REQUEST_BYTES_LIMI
 const FORMAT: Format = if SERVES_LARGE { Format::Four } else { Format::Three };
 
 /// A request limit up to this size marks a firmware store. It is too small for transactions with long
-/// keys, and earlier releases let firmware lead such a store without a further option.
+/// keys, and earlier releases let firmware lead such a store by default.
 const FIRMWARE_REQUEST_BYTES_MAX: u32 = 32 << 10;
 
-/// The rings take eight times the longest request. So the share falls from a 32nd to a 64th of the
-/// store once etcd's default fits. A full store of format 3 then still restores to the same size.
+/// The default request limit. The log rings take eight times that, so it falls from a 32nd to a 64th of
+/// the store once etcd's default fits. A full store of format 3 then still restores to the same size.
 const fn default_request_bytes(blocks: u64) -> u64 {
     let small: u64 = clamp(blocks / 32, 0, (REQUEST_BYTES_LIMIT / BLOCK_BYTES) as u64);
     clamp(
