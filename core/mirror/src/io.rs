@@ -24,7 +24,7 @@ pub struct Settings {
     pub codec: Codec,
     /// The volume's superblock. It need not be the latest one.
     pub state: SuperBlock,
-    /// The seat of this host. Seat 2 connects to seat 1.
+    /// Which of the two hosts this is. Seat 2 connects to seat 1.
     pub seat: SeatNumber,
     /// Where this host listens for its peer.
     pub addr: SocketAddr,
@@ -85,6 +85,7 @@ const _: () = assert!(IoId(BACKEND_TAG | ID_MASK).is_of_backend());
 #[derive(Debug)]
 pub(crate) struct Io {
     pub(crate) settings: Settings,
+    /// Maps the store's blocks to the bits of the write-intent bitmap.
     pub(crate) grid: RegionMap,
     pub(crate) entropy: Entropy,
     pub(crate) outputs: VecDeque<Output>,

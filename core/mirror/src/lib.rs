@@ -3,7 +3,7 @@
 //!
 //! A [`Mirror`] sits between a node's `Mount` and its disks, so that the store sees a single disk. It
 //! does no I/O, so Linux and the simulator run the same code. Numbers such as C3 name the safety rules C1
-//! to C17 of `docs/internals/two-copies.md`.
+//! to C18 of `docs/internals/two-copies.md`.
 //!
 //! This crate is a part of `ostrakon-linux`. Its interface may change in any release.
 //!
@@ -17,7 +17,7 @@
 //! | [`blocks`], `message`, `tunnel` | disk formats, wire format and encryption |
 //! | `regions`, `version` | the bitmap's granularity; which of two blocks is newer |
 //! | `io` | settings, and requests to the platform |
-//! | [`rules`] | the safety-critical decisions |
+//! | [`rules`], [`promotion`] | the safety-critical decisions; conflicts between forced promotions |
 
 #![no_std]
 #![forbid(unsafe_code)]

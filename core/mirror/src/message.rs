@@ -138,6 +138,7 @@ pub(crate) enum SessionRequest {
     InviteIncremental(Invitation),
 }
 
+/// A message from the leader to its follower.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Command {
     Open(SessionRequest),
@@ -147,6 +148,7 @@ pub(crate) enum Command {
     End,
 }
 
+/// An operation on the follower's replica.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Work {
     Write {
@@ -158,6 +160,7 @@ pub(crate) enum Work {
     Flush,
     /// Accompanies a read on the leader. The reply proves that the peer still follows this session (C3).
     Confirm,
+    /// Asks for a hash of each block, to compare the replicas.
     Hash {
         first: u64,
         count: u32,

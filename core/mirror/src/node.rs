@@ -36,6 +36,7 @@ pub(crate) struct Node {
     pub(crate) highest_rank: Rank,
     /// The platform reports that this host has lost its network.
     pub(crate) is_cut_off: bool,
+    /// The number of blocks that this host has repaired as the leader.
     pub(crate) healed: u64,
 }
 
@@ -47,6 +48,7 @@ impl Node {
             .is_some_and(|extension| extension.is_leaving)
     }
 
+    /// The peer replica's size in blocks after online growth. 0 if it has not grown, or is unknown.
     pub(crate) fn peer_extent(&self) -> u64 {
         self.link
             .peer()
@@ -69,7 +71,6 @@ impl Node {
         self.replica.has_diverged() || self.io.rules().is_split(&head, theirs)
     }
 
-    /// Whether the resync target, local or remote, could be promoted.
     /// C18: this replica was promoted, and no later promotion is known to have abandoned it.
     pub(crate) fn is_protected(&self, head: &Head) -> bool {
         let own_seat: usize = self.io.settings.seat.index() as usize;
@@ -81,6 +82,7 @@ impl Node {
         self.is_protected(head) && head.rank() < Some(self.highest_rank)
     }
 
+    /// Whether the resync target, local or remote, could be promoted.
     fn fallback(&self) -> Option<Fallback> {
         let peer = self.link.peer().filter(|peer| peer.head.is_some());
         Some(match self.replica.state()? {
@@ -114,6 +116,8 @@ impl Node {
         self.highest_rank = ranks.fold(self.highest_rank, Rank::max);
     }
 
+    /// Whether the witness works, is the one that `head` names, and has shown no claim of this epoch by
+    /// the peer.
     pub(crate) fn could_claim(&self, head: &Head) -> bool {
         let is_named = self
             .witness
@@ -122,12 +126,13 @@ impl Node {
         is_named && self.witness.outclaimed != Some(head.epoch)
     }
 
+    /// Whether the peer, by its last status, could consent to this replica going standalone.
     pub(crate) fn could_consent(&self, head: &Head) -> bool {
         let consent = self.peer_head().zip(head.pair);
         consent.is_some_and(|(theirs, pair)| self.io.rules().consent(&theirs, pair).is_some())
     }
 
-    /// Whether this host is still within [`YIELD_TIME`].
+    /// Whether this host has lost its network, and still leaves the takeover to its peer: see [`YIELD_TIME`].
     pub(crate) fn yields(&self, now: Instant) -> bool {
         self.is_cut_off && !self.link.is_up() && now.since(self.link.lost_at) < YIELD_TIME
     }

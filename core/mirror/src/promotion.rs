@@ -1,7 +1,9 @@
 //! Protects a promoted replica from an earlier promotion that it did not know of (C18).
 //!
-//! Ranks order two promotions only if the later one saw the earlier one on the witness. So a promoted
-//! replica yields to a higher rank only on proof of that, and otherwise reports split brain.
+//! A *promotion* is the operator's command to make a possibly stale replica the up-to-date one. A *rank*
+//! orders replicas by recency, but orders two promotions only if the later one saw the earlier one on the
+//! witness. So a promoted replica yields to a higher rank only on proof of that, and otherwise reports
+//! split brain.
 
 use crate::blocks::Card;
 use crate::rules::{Head, Rank, Rule, Rules, Standing, WitnessId};

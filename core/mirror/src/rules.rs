@@ -40,7 +40,7 @@ pub enum Standing {
 pub struct Head {
     /// The replica state.
     pub standing: Standing,
-    /// Increases with each pairing.
+    /// Increases with each pairing, and with a promotion.
     pub epoch: u64,
     /// The id of the last pairing or accepted invitation.
     pub pair: Option<PairId>,
@@ -313,7 +313,7 @@ rules! {
     SameHistory,
     /// C14: after split brain, no host begins to lead.
     HaltOnSplit,
-    /// C16: no block of an abandoned history reaches the leader, or survives the resync.
+    /// C16: no block of an abandoned history reaches the leader, or survives the resync. Also enables C18.
     OwnHistory,
 }
 
@@ -533,7 +533,7 @@ impl Rules {
         exists && self.hold(Rule::SaveOnce)
     }
 
-    /// C13: whether the numbers in the peer's blocks can be compared with the leader's in a resync.
+    /// C13: whether the versions of the peer's blocks can be compared with the leader's in a resync.
     pub const fn shares_history(self, descends_from_same_state: bool) -> bool {
         descends_from_same_state || !self.hold(Rule::SameHistory)
     }

@@ -2,8 +2,8 @@
 //!
 //! These blocks live on the witness. Each host keeps a *shadow* copy in memory and in its replica, and
 //! forwards its writes to the peer. While the witness is slow or failed for either host, both read their
-//! shadows. A switch looks like delayed writes, which an election with seats tolerates. Safety does not
-//! depend on this module.
+//! shadows. A switch looks like delayed writes, which an election without fencing tolerates. Safety does
+//! not depend on this module.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec;
@@ -328,6 +328,7 @@ impl Shadow {
         }
     }
 
+    /// Sends the entire shadow to the peer.
     fn share(&self, io: &mut Io) {
         let mut blocks = Self::all(io);
         while let Some(run) = take_run(&mut blocks) {
@@ -342,6 +343,7 @@ impl Shadow {
 
     /// Writes what the witness lacks, so that clients on other hosts find the leader there.
     fn catch_up(&mut self, io: &mut Io, witness: &Witness, link: &Link, serves: bool) {
+        // The peer leads but cannot use the witness, so this host updates it instead.
         let stands_in = link.peer().is_some_and(|peer| peer.serves && peer.card.is_none());
         // Writes from an isolated host must not reach the witness: they would undo the peer's election.
         let is_isolated = !serves && !link.is_up() && !self.dirty_for_witness.is_empty();

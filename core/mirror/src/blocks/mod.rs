@@ -209,7 +209,7 @@ pub enum Label {
 #[doc(alias = "status record")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Card {
-    /// Begins at a random number, and grows with each write.
+    /// Begins at a random number, and grows with each write of a voter. An offline command writes 0.
     pub stamp: u64,
     /// Where the host listens for its peer.
     pub addr: SocketAddr,

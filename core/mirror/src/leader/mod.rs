@@ -92,6 +92,7 @@ pub(crate) struct Leader {
     invited: Option<(PairId, Lineage)>,
     /// Since when the leader has been trying to go standalone.
     blocked_since: Option<Instant>,
+    /// The earliest times for the next consent request, claim and invitation.
     ask_at: Instant,
     claim_at: Instant,
     invite_at: Instant,

@@ -81,6 +81,7 @@ pub(super) struct Synchronizer {
     /// Recently written regions. Their chunks alternate with those of the full pass.
     batch: Scan,
     is_turn_of_batch: bool,
+    /// When the scrub compares its next chunk, and when it starts its next full pass.
     scrub_at: Instant,
     pass_at: Instant,
     /// The regions of the next batch, and when the first was written.
@@ -88,6 +89,7 @@ pub(super) struct Synchronizer {
     /// The newest sync point. Both replicas know it once its task has ended.
     point: Option<SyncPointId>,
     point_at: Instant,
+    /// The sync points still needed after the resync to clear its marks.
     points_due: u8,
 }
 

@@ -39,12 +39,14 @@ pub(super) enum TaskKind {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stage {
+    /// Not started yet.
     Waiting,
     Reading,
     /// Waiting for the peer's data, to repair these blocks.
     Fetching(Mask),
     /// Reading the local blocks a second time, to rule out a transient misread (C9).
     Rereading(Mask),
+    /// Waiting for the last I/O, and for permission to acknowledge the request (C3).
     Ending,
 }
 

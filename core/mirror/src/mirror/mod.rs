@@ -63,6 +63,7 @@ pub struct Mirror {
     /// The last ballot that tried to take the leader role. A ballot gets only one attempt.
     used_ballot: Option<Ballot>,
     resigned: Option<Ballot>,
+    /// Whether nothing kept this host from leading at the last call of `turn`.
     was_willing: bool,
     shutdown: Shutdown,
     due_at: Instant,

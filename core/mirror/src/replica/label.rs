@@ -79,7 +79,7 @@ impl Replica {
         );
     }
 
-    /// Records split brain, or its end (C14). `head` must be the result of `settled_head`.
+    /// Like `write_head`, and also records split brain or its end (C14).
     pub(crate) fn set_diverged(&mut self, io: &mut Io, head: Head, has_diverged: bool) {
         self.write_head(io, head, Occasion::Other);
         if let Some((next, _)) = &mut self.pending_label {

@@ -44,9 +44,10 @@ const CALM_TIME: Duration = Duration::from_secs(10);
 /// The result of an I/O. Only a read carries blocks or an error.
 pub(crate) type Completion = (Ticket, Result<Blocks, DiskError>);
 
+/// What an in-flight I/O is for.
 #[derive(Debug)]
 enum Purpose {
-    /// A flush has no blocks.
+    /// A write of these blocks, or a flush if the range is empty.
     Write(Ticket, Range<u64>),
     Read(Read),
     /// This and `LabelStep` belong to the label update in progress.
@@ -146,6 +147,7 @@ impl Replica {
         self.head().filter(|_| self.pending_label.is_none())
     }
 
+    /// The size in blocks that the label records after online growth, or else 0.
     pub(crate) fn extent(&self) -> u64 {
         self.label.map_or(0, |label| label.extent)
     }

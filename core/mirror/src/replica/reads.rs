@@ -32,6 +32,7 @@ pub(crate) enum ReadPolicy {
     SkipKnownBad,
 }
 
+/// Who gets the result: the leader or follower role, or a queued write that saves the old blocks.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Reader {
     Role(Ticket),

@@ -37,7 +37,9 @@ pub(super) enum UndoStep {
 pub(super) struct Undo {
     /// A sparse bit set of the blocks that this process has saved.
     saved: BTreeMap<u64, u64>,
+    /// The file cannot be used, so the label must stop referring to it.
     pub(super) has_failed: bool,
+    /// Its header could not be read, which may be transient.
     pub(super) is_unreadable: bool,
     is_removed: bool,
 }

@@ -25,7 +25,7 @@ const IN_SYNC_PROBE_INTERVAL: Duration = Duration::from_secs(2);
 /// An unchanged card is rewritten this often, to detect a witness that rejects writes.
 const CARD_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The election stops using a witness that takes longer than this, for at least `CALM_TIME`.
+/// The election stops using a witness that takes longer than this, for at least `SLOW_COOLDOWN`.
 pub(crate) const SLOW_AFTER: Duration = Duration::from_millis(250);
 const CALM_TIME: Duration = Duration::from_secs(3);
 
@@ -44,6 +44,7 @@ const CONSULT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The id of a witness, and the stamp of a card on it.
 type CardStamp = (WitnessId, u64);
 
+/// A probe's I/O, in order: read the label and the cards, read the peer's claim slot, write the local card.
 #[derive(Clone, Copy, Debug)]
 enum Step {
     Header,
@@ -98,6 +99,7 @@ pub(crate) struct Witness {
     mean_latency: Duration,
     /// The end of the wait for the first probe. Zero once a probe has finished.
     probed_by: Instant,
+    /// When [`CONSULT_TIMEOUT`] expires.
     consulted_by: Instant,
 }
 
@@ -139,6 +141,7 @@ impl Witness {
         Some((self.id()?, self.written?.0.stamp))
     }
 
+    /// Whether the first probe has finished, or the wait for it has timed out.
     pub(crate) fn was_probed(&self, now: Instant) -> bool {
         now >= self.probed_by
     }
