@@ -1,9 +1,17 @@
-//! ostrakon on Linux: the platform services that core needs, the event loop that drives a *mount* (one
-//! node's membership in a volume's cluster), and the `ostrakon` command.
+//! ostrakon on Linux: the `ostrakon` command, and the event loop that drives a *mount* (one node's
+//! membership in a volume's cluster).
 //!
-//! - [`disk`]: direct I/O on a block device or image file. It runs in threads, because it may hang.
+//! It builds on the *shim*, [`ostrakon_linux_shim`], which gives core its disk, network and clock. A
+//! program with its own event loop and fence needs only core and the shim. These modules are re-exported
+//! from it:
+//!
+//! - [`disk`]: direct I/O on a block device or image file, with a timeout for every request.
 //! - [`net`]: non-blocking TCP.
 //! - [`clock`], [`entropy`], [`machine`]: time, randomness and host identity.
+//! - [`untrusted`]: escapes untrusted text for printing.
+//!
+//! This crate adds:
+//!
 //! - [`runtime`]: host-local locks, from which other processes can detect that a mount has died.
 //! - [`fence`]: fence agents, and fences that a host can confirm without an agent.
 //! - [`program`]: runs a program only while this host is the leader.
@@ -11,12 +19,11 @@
 //! - [`host`]: the event loop, which polls a mount and executes its requests.
 //! - [`kv`]: the key-value store client.
 //! - [`offline`]: reads and changes a volume without mounting it.
-//! - [`untrusted`]: escapes untrusted text for printing.
 //! - [`cli`]: the `ostrakon` command.
 //!
 //! `examples/follow_leader.rs` mounts a volume from a program of your own.
 
-// Denied and not forbidden, because sys/kernel.rs needs it.
+// Denied and not forbidden, because sys/kernel.rs and fence/reservation/passthrough.rs need it.
 #![deny(unsafe_code)]
 
 pub mod cli;

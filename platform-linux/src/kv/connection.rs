@@ -34,6 +34,7 @@ const TIMEOUT_MAX_MICROS: u128 = 1 << 62;
 /// State shared between the event loop and the application's threads.
 #[derive(Debug, Default)]
 pub(super) struct SharedState {
+    /// Wakes the event loop, or asks it to unmount.
     pub(super) orders: Orders,
     ended: OnceLock<Error>,
     server: Mutex<Option<Ballot>>,
@@ -166,13 +167,14 @@ impl Connection {
         })
     }
 
-    /// Like [`send`](Self::send), for the requests that need a store of format 2 or 3.
+    /// Like [`send`](Self::send), for the requests that a store of format 1 does not support.
     pub fn send_extension(&self, request: &Extension<'_>) -> Answer {
         self.send_encoded(false, |bytes| request.encode(bytes))
     }
 
     /// Like [`send`](Self::send), but the request fails as [`STALE`](super::Failure::STALE) unless the
-    /// private values have this [version](super::StoreStatus::private_version). This needs format 3.
+    /// private values (metadata outside the key space) have this
+    /// [version](super::StoreStatus::private_version). This needs format 3 or later.
     pub fn send_if(&self, private_version: u64, request: &Request<'_>) -> Answer {
         let encode = with_precondition(private_version, |bytes| request.encode(bytes));
         self.send_encoded(matches!(request, Request::Watch(_)), encode)
@@ -186,6 +188,7 @@ impl Connection {
         )
     }
 
+    /// `encode` returns the request's length, as an error if the buffer is too short.
     fn send_encoded(&self, is_watch: bool, encode: impl Fn(&mut [u8]) -> Result<usize, usize>) -> Answer {
         let mailbox = Arc::<Mailbox>::default();
         // If the mount has ended, the call is dropped, and the response reports why.

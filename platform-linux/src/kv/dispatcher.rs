@@ -24,6 +24,7 @@ use crate::clock;
 use crate::host::{HeapMemory, HostEvent, Order, Steer, Steering};
 use crate::offline::allocation::lacks_space;
 
+/// The service of a node that is only a store client, and never leads.
 pub(super) type Caller = WithStreams<NoService, (), Client<Calls, LANES_MAX>>;
 
 pub(super) fn caller() -> Caller {
@@ -99,6 +100,7 @@ impl Call {
         })
     }
 
+    /// Appends to the pending entry's value, and returns the entry once it is complete.
     fn fill(&mut self, bytes: &[u8]) -> Option<Part> {
         self.partial_entry.as_mut()?.1.value.extend_from_slice(bytes);
         let whole = self

@@ -52,8 +52,10 @@ struct Node {
     setup: Setup,
     /// Preflight warnings, held until the first mount emits them as events.
     warnings: Vec<Notice>,
+    /// Shutdown requests and forwarded signals, for the event loop.
     orders: Orders,
     reporter: Reporter,
+    /// The thread that enforces the leader's lease, if this node has one.
     guard: Option<Guard>,
     /// Longest time from the end of the lease until the watchdog resets this host.
     linger: time::Duration,
@@ -65,8 +67,10 @@ struct Node {
 struct CarriedState {
     /// How the program ended last.
     ending: Option<Ending>,
+    /// This host's part in deciding where the service runs.
     member: Option<Member>,
     health: Option<HealthMonitor>,
+    /// Compares this voter's I/O timeout with the other voters'.
     write_times: Option<WriteTimes>,
     victims: Victims,
     mirror_health: Arc<MirrorHealthChannel>,

@@ -15,6 +15,7 @@ use crate::program::service::Address;
 use crate::setup::{Options, Setup, Topic, leader};
 use crate::{clock, machine};
 
+/// The settings that this host publishes to the other hosts.
 pub(super) fn profile(options: &Options) -> Profile {
     let io_timeout = humantime::format_duration(clock::std_duration(options.io_timeout));
     let preferred = options.service.as_ref().map(|service| &service.policy.preferred);

@@ -15,7 +15,7 @@ use super::{OfflineError, Region, Table, Volume, checksum};
 use crate::disk::{Access, AlignedBuffer, DeviceFile, Hold, IoError};
 use crate::entropy;
 
-/// Why nothing was changed.
+/// Why an offline change has failed. `Volume` and `Changed` can occur after some of its writes.
 #[derive(Debug)]
 pub enum ChangeError {
     /// The volume cannot be read or written.
@@ -152,6 +152,7 @@ pub(super) fn check_idle(view: &SuperView, region: &Region, table: &Table) -> Re
     Ok(())
 }
 
+/// Applies `change` to the superblock on disk, with the same write sequence as a leader.
 pub(super) fn write(
     device: &DeviceFile,
     view: &SuperView,

@@ -1,7 +1,7 @@
 //! Helpers for the offline commands that rewrite a volume.
 //!
 //! These commands must be safe to rerun after a power failure, so each block is durable before the next
-//! is written.
+//! is written. The caller has exclusive use of the device.
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::ids::BlockNo;

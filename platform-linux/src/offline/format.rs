@@ -77,6 +77,7 @@ impl StoreOptions {
             .min(geometry.reserved_blocks)
     }
 
+    /// Chooses the store's layout: format 3 if firmware may have to lead it, and otherwise the newest.
     pub(super) fn plan(&self, geometry: &Geometry, leaders: Leaders) -> Result<Layout, FormatError> {
         let seats = if geometry.has_seats() {
             Layout::SEAT_BLOCKS
@@ -389,7 +390,7 @@ fn io_error(device: &DeviceFile, error: IoError) -> OfflineError {
     }
 }
 
-/// Descriptions of what a device holds. None if it is empty.
+/// Descriptions of what a device holds. The list is empty for a blank device.
 fn inspect(device: &DeviceFile) -> Result<Vec<String>, IoError> {
     let Some(first) = content::first_byte(device)? else {
         return Ok(Vec::new());
@@ -475,6 +476,7 @@ fn lay_out_store(device: &DeviceFile, store: &NewStore) -> Result<(), IoError> {
     })
 }
 
+/// Initializes the *doorbell*, the block through which a voter asks the leader for a sign of life.
 fn lay_out_doorbell(
     device: &DeviceFile,
     at: BlockNo,

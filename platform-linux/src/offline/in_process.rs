@@ -1,7 +1,8 @@
 //! The offline commands as functions, for the project's simulator. This interface may change in any release.
 //!
-//! The caller guarantees that no voter runs. These functions open no socket, and write only to the paths
-//! that they get.
+//! A replicated volume has a *replica* on each of two hosts, and a *witness* device that breaks ties. The
+//! caller guarantees that no voter runs, so these functions open no socket to check that. They may create
+//! a lock file in the runtime directory, and a promotion removes the replica's undo file.
 
 use std::fmt::Display;
 use std::path::Path;
@@ -22,13 +23,16 @@ pub enum Failure {
     Reported(String),
 }
 
-/// Interrupts a command after this many writes to the store, at least one. `None` lets it complete.
+/// Simulates a crash: after this many block writes, at least one, the command gets only I/O errors.
+/// Writes of the replica header, of a resync rollback, and of claims and status records on the witness
+/// are neither counted nor stopped. `None` lets the command complete.
 pub type WriteLimit = Option<u64>;
 
 fn reported(error: impl Display) -> Failure {
     Failure::Reported(error.to_string())
 }
 
+/// Runs `command` with a writer that enforces the limit. The last allowed write lands, but returns an error.
 fn limited<T, E: Display>(
     limit: WriteLimit,
     command: impl FnOnce(&mut Write<'_>) -> Result<T, E>,
@@ -44,34 +48,36 @@ fn limited<T, E: Display>(
     })
 }
 
-/// `ostrakon mirror promote --accept-loss`. Returns the last revision and the new one.
+/// `ostrakon mirror promote --accept-loss`. Returns the store's revision before and after the promotion,
+/// which skips ahead so that it does not reuse the abandoned replica's revisions.
 pub fn promote(witness: &Path, replica: &Path, limit: WriteLimit) -> Result<[u64; 2], Failure> {
     limited(limit, |write| mirror::promote(witness, replica, true, write)).map(|done| done.revisions)
 }
 
-/// `ostrakon upgrade --copy`. Returns whether there was anything to do.
+/// `ostrakon upgrade --copy`, which upgrades a replica's store format. Returns whether there was anything
+/// to do.
 pub fn upgrade_replica(witness: &Path, replica: &Path, limit: WriteLimit) -> Result<bool, Failure> {
     limited(limit, |write| mirror::upgrade_stopped(witness, replica, write))
 }
 
-/// `ostrakon mirror undo`, which makes the replica an ordinary volume.
+/// `ostrakon mirror undo` without `--onto-witness`: makes the replica a plain volume. It has no write limit.
 pub fn undo(witness: &Path, replica: &Path) -> Result<(), Failure> {
     mirror::undo(witness, replica, false).map(drop).map_err(reported)
 }
 
-/// `ostrakon mirror convert`.
+/// `ostrakon mirror convert` without `--force`: makes a plain volume a replicated one. It has no write limit.
 pub fn convert(witness: &Path, replica: &Path) -> Result<(), Failure> {
     (mirror::convert_devices(witness, replica, false).map(drop)).map_err(reported)
 }
 
-/// `ostrakon kv repair`. Returns whether there was any damage.
+/// `ostrakon kv repair`. Returns whether the store was corrupt, or too full to recover.
 pub fn repair(volume: &Path, limit: WriteLimit) -> Result<bool, Failure> {
     limited(limit, |write| {
         rewrite::repair(volume, Voters::Stopped, &mut |_, _| {}, |_, _| {}, write)
     })
 }
 
-/// `ostrakon grow` on an image file with seats.
+/// `ostrakon grow` on the image file of a `--no-fence` volume, to a total of `device_blocks`.
 pub fn grow(volume: &Path, device_blocks: u64, limit: WriteLimit) -> Result<(), Failure> {
     let growth: Growth = Growth {
         device_blocks: Some(device_blocks),

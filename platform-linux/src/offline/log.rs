@@ -20,7 +20,7 @@ use crate::entropy;
 /// The assumed maximum clock drift, several times a voter's default.
 const CLOCK_ERROR_PPM: u32 = 50_000;
 
-/// Why the log was left as it is.
+/// Why clearing the log has failed.
 #[derive(Debug)]
 pub(crate) enum ClearError {
     Change(ChangeError),
@@ -75,7 +75,7 @@ pub(crate) fn clear(path: &Path, wait: impl FnOnce(Duration)) -> Result<usize, C
     let Some((highest, _)) = entries.pop_last().filter(|_| !entries.is_empty()) else {
         return Ok(0);
     };
-    // Without its entry, the lease of the named server is unknown.
+    // The leader that the superblock names must have one of these entries, or its lease is unknown.
     if let Some(named) = view.live_server().filter(|named| !entries.contains_key(named)) {
         return Err(ChangeError::ServerLive(named).into());
     }

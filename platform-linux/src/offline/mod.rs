@@ -11,6 +11,9 @@
 //! - `mirror`: manages the replicas and the witness of a replicated volume.
 //! - `seats`: assigns the two hosts that may lead a volume without fencing.
 //! - `store`: verifies, repairs, upgrades and grows the store.
+//! - [`Region`], [`Table`]: the voters' election blocks, and the table of admitted nodes.
+//! - `allocation`, `exclusive`, `witness`: helpers for preallocation, ordered writes, and paths that may
+//!   hang.
 
 pub(crate) mod allocation;
 pub mod change;

@@ -68,6 +68,7 @@ impl Volume {
         })
     }
 
+    /// Like [`open`](Self::open), without a timeout or a fallback to a replica.
     pub(super) fn open_path(path: &Path, access: Access) -> Result<Self, OfflineError> {
         Self::on(DeviceFile::open(path, access).map_err(OfflineError::Open)?)
     }

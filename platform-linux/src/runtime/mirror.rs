@@ -1,6 +1,5 @@
-//! Records the paths of the witness disk and of this host's replicas (`copies`) in the runtime directory.
-//! A voter writes them, so that local commands and the etcd gateway can find the leader through either
-//! path.
+//! Records the paths of the witness disk and of this host's replicas in the runtime directory. A voter
+//! writes them, so that local commands and the etcd gateway can find the leader through either path.
 
 use std::io;
 use std::path::{Path, PathBuf};

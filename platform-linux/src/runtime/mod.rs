@@ -177,7 +177,7 @@ impl RuntimeDir {
         create_private_dir(self.0.join("ostrakon")).map(|_| self.watchdog_note_path(number))
     }
 
-    /// The same, without making anything.
+    /// Like [`watchdog_note`](Self::watchdog_note), without creating the directory.
     pub(crate) fn watchdog_note_path(&self, number: u64) -> PathBuf {
         self.0.join(format!("ostrakon/watchdog{number}"))
     }
@@ -282,8 +282,8 @@ impl RuntimeDir {
         fs::exists(self.note(volume, rid, note)).unwrap_or(true)
     }
 
-    /// Takes back [`Note::Agent`] of a dead mount whose --on-deposed command is still due. Returns
-    /// whether it was such a mount. A full confirmation would skip that command.
+    /// Removes [`Note::Agent`] of a dead mount whose --on-deposed command has yet to run. Returns whether
+    /// it did. [`confirm`](Self::confirm) would skip that command.
     pub(crate) fn confirm_agent_stop(&self, volume: VolumeId, rid: Rid) -> bool {
         let hooked = self.hooked(volume, rid);
         let is_due = inspect::exists(&hooked) && matches!(self.look(volume, rid), Found::Dead);
@@ -297,7 +297,7 @@ impl RuntimeDir {
             .any(|file| file.extension().is_some_and(|extension| extension == "hooked") && !is_settled(&file))
     }
 
-    /// Whether any mount of this volume has left this note, and the note still counts.
+    /// Whether any mount of this volume has left this note, and is not both dead and confirmed as fenced.
     pub(crate) fn has_open_note(&self, volume: VolumeId, note: Note) -> bool {
         self.files(volume, note.extension())
             .any(|file| !is_settled(&file))
@@ -367,7 +367,7 @@ impl MountLock {
         }
     }
 
-    /// Leaves a note for the next mount of this host, or takes it back.
+    /// Creates or removes an empty note for the next mount of this host.
     pub(crate) fn set_note(&self, note: Note, holds: bool) {
         match holds {
             true => self.note(note, ""),
@@ -390,7 +390,7 @@ impl MountLock {
     }
 }
 
-/// The name has the boot, because a runtime directory may survive a reboot.
+/// The note's file name. It has the boot id, because a runtime directory may survive a reboot.
 fn open_device_note() -> String {
     format!("{}.open", machine::boot_id())
 }

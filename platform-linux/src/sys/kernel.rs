@@ -1,7 +1,7 @@
 //! Safe wrappers for the system calls that rustix lacks, or offers only as `unsafe` functions.
 //!
-//! They are collected here so that their callers need no `unsafe`. Only the io_uring and reservation
-//! passthrough code have their own.
+//! They are collected here so that their callers need no `unsafe`. The wrappers in `ostrakon-linux-shim`
+//! are re-exported.
 
 #![allow(unsafe_code)]
 

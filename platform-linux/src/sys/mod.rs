@@ -1,7 +1,7 @@
 //! Wrappers for kernel interfaces: system calls, sysfs, procfs and netlink.
 //!
-//! This is the lowest layer. It reports and changes the state of disks, mounts, addresses and processes,
-//! and leaves all policy to its callers.
+//! They report and change the state of disks, mounts, addresses and processes, and leave policy to their
+//! callers. The modules that the platform layer needs too are re-exported from `ostrakon-linux-shim`.
 
 pub(crate) mod address;
 pub(crate) mod boot_mounts;

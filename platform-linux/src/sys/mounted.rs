@@ -86,7 +86,7 @@ pub(crate) fn mounted_anywhere() -> BTreeSet<Device> {
     let user = inspect::read_link("/proc/self/ns/user").ok();
     for process in entries("/proc".as_ref()) {
         let namespace = |kind| inspect::read_link(process.join("ns").join(kind)).ok();
-        // A process without a namespace has ended. Some entries are not processes.
+        // The link is unreadable in a sandbox, after the process has exited, or if the entry is no process.
         let is_new = match namespace("mnt") {
             Some(link) => namespace("user") == user && namespaces.insert(link),
             None => first_mount(&process).is_some_and(|line| first_mounts.insert(line)),

@@ -21,6 +21,7 @@ const BUFFER_BYTES_MAX: usize = 64 << 20;
 
 /// Keeps enlarging full outputs, in a background thread, until it is dropped.
 pub(crate) struct OutputBufferGuard {
+    /// Dropping this stops the thread.
     _watches: Sender<()>,
 }
 

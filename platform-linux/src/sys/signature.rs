@@ -33,6 +33,7 @@ pub(crate) enum Signature {
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) struct Ext4 {
     pub(crate) fast_commit: bool,
+    /// Multiple mount protection.
     pub(crate) mmp: bool,
     external_journal: bool,
 }

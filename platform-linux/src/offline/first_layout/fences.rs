@@ -1,6 +1,6 @@
 //! Decodes the fencing history that the oldest volume layout kept in a ring of blocks.
 //!
-//! An upgrade leaves these records in place, and nothing adds to them.
+//! An upgrade leaves these records in place, and nothing adds to them. They are only shown to the operator.
 
 use std::net::{SocketAddr, SocketAddrV6};
 
@@ -20,11 +20,14 @@ const HEADING: &[u8; 8] = b"OSTR\x01\0\x05\0";
 pub(crate) struct FenceRecord {
     /// The newest record has the highest number.
     pub(crate) seq: u64,
+    /// The node's random ID, which is new each time that it joins the cluster.
     pub(crate) victim: Rid,
     /// 0 if the victim was never elected.
     pub(crate) term: Term,
+    /// The victim's machine ID, or 0.
     pub(crate) host: u64,
     pub(crate) addr: Option<SocketAddr>,
+    /// The leader that made the attempt.
     pub(crate) by: Ballot,
     /// 0 if the leader had no wall clock.
     pub(crate) unix_s: u64,
@@ -34,17 +37,23 @@ pub(crate) struct FenceRecord {
     pub(crate) why: Reason,
     pub(crate) how: Way,
     pub(crate) result: Outcome,
+    /// The fence method, as up to 16 bytes of text.
     pub(crate) method: Vec<u8>,
 }
 
+/// Why the victim had to be stopped. The variant names of these three enums appear in JSON output.
 #[derive(Clone, Copy, Debug, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Reason {
+    /// It was an earlier leader.
     Predecessor,
+    /// Its voter slot was needed for another node.
     Place,
+    /// It was disconnected, and did not return.
     Absent,
 }
 
+/// How the victim was stopped: by a fence, by waiting for its lease to expire, or by eviction.
 #[derive(Clone, Copy, Debug, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Way {
@@ -86,7 +95,7 @@ fn field<const BYTES: usize>(block: &[u8], offset: usize) -> [u8; BYTES] {
     std::array::from_fn(|index| block[offset + index])
 }
 
-/// The choices are numbered from 1.
+/// Decodes an enum whose variants are numbered from 1.
 fn choice<T: Copy>(number: u8, choices: &[T]) -> Option<T> {
     choices.get(usize::from(number).checked_sub(1)?).copied()
 }

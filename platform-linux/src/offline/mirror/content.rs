@@ -23,6 +23,7 @@ use crate::offline::{OfflineError, checksum, content};
 use crate::stderr_log::log_error;
 use crate::sys::durable;
 
+/// What a path holds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Content {
     Missing,
@@ -30,7 +31,9 @@ pub(crate) enum Content {
     /// An ordinary volume.
     Volume(VolumeId),
     Copy(Identity, CopyLabel),
+    /// A witness. It has no id while it is being formatted or dismantled.
     Witness(Identity, Option<WitnessId>),
+    /// Unrecognized data.
     Other,
 }
 

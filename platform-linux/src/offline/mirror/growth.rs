@@ -14,7 +14,7 @@ use super::{Result, flush, read, write};
 use crate::disk::{Access, DeviceFile};
 use crate::offline::{OfflineError, Volume, checksum};
 
-/// Only the voter that holds the replica may call this.
+/// Extends a replica to `blocks`. It takes no lock, so only the voter that holds the replica may call it.
 pub(crate) fn extend_replica(path: &Path, blocks: u64) -> Result<()> {
     preallocate(
         &DeviceFile::open(path, Access::ReadWrite).map_err(OfflineError::Open)?,

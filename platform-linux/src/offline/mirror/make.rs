@@ -39,6 +39,7 @@ pub(crate) struct CreateOptions {
     pub(crate) force: bool,
 }
 
+/// Splits a range into transfers, each as its first block and its length.
 pub(super) fn chunks(blocks: Range<u64>) -> impl Iterator<Item = (BlockNo, u64)> {
     let firsts = blocks.clone().step_by(CHUNK_BLOCKS as usize);
     firsts.map(move |first| (BlockNo(first), CHUNK_BLOCKS.min(blocks.end - first)))
@@ -78,7 +79,8 @@ pub(super) fn write_election(device: &DeviceFile, state: SuperBlock) -> Result<(
     })
 }
 
-/// Makes a device an ordinary volume, once it has the store and [the election](write_election).
+/// Makes a device a plain volume by writing superblocks over its labels. The store and the election
+/// blocks must already be there.
 pub(super) fn write_supers(device: &DeviceFile, state: &SuperBlock) -> Result<()> {
     flush(device)?;
     for at in SUPER_COPIES {
@@ -114,7 +116,8 @@ fn adopt(volume: Volume) -> Result<(Volume, WitnessId)> {
     label_first_replica(volume.into_device(), state)
 }
 
-/// Assigns both seats to fixed holders, because in a mirror the replica stands for the seat.
+/// Assigns both seats (leader slots) to fixed placeholder hosts. In a mirror, a seat belongs to whichever
+/// host has its replica.
 fn assign_seats(volume: &Volume) -> Result<()> {
     Ok(Seats::read(&Source::open(volume)?)?
         .reassign_all(|seat| Some(blocks::holder(seat)), &mut write_durably)?)
@@ -240,7 +243,7 @@ pub(crate) fn create(witness: &Path, copy: &Path, creation: CreateOptions) -> Re
     Ok((*copy.state(), layout_of(&copy)?))
 }
 
-/// Converts a plain volume to a replicated one. The volume is either at `copy` already, or moves there
+/// Converts a plain volume to a replicated one. The volume is either at `replica` already, or moves there
 /// from `witness`. A rerun completes an interrupted conversion.
 pub(crate) fn convert(witness: &Path, copy: &Path, force: bool) -> Result<SuperBlock> {
     convert_devices(witness, copy, force).inspect(|state| record_mount(copy, state.volume))

@@ -54,7 +54,7 @@ use crate::disk::{AlignedBuffer, DeviceFile, IoError, OpenError};
 pub(crate) enum MirrorError {
     Store(StoreError),
     Format(FormatError),
-    /// Nothing was changed. The text has cause and remedy.
+    /// A check has failed. The text gives the cause and the remedy.
     Refused(String),
 }
 
@@ -93,6 +93,7 @@ impl fmt::Display for BelongsToMirror {
 impl std::error::Error for BelongsToMirror {}
 
 impl OfflineError {
+    /// The error for a device that is a replica or a witness, where a plain volume is expected.
     pub(crate) fn of_mirror(path: &Path) -> Self {
         let (path, error) = (path.to_owned(), io::Error::other(BelongsToMirror));
         Self::Open(OpenError::Os { path, error })

@@ -44,6 +44,8 @@ impl KnownEpochs {
     /// How far to advance the store, and the new epoch. The epoch is rounded, so that two independent
     /// promotions get the same rank, and are detected as split brain (C14).
     fn plan(self, store: Position) -> (Skip, u64) {
+        // `abandoned_max` bounds the leaps that the other replica has made. The target exceeds it, and is
+        // odd for seat 1 and even for seat 2.
         let abandoned_max: u64 = self.newest_epoch / EPOCHS_PER_LEAP;
         let target: u64 = abandoned_max + 1 + (abandoned_max + self.seat.index()) % LEAPS_RESERVED;
         let [by_generation, by_markers] =
@@ -71,6 +73,7 @@ impl KnownEpochs {
     }
 }
 
+/// Why this replica must not be promoted, as a message for the operator.
 fn refusal(held: &LockedReplica, accepts_loss: bool) -> Option<String> {
     let path = held.volume.device().path().display();
     // A standalone replica may be promoted if the witness could have missed a promotion of the other one.

@@ -15,7 +15,7 @@ use crate::offline::Volume;
 use crate::offline::exclusive::{Write, super_copies, write_all};
 use crate::offline::store::rewrite::{self, Voters};
 
-/// `replica` must be the only up-to-date one.
+/// Revokes all auth tokens, and replaces the cluster key. `replica` must be the only up-to-date one.
 pub(crate) fn rekey(
     witness: &Path,
     replica: &Path,
@@ -27,6 +27,7 @@ pub(crate) fn rekey(
     held.require_stopped(witness, voters)?;
     held.require_standalone()?;
     let witness = Volume::on(open_exclusive(witness)?)?;
+    // Rewriting the header invalidates the write-intent bitmap, which would miss the writes below.
     held.write_head(held.label.head)?;
     let replica: Volume = rewrite::revoke_tokens(held.volume, tokens_slot, write)?;
     let (shared, own) = (witness.state(), replica.state());

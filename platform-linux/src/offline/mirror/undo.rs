@@ -68,8 +68,8 @@ impl LockedReplica {
         })
     }
 
-    /// Checks that the witness is readable and both voters are stopped, for a command that changes both
-    /// this replica and the witness.
+    /// For a command that changes both this replica and the witness: checks that the witness is readable,
+    /// that no voter accepts a connection, and that the operator has confirmed that both are stopped.
     pub(super) fn require_stopped(&self, witness: &Path, voters: Voters) -> Result<()> {
         let is_witness = |_: &_| matches!(Content::of(witness, None), Ok(Content::Witness(..)));
         let Some(cards) = self.cards.filter(is_witness) else {
@@ -128,6 +128,7 @@ impl LockedReplica {
         Ok(())
     }
 
+    /// Whether the replica is marked out of date, or the witness shows a newer one.
     pub(super) fn is_stale(&self) -> bool {
         self.label.head.standing == Standing::Behind || self.label.head.rank() < self.newest
     }
@@ -242,6 +243,7 @@ pub(crate) fn undo(witness: &Path, copy: &Path, onto_witness: bool) -> Result<bo
             witness.display()
         )));
     }
+    // Rewriting the header invalidates the write-intent bitmap, which would miss the writes below.
     held.write_head(held.label.head)?;
     let source = Source::open(&held.volume)?;
     let state = idle_superblock(held.volume.state(), &source.open_layout()?);

@@ -1,8 +1,8 @@
 //! Reads and assigns the two *seats* of a volume without fencing. Only a seat's holder may lead (F1).
 //!
-//! Each seat owns two of the store's four block sets (*turns*). A set's epoch record (*marker*) has two
-//! copies, and holds the seat's host and a generation number (one leader's epoch). Two more blocks per
-//! seat, the *name* and the *door*, decide its first claim: see `claim`.
+//! Each seat owns two of the store's four sets of per-leader blocks. A set's epoch record (`Marker`) has
+//! two copies, and holds the seat's host and a generation number (one leader's epoch). Two more blocks
+//! per seat, the *name* and the *door*, decide its first claim: see `claim`.
 
 mod claim;
 #[cfg(test)]
@@ -67,12 +67,13 @@ fn block_sets(seat: SeatNumber) -> std::ops::Range<u64> {
     seat.index() * SEAT_TURNS..(seat.index() + 1) * SEAT_TURNS
 }
 
-/// The copies of both markers, the name and the door.
+/// A seat's blocks: the copies of its two epoch records, its name block and its door block.
 fn blocks_of(seat: SeatNumber) -> impl Iterator<Item = u64> {
     let markers = block_sets(seat).flat_map(Codec::seat_marker_blocks);
     markers.chain(Codec::claim_blocks(seat))
 }
 
+/// Content for the name block, which is encoded like an epoch record.
 fn random_name(holder: SeatHolder) -> Marker<SeatHolder> {
     Marker {
         number: u64::from_ne_bytes(entropy::bytes()) >> 2,
@@ -118,7 +119,7 @@ impl<'a> Seats<'a> {
         )?)
     }
 
-    /// The hosts that the valid copies of a seat's markers name.
+    /// The host in each valid copy of a seat's epoch records.
     fn named(&self, seat: SeatNumber) -> impl Iterator<Item = Option<SeatHolder>> {
         block_sets(seat).flat_map(|turn| {
             self.markers[turn as usize]
@@ -268,6 +269,7 @@ impl<'a> Seats<'a> {
     }
 }
 
+/// The disk I/O of one host's claim.
 struct Claimant<'a, 'b> {
     seats: &'a Seats<'a>,
     seat: SeatNumber,

@@ -27,6 +27,7 @@ pub(super) enum DamagePolicy {
 }
 
 impl DamagePolicy {
+    /// Whether an on-disk replay under this policy is possible, given the corruption that was found.
     fn suits(self, source: &Source<'_>, survey: &Survey) -> bool {
         let mut parts = survey.flaws.iter().map(|Flaw { part, .. }| part);
         match self {
@@ -52,7 +53,9 @@ impl DamagePolicy {
 
 /// Writes the replay's checkpoints, and tracks the newest one on disk.
 pub(super) struct CheckpointWriter<'a> {
+    /// The generation and sequence number of that checkpoint.
     name: RootName,
+    /// The log blocks that each written checkpoint refers to.
     log: Range<u64>,
     is_under_repair: bool,
     /// By page number: whether that checkpoint's tree uses the page.
@@ -60,6 +63,7 @@ pub(super) struct CheckpointWriter<'a> {
     write: WriteBlocks<'a>,
 }
 
+/// A table by page number, in which these pages are set.
 fn marked(codec: &Codec, places: impl Iterator<Item = u32>) -> Vec<bool> {
     let mut is_used: Vec<bool> = vec![false; codec.places().end as usize];
     for place in places.filter(|place| codec.places().contains(place)) {

@@ -1,8 +1,8 @@
 //! A *draft* is an in-memory version of the store's B+tree, with the write-ahead log applied and corrupt
 //! data removed. It refers to unchanged leaves on disk. Exports read it, and `rewrite` commits it.
 //!
-//! A `Root` is a checkpoint record, a `Sheet` is a page's content, and a *place* is a page number. A
-//! *generation* is one leader's epoch. A [`Survey`] is the scan that found the corrupt blocks (*flaws*).
+//! It is built from a [`Survey`], the scan that lists the corrupt blocks. Of core's types, `Root` is a
+//! checkpoint record, `Sheet` is a page's content, and `Link` points to the page with the number `place`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -23,17 +23,22 @@ use crate::untrusted::printable;
 /// Data lost to corruption, besides the keys in the corrupt pages themselves.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Loss {
+    /// The changes after this revision may be missing, because a log block or a checkpoint record is lost.
     ChangesAfter(u64),
     /// A key whose long value lacks a part.
     Value(Vec<u8>),
     /// A lost page had rows of the long keys with this prefix. Others of them may be intact.
     LongKeys(Vec<u8>),
+    /// This lease's time to live. The lease no longer expires.
     LeaseTime(LeaseId),
+    /// A lost page may have held leases to which no surviving key refers.
     Leases,
-    /// The private value (the etcd gateway's users or members) in this slot lacks a part.
+    /// The private value in this slot lacks a part. Private values lie outside the key space, and hold
+    /// the etcd gateway's metadata, such as its users or its token signing key.
     Private(u8),
     /// A lost page may have held entire private values.
     PrivateValues,
+    /// The MVCC history, which is discarded after any data loss.
     History,
 }
 
@@ -60,13 +65,16 @@ impl fmt::Display for Loss {
     }
 }
 
+/// A leaf or inner page of the draft.
 #[derive(Clone, Debug)]
 pub(super) enum Leaf {
+    /// Unchanged, and still on disk.
     Stored(Link),
+    /// In memory only. It gets a page number when a checkpoint is built.
     New(Box<Sheet>),
 }
 
-/// Pages in key order, each with its lower key bound.
+/// The pages of one tree level in key order, each with its lower key bound.
 pub(super) type Leaves = Vec<(Vec<u8>, Leaf)>;
 
 /// A checkpoint, ready to write. `blocks` is in write order: new pages, the allocation map, and then the
@@ -80,6 +88,7 @@ pub(super) struct Checkpoint {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Draft {
+    /// The checkpoint record to write. `checkpoint` fills in its tree pointer and page count.
     pub(super) root: Root,
     pub(super) leaves: Leaves,
     pub(crate) losses: Vec<Loss>,
@@ -91,7 +100,8 @@ pub(crate) struct Draft {
 }
 
 impl Draft {
-    /// Builds the draft, as the checkpoint of a new generation with an empty log. Writes nothing to disk.
+    /// Builds the draft, with an empty log. It starts a new *generation* (one leader's epoch), unless it
+    /// resumes an interrupted layout change. Writes nothing to disk.
     pub(crate) fn of(source: &mut Source<'_>, survey: &Survey) -> Result<Self> {
         let draft = Self::replayed(source, survey);
         source.overlay.clear();
@@ -103,9 +113,10 @@ impl Draft {
         draft
     }
 
+    /// Applies the log in the source's in-memory overlay, and copies the changed leaves out of it.
     fn replayed(source: &mut Source<'_>, survey: &Survey) -> Result<Self> {
         if source.is_closed {
-            // The interrupted command has applied the log.
+            // An upgrade or growth was interrupted. It had applied the log before it locked out leaders.
             return Ok(Self::as_found(survey));
         }
         let losses: Vec<Loss> = match survey.flaws.is_empty() {
@@ -142,7 +153,8 @@ impl Draft {
         }
     }
 
-    /// Skips the numbers that lost log records may have used, and makes the rows consistent after a loss.
+    /// Skips the revisions and log indices that lost log records may have used, and makes the rows
+    /// consistent after a loss. Then makes the draft the next checkpoint, with an empty log.
     fn repaired(mut self, source: &Source<'_>, survey: &Survey) -> Result<Self> {
         let (root, counters) = (survey.root, &mut self.root.counters);
         if survey
@@ -172,6 +184,7 @@ impl Draft {
         Ok(self)
     }
 
+    /// Makes the surviving rows consistent, and marks all older revisions as compacted.
     fn give_up_history(&mut self, source: &Source<'_>, flaws: &[Flaw]) -> Result<()> {
         repair_rows(source, flaws, self)?;
         self.root
@@ -181,7 +194,8 @@ impl Draft {
         Ok(())
     }
 
-    /// Skips the numbers that an abandoned history may have used.
+    /// For a forced promotion: advances the revision, log index, generation and checkpoint number past
+    /// those that the other replica may have used, and discards the MVCC history.
     pub(super) fn leap(&mut self, source: &Source<'_>, skip: Skip) -> Result<()> {
         let Root { counters, name, .. } = &mut self.root;
         counters.skip_to(
@@ -197,6 +211,7 @@ impl Draft {
         self.root.counters.revision
     }
 
+    /// Whether the store refuses clients of releases before 0.4.0.
     pub(crate) const fn is_guarded(&self) -> bool {
         self.root.counters.is_guarded
     }
@@ -248,6 +263,8 @@ impl Draft {
             }
             _ => Ok(()),
         };
+        // A long key spans several rows of a trie. Those after its first (`Tail`) are reached through
+        // `each_below`.
         let mut nodes = EditedRows::new(source, self, &[]);
         for (_, leaf) in &self.leaves {
             for (row, value) in leaf
@@ -264,6 +281,7 @@ impl Draft {
         Ok(())
     }
 
+    /// Reassembles a value that is stored in several chunk rows.
     fn long_value(&self, source: &Source<'_>, name: LongValue, chunks: u16) -> Result<Vec<u8>> {
         let (first, last, mut value) = (name.chunk(0), name.chunk(chunks - 1), Vec::new());
         for (_, leaf) in &self.leaves[self.leaf_of(&first)..=self.leaf_of(&last)] {
@@ -276,8 +294,8 @@ impl Draft {
         Ok(value)
     }
 
-    /// Whether one checkpoint can write the draft with `spare_pages` left over, and leave enough for the
-    /// next leaders' allocation zones.
+    /// Whether one checkpoint can write the draft with `spare_pages` left over, and leave enough free
+    /// pages for the next leaders to reserve.
     pub(super) fn fits(&self, source: &Source<'_>, survey: &Survey, spare_pages: usize) -> Result<bool> {
         match self.checkpoint(source, survey) {
             Ok(it) => Ok(it.spare_pages >= spare_pages && !is_overfull(source.codec.layout(), it.root.used)),
@@ -332,7 +350,8 @@ impl Draft {
 }
 
 impl Leaf {
-    /// The survey has seen this leaf. So if it is gone, a running leader has reused its page.
+    /// The page's content. Fails with `Changed` if a stored page is invalid: after a full survey, that
+    /// means that a running leader has reused it. After a partial one, the page may also be corrupt.
     pub(super) fn read(&self, source: &Source<'_>) -> Result<Sheet> {
         match self {
             Self::Stored(link) => source.page(*link)?.ok_or(ChangeError::Changed.into()),
@@ -428,7 +447,8 @@ pub(super) fn mask_flaws(source: &mut Source<'_>, survey: &Survey, target: &Targ
         repair_branches(source, &survey.flaws, &mut draft)?;
     }
     let highest = source.highest_generation()?;
-    // Blank all checkpoint records, maps and labels, so that recovery sees only those written below.
+    // Blank all checkpoint records, allocation maps and labels (which hold the layout), so that recovery
+    // sees only those written below.
     let stale = codec.root_blocks().chain(codec.map_slots()).chain(Codec::LABELS);
     source.write_overlay(stale.map(|at| (at, [0; _])));
     let checkpoint: Checkpoint = match (draft.checkpoint(source, survey), target) {
@@ -445,6 +465,7 @@ pub(super) fn mask_flaws(source: &mut Source<'_>, survey: &Survey, target: &Targ
         (checkpoint, _) => checkpoint?,
     };
     source.write_overlay(checkpoint.blocks);
+    // Blank the blocks after the log's valid end, or recovery would take them as proof of lost records.
     let behind_log =
         (survey.log_end..codec.log_numbers(&survey.root).end).take(codec.log_overshoot() as usize + 1);
     source.write_overlay(
@@ -452,6 +473,7 @@ pub(super) fn mask_flaws(source: &mut Source<'_>, survey: &Survey, target: &Targ
             .flat_map(|number| codec.log_blocks(survey.root.name, number))
             .map(|at| (at, [0; _])),
     );
+    // Supply valid labels and epoch records.
     source.write_overlay(codec.label_blocks().map(|at| codec.label(at, false)));
     source.write_overlay(Codec::MARKERS.map(|at| codec.marker(at, highest)));
     Ok(draft.losses)

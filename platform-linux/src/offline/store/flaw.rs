@@ -1,7 +1,7 @@
 //! A *flaw* is a corrupt block that the offline scan, `Survey`, has found in the store.
 //!
 //! Its kind decides whether data is lost, and what the operator reads. The *label* holds the store's
-//! layout, a *root* is a checkpoint record, and a *generation* is one leader's epoch.
+//! layout, and a *generation* is one leader's epoch.
 
 use std::fmt;
 
@@ -21,10 +21,11 @@ pub(crate) enum FlawKind {
     Label,
     /// All copies of a generation's first checkpoint record, which only repeats the previous one.
     FirstRoot,
-    /// All copies of any other checkpoint record. It is reconstructed from its map or its pages.
+    /// All copies of any other checkpoint record. A full survey tries to reconstruct it.
     Root,
     /// A block of the page allocation map.
     Map,
+    /// One copy of a log block. The other is intact.
     LogCopy,
     /// All copies of a log block.
     Log,
@@ -50,6 +51,7 @@ impl FlawKind {
         matches!(self, Self::Root | Self::Log | Self::Rows(..))
     }
 
+    /// Whether rows from `first` to `last`, inclusive, may be among the lost ones.
     pub(super) fn overlaps(&self, first: &[u8], last: &[u8]) -> bool {
         matches!(self, Self::Rows(from, below) if last >= &from[..] && below.as_deref().is_none_or(|below| first < below))
     }

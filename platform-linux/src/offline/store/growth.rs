@@ -46,6 +46,7 @@ pub(super) fn plan_growth(
     // Only a request limit near the default scales with the size. Firmware has no memory for longer requests.
     let scales_limit: bool =
         !is_request_chosen && leaders != Leaders::Firmware && present.has_default_request_bytes();
+    // The layout that `format` would choose for this size. It is the model for the grown store's limits.
     let new_store = |reserved_blocks: u64| {
         let geometry = Geometry {
             reserved_blocks,

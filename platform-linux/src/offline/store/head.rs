@@ -40,6 +40,7 @@ impl StoreHead {
         })
     }
 
+    /// Like [`read`](Self::read), but also returns the blocks if none of them is valid.
     fn read_any(volume: &Volume) -> Option<Self> {
         let (state, first) = (volume.state(), volume.state().geometry.reserved);
         if state.geometry.reserved_blocks < HeadBlock::COUNT {

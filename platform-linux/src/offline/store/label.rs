@@ -39,8 +39,8 @@ pub(super) fn has_traces(device: &Device<'_>) -> bool {
     })
 }
 
-/// Returns the store's codec, the label's block if one was found, and whether an interrupted layout
-/// change has left that label closed.
+/// Returns the store's codec, the label's block if one was found, and whether that label is *closed*: an
+/// interrupted layout change has locked out leaders.
 pub(super) fn search(device: &Device<'_>) -> Result<Option<(Codec, Option<u64>, bool)>> {
     let state = device.volume.state();
     let is_of_later_release = StoreHead::read(device.volume).is_some_and(|head| {
@@ -64,7 +64,7 @@ pub(super) fn search(device: &Device<'_>) -> Result<Option<(Codec, Option<u64>, 
     Ok(None)
 }
 
-/// The layouts in format 2, the likely ones first.
+/// The possible layouts, the likely ones first. All have format 2, until `with_format` detects the real one.
 fn candidates<'a>(device: &Device<'a>) -> impl Iterator<Item = Codec> + 'a {
     let state = device.volume.state();
     let (first, all) = (state.geometry.reserved.0, state.geometry.reserved_blocks);

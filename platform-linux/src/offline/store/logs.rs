@@ -44,6 +44,7 @@ impl Logs {
         Ok(logs)
     }
 
+    /// The last record that begins in each block.
     fn records(&self) -> impl Iterator<Item = RecordSummary> {
         let ends = self.blocks.values().flat_map(BTreeMap::values).flatten();
         ends.map(|&(_, last)| last)
@@ -93,7 +94,7 @@ impl Logs {
             .max_by_key(|generation| generation.number)
     }
 
-    /// The highest logged revision in the generations that `counts` selects.
+    /// The highest logged revision in the generations that `includes` selects.
     pub(super) fn highest_revision(&self, counts: impl Fn(Generation) -> bool) -> u64 {
         let blocks = self.blocks.iter().filter(|(generation, _)| counts(**generation));
         let ends = blocks.flat_map(|(_, blocks)| blocks.values()).flatten();

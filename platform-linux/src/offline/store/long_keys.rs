@@ -77,6 +77,7 @@ pub(super) fn keys_of(rows: &mut EditedRows<'_>, tails: &HashSet<Vec<u8>>) -> Re
 /// The results of traversing all tries.
 #[derive(Default)]
 struct Traversal {
+    /// The row prefixes of the trie nodes that some branch leads to.
     reached: HashSet<Vec<u8>>,
     /// The prefixes under which keys may be lost. None is a prefix of another.
     damaged: Vec<Vec<u8>>,

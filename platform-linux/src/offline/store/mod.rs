@@ -61,19 +61,23 @@ pub(crate) enum StoreError {
     Change(ChangeError),
     Plan(FormatError),
     Allocation(io::Error),
+    /// The volume has no store at all.
     NoStore,
+    /// It has a store, whose layout cannot be determined.
     NoLabel,
     /// The newest state of the store is unknown without this block.
     Unrecoverable(BlockNo),
+    /// This block is corrupt, and only `ostrakon kv repair` may discard its data.
     NeedsRepair(BlockNo),
     NeedsUpgrade,
     RequestNeedsUpgrade,
     RequestNotForFirmware,
     NotForFirmware,
+    /// The volume has no client table, so it supports elections only.
     ForElectors,
     /// The store gains capacity only on a device of at least this many bytes.
     GrownTooLittle(u64),
-    /// In bytes, after an upgrade.
+    /// After an upgrade, the keys would fill the quota. Both numbers are in bytes.
     ExceedsQuota {
         usage: u64,
         quota: u64,
@@ -81,6 +85,7 @@ pub(crate) enum StoreError {
     NoFreePages,
     /// This error interrupted a layout change, and the rollback failed too.
     LeftClosed(Box<Self>),
+    /// The volume has no fence, and the operator has not confirmed that its voters are stopped.
     MayBePaused,
     OnWitness,
     UnfinishedReset,

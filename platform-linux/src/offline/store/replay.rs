@@ -17,7 +17,7 @@ use super::{Result, Source, StoreError};
 use crate::offline::change::ChangeError;
 use crate::offline::checksum;
 
-/// No leader has this term.
+/// The election term in checkpoints that offline tools create. No leader has it.
 pub(super) const TOOLS_TERM: Term = Term(0);
 
 const CACHE_PAGES: usize = 2048;
@@ -62,7 +62,8 @@ pub(super) fn replay(source: &mut Source<'_>, target: &mut Target<'_>) -> Result
 /// Recovers the store, and stops it cleanly. Returns its last checkpoint, or `None` if it ran out of pages.
 fn recover(source: &mut Source<'_>, target: &mut Target<'_>) -> Result<Option<Root>> {
     if source.codec.layout().has_seats() {
-        // The tool has no seat, so make the overlay look like a store without seats.
+        // Without fencing, only the hosts of the two seats may open the store. This tool is neither, so
+        // make the overlay look like a store that uses fencing.
         let (highest, fenced) = (source.highest_generation()?, source.codec.without_seats());
         source.write_overlay(fenced.label_blocks().map(|at| fenced.label(at, false)));
         source.write_overlay(Codec::MARKERS.map(|at| fenced.marker(at, highest)));

@@ -2,7 +2,7 @@
 //!
 //! The tree's pages are found from the checkpoint's allocation map, or else by each page's *birth*, the
 //! checkpoint that wrote it. The log of its *generation* (one leader's epoch) supplies later changes.
-//! Replaying a record that the tree already contains is safe. A *place* is a page number.
+//! Replaying a record that the tree already contains is safe.
 
 use std::collections::{HashMap, HashSet};
 
@@ -32,9 +32,13 @@ pub(super) struct Candidate {
 struct Pages {
     /// The level of each valid page.
     levels: HashMap<Link, u8>,
+    /// The pages that a valid inner page points to.
     children: HashSet<Link>,
+    /// The number of pages, including invalid ones.
     places: usize,
+    /// The highest revision in any row.
     revision: u64,
+    /// A row shows that the store refuses clients of releases before 0.4.0.
     is_guarded: bool,
 }
 
@@ -98,6 +102,7 @@ impl Pages {
         top.map(|(&link, _)| link)
     }
 
+    /// The number of valid pages that have a valid parent.
     fn linked(&self) -> usize {
         self.children
             .iter()
@@ -191,7 +196,9 @@ impl<'a> Rescue<'a> {
         Ok(found)
     }
 
-    /// `is_own_tree` means that the tree is known to belong to the generation in `name`.
+    /// Builds a checkpoint record for this tree, and attaches the generation's log if that continues the
+    /// tree without a gap. `is_own_tree` means that the tree is known to belong to the generation in
+    /// `name`.
     fn candidate(&self, name: RootName, tree: Link, pages: &Pages, is_own_tree: bool) -> Candidate {
         let (mut root, logs) = (self.newest.unwrap_or_default(), &self.logs);
         let (generation, end) = (name.generation, logs.end(name.generation));

@@ -1,9 +1,9 @@
 //! Repairs, upgrades, rekeys and grows a store while no node is mounted.
 //!
 //! Each command builds a [`Draft`] of the tree in memory, and commits it copy-on-write as a new
-//! *generation* (one leader's epoch). The store is unchanged until the checkpoint record (*root*) is
-//! written. A layout change also *closes* the label, the block that holds the layout. No leader uses a
-//! closed store, and each of these commands reopens one.
+//! *generation* (one leader's epoch). A checkpoint takes effect when its record (`Root`) is written, and
+//! a nearly full store may need several. A layout change also *closes* the label, the block that holds
+//! the layout. No leader uses a closed store, and the next commit reopens it.
 
 use std::path::Path;
 
@@ -52,10 +52,12 @@ impl Voters {
     }
 }
 
-/// A locked volume that no node has mounted. Its clean stop proves that no former leader's write can land
-/// (R9), so their allocation zones are free. On a volume with seats, the operator has confirmed that.
+/// A locked volume on which no former leader's write can land, so the pages reserved for leaders are
+/// free. The proof is a clean stop (R9), plus the operator's confirmation if there is no fence. For a
+/// replica, it is the caller's lock.
 struct LockedVolume {
     volume: Volume,
+    /// The voters' election blocks when the command began.
     region: Region,
 }
 
@@ -183,7 +185,7 @@ impl LockedVolume {
         );
         for at in codec.root_blocks() {
             let bytes = source.read(at)?;
-            // An interrupted upgrade may have left its label in the place of a root.
+            // An interrupted upgrade may have left its label in a checkpoint record's slot.
             let is_label = Codec::of_label(source.volume.state(), checksum, &bytes, at).is_some();
             stale.extend((is_label || bytes.is_empty()).then_some(at));
         }
@@ -281,7 +283,7 @@ impl LockedVolume {
         let survey: Survey = intact_skeleton(&source)?;
         let draft = Draft::of(&mut source, &survey)?;
         let (survey, mut draft) = self.ensure_space(&mut source, Scope::Skeleton, (survey, draft), write)?;
-        // An interrupted run may have left the new root without its second copy.
+        // An interrupted run may have left the new checkpoint record without its second copy.
         if clear_private(&source, &mut draft, tokens_slot)? || !survey.flaws.is_empty() {
             self.commit(&source, &survey, &draft, write)?;
         }
@@ -407,18 +409,18 @@ pub(crate) fn repair(
     Ok(is_broken)
 }
 
-/// The store's counters before a [`leap`].
+/// The store's counters before [`advance_counters`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Position {
     pub(crate) revision: u64,
     /// The newest checkpoint.
     pub(crate) root: RootName,
-    /// The generation of the new checkpoint. An interrupted leap may have raised it, through the epoch
-    /// records.
+    /// The generation of the new checkpoint. An interrupted promotion may have raised it, through the
+    /// epoch records.
     pub(crate) next_generation: u64,
 }
 
-/// How far a [`leap`] advances each counter.
+/// How much [`advance_counters`] adds to each counter.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Skip {
     pub(crate) revisions: u64,
@@ -426,8 +428,8 @@ pub(crate) struct Skip {
     pub(crate) checkpoints: u64,
 }
 
-/// For a replica promotion: repairs the store, and advances its counters beyond any that the abandoned
-/// replica may have used. The caller has locked the volume. Returns the last revision, and the new one.
+/// For a replica promotion: repairs the store, and advances its counters as `plan` decides. The caller
+/// has locked the volume. Returns the revision before and after.
 pub(crate) fn leap(
     volume: Volume,
     plan: impl FnOnce(Position) -> Skip,

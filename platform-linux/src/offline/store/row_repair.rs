@@ -33,6 +33,7 @@ pub(super) struct EditedRows<'a> {
     draft: &'a Draft,
     flaws: &'a [Flaw],
     edits: Edits,
+    /// The leaves read so far, by their index in the draft.
     sheets: HashMap<usize, Sheet>,
 }
 
@@ -156,7 +157,7 @@ pub(super) fn remove(source: &Source<'_>, draft: &mut Draft, rows: &[Vec<u8>]) -
 
 /// Repairs the tries of long keys. This precedes log replay, whose deletions must find every key.
 pub(super) fn repair_branches(source: &Source<'_>, flaws: &[Flaw], draft: &mut Draft) -> Result<()> {
-    // The other flaws already say that any key may be lost.
+    // Ignore flaws that cover all keys: their own report already says that any key may be lost.
     let flaws = Vec::from_iter(
         flaws
             .iter()

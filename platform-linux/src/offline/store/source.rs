@@ -1,7 +1,7 @@
 //! Block reads for the offline store tools, with retries, and an in-memory overlay for uncommitted writes.
 //!
-//! Block numbers (`at`) are relative to the store, and a *place* is a page number. The *label* holds the
-//! store's layout, and is *closed* to leaders while that changes.
+//! Block numbers (`at`) are relative to the store. The *label* holds the store's layout, and is *closed*
+//! to leaders while that changes.
 
 use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
@@ -36,6 +36,7 @@ pub(crate) struct Source<'a> {
     pub(super) is_closed: bool,
     /// An upgrade or growth was interrupted with one label copy closed and the other open.
     pub(super) is_half_closed: bool,
+    /// Blocks written in memory only. Reads prefer them to the disk's.
     pub(super) overlay: HashMap<u64, Box<Block>>,
 }
 
@@ -155,6 +156,7 @@ impl<'a> Source<'a> {
         Ok(names)
     }
 
+    /// The page that `link` points to. `None` if it is corrupt, or its block now holds another page.
     pub(super) fn page(&self, link: Link) -> Result<Option<Sheet>> {
         Ok(self
             .page_at(link.place)?

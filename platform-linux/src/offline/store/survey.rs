@@ -1,8 +1,8 @@
 //! A *survey* is a read-only consistency scan of the store, and the first step of verification and repair.
 //!
-//! Starting at the newest checkpoint record (*root*), it checks the header blocks, the allocation map,
-//! the log and the B+tree, and lists the corrupt blocks (*flaws*). A *place* is a page number, and a
-//! *generation* is one leader's epoch. A store is *closed* during a layout change.
+//! Starting at the newest checkpoint record (`Root`), it checks the header blocks, the allocation map,
+//! the log and the B+tree, and lists the corrupt blocks (*flaws*). A *generation* is one leader's epoch.
+//! A store is *closed* to leaders during a layout change.
 
 use std::collections::{HashMap, HashSet};
 
@@ -43,7 +43,8 @@ pub(crate) struct Survey {
     pub(super) root: Root,
     /// Acknowledged writes may be missing after the end of its log.
     pub(super) lacks_changes: bool,
-    /// The intact leaves in key order, each with its lower key bound.
+    /// The leaves not found corrupt, in key order, each with its lower key bound. `Scope::WithoutLeaves`
+    /// lists them unread.
     pub(super) leaves: Vec<(Vec<u8>, Link)>,
     /// The intact inner pages, by their first child.
     pub(super) parents: HashMap<Link, Link>,
@@ -132,6 +133,7 @@ impl Survey {
         codec.places().filter(|place| !self.places.contains(place))
     }
 
+    /// Whether the checkpoint was written by a repair that has not finished.
     pub(super) const fn is_under_repair(&self) -> bool {
         self.root.damaged == Root::UNDER_REPAIR
     }
@@ -164,6 +166,7 @@ fn find_checkpoint(source: &Source<'_>) -> Result<Option<(Root, Option<LostRoot>
     }
 }
 
+/// One scan of the store from one checkpoint.
 struct Pass<'a> {
     source: &'a Source<'a>,
     scope: Scope,
@@ -236,6 +239,7 @@ impl<'a> Pass<'a> {
         self.flaw(first, FlawKind::Root, lost.name.seq);
     }
 
+    /// Scans from a reconstructed checkpoint record, instead of the one on disk.
     fn run_from(
         mut self,
         Candidate {
@@ -275,6 +279,7 @@ impl<'a> Pass<'a> {
         self.flaw(self.source.codec.page_block(link.place), part, link.birth.into());
     }
 
+    /// Checks every copy of the label, the epoch records, the checkpoint records and the seats' blocks.
     fn check_head(&mut self) -> Result<()> {
         let (source, root) = (self.source, self.found.root);
         let head = StoreHead::read(source.volume);
@@ -459,6 +464,7 @@ impl<'a> Pass<'a> {
         Ok(())
     }
 
+    /// Adds the corruption that the checkpoint record itself reports, unless this pass has checked that page.
     fn add_reported(&mut self) {
         let place = self.found.root.damaged;
         if self.found.is_under_repair() {

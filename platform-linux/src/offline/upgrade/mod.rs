@@ -38,7 +38,7 @@ pub(crate) enum Idle {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Upgrade {
     Converted,
-    /// The volume has the newest format.
+    /// The superblock and the client table need no conversion. The store still may.
     UpToDate,
 }
 

@@ -50,6 +50,7 @@ fn upgrade_held(witness: &Path, mut held: LockedReplica, write: &mut Write<'_>) 
     Ok(true)
 }
 
+/// The copies of the store's label that the witness holds too.
 fn shared_labels(source: &Source<'_>) -> impl Iterator<Item = Placed> + use<> {
     Codec::LABELS.map(|at| source.codec.label(at, false)).into_iter()
 }

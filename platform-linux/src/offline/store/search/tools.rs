@@ -50,6 +50,7 @@ struct Report {
 }
 
 impl Report {
+    /// Whether a repair has reported that this key may be lost.
     fn names(&self, key: &[u8]) -> bool {
         let mut ranges = self.flaws.iter().filter_map(|flaw| flaw.part.keys());
         ranges.any(|(from, below)| key >= from && below.is_none_or(|below| key < below))
