@@ -161,6 +161,7 @@ impl ostrakon_address {
     }
 }
 
+/// Converts a C boolean. Values other than 0 and 1 are an error.
 pub(crate) fn flag(value: u8) -> Outcome<bool> {
     match value {
         0 => Ok(false),
@@ -219,7 +220,7 @@ impl ostrakon_config {
         }
     }
 
-    /// Borrows a configuration of this version from C.
+    /// Borrows a configuration from C, after checking its `size`.
     ///
     /// # Safety
     /// `config` is null or points to an `ostrakon_config` of any version.
@@ -230,7 +231,7 @@ impl ostrakon_config {
         if unsafe { (&raw const (*config).size).read() } as usize != size_of::<Self>() {
             return Err(ostrakon_error::ConfigSize);
         }
-        // SAFETY: not null, aligned, and of this version.
+        // SAFETY: not null, aligned, and as large as `Self`.
         Ok(unsafe { &*config })
     }
 

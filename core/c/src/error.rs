@@ -3,8 +3,8 @@
 
 use core::ffi::c_char;
 
-/// The result of a call. All values except NONE, NOTHING, NOT_NOW and DISK_... indicate a caller error,
-/// and the call had no effect.
+/// The result of a call. All values except NONE, NOTHING, NOT_NOW and DISK_... indicate a caller error.
+/// The call then had no effect, unless the error is about an output pointer.
 #[repr(i32)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ostrakon_error {
@@ -26,7 +26,7 @@ pub enum ostrakon_error {
     Reentered = 7,
     /// The mount has not ended: unmount or force it, and wait for its last event.
     NotEnded = 8,
-    /// The configuration has the wrong `size`: header and library have different versions.
+    /// The configuration's `size` differs from the size of the library's `ostrakon_config`.
     ConfigSize = 9,
     /// The rid is 0.
     ConfigRid = 10,

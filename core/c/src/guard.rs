@@ -58,7 +58,7 @@ fn checked_cast<T: Opaque>(memory: *mut T) -> Outcome<*mut Guarded<T>> {
 /// The [`Opaque::KIND`] of the live object at this address, or a larger number if there is none.
 ///
 /// # Safety
-/// `inside` is aligned and valid for reading its first eight bytes, whatever they are.
+/// `guarded` is aligned and valid for reading its first eight bytes, whatever they are.
 unsafe fn kind<T: Opaque>(inside: *mut Guarded<T>) -> u64 {
     // A volatile read, because C may pass uninitialized memory.
     // SAFETY: `magic` is the first field, readable as the caller promises.
@@ -83,8 +83,8 @@ pub(crate) unsafe fn start<T: Opaque, E: From<ostrakon_error>>(
     if needed.is_none_or(|needed| bytes < needed) {
         return Err(ostrakon_error::MemoryTooSmall.into());
     }
-    // SAFETY: aligned, and large enough for an `Inside`. The magic is written last, so only a
-    // complete body is accepted.
+    // SAFETY: aligned, and large enough for a `Guarded<T>`. The magic is written last, so only a complete
+    // body is accepted.
     unsafe {
         if kind(inside) <= KIND_MAX {
             return Err(ostrakon_error::AlreadyStarted.into());

@@ -79,7 +79,8 @@ pub use volume::{ostrakon_format, ostrakon_new_volume};
 
 use ostrakon_core::bounds;
 
-/// Version of this interface. The configuration's `size` detects a mismatch with the library.
+/// Version of this header. Link the library of the same version: it checks only the configuration's
+/// `size`, which does not change with every version.
 pub const OSTRAKON_VERSION_MAJOR: u32 = 0;
 
 /// See `OSTRAKON_VERSION_MAJOR`.

@@ -140,7 +140,7 @@ pub(crate) fn checksum(bytes: &[u8]) -> u32 {
     }
 }
 
-/// Constructs a mount in the caller's memory.
+/// Constructs a mount in the caller's memory. `make` runs only once the memory has passed its checks.
 ///
 /// # Safety
 /// `memory` is null or valid for reading and writing `bytes` bytes for as long as the mount lives.

@@ -34,7 +34,8 @@ pub struct ostrakon_address {
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct ostrakon_config {
-    /// `sizeof(ostrakon_config)`.
+    /// `sizeof(ostrakon_config)`. `ostrakon_config_default` stores the library's value. A start rejects
+    /// any other, but does not compare versions.
     pub size: u32,
     /// Maximum blocks per disk request, 1 to 128. Each disk buffer must hold this many.
     pub transfer_blocks: u32,
@@ -66,7 +67,7 @@ pub struct ostrakon_config {
     pub fence_time_max_us: u64,
     /// Voters: the maximum clock drift of any host, in parts per million.
     pub clock_error_ppm: u32,
-    /// 1 for a voter, 0 for a plain client.
+    /// 1 for a voter, 0 for a plain client. A voter also needs `server_addr`, and `can_fence` or `lease_us`.
     pub voter: u8,
     /// Voters: 1 if this platform can fence others.
     pub can_fence: u8,

@@ -101,6 +101,7 @@ pub struct ostrakon_board {
     pub hear: Option<unsafe extern "C" fn(context: *mut c_void, leader: ostrakon_ballot)>,
 }
 
+/// Offsets of the callbacks that must not be null.
 const REQUIRED: [usize; 7] = [
     offset_of!(ostrakon_board, counter),
     offset_of!(ostrakon_board, disk_read),

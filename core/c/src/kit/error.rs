@@ -94,6 +94,7 @@ pub(super) struct ErrorCode(pub(super) i32);
 
 pub(super) type KitOutcome<T = ()> = Result<T, ErrorCode>;
 
+/// Converts a result to the integer that C receives: 0 for success.
 pub(super) fn code(outcome: KitOutcome) -> i32 {
     outcome.err().unwrap_or(ostrakon_error::None.into()).0
 }

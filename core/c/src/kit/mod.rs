@@ -59,7 +59,8 @@ type PollResult = ControlFlow<Result<Unmounted, ::ostrakon_kit::Error>, Duration
 trait Controller {
     fn now(&self) -> Instant;
     fn board(&mut self) -> &mut board::BoardCalls;
-    /// Starts a new elector or mount, replacing the previous one.
+    /// Starts a new elector or mount, replacing the previous one. Fails for a key-value node, which
+    /// cannot be started again.
     ///
     /// # Safety
     /// `service` of `config` is null or valid.
@@ -92,6 +93,7 @@ enum RunState {
     Ended(KitOutcome<Unmounted>),
 }
 
+/// A kit's state, which one call at a time may borrow.
 pub(crate) struct KitBody {
     state: RunState,
     /// Stored after this body, in the same caller-provided memory.
@@ -122,12 +124,12 @@ impl KitBody {
 /// Where the controller begins in a kit's memory.
 const CONTROLLER_OFFSET: usize = size_of::<Guarded<ostrakon_kit>>();
 
-/// Constructs a kit that needs `needed` bytes in total. `make` receives the address at offset `END`,
-/// where the elector or mount is stored.
+/// Constructs a kit that needs `needed` bytes in total. The controller must end before offset `END`.
+/// `make` receives the address at that offset, where an elector or mount is stored.
 ///
 /// # Safety
 /// `memory` is null or valid for reading and writing `bytes` bytes forever, and `kit` is null or valid.
-/// `needed` exceeds `END` by the size of an elector or a mount.
+/// `needed` exceeds `END` by at least 8 bytes, and covers all memory that `make` uses.
 unsafe fn init<const END: usize, C: Controller + 'static>(
     (memory, bytes): (*mut c_void, usize),
     needed: usize,

@@ -39,6 +39,7 @@ pub struct ostrakon_store_user {
     pub has_room: unsafe extern "C" fn(context: *mut c_void, conn: u32) -> u32,
 }
 
+/// Offsets of the callbacks that must not be null.
 const REQUIRED: [usize; 3] = [
     offset_of!(ostrakon_store_user, piece),
     offset_of!(ostrakon_store_user, ended),

@@ -79,6 +79,8 @@ unsafe fn read_key<'a>(text: *const c_char) -> Outcome<&'a [u8]> {
     }
 }
 
+/// Like [`bytes`], but a null pointer with length 0 gives `None`, which stands for a missing key.
+///
 /// # Safety
 /// As for [`bytes`].
 unsafe fn optional_bytes<'a>(value: *const c_void, length: usize) -> Outcome<Option<&'a [u8]>> {

@@ -8,8 +8,9 @@ use ::ostrakon_kit::kv::{Error, OpenError};
 use crate::kit::error::ErrorCode;
 use crate::ostrakon_kit_error;
 
-/// The `ostrakon_kv_...` calls return 0, a kit error or one of these. `ostrakon_error_text` describes
-/// them all. A failed write has no effect, unless its error says otherwise.
+/// The `ostrakon_kv_...` calls return an `ostrakon_error`, an `ostrakon_kit_error` or one of these.
+/// `ostrakon_error_text` describes them all. A failed write has no effect, unless its error says
+/// otherwise.
 #[repr(i32)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]

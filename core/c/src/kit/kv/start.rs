@@ -121,6 +121,7 @@ unsafe fn allocate_slice<T>(next: &mut *mut c_void, count: usize, value: impl Fn
     }
 }
 
+/// A key-value node's network: TCP sockets, or the serial link, which also has statistics.
 trait NodeNetwork: Network + 'static {
     fn link_counters(&self) -> Option<ostrakon_link_counters> {
         None
@@ -135,6 +136,7 @@ impl NodeNetwork for Link<'static, PortCalls> {
     }
 }
 
+/// The kit variant that runs a key-value node.
 struct NodeKit<C, N> {
     engine: &'static mut Engine,
     kit: BoardKit<C, N>,
@@ -149,6 +151,7 @@ impl<C: Clock, N: NodeNetwork> Controller for NodeKit<C, N> {
         self.kit.board()
     }
 
+    /// Reached only after the node has ended, which is permanent.
     unsafe fn start(&mut self, _: &ostrakon_config) -> KitOutcome {
         Err(ostrakon_kv_error::Stopped.into())
     }

@@ -57,6 +57,7 @@ pub struct ostrakon_tcp {
     pub close: unsafe extern "C" fn(context: *mut c_void, socket: i32),
 }
 
+/// Offsets of the callbacks that must not be null.
 const REQUIRED: [usize; 7] = [
     offset_of!(ostrakon_tcp, listen),
     offset_of!(ostrakon_tcp, accept),
@@ -91,6 +92,7 @@ struct Connection {
 const _: () = assert!(size_of::<Connection>() <= OSTRAKON_TCP_CONNECTION_BYTES);
 
 impl Connection {
+    /// Whether more than one maximum-size message is queued for sending.
     const fn is_backed_up(&self) -> bool {
         self.outgoing_bytes > MESSAGE_BYTES_MAX
     }
