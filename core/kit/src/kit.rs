@@ -128,6 +128,7 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
         self.board.sleep(time_max);
     }
 
+    /// The duration for `sleep`. `deadline` is core's, and `network` the result of `Network::flush`.
     pub(crate) fn time_to_sleep(&self, deadline: Option<Instant>, network: Option<Instant>) -> Duration {
         let now = self.clock.now();
         // Read the counter after half of its span, which leaves the other half as margin for oversleeping.
@@ -163,6 +164,7 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
         }
     }
 
+    /// Passes the leadership state to the board, and tracks whether its leader work may still be running.
     pub(crate) fn lead_or_step_down(&mut self, mut leadership: Leadership) -> Option<Remains> {
         let now = self.clock.now();
         if let Leadership::Lead { ballot, .. } | Leadership::StepDown { ballot, .. } = leadership
@@ -206,6 +208,7 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
     }
 }
 
+/// Whether the parameter is all zeros, and so identifies no controller.
 pub(crate) fn is_empty(param: &FenceParam) -> bool {
     param.0.iter().all(|&byte| byte == 0)
 }

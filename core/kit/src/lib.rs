@@ -6,8 +6,8 @@
 //!
 //! # Example
 //!
-//! Active/standby election over a shared disk, without a network. The disk must hold a volume formatted
-//! for 0 clients. The kit calls [`Board::follow`] to start and stop the leader's work, and
+//! Active/standby election over a shared disk, without a network. The disk must already be formatted, as
+//! described below. The kit calls [`Board::follow`] to start and stop the leader's work, and
 //! [`Board::fence`] to cut off a failed leader.
 //!
 //! ```
@@ -27,6 +27,16 @@
 //!     }
 //! }
 //! ```
+//!
+//! # Formatting the volume
+//!
+//! A `kv::Node` formats a blank disk by itself. Electors and mounts do not, so use one of these first:
+//!
+//! - On Linux, run `ostrakon format DEVICE --clients-max 0 --quorum-count 1`.
+//! - In firmware, run an [`Opener`](ostrakon_core::volume::Opener). It formats a blank disk, and is safe
+//!   while the other controller does the same.
+//!
+//! Electors need a volume for 0 clients. For mounts, give the maximum number of nodes, voters included.
 //!
 //! # Terms
 //!

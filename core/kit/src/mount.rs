@@ -73,6 +73,7 @@ pub trait Network {
     }
 }
 
+/// The secret seed: all of the entropy except the rid.
 pub(crate) fn seed(random: &StartEntropy) -> [u8; SEED_BYTES] {
     let mut seed = [0; SEED_BYTES];
     seed.copy_from_slice(random[1..].as_flattened());
@@ -135,6 +136,7 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
         config
     }
 
+    /// Like `begin_run`, and also resets the network.
     pub(crate) fn begin_mount(&mut self, config: &Config, random: &StartEntropy) -> Result<(), Error> {
         if cfg!(not(feature = "voter")) && config.voter.is_some() {
             return Err(Error::VoterFeature);
@@ -299,6 +301,7 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Platform for Kit<C, D, B, N> {
         self.network.has_room(conn)
     }
 
+    /// Firmware has no helper process that could notify the peers of a crash.
     fn has_keeper(&self) -> bool {
         false
     }

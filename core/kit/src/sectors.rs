@@ -117,6 +117,7 @@ impl PendingRequest {
             .ok_or(DiskError::Failed)
     }
 
+    /// The fill pattern. It varies by request, so that disk contents are unlikely to match it.
     const fn mark(&self) -> ReadMark {
         ReadMark::new(self.deadline.0 ^ (self.id.0 as u64) << 32)
     }

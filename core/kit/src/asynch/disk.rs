@@ -57,6 +57,7 @@ enum RequestState {
     /// The driver still owns the buffer, but core no longer waits: the request timed out, or predates a
     /// restart.
     Abandoned(PendingRequest),
+    /// The driver has returned this byte count or error, which core has not received yet.
     Completed(PendingRequest, Result<usize, DiskError>),
 }
 
@@ -68,8 +69,9 @@ pub struct AsyncDisk<'a, D> {
     /// A write that had to be durable has not been flushed, and may still be in the device's cache.
     needs_flush: bool,
     transfer_blocks: u32,
+    /// `None` while the driver owns it.
     buffer: Option<&'a mut [u8]>,
-    /// `None` during a run, and after a run that was dropped.
+    /// `None` during a run, and after a run that was dropped or that ended during a driver call.
     pub(super) driver: Option<D>,
 }
 
@@ -104,6 +106,7 @@ impl<'a, D: AsyncDriver> AsyncDisk<'a, D> {
         }
     }
 
+    /// Hands the queued request to `serve`, with the buffer and `needs_flush`. `end` takes those back.
     fn begin(&mut self) -> Option<(PendingRequest, &'a mut [u8], bool)> {
         let RequestState::Queued(request) = self.state else {
             return None;

@@ -155,6 +155,7 @@ async fn poll_until<T>(mut check: impl FnMut() -> Option<T>) -> T {
     poll_fn(|_| check().map_or(Poll::Pending, Poll::Ready)).await
 }
 
+/// Runs a closure when dropped, for cleanup that must also happen if a future is cancelled.
 pub(crate) struct OnDrop<F: FnMut()>(pub(crate) F);
 
 impl<F: FnMut()> Drop for OnDrop<F> {

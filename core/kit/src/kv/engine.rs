@@ -104,6 +104,7 @@ impl Service for StoreService {
     }
 }
 
+/// The node's lifecycle. It is `Closed` until the next attempt to open the volume. `Ended` is permanent.
 #[allow(clippy::large_enum_variant)]
 #[repr(u8)]
 enum Phase {
@@ -116,7 +117,7 @@ enum Phase {
 /// A node's state machine. The `Kit` is passed to each poll, so this type is not generic.
 #[repr(C)]
 pub struct Engine {
-    /// Always `Some`. The mount owns the store's memory, and runs only in [`Phase::Mounted`].
+    /// Always `Some`. The mount owns the store's memory, and runs turns only in [`Phase::Mounted`].
     mount: &'static mut Option<StoreMount>,
     polled_at: Instant,
     /// Set by a reformat: the next open may fence this peer and erase an unusable disk.
@@ -133,6 +134,8 @@ fn expect_mount(mount: &mut Option<StoreMount>) -> &mut StoreMount {
 }
 
 impl Engine {
+    /// Constructs the engine in place. Its first mount only holds the memory and the jobs, until
+    /// `remount` replaces it.
     pub(super) fn new_in(
         (place, mount): (
             &'static mut MaybeUninit<Self>,
@@ -205,6 +208,7 @@ impl Engine {
         }
     }
 
+    /// Fails with the reason if the node has ended.
     pub(super) fn check_alive(&self) -> Result<(), Error> {
         match self.phase {
             Phase::Ended(outcome) => Err(outcome.map_or_else(Error::Kit, Error::Stopped)),
@@ -251,6 +255,7 @@ impl Engine {
         if is_released { now } else { due }
     }
 
+    /// Runs one turn of the mount, and passes store problems to the board. Returns the time to sleep.
     fn turn_mounted(
         &mut self,
         kit: &mut Kit<impl Clock, impl Disk, impl Board, impl Network>,
@@ -313,6 +318,7 @@ impl Engine {
         Ok(())
     }
 
+    /// Starts an attempt to open the volume. The random ID and key are for a disk that needs formatting.
     #[inline(never)]
     fn begin_opening(
         &mut self,
@@ -406,6 +412,7 @@ impl Engine {
         kit.network.receive(clock.now(), expect_mount(self.mount));
     }
 
+    /// Whether the volume is for mounts, and its client table and store area are no larger than declared.
     fn has_memory_for(&self, found: &Geometry) -> bool {
         let planned = self.sizes.plan.geometry();
         (1..=planned.clients_max).contains(&found.clients_max)
@@ -467,6 +474,7 @@ impl Engine {
         Ok(())
     }
 
+    /// Validates a call without starting it.
     pub(super) fn check(&mut self, call: &Call<'_>) -> Result<(), Error> {
         self.check_alive()?;
         match call {

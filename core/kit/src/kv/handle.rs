@@ -67,6 +67,7 @@ async fn yield_on_error<T>(result: Result<T, Error>) -> Result<T, Error> {
 }
 
 impl SharedEngine {
+    /// Borrows the engine, after freeing the abandoned lanes.
     fn with<R>(&self, work: impl FnOnce(&mut Engine) -> R) -> R {
         let mut engine = self.engine.borrow_mut();
         (0..LANES)
@@ -119,6 +120,7 @@ impl SharedEngine {
         Poll::Pending
     }
 
+    /// Removes a finished or dropped call from the queue. If it owned the lane, wakes the next call.
     fn return_ticket(&self, ticket: u32) {
         let mut calls = self.calls.borrow_mut();
         let had_lane = calls.first().is_some_and(|call| call.0 == ticket);
@@ -155,6 +157,7 @@ impl SharedEngine {
         }
     }
 
+    /// Like `call`, for a call that returns no entries.
     async fn write(&self, call: Call<'_>) -> Result<bool, Error> {
         self.call(call, &mut |_| ()).await
     }

@@ -24,6 +24,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Delay before a watch reloads its keys after reporting an error.
 const ERROR_DELAY: Duration = Duration::from_secs(5);
 
+/// What a job's current request does. `None` marks an unused job.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum Operation {
     #[default]
@@ -48,6 +49,7 @@ pub(super) enum Operation {
     ReformatErased,
 }
 
+/// How far the current `Operation` has progressed.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 enum Stage {
     /// The next request is sent once the queue is empty.
@@ -55,7 +57,9 @@ enum Stage {
     Due,
     /// Like `Due`, after a delay that starts at the next `tick`.
     Pausing(Duration),
+    /// The request is with the store client. Leaving this stage cancels it, if it is still in flight.
     Sent,
+    /// The job has finished. The flag is whether its condition, such as a compare, succeeded.
     Ended(Result<bool, Error>),
 }
 
@@ -76,6 +80,7 @@ pub enum Progress<'a> {
 struct JobState {
     operation: Operation,
     stage: Stage,
+    /// The end of the retry delay.
     not_before: Instant,
     /// Set by the first `tick`, and restarted after each entry of a listing.
     deadline: Option<Instant>,
@@ -84,7 +89,8 @@ struct JobState {
     subject_end: usize,
     request_end: usize,
     queue: ResultQueue,
-    /// A listing's snapshot revision, or the revision where a watch resumes. 0 before the first response.
+    /// A listing's snapshot revision, the revision where a watch resumes, or the target of a compaction.
+    /// 0 before the first response.
     revision: u64,
     /// Number of changes in `revision` that a watch has already queued.
     queued: u32,
@@ -108,6 +114,7 @@ impl Job {
         Self { state, buffer }
     }
 
+    /// Whether the lane is available. Lanes beyond the declared watches have no buffer, and never are.
     pub(super) fn is_free(&self) -> bool {
         self.state.operation == Operation::None && !self.buffer.is_empty()
     }
@@ -303,6 +310,7 @@ impl Job {
         true
     }
 
+    /// The encoded request, for the store client to send.
     pub(super) fn request(&self) -> &[u8] {
         let start = if self.is_write() || self.is_maintenance() {
             0
@@ -312,6 +320,8 @@ impl Job {
         self.buffer.get(start..self.state.request_end).unwrap_or_default()
     }
 
+    /// Handles one piece of a response. `Through` is a watch's progress notification, and `Done` with
+    /// `more` ends one page of a listing.
     pub(super) fn handle_piece(&mut self, piece: &Piece<'_>) {
         let state = &mut self.state;
         match (piece, state.operation) {
@@ -340,6 +350,7 @@ impl Job {
         }
     }
 
+    /// Queues corruption found by a verification or repair. What cannot be queued is reported as `Unlisted`.
     fn handle_finding(&mut self, piece: &Piece<'_>) {
         let (state, number) = (&mut self.state, &mut [0; 8]);
         let (kind, key, value): (RecordKind, &[u8], &[u8]) = match Finding::of(piece) {

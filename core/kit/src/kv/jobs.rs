@@ -16,7 +16,8 @@ use super::{Error, KEY_BYTES_MAX, WATCHES_MAX};
 pub const CALL: usize = 0;
 pub(super) const LANES: usize = 1 + WATCHES_MAX;
 
-/// The arguments of the method of [`Node`](super::Node) with the same name.
+/// One call of [`Node`](super::Node), with its arguments. `Maintain` is a verification, repair or factory
+/// reset.
 #[derive(Clone, Copy, Debug)]
 #[allow(missing_docs)]
 pub enum Call<'a> {

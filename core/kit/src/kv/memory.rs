@@ -64,12 +64,13 @@ pub struct Sizes {
     pub(super) plan: VolumePlan,
     pub(super) layout: Layout,
     pub(super) value_bytes: usize,
+    /// Size of the buffer of one call or watch.
     pub(super) job_bytes: usize,
-    /// The length of [`Parts::frames`].
+    /// Number of cache pages: the length of [`Parts::frames`], which holds their descriptors.
     pub pages: usize,
-    /// The length of [`Parts::calls`].
+    /// Number of request slots on the leader: the length of [`Parts::calls`].
     pub calls: usize,
-    /// The length of [`Parts::bytes`].
+    /// The length of [`Parts::bytes`], which holds the cache, log, page maps and request buffers.
     pub bytes: usize,
 }
 
@@ -126,6 +127,7 @@ pub struct Fixed {
     pub(super) engine: MaybeUninit<Engine>,
     #[cfg(feature = "async-link")]
     pub(super) shared: MaybeUninit<super::handle::SharedEngine>,
+    /// The leader's store state for each client table entry.
     pub(super) seats: MaybeUninit<[SeatSlot; CLIENTS]>,
     pub(super) mount: MaybeUninit<Option<StoreMount>>,
 }

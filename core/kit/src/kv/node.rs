@@ -238,10 +238,12 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Node<C, D, B, N> {
         (self.engine, self.kit)
     }
 
+    /// Like `call`, for a call that returns no entries.
     fn write(&mut self, call: &Call<'_>) -> Result<bool, Error> {
         self.call(call, &mut |_| ())
     }
 
+    /// Runs the node until `call` finishes. Returns whether its condition, such as a compare, succeeded.
     fn call(&mut self, call: &Call<'_>, visit: &mut dyn FnMut(Progress<'_>)) -> Result<bool, Error> {
         self.engine.begin(call)?;
         loop {

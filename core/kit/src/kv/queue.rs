@@ -16,9 +16,12 @@ const RECORD_OVERHEAD_BYTES: usize = HEADER_BYTES + 2;
 pub(super) enum RecordKind {
     Put,
     Delete,
+    /// The value is the block number.
     DamagedBlock,
     LostKey,
+    /// The keys from the record's key up to, but excluding, its value are lost.
     LostRange,
+    /// The record's key and all higher keys are lost.
     LostTail,
 }
 

@@ -103,6 +103,7 @@ impl<'a> Channel<'a> {
         }
     }
 
+    /// Whether `conn` is open or connecting on this channel.
     pub(super) fn carries(&self, conn: ConnId) -> bool {
         self.state == State::Open(conn) || self.state == State::Connecting(conn)
     }
@@ -118,6 +119,7 @@ impl<'a> Channel<'a> {
         frame.kind == FrameKind::Data && frame.number == self.number && self.state != State::Idle
     }
 
+    /// Whether more than one maximum-size message is queued or unacknowledged.
     pub(super) fn is_backed_up(&self) -> bool {
         self.buffers.outgoing.len() > MESSAGE_BYTES_MAX
     }
@@ -168,6 +170,7 @@ impl<'a> Channel<'a> {
         }
     }
 
+    /// Queues a message. Resets the connection if the send buffer cannot hold it.
     pub(super) fn queue(&mut self, message: &[u8]) -> Result<(), Closed> {
         let queued = self.buffers.outgoing.extend_from_slice(message);
         queued.map_err(|_| Closed).inspect_err(|_| self.abort())

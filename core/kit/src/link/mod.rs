@@ -260,12 +260,14 @@ impl<'a, P: Read + ReadReady + Write + WriteReady> Link<'a, P> {
         }
     }
 
+    /// Increases the backoff, and returns when to try the port again.
     fn retry_at(&mut self, now: Instant) -> Instant {
         let doubled = self.retry.times(2).min(RETRY_TIME_MAX);
         self.retry = doubled.max(self.byte_time.times(RETRY_BYTES));
         now + self.retry
     }
 
+    /// The next frame to send. The channels alternate, and a probe goes only if neither has a frame.
     fn next_frame(&mut self, now: Instant) -> Option<EncodedFrame> {
         let frame = (0..self.channels.len()).find_map(|_| {
             self.servers_turn = !self.servers_turn;

@@ -7,8 +7,8 @@ use ostrakon_core::{DiskError, DiskOutcome, DiskRequest, Duration, Instant, IoId
 use super::REQUESTS_MAX;
 
 /// virtio reports the same error for a bad block and a detached disk. A failed read counts as a medium
-/// error only within this time of a successful read. That is far below any `write_time_max`, so a
-/// detached disk never causes core to treat a block as empty.
+/// error only within this time of a successful read. That is far below the default `write_time_max`, so a
+/// detached disk does not cause core to treat a block as empty.
 const PRESENT_TIME: Duration = Duration::from_millis(100);
 
 /// A read or a write that lies within the device and within a buffer.
@@ -37,7 +37,8 @@ enum Slot {
     Free,
     /// Finished without I/O, and not yet reported: a flush, or a rejected request.
     Completed(IoId, Result<(), DiskError>),
-    /// The device owns the buffer. The ID is `None` once a timeout or restart has abandoned the request.
+    /// The device owns the buffer, and the instant is the deadline. The ID is `None` once a timeout or
+    /// restart has abandoned the request.
     InFlight(Option<IoId>, Transfer, Instant),
 }
 
