@@ -1,4 +1,5 @@
-//! Builds the probe for a target.
+//! Cross-compiles the probe, a dummy firmware, into the static library that `program.rs` measures. Also
+//! lists the targets and the firmware variants.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -7,7 +8,7 @@ use ostrakon_harness::cargo::{cargo, workspace};
 
 use crate::Result;
 
-/// Targets of firmware: three of 32 bits, two of 64.
+/// The bare-metal targets: three 32-bit and two 64-bit.
 pub(crate) const TARGETS: [&str; 5] = [
     "thumbv7em-none-eabi",
     "thumbv6m-none-eabi",
@@ -19,22 +20,22 @@ pub(crate) const TARGETS: [&str; 5] = [
 /// The target that has budgets. `--check` measures only this one, because each build is slow.
 pub(crate) const BUDGETED: &str = TARGETS[0];
 
-/// The program that is built.
+/// A firmware configuration, selected by the probe's Cargo features.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Variant {
-    /// Client, voter, and server for eight clients.
+    /// A node that votes, and can lead up to eight clients.
     Voter,
     /// The same, called from C.
     VoterFromC,
-    /// A plain client.
+    /// A node that does not vote.
     Client,
-    /// The election alone.
+    /// A voter without a network.
     Elector,
     /// The same, called from C.
     ElectorFromC,
-    /// A voter that runs the store, and has a client of it.
+    /// A voter with the store's server and client.
     VoterWithStore,
-    /// A plain client with a client of the store.
+    /// A non-voting node with the store's client.
     ClientWithStore,
     /// A voter whose network is the kit's serial link.
     VoterWithLink,
@@ -51,7 +52,8 @@ impl Variant {
         Self::ClientWithStore,
         Self::VoterWithLink,
     ];
-    /// The variants that `--check` measures. The third needs no further build of core.
+    /// The variants that `--check` measures: those with a budget, and `VoterFromC`, which reuses the
+    /// voter's build of core.
     pub(crate) const CHECKED: [Self; 4] =
         [Self::Elector, Self::Voter, Self::VoterFromC, Self::VoterWithStore];
 
@@ -69,7 +71,8 @@ impl Variant {
         }
     }
 
-    /// Whether the table has a row for this target. Builds are slow, so the last three have one.
+    /// Whether the table has a row for this target. Builds are slow, so the store and serial link
+    /// variants are measured only on `BUDGET_TARGET`.
     pub(crate) fn is_listed_for(self, target: &str) -> bool {
         target == BUDGETED
             || !matches!(

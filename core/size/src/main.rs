@@ -1,8 +1,9 @@
-//! `ostrakon-size` measures the code, RAM and stack of a mount on small targets.
+//! `cargo xtask size`: measures ostrakon's code, RAM and stack use on bare-metal targets, by analysing
+//! the *probe*, a dummy firmware in `core/size/probe`.
 //!
 //! - `build`: builds the probe for each target that is installed.
 //! - `program`: finds the parts of the library that the probe's entry points reach.
-//! - `table`: the measurements as text, to and from `docs/benchmarks.md`.
+//! - `table`: records the results in `docs/benchmarks.md`, and checks for regressions.
 
 #![forbid(unsafe_code)]
 
@@ -62,7 +63,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Prints the largest parts of each variant.
+/// Prints each variant's largest functions and constants, and its deepest call chains.
 fn parts(target: &str) -> Result<()> {
     if let Some(reason) = skipped::without_target(target)? {
         return Err(reason.into());

@@ -1,4 +1,7 @@
-//! Finds the sections of a static library that the probe's entry points reach, as a linker would.
+//! Measures the static library of the probe (a dummy firmware) without linking it.
+//!
+//! Relocations form a graph of ELF sections. The sections reachable from the entry points give the code
+//! size, as with `--gc-sections`. The path with the largest sum of stack frames estimates the stack use.
 
 use std::collections::{HashMap, HashSet};
 
@@ -20,34 +23,37 @@ const LOOP: &str = "ostrakon_probe_loop";
 pub(crate) struct Size {
     /// Code.
     pub(crate) text: u64,
-    /// Constants beside the code.
+    /// Read-only and initialized data.
     pub(crate) constants: u64,
-    /// The mount in RAM.
+    /// The `Mount` or `Elector` in RAM.
     pub(crate) mount: u64,
-    /// The mount and its two buffers in RAM.
+    /// Total static RAM: `mount`, the buffers, and the kit and store memory of variants that have them.
     pub(crate) ram: u64,
-    /// The stack that the loop needs for its deepest chain of calls.
+    /// Stack use of the event loop's deepest call chain.
     pub(crate) stack: u64,
-    /// The stack that the start of a mount needs.
+    /// Stack use of the deepest call chain during startup.
     pub(crate) start_stack: u64,
 }
 
-/// A section of a member of the archive.
+/// An archive member's index, and a section in that member.
 type Place = (usize, SectionIndex);
 
-/// The content and the references of one section.
+/// The size and the outgoing references of one ELF section.
 #[derive(Default)]
 struct Section {
     name: String,
     bytes: u64,
     is_code: bool,
     is_constant: bool,
+    /// The largest stack frame of a function in this section, in bytes.
     frame: u64,
-    /// Sections it refers to, by place or by the name of a symbol elsewhere.
+    /// Referenced sections in the same archive member.
     places: Vec<Place>,
+    /// Referenced symbols that this member does not define.
     names: Vec<String>,
 }
 
+/// All sections of the library, and the section and size of each global symbol.
 #[derive(Default)]
 struct Program {
     sections: HashMap<Place, Section>,
@@ -109,6 +115,7 @@ impl Program {
         Ok(program)
     }
 
+    /// Adds the global symbols, sections and stack frame sizes of one archive member.
     fn take<'a>(&mut self, member: usize, file: &impl Object<'a>) -> Result<()> {
         for symbol in file.symbols().filter(|symbol| !symbol.is_undefined()) {
             let (Ok(name), Some(section)) = (symbol.name(), symbol.section_index()) else {
@@ -182,6 +189,7 @@ impl Program {
         Ok(())
     }
 
+    /// The sections that this one references.
     fn next(&self, place: Place) -> impl Iterator<Item = Place> {
         let section = self.sections.get(&place);
         let places = section
@@ -239,8 +247,11 @@ impl Program {
         })
     }
 
-    /// The stack size of the deepest chain of calls from here. A recursive function counts once.
-    /// Core has no recursion, and only panics reach the recursive formatting functions.
+    /// The stack use of the deepest call chain from this section. Every reference counts as a call, and a
+    /// recursive function counts once. Core has no recursion, and only panics reach the recursive
+    /// formatting functions.
+    ///
+    /// `known` caches the results. `None` marks a section on the current path.
     fn depth(&self, place: Place, known: &mut HashMap<Place, Option<u64>>) -> u64 {
         match known.get(&place) {
             Some(depth) => return depth.unwrap_or(0),

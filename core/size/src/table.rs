@@ -1,4 +1,5 @@
-//! Writes the measurements to the table in `docs/benchmarks.md`, and checks them against it.
+//! The firmware size table in `docs/benchmarks.md`. `--write` records measurements there. `--check` uses
+//! it as the baseline for regressions, and also enforces fixed budgets.
 
 use std::fmt::Write;
 
@@ -8,27 +9,27 @@ use crate::Result;
 use crate::build::{BUDGETED, Variant};
 use crate::program::Size;
 
-/// Bytes of code and constants, and bytes of RAM with all buffers, on the target [`BUDGETED`].
+/// Limits in bytes on `BUDGET_TARGET`: for code plus constants, and for total static RAM.
 const BUDGETS: [(Variant, u64, u64); 3] = [
     (Variant::Voter, 101 * 1024, 26 * 1024),
     (Variant::Elector, 55 * 1024, 13 * 1024),
     (Variant::VoterWithStore, 189 * 1024, 128 * 1024),
 ];
-/// These columns depend on the source alone, and not on the compiler.
+/// The columns that are compared with the baseline even if the compiler version differs.
 const DATA: [&str; 2] = ["mount", "RAM"];
 /// How much a figure may exceed the table, in percent.
 const GROWTH_PERCENT: u64 = 2;
 
 const PAGE: &str = "docs/benchmarks.md";
-/// The first line of the table, which ends that page.
+/// The table's header row. The table must come last in the file, because `write` drops what follows.
 const HEAD: &str = "| target | kind | code | constants | mount | RAM | stack | start | compiler |\n";
 
-/// One line.
+/// The measurements of one variant on one target.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Row {
     pub(crate) target: String,
     pub(crate) variant: String,
-    /// The compiler.
+    /// The rustc version.
     pub(crate) compiler: String,
     pub(crate) size: Size,
 }
@@ -48,12 +49,12 @@ impl Row {
     fn name(&self) -> String {
         format!("{}, {}", self.target, self.variant)
     }
-    /// The row in `kept` with the same target and variant.
+    /// The row in `baseline` with the same target and variant.
     fn among<'a>(&self, kept: &'a [Row]) -> Option<&'a Row> {
         kept.iter()
             .find(|kept| (&kept.target, &kept.variant) == (&self.target, &self.variant))
     }
-    /// The columns that exceed their budget.
+    /// The totals that exceed their budget. Here, "code" includes the constants.
     fn over_budget(&self) -> impl Iterator<Item = (&'static str, u64)> {
         let budgets = BUDGETS
             .iter()
@@ -65,7 +66,7 @@ impl Row {
     }
 }
 
-/// The table alone.
+/// Formats the rows as a Markdown table.
 pub(crate) fn text(rows: &[Row]) -> String {
     let mut text = String::from(HEAD);
     text.push_str("|---|---|--:|--:|--:|--:|--:|--:|---|\n");
@@ -79,6 +80,7 @@ pub(crate) fn text(rows: &[Row]) -> String {
     text
 }
 
+/// Extracts the table's rows from Markdown, and ignores all other lines.
 fn parse(text: &str) -> Vec<Row> {
     let rows = text.lines().filter_map(|line| {
         let cells: Vec<&str> = line.split('|').map(str::trim).collect();
@@ -140,6 +142,7 @@ pub(crate) fn check(rows: &[Row]) -> Result<()> {
     Err(complaints.join("\n").into())
 }
 
+/// One message for each exceeded budget, missing baseline row and excessive growth.
 fn complaints(rows: &[Row], kept: &[Row]) -> Vec<String> {
     let mut complaints = Vec::new();
     for row in rows {

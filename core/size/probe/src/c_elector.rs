@@ -1,25 +1,26 @@
-//! The probe for firmware in C without a network.
+//! Size probe for an elector (a voter without a network) on the C API. It is never run: `ostrakon-size`
+//! measures the code reachable from its two entry points, and the sizes of its two statics.
 
 use core::ffi::c_void;
 
 use ostrakon_c::*;
 
-// The functions of the board in C, and the memory that it gives.
+// Symbols that the C firmware would define. They stay unresolved, and are not measured.
 unsafe extern "C" {
     static board: ostrakon_elector_platform;
     static mut board_memory: [u64; OSTRAKON_ELECTOR_BYTES / 8];
     fn board_random(bytes: *mut c_void, length: usize);
 }
 
-/// As large as all RAM needed: the elector and the disk buffer.
+/// This symbol's size is the total static RAM: the elector and the disk buffer.
 #[unsafe(no_mangle)]
 pub static OSTRAKON_PROBE_RAM: [u8; OSTRAKON_ELECTOR_BYTES + OSTRAKON_BLOCK_BYTES] = [0; _];
 
-/// As large as the elector.
+/// This symbol's size is that of the elector.
 #[unsafe(no_mangle)]
 pub static OSTRAKON_PROBE_MOUNT: [u8; OSTRAKON_ELECTOR_BYTES] = [0; _];
 
-/// Begins to take part.
+/// Entry point for measuring startup.
 ///
 /// # Safety
 /// Never called.
@@ -38,7 +39,7 @@ pub unsafe extern "C" fn ostrakon_probe_start(
     }
 }
 
-/// The loop, and every input that its `wait` hands over.
+/// Entry point for measuring the event loop, the input calls that `wait` would make, and shutdown.
 ///
 /// # Safety
 /// Never called.

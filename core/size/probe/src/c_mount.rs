@@ -1,10 +1,12 @@
-//! The probe for firmware in C. It calls the C interface as `two_controllers.c` does.
+//! Size probe for a mount (a node with a network) on the C API, modelled on `two_controllers.c`. It is
+//! never run: `ostrakon-size` measures the code reachable from its two entry points, and the sizes of its
+//! two statics.
 
 use core::ffi::c_void;
 
 use ostrakon_c::*;
 
-// The functions of the board in C, and the memory that it gives.
+// Symbols that the C firmware would define. They stay unresolved, and are not measured.
 unsafe extern "C" {
     static board: ostrakon_platform;
     static mut board_memory: [u64; MOUNT_BYTES / 8];
@@ -14,16 +16,16 @@ unsafe extern "C" {
 const CLIENTS: u32 = 8;
 const MOUNT_BYTES: usize = OSTRAKON_MOUNT_BASE_BYTES + CLIENTS as usize * OSTRAKON_MOUNT_CLIENT_BYTES;
 
-/// As large as all RAM needed: the mount with its message buffer, and the disk buffer.
+/// This symbol's size is the total static RAM: the mount with its message buffer, and the disk buffer.
 #[unsafe(no_mangle)]
 pub static OSTRAKON_PROBE_RAM: [u8; MOUNT_BYTES + OSTRAKON_BLOCK_BYTES] =
     [0; MOUNT_BYTES + OSTRAKON_BLOCK_BYTES];
 
-/// As large as the mount.
+/// This symbol's size is that of the mount.
 #[unsafe(no_mangle)]
 pub static OSTRAKON_PROBE_MOUNT: [u8; MOUNT_BYTES] = [0; MOUNT_BYTES];
 
-/// Begins a mount.
+/// Entry point for measuring startup.
 ///
 /// # Safety
 /// Never called.
@@ -42,7 +44,7 @@ pub unsafe extern "C" fn ostrakon_probe_start(
     }
 }
 
-/// The loop, and every input that its `wait` hands over.
+/// Entry point for measuring the event loop, the input calls that `wait` would make, and shutdown.
 ///
 /// # Safety
 /// Never called.

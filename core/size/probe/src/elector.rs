@@ -1,4 +1,6 @@
-//! The probe for firmware in Rust without a network: one elector on the kit.
+//! Size probe for an elector (a voter without a network) on the Rust kit. It is never run:
+//! `ostrakon-size` measures the code reachable from its two entry points, and the sizes of its two
+//! statics.
 
 use core::mem::MaybeUninit;
 
@@ -8,15 +10,15 @@ use ostrakon_kit::Error;
 
 use crate::hardware::{Controller, Hardware};
 
-/// As large as all RAM needed: the elector, the kit and the disk buffer.
+/// This symbol's size is the total static RAM: the elector, the kit and the disk buffer.
 #[unsafe(no_mangle)]
 pub static OSTRAKON_PROBE_RAM: [u8; size_of::<(Elector, Controller<()>)>() + BLOCK_BYTES] = [0; _];
 
-/// As large as the elector.
+/// This symbol's size is that of the elector.
 #[unsafe(no_mangle)]
 pub static OSTRAKON_PROBE_MOUNT: [u8; size_of::<Elector>()] = [0; _];
 
-/// Begins to take part.
+/// Entry point for measuring startup.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub fn ostrakon_probe_start(
@@ -30,7 +32,7 @@ pub fn ostrakon_probe_start(
         .map(drop)
 }
 
-/// The loop.
+/// Entry point for measuring the event loop.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub fn ostrakon_probe_loop(kit: &mut Controller<()>, elector: &mut Elector) -> Result<Unmounted, Error> {

@@ -1,9 +1,10 @@
-//! Invented hardware for the kit. It lies behind trait objects, so that none of it is measured.
+//! Placeholder drivers for the Rust size probes. They forward to trait objects, so no driver code is
+//! measured, and the optimizer cannot drop the code that handles their results.
 
 use ostrakon_core::*;
 use ostrakon_kit::{BlockingDisk, Board, CounterClock, Driver, Error, Kit, Order};
 
-/// The kit as most boards use it: with a counter of 32 bits, and a blocking disk.
+/// A typical kit: a 32-bit counter and a blocking disk.
 pub type Controller<N> = Kit<CounterClock<fn() -> u64>, BlockingDisk<'static, AnyDriver>, AnyBoard, N>;
 
 /// The parts that a firmware supplies.
@@ -15,7 +16,7 @@ pub struct Hardware {
 }
 
 impl Hardware {
-    /// Makes the kit.
+    /// Builds the kit.
     #[inline(always)]
     pub(crate) fn kit<N>(self, network: N) -> Result<Controller<N>, Error> {
         let clock = CounterClock::new(self.counter, 32, 32_768)?;
@@ -24,7 +25,7 @@ impl Hardware {
     }
 }
 
-/// Any driver of a disk.
+/// Forwards to an unknown disk driver.
 pub struct AnyDriver(&'static mut dyn Driver);
 
 impl Driver for AnyDriver {
@@ -49,7 +50,7 @@ impl Driver for AnyDriver {
     }
 }
 
-/// Any board.
+/// Forwards to an unknown board. `peer_signal` and `link_changed` keep their empty defaults.
 pub struct AnyBoard(&'static mut dyn Board);
 
 impl Board for AnyBoard {

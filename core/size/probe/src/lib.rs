@@ -1,5 +1,6 @@
-//! A probe that links the same parts of core and of the kit as a firmware. It is never run.
-//! `ostrakon-size` builds it for small targets, and measures the code that its entry points reach.
+//! A dummy firmware that links the same parts of core and the kit as a real one. It is never run.
+//! `ostrakon-size` builds it for bare-metal targets, and measures the code reachable from
+//! `ostrakon_probe_start` and `ostrakon_probe_loop`. Cargo features select the variant.
 
 #![no_std]
 #![allow(unsafe_code, reason = "the entry points have names for the linker")]

@@ -1,4 +1,5 @@
-//! The probe for firmware in Rust: one mount on the kit.
+//! Size probe for a mount (a node with a network) on the Rust kit. It is never run: `ostrakon-size`
+//! measures the code reachable from its two entry points, and the sizes of its two statics.
 
 use core::mem::MaybeUninit;
 use core::net::SocketAddr;
@@ -21,22 +22,23 @@ type ServiceMemory = ();
 /// Slots for eight clients and four unauthenticated connections.
 #[cfg(feature = "voter")]
 type Slots = ostrakon_core::FixedMemory<8, 12>;
-/// A plain client serves nobody.
+/// A plain client never leads, so it needs no slots.
 #[cfg(not(feature = "voter"))]
 type Slots = ();
 
+/// `Ends` is the mount's service: the store's endpoints, or nothing.
 type Node = Mount<Slots, Ends>;
 
-/// As large as all RAM needed. `ostrakon-size` reads the length of this symbol.
+/// This symbol's size is the total static RAM: the mount, the kit, and the network, store and disk buffers.
 #[unsafe(no_mangle)]
 pub static OSTRAKON_PROBE_RAM: [u8; size_of::<(Node, Controller<Net>, network::Buffers, ServiceMemory)>()
     + BLOCK_BYTES] = [0; _];
 
-/// As large as the mount.
+/// This symbol's size is that of the mount.
 #[unsafe(no_mangle)]
 pub static OSTRAKON_PROBE_MOUNT: [u8; size_of::<Node>()] = [0; _];
 
-/// Begins a mount.
+/// Entry point for measuring startup.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub fn ostrakon_probe_start(
@@ -59,7 +61,7 @@ pub fn ostrakon_probe_start(
     started.map(drop)
 }
 
-/// The loop.
+/// Entry point for measuring the event loop.
 #[cfg(not(feature = "store"))]
 #[unsafe(no_mangle)]
 #[inline(never)]
@@ -67,7 +69,7 @@ pub fn ostrakon_probe_loop(kit: &mut Controller<Net>, mount: &mut Node) -> Resul
     kit.run_mount(mount)
 }
 
-/// The loop, with the work of the store's user between two turns.
+/// Entry point for measuring the event loop, with the application's store calls between iterations.
 #[cfg(feature = "store")]
 #[unsafe(no_mangle)]
 #[inline(never)]

@@ -1,4 +1,5 @@
-//! The kit's link on an invented serial port, which lies behind a trait object.
+//! The size probe's `network` module with the `link` feature: the kit's serial link. The port is a trait
+//! object, so the link is measured but no UART driver is.
 
 use embedded_io::{ErrorKind, ErrorType, Read, ReadReady, Write, WriteReady};
 use ostrakon_kit::Error;

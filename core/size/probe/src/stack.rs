@@ -1,26 +1,27 @@
-//! An invented TCP stack. It lies behind a trait object, so that none of it is measured.
+//! The size probe's `network` module without the `link` feature: a placeholder for the firmware's TCP
+//! stack. The stack is a trait object, so only this adapter is measured.
 
 use ostrakon_core::bounds::MESSAGE_BYTES_MAX;
 use ostrakon_core::platform::net::NetSink;
 use ostrakon_core::{Closed, ConnId, Instant, NetRequest};
 use ostrakon_kit::{Error, Network};
 
-/// The buffer of a message.
+/// The outgoing message buffer.
 pub type Buffers = [u8; MESSAGE_BYTES_MAX];
 
-/// Input of the stack.
+/// An event from the TCP stack.
 pub enum Input<'a> {
-    /// A connection came in.
+    /// An incoming connection is pending.
     Accept,
     /// A connection is established.
     Connected(ConnId),
-    /// A connection is gone.
+    /// A connection has closed.
     Closed(ConnId),
-    /// Bytes came in.
+    /// Bytes were received.
     Bytes(ConnId, &'a mut [u8]),
 }
 
-/// The stack. Most methods are those of [`Network`].
+/// The firmware's TCP stack. Most methods match those of [`Network`].
 pub trait Stack {
     /// Drops all connections.
     fn restart(&mut self, seed: u64);
@@ -28,17 +29,17 @@ pub trait Stack {
     fn request(&mut self, request: NetRequest) -> Result<(), Closed>;
     /// Queues a message.
     fn send(&mut self, conn: ConnId, message: &[u8]) -> Result<(), Closed>;
-    /// Whether a connection can take a frame.
+    /// Flow control: whether a connection can accept another store frame.
     fn has_room(&mut self, conn: ConnId) -> bool;
-    /// Sends, and returns the next deadline.
+    /// Sends queued output, and returns the next deadline.
     fn flush(&mut self, now: Instant) -> Option<Instant>;
     /// The next input.
     fn input(&mut self) -> Option<Input<'_>>;
-    /// Receives a connection's name, and the number of bytes consumed.
+    /// Receives core's result for the last input: the connection's ID, and the number of bytes consumed.
     fn took(&mut self, conn: Option<ConnId>, bytes: usize);
 }
 
-/// A network on the stack.
+/// Adapts a [`Stack`] to the kit's [`Network`].
 pub struct Net(&'static mut dyn Stack, &'static mut Buffers);
 
 /// The parts that a firmware supplies.

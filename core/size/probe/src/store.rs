@@ -1,9 +1,10 @@
-//! What the probe of a mount adds for the store: a client, and in a voter the store itself.
+//! Adds the key-value store to the size probe in `mount.rs`: the client, and in a voter also the server.
+//! A *lane* is one of the client's request slots.
 
 use ostrakon_core::server::service::NoService;
 use ostrakon_core::store::{self, Application, Client, Failure, Lane, Piece, Request, WithStreams};
 
-/// Requests that the client can have under way.
+/// Maximum number of client requests in flight.
 const LANES: usize = 4;
 
 #[cfg(feature = "voter")]
@@ -11,7 +12,7 @@ type Backend = store::Store<store::Areas<'static>>;
 #[cfg(not(feature = "voter"))]
 type Backend = ();
 
-/// The service of the mount.
+/// The mount's service: the store's two endpoints, server and client.
 pub type Ends = WithStreams<NoService, Backend, Client<Answers, LANES>>;
 
 /// A store of 4 MiB.
@@ -21,7 +22,7 @@ const LAYOUT: store::Layout = match store::Layout::plan_for(1024, store::SMALL_R
     Err(_) => panic!("the store fits"),
 };
 
-/// The least memory of that store, with eight call slots and eight clients.
+/// The minimum cache, log and buffers for `LAYOUT`, with eight request slots and eight clients.
 #[cfg(feature = "voter")]
 pub type ServiceMemory = (
     [(store::Block, store::Frame); LAYOUT.cache_pages_min()],
@@ -30,11 +31,11 @@ pub type ServiceMemory = (
     [u8; LAYOUT.request_bytes() + 2 * LAYOUT.map_bytes()],
 );
 
-/// A client needs no memory besides its requests.
+/// A client needs only its request buffers, which belong to the application and are not counted.
 #[cfg(not(feature = "voter"))]
 pub type ServiceMemory = ();
 
-/// The wishes of the store's user.
+/// A call from the application to the store client.
 pub enum Command<'a> {
     /// Encodes a request into a buffer, and sends it.
     Begin(Lane, Request<'a>, &'a mut [u8]),
@@ -44,19 +45,19 @@ pub enum Command<'a> {
     Hold(Lane, bool),
 }
 
-/// An invented user, behind a trait object, so that none of it is measured.
+/// A placeholder for the application. It is used as a trait object, so none of its code is measured.
 pub trait User {
     /// The memory of the store.
     fn areas(&mut self) -> store::Areas<'static>;
-    /// The owner of requests and answers.
+    /// The callbacks that supply requests and receive responses.
     fn application(&mut self) -> &'static mut dyn Application;
     /// The next command.
     fn next_command(&mut self) -> Option<Command<'_>>;
-    /// Prints.
+    /// Receives a notice from the store server, such as corruption.
     fn notice(&mut self, notice: store::Notice);
 }
 
-/// Passes everything to the user's application.
+/// Forwards the store client's callbacks to the application.
 pub struct Answers(&'static mut dyn Application);
 
 impl Application for Answers {
@@ -85,7 +86,7 @@ pub(crate) fn ends(user: &mut dyn User) -> Ends {
     }
 }
 
-/// The user's work between two turns.
+/// Passes on one server notice and executes one command, between two event loop iterations.
 pub(crate) fn serve(user: &mut dyn User, ends: &mut Ends) {
     #[cfg(feature = "voter")]
     if let Some(notice) = ends.backend.poll_notice() {
