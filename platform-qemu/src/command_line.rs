@@ -18,9 +18,10 @@ pub(crate) const NAME_BYTES: usize = 16;
 /// How a former leader is stopped from writing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum FenceMode {
-    /// By a request on the control line.
+    /// By a request to the power switch, over the serial control line (see `control.rs`).
     Line,
-    /// By waiting for its lease to expire, which does not cover every failure.
+    /// By waiting for its lease to expire. Without a watchdog, a leader that freezes between checking its
+    /// lease and submitting a write can still write too late.
     Lease(Duration),
 }
 
@@ -37,8 +38,10 @@ pub(crate) struct Settings {
     /// `host=HEX`: identity of this machine, the same after each boot. Without it, an earlier boot
     /// counts as another machine.
     pub(crate) host: HostId,
-    /// `ip=ADDRESS/PREFIX`, `gateway=ADDRESS` and `network-cut-ms=`. QEMU's gateway also routes to the
-    /// host's loopback network, so guests and host processes use the same addresses for each other.
+    /// `ip=ADDRESS/PREFIX` and `gateway=ADDRESS`. QEMU's gateway also routes to the host's loopback
+    /// network, so guests and host processes use the same addresses for each other.
+    ///
+    /// `network-cut-ms=`: how long the link may stay down before the node exits.
     pub(crate) net: NetConfig,
     /// `log=error|warn|info|debug|trace`.
     pub(crate) level: Level,
@@ -48,13 +51,14 @@ pub(crate) struct Settings {
     pub(crate) silence_max: Duration,
     /// `recovery-ms=`: how long a client has to reconnect before it is evicted.
     pub(crate) recovery_time: Duration,
-    /// `fence-timeout-ms=`.
+    /// `fence-timeout-ms=`: how long to wait for the result of a fence request before it counts as failed.
     pub(crate) fence_time_max: Duration,
     /// `watchdog-ms=`: with a lease, QEMU's watchdog resets this machine if the main loop stops for
     /// this long.
     pub(crate) watchdog: Option<Duration>,
-    /// `conformance=BLOCK`: runs the disk conformance test instead of a node. It overwrites
-    /// `TRANSFER_BLOCKS` blocks, starting at this one. The same disk must be attached twice.
+    /// `conformance=BLOCK`: runs the disk conformance test instead of a node. Starting at this block, it
+    /// overwrites one maximum-size request (`crate::TRANSFER_BLOCKS`). The same disk must be attached
+    /// twice.
     pub(crate) conformance: Option<BlockNo>,
     /// `format=VOTES`: formats a blank disk with this quorum instead of running a node.
     pub(crate) format: Option<u16>,
@@ -123,7 +127,8 @@ impl Settings {
         if let FenceMode::Lease(time) = &mut settings.fence {
             *time = lease;
         }
-        // A slower watchdog would reset a frozen machine only after others have taken over.
+        // The watchdog needs lease mode, and a timeout no longer than the lease. A successor waits for
+        // both: see `apply_settings` in `main.rs`.
         let is_watchdog_valid = matches!(settings.fence, FenceMode::Lease(time) if settings.watchdog.is_none_or(|timeout| timeout <= time));
         if settings.watchdog.is_some() && !is_watchdog_valid {
             return Err(BadArgument {
@@ -134,6 +139,7 @@ impl Settings {
         Ok(settings)
     }
 
+    /// Applies one argument. The error describes what was expected.
     fn set(&mut self, key: &str, value: &str) -> Result<(), &'static str> {
         match key {
             "name" => self.name = String::try_from(value).map_err(|_| "a name of at most 16 bytes")?,

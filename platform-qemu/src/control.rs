@@ -61,6 +61,7 @@ pub(crate) struct Control {
     /// Whether the incoming line is too long. The whole line is then ignored.
     overlong: bool,
     outgoing: Deque<u8, QUEUE_BYTES>,
+    /// Number of output lines dropped.
     dropped: u32,
 }
 
@@ -84,7 +85,7 @@ impl Control {
         }
     }
 
-    /// Queues a line.
+    /// Queues a line. Drops it if it is too long, or if the queue is full.
     pub(crate) fn write_line(&mut self, message: fmt::Arguments<'_>) {
         let mut line = String::<LINE_BYTES>::new();
         let fits = write!(line, "{message}").is_ok() && line.len() < QUEUE_BYTES - self.outgoing.len();

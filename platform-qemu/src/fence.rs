@@ -14,6 +14,7 @@ use crate::log::{info, warning};
 const PENDING_MAX: usize = LOG_ENTRIES_MAX;
 
 struct Pending {
+    /// The former leader that is being fenced.
     victim: Ballot,
     deadline: Instant,
 }
@@ -27,7 +28,7 @@ pub(crate) struct Fencer {
 }
 
 impl Fencer {
-    /// A fencer for this machine and boot.
+    /// A fencer for this machine and boot. Requests time out after `limit`.
     pub(crate) const fn new(host: HostId, boot: BootId, limit: Duration) -> Self {
         Self {
             host,

@@ -25,7 +25,8 @@ pub(crate) fn run(slot: Option<Slot>, quorum_count: u16, entropy: &mut Entropy) 
     disk.disable_interrupts();
     let geometry = Geometry::plan(disk.capacity() / SECTORS_PER_BLOCK, host::CLIENTS as u32);
     let geometry = geometry.map_err(|_| missing_device("disk with room for a volume"))?;
-    // Require a blank disk. The leader of an existing volume would keep running alongside the new one.
+    // Require zeros in the blocks before the quorum region, to detect an existing volume. Its leader
+    // would keep running alongside the new one.
     let mut block = [0; BLOCK_BYTES];
     for at in 0..geometry.region.0 {
         let read = disk.read_blocks((at * SECTORS_PER_BLOCK) as usize, &mut block);
@@ -42,7 +43,7 @@ pub(crate) fn run(slot: Option<Slot>, quorum_count: u16, entropy: &mut Entropy) 
         VolumeKey(crate::random_bytes(entropy)?),
     );
     let state = SuperBlock::of_new_volume(id, key, quorum_count, geometry);
-    // Every write is durable when it completes. See `Plain`.
+    // Every write is durable when it completes, because the kit's `Plain` transport disables write caching.
     let mut write = |at: BlockNo, block: &[u8]| disk.write_blocks((at.0 * SECTORS_PER_BLOCK) as usize, block);
     let written = match store::plan(geometry.reserved_blocks) {
         Ok(layout) => NewStore::new(&state, layout, checksum::portable).lay_out(&mut block, &mut write),

@@ -44,6 +44,7 @@ use machine::exit::exit;
 use machine::watchdog::Watchdog;
 use machine::{boot, interrupts, start_info};
 
+// A simulator build of core can disable safety rules or use insecure keys, so the image must not link it.
 const _: () = assert!(
     !ostrakon_core::safety::FOR_TESTS_ONLY,
     "core was built for the simulator (feature `rules-off`, or `--cfg ostrakon_sim`): no real device may meet it"
@@ -72,6 +73,7 @@ extern "C" fn kernel_main(start_info: *const u8) -> ! {
     exit(run(clock, line).unwrap_or_else(|why| why))
 }
 
+/// Runs the selected boot mode. Both results are exit codes: `Err` only allows early returns with `?`.
 fn run(clock: Clock, line: &str) -> Result<Exit, Exit> {
     let settings = Settings::parse(line).map_err(|bad| {
         error!("{}", bad);

@@ -13,9 +13,9 @@ pub enum Exit {
     Left = 1,
     /// The node stopped without completing a clean shutdown.
     NotClean = 2,
-    /// The command line is wrong.
+    /// The command line or the resulting configuration is invalid.
     CommandLine = 3,
-    /// A required device is missing.
+    /// A required device is missing or unusable, or the disk to format is not blank.
     NoDevice = 4,
     /// The disk has failed permanently.
     DiskLost = 5,
@@ -51,8 +51,8 @@ impl Exit {
         }
     }
 
-    /// Exit status of QEMU for this code. `isa-debug-exit` returns twice the code plus one, and
-    /// other boards do the same.
+    /// QEMU's exit status for this code: twice the code plus one. x86's `isa-debug-exit` device imposes
+    /// that, and the RISC-V firmware imitates it.
     pub const fn status(self) -> u32 {
         (self as u32) << 1 | 1
     }

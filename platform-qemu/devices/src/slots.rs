@@ -12,7 +12,7 @@ const NET_STATUS: usize = 0x104;
 /// VIRTIO_NET_S_LINK_UP, in the upper half of the word.
 const LINK_UP: u32 = 1 << 16;
 
-/// The transport of a slot.
+/// The transport of one virtio-mmio device, with write caching and optional ring features masked.
 pub type Slot = Plain<MmioTransport<'static>>;
 
 /// The devices of a board.

@@ -29,7 +29,7 @@ const INTERRUPT_CLAIM: usize = INTERRUPTS + 0x20_0004;
 /// Interrupt sources: the virtio slots have 1 to 8, the serial port 10, and PCI device 1 has 33.
 const SOURCES: [usize; 10] = [1, 2, 3, 4, 5, 6, 7, 8, 10, 33];
 
-/// Address of the first slot, size of a slot, and number of slots.
+/// Address of the first virtio-mmio slot, size of a slot, and number of slots.
 const SLOTS_AT: usize = 0x1000_1000;
 const SLOT_BYTES: usize = 0x1000;
 const SLOTS: usize = 8;

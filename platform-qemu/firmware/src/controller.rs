@@ -31,6 +31,7 @@ pub struct Controller {
     line: ControlLine,
     identity: Identity,
     leads: bool,
+    /// The other leader whose disk heartbeat was last reported.
     follows: Option<Ballot>,
 }
 

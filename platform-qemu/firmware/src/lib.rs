@@ -1,7 +1,8 @@
 //! The RISC-V board of the example firmware: QEMU's `virt` with one 32-bit core (riscv32imac).
 //!
-//! Three programs use this board. `main.rs` is a voter with a network, `bin/pair.rs` is an elector
-//! without one, and `bin/settings` keeps settings in the store.
+//! Three programs run `ostrakon-kit`, the firmware runtime, on this board. `main.rs` is a node with a
+//! network. `bin/pair.rs` is an *elector*, which elects a leader through the disk alone. `bin/settings`
+//! keeps settings in the key-value store.
 //!
 //! - [`board`]: clock, sleep, command line and exit.
 //! - [`controller`]: the implementation of the kit's `Board` trait.
@@ -17,6 +18,7 @@ pub mod controller;
 pub mod line;
 pub mod uart;
 
+// A simulator build of core can disable safety rules or use insecure keys, so firmware must not link it.
 const _: () = assert!(
     !ostrakon_core::safety::FOR_TESTS_ONLY,
     "core was built for the simulator (feature `rules-off`, or `--cfg ostrakon_sim`): no real device may meet it"

@@ -26,6 +26,7 @@ pub(crate) struct ControlLine {
     length: usize,
     /// The latest application command, and its length.
     command: Option<([u8; LINE_BYTES], usize)>,
+    /// The former leader and the deadline of each pending fence request.
     fences: [Option<(Ballot, Instant)>; FENCES],
     fence_time_max: Duration,
     /// When the line was last read.
@@ -60,7 +61,8 @@ impl ControlLine {
         }
     }
 
-    /// Sends a fence request. `false` if too many are pending.
+    /// Sends a fence request, with the victim's fence parameter as the power outlet's name. `false` if
+    /// too many are pending.
     pub(crate) fn request_fence(&mut self, now: Instant, request: &FenceRequest) -> bool {
         let (victim, addr) = (request.victim.ballot, request.victim.addr);
         let same = self
@@ -126,6 +128,7 @@ impl ControlLine {
         Some(command)
     }
 
+    /// Parses a kit command or a fence result. A line with any other verb is kept for `take_command`.
     fn handle_line(&mut self, line: &str) -> Option<Order> {
         let mut words = line.trim().split(' ');
         let outcome = match words.next()? {

@@ -1,8 +1,9 @@
 //! An example of ostrakon in the firmware of a small RISC-V board: QEMU's `virt` with one 32-bit
 //! core (riscv32imac).
 //!
-//! The board is a voter: it serves when elected, and is otherwise a client of the leader. It uses TCP if
-//! it has a NIC, or else a serial link to one other board. `cargo xtask firmware` runs both.
+//! With a `server=` argument the board is a voter, which serves when elected. Otherwise it is only a
+//! client of the leader. It uses TCP if it has a NIC, or else a serial link to one other board.
+//! `cargo xtask firmware` runs both.
 
 #![no_std]
 #![no_main]

@@ -19,7 +19,8 @@ pub(crate) struct Settings {
     recovery_time: Duration,
     /// `fence-timeout-ms=`: the timeout of a fence request.
     pub(crate) fence_time_max: Duration,
-    /// `network-cut-ms=`, and the addresses of QEMU's user network.
+    /// `network-cut-ms=`: how long the link may stay down before the node exits. The addresses are those
+    /// of QEMU's user network.
     pub(crate) net: NetConfig,
 }
 

@@ -17,8 +17,8 @@ impl Display for Fields<'_> {
     }
 }
 
-/// Reports an event. The log gets a sentence. The control line gets `event NAME` and the event's
-/// fields: mostly the term and the rid of a ballot, or an address.
+/// Reports an event. The log gets a sentence. The control line gets `event NAME` and the event's fields:
+/// mostly an election term and a node ID (rid), or an address.
 pub(super) fn report_event(event: &Event, control: &mut Control) {
     macro_rules! tell {
         ($name:ident($($field:expr),*), $sentence:literal) => {{

@@ -112,6 +112,7 @@ pub(crate) fn run(
 }
 
 impl Host {
+    /// Reports and returns the exit code. If the node should rejoin, resets the machine instead.
     fn end(&mut self, outcome: Result<Unmounted, Exit>) -> Exit {
         let Some(exit) = outcome.map_or_else(Some, Exit::after) else {
             info!("begins anew");
@@ -145,8 +146,8 @@ impl Board for Host {
         self.fencer.begin(now, request, &mut self.control)
     }
 
-    /// An appliance would start and stop its work here. This image does nothing as leader, so it
-    /// has nothing to stop.
+    /// An appliance would start and stop its work here. This image's only leader work is the store, which
+    /// core starts and stops.
     fn follow(&mut self, _now: Instant, _leadership: Leadership) -> Option<Remains> {
         Some(Remains::Nothing)
     }

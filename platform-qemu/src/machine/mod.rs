@@ -1,6 +1,7 @@
 //! CPU and board support for QEMU's x86_64 `microvm`, on which the rest of the image runs.
 //!
 //! - [`boot`]: from the entry point to Rust.
+//! - [`start_info`]: the kernel command line.
 //! - [`port`], [`mmio`]: device registers.
 //! - [`interrupts`]: exceptions are fatal. Interrupts only wake the CPU from
 //!   [`sleep`](interrupts::sleep_until).

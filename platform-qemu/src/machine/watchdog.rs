@@ -38,8 +38,7 @@ const TICKS_MAX: u64 = (1 << 20) - 1;
 /// Feeds per timeout period, so that some may be late.
 const FEEDS_PER_TIMEOUT: u64 = 4;
 
-/// A running watchdog. Only a reset stops it. If the image ends in another way, the machine is
-/// reset.
+/// A running watchdog. The image never disables it, so halting without exiting QEMU resets the machine.
 pub(crate) struct Watchdog {
     registers: usize,
     timeout: Duration,

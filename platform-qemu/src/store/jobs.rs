@@ -26,7 +26,8 @@ const REQUEST_BYTES: usize = 2 * WORD_BYTES + 48;
 /// One output line: a verb, a key, a revision and a value.
 type Report = String<{ 2 * WORD_BYTES + 32 }>;
 
-/// Output lines per event loop iteration. A response frame has at most about 20 items.
+/// Capacity of the output queue, which is drained once per event loop iteration. It holds the roughly 20
+/// items of one response frame. If more frames arrive, excess lines go only to the log.
 const REPORTS_MAX: usize = 24;
 
 /// A store command.
@@ -42,10 +43,11 @@ enum Step {
     Put(Vec<u8, WORD_BYTES>),
     Get,
     Watch {
+        /// Whether the `watching` line was queued.
         is_announced: bool,
     },
     Lock,
-    /// The lock is held. Watches the key, starting at this revision, until it is deleted.
+    /// The lock attempt failed because the key exists. Watches it from this revision until it is deleted.
     AwaitLock(u64),
     Unlock,
 }
@@ -119,13 +121,14 @@ struct Running {
 
 /// The active jobs and their pending output.
 pub(crate) struct Jobs {
+    /// This node's lease. It ends when the node shuts down or is evicted, which releases its locks.
     lease: LeaseId,
     lanes: [Option<Running>; LANES],
     reports: Reports,
 }
 
 impl Jobs {
-    /// An empty table for the node `rid`.
+    /// An empty table for the node with the ID `rid`.
     pub(super) const fn new(rid: Rid) -> Self {
         Self {
             lease: LeaseId::of_mount(rid),
@@ -179,6 +182,8 @@ impl Application for Jobs {
         running.map_or(&[], |running| &running.request[..running.length])
     }
 
+    /// Handles one part of a streamed response. `Through` is a watch's progress notification, so the
+    /// first one shows that the watch is active.
     fn piece(&mut self, lane: Lane, piece: Piece<'_>) {
         let Some(Running { job, next, .. }) = &mut self.lanes[usize::from(lane.0)] else {
             return;

@@ -22,7 +22,8 @@ use sizes::{CALLS, LOG_BLOCKS, MAP_BYTES, PAGES, REQUEST_BYTES, STORE_BLOCKS_MAX
 /// The mount's service: the store's server and client.
 pub(crate) type StoreService = WithStreams<NoService, Store<Areas<'static>>, Client<Jobs, LANES>>;
 
-/// The store's memory outside the mount.
+/// The store server's buffers. `frames` describes the cache `pages`, `calls` holds the requests in
+/// progress, and `seats` has one entry per client.
 struct StoreMemory {
     pages: TakeOnce<[Block; PAGES]>,
     frames: TakeOnce<[Frame; PAGES]>,

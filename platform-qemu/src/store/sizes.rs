@@ -4,8 +4,11 @@
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::store::CACHE_PAGES_MIN;
 
+/// Pages in the cache.
 pub(crate) const PAGES: usize = CACHE_PAGES_MIN;
+/// Blocks in the write-ahead log buffer.
 pub(crate) const LOG_BLOCKS: usize = 4;
+/// Request slots on the leader.
 pub(crate) const CALLS: usize = 8;
 
 /// The longest request on a volume that this image formats.
