@@ -173,6 +173,7 @@ fn store(head: &StoreHead) -> Value {
     blocks.collect()
 }
 
+/// The blocks of both seats, the two leader slots of a `--no-fence` volume.
 fn seats(volume: &Volume) -> Result<Value, StoreError> {
     let source = Source::open(volume)?;
     let (seats, mut blocks) = (Seats::read(&source)?, Vec::new());
@@ -233,6 +234,7 @@ fn block_lines(block: &Value) -> Vec<String> {
     lines
 }
 
+/// Formats an object as `name=value` pairs, skipping nulls and the names in `without`.
 fn fields(value: &Value, without: &[&str]) -> String {
     let pairs = value.as_object().into_iter().flatten();
     let shown = pairs

@@ -1,5 +1,5 @@
-//! The exit codes of all subcommands, and the mapping from errors to them.
-//! Scripts and the packaged systemd units depend on the numbers.
+//! ostrakon's exit codes, and the mapping from errors to them.
+//! Scripts and the packaged systemd units depend on their numeric values.
 
 use std::fmt::Display;
 use std::path::Path;

@@ -1,5 +1,6 @@
 //! `ostrakon fence`: fences a former leader (the *victim*) by hand, or takes the operator's confirmation
-//! that it is off. The result is recorded in the runtime directory, where this host's nodes find it.
+//! that it is off. The result is recorded in the runtime directory, where this host's nodes find it. The
+//! victim is identified by its *rid*, the random ID that a node picks when it joins.
 
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
@@ -51,6 +52,7 @@ pub(super) struct Args {
     fence_timeout_ms: Option<u64>,
 }
 
+/// Parses `[TERM.]RID`.
 fn parse_victim(text: &str) -> Result<(Option<u64>, Rid), String> {
     let ballot = text
         .split_once('.')

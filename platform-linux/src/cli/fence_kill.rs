@@ -112,6 +112,7 @@ fn run_action(args: &Args) -> Result<ExitCode, String> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// `--timeout-ms` takes precedence over the `timeout_ms=` parameter on stdin.
 fn timeout(args: &Args, named: Option<&str>) -> Result<Duration, String> {
     let named = named.map(|text| {
         text.parse()

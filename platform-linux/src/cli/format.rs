@@ -51,7 +51,7 @@ pub(super) struct Args {
     limits: StoreArgs,
 }
 
-// The options of a store, for `format` and `grow`.
+// The options of a store, for `format`, `grow` and `mirror create`.
 #[derive(clap::Args, Debug)]
 pub(super) struct StoreArgs {
     /// Maximum store size [default: the rest of the device, up to 32G]
@@ -105,6 +105,7 @@ impl StoreArgs {
     }
 }
 
+/// Which kind of host may lead the store. That selects its on-disk format.
 pub(super) const fn chosen_leaders(is_for_firmware: bool, is_for_linux: bool) -> Leaders {
     match (is_for_firmware, is_for_linux) {
         (true, _) => Leaders::Firmware,

@@ -21,6 +21,7 @@ const DEBIAN_PLACEHOLDER: Ipv4Addr = Ipv4Addr::new(127, 0, 1, 1);
 /// nss-myhostname and systemd-resolved give the host's own name this address until the network is up.
 const SYSTEMD_PLACEHOLDER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
 
+/// Replaces the host name in each of [`OPTIONS`] by its IP address.
 pub(super) fn resolve(words: &mut [OsString]) -> Result<(), Failure> {
     resolve_with(words, |name| {
         Ok((name, 0)

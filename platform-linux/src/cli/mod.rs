@@ -55,7 +55,7 @@ pub use crate::report::{Description, Narrator};
 pub use etcd::front;
 pub use exit::Exit;
 
-/// Exit codes, at the end of each help text.
+/// Exit codes, at the end of each help text that has no list of its own.
 const EXIT_CODES: &str = "\
 Exit codes:
   0  success
@@ -193,7 +193,7 @@ fn dispatch(arguments: Vec<OsString>) -> Result<ExitCode, Exit> {
     Ok(exit.into())
 }
 
-/// Must run before there are other threads.
+/// Sets the panic hook and other process-wide state. Must run before there are other threads.
 fn prepare_process() {
     panic::abort_on_panic();
     // Reading /proc/PID/cmdline takes a lock that allocations need. If the kernel cannot hide the
@@ -203,8 +203,7 @@ fn prepare_process() {
     temp_dir::select();
 }
 
-/// Keeps the volume key, which every command reads, out of core dumps. Programs that the command executes
-/// can still dump core.
+/// Keeps the volume key out of core dumps. Programs that the command executes can still dump core.
 fn forbid_core_dumps() -> Result<(), Exit> {
     rustix::process::set_dumpable_behavior(DumpableBehavior::NotDumpable)
         .map_err(|errno| Exit::Failed.because(format_args!("core dumps cannot be switched off: {errno}")))

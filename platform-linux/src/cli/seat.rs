@@ -110,6 +110,7 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
     seats
         .hand_over(seat, holder, &mut write_durably)
         .map_err(failed)?;
+    // Record locally that no write for this seat is in flight, so that the next voter need not wait.
     lock.end_quietly(seats.sign(seat, holder, &mut write_durably).map_err(failed)?.0);
     Ok(print_line(&format!("{device}: seat {seat} belongs to {new} now")))
 }

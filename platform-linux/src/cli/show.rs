@@ -24,6 +24,7 @@ pub(super) fn redraw_screen(text: &str) -> String {
     format!("\x1b[H{}\x1b[K\x1b[J", text.replace('\n', "\x1b[K\n"))
 }
 
+/// A position in the election order: a term, and a node's random ID (rid).
 pub(super) fn mark(mark: Mark) -> Value {
     json!({ "term": mark.term.0, "rid": format!("{:016x}", mark.rid) })
 }
@@ -56,6 +57,7 @@ pub(super) fn superblock(state: &SuperBlock) -> Value {
     })
 }
 
+/// How the two copies of the superblock compare.
 pub(super) const fn copies(copies: Copies) -> &'static str {
     match copies {
         Copies::Equal => "equal",
@@ -124,6 +126,7 @@ pub(super) const fn vote_kind(kind: VoteKind) -> &'static str {
     }
 }
 
+/// A voter's block in the quorum region, without its election log.
 pub(super) fn quorum_head(head: &QuorumHead) -> Value {
     json!({
         "rid": head.writer.to_string(),
@@ -158,7 +161,7 @@ pub(super) fn print_line(text: &str) -> super::Exit {
     }
 }
 
-/// Who has a seat. `holder` is for people, and `addr` for programs.
+/// The owner of a seat (leader slot). `holder` is for people, and `addr` for programs.
 pub(super) fn seat(seat: SeatNumber, tenants: [SeatOwner; 2]) -> Value {
     let tenant = tenants[seat.index() as usize];
     let addr = match tenant {

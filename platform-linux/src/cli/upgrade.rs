@@ -120,7 +120,7 @@ fn layout_of(path: &Path) -> Option<(Layout, Geometry)> {
     Some((StoreHead::read(&volume)?.layout()?, volume.state().geometry))
 }
 
-/// Converts all but the store.
+/// Converts the volume's own metadata. The caller converts the store afterwards.
 fn upgrade_volume(path: &Path, args: &Args) -> Result<Upgrade, Exit> {
     let idle = if args.confirmed {
         Idle::Confirmed

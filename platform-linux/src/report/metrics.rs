@@ -39,9 +39,11 @@ pub(crate) struct Metrics {
     labels: String,
     events: BTreeMap<&'static str, u64>,
     errors: BTreeMap<&'static str, u64>,
+    /// The number of failed and of successful fencing attempts.
     fences: [u64; 2],
     connected: bool,
     leads: bool,
+    /// Whether the service's program is running.
     program: bool,
     term: u64,
     clients: u64,
@@ -108,6 +110,7 @@ impl Metrics {
         self.voter.get_or_insert_default();
     }
 
+    /// Updates the store's space usage. `None` if the store does not serve here.
     pub(super) fn set_fill(&mut self, fill: Option<Fill>) {
         self.voter.get_or_insert_default().fill = fill;
         self.publish();
@@ -124,13 +127,13 @@ impl Metrics {
         self
     }
 
-    /// Starts counting for a new mount.
+    /// Switches the labels to a new mount (session) of this node. The counters keep their values.
     pub(crate) fn begin(&mut self, rid: Rid, volume: VolumeId) {
         self.labels = format!("rid=\"{rid}\",volume=\"{volume}\"");
         (self.connected, self.leads, self.program) = (false, false, false);
     }
 
-    /// Counts an event, which has this name.
+    /// Counts an event under `name`, updates the gauges, and wakes the writer thread.
     pub(crate) fn count(&mut self, event: &HostEvent, name: &'static str) {
         *self.events.entry(name).or_default() += 1;
         match event {

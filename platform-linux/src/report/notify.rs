@@ -13,7 +13,7 @@ use ostrakon_core::platform::event::Event;
 use super::Description;
 use crate::host::{HostEvent, Notice};
 
-/// How often `READY=1` is retried while the manager's queue is full.
+/// How many times `READY=1` is retried while the manager's queue is full.
 const READY_TRIES: u32 = 500;
 const RETRY_PAUSE: Duration = Duration::from_millis(1);
 

@@ -28,7 +28,7 @@ pub(crate) struct Printer {
 }
 
 impl Printer {
-    /// Writes to standard output, each line at once.
+    /// Writes to stdout, flushing after each line.
     pub(crate) fn stdout() -> std::io::Result<Self> {
         Self::to_stream(std::io::stdout())
     }

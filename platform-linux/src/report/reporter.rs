@@ -13,7 +13,8 @@ use crate::clock;
 use crate::host::{Copies, HostEvent, Notice, Order, Orders};
 use crate::program::ProgramOptions;
 
-/// The time to leave after the service has stopped: `TimeoutStopSec` of the packaged unit.
+/// The time allowed for leaving the cluster after the service has stopped. It equals `TimeoutStopSec` in
+/// `ostrakon-run@.service`.
 const LEAVE_TIME: Duration = Duration::from_secs(65);
 
 /// Reports the events of one process, through all its mounts.
@@ -32,8 +33,7 @@ pub(crate) struct Reporter {
 }
 
 impl Reporter {
-    /// The last argument shows whether shutdown was requested, which distinguishes a final unmount from a
-    /// remount.
+    /// `orders` shows whether shutdown was requested, which distinguishes a final unmount from a remount.
     pub(crate) fn new(printer: Printer, json: bool, metrics: Option<Metrics>, orders: Orders) -> Self {
         Self {
             printer,

@@ -8,8 +8,10 @@ use crate::host::{Copies, Fill, HostEvent, Notice, Part};
 #[derive(Debug, Default)]
 pub(super) struct VoterGauges {
     impaired: BTreeSet<Part>,
+    /// This host's self-check has found that it could not take over.
     is_unfit: bool,
     successors: usize,
+    /// Revisions less than five minutes old that were compacted for lack of space.
     young_revisions_dropped: u64,
     /// `None` on a volume with one disk.
     replicas: Option<Copies>,

@@ -1,6 +1,6 @@
 //! Opens the volume with a timeout, and checks its device and the data disks. Before every mount, a voter
-//! checks that the device is writable, has no host-local layer such as RAID or a cache, and cannot delay
-//! a write for longer than its fencing method allows.
+//! checks that the device is writable, has no host-local layer such as RAID or a cache, and has timeouts
+//! that suit its fencing method. A replicated volume gets the checks in `mirror` instead.
 
 use std::path::Path;
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -30,8 +30,8 @@ pub(super) const FIND_DISK: &str =
 const NO_SETTING: &str = "No setting changes that. Give --watchdog too, or use a fence agent without a lease";
 
 impl Options {
-    /// Opens the volume on a separate thread, so that a hung device causes an error. `None` if `waits`
-    /// returns `false` first.
+    /// Opens the volume with a timeout, so that a hung device causes an error. Also returns the block
+    /// layers below it. `None` if `keep_waiting` returns `false` first.
     pub(crate) fn open(
         &self,
         access: Access,
@@ -156,7 +156,7 @@ fn open_now(path: &Path, access: Access, test_device: TestDeviceOptions) -> Resu
     Ok((volume, stack))
 }
 
-/// The newest leader that has not stopped.
+/// The newest leader in the election log that is not known to have stopped. It may have crashed.
 pub(crate) fn leader(volume: &Volume) -> Option<LogEntry> {
     let log = Region::read(volume).live_entries(volume.view().silent_up_to());
     log.into_values().next_back()
@@ -235,6 +235,7 @@ fn layers(path: &Path, stack: &Stack, findings: &mut Findings) {
     }
 }
 
+/// Compares the kernel's worst-case write latency with `--io-timeout-ms`.
 fn write_time(options: &Options, stack: &Stack, findings: &mut Findings) {
     let (mut about, limit) = (findings.about(Topic::WriteTime), options.io_timeout);
     let Some(disk) = stack.slower_than(limit) else {
@@ -309,6 +310,7 @@ fn data_disks_under_lease(options: &Options, findings: &mut Findings) {
     }
 }
 
+/// The remedy for a disk whose writes can outlast `limit`.
 fn shorter_writes(stack: &Stack, disk: &Disk, limit: Duration) -> String {
     if stack.disks.iter().any(Disk::never_times_out) {
         return NO_SETTING.to_owned();

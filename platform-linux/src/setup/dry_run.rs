@@ -18,7 +18,7 @@ pub(super) fn runs_here(options: &Options, volume: VolumeId) -> bool {
     options.runtime().neighbour(volume, entropy::rid()).is_some()
 }
 
-/// The steps before the volume is opened.
+/// Checks the output files, the port and the watchdog, which startup acquires before it opens the volume.
 pub(super) fn before_volume(options: &Options, runs_here: bool, findings: &mut Findings) {
     let has_directory = |path: &&PathBuf| !options.awaits_directory(directory_of(path));
     if let Some(path) = options.events_file.as_ref().filter(has_directory) {
@@ -71,7 +71,7 @@ pub(super) fn before_volume(options: &Options, runs_here: bool, findings: &mut F
     }
 }
 
-/// The steps after the volume is opened.
+/// Checks write access to the volume and the lock directory, and that the service and its disks are idle.
 pub(super) fn after_volume(setup: &Setup, volume: VolumeId, runs_here: bool, findings: &mut Findings) {
     let (options, runtime) = (&setup.options, setup.options.runtime());
     // Do not touch a witness, which may be missing or hung.
@@ -120,7 +120,7 @@ pub(super) fn after_volume(setup: &Setup, volume: VolumeId, runs_here: bool, fin
     }
 }
 
-/// What would keep this host from registering, as far as it can tell without a write.
+/// Checks, without writing, whether this host could register its SCSI reservation key.
 fn registration(options: &Options, volume: VolumeId, findings: &mut Findings) {
     let (runtime, mut about) = (options.runtime(), findings.about(Topic::Disk));
     let mut refuse =

@@ -99,7 +99,7 @@ impl Level {
 pub(crate) struct Finding {
     pub(crate) topic: Topic,
     pub(crate) level: Level,
-    /// What was found. It begins with the option, if it is about one.
+    /// What was found. A finding about an option usually begins with its name.
     pub(crate) text: String,
     /// What to do. Only a good finding has none.
     pub(crate) remedy: Option<String>,

@@ -17,7 +17,7 @@ pub(crate) struct GatewaySetup {
     pub(crate) files: Result<(), String>,
     /// The options that set a limit, with their values.
     pub(crate) limits: Vec<(&'static str, Limit, usize)>,
-    /// The options that have no effect.
+    /// Warnings about options that have no effect.
     pub(crate) notes: Vec<String>,
 }
 

@@ -262,6 +262,7 @@ fn examine_port_and_paths(
     }
 }
 
+/// Reports the replicas' state from the roster, the leader's list of voters and their health.
 fn examine_roster(roster: &Roster, own: Option<SocketAddr>, findings: &mut Findings) {
     let mut about = findings.about(Topic::Copy);
     match roster.leading().and_then(|leader| leader.copies.as_ref()) {

@@ -1,8 +1,8 @@
 //! Preflight checks, shared by node startup, `ostrakon check` and a standby's self-check.
 //!
-//! `cli` turns flags and files into [`Options`]. The checks validate them against this host without
-//! changing it, and return [`Findings`]. Startup fails on the first *refusal*, a fatal finding. Begin
-//! with `examine`, which selects and orders the checks. Most other modules check one topic each.
+//! `cli` turns flags and files into [`Options`]. The checks validate them against this host, and return
+//! [`Findings`]. Startup fails on the first *refusal*, a fatal finding. Begin with `examine`, which
+//! selects and orders the checks. Most other modules check one topic each.
 
 mod advice;
 mod boot_mounts;
@@ -52,7 +52,7 @@ use crate::runtime::RuntimeDir;
 #[derive(Clone)]
 pub(crate) struct Setup {
     pub(crate) options: Options,
-    /// Parameters of fence agents for each victim.
+    /// The `--fence-map`: fence agent parameters for each host.
     pub(crate) map: Option<FenceMap>,
     /// Built once, because they contain this executable's path, and an upgrade replaces that file.
     pub(crate) hooks: HookCommands,

@@ -43,7 +43,9 @@ pub(crate) struct Options {
     pub(crate) lease_time: Duration,
     pub(crate) watchdog: Option<PathBuf>,
     pub(crate) io_timeout: Duration,
+    /// The failure-detection time.
     pub(crate) silence: Duration,
+    /// How long a leader waits before it evicts absent clients.
     pub(crate) recovery: Duration,
     pub(crate) unmount_timeout: Duration,
     pub(crate) on_elected: Option<String>,

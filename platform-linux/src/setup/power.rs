@@ -58,7 +58,7 @@ pub(super) fn query_all(options: &Options, means: &Means, findings: &mut Finding
     }
 }
 
-/// Whether the agents could fence a leader that runs now.
+/// Checks that the agents report the running leader as on, if a takeover would need them.
 pub(super) fn query_leader(options: &Options, means: &Means, leader: &LogEntry, findings: &mut Findings) {
     if is_in_map(options, means, leader, findings) {
         let answers = means.chain().status_of(means.volume, leader, means.time_max);

@@ -120,6 +120,7 @@ impl Rules<'_> {
         );
     }
 
+    /// The rules for a `--no-fence` volume, whose two leader slots are called seats, and for its replicas.
     fn seats(&mut self) {
         let options = self.options;
         let hooks = [&options.on_elected, &options.on_deposed, &options.on_connected];

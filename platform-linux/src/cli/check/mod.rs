@@ -1,5 +1,6 @@
 //! `ostrakon check`: runs the preflight checks of `setup`, and prints the findings as text or JSON.
-//! It has no checks of its own, so it rejects what a real start would reject.
+//! Startup runs a subset of the same checks, and fails on a *refusal*, a fatal finding. `subject` adds
+//! findings about the systemd unit's environment.
 
 mod subject;
 #[cfg(test)]
@@ -64,6 +65,7 @@ fn node_options(subject: &Subject) -> Result<Options, Exit> {
     options.map_err(|why| refuse(&Cause::Options.because(why)))
 }
 
+/// Parses the options of `ostrakon etcd`, and adds the gateway's files and Unix sockets to `needs`.
 fn gateway_options(subject: &Subject, needs: &mut Vec<NeededFile>) -> Result<(Options, GatewaySetup), Exit> {
     let parsed =
         etcd::parse(&subject.arguments, &subject.variables).map_err(|why| refuse(&subject.explain(&why)))?;

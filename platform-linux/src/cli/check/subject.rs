@@ -16,6 +16,7 @@ use crate::sys::root::Root;
 /// `systemctl enable` links the packaged units here.
 const ENABLED_UNITS: &str = "/etc/systemd/system/multi-user.target.wants";
 
+/// The daemon to check, with the arguments and environment that it would get.
 pub(super) struct Subject {
     pub(super) daemon: Daemon,
     /// The daemon's arguments, with those from its file.
@@ -195,6 +196,8 @@ fn has_etcd_variables(conf: &UnitFile) -> bool {
             .any(|line| line.text.contains("ETCD_") || etcd::mentions_restriction(&line.text))
 }
 
+/// Reports a `NAME.toml` that the unit ignores because of `OSTRAKON_ARGS`. That is fatal if the file is
+/// invalid or restricts access.
 fn overridden_toml(conf: &UnitFile) -> Option<UnitProblem> {
     let toml: PathBuf = conf.path.with_extension("toml").canonicalize().ok()?;
     let used: Option<PathBuf> = conf

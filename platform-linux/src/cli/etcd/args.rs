@@ -48,6 +48,7 @@ pub(in crate::cli) struct Args {
     pub(super) mount: mount_args::Args,
 }
 
+/// Sets the help text of `ostrakon etcd`.
 pub(in crate::cli) fn explain(command: Command) -> Command {
     let hide = |command: Command, id: &&str| command.mut_arg(id, |option| option.hide(true));
     RARE.iter()
@@ -334,7 +335,7 @@ impl Settings {
         })
     }
 
-    /// The options that the store may limit, unless they have etcd's defaults.
+    /// The size limits that differ from etcd's defaults, for comparison with the store's own limits.
     pub(in crate::cli) fn chosen_limits(&self) -> Vec<(&'static str, Limit, usize)> {
         let ops =
             (self.max_txn_ops != LIST_LENGTH_MAX).then_some(("--max-txn-ops", Limit::List, self.max_txn_ops));

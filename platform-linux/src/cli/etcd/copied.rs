@@ -1,6 +1,7 @@
 //! The record format of the pipe over which `ostrakon-etcd` sends an etcd's contents to `kv import`.
 //!
-//! A record has five 64-bit words (its kind, two numbers and two lengths), and then two byte strings.
+//! A record has five little-endian `u64`s (its kind, two integer fields and two lengths), followed by two
+//! byte strings of those lengths.
 
 use std::io::{self, Read, Write};
 

@@ -1,7 +1,8 @@
 //! The interface between this library and the etcd gateway ("front"), `ostrakon-etcd`. Not for other
 //! programs.
 //!
-//! `ostrakon` starts that program with its own command line, so both read the same options.
+//! `ostrakon` passes its arguments on to that program, after expanding a configuration NAME and resolving
+//! host names, so both read the same options.
 
 use std::fmt::Display;
 use std::io::Read;
@@ -51,7 +52,7 @@ pub enum Job {
 #[allow(missing_docs)]
 pub struct Target {
     pub device: PathBuf,
-    /// A hash of the volume ID.
+    /// The etcd cluster ID: a hash of the volume ID.
     pub number: u64,
     /// The term of the last leader.
     pub term: u64,
@@ -148,7 +149,7 @@ pub fn ignores_hangups() -> bool {
     node::ignores_hangups().unwrap_or(false)
 }
 
-/// A hash that is the same in every build.
+/// The 64-bit FNV-1a hash, which is the same in every build.
 pub fn number_of(bytes: &[u8]) -> u64 {
     machine::fnv1a(bytes)
 }

@@ -3,7 +3,7 @@
 //! - `args`, `url`: the options.
 //! - `sources`, `config_file`, `ignored`: compatibility with etcd's flags, variables and configuration file.
 //! - `front`: the interface that the gateway program uses.
-//! - `copied`: the records that this program sends to `kv import`.
+//! - `copied`: the records that the gateway program sends to `kv import`.
 
 mod args;
 mod config_file;
@@ -76,6 +76,7 @@ pub(super) fn parse(words: &[OsString], variables: &[(OsString, OsString)]) -> R
     })
 }
 
+/// Parses this process's command line and environment.
 fn parse_own() -> Result<Parsed, String> {
     parse(
         &Vec::from_iter(std::env::args_os().skip(2)),
@@ -96,6 +97,7 @@ pub(super) fn expand(arguments: Vec<OsString>) -> Result<Vec<OsString>, String> 
     }
 }
 
+/// A clap error on one line, without the usage text.
 pub(super) fn first_paragraph(error: &clap::Error) -> String {
     let text = error.to_string();
     let paragraph = text

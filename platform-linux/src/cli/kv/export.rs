@@ -98,7 +98,7 @@ fn export_from_leader(args: &Export, writer: &mut Out) -> Result<usize, CommandE
                 let what = key.map_or("some keys are".to_owned(), |key| {
                     format!("key {} is", printable(key))
                 });
-                // Unlike `complain`, this blocks on a slow reader: every loss must be reported.
+                // Unlike `log_error`, this blocks on a slow reader: every loss must be reported.
                 eprintln!("ostrakon: block {block} is damaged: {what} left out");
             }
             _ => {}

@@ -66,6 +66,7 @@ pub(super) fn parse_lease(text: &str) -> Result<LeaseId, String> {
     id.map_err(|_| format!("{text:?} is no lease; expected the id that `kv lease grant` has printed"))
 }
 
+/// Parses `--id`. Rejects 0, and the IDs that are reserved for the session leases of nodes.
 fn parse_chosen(text: &str) -> Result<LeaseId, String> {
     let id = parse_lease(text)
         .ok()

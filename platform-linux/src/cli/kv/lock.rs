@@ -126,6 +126,7 @@ fn lock_and_run(args: &Args) -> Result<ExitCode, CommandError> {
     let group = SignalTarget::default();
     let receiver = group.clone();
     let session = args.volume.join_with(move |signal| receiver.forward(signal))?;
+    // The lock lives as long as either this client's session or a lease of its own.
     let tenure = match args.with_mount {
         true => Tenure::Mount,
         false => Tenure::LeaseMs(args.lease_ms),

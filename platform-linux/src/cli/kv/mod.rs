@@ -102,6 +102,7 @@ pub(super) fn run(command: &Command) -> Exit {
     result.unwrap_or_else(CommandError::exit)
 }
 
+/// Clears the store's guard flag, which records that etcd authentication is enabled.
 fn disable_auth(volume: &session::Volume) -> Result<Exit, CommandError> {
     let is_possible = volume.layout()?.is_none_or(|layout| layout.has_private_values());
     let session = volume.join()?;
@@ -111,6 +112,7 @@ fn disable_auth(volume: &session::Volume) -> Result<Exit, CommandError> {
     Ok(Exit::Done)
 }
 
+/// Sends a request that is neither a transaction nor a watch, and prints the response.
 fn control(target: &Target, control: Control) -> Result<Exit, CommandError> {
     let style = match control {
         Control::Grant(_) => print::Style::LeaseId,

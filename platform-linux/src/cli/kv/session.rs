@@ -1,6 +1,6 @@
-//! What all `kv` commands share: the device arguments, the connection to the leader, and the mapping from
-//! errors to exit codes. A command joins the cluster as a non-voting client, and leaves it before
-//! exiting, even on a signal.
+//! What the online `kv` commands share: the device arguments, the connection to the leader, and the
+//! mapping from errors to exit codes. A command joins the cluster as a non-voting client, and leaves it
+//! before exiting, even on SIGTERM or SIGINT.
 
 use std::io::{self, Read};
 use std::ops::Deref;
@@ -24,7 +24,7 @@ use crate::node;
 use crate::offline::store::StoreError;
 use crate::offline::{self, StoreHead};
 
-// The arguments of every command of the store. A doc comment would replace the commands' own.
+// The arguments of the commands that connect to a leader. A doc comment would replace their help text.
 #[derive(clap::Args, Debug)]
 pub(in crate::cli) struct Volume {
     /// Block device or image file
@@ -209,6 +209,7 @@ pub(super) enum CommandError {
     Request(Error),
     /// The reader closed stdout. The exit code reflects the response so far.
     BrokenPipe(Exit),
+    /// An exit code, and the message to print.
     Because(Exit, String),
 }
 

@@ -37,7 +37,7 @@ impl Default for Sorter {
     }
 }
 
-/// Each method fails if a temporary file does.
+/// Each method fails on an I/O error in a temporary file.
 impl Sorter {
     /// Adds a key, or replaces its value.
     pub fn insert(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {

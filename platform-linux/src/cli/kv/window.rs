@@ -17,7 +17,7 @@ pub struct Window<'a> {
     bytes: Vec<u8>,
 }
 
-/// Each method fails if the file does.
+/// Each method returns the file's I/O errors.
 impl<'a> Window<'a> {
     /// Creates an empty window.
     pub fn new(file: &'a File) -> io::Result<Self> {

@@ -33,6 +33,7 @@ pub(super) struct Cluster {
     pub(super) file: ServiceFile,
     /// Whether the voters run a service. If not, the leader publishes only the roster.
     pub(super) has_service: bool,
+    /// Set by the signal handlers, to interrupt a wait.
     orders: Orders,
 }
 

@@ -162,8 +162,8 @@ fn switch_over(cluster: &Cluster, host: Option<&str>, timeout: Duration, is_repl
     .map_err(|why| (Exit::Failed, why))
 }
 
-/// Returns a callback that sends a directive and waits until every host has persisted it. A failover can
-/// lose the directive, so it is resent to each new leader until `has_arrived` holds.
+/// Returns a callback that sends a directive and waits until every connected host has persisted it. A
+/// failover can lose the directive, so it is resent to each new leader until `has_arrived` holds.
 fn send_directive(
     message: Message,
     mut has_arrived: impl FnMut(&Directives) -> bool,
@@ -185,6 +185,7 @@ fn send_directive(
     }
 }
 
+/// Done once every connected host has persisted the current directives, or has failed to.
 fn await_saving(bulletin: &Bulletin) -> Step {
     let mut hosts = bulletin.hosts.values();
     let is_behind =

@@ -46,6 +46,7 @@ pub(in crate::cli) struct Outcome {
 
 /// How an attempt ended.
 enum AttemptEnd {
+    /// The store has the requested size, whether or not it had to grow.
     Reached(Outcome),
     Refused(String),
     Failed(String),

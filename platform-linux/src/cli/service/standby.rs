@@ -16,7 +16,8 @@ use crate::untrusted::printable;
 /// A local node notices a change of its standby file within this time.
 const NOTICE_TIME: Duration = Duration::from_secs(3);
 
-/// Returns the host's name, and whether it is connected to the leader.
+/// Turns standby mode on or off for `node`, by default this host. Returns the host's name, and whether it
+/// is connected to the leader.
 pub(super) fn set(
     cluster: &Cluster,
     node: Option<&str>,
@@ -36,7 +37,7 @@ pub(super) fn set(
     match host {
         _ if node == own => {}
         Some(host) if edition.annex.profiles.contains_key(&host) => send(cluster, (host, node), on, timeout)?,
-        // Without a profile, the host cannot get commands. It may be a local node, named with --node.
+        // The host or the leader is too old to relay commands. It may be a local node, named with --node.
         Some(_) => save_locally().and_then(|()| await_notice(cluster, node, on))?,
         None => {
             save_locally()?;

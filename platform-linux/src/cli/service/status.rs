@@ -122,7 +122,7 @@ fn repeat(view: StatusOptions, poll: impl Fn() -> Result<Option<Status>, Exit>) 
             _ => return Ok(status.exit),
         }
     }
-    // A monitor that terminates this command on a timeout must not see success.
+    // Interrupted. With --require-successor, a monitor that timed out must not see success.
     Ok(if view.requires_successor {
         Exit::Failed
     } else {

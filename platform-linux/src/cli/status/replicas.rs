@@ -24,7 +24,7 @@ fn replica_state(card: &Card, cards: &[Option<Card>; 2]) -> Standing {
     }
 }
 
-/// `None` for an ordinary volume.
+/// The `mirror` field of `status --json`. `None` unless the volume is replicated.
 pub(super) fn document(volume: &Volume) -> Option<Value> {
     volume.mirror()?;
     if let Some(label) = volume.replica_label() {

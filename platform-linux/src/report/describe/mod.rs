@@ -111,7 +111,7 @@ impl Narrator {
         )
     }
 
-    /// Describes an event. All event names are assigned here.
+    /// Describes an event. Remembers this node's last ballot, whose term later events report.
     pub fn describe(&mut self, event: &HostEvent) -> Description {
         match event {
             HostEvent::Mount(event) => self.describe_mount(event),
@@ -238,6 +238,7 @@ impl Narrator {
         }
     }
 
+    /// An event about fencing `victim`, a former leader.
     fn describe_victim(
         &self,
         event: &'static str,
@@ -360,6 +361,7 @@ const fn unmounted(how: Unmounted) -> &'static str {
     }
 }
 
+/// Why a candidacy ended: a stable name, the other ballot involved, and a message.
 fn gave_up(why: GaveUp) -> (&'static str, Option<Ballot>, String) {
     match why {
         GaveUp::TooFewVotes => ("too_few_votes", None, "not enough votes in time".to_owned()),

@@ -169,6 +169,7 @@ pub(in crate::setup) fn address_conflicts(options: &Options, findings: &mut Find
     }
 }
 
+/// Warns about mounted network filesystems, whose writes can delay or outlast a stop.
 pub(super) fn shares(options: &Options, findings: &mut Findings) {
     if !options.has_workload() {
         return;
@@ -200,6 +201,7 @@ pub(super) fn shares(options: &Options, findings: &mut Findings) {
     about.otherwise("no stop has to wait for a network filesystem");
 }
 
+/// Warns if systemd's stop timeout is shorter than a clean stop may take.
 pub(super) fn stop_time(options: &Options, findings: &mut Findings) {
     let Some((service, name)) = options
         .service

@@ -95,6 +95,7 @@ pub(super) fn identity(options: &Options, findings: &mut Findings) {
     }
 }
 
+/// With lease fencing, warns if chrony may slew the clock faster than a lease tolerates.
 pub(super) fn clock(options: &Options, findings: &mut Findings) {
     let root = &options.root;
     let file = ["/etc/chrony/chrony.conf", "/etc/chrony.conf"]
@@ -173,6 +174,7 @@ pub(super) fn virtualization(options: &Options, findings: &mut Findings) {
     });
 }
 
+/// Warns if this host can be suspended, and could resume as a second leader.
 pub(super) fn sleep(options: &Options, findings: &mut Findings) {
     let root = &options.root;
     let is_masked = root
@@ -230,6 +232,7 @@ pub(super) fn watchdog(options: &Options, findings: &mut Findings) {
     }
 }
 
+/// Warns if a fence device can only be reached through DNS.
 pub(super) fn name_service(setup: &Setup, findings: &mut Findings) {
     let (agents, hosts) = (setup.options.agents(), setup.options.root.text("/etc/hosts"));
     let known = hosts

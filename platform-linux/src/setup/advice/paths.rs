@@ -30,11 +30,12 @@ fn devices(options: &Options) -> BTreeSet<PathBuf> {
         .collect()
 }
 
-/// The disks at the bottom of each device's block stack.
+/// The physical disks below the volume and the data disks.
 fn lowest(options: &Options) -> BTreeSet<BlockDevice> {
     below(options, devices(options))
 }
 
+/// The disks at the bottom of these devices' block stacks.
 pub(super) fn below(options: &Options, devices: impl IntoIterator<Item = PathBuf>) -> BTreeSet<BlockDevice> {
     let named = devices.into_iter().filter_map(|node| options.root.disk(node));
     let disks = named.flat_map(|disk| Stack::read(disk.sysfs_dir()).disks);
@@ -52,6 +53,7 @@ fn seconds(options: &Options) -> u64 {
     options.io_timeout.as_millis_ceil().div_ceil(1000)
 }
 
+/// Warns about a device name that may change at a reboot, or that bypasses multipath.
 pub(super) fn names(options: &Options, findings: &mut Findings) {
     let (root, mut about) = (&options.root, findings.about(Topic::DiskName));
     for node in devices(options) {
@@ -200,6 +202,7 @@ pub(super) fn logins(options: &Options, findings: &mut Findings) {
     }
 }
 
+/// Warns if multipathd has its own reservation key, with which it could undo a SCSI fence.
 pub(super) fn foreign_keys(options: &Options, findings: &mut Findings) {
     let keys = || {
         options.root.settings(

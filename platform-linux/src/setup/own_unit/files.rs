@@ -131,7 +131,7 @@ pub(super) fn named_by(options: &Options) -> impl Iterator<Item = NeededFile> {
     .filter_map(|(option, path, usage)| Some(NeededFile::new(option, path?, usage)))
 }
 
-/// `variables` are those of the unit, not those of this process.
+/// The files that the daemon creates without an option naming them. `variables` are the unit's environment.
 pub(super) fn created_by(options: &Options, variables: &[(OsString, OsString)]) -> Vec<NeededFile> {
     let variable = |name: &str| {
         let (_, value) = variables.iter().rfind(|(found, _)| found == name)?;

@@ -240,6 +240,7 @@ impl OwnUnit {
         problem(&self.misplacement(need, &real, mounts)?, self.is_installed)
     }
 
+    /// Why the sandbox hides this path or makes it read-only. `real` is the path without symlinks.
     fn misplacement(&self, need: &NeededFile, real: &Path, mounts: &Mounts) -> Option<String> {
         if need.path.is_relative() && !self.properties.is_on("WorkingDirectory") {
             return Some("resolves a relative path from /. Give an absolute path".to_owned());

@@ -73,7 +73,9 @@ pub(super) fn check_capacity(needed: u64, available: u64) -> Result<(), CommandE
 /// Sums the space needed by keys that are added in sorted order.
 #[derive(Default)]
 struct SpaceEstimate {
+    /// The physical space in the tree's pages.
     packing: Packing,
+    /// The logical size, which a store of format 4 charges to its quota instead.
     charged_bytes: u64,
     last: Vec<u8>,
 }
@@ -101,7 +103,7 @@ impl SpaceEstimate {
         self.last = key;
     }
 
-    /// What the keys add to the usage.
+    /// What the keys count against this store's quota.
     const fn usage_bytes(&self, layout: Layout) -> u64 {
         match layout.is_large() {
             true => self.charged_bytes,

@@ -65,6 +65,7 @@ pub(super) struct Content {
 }
 
 impl Input {
+    /// Validates and spools one key. A leased key without an `attachment` is skipped.
     pub(super) fn add(
         &mut self,
         key: &[u8],

@@ -69,6 +69,7 @@ impl<R: Read> Read for Limited<'_, R> {
     }
 }
 
+/// A serde visitor that passes each object to `take`, and descends into arrays.
 struct Objects<'a> {
     take: OnObject<'a>,
     allowance: &'a Cell<usize>,

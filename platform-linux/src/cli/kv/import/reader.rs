@@ -36,6 +36,7 @@ pub(super) struct Origin {
     pub(super) has_leases: bool,
 }
 
+/// The parser's position in the input.
 enum Stage {
     Start,
     /// Expects the users line of an export. Holds the revision from the header.
@@ -78,6 +79,7 @@ pub(super) fn read(
     }
 }
 
+/// Consumes one object, and returns it as a record if it is a key. `in_kvs` is set inside etcdctl's key list.
 fn step(
     stage: &mut Stage,
     origin: &mut Origin,
@@ -168,7 +170,7 @@ fn plain_record(object: &Value) -> Result<Record, String> {
     })
 }
 
-/// etcdctl leaves out an empty value, and the lease 0.
+/// etcdctl omits an empty value, and the lease 0. Any lease becomes ID 1, because leased keys are skipped.
 fn etcd_record(object: &Value) -> Result<Record, String> {
     let field = |name| {
         let text = object.get(name).map_or(Some(""), Value::as_str);

@@ -38,6 +38,7 @@ impl Repeats {
         }
     }
 
+    /// Accounts for one record. Fails once duplicates have used up the allowance.
     pub(super) fn admit(&mut self, key: &[u8], value: &[u8]) -> Result<(), String> {
         let hash = self.hasher.hash_one(key);
         let weight = KEY_WEIGHT_BYTES + (key.len() + value.len()) as u64;

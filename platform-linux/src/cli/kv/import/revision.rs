@@ -21,6 +21,7 @@ const GAP: u64 = 1_000_000_000;
 /// The highest revision to which a store can be advanced.
 const REVISION_MAX: u64 = 1 << 52;
 
+/// The revision at which to continue, for a backup that was taken at revision `original`.
 pub(super) fn after(original: u64, unix_ms: u64) -> Result<u64, CommandError> {
     let clock = unix_ms.saturating_sub(EPOCH_MS).saturating_mul(REVISIONS_PER_MS);
     if original < clock && clock <= REVISION_MAX {

@@ -33,6 +33,7 @@ fn refused(why: String) -> Exit {
 }
 
 impl<'a> Target<'a> {
+    /// Checks that the agents power hosts off and that `node` is another host, then prompts unless `yes`.
     pub(super) fn confirmed(service: &Path, node: &'a str, yes: bool) -> Result<Self, Exit> {
         // Ignore the findings: a running service has its disks and addresses in use.
         let (setup, _) = Setup::examine(options_of(service.as_os_str())?);
@@ -146,7 +147,7 @@ fn check_stable(bulletin: &Bulletin) -> Result<(), String> {
     }
 }
 
-/// The election log entry that this host would have as a leader, which is what a fence agent needs.
+/// The election log entry that node `id` would have as a leader, which is what a fence agent needs.
 fn entry(volume: &Volume, edition: &ServiceSnapshot, id: MountId) -> Option<LogEntry> {
     let table = Table::read(volume);
     let record = table

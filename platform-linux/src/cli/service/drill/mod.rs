@@ -1,5 +1,5 @@
 //! `ostrakon drill`: tests and times a switchover to each standby and back, on a live cluster.
-//! `fence` implements `--fence`, and `trial_key` checks that the store's data survives each move.
+//! `fence` implements `--fence`. Without a service, `trial_key` checks that a write survives each move.
 
 mod fence;
 mod trial_key;
@@ -135,6 +135,7 @@ impl Drill {
         Ok(())
     }
 
+    /// Waits until any replicas are in sync, and returns a suffix for the progress line.
     fn await_replicas(&self) -> Result<&str, String> {
         match self.is_replicated {
             true => await_in_sync(&self.cluster, self.timeout).map(|()| ". Both replicas are in sync again"),

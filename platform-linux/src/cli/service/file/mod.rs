@@ -22,7 +22,6 @@ use parser::parse;
 /// The directory in which a configuration NAME is looked up.
 pub(in crate::cli) const CONFIG_DIR: &str = "/etc/ostrakon";
 
-/// Longest service file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The keys that become positional arguments instead of options.
@@ -41,7 +40,7 @@ struct Setting {
     is_off: bool,
 }
 
-/// The settings of a service on this host.
+/// A configuration's merged settings. Despite the name, it may also be for `mount` or `etcd`.
 #[derive(Debug, Default)]
 pub(in crate::cli) struct ServiceFile {
     path: PathBuf,
@@ -51,8 +50,7 @@ pub(in crate::cli) struct ServiceFile {
 }
 
 impl ServiceFile {
-    /// Reads the service that this argument names: a file `*.toml`, or a name in `/etc/ostrakon`.
-    /// Then reads `NAME.host.toml` beside it, if there is one. `None` if the argument is a device.
+    /// Loads the configuration that a NAME or a `*.toml` path names. `None` for a device.
     pub(in crate::cli) fn find(argument: &OsStr) -> Result<Option<Self>, String> {
         path_of(argument).map(|path| Self::load(path, parse)).transpose()
     }
@@ -62,7 +60,9 @@ impl ServiceFile {
         let name = argument
             .to_str()
             .filter(|name| !name.contains('/') && !name.starts_with('-'))?;
+        // The tie-breaker disk of a replicated volume is a valid device even while it is missing.
         let is_lost_witness = || RuntimeDir::default_dir().mirror_of(name.as_ref()).is_some();
+        // NAME.conf is a systemd environment file, which a daemon does not read itself.
         let rest: String = match entry_exists(&Path::new(CONFIG_DIR).join(format!("{name}.conf"))) {
             true => format!(
                 "{name}.conf counts only in a unit, through a line OSTRAKON_ARGS=... without `export`"
@@ -113,8 +113,7 @@ impl ServiceFile {
         Ok(file)
     }
 
-    /// Recovers the device and node name from an invalid file, and prints a warning. The service may
-    /// still be running with an earlier version of the file, and must stay manageable.
+    /// Recovers `device` and `node` from an invalid file, so that a running service stays manageable.
     fn load_despite_error(mistake: String, argument: &OsStr) -> Result<Self, String> {
         let file = path_of(argument).and_then(|path| Self::load(path, parser::salvage).ok());
         let Some(file) = file.filter(|file| file.device().is_ok()) else {
@@ -126,8 +125,7 @@ impl ServiceFile {
         Ok(Self { hash: None, ..file })
     }
 
-    /// Like [`find`](Self::find), and also returns the device that the argument stands for. A
-    /// mistake in another line is only a warning.
+    /// Like [`find`](Self::find), plus the device. An error in another setting is only a warning.
     pub(in crate::cli) fn with_device(argument: &Path) -> Result<(Option<Self>, PathBuf), String> {
         let name = argument.as_os_str();
         Self::missing(name).into_iter().for_each(log_error);
@@ -145,7 +143,7 @@ impl ServiceFile {
             .extend(settings.into_iter().filter(|setting| !setting.is_off));
     }
 
-    /// The name of the service. `None` without a file.
+    /// The configuration's NAME. `None` without a file.
     pub(in crate::cli) fn name(&self) -> Option<String> {
         Some(self.path.file_stem()?.to_string_lossy().into_owned())
     }
@@ -169,12 +167,14 @@ impl ServiceFile {
         Daemon::implied_by(self.written().map(|setting| &*setting.option))
     }
 
-    /// `None` if the keys are inconclusive: the program may be given on the command line.
+    /// Whether this configures a service for `run`. `None` if the command line may still add one.
+    /// A seat (a leader slot of a `--no-fence` volume) rules that out, because services need fencing.
     pub(in crate::cli) fn has_service(&self) -> Option<bool> {
         let by_daemon: Option<bool> = self.daemon().map(|daemon| daemon == Daemon::Run);
         by_daemon.or(self.has("seat").then_some(false))
     }
 
+    /// Whether a setting may restrict etcd clients, as `trusted-ca-file` does.
     pub(in crate::cli) fn restricts_access(&self) -> bool {
         self.written()
             .any(|setting| etcd::mentions_restriction(&format!("--{}", setting.option)))
@@ -200,7 +200,7 @@ impl ServiceFile {
         Ok(())
     }
 
-    /// Whether this option comes from the file, and not from the command line.
+    /// Whether a file or the built-in default sets this option. `arguments` drops overridden ones.
     pub(in crate::cli) fn has(&self, option: &str) -> bool {
         self.settings.iter().any(|setting| setting.option == option)
     }
@@ -243,6 +243,7 @@ impl ServiceFile {
         Ok([&arguments, options, program, &dashes, &words].concat())
     }
 
+    /// Replaces `NAME.host.toml` in a message by its path, and points there for a missing host key.
     fn name_host_file(&self, message: &str) -> String {
         if self.settings.is_empty() {
             return message.to_owned();
@@ -298,7 +299,7 @@ impl ServiceFile {
     }
 }
 
-/// The service file that an argument names. `None` for a device.
+/// The configuration file that an argument names. `None` for a device.
 pub(in crate::cli) fn path_of(argument: &OsStr) -> Option<PathBuf> {
     if argument
         .as_encoded_bytes()
@@ -311,8 +312,7 @@ pub(in crate::cli) fn path_of(argument: &OsStr) -> Option<PathBuf> {
     Some(Path::new(CONFIG_DIR).join(format!("{name}.toml"))).filter(|path| entry_exists(path))
 }
 
-/// Whether the path exists. A dangling symlink counts, so that it causes a read error instead of being
-/// ignored.
+/// Whether the path exists. A dangling symlink counts, so that it is reported and not ignored.
 pub(super) fn entry_exists(path: &Path) -> bool {
     path.symlink_metadata().is_ok()
 }

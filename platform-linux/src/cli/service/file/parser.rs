@@ -176,6 +176,7 @@ impl Parser<'_> {
         }
     }
 
+    /// The error for an unknown key. Suggests a similar spelling, or lists the valid `keys`.
     fn unknown<'k>(&self, key: &str, at: &Value<'_>, keys: impl Iterator<Item = &'k str>) -> String {
         let (keys, spelled) = (Vec::from_iter(keys), key.to_lowercase().replace('_', "-"));
         let meant: &str = spelled.trim_start_matches('-').trim_start_matches("etcd-");
@@ -304,7 +305,7 @@ impl Parser<'_> {
     }
 }
 
-/// The key of an option. A time has its unit in the value.
+/// The TOML key of an option. It has no `-ms` suffix, because the value carries the unit.
 fn key_of(option: &str) -> &str {
     option.trim_end_matches("-ms")
 }

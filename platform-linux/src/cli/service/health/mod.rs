@@ -51,7 +51,7 @@ pub(in crate::cli) struct Health<'a> {
     device_advice: Option<String>,
 }
 
-/// The seat holders and the mounted voters.
+/// The voters recorded on the volume: the holders of its seats (leader slots), and those in its client table.
 fn known_voters(volume: &Volume) -> Vec<(SocketAddr, Option<MountId>)> {
     let tenants = Seats::owners(volume).ok().flatten().into_iter().flatten();
     let seats = tenants.filter_map(|tenant| match tenant {
