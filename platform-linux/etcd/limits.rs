@@ -96,6 +96,7 @@ pub(crate) struct Account {
     used: Amounts,
     /// Cumulative bytes sent or released. It shows whether the connection makes progress.
     turnover: AtomicUsize,
+    /// Limits how many store request slots this connection may hold or wait for.
     pub(crate) lanes: Semaphore,
 }
 

@@ -1,7 +1,8 @@
 //! `ostrakon-etcd`, the etcd gateway: serves the store to etcd v3 clients. `ostrakon etcd` starts it.
 //!
-//! It is a non-voting client of the store, and has no durable state of its own. All its tasks run on one
-//! thread. `docs/internals/etcd.md` has the design. A module imports only from the rows below its own:
+//! It is a non-voting client of the store, and has no durable state of its own. Its async tasks share one
+//! thread, and blocking work runs on a pool. `docs/internals/etcd.md` has the design. A module imports
+//! only from the rows below its own:
 //!
 //! | module | responsibility |
 //! |---|---|

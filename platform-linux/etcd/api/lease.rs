@@ -1,7 +1,7 @@
 //! etcd's `Lease` service, mapped to the store's leases.
 //!
-//! Using a lease requires permission on all its keys. Keep-alives have reserved request slots
-//! (`Lanes::Urgent`), so that a backlog of other requests cannot make a lease expire.
+//! Renewing or revoking a lease requires write permission on all its keys. Keep-alives have reserved
+//! request slots (`Lanes::Urgent`), so that they do not queue behind other requests.
 
 use std::sync::atomic::Ordering;
 

@@ -67,6 +67,7 @@ pub(crate) struct Caller {
     pub(crate) account: Arc<Account>,
     pub(crate) credentials: Credentials,
     origin: Origin,
+    /// If set, store requests fail unless this version of the users and other metadata is still current.
     stamp: Option<MetadataStamp>,
 }
 

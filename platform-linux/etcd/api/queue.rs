@@ -42,6 +42,7 @@ impl Queue {
         Span::new(self.prefix.clone(), self.end.clone(), caller.key_bytes())
     }
 
+    /// A request for the oldest (`Ascend`) or the newest (`Descend`) key in the queue.
     fn one(&self, order: SortOrder) -> RangeRequest {
         RangeRequest {
             key: self.prefix.clone(),

@@ -35,6 +35,7 @@ struct KnownKey {
     own_puts: i64,
     /// The number of other puts when the key was last seen waiting. Those had not acquired the lock.
     harmless_puts: i64,
+    /// A call saw the key at the head of the queue, so its client may hold the lock.
     was_first: bool,
     /// The newest revision for which a deletion was sent.
     abandoned: i64,

@@ -54,6 +54,7 @@ struct Stream<'a> {
     subscription: Subscription,
     watches: BTreeMap<WatchId, Watch>,
     next_id: WatchId,
+    /// The client has requested a progress notification, which waits until all watches have caught up.
     owes_progress: bool,
     /// The key length limit, if a watch's range bound was truncated to it.
     shortened_to: Option<usize>,

@@ -1,4 +1,4 @@
-//! Signed auth tokens, which are valid on every gateway.
+//! Signed auth tokens, which every gateway can verify.
 //!
 //! A token holds a random id, the login time and the user name. Its HMAC also covers the password hash,
 //! so a password change revokes it. As in etcd, a token expires when it is unused for its TTL, so the

@@ -70,7 +70,7 @@ pub(crate) enum Error {
     Unavailable(String),
     /// The host needs an operator. A client would retry `Unavailable` until it times out.
     Misconfigured(String),
-    /// The transport has failed.
+    /// A gRPC status that is passed on unchanged, usually from a transport failure.
     Transport(Status),
 }
 

@@ -19,6 +19,7 @@ use crate::store::Store;
 const TO_LEADER: &str = r#"To="leader""#;
 const FROM_LEADER: &str = r#"From="leader""#;
 
+/// The response text under construction.
 #[derive(Default)]
 struct Page(String);
 
@@ -44,6 +45,7 @@ impl Page {
         self.sample(name, labels, value);
     }
 
+    /// An info metric: a gauge of 1 whose label carries the value.
     fn label(&mut self, name: &str, label: &str, help: &str, value: impl Display) {
         self.head(name, "gauge", help);
         self.sample(name, &format!("{label}=\"{value}\""), 1);

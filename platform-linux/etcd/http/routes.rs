@@ -42,7 +42,7 @@ impl Route {
     }
 }
 
-/// With `root:`, only root may make the call. All other handlers check permissions themselves.
+/// With `root:`, only root may make the call. Otherwise any permission check is up to the handler.
 macro_rules! unary {
     (root: $call:path) => {
         Handler::Unary(|caller, request, wire| {

@@ -1,4 +1,5 @@
 //! Messages of etcd's `Auth` service, and its storage format for users and roles (`authpb`).
+//! In the macros, `as` gives the JSON name, and `in` the enumeration of an `i32` field.
 
 use bytes::Bytes;
 

@@ -1,4 +1,5 @@
 //! Messages of etcd's `Cluster` and `Maintenance` services, and of the gRPC health service.
+//! In the macros, `as` gives the JSON name, and `in` the enumeration of an `i32` field.
 
 use super::{Empty, Header};
 

@@ -1,4 +1,5 @@
 //! Messages of etcd's `KV` service, which `api/kv` implements.
+//! In the macros, `as` gives the JSON name, and `in` the enumeration of an `i32` field.
 
 use bytes::Bytes;
 

@@ -1,4 +1,5 @@
 //! Messages of etcd's `Lease` service, which `api/lease.rs` implements. TTLs are in seconds.
+//! In the macro, `as` gives a field's JSON name.
 
 use bytes::Bytes;
 

@@ -3,7 +3,8 @@
 //!
 //! Each member of a `oneof` is a separate field, which has the same wire format.
 
-/// Declares messages. `as` gives a field another name in JSON, and `in` names its enumeration.
+/// Declares messages. `as` sets a field's name in JSON output, and `in` names its enumeration. JSON input
+/// is matched against the Rust name, ignoring case and underscores.
 macro_rules! messages {
     ($(
         $(#[doc = $doc:literal])*

@@ -1,4 +1,5 @@
 //! Messages of etcd's `Watch` service. The gateway also caches changes as `Event`s.
+//! In the macros, `as` gives the JSON name, and `in` the enumeration of an `i32` field.
 
 use bytes::Bytes;
 

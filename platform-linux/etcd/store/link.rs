@@ -122,6 +122,7 @@ impl Link {
         self.layout()
     }
 
+    /// Rereads the layout in the background, if the store may have been upgraded.
     fn follow_upgrade(&self, term: u64) {
         // A hung read still holds its `Arc`, which keeps further threads from piling up.
         if !self.may_be_upgraded() || Arc::strong_count(&self.layout) > 1 {
@@ -156,6 +157,7 @@ impl Link {
         self.connection.borrow().server()
     }
 
+    /// Identifies the current connection and its leader. `None` without a leader.
     pub(super) fn epoch(&self) -> Option<Epoch> {
         let connection = self.connection.borrow();
         Some((connection.own_lease(), connection.server()?))
@@ -193,6 +195,7 @@ impl Link {
         self.term.fetch_max(now, Ordering::Relaxed).max(now)
     }
 
+    /// Whether there has been no leader for `--no-leader-timeout`. A shorter failover does not count.
     pub(crate) fn is_leaderless(&self) -> bool {
         *self.is_leaderless.borrow() && !self.has_leader()
     }

@@ -51,6 +51,7 @@ pub(crate) enum Lanes {
     Urgent,
     /// For the history scans of lagging watches.
     CatchUp,
+    /// For the change feed, the one store watch that all client watches share.
     Feed,
 }
 
@@ -86,6 +87,7 @@ impl<'a> From<&'a Arc<Account>> for Requester<'a> {
 #[derive(Clone, Copy)]
 pub(crate) enum StoreRequest<'a> {
     Request(&'a Request<'a>),
+    /// A request that older store formats may reject, such as a status query or a metadata access.
     Extension(&'a Extension<'a>),
 }
 
@@ -183,6 +185,8 @@ impl Store {
         *self.usage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Waits for a slot. An ordinary request needs a per-connection permit and a global one. An urgent
+    /// one borrows an ordinary slot if one is free.
     async fn take_lane<'a>(&'a self, account: &'a Account, lanes: Lanes) -> [Option<SemaphorePermit<'a>>; 2] {
         match lanes {
             Lanes::Ordinary => [
@@ -367,7 +371,7 @@ impl Store {
         Ok(usage)
     }
 
-    /// `None` if the leader has a release before 0.4.0.
+    /// Queries the leader, and updates the usage and alarms. `None` if the leader's release predates 0.4.0.
     async fn status(&self, requester: Requester<'_>) -> Result<Option<StoreStatus>> {
         let reply = match self.extension(requester, Lanes::Urgent, Extension::Status).await {
             Err(Error::Invalid(_)) => self.control(requester, Lanes::Urgent, Control::Usage).await,

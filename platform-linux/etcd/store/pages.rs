@@ -73,6 +73,7 @@ impl Store {
         self.bookmarks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// The best bookmark for a page that begins at `start`. A `revision` of 0 means the latest.
     fn nearest(&self, epoch: Epoch, (start, end): (&[u8], Option<&[u8]>), revision: u64) -> Option<Bookmark> {
         let expected = if revision == 0 {
             self.known_revision()

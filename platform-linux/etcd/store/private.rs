@@ -30,6 +30,7 @@ pub(crate) struct MetadataStamp {
 }
 
 impl MetadataStamp {
+    /// Whether the store's format supports private values.
     pub(crate) const fn has_values(self) -> bool {
         self.version.is_some()
     }
@@ -45,7 +46,7 @@ pub(crate) struct PrivateValues {
 }
 
 impl Store {
-    /// The current stamp, and whether the store is guarded.
+    /// The current stamp, and whether authentication is enabled.
     pub(crate) async fn stamp(&self, account: &Arc<Account>) -> Result<(MetadataStamp, bool)> {
         let mount = self.link.connection().await.own_lease();
         let requester = Requester {

@@ -58,6 +58,7 @@ pub(super) struct Interest {
     pub(super) id: WatchId,
     /// The watch's start revision.
     pub(super) from: u64,
+    /// Whether the watch wants `prev_kv`.
     pub(super) previous: bool,
 }
 
@@ -81,6 +82,7 @@ pub(super) struct FeedState {
     index: Index<Interest>,
     /// The streams to wake when `through` advances.
     waiting: Vec<Arc<Inbox>>,
+    /// The task that runs the store watch. `None` while no client is watching.
     filler: Option<AbortHandle>,
 }
 
@@ -141,6 +143,7 @@ impl Feed {
         }
     }
 
+    /// Runs the store watch, and restarts it after each error.
     async fn fill(&self) {
         loop {
             let from = self.state().drop_incomplete();
@@ -190,7 +193,7 @@ impl FeedState {
         self.ring.push(event, wanted);
     }
 
-    /// Returns whether the ring still holds more than its size.
+    /// Evicts what all watches have read. Returns whether the ring must still retain a large revision.
     fn shrink_ring(&mut self) -> bool {
         let due = |interest: &Interest| interest.inbox.first_unread(interest.id);
         let unread = self.index.all().filter_map(due).fold(self.through + 1, u64::min);

@@ -49,9 +49,11 @@ impl Member {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Resume {
     Together,
-    /// On either side of a busy gap, or of the key with the largest unwanted event.
+    /// In two groups, split at a busy gap or at the key with the largest unwanted event.
     AroundWaste,
+    /// In two groups, to find by bisection which members a corrupt block affects.
     InHalves,
+    /// Together, once a transient error has had time to clear.
     AfterPause,
 }
 

@@ -22,7 +22,8 @@ use crate::error::{Error, Result};
 use crate::limits::Account;
 use crate::store::{Lanes, Store};
 
-/// Clients resume their watches one by one. A scan starts when none has arrived for this long.
+/// Clients resume their watches one by one, so gathering checks for new arrivals at this interval. If
+/// there are none, and no scan is running, the scan starts.
 const QUIET_TIME: Duration = Duration::from_millis(2);
 
 /// The longest wait for further watches. Each running scan adds as much, up to `BUSY_SCANS`.

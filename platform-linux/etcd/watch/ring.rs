@@ -15,7 +15,7 @@ const RING_BYTES_MAX: usize = 4 << 20;
 /// A revision of several events is large above this size. A single event is large if it exceeds the ring.
 const LARGE_BYTES: usize = RING_BYTES_MAX / 2;
 
-/// A hold ends after this many checks (30 s), so that a slow client cannot pin the memory.
+/// A hold ends at most this many checks (30 s) after the last large revision, even if a client is slow.
 const HOLD_CHECKS: u32 = 120;
 pub(super) const HOLD_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 

@@ -124,7 +124,7 @@ impl Subscription {
         self.horizon_at(|| self.inbox.due().values().copied().min()).await;
     }
 
-    /// Returns when the horizon has reached a revision of the store. There must be a watch.
+    /// Waits until the horizon reaches `revision`, which the store must have reached. There must be a watch.
     pub(crate) async fn reach(&self, revision: u64) {
         self.horizon_at(|| Some(revision)).await;
     }

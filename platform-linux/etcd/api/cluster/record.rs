@@ -33,7 +33,7 @@ pub(crate) struct Record {
     /// The voter's `--server-addr`. Empty for a gateway without a voter.
     #[prost(string, tag = "5")]
     voter: String,
-    /// The voter's seat in a two-node setup: 1 or 2, or 0 for none.
+    /// The voter's seat (leader slot) on a `--no-fence` volume: 1 or 2, or 0 for none.
     #[prost(uint32, tag = "6")]
     seat: u32,
     #[prost(string, tag = "7")]

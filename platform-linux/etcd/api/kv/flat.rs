@@ -57,6 +57,7 @@ impl<'a> Plan<'a> {
         })
     }
 
+    /// The store operations. Omits the separate count operations if the list would otherwise be too long.
     fn ops(&self, layout: &Layout) -> Result<(Vec<Op<'_>>, Counting)> {
         let mut length: usize = 0;
         for counting in [Counting::Separate, Counting::ByReading] {
@@ -91,6 +92,7 @@ impl<'a> Plan<'a> {
     }
 }
 
+/// Executes `plans[0]` if all conditions hold, and otherwise `plans[1]`.
 pub(super) async fn run(
     caller: &Caller,
     conditions: &[Condition],
@@ -129,6 +131,7 @@ pub(super) async fn run(
     })
 }
 
+/// Pairs the executed actions with the store's results, to build etcd's responses.
 struct Responder<'a> {
     actions: std::slice::Iter<'a, Action<'a>>,
     results: std::vec::IntoIter<OpResult>,

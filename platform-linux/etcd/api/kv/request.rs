@@ -34,6 +34,7 @@ pub(super) struct Put {
     /// `None` keeps the key's current value (`ignore_value`). Likewise for `lease`.
     pub(super) value: Option<Bytes>,
     pub(super) lease: Option<LeaseId>,
+    /// Whether to return the previous version (`prev_kv`).
     pub(super) previous: bool,
 }
 
