@@ -220,7 +220,7 @@ pub(crate) const EVICTED_SILENT_TIME: Duration = Duration::from_secs(120);
 /// the region again.
 pub(crate) const COLLECT_AGE_MAX: Duration = Duration::from_secs(60);
 
-/// Events that a state machine buffers until they are polled.
+/// Events that the client and the server each buffer until they are polled.
 pub const EVENTS_MAX: usize = 8;
 
 /// After this time without an answer to its greeting, a client checks whether the superblock names
@@ -314,8 +314,8 @@ pub(crate) const ALARM_INTERVAL: Duration = Duration::from_secs(60);
 /// because it scales with the cycle time, and a freeze appears as one very long cycle.
 pub(crate) const TURN_MAX: Duration = Duration::from_secs(20);
 
-/// Replace [`BELL_INTERVAL`], [`DEAD_AFTER_MIN`] and [`STALLED_MIN`] on a volume with seats. Nobody is
-/// fenced there, so a false suspicion costs only an election, and the timeouts can be short.
+/// Replace [`BELL_INTERVAL`], [`DEAD_AFTER_MIN`] and [`STALLED_MIN`] on a volume with *seats* (two fixed
+/// leader slots). Nobody is fenced there, so a false suspicion costs only an election.
 pub(crate) const SEAT_BELL_INTERVAL: Duration = Duration::from_millis(100);
 /// See [`SEAT_BELL_INTERVAL`].
 pub(crate) const SEAT_DEAD_AFTER_MIN: Duration = SEAT_BELL_INTERVAL.times(3);

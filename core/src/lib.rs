@@ -50,7 +50,7 @@
 //! use ostrakon_core::*;
 //!
 //! let mut disk = vec![[0; BLOCK_BYTES]; 1024];
-//! let geometry = Geometry::plan(1024, 8).unwrap();
+//! let geometry = Geometry::plan(1024, 8).unwrap(); // 1,024 blocks, and up to 8 clients.
 //! // A real port formats with `volume::Opener`, and uses random bytes for the ID, key, rids and seeds.
 //! let state = SuperBlock::of_new_volume(VolumeId([1; 16]), VolumeKey([2; 32]), 1, geometry);
 //! NewVolume { state }.lay_out(checksum::portable, &mut [0; BLOCK_BYTES], |at, block| {
@@ -74,6 +74,7 @@
 //!     };
 //!     let (now, block, message) = (Instant(0), [0; BLOCK_BYTES], [0; MESSAGE_BYTES_MAX]);
 //!     let mut host = Host { now, disk, block, message, request: None, fenced: None };
+//!     // The leader's tables: 8 clients, as formatted, and 24 connections (16 extra for handshakes).
 //!     let memory = FixedMemory::<8, 24>::default();
 //!     let mut mount = Mount::new(now, config, [number; SEED_BYTES], memory, NoService);
 //!     loop {
@@ -153,6 +154,7 @@
 //!
 //! | module | responsibility |
 //! |---|---|
+//! | `base` | Time, checksums and small helpers. `platform` re-exports the first two |
 //! | [`platform`] | The porting interface: disk, network, fence, time, configuration, events |
 //! | [`format`](mod@format) | On-disk and wire formats |
 //! | `superblock` | Reads and updates the superblock's two copies |

@@ -28,7 +28,7 @@ impl Duration {
         Self(s.saturating_mul(1_000_000))
     }
 
-    /// Whole milliseconds, rounded up, so that a promise is never shortened by rounding.
+    /// Whole milliseconds, rounded up, so that a published waiting time is never too short.
     pub const fn as_millis_ceil(self) -> u64 {
         Self(self.0.saturating_add(999)).divided(1_000).0
     }

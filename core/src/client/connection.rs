@@ -31,6 +31,7 @@ pub(super) struct Connection {
     pub(super) heard: Instant,
     /// How long this host has paused since then. That time does not count as the server's silence.
     pub(super) paused: Duration,
+    /// When the last ping was queued.
     pub(super) pinged: Instant,
     /// The server did not answer the newest ping in time.
     pub(super) is_suspected: bool,
@@ -43,7 +44,7 @@ pub(super) struct Connection {
     pong_due: bool,
     /// The greeting that was sent says that the node leaves.
     pub(super) greeted_leaving: bool,
-    /// The `Caller` has begun its stream on this connection.
+    /// Store traffic (see `stream`) has begun on this connection.
     #[cfg(feature = "store")]
     pub(super) has_stream: bool,
 }

@@ -13,6 +13,7 @@ const UNPROVEN_MAX: u8 = 3;
 pub(super) struct Faults {
     error: Option<SuperError>,
     refusal: Option<Status>,
+    /// Failed handshakes so far. Stays at the maximum once the fault was reported.
     unproven: u8,
 }
 

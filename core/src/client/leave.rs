@@ -76,7 +76,7 @@ impl Client {
         self.ended = Some(how);
     }
 
-    /// Ends a node that has left.
+    /// Completes an unmount. An eviction overrides the outcome `how`.
     pub(super) fn end_left(&mut self, how: Unmounted) {
         self.end(self.unless_evicted(how));
     }
@@ -131,6 +131,7 @@ impl Client {
         }
     }
 
+    /// Completes the unmount without the server: on timeout, or if no record is left to delete.
     pub(super) fn poll_leaving(&mut self, now: Instant, view: Option<&SuperView>) {
         if !self.is_leaving() {
             return;

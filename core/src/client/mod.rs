@@ -46,8 +46,8 @@ pub enum Link {
     Seeking {
         /// When the client started, or lost its server.
         since: Instant,
-        /// The server that the client lost. `None` if the client was never connected, or was
-        /// connected to the server of its own mount.
+        /// The server that the client lost. `None` if there was none, if it was this node's own, or if a
+        /// server has since responded that it cannot admit this node.
         lost: Option<Ballot>,
         /// How the connection to the lost server ended.
         parting: Parting,
@@ -101,9 +101,8 @@ struct PendingNet {
 /// The client's connection is [`ConnId::CLIENT`], or [`ConnId::LOCAL`] if the server is on the same node.
 /// The `Mount` itself executes `Connect` and `Close` for the local connection.
 ///
-/// The client emits [`Event::Connected`], [`Event::PlainClient`], [`Event::Disconnected`],
-/// [`Event::Evicted`], [`Event::Answered`] and [`Event::Fault`]. The `Mount` reports the start and the
-/// end of an unmount, with the outcome from [`ended`](Self::ended).
+/// The client emits the events about its connection, membership and requests. The `Mount` reports the
+/// start and the end of an unmount, with the outcome from [`ended`](Self::ended).
 // Large fields come last, because a short offset takes less code.
 #[repr(C)]
 pub struct Client {

@@ -24,6 +24,7 @@ const FIRST_RECONNECT_TIMEOUT: Duration = Duration::from_millis(100);
 /// The retry schedule, and the results of the attempts so far.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Reconnect {
+    /// `since`, `lost` and `failures` are described at `Link::Seeking`.
     since: Instant,
     lost: Option<Ballot>,
     /// How the connection to the lost server ended.

@@ -83,6 +83,7 @@ impl Election {
         self.take_step(now, *next);
     }
 
+    /// Turns a stage's decision into the next disk operation. A vote needs an unused collect first (R2).
     fn take_step(&mut self, now: Instant, next: Next) {
         match next {
             // Pauses shrink to zero just before a clock may wrap. A stop does no I/O between its pauses,
@@ -376,6 +377,7 @@ impl Election {
         now + outstanding
     }
 
+    /// Suspends region writes for W (R2). A leader stops if two writes in a row fail.
     fn write_failed(&mut self, now: Instant, first: BlockNo, error: DiskError) {
         self.disk_fault(first, true, error);
         self.voter.seen.seal.fail();
@@ -399,6 +401,7 @@ impl Election {
         self.leader_read_failed(now);
     }
 
+    /// Marks the disk as failing. Of consecutive faults, only the first is reported.
     pub(super) fn disk_fault(&mut self, first: BlockNo, write: bool, error: DiskError) {
         if !self.voter.disk_failing {
             self.voter.emit(Event::Fault(Fault::Disk { first, write, error }));
@@ -406,6 +409,7 @@ impl Election {
         self.voter.disk_failing = true;
     }
 
+    /// Counts a leader's I/O failure, and stops it after too many in a row.
     fn leader_read_failed(&mut self, now: Instant) {
         if let VoterStage::Lead(lead) = &mut self.stage
             && lead.read_failed()

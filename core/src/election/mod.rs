@@ -62,8 +62,8 @@ pub struct Lost {
     pub server: Ballot,
     /// When the server last responded.
     pub heard: Instant,
-    /// The server is presumed dead without ringing the doorbell: its host has proved that the process
-    /// died, or an elector's heartbeat has stopped.
+    /// The server is presumed dead without ringing the doorbell: its host has sent a crash notice, or an
+    /// elector has missed its heartbeat or got a peer signal alarm.
     pub died: bool,
 }
 
@@ -150,7 +150,8 @@ impl Election {
         self.voter.inputs.admitted = admitted;
     }
 
-    /// Lets this voter become a candidate on a volume with seats.
+    /// Lets this voter become a candidate on a volume without a fence, where only the holders of its two
+    /// *seats* (leader slots) may lead.
     #[cfg(all(feature = "store", feature = "voter"))]
     pub(crate) const fn use_seat(&mut self) {
         self.voter.inputs.may_use_seat = true;
@@ -254,7 +255,7 @@ impl Election {
         self.voter.inputs.may_use_seat
     }
 
-    /// This node is connected to another host's server, so it is no longer cut off.
+    /// This node has reached another host's server, so the voter count of its last leadership is obsolete.
     pub const fn reached_server(&mut self) {
         self.voter.yielded.reached_others();
     }

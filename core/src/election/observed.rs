@@ -30,6 +30,7 @@ pub(super) struct Observed {
     pub(super) volume: Option<Volume>,
     quorum_count: u16,
     has_seats: bool,
+    /// No ballot up to this one issues any more writes.
     silent_up_to: Mark,
     /// The ballot that is named as server.
     server: Option<Ballot>,
@@ -70,7 +71,7 @@ impl Observed {
         }
     }
 
-    /// Forgets the region.
+    /// Discards what earlier collects have shown. The superblock fields stay.
     pub(super) fn forget_region(&mut self) {
         // Cleared in place: a firmware stack cannot hold a second copy.
         self.log.clear();
@@ -122,8 +123,8 @@ impl Observed {
         self.quorum_count
     }
 
-    /// Whether the volume has seats instead of a fence. Leaders then silence nobody, and the store
-    /// ensures safety.
+    /// Whether the volume has *seats* (two fixed leader slots) instead of a fence. A new leader then does
+    /// not stop its predecessors, and the store ensures safety.
     pub(super) const fn has_seats(&self) -> bool {
         cfg!(feature = "store") && self.has_seats
     }

@@ -32,7 +32,8 @@ impl Purge {
 }
 
 impl Observed {
-    /// The named server stays, because each read of the superblock brings its entry back.
+    /// Whether a purge drops this entry. The server that the superblock names stays, because each read of
+    /// the superblock brings its entry back.
     fn is_purged(&self, entry: &PackedEntry) -> bool {
         entry.fence_confirmed() && Some(entry.ballot().rid) != self.named_rid()
     }
@@ -65,6 +66,7 @@ impl Observed {
         };
     }
 
+    /// Records that block `index` lists a leader that is being purged.
     pub(super) const fn note_holder(&mut self, index: usize) {
         self.purge.holders.set(index, true);
     }

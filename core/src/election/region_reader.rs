@@ -32,13 +32,15 @@ pub(super) struct Collect {
     /// Blocks that the device could not read last time. Each is read alone, so that it cannot fail
     /// the read of other blocks.
     unreadable: Blocks,
+    /// How often this collect has reread its invalid blocks.
     round: u8,
     /// While bisecting a failed read: the number of upcoming blocks that contain the unreadable one.
     suspects: u8,
+    /// The read in flight: its ID, first block index and block count.
     issued: Option<(IoId, usize, usize)>,
     /// When the newest read was issued.
     issued_at: Instant,
-    /// Damaged blocks that were reported. Each is reported once.
+    /// Damaged blocks that were reported, and have not been valid since.
     reported: Blocks,
 }
 
@@ -260,7 +262,7 @@ impl Collect {
 struct LogSummary {
     /// The ballot whose seal is checked.
     target: bool,
-    /// A leader that R11 takes out.
+    /// A fenced leader that is being purged (R11) or evicted (R12).
     purged: bool,
     /// An entry that did not fit into the merged log (R12).
     unmerged: bool,

@@ -64,7 +64,7 @@ pub(super) struct Inputs {
     pub(super) facts: LeaderFacts,
     /// This node's server is off and has no write outstanding, and its platform has stepped down.
     pub(super) server_off: bool,
-    /// This node has a seat, and no earlier write of its host can land (F2).
+    /// This node has a seat, and no earlier write of its host can land: see `mount/seat.rs`.
     pub(super) may_use_seat: bool,
 }
 
@@ -88,7 +88,9 @@ pub(super) struct Published {
     pub(super) blocks: Blocks,
     /// A region write of this node has succeeded.
     pub(super) wrote: bool,
+    /// The number of doorbell writes so far.
     pub(super) ring: u64,
+    /// The current pre-vote's number, which supporters echo.
     pub(super) round: u32,
 }
 
@@ -113,6 +115,7 @@ pub(super) struct Yielded {
 /// The time during which a voter that won but could not serve only votes, and is no candidate.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Holdoff {
+    /// Consecutive holdoffs. Each lasts twice as long, up to `HOLDOFF_MAX`.
     in_a_row: u8,
     until: Instant,
     /// When the turns of the other voters end.
@@ -126,6 +129,7 @@ pub(super) struct Holdoff {
 // Large fields come last, because a short offset takes less code.
 #[repr(C)]
 pub(super) struct Voter {
+    /// An I/O error was reported, and the disk has not been seen to work since.
     pub(super) disk_failing: bool,
     /// The device has this rid in a block or an entry that this node has not written.
     pub(super) is_rid_in_use: bool,

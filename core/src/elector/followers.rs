@@ -42,7 +42,7 @@ struct Follower {
 pub(super) struct Followers([Follower; ELECTORS_MAX - 1]);
 
 impl Followers {
-    /// One round of the default length has passed.
+    /// Ages all entries by one round: a beat in each doorbell, at the default interval.
     pub(super) fn age(&mut self) {
         for follower in &mut self.0 {
             follower.rounds_left = follower.rounds_left.saturating_sub(1);

@@ -75,11 +75,13 @@ struct Watch {
     verdict: Verdict,
 }
 
+/// What a follower concludes about its leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 enum Verdict {
     /// No doorbell has shown two different beats yet, or neither doorbell works.
     #[default]
     Unknown,
+    /// The heartbeat has changed once.
     Alive,
     /// The heartbeat has changed once more, so the first change was no late write.
     Confirmed,
@@ -105,8 +107,9 @@ pub(super) struct Heartbeat {
     /// Writes of this elector so far.
     written: u64,
     detection: Detection,
-    /// The platform allows a slow heartbeat, and its peer signal says "alive".
+    /// The platform allows a slow heartbeat. It is used only while `is_peer_alive`.
     pub(super) may_slow_down: bool,
+    /// The hardware's peer signal says that the other board runs.
     pub(super) is_peer_alive: bool,
     /// The heartbeat stays fast until this time, because a follower has suspected a failure.
     fast_until: Instant,
@@ -373,6 +376,7 @@ impl Heartbeat {
         Some(Fault::Disk { first, write, error })
     }
 
+    /// Switches to the other doorbell, and ages the follower table when that is due.
     fn next_bell(&mut self) {
         const ROUND_US: u32 = 2 * BEAT_INTERVAL.0 as u32;
         self.bell = !self.bell;

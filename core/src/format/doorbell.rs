@@ -19,7 +19,7 @@ use crate::bounds::BLOCK_BYTES;
 pub struct Doorbell {
     /// The voter that rang; `None` on a new volume.
     pub rid: Option<Rid>,
-    /// Counts the rings of this rid; 0 where nobody rang.
+    /// Changes with each write of this rid; 0 if nobody rang. Electors also encode status bits in it.
     pub ring: u64,
     /// The writer's term; 0 if nobody rang.
     pub term: Term,

@@ -40,8 +40,8 @@ pub struct Geometry {
 }
 
 impl Geometry {
-    /// Lays out a volume of `device_blocks` for `clients_max` clients. The rest of the device is
-    /// reserved for later use. A volume for no clients is for electors.
+    /// Lays out a volume of `device_blocks` for `clients_max` clients. The rest of the device is reserved
+    /// for a store. A volume for no clients is for electors.
     ///
     /// # Errors
     /// The number of blocks needed, if the device is too small.

@@ -161,7 +161,7 @@ impl Mark {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub struct BlockNo(pub u64);
 
-/// Counts the region writes of one rid; never repeats for a rid.
+/// Grows with each region write of one rid. The high bits may announce its failure-detection time.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub struct WriteNr(pub u64);
 

@@ -27,7 +27,7 @@ impl NewVolume {
     /// `block` is a scratch buffer.
     ///
     /// # Errors
-    /// The first error of `write`. The device then holds no volume.
+    /// The first error of `write`. The device then holds the old volume, no volume, or the new one.
     ///
     /// # Panics
     /// If `block` is not one whole block long.

@@ -428,7 +428,7 @@ impl PackedEntry {
         }
     }
 
-    /// The quiet time that the leader promises.
+    /// See [`LogEntry::quiet_ms`].
     pub const fn quiet_ms(&self) -> u32 {
         self.quiet.get() & !FENCED
     }
@@ -443,7 +443,7 @@ impl PackedEntry {
         self.quiet = (self.quiet.get() | FENCED).into();
     }
 
-    /// The entry.
+    /// Decodes the entry.
     pub fn unpack(&self) -> LogEntry {
         LogEntry {
             ballot: self.ballot(),

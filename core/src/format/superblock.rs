@@ -232,7 +232,7 @@ impl SuperBlock {
         (!all_zero(leader.as_bytes())).then_some(leader)
     }
 
-    /// The ballot named as server, unless it was fenced or has stopped cleanly.
+    /// The ballot named as server, unless it has stopped cleanly. It may have crashed or been fenced.
     pub fn live_server(&self) -> Option<Ballot> {
         self.server.filter(|&server| !self.silent_up_to.covers(server))
     }

@@ -482,7 +482,9 @@ pub(crate) enum Readiness {
     /// The voter's disk fails, or the voter has not seen a write of the server.
     #[default]
     Unfit = 0,
+    /// The voter could vote, but would not lead.
     Votes = 1,
+    /// The voter could take over.
     Leads = 2,
     /// The ping has another body, as that of a release before 0.4.
     Unknown = 3,

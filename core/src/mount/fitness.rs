@@ -267,7 +267,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
                 sharing.handle_disk(now, outcome, (self.client.config(), &view.state), server)
         {
             match event {
-                // A connected or leaving mount has other ways to end.
+                // A connected node learns of its eviction from the server, and a leaving one ends anyway.
                 Event::Evicted if server.is_some() || self.client.is_leaving() => {}
                 Event::Evicted => election.note_eviction(),
                 event => election.emit(event),

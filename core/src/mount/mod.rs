@@ -80,7 +80,7 @@ enum Lifecycle {
 /// fn run_voter(host: &mut impl Platform, rid: Rid, seed: [u8; SEED_BYTES]) -> Unmounted {
 ///     let voter = VoterConfig::fencing(([10, 0, 0, 1], 4790).into(), FenceParam::default());
 ///     let config = Config { voter: Some(voter), ..Config::client(rid) };
-///     let memory = FixedMemory::<8, 24>::default();
+///     let memory = FixedMemory::<8, 24>::default(); // As leader: 8 clients, 24 connections.
 ///     Mount::new(host.now(), config, seed, memory, NoService).run(host)
 /// }
 /// ```
@@ -460,7 +460,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
     }
 
-    /// The next mount to fence.
+    /// The next predecessor to fence.
     pub(crate) fn poll_fence(&mut self, now: Instant) -> Option<FenceRequest> {
         if self.has_ended() {
             return None;

@@ -1,7 +1,8 @@
 //! The startup delay of a node with a *seat*, one of the two leader slots on a volume without a fence.
 //!
-//! It becomes a candidate only when no write from its host's previous run can land (F2), and only votes
-//! until then. The election keeps polling while there is no server, so this needs no deadline.
+//! It becomes a candidate only when no write from its host's previous run can land (rule F2 in
+//! docs/internals/store-without-fence.md), and only votes until then. The election keeps polling while
+//! there is no server, so this needs no deadline.
 
 use super::Mount;
 use crate::platform::time::Instant;

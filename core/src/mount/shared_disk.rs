@@ -59,8 +59,8 @@ impl SharedDiskCheck {
         BlockNo(state.geometry.clients.0 + (skipped + self.next / 2) as u64)
     }
 
-    /// The next read of the search. Call this only while another node's server has a record. A
-    /// voter that `watches` for its eviction reads its record again and again.
+    /// The next read of the search. Call this only after a server has admitted this node. A voter that
+    /// `watches` for its eviction keeps rereading its record.
     pub(super) fn poll_disk(
         &mut self,
         now: Instant,
@@ -94,7 +94,7 @@ impl SharedDiskCheck {
         server: Option<Ballot>,
     ) -> Option<Event> {
         self.issued = None;
-        // After the proof, only a voter that watches still reads.
+        // Once the disk is known to be shared, reads only poll for an eviction.
         let again = now
             + if self.verdict == Some(true) {
                 WATCH_INTERVAL

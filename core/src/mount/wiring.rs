@@ -192,6 +192,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
     }
 
+    /// Lets the platform lead if it may, and reports the server's state and voter counts to the election.
     fn update_leader_facts(&mut self, now: Instant) {
         let begins = self.lead_if_serving(now);
         let serving = self.served.is_some() && self.server.state() == State::Serving;

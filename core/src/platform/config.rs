@@ -73,7 +73,7 @@ pub struct VoterConfig {
     pub fence_time_max: Duration,
 }
 
-/// The part of a configuration that election, client and server each keep a copy of.
+/// The part of a configuration that the election and the server each copy, with minimum times applied.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BaseConfig {
     pub(crate) rid: Rid,

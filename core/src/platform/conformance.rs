@@ -82,7 +82,9 @@ enum Phase {
     Warm,
     Write,
     Flush,
+    /// The other side must now read the new content.
     ReadThere,
+    /// So must the side that wrote it.
     ReadHere,
 }
 

@@ -101,7 +101,7 @@ pub enum Event {
     },
     /// A client did not reconnect in time.
     ClientEvicted(Rid),
-    /// This node was evicted by the server, and has ended; a new mount needs a new rid.
+    /// The server has evicted this node, which now shuts down. A new mount needs a new rid.
     Evicted,
     /// This node begins to leave.
     Unmounting,
@@ -221,7 +221,7 @@ pub enum GaveUp {
     ServerReached,
     /// The node is unmounting.
     Unmounting,
-    /// The server could not start.
+    /// The write that names this ballot as server failed, and never reached the superblock.
     ServerFailed,
 }
 
@@ -231,7 +231,7 @@ pub enum GaveUp {
 pub enum Silenced {
     /// The predecessor's own block says that it gave the ballot up.
     Void,
-    /// The predecessor stopped cleanly.
+    /// The superblock says so: the predecessor stopped cleanly, or another leader has replaced it.
     Stopped,
     /// The platform confirmed its fence.
     Fenced,

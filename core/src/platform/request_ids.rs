@@ -9,7 +9,9 @@ use crate::platform::disk::IoId;
 pub(crate) enum Owner {
     Election = 1,
     Server = 2,
+    /// Also the reads of `Mount` itself, and an elector's I/O outside the election.
     Client = 3,
+    /// The server's storage backend, such as the key-value store.
     #[cfg(feature = "store")]
     Backend = 4,
 }

@@ -1,5 +1,6 @@
 //! Reads and updates the superblock, which names the leader. It has two copies, written one after the
-//! other, so that one is always intact (R8, R10).
+//! other, so that a torn write leaves one intact (R8, R10). If a copy is unwritable, the other is used
+//! alone.
 //!
 //! A node has one [`SuperStore`], with one [`SuperReader`], one [`SuperWriter`] and one
 //! [`SuperView`]. The reader's result is a [`Reading`], which cannot be copied, and which an update

@@ -47,7 +47,7 @@ impl SuperView {
         }
     }
 
-    /// The ballot named as server, unless it was fenced or has stopped cleanly.
+    /// The ballot named as server, unless it has stopped cleanly. It may have crashed or been fenced.
     pub fn live_server(&self) -> Option<Ballot> {
         self.state.live_server()
     }

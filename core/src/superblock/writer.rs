@@ -1,6 +1,6 @@
-//! Updates the superblock's two copies in an order that always leaves one intact (R8). Only the leader's
-//! election and server use it, through `SuperStore`. It also detects when late writes have undone an
-//! update.
+//! Updates the superblock's two copies, the older one first, so that a torn write leaves one intact (R8).
+//! After a write error it can use a single copy. It also detects when late writes have undone an update.
+//! Only the leader's election and server use it, through `SuperStore`.
 
 use super::reader::compare;
 use super::{Copies, SuperView};

@@ -50,6 +50,7 @@ impl Slot {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum LockBlock {
     Free,
+    /// The board `by` wants or holds the lock.
     Wanted {
         by: LogEntry,
         seq: u64,
@@ -76,6 +77,7 @@ impl LockBlock {
 
 /// What a board does after it has read the other's block.
 pub(super) enum LockAction {
+    /// Holds the lock from now on.
     Enter,
     /// Sets whether it wants the lock, and reads again.
     Want(bool),
@@ -95,12 +97,13 @@ pub(super) struct Lock {
     pub(super) is_stale: bool,
     /// How often this board has written its block since it started.
     pub(super) seq: u64,
-    /// The checksum and the magic number of the last of them.
+    /// The checksum and magic number of the last lock block that this board wrote.
     head: [u8; 8],
-    /// The reads in a row that have allowed this board to enter.
+    /// Consecutive reads that would have allowed this board to take the lock.
     clear_readings: u8,
     /// The other board was fenced under this rid, so a block with that rid is ignored.
     pub(super) fenced: Option<Rid>,
+    /// The other board's block, as last read.
     seen: LockBlock,
     /// The sum of the pauses between equal reads. A freeze of this board adds nothing.
     unchanged_for: Duration,

@@ -33,6 +33,7 @@
 //! assert!(opened.was_formatted);
 //! ```
 
+// The rules V1 to V5, which these modules cite, are in docs/internals/maintenance.md.
 mod control_reads;
 mod error;
 mod lock;

@@ -49,6 +49,7 @@ pub enum Step {
 
 #[derive(Clone, Copy, Debug)]
 enum Stage {
+    /// Reads the superblock, before the disk scan or after it.
     Supers {
         is_surveyed: bool,
     },
@@ -115,6 +116,7 @@ pub struct Opener {
     fence_time_max: Option<Duration>,
     checksum: Checksum,
     holds_lock: bool,
+    /// A control read has mismatched once. A second mismatch is an error.
     has_lost_lock: bool,
     must_erase: bool,
     /// Whether a blank disk is formatted even without `erasing`.
@@ -449,6 +451,7 @@ impl Opener {
         }
     }
 
+    /// Handles one block of a control read, a lock read or the scan. `bytes` is empty after a medium error.
     fn on_block(&mut self, now: Instant, bytes: &[u8]) {
         match (self.purpose, self.stage, &mut self.lock) {
             (Purpose::Control, _, Some(lock)) => match (
@@ -522,6 +525,7 @@ impl Opener {
         }
     }
 
+    /// Acts on the scan's result: fails, contends for the lock, fences before an erasure, or formats.
     fn finish_survey(&mut self, now: Instant) {
         let verdict = self.survey.verdict();
         self.must_erase |= !matches!(verdict, OpenError::Blank | OpenError::Unfinished);

@@ -30,13 +30,15 @@ pub(super) struct Survey {
     locks_read: usize,
     /// The lock blocks that are not blank.
     pub(super) locks: [bool; 2],
+    /// A block other than the lock blocks has an ostrakon header.
     has_own_blocks: bool,
+    /// Such a block was written by a voter or a store, not by a format.
     was_used: bool,
     foreign: Option<BlockNo>,
     unreadable: Option<BlockNo>,
     /// Foreign and unreadable blocks.
     suspect_blocks: u32,
-    /// One of them lies before the region, where no format writes.
+    /// One of them lies before the quorum region, in a block that no format writes.
     has_suspect_start: bool,
 }
 

@@ -1,4 +1,5 @@
-//! A voter built from core and this crate alone. The README shows how to run two of them.
+//! A voter built from core and this crate alone. This crate's README (`platform-linux/shim/README.md`)
+//! shows how to run two of them.
 //!
 //! The fence kills nothing: it only confirms that a process on this machine has exited. A frozen or
 //! remote leader therefore blocks the failover. Separate hosts need a real fence, such as a power switch.
@@ -110,6 +111,7 @@ fn run(path: &Path, addr: SocketAddr) -> Result<()> {
         message: [0; MESSAGE_BYTES_MAX],
         is_leader: false,
     };
+    // The leader's tables: 8 clients, as in `format`, and 24 connections (16 extra for handshakes).
     let memory: FixedMemory<8, 24> = FixedMemory::default();
     let end: Unmounted =
         Mount::new(clock::now(), config, entropy::bytes(), memory, NoService).run(&mut linux);

@@ -20,7 +20,7 @@ pub fn bytes<const N: usize>() -> [u8; N] {
     bytes
 }
 
-/// A new random mount id, which identifies one node from joining the cluster until it leaves.
+/// A new random node ID. A node needs a fresh one each time it joins the cluster.
 #[doc(alias = "mount id")]
 pub fn rid() -> Rid {
     loop {

@@ -18,8 +18,8 @@ pub type Voids<'a> = &'a dyn Fn(Rid) -> Term;
 /// The elected leaders that are not known to be gone. The log holds the highest ballot of each rid,
 /// sorted by rid.
 ///
-/// Each collect merges into the log of the collect before it. So a voter's log loses an entry only
-/// to `silent_up_to`, a void or R11. Rule R1 asks for the union of one collect only; more is safe.
+/// Each collect merges into the log of the collect before it, unless the voter has cleared the log on
+/// rejoining the election or after an overflow. R1 needs only the union of one collect; more is safe.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 // Large fields come last, because a short offset takes less code.
 #[repr(C)]

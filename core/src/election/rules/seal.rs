@@ -69,8 +69,8 @@ impl Blocks {
     }
 }
 
-/// The state of each block when it was last read. To save memory, `of` has no tags: the two sets
-/// say what its pairs mean.
+/// The state of each block when it was last read. To save memory, `pairs` has no tags: the two sets say
+/// what each pair means.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 struct LastReadings {
     /// Blocks whose pair is the writer and the write number.

@@ -12,7 +12,7 @@ use crate::platform::time::{Duration, Instant};
 use crate::safety::{self, Rule};
 use crate::superblock::Reading;
 
-/// A leader abandons its stop after this many times the sum of lease and W.
+/// A leader abandons a blocked stop after this multiple of its lease plus W, the write timeout.
 const STOPS_PER_QUIET_TIME: u64 = 3;
 
 /// A leader that stops.

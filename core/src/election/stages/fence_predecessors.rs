@@ -35,6 +35,7 @@ pub(in crate::election) struct Silence {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(in crate::election) struct Withdraw {
     pub(super) ballot: Ballot,
+    /// The ballot is in the election log, so the blocks that list it must be overwritten.
     pub(super) in_log: bool,
     pub(super) why: GaveUp,
 }

@@ -191,7 +191,7 @@ impl Voter {
         self.eagerness() == Eagerness::Invited && has_just_lost
     }
 
-    /// Whether it is proven that this leader's process has died.
+    /// Whether this leader counts as dead without a doorbell timeout: see `Lost::died`.
     pub(super) fn has_died(&self, leader: Ballot) -> bool {
         self.inputs
             .lost

@@ -28,7 +28,8 @@ const RENEWALS_PER_LEASE: u16 = 3;
 /// [`LOOK_INTERVAL`] while they stay high.
 const REFRESH_AFTER: Duration = Duration::from_secs(10);
 
-/// By this time the other voters have connected, and overwrite no more blocks.
+/// A leader republishes a short failure-detection time after this delay. The other voters have usually
+/// connected by then, and overwrite no more blocks.
 const ANNOUNCE_AFTER: Duration = Duration::from_secs(2);
 
 /// Progress in replacing the published disk latencies.

@@ -226,7 +226,7 @@ impl VoterStage {
         })
     }
 
-    /// Ends this node's ballot, because `silent_up_to` covers it.
+    /// Ends this node's ballot, because `silent_up_to` covers it or another leader has claimed its term.
     pub(super) fn overtaken(&mut self, now: Instant, voter: &mut Voter) {
         let Some(ballot) = self.ballot().filter(|_| !matches!(self, Self::Stop(_))) else {
             return;

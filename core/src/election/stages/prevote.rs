@@ -185,8 +185,8 @@ impl PreVote {
         higher && now.since(since) < voter.pace.election_timeout(slowest, 0)
     }
 
-    /// Checks the leader that the superblock names. It is dead if that is proven, or if it does not
-    /// answer the doorbell in time.
+    /// Checks the leader that the superblock names. It counts as dead if the node has reported that
+    /// (`Lost::died`), or if it does not answer the doorbell in time.
     fn check_leader(&mut self, now: Instant, voter: &mut Voter) -> LeaderSeen {
         let Some(leader) = self.leader else {
             return LeaderSeen::None;

@@ -115,6 +115,7 @@ pub struct DeviceFile {
     path: PathBuf,
     kind: DeviceKind,
     caching: Caching,
+    /// This and the next two fields inject test faults: see `set_delay` and `set_stall`.
     delay: Duration,
     stall: Option<PathBuf>,
     has_stalled_one: AtomicBool,
@@ -262,6 +263,7 @@ impl DeviceFile {
         self.mirrored
     }
 
+    /// Where a volume's block is stored. It differs only after `set_mirrored`.
     fn physical_block(&self, block: BlockNo) -> BlockNo {
         self.mirrored
             .map_or(block, |_| ostrakon_mirror::blocks::place(block))

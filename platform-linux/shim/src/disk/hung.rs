@@ -25,7 +25,9 @@ const ALL_BLOCKS: Range<u64> = 0..u64::MAX;
 pub(super) struct HungWrites(BTreeMap<u64, HungWrite>);
 
 struct HungWrite {
+    /// The blocks that must not be written meanwhile.
     forbidden: Range<u64>,
+    /// The request's timeout.
     limit: Duration,
     /// When the write can no longer reach the disk. `NEVER` until its system call returns.
     settled_at: Instant,

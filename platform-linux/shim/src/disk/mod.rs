@@ -1,9 +1,10 @@
 //! The platform's disk: executes core's block requests with direct I/O, without blocking the event loop.
-//! A hung request does not delay unrelated ones.
+//! A write that hangs past its timeout blocks later writes to its blocks. A hung store write blocks all
+//! writes.
 //!
 //! - [`DeviceFile`]: blocking reads and writes of a block device or image file.
 //! - [`Pool`]: runs requests on threads or io_uring, and enforces their timeouts.
-//! - [`Stack`]: the kernel's worst-case write time and cache mode for a device.
+//! - [`Stack`]: the layers and disks below a device, with their worst-case write time and cache mode.
 
 mod buffer;
 mod descriptor;
@@ -49,7 +50,8 @@ pub trait BlockIo: Send + Sync {
     fn read(&self, first: BlockNo, bytes: &mut [u8]) -> Result<(), IoError>;
     /// Writes whole blocks, starting at `first`. With `durable`, they are on stable storage on return.
     fn write(&self, first: BlockNo, bytes: &[u8], durable: bool) -> Result<(), IoError>;
-    /// Like [`write`](Self::write), but does not continue a short write after `deadline`.
+    /// The write that a [`Pool`] calls. An implementation should not continue a short write after
+    /// `deadline`. The default ignores the deadline, and calls [`write`](Self::write).
     fn write_before(
         &self,
         deadline: Instant,
@@ -80,10 +82,11 @@ pub trait BlockIo: Send + Sync {
 pub struct Plain<'a> {
     /// The device.
     pub file: BorrowedFd<'a>,
-    /// The node's lock file. It must stay open until the last write completes, even if the process dies.
+    /// The file whose lock shows other processes that this node may still write. It is registered with
+    /// io_uring, so the kernel keeps it open until the last write completes, even if the process dies.
     pub lock: BorrowedFd<'a>,
-    /// The node's claim on the device, which must stay open equally long. It is visible even to
-    /// containers that cannot see the lock file.
+    /// The device, opened exclusively (`O_EXCL`), and kept open in the same way. Even containers that
+    /// cannot see the lock file then find the device busy.
     pub claim: Option<BorrowedFd<'a>>,
 }
 
@@ -105,6 +108,8 @@ impl BlockIo for DeviceFile {
         bytes: &[u8],
         durable: bool,
     ) -> Result<(), IoError> {
+        // Unlike `write`, this skips the superblock remapping of `set_mirrored`, which only offline tools
+        // use.
         DeviceFile::write_before(self, Some(deadline), first, bytes, durable)
     }
     fn flush(&self) -> Result<(), IoError> {

@@ -91,9 +91,10 @@ struct Pending {
 
 /// Executes core's disk requests asynchronously, and enforces their timeouts.
 ///
-/// A hung request completes with [`Outcome::TimedOut`]. Its thread is replaced, up to 16 times, and its
-/// late result is discarded. When no thread is left, requests time out in the queue without being issued.
-/// While a write hangs, no other write to its blocks is issued. A hung store write blocks all writes.
+/// A hung request completes with [`Outcome::TimedOut`], and its late result is discarded. Up to 16 stuck
+/// threads at a time are replaced. When no thread is left, requests time out without being issued. Until
+/// a timed-out write ends, new writes to its blocks are not issued, and time out too. After a store
+/// write, that applies to all blocks.
 ///
 /// Store requests use io_uring where it is available.
 ///
@@ -350,6 +351,7 @@ impl Pool {
         self.time_out_one(now)
     }
 
+    /// The next io_uring completion. Jobs that need a retry go to a thread.
     fn reap(&mut self) -> Option<Finished> {
         loop {
             match self.ring.as_mut()?.reap()? {

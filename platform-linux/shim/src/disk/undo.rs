@@ -26,6 +26,7 @@ use crate::sys::durable;
 pub struct UndoFile {
     replica: PathBuf,
     codec: Codec,
+    /// Which of the mirror's two replicas this is.
     seat: SeatNumber,
     /// Held exclusively while the file is replaced, so that a timed-out write cannot reach a later
     /// resync's file.
@@ -69,7 +70,7 @@ impl UndoFile {
         }
     }
 
-    /// Beside a replica that is a file, and in the state directory for a block device.
+    /// The undo file's path: beside an image file, or in the state directory for a block device.
     pub fn path(&self) -> PathBuf {
         if is_block_device(&self.replica) {
             let name: String = format!("{}-seat{}.undo", self.codec.identity.volume, self.seat);

@@ -17,6 +17,7 @@ pub fn number(text: &str) -> Option<Device> {
     Some((major.parse().ok()?, minor.parse().ok()?))
 }
 
+/// The number of the block device at `path`. `None` for any other file.
 pub fn block_device(path: impl AsRef<Path>) -> Option<Device> {
     let found = inspect::metadata(path).ok()?;
     let device = found.rdev();
@@ -57,6 +58,7 @@ fn find_node(directory: &Path, device: Device) -> Option<PathBuf> {
     })
 }
 
+/// Splits a `dev_t` into its major and minor number.
 pub fn numbers(device: u64) -> Device {
     (rustix::fs::major(device), rustix::fs::minor(device))
 }
