@@ -1,5 +1,5 @@
 //! Which leader failures each fencing method survives without split brain. The table only informs the
-//! operator: it generates the `--help` text and a startup event.
+//! operator, for example in `--help` and in a startup event. It does not control fencing.
 
 use std::fmt;
 
@@ -13,7 +13,7 @@ pub struct Silencing {
     pub kill: bool,
     /// By reservations of SCSI or NVMe disks.
     pub scsi: bool,
-    /// By the read lease.
+    /// By the read lease: a leader stops acting unless a recent disk read has confirmed its leadership.
     pub lease: bool,
     /// By a watchdog that is fed only within the lease.
     pub watchdog: bool,
@@ -76,7 +76,7 @@ const NONE: Silencing = Silencing {
     watchdog: false,
 };
 
-/// All combinations with different results.
+/// The combinations that `--help` lists.
 pub const COMBINATIONS: [Silencing; 7] = [
     Silencing { agent: true, ..NONE },
     Silencing {

@@ -110,7 +110,7 @@ impl Target {
             && both.all(|((key, one), other)| one == other || key == "plug" && share(one, other))
     }
 
-    /// Whether both have the same address and plug.
+    /// Whether both agree on all `MACHINE_KEYS`, whatever their other parameters.
     pub(super) fn has_names_of(&self, other: &Self) -> bool {
         MACHINE_KEYS
             .iter()

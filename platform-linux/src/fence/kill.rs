@@ -1,5 +1,6 @@
-//! `ostrakon fence-kill`: fences a node on this host by killing its process. For demonstrations, tests,
-//! and several nodes on one machine.
+//! `ostrakon fence-kill`: fences a node on this host (the *victim*) by killing its process. For
+//! demonstrations, tests, and several nodes on one machine. A *rid* is the random id of one run of a
+//! node.
 //!
 //! Once the node is dead, its supervisor process kills the service. The supervisor is sent SIGCONT in
 //! case it is stopped, gets a grace period, and is then killed too. The fence succeeds when both are

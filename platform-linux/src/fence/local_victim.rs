@@ -65,8 +65,8 @@ pub(super) fn is_local_address(ip: IpAddr, own: IpAddr) -> bool {
 }
 
 /// Verifies that a victim from an earlier boot no longer writes, by watching the quorum region for as
-/// long as a live leader may take to answer the doorbell, plus W. This host already rang the doorbell
-/// when it asked for votes.
+/// long as a live leader may take to answer the doorbell (an on-disk request for a sign of life), plus W.
+/// This host already rang the doorbell when it asked for votes.
 ///
 /// # Errors
 /// If the region cannot be read. Also if the victim writes, or wrote during an earlier call. It
@@ -77,6 +77,7 @@ pub(super) fn await_quiesced(means: &Means, victim: &LogEntry) -> Result<(), Str
         "the victim says that it ran on an earlier boot of this host, but it still writes, or wrote after this boot: a copy \
          of this machine runs elsewhere. Switch that copy off, then confirm it with `ostrakon fence DEVICE {rid} --confirmed`"
     );
+    // This marker file records that an earlier call saw the victim write.
     let note = means.runtime.copy_note(means.volume, rid);
     let note = note.map_err(|error| error.to_string())?;
     if inspect::exists(&note) {

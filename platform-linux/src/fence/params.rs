@@ -170,7 +170,7 @@ pub(super) fn add_plug(pairs: &mut Pairs, victim: &LogEntry) {
     }
 }
 
-/// The lines for an agent's stdin that make it switch `victim` off.
+/// The lines for an agent's stdin. The action is `off`, unless `operator` sets another.
 pub(super) fn agent_input(volume: VolumeId, victim: &LogEntry, operator: &Pairs) -> String {
     let mut pairs = operator.clone();
     add_plug(&mut pairs, victim);

@@ -44,7 +44,7 @@ impl Orders {
         }
     }
 
-    /// Passes a signal on to the program that runs while this mount leads.
+    /// Forwards a signal to the program that runs while this node leads.
     pub fn pass_on(&self, signal: i32) {
         let mut signals = locked(&self.signals);
         // A signal that is waiting already is not added again.

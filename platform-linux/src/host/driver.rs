@@ -71,7 +71,7 @@ pub struct HostOptions {
 }
 
 impl HostOptions {
-    /// The options of a plain client with a new rid, and without hooks.
+    /// The options of a plain (non-voting) client with a new random node id, and without hooks.
     ///
     /// # Errors
     /// If a tool is changing the volume.

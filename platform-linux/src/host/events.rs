@@ -18,7 +18,7 @@ use super::{Copies, Fill, HookReport, Part, Waiting};
 /// An event of a host.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum HostEvent {
-    /// An event of the mount.
+    /// An event of core's state machine, `Mount`.
     Mount(Event),
     /// An event of the platform.
     Notice(Notice),
@@ -71,7 +71,7 @@ pub enum Notice {
     Settling(Duration),
     /// A command of --on-elected, --on-deposed or --on-connected has ended.
     Hook(HookReport),
-    /// An event of the program that runs while this mount leads.
+    /// An event of the program that runs while this node leads.
     Program(RunnerEvent),
     /// The service has failed on this host, for this reason.
     ServiceFailed(String),
@@ -80,12 +80,12 @@ pub enum Notice {
     /// The longest `io-timeout` of all voters has changed. A [`Steer`](super::Steer) that reports this
     /// makes its host wait that long after a fence.
     WriteTime {
-        /// The time of this host.
+        /// This host's timeout.
         own: Duration,
-        /// The longest time.
+        /// The longest timeout of all voters.
         longest: Duration,
     },
-    /// The mount with this rid runs on the host with this name.
+    /// The node with this id runs on the host with this name.
     Host(Rid, String),
     /// The reasons why this host could not take over, from its self-check. Empty once it has recovered.
     Fitness(Vec<String>),
@@ -97,7 +97,7 @@ pub enum Notice {
     HandOver(String),
     /// An event of the store that this host runs, and the time since it began to open the store.
     Store(ostrakon_core::store::Notice, Duration),
-    /// The mount has waited for something for a while.
+    /// This node has been blocked by the same cause for a while.
     Waiting(Waiting),
     /// The store uses threads, because the system has refused io_uring. The text is its error.
     IoUringRefused(String),

@@ -14,7 +14,7 @@ pub enum Course {
     /// Starts them, and handles their failures.
     #[default]
     Run,
-    /// Leaves a program that runs alone, and starts nothing.
+    /// Keeps a running program, but starts nothing and does not react to failures.
     Keep,
     /// Stops them, but remains the leader.
     Stop,

@@ -41,9 +41,9 @@ pub struct Guard {
 struct Shared {
     /// Lease expiry, set while this host acts as leader or anything that it started may still run.
     acting_until: AtomicU64,
-    /// The same time, as it was when the current round of the loop began.
+    /// The lease expiry that bounds the current round. `NONE` between rounds.
     round_until: AtomicU64,
-    /// W.
+    /// W: the longest time that a write may stay in flight.
     write_time_max: Duration,
     /// The leader's in-flight writes by number, with their deadlines.
     writes: Mutex<BTreeMap<u64, Instant>>,
@@ -193,6 +193,7 @@ impl Shared {
         self.writes().values().any(|&until| now >= until)
     }
 
+    /// Whether the current round has outlasted its lease.
     fn has_stalled(&self, now: Instant) -> bool {
         let until = self.round_until.load(Ordering::SeqCst);
         until != NONE && now >= Instant(until) + ROUND_GRACE

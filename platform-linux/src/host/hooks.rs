@@ -21,11 +21,11 @@ use crate::leftovers::{
 /// The hooks, as command lines for the shell.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct HookCommands {
-    /// Runs when this mount begins to serve, before the program.
+    /// Runs when this node begins to serve as leader, before the program.
     pub elected: Option<String>,
-    /// Runs when this mount no longer leads, after the program.
+    /// Runs when this node no longer leads or stops its service, after the program.
     pub deposed: Option<String>,
-    /// Runs when this mount connects to a server, also to its own.
+    /// Runs when this node connects to a leader, which may be itself.
     pub connected: Option<String>,
     /// The disks that the first two commands may write to.
     pub disks: Disks,
@@ -65,7 +65,7 @@ pub struct HookReport {
     pub error: Option<String>,
 }
 
-/// Variables that describe the mount, for the programs that it runs.
+/// Environment variables that identify this node to its hooks and its program.
 pub(super) fn environment(config: &Config, means: &Option<Means>) -> Vec<(&'static str, String)> {
     let mut environment = vec![("OSTRAKON_RID", config.rid.to_string())];
     if let Some(voter) = config.voter {
@@ -92,7 +92,7 @@ struct ElectedEffects {
     in_use: Option<String>,
 }
 
-/// Runs the hooks of one mount.
+/// Runs the hooks of one node.
 pub struct Hooks {
     commands: HookCommands,
     environment: Vec<(&'static str, String)>,

@@ -28,7 +28,7 @@ case $note in "$DUE"*) echo 1 >"$NOWAYOUT"; exec sleep "$STAY" ;; esac"#;
 pub(super) struct Keeper(Child);
 
 impl Keeper {
-    /// A reset is due if the file `note` begins with `due`. The reset comes within `linger`.
+    /// A reset is due if the marker file `note` begins with `due`. The reset comes within `linger`.
     pub(super) fn start(
         watchdog: &File,
         (note, due): (&Path, &str),

@@ -28,7 +28,7 @@ enum Stage {
     Deposed(Ballot),
 }
 
-/// Runs commands and the program, but only while this host leads.
+/// Starts the hooks and the program when this host leads, and stops them when it steps down.
 pub(super) struct LeaderTasks {
     hooks: Hooks,
     pub(super) runner: Option<Runner>,
@@ -47,7 +47,7 @@ pub(super) struct LeaderTasks {
     ending: Option<Ending>,
 }
 
-/// A request to the mount.
+/// A request to core: give up the leadership, or leave the cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum MountRequest {
     Resign,
@@ -83,7 +83,7 @@ impl LeaderTasks {
         self.runner.is_some() || self.hooks.command(Occasion::Elected).is_some()
     }
 
-    /// Handles what has ended, and starts or stops what the mount's leadership asks for.
+    /// Handles finished hooks and program events, and then starts or stops what `leadership` asks for.
     pub(super) fn step(&mut self, now: Instant, leadership: Leadership) -> StepOutput {
         let mut output = StepOutput::default();
         while let Some(report) = self.hooks.next_report() {
@@ -153,6 +153,7 @@ impl LeaderTasks {
         self.abandoned_ballot = self.ballot();
     }
 
+    /// Reports a service failure, and applies the `on_exit` policy. Does nothing under `Course::Keep`.
     fn fail(&mut self, why: String, on_exit: OnExit, output: &mut StepOutput) {
         if self.course == Course::Keep {
             return;
@@ -252,7 +253,7 @@ impl LeaderTasks {
         }
     }
 
-    /// Runs the command for a new connection to this server.
+    /// Queues the --on-connected hook for a new connection to this leader.
     pub(super) fn connected(&mut self, server: Ballot) {
         self.hooks.begin(Occasion::Connected, server);
     }

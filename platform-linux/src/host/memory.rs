@@ -15,7 +15,7 @@ fn unauthenticated() -> usize {
     UNAUTHENTICATED_SLOTS.min(files / 8).max(UNAUTHENTICATED_MAX)
 }
 
-/// Memory for the clients of a volume. It is allocated only when the mount leads.
+/// Memory for the clients of a volume. It is allocated when the node first leads.
 #[derive(Clone, Debug, Default)]
 pub struct HeapMemory {
     count: usize,

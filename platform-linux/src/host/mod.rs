@@ -1,8 +1,8 @@
 //! The event loop of a node. Core's state machine, the *mount*, does no I/O: this module feeds it the
 //! time and completions, and executes its disk, network and fence requests.
 //!
-//! - [`Host`]: the loop. It drives core's `Mount` through the `Platform` trait.
-//! - `embedded`: a plain client that another program's event loop drives.
+//! - [`Host`] (in `driver`): the loop. It drives core's `Mount` through the `Platform` trait.
+//! - `embedded`: a plain (non-voting) client that another program's event loop drives.
 //! - `system`: the loop's I/O resources and state.
 //! - `mirror`: the devices and the replication link in replicated mode.
 //! - [`Steer`]: an extension of the loop, which decides whether a leader runs its service.

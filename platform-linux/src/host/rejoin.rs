@@ -1,4 +1,5 @@
-//! Tells the event loop when to force the unmount of a node that has lost its reservation key.
+//! Decides when the event loop forces a node out of the cluster (*unmounts* it) after it has lost its
+//! persistent reservation key.
 //!
 //! In a normal unmount, the last quorum of voters stays so that it can still vote. But a voter without a
 //! key cannot write its vote until it has remounted and registered again, so it must not wait.

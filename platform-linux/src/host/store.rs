@@ -23,6 +23,7 @@ const LOG_BYTES: usize = 1 << 20;
 const REQUESTS_BYTES_MIN: usize = 4 << 20;
 /// Memory left for other requests while the largest possible one is buffered.
 const REQUESTS_SPARE_BYTES: usize = 2 << 20;
+/// The number of slots for concurrent client calls.
 const CALLS: usize = 2_048;
 
 const PARALLEL: Parallel = Parallel {
@@ -38,7 +39,7 @@ pub(super) const DISK_REQUESTS_MAX: usize = PARALLEL.reads + PARALLEL.writes + 5
 /// A service, and the store beside it.
 pub type WithStore<S> = WithStreams<S, Store<StoreHeap>, ()>;
 
-/// Adds the store to a service. It runs while the mount leads a volume that has a store.
+/// Adds the store to a service. It runs while the node leads a volume that has a store.
 pub fn with_store<S>(service: S) -> WithStore<S> {
     WithStreams {
         service,
@@ -81,7 +82,7 @@ pub struct StoreHeap {
     /// Cache, log, requests and maps. The kernel provides each page at its first use, also in a
     /// process that has locked its memory. `None` if the kernel has refused the mapping.
     bytes: Option<MmapMut>,
-    /// The part of the requests' memory that only long keys touch.
+    /// The part of `requests_bytes` that is reserved for long keys.
     long_key_bytes: usize,
     requests_bytes: usize,
     frames: Vec<Frame>,

@@ -57,6 +57,7 @@ const WAIT_MAX: Duration = Duration::from_secs(3600);
 pub(super) struct LockedDevice {
     pub(super) device: DeviceFile,
     pub(super) lock: Option<Arc<MountLock>>,
+    /// An exclusive open of the same device.
     pub(super) claim: Option<DeviceFile>,
     pub(super) guard: Option<Guard>,
 }
@@ -100,11 +101,13 @@ pub(super) struct System {
     /// Since when that voter has been trying to leave while it has no leader and cannot lead itself.
     pub(super) alone_since: Option<Instant>,
     pub(super) wake: Wake,
+    /// Buffer for the next outgoing message.
     pub(super) message: Box<[u8]>,
     /// Buffer for the next disk request.
     pub(super) buffer: Option<AlignedBuffer>,
     pub(super) device: Arc<LockedDevice>,
     pub(super) fencer: Option<Fencer>,
+    /// The startup self-test of the fence agents.
     pub(super) trial: Option<Trial>,
     pub(super) tasks: LeaderTasks,
     pub(super) write_time_max: Duration,
@@ -112,6 +115,7 @@ pub(super) struct System {
     pub(super) longest_write_time: Duration,
     /// The most recently fenced leader may still have a write in flight.
     pub(super) awaits_drain: bool,
+    /// A request has failed, and the device's size was 0.
     pub(super) device_is_gone: bool,
     pub(super) rejoin: Rejoin,
     pub(super) guard: Option<Guard>,
@@ -119,9 +123,9 @@ pub(super) struct System {
     pub(super) lease_until: Option<Instant>,
     /// Until when the mount waits for a program that was killed by force.
     pub(super) kill_deadline: Instant,
-    /// The program has changed its state, so the mount must be polled at once.
+    /// A hook, the program or the `Course` has changed, so the mount must be polled at once.
     pub(super) program_changed: bool,
-    /// The program wants another host to lead.
+    /// `LeaderTasks` has asked to give up the leadership.
     pub(super) resigns: bool,
     pub(super) orders: Orders,
     pub(super) applied_command: Order,
@@ -159,6 +163,7 @@ impl System {
         Ok(())
     }
 
+    /// Passes resignations and unmount commands to core. Forces an unmount that cannot finish cleanly.
     fn apply_commands<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>) {
         let now = clock::now();
         if std::mem::take(&mut self.resigns) {

@@ -17,7 +17,7 @@ const FIRST_REPORT_DELAY: Duration = Duration::from_secs(10);
 /// The longest pause between two reports.
 const PAUSE_MAX: Duration = Duration::from_secs(600);
 
-/// A reason why a mount waits.
+/// A reason why a node waits.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Wait {
     /// The device does not answer, or returns errors.
@@ -33,21 +33,21 @@ pub enum Wait {
     },
     /// Too few voters can use the device.
     Votes {
-        /// Voters that would vote for this mount, including itself.
+        /// Voters that would vote for this node, including itself.
         votes: u16,
         /// Votes that elect a leader.
         needed: u16,
     },
     /// The superblock names a leader that does not respond.
     Server {
-        /// Ballot of the server.
+        /// The leader's ballot.
         server: Ballot,
-        /// Address of the server.
+        /// The leader's address.
         addr: SocketAddr,
     },
     /// There is no leader, and this node is a plain client, so it needs a voter to start.
     Voter,
-    /// This mount is leaving, and the last voters must leave together.
+    /// This node is leaving, and the last voters must leave together.
     Others,
     /// A hook runs, and everything else waits for it.
     Hook(Occasion),
@@ -58,15 +58,15 @@ pub enum Wait {
 pub struct Waiting {
     /// The reason.
     pub wait: Wait,
-    /// Whether this mount is a voter.
+    /// Whether this node is a voter.
     pub voter: bool,
-    /// Whether this mount is leaving.
+    /// Whether this node is leaving.
     pub leaving: bool,
     /// How long it has waited.
     pub time: Duration,
 }
 
-/// The current state of the mount, as the loop knows it.
+/// The current state of the node, as the loop knows it.
 pub(super) struct WaitContext<'a> {
     pub(super) connected: bool,
     pub(super) hook: Option<Occasion>,
@@ -76,12 +76,14 @@ pub(super) struct WaitContext<'a> {
     pub(super) view: Option<&'a SuperView>,
 }
 
-/// Remembers what a mount waits for.
+/// Remembers what a node waits for.
 #[derive(Default)]
 pub(super) struct WaitReporter {
+    /// The votes available, and the votes needed.
     votes: Option<(u16, u16)>,
+    /// The earlier leader that is not fenced yet, and the number of attempts.
     fence: Option<(Ballot, u32)>,
-    /// Whether this mount was elected, and has neither served nor given up since.
+    /// Whether this node was elected, and has neither served nor given up since.
     is_elected: bool,
     /// Whether the superblock was invalid, and no later event has shown it to be readable.
     super_lost: bool,

@@ -323,7 +323,7 @@ struct ResetNote {
 }
 
 impl ResetNote {
-    /// Takes the note of a watchdog.
+    /// Opens and locks a watchdog's note, and marks it as not due. Fails if a reset may be due.
     fn take(watchdog: &Path, runtime: &RuntimeDir, state: Option<PathBuf>) -> Result<Self, WatchdogError> {
         let found =
             fs::metadata(watchdog).map_err(|error| WatchdogError::Open(watchdog.to_owned(), error))?;
@@ -378,6 +378,7 @@ impl ResetNote {
     }
 }
 
+/// A note holds one of these two, followed by the boot id. They have the same length.
 const DUE: &str = "reset due ";
 const NOT_DUE: &str = "quiet now ";
 

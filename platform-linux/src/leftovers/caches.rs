@@ -52,6 +52,7 @@ fn once<T>(run: fn(&Path) -> T, disk: &Path) -> bool {
 /// For each disk whose step has started: whether it is done.
 type StepProgress = BTreeMap<PathBuf, Arc<AtomicBool>>;
 
+/// Writes back and drops the cache. `PURGE` also drops pages that are mapped or otherwise referenced.
 const FLUSH: CacheStep = CacheStep {
     run: |disk| once(flush, disk),
     timeout_message: "the kernel's cache of DISK is not written yet",
@@ -94,7 +95,7 @@ pub enum Disks {
     /// The operator has not named them, so every disk of this host counts.
     #[default]
     All,
-    /// These disks, with all that they are made from, and all that is made from them.
+    /// These disks, with the devices stacked below and above them.
     Named(Vec<PathBuf>),
 }
 
@@ -148,7 +149,7 @@ impl Disks {
     /// Call this only before anything of the service runs, because it may drop a new write.
     ///
     /// # Errors
-    /// As for `refresh`, or if a part other than the `volume` is in use.
+    /// As for `refresh`, or if a named disk, partition or stacked device other than `volume` is in use.
     pub fn purge(&self, volume: &Path) -> Result<(), NoStart> {
         self.refresh()?;
         let uppermost = self.parts(volume, BlockDevice::uppermost);
@@ -199,7 +200,7 @@ impl Disks {
             .find_map(|device| Requests::of(device).lost_connection().filter(|_| counts(device)))
     }
 
-    /// Whether a named disk has a partition, or another device is made from it.
+    /// Whether a named disk has a partition, or another device is stacked on it.
     pub fn carries_other_devices(&self) -> bool {
         let carries = |disk| BlockDevice::of(disk).numbers_upward().len() > 1;
         self.resolve().into_iter().any(carries)
@@ -210,8 +211,8 @@ impl Disks {
         matches!(self, Self::Named(named) if named.iter().any(|disk| in_flight::fails(disk)))
     }
 
-    /// Describes a part of a named disk that is in use, has a writer, or cannot be opened. This also
-    /// finds a filesystem that `umount --lazy` has removed from all mount tables.
+    /// Describes a named disk, or a device on it, that is in use, has a writer, or cannot be opened. This
+    /// also finds a filesystem that `umount --lazy` has removed from all mount tables.
     pub fn busy(&self, volume: &Path) -> Option<String> {
         held(&self.parts(volume, BlockDevice::uppermost)).or_else(|| self.writer(volume))
     }
@@ -235,8 +236,8 @@ impl Disks {
         )
     }
 
-    /// The chosen parts of each named disk, and of each loop device on one. The `volume` may be
-    /// among them, and is left out.
+    /// The devices that `choose` selects on each named disk, and on each loop device backed by one. The
+    /// `volume` is left out.
     fn parts(&self, volume: &Path, choose: fn(&BlockDevice) -> BTreeSet<Device>) -> BTreeSet<Device> {
         let named = Vec::from_iter(self.resolve().into_iter().map(BlockDevice::of));
         let loops = Vec::from_iter(named.iter().flat_map(|disk| Sysfs::default().loops_on(disk)));
@@ -351,11 +352,11 @@ fn in_use() -> BTreeSet<Device> {
     devices
 }
 
-/// The block devices of this host that are not in use.
+/// The selected block devices that are neither mounted nor used as swap.
 #[derive(Default)]
 struct FreeDisks {
     all: BTreeSet<PathBuf>,
-    /// The disks that carry no device in use. The others may be busy all the time.
+    /// Those without a mounted or swap device on top. The others may have requests in flight at all times.
     unshared: BTreeSet<PathBuf>,
 }
 
@@ -381,12 +382,13 @@ impl FreeDisks {
         free
     }
 
+    /// Describes a disk for which the kernel keeps no I/O statistics.
     fn uncounted(&self) -> Option<String> {
         self.unshared.iter().find_map(|disk| in_flight::uncounted(disk))
     }
 }
 
-/// Whether a device is one of the `named`, is made from one, or is a part of what one is made from.
+/// Whether a device is one of the `named`, or is stacked above or below one.
 fn is_related(device: Device, named: &BTreeSet<Device>) -> bool {
     let itself = BTreeSet::from([device]);
     BlockDevice::of(device).underlies_any(named)

@@ -20,8 +20,8 @@ pub(crate) const BUSY_TIME: Duration = Duration::from_secs(1);
 /// How often a busy device is tried again.
 pub(crate) const BUSY_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Describes one of these devices that is still in use. If there is none, the kernel has no more
-/// writes of the program for them.
+/// Describes one of these devices that is still held exclusively after [`BUSY_TIME`], or cannot be
+/// checked. Non-exclusive writers and in-flight writes need other checks.
 pub(crate) fn held(devices: &BTreeSet<Device>) -> Option<String> {
     let deadline = Instant::now() + BUSY_TIME;
     devices.iter().find_map(|&device| {

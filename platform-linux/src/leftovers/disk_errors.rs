@@ -26,7 +26,7 @@ pub(crate) struct DiskErrors(Arc<Mutex<ErrorState>>);
 struct ErrorState {
     counters: BTreeMap<PathBuf, String>,
     sockets: DiskSockets,
-    /// The last answer of [`DiskSockets::unsent`].
+    /// The last result of [`DiskSockets::unsent`].
     unsent: Option<String>,
     changed_at: Option<Instant>,
 }

@@ -19,10 +19,10 @@ pub(crate) struct Footprint<'a> {
     pub(crate) write_time_max: Duration,
     /// The devices that the program or a hook has mounted.
     pub(crate) mounted: BTreeSet<Device>,
-    /// More disks that were written to. If one of these names vanishes, all disks count.
+    /// Further disks that were written to. If one of these paths vanishes, all disks are checked.
     pub(crate) more_disks: Vec<PathBuf>,
     pub(crate) units: Option<&'a dyn Units>,
-    /// `None` if the program had no block devices.
+    /// With `None`, the checks for disk errors and lost paths are skipped.
     pub(crate) errors: Option<&'a DiskErrors>,
     pub(crate) open_device: Option<OpenDevice>,
     /// `None` if the program could not add an address.
@@ -32,12 +32,13 @@ pub(crate) struct Footprint<'a> {
     /// Why the program may still run outside its namespaces.
     pub(crate) not_stopped: Option<String>,
     pub(crate) mount_tracking: MountTracking,
-    /// The --on-deposed command, if the proof is to run it.
+    /// The --on-deposed command, if `prove` is to run it.
     pub(crate) hook: Option<DueHook<'a>>,
-    /// Whether --on-deposed runs after the proof.
+    /// Whether --on-deposed runs after `prove`.
     pub(crate) hook_follows: bool,
     /// Whether the program has ended with an error.
     pub(crate) has_failed: bool,
+    /// Whether the program could open block devices.
     pub(crate) reaches_disks: bool,
     /// Whether the node had a program or hooks.
     pub(crate) had_service: bool,
@@ -73,7 +74,7 @@ pub(crate) trait Units {
 }
 
 impl<'a> Footprint<'a> {
-    /// A leadership that has touched these disks. No check of them is left out.
+    /// The base footprint: these disks, without mounts, addresses, a hook or an error monitor.
     pub(crate) const fn on(volume: &'a Path, disks: &'a Disks, write_time_max: Duration) -> Self {
         Self {
             volume,

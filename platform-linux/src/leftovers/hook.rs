@@ -56,6 +56,7 @@ impl DueHook<'_> {
     }
 }
 
+/// Waits for the hook process whose pid is in the file `hooked`, if it still runs.
 fn await_end(hooked: &Path, timeout: Duration) -> Option<Leftover> {
     let begun = Instant::now();
     loop {

@@ -5,8 +5,8 @@
 //! new read waits in the same queue. So the disk must first complete a read, and then its counters must
 //! reach zero.
 //!
-//! A read overtakes a write with a lower priority, so this check misses such a write. For the files
-//! of the program, [`namespace::release_devices`] has an exact proof.
+//! A read overtakes a write with a lower priority, so this check misses such a write. For the program's
+//! own files, `program::namespace::release_devices` detects it.
 //!
 //! No counter includes a request that awaits a retry after a SCSI busy status. But each attempt counts as
 //! an error, so the error counter must also stop rising.
@@ -45,7 +45,7 @@ const RETRY_TIME: Duration = Duration::from_millis(1200);
 /// The number of errors of each SCSI disk, and when this process first saw that number.
 static ERRORS: Mutex<BTreeMap<BlockDevice, (String, Instant)>> = Mutex::new(BTreeMap::new());
 
-/// Positions of numbers in the files `inflight` and `stat`.
+/// Field indices in the sysfs files `inflight` and `stat`.
 const READS: usize = 0;
 const WRITES: usize = 1;
 const ENDED_WRITES: usize = 4;
@@ -53,7 +53,8 @@ const ENDED_WRITES: usize = 4;
 /// The requests of a block device.
 pub(super) struct Requests(BlockDevice);
 
-/// Returns when the disk has no write that began before this call.
+/// Waits, without a timeout, until the disk's counters show no earlier write in flight. Returns at once
+/// if this process cannot access the disk.
 pub(super) fn await_writes(node: &Path) {
     if let Ok(found) = inspect::metadata(node) {
         Requests::of(numbers(found.rdev())).await_writes(|| Requests::probe(node).is_some());
@@ -194,7 +195,7 @@ impl Requests {
         !known.is_empty() && now < *since + RETRY_TIME
     }
 
-    /// Describes a device that is made from this disk, and may write although nobody uses it.
+    /// Describes a device that is stacked on this disk, and may write although nobody uses it.
     pub(super) fn writing_layer(&self) -> Option<String> {
         let layer = self
             .0

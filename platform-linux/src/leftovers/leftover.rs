@@ -11,17 +11,24 @@ use super::OpenDevice;
 /// Something from a former leadership that is, or may be, still active.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Leftover {
+    /// A floating IP of the service could not be removed.
     StuckAddress(String),
+    /// An IP address has appeared since the program started.
     NewAddress(IpAddr),
     /// The addresses cannot be read, with this error.
     UnknownAddresses(String),
+    /// The OCF agent or systemd has not confirmed the stop.
     NotStopped(String),
+    /// A device that the program or a hook had mounted is still held.
     Mounted(String),
+    /// The program's supervisor process may have missed a mount.
     UnseenMounts,
+    /// The supervisor process was killed, or has failed.
     Unwatched,
     /// A dead node's hook is still running, with this pid.
     HookRuns(i32),
     HookFailed(String),
+    /// A process or the kernel still uses a disk.
     User(String),
     /// A write in a cache, a queue or a socket.
     Write(String),

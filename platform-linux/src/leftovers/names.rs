@@ -58,6 +58,7 @@ fn ask_udev(name: &Path) -> Option<()> {
     Some(())
 }
 
+/// The file in the runtime directory that records this link's device.
 fn note_of(name: &Path) -> Option<PathBuf> {
     let hash = machine::fnv1a(std::path::absolute(name).ok()?.as_os_str().as_encoded_bytes());
     RuntimeDir::default_dir().disk_note("link", hash).ok()

@@ -10,16 +10,19 @@ use super::{AGENT_NOT_STOPPED, Addresses, AddressesBefore, Footprint, Leftover, 
 use crate::runtime::{MountLock, Note, RuntimeDir};
 use crate::sys::devices::Device;
 
+/// Records whether an OCF resource or a unit may be running outside the program's namespaces.
 pub(crate) fn agent_runs(lock: &MountLock, runs: bool) {
     lock.set_note(Note::Agent, runs);
 }
 
+/// Records the devices that the program has mounted, or is about to mount.
 pub(crate) fn mounted(lock: &MountLock, devices: &BTreeSet<Device>) {
     if !devices.is_empty() {
         lock.note(Note::Mounted, &device_note::text(devices));
     }
 }
 
+/// Records the host's IP addresses from before the program's start.
 pub(crate) fn addresses_before(lock: &MountLock, before: &Addresses) {
     lock.note(Note::Addresses, &before.to_note());
 }

@@ -14,13 +14,19 @@ use crate::sys::devices::Device;
 /// Each returned string describes a leftover; `None` means that the check passed.
 pub(super) trait Probes {
     fn new_address(&self, before: &AddressesBefore) -> io::Result<Option<IpAddr>>;
+    /// A device that is still held exclusively, for example by a filesystem.
     fn held(&self, devices: &BTreeSet<Device>) -> Option<String>;
+    /// `held` and `writer` together, for the disks that the operator has named.
     fn busy(&self, disks: &Disks, volume: &Path) -> Option<String>;
+    /// A process that has a disk open for writing, or a stacked device that writes by itself.
     fn writer(&self, disks: &Disks, volume: &Path) -> Option<String>;
+    /// Flushes the disks and all network filesystems (*shares*). The next two do one half each.
     fn write_out(&self, disks: &Disks) -> Option<String>;
     fn write_out_disks(&self, disks: &Disks) -> Option<String>;
     fn write_out_shares(&self) -> Option<String>;
+    /// A failed iSCSI or NBD connection that still has data queued.
     fn unsent(&self) -> Option<String>;
+    /// Waits until `write_time_max` has passed since the last disk error.
     fn wait_out(&self, errors: &DiskErrors, write_time_max: Duration) -> Option<String>;
     fn lost_connection(&self, disks: &Disks) -> Option<String>;
     fn has_failed(&self, disks: &Disks) -> bool;

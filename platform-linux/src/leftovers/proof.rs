@@ -20,6 +20,7 @@ pub(crate) enum Occasion {
     Registering,
 }
 
+/// Each comment states what holds if the check passes.
 #[derive(Clone, Copy, Debug)]
 enum Check {
     /// The addresses of the service were removed.
@@ -40,7 +41,9 @@ enum Check {
     UnitUsers,
     /// The caches of disks and network filesystems are flushed, and no write is in flight.
     Caches,
+    /// Like `Caches`, for disks only.
     DiskCaches,
+    /// Like `Caches`, for network filesystems only.
     ShareCaches,
     /// No device that the program has opened is still open.
     OpenDevice,
@@ -58,11 +61,13 @@ enum Check {
     Wait,
 }
 
+/// The condition under which a check runs.
 #[derive(Clone, Copy, Debug)]
 enum When {
     Always,
     /// Skipped if --on-deposed follows, since that may still stop a user of the disk.
     NoHookFollows,
+    /// The program could open block devices.
     ReachesDisks,
     ReachesNoDisk,
     /// Skipped with `fence-kill`, where all nodes share one machine.
@@ -71,8 +76,8 @@ enum When {
     HadService,
 }
 
-/// The checks for each occasion, in order. `DeadMount` omits `Paths`, because a path that stays down
-/// would keep this host from ever leading again.
+/// The checks for each occasion, in order. `DeadNode` omits `Paths`, because a path that stays down would
+/// keep this host from ever leading again.
 const fn checks(occasion: Occasion) -> &'static [(Check, When)] {
     use {Check::*, When::*};
     match occasion {

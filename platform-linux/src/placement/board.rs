@@ -40,7 +40,7 @@ struct LastPoll {
 #[doc(alias = "placement server")]
 #[derive(Debug, Default)]
 pub struct Board {
-    /// `None` for a service without addresses.
+    /// The TCP connections to the floating IPs. `None` for a service without any.
     pub(super) clients: Option<Arc<SharedConnections>>,
     term: u64,
     bulletin: Bulletin,
@@ -92,6 +92,7 @@ impl Board {
                 self.publish();
             }
             Err(_) => {
+                // Not an extended message: an operator command, or a report without a profile.
                 self.extras.profiles.remove(&from);
                 self.handle_message(now, from, serde_json::from_slice(&message).ok()?);
             }

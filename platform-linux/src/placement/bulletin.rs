@@ -8,7 +8,7 @@ use std::fmt;
 use ostrakon_core::mount::Eagerness;
 use serde::{Deserialize, Serialize};
 
-/// A node's rid: its random id, which is new at every mount.
+/// A node's rid: its random id, which is new each time it joins the cluster.
 pub type MountId = u64;
 
 /// Orders directives: the term of the leader that accepted one, and a counter.
@@ -126,7 +126,7 @@ pub struct Bulletin {
     pub leader: MountId,
     /// The newest directives.
     pub directives: Directives,
-    /// The host to which the operator moves the service.
+    /// The switchover target, if the operator or the leader has chosen one explicitly.
     pub target: Option<MountId>,
     /// The hosts that have contacted the leader recently.
     pub hosts: BTreeMap<MountId, HostReport>,

@@ -23,13 +23,13 @@ enum Request {
 #[derive(Debug)]
 pub(super) struct Exchange {
     commands: Commands,
-    /// Whether the server has said that it does not know the commands.
+    /// Whether the leader has rejected the commands as unknown.
     is_unsupported: bool,
     /// The poll interval.
     interval: Duration,
     request: Request,
     next_at: Instant,
-    /// The message that is being sent, and how many of its bytes the server has.
+    /// The message that is being sent, and how many of its bytes the leader has acknowledged.
     outgoing: Option<(Vec<u8>, usize)>,
     version: u64,
     /// The part of this version that has arrived.

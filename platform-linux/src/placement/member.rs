@@ -57,6 +57,7 @@ pub struct Member {
     service: Service,
     local_monitor: LocalMonitor,
     exchange: Exchange,
+    /// `None` for a service without floating IPs.
     clients: Option<ConnectionTracker>,
     own: HostReport,
     pub(super) reporter: ProfileReporter,
@@ -139,7 +140,7 @@ impl Member {
         self.own.obstacle.is_none() && !self.own.mounted_by_hand && !self.reporter.profile.cannot_run
     }
 
-    /// Whether this host keeps the service even if it loses its network.
+    /// Whether this host, as leader, must keep the service even if it loses the cluster network.
     pub(super) fn must_stay(&self) -> bool {
         let is_mounted = self.bulletin().and_then(Bulletin::mounted_by_hand).is_some();
         self.own.directives.maintenance || self.agent_starts || is_mounted
@@ -225,6 +226,7 @@ impl Member {
         }
     }
 
+    /// Whether this host should run, keep or stop the service while it leads.
     fn service_action(&self, board: &Board) -> Course {
         let has_heir = self.bulletin().is_some_and(Bulletin::has_successor);
         match &self.own.obstacle {

@@ -15,7 +15,7 @@
 //! - [`Board`]: the leader's side.
 //! - `exchange`, `chunks`: the transport for reports, the bulletin and the roster.
 //! - [`Member`]: a host that may run the service.
-//! - [`Visitor`]: an operator command.
+//! - `poller`, [`Visitor`]: the event loop side of an operator command.
 //! - `clients`: resets clients' TCP connections after a failover.
 //! - `network`: monitors a host's links, address and routes.
 //! - `local_monitor`: monitors a host's mount table and standby flag.

@@ -42,7 +42,7 @@ const REPORT_TIME: Duration = Duration::from_secs(1);
 pub(crate) struct NetworkNeeds {
     pub(crate) own: IpAddr,
     pub(crate) must_reach: Vec<IpAddr>,
-    /// How long those may fail.
+    /// How long the own address, its link or a route may be down before it counts as lost.
     pub(crate) grace: std::time::Duration,
     pub(crate) floating: Vec<Address>,
 }
@@ -125,8 +125,9 @@ impl RunTime {
 struct Sampler {
     own: IpAddr,
     grace: Duration,
+    /// A netlink socket that signals changes of links and addresses.
     changes: OwnedFd,
-    /// Whether anything has changed since the kernel last listed it.
+    /// Whether the links and addresses must be read from the kernel again.
     has_changed: bool,
     /// The interface that has the address, or had it last.
     interface: Option<(u32, String)>,

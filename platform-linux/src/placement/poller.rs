@@ -91,6 +91,7 @@ impl LeaderReply {
     }
 }
 
+/// Polls the leader for one command. `Visitor` and `AdminClient` are built on it.
 pub(super) struct Poller {
     subject: Subject,
     roster: Exchange,

@@ -60,13 +60,14 @@ impl ProfileReporter {
         }
     }
 
+    /// Acknowledges a standby command that has finished.
     pub(super) fn collect_result(&mut self) {
         if let Some(obeyed) = self.standby_job.take() {
             self.profile.obeyed = Some(obeyed);
         }
     }
 
-    /// Repeats this host's roster entry in its profile, where releases up to 0.5.0 look for it.
+    /// Repeats this host's health report in its profile, where releases up to 0.5.0 expect it.
     pub(super) fn copy_health(&mut self, voter: &Voter, is_standby: bool) {
         let profile = &mut self.profile;
         profile.impaired = voter.impaired.values().next().cloned();

@@ -79,6 +79,7 @@ struct PeriodicCheck {
     running: Background<((MountId, CheckScope), Vec<Reason>)>,
     /// When the last check began. `None` if the next one is due at once.
     began: Option<Instant>,
+    /// The last result, which is empty if the check passed.
     found: Option<Vec<Reason>>,
 }
 
@@ -138,7 +139,8 @@ impl SelfCheck {
         self.leader = None;
     }
 
-    /// The reasons why this host could not succeed that leader. `None` while they are not known.
+    /// The reasons why this host could not take over from `leader`. `None` while they are not known.
+    /// Without `is_standby`, only the test write runs, and a success also gives `None`.
     pub(super) fn poll(&mut self, now: Instant, leader: MountId, is_standby: bool) -> Option<Vec<String>> {
         let scope = if is_standby {
             CheckScope::Host

@@ -36,7 +36,7 @@ pub(crate) struct Profile {
     pub(crate) obeyed: Option<(u64, Result<(), String>)>,
 }
 
-/// Begins or ends the standby of a host.
+/// Puts a host on standby, so that it does not run the service, or ends that.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct StandbyCommand {
     /// Random, so that the sender can recognize its own acknowledgement.

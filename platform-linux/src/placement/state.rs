@@ -28,7 +28,8 @@ impl StateDir {
         )
     }
 
-    /// A broken filesystem counts as standby, because another host may be repairing the data.
+    /// Whether the operator has excluded this host from running the service. An I/O error counts as
+    /// `true`, because another host may be repairing the data.
     pub(super) fn is_on_standby(&self) -> bool {
         use io::ErrorKind::{NotADirectory, NotFound, PermissionDenied};
         // A user may have no home directory, and so no state.
@@ -58,6 +59,7 @@ impl StateDir {
         self.write("directives", &serde_json::to_vec(directives)?)
     }
 
+    /// The longest `io-timeout` of all voters, if it exceeded this host's.
     pub(super) fn longer_write_time(&self) -> Option<Duration> {
         let text = inspect::read(self.0.join("io-timeout-ms")).ok()?;
         serde_json::from_slice(&text).ok().map(Duration::from_millis)

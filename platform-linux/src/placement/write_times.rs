@@ -1,8 +1,8 @@
 //! Distributes the longest `io-timeout` (*write time*) of all voters through the leader. A successor
 //! waits that long after a fence, because the disk does not record the fenced leader's own timeout.
 //!
-//! A request of [`WRITE_TIME`] has a hash of the voter's address and its time. The answer has the
-//! longest time. All three have 8 bytes, little-endian, and times are in microseconds.
+//! A [`WRITE_TIME`] request has a hash of the voter's address, and its timeout. The response is the
+//! longest timeout. All three have 8 bytes, little-endian, and timeouts are in microseconds.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -25,7 +25,7 @@ pub(super) const WRITE_TIME: Command = Command(0xf10e);
 /// A voter asks again after this time, to learn of voters that came later.
 const ASK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The most voters that a server remembers.
+/// The most voters that a leader remembers.
 const VOTERS_MAX: usize = 64;
 
 /// No `io-timeout` is longer.
@@ -34,7 +34,7 @@ const TIME_MAX: Duration = Duration::from_secs(86_400);
 /// The leader's table of all voters' timeouts.
 #[derive(Debug, Default)]
 pub(super) struct WriteTimeTable {
-    /// The server's own time, or that of a predecessor for which it still waits.
+    /// The leader's own timeout, or the longer one while it still waits for a fenced predecessor's writes.
     own: Duration,
     /// By address hash: the node's id if it runs no service, and its timeout. A departed voter's timeout
     /// is kept, because it may come back without reaching this leader.
@@ -94,7 +94,7 @@ pub(crate) struct WriteTimes {
 }
 
 impl WriteTimes {
-    /// Begins with the time that this voter knew before its restart.
+    /// Begins with the longest timeout that this voter saved before its restart.
     pub(crate) fn new(volume: VolumeId, addr: SocketAddr, own: Duration, orders: Orders) -> Self {
         let state = StateDir::of(volume, &addr.to_string());
         let saved = state.longer_write_time();
@@ -138,7 +138,7 @@ impl Steer<WithStore<Board>> for WriteTimes {
             HostEvent::Mount(Event::Answered { id, status, .. }) if self.asked == Some(id) => {
                 self.answered = self.asked.take().filter(|_| status == Status::Ok);
                 if status != Status::Ok {
-                    // This server does not know the command.
+                    // This leader does not support the command. Try again with the next connection.
                     self.next_at = Instant::NEVER;
                 }
                 return true;
@@ -160,7 +160,7 @@ impl Steer<WithStore<Board>> for WriteTimes {
         // A stopping leader clears its table before its connection to itself ends.
         let knows_voters = serves && mount.service().service.bulletin().leader == mount.rid().value();
         let table = mount.service().service.write_times();
-        // If this server dies in its wait for a predecessor, the next one must wait too.
+        // If this leader dies while it waits for a predecessor's writes, the next one must wait too.
         table.own = self.longer.filter(|_| settles).unwrap_or(self.own);
         if let Some(longest) = knows_voters.then(|| table.longest()).or(answer) {
             self.longer = Some(longest).filter(|&time| time > self.own);

@@ -82,7 +82,7 @@ pub enum StopSignal {
 /// A program, and how to run it.
 #[derive(Clone, Debug)]
 pub struct ProgramOptions {
-    /// The program and its arguments. Empty for an agent, a unit, or addresses alone.
+    /// The program and its arguments. Empty for an OCF agent, a systemd unit, or only floating IPs.
     pub command: Vec<OsString>,
     /// What to do when the program ends by itself.
     pub on_exit: OnExit,

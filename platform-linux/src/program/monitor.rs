@@ -33,7 +33,7 @@ use crate::stderr_log::log_error;
 use crate::sys::devices::{self, Device};
 use crate::sys::kernel;
 
-/// How long SIGSTOP can halt a supervisor.
+/// The interval of SIGCONT, which bounds how long SIGSTOP can halt a supervisor.
 const THAW_INTERVAL: Timespec = Timespec {
     tv_sec: 0,
     tv_nsec: 100_000_000,
@@ -42,12 +42,14 @@ const THAW_INTERVAL: Timespec = Timespec {
 /// The thread that starts a supervisor and waits for its end. If this thread ends first, the kernel
 /// kills the supervisor.
 pub(super) struct RunMonitor {
+    /// Set once the supervisor has exited.
     pub(super) is_over: Arc<AtomicBool>,
     pub(super) options: ProgramOptions,
     pub(super) stop_signal: Signal,
     pub(super) write_time_max: Duration,
     pub(super) socket: UnixStream,
     pub(super) ballot: Ballot,
+    /// Whether the disk caches were purged since the service moved to this host.
     pub(super) is_purged: Arc<AtomicBool>,
     pub(super) lock: Arc<MountLock>,
     /// `None` if the program has no block devices.

@@ -141,7 +141,7 @@ pub(super) struct Mounts {
     /// All devices of the program seen so far. A device that was unmounted lazily may still be
     /// written to.
     seen: BTreeSet<Device>,
-    /// How many of them `scan` has returned.
+    /// How many devices of `seen` `scan` has already returned.
     reported: usize,
     /// Network filesystems that were mounted before the program started.
     pub(super) shares_before: BTreeSet<PathBuf>,
@@ -191,7 +191,7 @@ impl Mounts {
         Ok(())
     }
 
-    /// Makes every filesystem that the program mounted drop its unwritten data.
+    /// Tries to make each filesystem that the program mounted drop its unwritten data.
     pub(super) fn shut_down(&mut self) -> io::Result<()> {
         for mounted in self.now()? {
             // This fails if something is mounted over it, or the filesystem lacks support. Writeback then

@@ -25,10 +25,10 @@ use crate::runtime::MountLock;
 /// A process that still exists this long after its kill counts as stuck in the kernel.
 const STUCK_TIME: Duration = Duration::from_secs(5);
 
-/// Under a lease, the program is asked to end when only a third of the lease is left. It is killed
-/// when a tenth is left.
+/// Under a lease, the program is asked to end when only a third of the lease is left. It is killed when a
+/// tenth is left.
 const WARN_PART: u64 = 3;
-/// See [`WARN_PART`].
+/// See [`WARN_DIVISOR`].
 const KILL_PART: u64 = 10;
 
 /// Shortest and longest pause before a program is started again.
@@ -53,9 +53,9 @@ pub enum RunnerEvent {
     /// No process of the program is left. The kernel now writes its cache of these devices, and
     /// unmounts them.
     Unmounting(Vec<PathBuf>),
-    /// No process of the program is left, and its filesystems are unmounted.
+    /// The run is over, and the check for leftovers has this result.
     Gone(End),
-    /// The program could not be started. The text is the system's error.
+    /// The program could not be started, or has lost one of its filesystems. The text says why.
     Failed(String),
     /// The program runs with a restriction. Reported once.
     Limited(Limit),
@@ -122,15 +122,15 @@ struct Run {
 
 pub(super) type EventSink = Arc<dyn Fn(RunnerEvent) + Send + Sync>;
 
-/// Runs a program while its mount leads.
+/// Runs a program while its node leads.
 ///
-/// After each poll of the mount, call [`next_event`](Self::next_event) until it returns nothing.
-/// Then call [`lead`](Self::lead) or [`stop`](Self::stop).
+/// In each event loop iteration, call [`next_event`](Self::next_event) until it returns nothing. Then
+/// call [`lead`](Self::lead) or [`stop`](Self::stop).
 pub struct Runner {
     options: ProgramOptions,
     process: ProcessSettings,
     environment: Vec<(&'static str, String)>,
-    /// Length of the lease, if this mount has one.
+    /// Length of the lease, if leadership is leased.
     lease: Option<Duration>,
     /// The longest time that a write can stay in flight.
     write_time_max: Duration,
@@ -145,8 +145,8 @@ pub struct Runner {
 }
 
 impl Runner {
-    /// `lock` belongs to the mount, and `environment` is for the program. `wake` is called when
-    /// there is an event.
+    /// `lock` is the node's lock file, and `environment` is for the program. `wake` is called when there
+    /// is an event.
     pub fn new(
         options: ProgramOptions,
         lease: Option<Duration>,
@@ -157,11 +157,11 @@ impl Runner {
     ) -> Self {
         let (send, events) = mpsc::channel();
         let emit = move |event| {
-            // Fails if the mount is gone.
+            // Fails if the `Runner` was dropped.
             let _ = send.send(event);
             wake();
         };
-        // A unit runs outside the namespaces anyway.
+        // A systemd unit runs outside the namespaces anyway.
         if !options.namespaces && !matches!(options.service.launch, Launch::Unit(_)) {
             emit(RunnerEvent::Limited(Limit::NoNamespaces));
         } else if !options.block_devices {
@@ -224,7 +224,8 @@ impl Runner {
         self.options.on_exit
     }
 
-    /// Returns whether the program ended by itself. Other processes of it may still exist.
+    /// Returns whether the exit was unrequested, and then schedules the restart. Other processes of the
+    /// program may still exist.
     fn ended(&mut self, now: Instant) -> bool {
         let Some(run) = &mut self.run else { return false };
         // The exit was requested, either explicitly or because the lease was about to expire.
@@ -407,8 +408,8 @@ impl Drop for Runner {
     }
 }
 
-/// Sends a command without blocking. It is lost if the supervisor is frozen and its buffer is full. That
-/// is safe: when the supervisor resumes, its last deadline has passed, so it kills the program.
+/// Sends a command without blocking. It is lost if the supervisor is frozen and its buffer is full. A
+/// lost lease renewal is safe, because the supervisor then enforces an earlier deadline.
 pub(super) fn send_command(socket: &UnixStream, order: SupervisorCommand) {
     let line = format!("{order}\n");
     let flags = SendFlags::NOSIGNAL | SendFlags::DONTWAIT;

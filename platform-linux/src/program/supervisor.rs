@@ -70,6 +70,7 @@ struct Supervisor {
     signal: Signal,
     socket: OwnedFd,
     lines: Lines,
+    /// A self-pipe, which wakes the loop on a signal.
     signals: UnixStream,
     /// `None` if the program has no namespaces, or may not mount block devices.
     mounts: Option<Mounts>,

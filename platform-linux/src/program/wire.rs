@@ -53,7 +53,7 @@ impl RunDeadline {
 /// A message from the supervisor or the steward to the node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Report {
-    /// The program could not be started.
+    /// The program could not be started, or has lost one of its filesystems.
     Failed(String),
     /// The program's first process has ended. The others are being killed.
     Ended(Ending),
@@ -65,14 +65,14 @@ pub(super) enum Report {
     Condition(Condition),
     /// The agent or systemd has confirmed the stop of the program, or it was never started.
     Stopped,
-    /// The program could not be stopped.
+    /// The stop is not confirmed, so the program may still run. The text says why.
     Left(String),
 }
 
 /// The health of a service.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Condition {
-    /// The start of an agent or a unit has succeeded. The service may not be ready yet.
+    /// The start of an OCF agent or a systemd unit has succeeded. The service may not be ready yet.
     Launched,
     /// The service is ready, and its last check was good.
     Healthy,

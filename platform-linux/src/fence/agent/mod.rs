@@ -58,6 +58,7 @@ pub struct FenceAgent {
 /// Where a program reads its parameters.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Input {
+    /// `key=value` lines on stdin.
     Lines,
     Environment,
 }
@@ -86,6 +87,7 @@ pub(crate) enum FenceEffect {
     Storage,
     /// The victim has crashed by itself.
     Crashed,
+    /// The victim may still run and write.
     Nothing,
 }
 
@@ -223,6 +225,7 @@ impl FenceAgent {
         super::keys::value(&self.parameters, SECTION).unwrap_or(self.name())
     }
 
+    /// Whether `section=` selects a section other than the default, which is the agent's name.
     pub(super) fn names_section(&self) -> bool {
         self.section() != self.name()
     }
@@ -245,7 +248,7 @@ impl FenceAgent {
             }
     }
 
-    /// The agent's metadata. The first call runs the agent, and so blocks.
+    /// The metadata of a ClusterLabs agent. Runs the agent, and so blocks, unless the result is cached.
     fn metadata(&self) -> Option<&Metadata> {
         let cell = &self.cache.metadata;
         if cell.get().is_none() && self.is_standard() {
@@ -271,6 +274,7 @@ impl FenceAgent {
         }
     }
 
+    /// Rejects an agent whose success does not prove a fence. `fence_dummy` is accepted, for tests.
     pub(super) fn check_kind(&self) -> Result<(), String> {
         match self.kind() {
             AgentKind::NoFence(why) => Err(format!(
@@ -280,8 +284,8 @@ impl FenceAgent {
         }
     }
 
-    /// Checks that the program exists, and that its success means that the victim can no longer write.
-    /// Queries the metadata of a ClusterLabs agent.
+    /// Checks that the program exists, and is not known to be unsuitable as a fence. `fence_dummy`
+    /// passes. Queries the metadata of a ClusterLabs agent.
     pub fn check(&self) -> Result<(), String> {
         if self.is_own() || find(&self.program).is_some() {
             return self.check_kind();

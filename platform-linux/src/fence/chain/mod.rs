@@ -23,7 +23,7 @@ pub(crate) use status::{HostStatus, host_at};
 /// Default total fence timeout, and the minimum estimate for one agent.
 pub(crate) const TIME_DEFAULT: Duration = Duration::from_secs(30);
 
-/// Agents and their map. Each method reads the map again.
+/// Agents and their map. The map is not cached: each operation reads the file again.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Chain<'a> {
     agents: &'a [FenceAgent],

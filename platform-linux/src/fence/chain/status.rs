@@ -118,6 +118,7 @@ impl Chain<'_> {
     }
 }
 
+/// A placeholder log entry that this map line matches.
 fn host_of(line: &Line) -> LogEntry {
     let mut host = host_at((Ipv4Addr::UNSPECIFIED, 0).into(), FenceParam::default());
     match &line.who {

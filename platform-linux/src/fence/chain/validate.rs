@@ -198,6 +198,7 @@ impl Chain<'_> {
         warnings
     }
 
+    /// The agents that take their parameters from this section.
     fn readers(&self, sections: &Sections, section: &Section) -> impl Iterator<Item = &FenceAgent> {
         (self.agents.iter()).filter(move |agent| sections.of(agent).name() == section.name())
     }

@@ -169,14 +169,15 @@ struct Completion {
     tried: MethodResult,
 }
 
+/// A request for which no method has succeeded yet.
 struct PendingFence {
     serial: u64,
     methods_left: usize,
     failures: Vec<String>,
 }
 
-/// Executes fence requests in threads. A victim has at most three threads, and the election log bounds
-/// the number of victims.
+/// Executes fence requests in threads. A request starts at most two threads, and each victim has at most
+/// one pending request.
 pub struct Fencer {
     means: Arc<Means>,
     wake: Arc<dyn Fn() + Send + Sync>,
@@ -235,6 +236,7 @@ impl Fencer {
             .runtime
             .has_note(self.means.volume, victim.ballot.rid, Note::Writes);
         match local_victim::classify(&self.means, victim) {
+            // A kill proves nothing about writes that the victim left in the kernel, so skip the agents.
             VictimState::Dead | VictimState::Alive
                 if left_writes && self.means.agents.iter().any(FenceAgent::is_kill) =>
             {

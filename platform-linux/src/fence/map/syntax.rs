@@ -26,9 +26,11 @@ pub(super) enum Parsed {
 /// The victim that a line is for.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(in crate::fence) enum HostSelector {
+    /// The random id of one run of a node.
     Rid(Rid),
     /// The addresses of one host, at least one.
     Addresses(Vec<Address>),
+    /// The text that the victim published with `--fence-param`.
     Param(String),
 }
 

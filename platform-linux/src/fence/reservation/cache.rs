@@ -77,7 +77,8 @@ fn first_answer(ask: impl Fn(ModeSense) -> CacheStatus) -> Result<Option<(ModeSe
     result
 }
 
-/// `has_cache` is the answer of the disk, if it has given one. Returns whether there is a cache.
+/// Refreshes each layer that skips flushes although the disk has a cache. `has_cache` is the disk's MODE
+/// SENSE result, if any. Returns whether there is a cache.
 fn refresh_layers(path: &BlockDevice, has_cache: Option<bool>) -> Result<bool, String> {
     if has_cache.is_none() && skips_flushes(path) {
         // A rescan tries other ways to detect a cache. If it finds none either, assume that there is none.
@@ -125,6 +126,7 @@ fn takes_writes(layer: &BlockDevice) -> bool {
     !layer.attribute_is("size", "0") && !layer.attribute_is("ro", "1")
 }
 
+/// Makes the kernel detect a layer's cache mode again, by a table reload or a SCSI rescan.
 fn refresh(layer: &BlockDevice) -> io::Result<()> {
     match layer.text("dm/name") {
         Some(name) => reload(&name),

@@ -53,7 +53,7 @@ pub(super) enum ReserveOut {
     Unregister { key: u64, keep: bool },
     /// Makes the reservation.
     Reserve { key: u64 },
-    /// Removes the registration of another host.
+    /// Removes all registrations with the key `victim`.
     Preempt { key: u64, victim: u64 },
     /// Like `Preempt`, but also aborts the victim's commands.
     PreemptAndAbort { key: u64, victim: u64 },

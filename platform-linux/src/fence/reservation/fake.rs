@@ -206,12 +206,12 @@ impl Disk {
     }
 }
 
-/// Registers a mount that has these paths to each disk, and publishes its parameter.
+/// Registers a node that has these paths to each disk, and sets the fence parameter in its log entry.
 pub(super) fn register(mount: &mut LogEntry, disks: &[&Disk], paths: &[u8]) -> Result<Reservation, String> {
     register_after(Victims::default(), mount, disks, paths)
 }
 
-/// Like [`register`], in a process that has barred these victims.
+/// Like [`register`], in a process that has already fenced these nodes.
 pub(super) fn register_after(
     victims: Victims,
     mount: &mut LogEntry,
@@ -237,7 +237,7 @@ pub(super) fn register_after(
     Ok(reservation)
 }
 
-/// Registers a mount at a new disk. Then `other` gets a registration too.
+/// Registers two nodes at a new disk, and returns the `Reservation` of `own`.
 pub(crate) fn register_beside(mut own: LogEntry, other: &mut LogEntry) -> (Reservation, Disk) {
     let disk = Disk::new("volume");
     own.ballot.rid = crate::entropy::rid();
@@ -251,6 +251,7 @@ pub(crate) fn register_beside(mut own: LogEntry, other: &mut LogEntry) -> (Reser
 struct FakePath(Disk, u8);
 
 impl FakePath {
+    /// Applies the injected faults to one command, and then locks the disk.
     fn reach(&self) -> Result<MutexGuard<'_, DiskState>, CommandError> {
         self.0.count_command();
         while self.0.state().hung.contains(&self.1) {

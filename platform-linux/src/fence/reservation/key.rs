@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 
 use ostrakon_core::format::{FenceParam, LogEntry};
 
-/// A reservation key. The upper half identifies the host, and the lower half comes from the node's rid.
+/// A reservation key. The upper half identifies the host. The lower half comes from the rid, the random
+/// id of this run of the node.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Key(pub(super) u64);
 

@@ -74,7 +74,7 @@ pub(super) enum PreemptOutcome {
     OwnHost,
     /// The victim had no registration.
     Unregistered,
-    /// The victim's registrations are gone.
+    /// The victim's registrations are gone, but its commands may still be in flight.
     Removed,
     /// The disks also aborted the victim's commands, so the fence need not wait for them. The service
     /// still starts only after W.
@@ -98,6 +98,7 @@ pub struct Reservation {
     units: Vec<Unit>,
     host: HostId,
     key: Key,
+    /// The timeout of each command, which is W.
     limit: Duration,
     victims: Victims,
     has_conflict: AtomicBool,

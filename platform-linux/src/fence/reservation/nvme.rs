@@ -105,6 +105,7 @@ impl UnitPath for Nvme {
     fn held(&self) -> Result<Option<Held>, CommandError> {
         let scope_and_type = match self.report()?.0 {
             0 => return Ok(None),
+            // `Unit` knows only the SCSI type, so report the equivalent one.
             ALL_REGISTRANTS => WRITE_EXCLUSIVE_REGISTRANTS_ONLY,
             other => other,
         };

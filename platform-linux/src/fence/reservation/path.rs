@@ -31,7 +31,7 @@ const LIO_WWID_PREFIX: &str = "naa.6001405";
 pub(super) enum CommandError {
     /// The system refused to send the command: the path is down, or the user has no permission.
     System(io::Error),
-    /// Another host's reservation or registration prevents the command.
+    /// RESERVATION CONFLICT: for example, this path is not registered with the given key.
     Conflict,
     /// The device does not support the command, or not with these fields.
     Unsupported,

@@ -21,9 +21,9 @@ const PATHS: [[u8; 2]; HOSTS] = [[10, 11], [20, 21], [30, 31]];
 const DEFAULT_RUNS: u64 = 100;
 const STEPS_IN_RUN: usize = 30;
 const STEPS_IN_PAUSE: usize = 5;
-/// About as many commands as a mount sends.
+/// About as many commands as a node sends while it registers (`Cluster::mount`).
 const COMMANDS_BEFORE_PAUSE_MAX: usize = 24;
-/// About as many changes as a mount sends on one path.
+/// About as many PERSISTENT RESERVE OUT commands as it sends on one path.
 const CHANGES_BEFORE_STALL_MAX: usize = 8;
 
 struct Cluster {
@@ -35,7 +35,7 @@ struct Cluster {
 
 #[derive(Default)]
 struct Mounts {
-    /// The last mount that each host has started, once it is registered.
+    /// The key and unit of each host's latest start, once it is registered.
     latest: [Option<(Key, Arc<Unit>)>; HOSTS],
     /// The victims of all confirmed fences.
     barred: BTreeSet<Key>,
@@ -114,6 +114,7 @@ impl Cluster {
         self.disk.interrupt(commands, || self.step(host, rng), meanwhile);
     }
 
+    /// Asserts that the reservation was never released, and that no fenced node can write.
     fn check(&self) {
         let (mounts, seed) = (self.mounts(), self.seed);
         let releases = self.disk.state().releases;
@@ -137,7 +138,7 @@ fn other_than(host: usize, rng: &mut Rng) -> usize {
     (host + rng.usize(1..HOSTS)) % HOSTS
 }
 
-/// Returns how many mounts were barred.
+/// Runs one seed, and returns how many keys were fenced.
 fn run(seed: u64) -> usize {
     let mut rng = Rng::with_seed(seed);
     let cluster = Arc::new(Cluster {

@@ -44,6 +44,7 @@ pub(super) struct Unit {
     /// How long to wait for the answer of a path.
     limit: Duration,
     pending: PendingRegistration,
+    /// `Abort` if `probe_preempt` found PREEMPT AND ABORT usable.
     victims_commands: InFlightCommands,
     /// Whether the unit can keep reservations through a loss of power.
     persists: bool,
@@ -492,6 +493,7 @@ fn with_context(step: &str, refusal: &CommandError) -> String {
     format!("{step}: {refusal}")
 }
 
+/// Whether the reservation has the type that ostrakon uses. Any host may be its holder.
 const fn is_ours(held: &Held) -> bool {
     held.scope_and_type == WRITE_EXCLUSIVE_REGISTRANTS_ONLY
 }

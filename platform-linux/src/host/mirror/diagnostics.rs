@@ -36,6 +36,7 @@ pub(super) struct Diagnostics {
     /// since. A failover could fail until then, so each problem is reported at once.
     is_witness_unverified: bool,
     has_witness_worked: bool,
+    /// The previous report, and its `reportable` flags (see `update`).
     last: Option<(Report, [bool; 5])>,
     pub(super) is_stopping: bool,
 }
@@ -52,7 +53,7 @@ impl Diagnostics {
         }
     }
 
-    /// `None` if nothing has changed.
+    /// Returns the health to publish, or `None` if the report and its debounced flags are unchanged.
     pub(super) fn update(
         &mut self,
         now: Instant,
@@ -70,6 +71,8 @@ impl Diagnostics {
             self.troubled_at[index].is_some_and(|at| now.since(at) >= time)
         };
         let is_slow = report.witness == Some(WitnessTrouble::Slow);
+        // 0: a replica fault has lasted. 1: so has a witness fault. 2: the replication status is known.
+        // The last two are only there so that a change of them is published.
         let reportable = [
             lasts(
                 0,

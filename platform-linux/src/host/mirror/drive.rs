@@ -36,12 +36,14 @@ pub(super) type Opener = Box<dyn Fn() -> Result<DeviceFile, String> + Send>;
 enum DriveEvent {
     Opened(DeviceFile),
     OpenFailed(String),
+    /// The path was deleted, or names another file now.
     Vanished,
     /// The replica's new size in blocks.
     Extended(Result<u64, String>),
 }
 
-/// io_uring keeps this file open, and therefore locked, until the last request has completed.
+/// An open replica or witness. io_uring keeps it open, with any lock, until the last request has
+/// completed. It uses the default `write_before`, so a short write is continued even after its deadline.
 struct LockedFile(DeviceFile);
 
 impl BlockIo for LockedFile {
@@ -63,6 +65,7 @@ impl BlockIo for LockedFile {
 pub(super) struct Drive {
     device: Device,
     pub(super) path: PathBuf,
+    /// `None` while the device is closed.
     pool: Option<Pool>,
     events: Receiver<DriveEvent>,
     /// Asks the thread to reopen the device after this delay.
@@ -71,7 +74,7 @@ pub(super) struct Drive {
     write_time_max: Duration,
     /// Requests submitted while the device was closed, which `take_input` fails.
     refused: Vec<IoId>,
-    /// The last error, until the device has been opened again.
+    /// The last error. `MirrorDriver` clears it once the mirror reports the device as healthy.
     pub(super) error: Option<String>,
     /// The size in blocks to which the thread should extend the replica, or 0.
     missing_extent: Arc<AtomicU64>,
@@ -86,7 +89,8 @@ fn identity(found: &Stat) -> (u64, u64) {
     }
 }
 
-/// Runs until the drive is dropped.
+/// The helper thread: opens the device, and watches its path until asked to reopen it. Runs until the
+/// drive is dropped.
 fn watch(
     path: &Path,
     open: &Opener,

@@ -1,5 +1,5 @@
-//! A read-only stand-in for the disk of a plain client in replicated mode. Such a client reads only the
-//! superblock, to find the leader.
+//! A read-only stand-in for the disk of a non-voting client in replicated mode. Such a client reads only
+//! the superblock, to find the leader.
 //!
 //! Any device may be lost, replaced or out of date. So each read reopens the witness and this host's
 //! replicas, each in its own thread, and returns the newest superblock.
@@ -23,6 +23,7 @@ const STRAGGLER_WAIT: Duration = Duration::from_millis(10);
 /// How long to wait for the first valid response.
 const HANG_TIME: Duration = Duration::from_secs(1);
 
+/// One replica, or the witness.
 #[derive(Default)]
 struct Source {
     is_busy: bool,

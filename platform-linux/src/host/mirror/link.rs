@@ -99,8 +99,10 @@ pub(super) struct Link {
     settings: Settings,
     registry: Registry,
     token: Token,
-    /// Seat 2 listens too, so that another host with its seat finds it.
+    /// Seat 2 drops every incoming connection. It listens only so that another host that claims its seat
+    /// can see that it is running.
     listener: TcpListener,
+    /// Connections whose handshake is in progress.
     candidates: VecDeque<Connection>,
     open: Option<Connection>,
     /// Whether a socket may have input, and whether EOF may follow that input.

@@ -1,12 +1,12 @@
 //! I/O for replicated mode. [`Mirror`] is the replication state machine, and does none itself. The event
 //! loop sends core's disk requests here, and this module executes the mirror's outputs on the local
-//! replica (`copy`), the witness disk and the link to the peer.
+//! replica (`Device::Copy`), the witness disk and the link to the peer.
 //!
 //! - `drive`: the replica or the witness device.
 //! - `undo`: the replica's undo file.
 //! - `link`: the TCP connection to the peer.
 //! - `diagnostics`: status messages for the operator.
-//! - `finder`: how a plain client reads the superblock.
+//! - `finder`: how a non-voting client reads the superblock.
 
 mod diagnostics;
 mod drive;
@@ -44,6 +44,7 @@ pub(super) type Wake = Arc<dyn Fn() + Send + Sync>;
 /// State shared between a voter's mirror and its health monitor. It survives remounts.
 #[derive(Debug, Default)]
 pub(crate) struct MirrorHealthChannel {
+    /// Set by the health monitor while this host's network is down or unstable.
     pub(crate) is_cut_off: AtomicBool,
     /// The replica size in blocks that an online growth needs, and the size that both replicas have.
     pub(crate) requested_extent: AtomicU64,
@@ -82,7 +83,7 @@ pub(super) struct MirrorDriver {
     link: Link,
     diagnostics: Diagnostics,
     health_channel: Arc<MirrorHealthChannel>,
-    /// A completion has reached the mount since it last ran, so the loop must not sleep.
+    /// A completion has reached core's `Mount` since it last ran, so the loop must not sleep.
     has_completions: bool,
 }
 

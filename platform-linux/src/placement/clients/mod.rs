@@ -52,6 +52,7 @@ pub(super) struct ConnectionTracker {
     known: Arc<SharedConnections>,
     /// The request in flight, and its status once the response has arrived.
     request: Option<(RequestId, Option<Status>)>,
+    /// The number of the last change received from the leader.
     seen: u64,
     next_at: Instant,
 }
@@ -136,7 +137,7 @@ impl ConnectionTracker {
 }
 
 impl SharedConnections {
-    /// The server's answer to [`NEXT_CLIENT`]. `None` if the request is invalid.
+    /// The leader's response to [`NEXT_CLIENT`]. `None` if the request is invalid.
     pub(super) fn answer(&self, request: &[u8]) -> Option<Vec<u8>> {
         let seen = u64::from_le_bytes(request.try_into().ok()?);
         let table = self.table.try_lock().ok();
@@ -173,6 +174,7 @@ fn watch(known: &Weak<SharedConnections>, ips: &[IpAddr]) {
     }
 }
 
+/// Whether all floating IPs have been added to this host.
 fn has_all(ips: &[IpAddr]) -> bool {
     HostAddress::all().is_ok_and(|all| ips.iter().all(|ip| all.iter().any(|found| found.ip == *ip)))
 }

@@ -25,9 +25,11 @@ const REFUSAL_CHARS_MAX: usize = 400;
 
 #[derive(Debug)]
 pub(crate) struct Grower {
+    /// The shared disk, or the witness in replicated mode.
     device: PathBuf,
     replica: Option<PathBuf>,
     job: Background<(u64, GrowthResponse)>,
+    /// The id of the current command, and the response to it.
     pub(super) answer: Option<(u64, GrowthResponse)>,
     /// The command's id, and the layout to which the store was last asked to grow for it.
     begun: Option<(u64, Layout)>,
@@ -84,6 +86,7 @@ impl Grower {
         self.answer = answer.map(|answer| (id, answer));
     }
 
+    /// Runs `work` on this host's storage in the background. The response is its size in blocks.
     fn prepare(&mut self, id: u64, work: impl FnOnce(&Storage) -> Result<(), String> + Send + 'static) {
         let path: PathBuf = self.replica.as_ref().unwrap_or(&self.device).clone();
         self.job.begin(move || {
@@ -119,6 +122,7 @@ impl Grower {
         })
     }
 
+    /// In replicated mode, the leader writes the store's current limits to the witness.
     fn update_witness(&mut self, now: Instant, mount: &mut VoterMount) {
         if let Some(published) = self.publishing.take() {
             self.published = published;

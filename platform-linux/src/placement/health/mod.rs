@@ -71,9 +71,9 @@ pub(crate) struct HealthMonitor {
     /// For a voter without the service, which has no [`Member`] to fetch the bulletin.
     bulletin: Exchange,
     snapshot: Option<ServiceSnapshot>,
-    /// Whether the view may have changed. Most loop iterations only serve the store.
+    /// Whether the cluster state may have changed, so that the successors must be computed again.
     has_response: bool,
-    /// Before this time, a voter with a seat does not become a candidate.
+    /// Before this time, this voter does not become a candidate, and reports its self-check as pending.
     ready_at: Instant,
     /// Whether no other voter could run the service, as of the last contact with any.
     others_only_vote: bool,

@@ -1,6 +1,7 @@
 //! A blocking client for operator commands such as `status`, `move` and `grow`. Each call is one session:
-//! it mounts the volume as a plain client, polls the leader for the cluster's state until a condition
-//! holds or time runs out, and unmounts.
+//! it joins the cluster as a non-voting client, polls the leader for the cluster's state until a
+//! condition holds or time runs out, and leaves. The *roster* is the leader's list of voters and their
+//! health.
 
 use std::cell::Cell;
 use std::path::Path;

@@ -16,10 +16,15 @@ pub(crate) struct GrowthCommand {
 /// Only `Allocate` and `Commit` change anything.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum GrowthStep {
+    /// Each host reports its current size.
     Measure,
+    /// The leader computes the size that the goal needs.
     Plan(GrowthGoal),
+    /// Each host checks that it could provide this size.
     Check(u64),
+    /// Each host allocates this size.
     Allocate(u64),
+    /// The leader grows the store.
     Commit(GrowthGoal),
 }
 

@@ -35,7 +35,7 @@ pub(crate) enum Role {
     Server,
     /// It also runs a service.
     Service,
-    /// It has no seat, and never leads.
+    /// It never leads, because it holds no *seat* (one of the slots for hosts that may lead).
     #[default]
     #[serde(other)]
     OnlyVotes,
@@ -76,7 +76,7 @@ pub(crate) struct Voter {
     pub(crate) growth: Option<(u64, GrowthResponse)>,
 }
 
-/// A message to the server.
+/// A message to the leader.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Message {
     Voter(Box<Voter>),

@@ -33,7 +33,7 @@ pub(crate) fn sends_challenge(addr: SocketAddr) -> bool {
     greeting.is_ok()
 }
 
-/// The addresses of the hosts that hold the leader seats, or else that of the last leader.
+/// The addresses of the hosts that may lead (the *seat* holders), or else that of the last leader.
 fn suspects(volume: &Volume) -> Vec<SocketAddr> {
     let Ok(Some(tenants)) = Seats::owners(volume) else {
         let log = || Region::read(volume).live_entries(Mark::NONE);

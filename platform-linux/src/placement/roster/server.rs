@@ -106,6 +106,7 @@ impl RosterServer {
         }
     }
 
+    /// Drops a switchover target that cannot take over, and publishes the roster if it has changed.
     fn publish(&mut self) {
         let view = ClusterView::new(0, Some(&self.roster), None);
         let target = view.standbys().find(|host| Some(host.id) == self.roster.target);

@@ -83,6 +83,7 @@ impl AdminClient<'_> {
         timeout: Duration,
     ) -> Result<Option<Switchover>, MoveError> {
         self.await_target(name, arrival)?;
+        // `requested` holds the leader at the time of the request, the target, and that time.
         let (mut requested, mut elected) = (None::<(Option<MountId>, MountId, Instant)>, None::<Instant>);
         let step = |view: &ClusterView<'_>| {
             let (now, leader) = (Instant::now(), view.leader().map(|host| host.id));

@@ -21,18 +21,23 @@ pub(crate) struct HostView<'a> {
 /// Why a host would not take over from a dead leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Blocker<'a> {
+    /// It may only vote: it holds none of the slots (*seats*) for hosts that may lead.
     NoSeat,
+    /// The cluster has a service, but this voter is not configured to run it.
     NoService,
+    /// The leader has no service report from it.
     Unreported,
     Ineligible(&'a Obstacle),
     /// A component or the host's setup is broken.
     Faulty(&'a str),
     /// The fence or the witness is broken. In a switchover, the leader's consent replaces both.
     NeedsConsent(&'a str),
+    /// Its self-check is still running.
     Checking,
     Maintenance,
     /// The host with this name has mounted the service's data.
     ManualMount(&'a str),
+    /// The replicas are not in sync.
     Degraded(&'a Copies),
     NoQuorum {
         votes: usize,

@@ -36,7 +36,7 @@ impl<'a> ClusterView<'a> {
         let bulletin = snapshot.map(|edition| &edition.bulletin);
         let leader = bulletin.map(|it| it.leader).or(roster.map(|it| it.leader));
         let voters = || roster.into_iter().flat_map(|roster| &roster.voters);
-        // After a host restarts, the bulletin lists its previous mount for a few more seconds.
+        // After a host restarts, the bulletin lists its previous id for a few more seconds.
         let is_in_roster = |node: &str| voters().any(|(_, it)| it.role == Role::Service && it.node == node);
         let reports = bulletin.into_iter().flat_map(|bulletin| &bulletin.hosts);
         let reports = reports.filter(|&(&id, report)| Some(id) == leader || !is_in_roster(&report.node));
@@ -175,7 +175,8 @@ impl<'a> ClusterView<'a> {
         names
     }
 
-    /// The most preferred standby that could run the service. Failing that, an unfit one tries.
+    /// The most preferred standby that could run the service. Failing that, the best eligible host,
+    /// whatever its health.
     pub(super) fn best_successor(&self) -> Option<MountId> {
         let is_fit = |&host: &HostView<'a>| !self.host_blocker(host).is_some_and(|it| it.blocks_move());
         let fit = self.standbys().find(is_fit).map(|host| host.id);

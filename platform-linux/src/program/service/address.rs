@@ -46,7 +46,7 @@ impl Address {
     /// The default of `carrier_delay`.
     pub(crate) const CARRIER_DELAY: Duration = Duration::from_secs(2);
 
-    /// Checks what this host can know before it leads.
+    /// Checks that the interface exists, and that the address is not one of the host's own.
     ///
     /// # Errors
     /// A message for the operator.
@@ -148,7 +148,7 @@ impl Address {
     }
 }
 
-/// The short lifetime marks the address of a service.
+/// Whether this is one of the host's own addresses. A floating IP is recognized by its short lifetime.
 fn belongs_to_host(address: &HostAddress) -> bool {
     address.lifetime > LIFETIME
 }

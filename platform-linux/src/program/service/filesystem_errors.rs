@@ -104,7 +104,8 @@ fn refuses_changes(directory: &Path) -> bool {
         && rustix::fs::statvfs(directory).is_ok_and(|found| !found.f_flag.contains(StatVfsMountFlags::RDONLY))
 }
 
-/// An error changes only the filesystem. An operator's `remount,ro` of this mount changes both.
+/// Whether the superblock is read-only although the mount is writable. An error causes that, whereas an
+/// operator's `remount,ro` changes both.
 fn is_forced_read_only(mount: &Mount) -> bool {
     mount.is_writable && (mount.filesystem_has("ro") || mount.filesystem_has("emergency_ro"))
 }

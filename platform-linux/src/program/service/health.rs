@@ -87,6 +87,7 @@ fn await_ready_notification(service: &Service, notify: &NotifySocket) -> Result<
     }
 }
 
+/// Asks the OCF agent or systemd whether the program runs. Always succeeds for a foreground program.
 fn monitor(service: &Service) -> Result<(), String> {
     let action = Action::Monitor(service.health.interval);
     let ended = run_action(service, action, || false);
@@ -94,6 +95,7 @@ fn monitor(service: &Service) -> Result<(), String> {
     result.map_err(|why| format!("the program does not run: its monitor {why}"))
 }
 
+/// Runs the operator's health check command, if there is one.
 fn check(service: &Service) -> Result<(), String> {
     let Some(line) = &service.health.check else {
         return Ok(());

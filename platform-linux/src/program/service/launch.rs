@@ -23,7 +23,8 @@ shown=$(systemctl show --property=ControlGroup,ExecStop,ExecStopPost -- "$0") ||
 /// How the program of a service is started and stopped.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Launch {
-    /// The program stays in the foreground, and a signal stops it. Addresses alone need no program.
+    /// The program stays in the foreground, and a signal stops it. Also used for a service that has only
+    /// floating IPs.
     Exec,
     /// An OCF resource agent.
     Ocf(Ocf),

@@ -1,14 +1,16 @@
 //! A *service*: a program with its filesystems, addresses and checks.
 //!
-//! For a service, the supervisor process runs a helper, the *steward*, in place of the program. The
-//! steward mounts the filesystems, adds the addresses, starts the program, and reports its health:
+//! Unless the service is a bare program, the supervisor process runs a helper, the *steward*, in its
+//! place. The steward mounts the filesystems, adds the addresses, starts the program, and reports its
+//! health:
 //!
 //! ```text
 //! ostrakon run ── supervisor ── steward ── PROGRAM, checks
 //! ```
 //!
-//! Safety does not depend on the steward. The filesystems are unmounted with the supervisor's namespace,
-//! and the addresses expire unless the node itself renews them.
+//! Cleanup does not depend on the steward, unless a systemd unit or an OCF resource runs outside the
+//! namespaces. The filesystems are unmounted with the supervisor's namespace, and the addresses expire
+//! unless the node itself renews them.
 //!
 //! - [`Filesystem`], [`Address`], [`Launch`]: the parts of a service.
 //! - [`Ocf`]: a resource agent. `probe` finds one that already runs.
@@ -17,7 +19,7 @@
 //! - `notify`: receives the program's `sd_notify` messages.
 //! - `health`: readiness and periodic checks.
 //! - `filesystem_errors`: finds a filesystem that refuses writes.
-//! - `journal`: saves the journal of an ext4 before a mount.
+//! - `journal`: ensures that mounting an ext4 replays its journal.
 //! - `announce`: gratuitous ARP and neighbour advertisements.
 //! - `conflict`: detects IP address conflicts.
 
@@ -64,7 +66,7 @@ const SERVICE_VARIABLE: &str = "OSTRAKON_SERVICE";
 /// This program, even if its file was replaced.
 const SELF_EXE: &str = "/proc/self/exe";
 
-/// A program may be ready within milliseconds, but a mount waits for its disk.
+/// The minimum mount timeout. The readiness timeout may be only milliseconds, too short for a disk.
 const MOUNT_TIME_MIN: Duration = Duration::from_secs(5);
 
 /// The parts of a service, apart from the program's command line.
@@ -132,7 +134,7 @@ impl Service {
         !has_parts && !self.is_checked() && self.user.is_none() && self.health.ready == Ready::Check
     }
 
-    /// The filesystems that only the service sees. Those of a unit are mounted on the host, by a
+    /// The filesystems that only the service sees. Those of a systemd unit are mounted on the host, by a
     /// hook.
     pub fn private_filesystems(&self) -> &[Filesystem] {
         match self.launch {
@@ -151,7 +153,7 @@ impl Service {
         self.health.check.is_some() || self.launch != Launch::Exec
     }
 
-    /// The supervisor's command, and the signal that asks it to end.
+    /// The command that the supervisor runs, and the signal that asks that command to end.
     pub(super) fn command(&self, program: &[OsString], stop_signal: AnySignal) -> (Vec<OsString>, AnySignal) {
         if self.is_only_a_program() {
             return (program.to_vec(), stop_signal);

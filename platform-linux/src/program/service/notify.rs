@@ -95,7 +95,8 @@ impl NotifySocket {
     }
 }
 
-/// Whether a process that the steward sees descends from the supervisor.
+/// Whether a process belongs to the service: it descends from our parent, the supervisor process. Inside
+/// the service's pid namespace, every process counts.
 pub(super) fn is_of_service(pid: Pid) -> bool {
     rustix::process::getppid()
         .is_some_and(|supervisor| supervisor == Pid::INIT || processes::descends_from(pid, supervisor))

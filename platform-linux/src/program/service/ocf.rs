@@ -40,7 +40,7 @@ pub struct Ocf {
     parameters: Vec<(String, String)>,
     /// Whether the resource ends with the namespaces of the service.
     pub(super) is_contained: bool,
-    /// These replace the limits of the service, which also apply to its mounts and its check.
+    /// Per-action timeouts. For the agent, they override the service's general timeouts.
     #[serde(default)]
     pub(crate) timeouts: Timeouts,
 }

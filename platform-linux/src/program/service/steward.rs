@@ -1,5 +1,6 @@
 //! The *steward*: the process that mounts a service's filesystems, adds its addresses, starts its
-//! program, and checks its health. Its parent, the *supervisor*, kills whatever is left when it exits.
+//! program, and checks its health. When it exits, its parent, the *supervisor*, kills its remaining
+//! descendants.
 //!
 //! Its stdin is the supervisor's socket to the node, to which it only writes reports. SIGTERM asks it to
 //! stop the program.
@@ -161,7 +162,8 @@ fn run_in_foreground(
     ending.map(Ending::exit_code).map_err(|error| error.to_string())
 }
 
-/// The agent is also asked to stop after a failed start, because that may have started something.
+/// Starts the program through an OCF agent or systemd, and stops it on SIGTERM. The stop also runs after
+/// a failed start, because that may have started something.
 fn run_by_agent(service: &Service, mut signals: Signals) -> Result<u8, String> {
     let (mut stops, is_open) = (false, service.launch.is_open_agent());
     let start = run_action(service, Action::Start, || {
