@@ -23,18 +23,18 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) async fn run(mut settings: Settings, target: Target) -> Result<(), String> {
     let tls = Acceptor::new(&settings)?;
     let mut ports = Vec::new();
-    let main_offer = if settings.listen_client_http_urls.is_empty() {
+    let main_apis = if settings.listen_client_http_urls.is_empty() {
         ServedApis::All
     } else {
         ServedApis::Grpc
     };
-    for (urls, offer) in [
-        (&mut settings.listen_client_urls, main_offer),
+    for (urls, apis) in [
+        (&mut settings.listen_client_urls, main_apis),
         (&mut settings.listen_client_http_urls, ServedApis::Json),
         (&mut settings.listen_metrics_urls, ServedApis::Probes),
     ] {
         for url in urls {
-            let port = Port::open(url, offer, tls.as_ref()).await;
+            let port = Port::open(url, apis, tls.as_ref()).await;
             ports.push(port.map_err(|error| cannot_listen(url, &error))?);
         }
     }
@@ -78,8 +78,8 @@ fn log_startup(settings: &Settings, target: &Target) {
         .iter()
         .chain(&settings.listen_client_http_urls)
     {
-        let is_guarded = url.scheme.has_tls() && settings.trusted_ca_file.is_some();
-        let warning = if url.is_local() || is_guarded {
+        let has_mtls = url.scheme.has_tls() && settings.trusted_ca_file.is_some();
+        let warning = if url.is_local() || has_mtls {
             ""
         } else {
             ". Without client certificates or users, all who reach it may change all keys"

@@ -157,19 +157,22 @@ const fn side_to_c(side: Side) -> u32 {
 }
 
 fn violation_to_c(violation: Violation) -> (ostrakon_error, ostrakon_disk_violation) {
-    let of = |side| ostrakon_disk_violation {
+    let on_side = |side| ostrakon_disk_violation {
         side: side_to_c(side),
         ..Default::default()
     };
     match violation {
         Violation::Failed { side, .. } | Violation::WrongAnswer { side, .. } => {
-            (ostrakon_error::DiskFailed, of(side))
+            (ostrakon_error::DiskFailed, on_side(side))
         }
         Violation::Late { side, took, .. } => {
             let took_us = took.0;
             (
                 ostrakon_error::DiskLate,
-                ostrakon_disk_violation { took_us, ..of(side) },
+                ostrakon_disk_violation {
+                    took_us,
+                    ..on_side(side)
+                },
             )
         }
         Violation::Stale {
@@ -181,7 +184,7 @@ fn violation_to_c(violation: Violation) -> (ostrakon_error, ostrakon_disk_violat
             ostrakon_disk_violation {
                 written_by_other: written_by_other.into(),
                 block: block.0,
-                ..of(side)
+                ..on_side(side)
             },
         ),
     }

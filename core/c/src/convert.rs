@@ -162,7 +162,7 @@ impl ostrakon_address {
 }
 
 /// Converts a C boolean. Values other than 0 and 1 are an error.
-pub(crate) fn flag(value: u8) -> Outcome<bool> {
+pub(crate) fn read_bool(value: u8) -> Outcome<bool> {
     match value {
         0 => Ok(false),
         1 => Ok(true),
@@ -237,7 +237,7 @@ impl ostrakon_config {
 
     /// Checks and converts the configuration of a mount.
     pub(crate) fn read(&self) -> Outcome<Config> {
-        let voter = flag(self.voter)?.then(|| self.read_voter(self.server_addr.read()?));
+        let voter = read_bool(self.voter)?.then(|| self.read_voter(self.server_addr.read()?));
         self.read_with(voter.transpose()?)
     }
 
@@ -273,7 +273,7 @@ impl ostrakon_config {
     }
 
     fn read_voter(&self, server_addr: SocketAddr) -> Outcome<VoterConfig> {
-        let can_fence = flag(self.can_fence)?;
+        let can_fence = read_bool(self.can_fence)?;
         if !can_fence && self.lease_us == 0 {
             return Err(ostrakon_error::ConfigFence);
         }

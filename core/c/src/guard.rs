@@ -59,10 +59,10 @@ fn checked_cast<T: Opaque>(memory: *mut T) -> Outcome<*mut Guarded<T>> {
 ///
 /// # Safety
 /// `guarded` is aligned and valid for reading its first eight bytes, whatever they are.
-unsafe fn kind<T: Opaque>(inside: *mut Guarded<T>) -> u64 {
+unsafe fn kind<T: Opaque>(guarded: *mut Guarded<T>) -> u64 {
     // A volatile read, because C may pass uninitialized memory.
     // SAFETY: `magic` is the first field, readable as the caller promises.
-    unsafe { ptr::read_volatile(inside.cast::<u64>()) ^ magic(inside) }
+    unsafe { ptr::read_volatile(guarded.cast::<u64>()) ^ magic(guarded) }
 }
 
 /// Checks the caller's memory, and lets `build` write the body.
@@ -76,7 +76,7 @@ pub(crate) unsafe fn start<T: Opaque, E: From<ostrakon_error>>(
     clients: u32,
     build: impl FnOnce(*mut T::Body) -> Result<(), E>,
 ) -> Result<(), E> {
-    let inside = checked_cast(memory)?;
+    let guarded = checked_cast(memory)?;
     let needed = (clients as usize)
         .checked_mul(OSTRAKON_MOUNT_CLIENT_BYTES)
         .and_then(|slots| slots.checked_add(T::BASE_BYTES));
@@ -86,13 +86,13 @@ pub(crate) unsafe fn start<T: Opaque, E: From<ostrakon_error>>(
     // SAFETY: aligned, and large enough for a `Guarded<T>`. The magic is written last, so only a complete
     // body is accepted.
     unsafe {
-        if kind(inside) <= KIND_MAX {
+        if kind(guarded) <= KIND_MAX {
             return Err(ostrakon_error::AlreadyStarted.into());
         }
-        build(&raw mut (*inside).body)?;
-        (&raw mut (*inside).entered).write(0);
-        (&raw mut (*inside).clients).write(clients);
-        (&raw mut (*inside).magic).write_volatile(magic(inside) ^ T::KIND);
+        build(&raw mut (*guarded).body)?;
+        (&raw mut (*guarded).entered).write(0);
+        (&raw mut (*guarded).clients).write(clients);
+        (&raw mut (*guarded).magic).write_volatile(magic(guarded) ^ T::KIND);
     }
     Ok(())
 }
@@ -106,19 +106,19 @@ pub(crate) unsafe fn enter_body<T: Opaque, R>(
     memory: *mut T,
     act: impl FnOnce(&mut T::Body) -> R,
 ) -> Outcome<R> {
-    let inside = checked_cast(memory)?;
+    let guarded = checked_cast(memory)?;
     // SAFETY: the magic is checked first, and shows that `start` initialized the fields. A reentrant call
     // finds `entered` set and returns, so the borrow of the body is exclusive.
     unsafe {
-        if kind(inside) != T::KIND {
+        if kind(guarded) != T::KIND {
             return Err(ostrakon_error::NotAMount);
         }
-        let entered = &raw mut (*inside).entered;
+        let entered = &raw mut (*guarded).entered;
         if entered.read_volatile() != 0 {
             return Err(ostrakon_error::Reentered);
         }
         entered.write_volatile(1);
-        let result = act(&mut (*inside).body);
+        let result = act(&mut (*guarded).body);
         entered.write_volatile(0);
         Ok(result)
     }

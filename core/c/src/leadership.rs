@@ -3,7 +3,7 @@
 
 use ostrakon_core::{Eagerness, Instant, Leadership, Remains};
 
-use crate::convert::{Outcome, flag};
+use crate::convert::{Outcome, read_bool};
 use crate::guard::enter_body;
 use crate::memory::{MountBody, enter};
 use crate::{ostrakon_ballot, ostrakon_error, ostrakon_mount};
@@ -149,7 +149,7 @@ pub unsafe extern "C" fn ostrakon_set_useful_alone(mount: *mut ostrakon_mount, u
     // SAFETY: the caller guarantees the pointers.
     unsafe {
         enter(mount, |mount| {
-            mount.set_useful_alone(flag(useful)?);
+            mount.set_useful_alone(read_bool(useful)?);
             Ok(())
         })
     }
@@ -168,7 +168,7 @@ pub unsafe extern "C" fn ostrakon_set_reachable(
     reachable: u8,
 ) -> ostrakon_error {
     let set = |body: &mut MountBody| {
-        let is_reachable = flag(reachable)?;
+        let is_reachable = read_bool(reachable)?;
         #[cfg(feature = "kit")]
         {
             body.is_reachable = is_reachable;

@@ -3,7 +3,7 @@
 
 use ostrakon_core::{Instant, PeerSignal};
 
-use crate::convert::{Outcome, flag};
+use crate::convert::{Outcome, read_bool};
 use crate::{elector, memory, ostrakon_elector, ostrakon_error, ostrakon_mount};
 
 /// The peer's state according to a power-good pin or heartbeat wire. Safety never depends on it.
@@ -82,7 +82,7 @@ pub unsafe extern "C" fn ostrakon_elector_allow_slow_heartbeat(
     // SAFETY: the caller guarantees the pointers.
     unsafe {
         elector::enter(elector, |elector| {
-            elector.allow_slow_heartbeat(flag(allowed)?);
+            elector.allow_slow_heartbeat(read_bool(allowed)?);
             Ok(())
         })
     }

@@ -23,7 +23,7 @@ enum Stage {
     /// The header that the session request requires is being written.
     Opening,
     /// The replica is durably marked out of date. After an invitation, the resync runs in this stage.
-    Behind,
+    OutOfDate,
     /// The leader has finished the resync and recorded the pairing, with this witness.
     Paired(Invitation, Option<WitnessId>),
 }
@@ -65,7 +65,7 @@ impl Follower {
     pub(crate) fn pair(&mut self, witness: Option<WitnessId>) -> Option<()> {
         let (
             SessionRequest::Invite(invitation) | SessionRequest::InviteIncremental(invitation),
-            Stage::Behind,
+            Stage::OutOfDate,
         ) = (self.opening, self.stage)
         else {
             return None;
@@ -83,7 +83,7 @@ impl Follower {
         leader: Option<Head>,
         (theirs, work): (Ticket, Work),
     ) -> Option<()> {
-        let (own, blocks) = (io.ticket(), io.grid.store());
+        let (own, blocks) = (io.ticket(), io.regions.store());
         let fits = |first: u64, count: u32| {
             (1..=TRANSFER_BLOCKS_MAX).contains(&count)
                 && blocks.contains(&first)
@@ -133,7 +133,7 @@ impl Follower {
                 replica.set_sync_point(now, io, own, point, Regions::new());
                 ReplyKind::Nothing
             }
-            (_, Stage::Behind, Work::Fetch { first, count }) if fits(first, count) && withholds => {
+            (_, Stage::OutOfDate, Work::Fetch { first, count }) if fits(first, count) && withholds => {
                 let blank: Blocks = Blocks {
                     bytes: vec![0; count as usize * BLOCK_BYTES],
                     unreadable: 0,
@@ -183,14 +183,14 @@ impl Follower {
         };
         match self.stage {
             Stage::Opening => {
-                self.stage = Stage::Behind;
+                self.stage = Stage::OutOfDate;
                 let reply: Reply = match self.opening {
                     SessionRequest::InviteIncremental(_) => Reply::Accepted(replica.intent.changes()),
                     SessionRequest::Invite(_) | SessionRequest::AskConsent { .. } => Reply::IsBehind,
                 };
                 self.reply(io, reply);
             }
-            Stage::Behind => {}
+            Stage::OutOfDate => {}
             Stage::Paired(invitation, named) => {
                 let is_paired = head.standing == Standing::Paired && head.pair == Some(invitation.pair);
                 // Record the witness only if the leader's status record was seen there. Otherwise each

@@ -86,7 +86,7 @@ const _: () = assert!(IoId(BACKEND_TAG | ID_MASK).is_of_backend());
 pub(crate) struct Io {
     pub(crate) settings: Settings,
     /// Maps the store's blocks to the bits of the write-intent bitmap.
-    pub(crate) grid: RegionMap,
+    pub(crate) regions: RegionMap,
     pub(crate) entropy: Entropy,
     pub(crate) outputs: VecDeque<Output>,
     last_ticket: Ticket,
@@ -95,7 +95,7 @@ pub(crate) struct Io {
 impl Io {
     pub(crate) fn new(settings: Settings, entropy: Entropy) -> Self {
         Self {
-            grid: RegionMap::of(store(&settings.state.geometry)),
+            regions: RegionMap::of(store(&settings.state.geometry)),
             entropy,
             settings,
             outputs: VecDeque::new(),

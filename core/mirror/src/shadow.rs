@@ -257,14 +257,14 @@ impl Shadow {
     }
 
     /// Applies a write that the peer has forwarded. Returns `None` on a protocol violation.
-    pub(crate) fn handle_peer_write(&mut self, io: &mut Io, note: &ShadowWrite) -> Option<()> {
-        let blocks = note.first..note.first.checked_add(blocks_in(&note.bytes).into())?;
-        (Self::is_valid_range(io, &blocks) && note.bytes.len().is_multiple_of(BLOCK_BYTES)).then_some(())?;
-        self.set(note.first, &note.bytes);
-        if !note.is_on_witness {
+    pub(crate) fn handle_peer_write(&mut self, io: &mut Io, write: &ShadowWrite) -> Option<()> {
+        let blocks = write.first..write.first.checked_add(blocks_in(&write.bytes).into())?;
+        (Self::is_valid_range(io, &blocks) && write.bytes.len().is_multiple_of(BLOCK_BYTES)).then_some(())?;
+        self.set(write.first, &write.bytes);
+        if !write.is_on_witness {
             self.dirty_for_witness.extend(blocks);
         }
-        note.ticket.inspect(|&ticket| io.send(Body::ShadowAck(ticket)));
+        write.ticket.inspect(|&ticket| io.send(Body::ShadowAck(ticket)));
         Some(())
     }
 

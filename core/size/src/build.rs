@@ -18,7 +18,7 @@ pub(crate) const TARGETS: [&str; 5] = [
 ];
 
 /// The target that has budgets. `--check` measures only this one, because each build is slow.
-pub(crate) const BUDGETED: &str = TARGETS[0];
+pub(crate) const BUDGET_TARGET: &str = TARGETS[0];
 
 /// A firmware configuration, selected by the probe's Cargo features.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -74,7 +74,7 @@ impl Variant {
     /// Whether the table has a row for this target. Builds are slow, so the store and serial link
     /// variants are measured only on `BUDGET_TARGET`.
     pub(crate) fn is_listed_for(self, target: &str) -> bool {
-        target == BUDGETED
+        target == BUDGET_TARGET
             || !matches!(
                 self,
                 Self::VoterWithStore | Self::ClientWithStore | Self::VoterWithLink
@@ -97,27 +97,27 @@ impl Variant {
 
 /// Builds the probe and returns its static library. `RUSTC_BOOTSTRAP` is set only to get the sizes
 /// of stack frames from a stable compiler.
-pub(crate) fn probe(target: &str, variant: Variant) -> Result<PathBuf> {
+pub(crate) fn build_probe(target: &str, variant: Variant) -> Result<PathBuf> {
     // All variants share one directory, so common parts are built once. Each library overwrites the
     // previous one.
-    let folder = workspace().join("target/size");
+    let target_dir = workspace().join("target/size");
     let status = cargo("rustc")
         .env("RUSTC_BOOTSTRAP", "1")
         .args(["--quiet", "--package", "ostrakon-size-probe", "--lib"])
         .args(["--profile", "firmware", "--crate-type", "staticlib"])
         .args(["--features", variant.features(), "--target", target])
         .arg("--target-dir")
-        .arg(&folder)
+        .arg(&target_dir)
         .args(["--", "-Zemit-stack-sizes"])
         .status()?;
     if !status.success() {
         return Err(format!("the probe does not build for {target}").into());
     }
-    Ok(folder.join(target).join("firmware/libostrakon_size_probe.a"))
+    Ok(target_dir.join(target).join("firmware/libostrakon_size_probe.a"))
 }
 
 /// The version of the compiler, on which the code size depends.
-pub(crate) fn compiler() -> Result<String> {
+pub(crate) fn compiler_version() -> Result<String> {
     let rustc = std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into());
     let output = Command::new(rustc).arg("--version").output()?;
     let text = String::from_utf8(output.stdout)?;

@@ -13,7 +13,7 @@ mod table;
 
 use std::process::ExitCode;
 
-use build::{BUDGETED, TARGETS, Variant};
+use build::{BUDGET_TARGET, TARGETS, Variant};
 use ostrakon_harness::skipped;
 use table::Row;
 
@@ -38,19 +38,19 @@ const EXIT_USAGE: u8 = 2;
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    let outcome = match words[..] {
+    let args: Vec<&str> = arguments.iter().map(String::as_str).collect();
+    let outcome = match args[..] {
         [] => measure(&TARGETS, &Variant::ALL).map(drop),
         ["--write"] => measure(&TARGETS, &Variant::ALL).and_then(|rows| table::write(&rows)),
         ["--write", ref targets @ ..] => measure(targets, &Variant::ALL).and_then(|rows| table::write(&rows)),
-        ["--check"] => measure(&[BUDGETED], &Variant::CHECKED).and_then(|rows| table::check(&rows)),
+        ["--check"] => measure(&[BUDGET_TARGET], &Variant::CHECKED).and_then(|rows| table::check(&rows)),
         ["--parts", target] => parts(target),
         ["--help" | "-h"] => {
             print!("{HELP}");
             Ok(())
         }
         _ => {
-            eprintln!("error: size does not know {}\n\n{HELP}", words.join(" "));
+            eprintln!("error: size does not know {}\n\n{HELP}", args.join(" "));
             return ExitCode::from(EXIT_USAGE);
         }
     };
@@ -69,7 +69,7 @@ fn parts(target: &str) -> Result<()> {
         return Err(reason.into());
     }
     for variant in Variant::ALL {
-        let library = build::probe(target, variant)?;
+        let library = build::build_probe(target, variant)?;
         println!("{target}, {}", variant.name());
         print!("{}", program::parts(&std::fs::read(&library)?)?);
     }
@@ -85,13 +85,13 @@ fn measure(targets: &[&str], variants: &[Variant]) -> Result<Vec<Row>> {
             continue;
         }
         for &variant in variants.iter().filter(|variant| variant.is_listed_for(target)) {
-            let library = build::probe(target, variant)?;
+            let library = build::build_probe(target, variant)?;
             let size = program::measure(&std::fs::read(&library)?)
                 .map_err(|error| format!("{}: {error}", library.display()))?;
             rows.push(Row {
                 target: target.to_owned(),
                 variant: variant.name().to_owned(),
-                compiler: build::compiler()?,
+                compiler: build::compiler_version()?,
                 size,
             });
         }
@@ -99,6 +99,6 @@ fn measure(targets: &[&str], variants: &[Variant]) -> Result<Vec<Row>> {
     if rows.is_empty() {
         println!("SKIPPED everything: no bare target can be built for");
     }
-    print!("{}", table::text(&rows));
+    print!("{}", table::to_markdown(&rows));
     Ok(rows)
 }

@@ -36,7 +36,7 @@ pub(crate) struct Size {
 }
 
 /// An archive member's index, and a section in that member.
-type Place = (usize, SectionIndex);
+type SectionId = (usize, SectionIndex);
 
 /// The size and the outgoing references of one ELF section.
 #[derive(Default)]
@@ -48,17 +48,17 @@ struct Section {
     /// The largest stack frame of a function in this section, in bytes.
     frame: u64,
     /// Referenced sections in the same archive member.
-    places: Vec<Place>,
+    local_refs: Vec<SectionId>,
     /// Referenced symbols that this member does not define.
-    names: Vec<String>,
+    external_refs: Vec<String>,
 }
 
 /// All sections of the library, and the section and size of each global symbol.
 #[derive(Default)]
 struct Program {
-    sections: HashMap<Place, Section>,
-    names: HashMap<String, Place>,
-    sizes: HashMap<String, u64>,
+    sections: HashMap<SectionId, Section>,
+    symbols: HashMap<String, SectionId>,
+    symbol_sizes: HashMap<String, u64>,
 }
 
 /// Measures a static library of the probe.
@@ -74,7 +74,7 @@ pub(crate) fn parts(library: &[u8]) -> Result<String> {
     let mut reached: Vec<&Section> = program
         .reached()?
         .iter()
-        .filter_map(|place| program.sections.get(place))
+        .filter_map(|id| program.sections.get(id))
         .filter(|section| section.is_code || section.is_constant)
         .collect();
     reached.sort_by_key(|section| std::cmp::Reverse(section.bytes));
@@ -84,17 +84,17 @@ pub(crate) fn parts(library: &[u8]) -> Result<String> {
     let mut depths = HashMap::new();
     for entry in ENTRIES {
         text.push_str(&format!("deepest calls of {entry}:\n"));
-        let mut at = program.names.get(entry).copied();
+        let mut at = program.symbols.get(entry).copied();
         // The formatting functions are recursive.
         let mut shown = HashSet::new();
         while let Some(place) = at.filter(|&place| shown.insert(place)) {
             let section = &program.sections[&place];
             text.push_str(&format!("{:8} {}\n", section.frame, section.name));
             at = program
-                .next(place)
+                .references(place)
                 .filter(|next| *next != place)
-                .max_by_key(|&next| program.depth(next, &mut depths))
-                .filter(|&next| program.depth(next, &mut depths) > 0);
+                .max_by_key(|&next| program.stack_depth(next, &mut depths))
+                .filter(|&next| program.stack_depth(next, &mut depths) > 0);
         }
     }
     Ok(text)
@@ -107,23 +107,23 @@ impl Program {
             let bytes = member?.data(library)?;
             // Skip members that are not ELF files, such as Cargo's metadata.
             if let Ok(file) = ElfFile32::<object::Endianness>::parse(bytes) {
-                program.take(index, &file)?;
+                program.add_member(index, &file)?;
             } else if let Ok(file) = ElfFile64::<object::Endianness>::parse(bytes) {
-                program.take(index, &file)?;
+                program.add_member(index, &file)?;
             }
         }
         Ok(program)
     }
 
     /// Adds the global symbols, sections and stack frame sizes of one archive member.
-    fn take<'a>(&mut self, member: usize, file: &impl Object<'a>) -> Result<()> {
+    fn add_member<'a>(&mut self, member: usize, file: &impl Object<'a>) -> Result<()> {
         for symbol in file.symbols().filter(|symbol| !symbol.is_undefined()) {
             let (Ok(name), Some(section)) = (symbol.name(), symbol.section_index()) else {
                 continue;
             };
             if symbol.is_global() {
-                self.names.insert(name.to_owned(), (member, section));
-                self.sizes.insert(name.to_owned(), symbol.size());
+                self.symbols.insert(name.to_owned(), (member, section));
+                self.symbol_sizes.insert(name.to_owned(), symbol.size());
             }
         }
         for section in file.sections() {
@@ -143,8 +143,8 @@ impl Program {
                 };
                 let symbol = file.symbol_by_index(symbol)?;
                 match symbol.section_index() {
-                    Some(section) => found.places.push((member, section)),
-                    None => found.names.push(symbol.name()?.to_owned()),
+                    Some(section) => found.local_refs.push((member, section)),
+                    None => found.external_refs.push(symbol.name()?.to_owned()),
                 }
             }
             self.sections
@@ -159,21 +159,21 @@ impl Program {
             .sections()
             .filter(|section| section.name() == Ok(".stack_sizes"))
         {
-            self.take_frames(member, file, &section)?;
+            self.read_stack_sizes(member, file, &section)?;
         }
         Ok(())
     }
 
     /// Reads a `.stack_sizes` section. Each function has an address, given by a relocation, and a
     /// frame size in LEB128.
-    fn take_frames<'a>(
+    fn read_stack_sizes<'a>(
         &mut self,
         member: usize,
         file: &impl Object<'a>,
         section: &impl ObjectSection<'a>,
     ) -> Result<()> {
         let bytes = section.data()?;
-        let address = if file.is_64() { 8 } else { 4 };
+        let address_bytes = if file.is_64() { 8 } else { 4 };
         for (offset, relocation) in section.relocations() {
             let RelocationTarget::Symbol(symbol) = relocation.target() else {
                 continue;
@@ -181,7 +181,7 @@ impl Program {
             let Some(function) = file.symbol_by_index(symbol)?.section_index() else {
                 continue;
             };
-            let at = usize::try_from(offset)? + address;
+            let at = usize::try_from(offset)? + address_bytes;
             let frame = leb128(bytes.get(at..).ok_or("a stack size beyond its section")?);
             let section = self.sections.entry((member, function)).or_default();
             section.frame = section.frame.max(frame);
@@ -190,36 +190,38 @@ impl Program {
     }
 
     /// The sections that this one references.
-    fn next(&self, place: Place) -> impl Iterator<Item = Place> {
-        let section = self.sections.get(&place);
-        let places = section
+    fn references(&self, id: SectionId) -> impl Iterator<Item = SectionId> {
+        let section = self.sections.get(&id);
+        let local = section
             .into_iter()
-            .flat_map(|section| section.places.iter().copied());
-        let names = section.into_iter().flat_map(|section| section.names.iter());
+            .flat_map(|section| section.local_refs.iter().copied());
+        let names = section
+            .into_iter()
+            .flat_map(|section| section.external_refs.iter());
         // A symbol that no member defines belongs to the platform.
-        places.chain(names.filter_map(|name| self.names.get(name).copied()))
+        local.chain(names.filter_map(|name| self.symbols.get(name).copied()))
     }
 
-    fn entries(&self) -> Result<Vec<Place>> {
-        let find = |name: &&str| self.names.get(*name).copied();
-        let found: Vec<Place> = ENTRIES.iter().filter_map(find).collect();
+    fn entries(&self) -> Result<Vec<SectionId>> {
+        let find = |name: &&str| self.symbols.get(*name).copied();
+        let found: Vec<SectionId> = ENTRIES.iter().filter_map(find).collect();
         if found.len() == ENTRIES.len() {
             Ok(found)
         } else {
             Err(format!(
                 "the probe's entry points are missing among {} names",
-                self.names.len()
+                self.symbols.len()
             )
             .into())
         }
     }
 
     /// Everything that the entry points reach.
-    fn reached(&self) -> Result<HashSet<Place>> {
-        let (mut seen, mut due) = (HashSet::new(), self.entries()?);
-        while let Some(place) = due.pop() {
-            if seen.insert(place) {
-                due.extend(self.next(place));
+    fn reached(&self) -> Result<HashSet<SectionId>> {
+        let (mut seen, mut pending) = (HashSet::new(), self.entries()?);
+        while let Some(id) = pending.pop() {
+            if seen.insert(id) {
+                pending.extend(self.references(id));
             }
         }
         Ok(seen)
@@ -227,16 +229,20 @@ impl Program {
 
     fn size(&self) -> Result<Size> {
         let seen = self.reached()?;
-        let total = |of: fn(&Section) -> bool| -> u64 {
-            let sections = seen.iter().filter_map(|place| self.sections.get(place));
+        let total = |is_counted: fn(&Section) -> bool| -> u64 {
+            let sections = seen.iter().filter_map(|id| self.sections.get(id));
             sections
-                .filter(|section| of(section))
+                .filter(|section| is_counted(section))
                 .map(|section| section.bytes)
                 .sum()
         };
-        let symbol = |name: &str| self.sizes.get(name).copied().ok_or(format!("no {name}"));
+        let symbol = |name: &str| self.symbol_sizes.get(name).copied().ok_or(format!("no {name}"));
         let mut depths = HashMap::new();
-        let mut depth = |name: &str| self.names.get(name).map_or(0, |&at| self.depth(at, &mut depths));
+        let mut depth = |name: &str| {
+            self.symbols
+                .get(name)
+                .map_or(0, |&at| self.stack_depth(at, &mut depths))
+        };
         Ok(Size {
             text: total(|section| section.is_code),
             constants: total(|section| section.is_constant),
@@ -252,18 +258,18 @@ impl Program {
     /// formatting functions.
     ///
     /// `known` caches the results. `None` marks a section on the current path.
-    fn depth(&self, place: Place, known: &mut HashMap<Place, Option<u64>>) -> u64 {
-        match known.get(&place) {
+    fn stack_depth(&self, id: SectionId, known: &mut HashMap<SectionId, Option<u64>>) -> u64 {
+        match known.get(&id) {
             Some(depth) => return depth.unwrap_or(0),
-            None => known.insert(place, None),
+            None => known.insert(id, None),
         };
         let below = self
-            .next(place)
-            .map(|next| self.depth(next, known))
+            .references(id)
+            .map(|next| self.stack_depth(next, known))
             .max()
             .unwrap_or(0);
-        let depth = self.sections.get(&place).map_or(0, |section| section.frame) + below;
-        known.insert(place, Some(depth));
+        let depth = self.sections.get(&id).map_or(0, |section| section.frame) + below;
+        known.insert(id, Some(depth));
         depth
     }
 }

@@ -6,7 +6,7 @@ use std::fmt::Write;
 use ostrakon_harness::cargo::workspace;
 
 use crate::Result;
-use crate::build::{BUDGETED, Variant};
+use crate::build::{BUDGET_TARGET, Variant};
 use crate::program::Size;
 
 /// Limits in bytes on `BUDGET_TARGET`: for code plus constants, and for total static RAM.
@@ -16,13 +16,13 @@ const BUDGETS: [(Variant, u64, u64); 3] = [
     (Variant::VoterWithStore, 189 * 1024, 128 * 1024),
 ];
 /// The columns that are compared with the baseline even if the compiler version differs.
-const DATA: [&str; 2] = ["mount", "RAM"];
+const RAM_COLUMNS: [&str; 2] = ["mount", "RAM"];
 /// How much a figure may exceed the table, in percent.
 const GROWTH_PERCENT: u64 = 2;
 
-const PAGE: &str = "docs/benchmarks.md";
+const BASELINE_PATH: &str = "docs/benchmarks.md";
 /// The table's header row. The table must come last in the file, because `write` drops what follows.
-const HEAD: &str = "| target | kind | code | constants | mount | RAM | stack | start | compiler |\n";
+const HEADER_ROW: &str = "| target | kind | code | constants | mount | RAM | stack | start | compiler |\n";
 
 /// The measurements of one variant on one target.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -35,7 +35,7 @@ pub(crate) struct Row {
 }
 
 impl Row {
-    fn numbers(&self) -> [(&'static str, u64); 6] {
+    fn columns(&self) -> [(&'static str, u64); 6] {
         let size = self.size;
         [
             ("code", size.text),
@@ -50,29 +50,31 @@ impl Row {
         format!("{}, {}", self.target, self.variant)
     }
     /// The row in `baseline` with the same target and variant.
-    fn among<'a>(&self, kept: &'a [Row]) -> Option<&'a Row> {
-        kept.iter()
-            .find(|kept| (&kept.target, &kept.variant) == (&self.target, &self.variant))
+    fn find_in<'a>(&self, baseline: &'a [Row]) -> Option<&'a Row> {
+        baseline
+            .iter()
+            .find(|row| (&row.target, &row.variant) == (&self.target, &self.variant))
     }
     /// The totals that exceed their budget. Here, "code" includes the constants.
     fn over_budget(&self) -> impl Iterator<Item = (&'static str, u64)> {
         let budgets = BUDGETS
             .iter()
-            .filter(|(variant, ..)| self.target == BUDGETED && self.variant == variant.name());
+            .filter(|(variant, ..)| self.target == BUDGET_TARGET && self.variant == variant.name());
         let code = self.size.text + self.size.constants;
-        let totals = budgets.flat_map(move |of| [("code", code, of.1), ("RAM", self.size.ram, of.2)]);
+        let totals =
+            budgets.flat_map(move |budget| [("code", code, budget.1), ("RAM", self.size.ram, budget.2)]);
         let over = totals.filter(|&(_, found, budget)| found > budget);
         over.map(|(what, found, _)| (what, found))
     }
 }
 
 /// Formats the rows as a Markdown table.
-pub(crate) fn text(rows: &[Row]) -> String {
-    let mut text = String::from(HEAD);
+pub(crate) fn to_markdown(rows: &[Row]) -> String {
+    let mut text = String::from(HEADER_ROW);
     text.push_str("|---|---|--:|--:|--:|--:|--:|--:|---|\n");
     for row in rows {
         let _ = write!(text, "| {} | {} |", row.target, row.variant);
-        for (_, number) in row.numbers() {
+        for (_, number) in row.columns() {
             let _ = write!(text, " {number} |");
         }
         let _ = writeln!(text, " {} |", row.compiler);
@@ -111,21 +113,26 @@ fn parse(text: &str) -> Vec<Row> {
 
 /// Writes the table. The text above it, and the rows of other targets, stay as they are.
 pub(crate) fn write(rows: &[Row]) -> Result<()> {
-    let path = workspace().join(PAGE);
-    let kept = std::fs::read_to_string(&path)?;
-    let (prose, _) = kept.split_once(HEAD).ok_or("docs/benchmarks.md has no table")?;
+    let path = workspace().join(BASELINE_PATH);
+    let old_text = std::fs::read_to_string(&path)?;
+    let (prose, _) = old_text
+        .split_once(HEADER_ROW)
+        .ok_or("docs/benchmarks.md has no table")?;
     let mut all = rows.to_vec();
     let measured = |row: &Row| rows.iter().any(|new| new.target == row.target);
-    all.extend(parse(&kept).into_iter().filter(|row| !measured(row)));
-    std::fs::write(&path, format!("{prose}{}", text(&all)))?;
+    all.extend(parse(&old_text).into_iter().filter(|row| !measured(row)));
+    std::fs::write(&path, format!("{prose}{}", to_markdown(&all)))?;
     Ok(())
 }
 
 /// Fails if a figure exceeds its budget, or has grown too far beyond the table.
 pub(crate) fn check(rows: &[Row]) -> Result<()> {
-    let kept = parse(&std::fs::read_to_string(workspace().join(PAGE))?);
+    let baseline = parse(&std::fs::read_to_string(workspace().join(BASELINE_PATH))?);
     for row in rows {
-        if let Some(before) = row.among(&kept).filter(|kept| kept.compiler != row.compiler) {
+        if let Some(before) = row
+            .find_in(&baseline)
+            .filter(|kept| kept.compiler != row.compiler)
+        {
             println!(
                 "SKIPPED growth of code and stack, {}: built by {}, docs/benchmarks.md by {}",
                 row.name(),
@@ -134,7 +141,7 @@ pub(crate) fn check(rows: &[Row]) -> Result<()> {
             );
         }
     }
-    let complaints = complaints(rows, &kept);
+    let complaints = violations(rows, &baseline);
     if complaints.is_empty() {
         println!("not grown by more than {GROWTH_PERCENT} % over docs/benchmarks.md");
         return Ok(());
@@ -143,33 +150,33 @@ pub(crate) fn check(rows: &[Row]) -> Result<()> {
 }
 
 /// One message for each exceeded budget, missing baseline row and excessive growth.
-fn complaints(rows: &[Row], kept: &[Row]) -> Vec<String> {
-    let mut complaints = Vec::new();
+fn violations(rows: &[Row], baseline: &[Row]) -> Vec<String> {
+    let mut violations = Vec::new();
     for row in rows {
         let name = row.name();
-        let before = row.among(kept);
+        let before = row.find_in(baseline);
         for (what, bytes) in row.over_budget() {
-            complaints.push(format!("{name}: {bytes} bytes of {what} exceed the budget"));
+            violations.push(format!("{name}: {bytes} bytes of {what} exceed the budget"));
         }
         let Some(before) = before else {
-            complaints.push(format!(
+            violations.push(format!(
                 "{name}: not in docs/benchmarks.md; cargo xtask size --write"
             ));
             continue;
         };
         let same_compiler = row.compiler == before.compiler;
-        for ((what, found), (_, before)) in row.numbers().into_iter().zip(before.numbers()) {
-            if !same_compiler && !DATA.contains(&what) {
+        for ((what, found), (_, before)) in row.columns().into_iter().zip(before.columns()) {
+            if !same_compiler && !RAM_COLUMNS.contains(&what) {
                 continue;
             }
             if found > before + before * GROWTH_PERCENT / 100 {
-                complaints.push(format!(
+                violations.push(format!(
                     "{name}: {what} grew from {before} to {found} bytes; cargo xtask size --write if that is meant"
                 ));
             }
         }
     }
-    complaints
+    violations
 }
 
 #[cfg(test)]
@@ -198,24 +205,27 @@ mod tests {
     #[test]
     fn a_table_is_read_as_it_was_written() {
         let rows = [row(1, 2), row(3, 4)];
-        assert_eq!(parse(&format!("| column | meaning |\n\n{}", text(&rows))), rows);
+        assert_eq!(
+            parse(&format!("| column | meaning |\n\n{}", to_markdown(&rows))),
+            rows
+        );
     }
 
     #[test]
     fn growth_beyond_two_percent_and_budgets_are_told() {
         let kept = [row(10_000, 20_000)];
-        assert!(complaints(&[row(10_200, 20_400)], &kept).is_empty());
-        assert_eq!(complaints(&[row(10_201, 20_000)], &kept).len(), 1);
-        assert_eq!(complaints(&[row(10_000, 20_401)], &kept).len(), 1);
-        assert_eq!(complaints(&[row(10_000, RAM_BUDGET + 1)], &kept).len(), 2);
-        assert_eq!(complaints(&[row(CODE_BUDGET - 99, 20_000)], &kept).len(), 2);
-        assert_eq!(complaints(&[row(1, 1)], &[]).len(), 1);
+        assert!(violations(&[row(10_200, 20_400)], &kept).is_empty());
+        assert_eq!(violations(&[row(10_201, 20_000)], &kept).len(), 1);
+        assert_eq!(violations(&[row(10_000, 20_401)], &kept).len(), 1);
+        assert_eq!(violations(&[row(10_000, RAM_BUDGET + 1)], &kept).len(), 2);
+        assert_eq!(violations(&[row(CODE_BUDGET - 99, 20_000)], &kept).len(), 2);
+        assert_eq!(violations(&[row(1, 1)], &[]).len(), 1);
     }
 
     #[test]
     fn a_budget_that_is_passed_fails_even_if_the_table_has_the_figure() {
         let rows = [row(CODE_BUDGET, RAM_BUDGET + 1)];
-        assert_eq!(complaints(&rows, &rows).len(), 2);
+        assert_eq!(violations(&rows, &rows).len(), 2);
     }
 
     #[test]
@@ -241,8 +251,8 @@ mod tests {
             compiler: "1.91.0".to_owned(),
             ..row(text, ram)
         };
-        assert!(complaints(&[other(11_000, 20_000)], &kept).is_empty());
-        assert_eq!(complaints(&[other(10_000, 20_401)], &kept).len(), 1);
-        assert_eq!(complaints(&[other(CODE_BUDGET, 20_000)], &kept).len(), 1);
+        assert!(violations(&[other(11_000, 20_000)], &kept).is_empty());
+        assert_eq!(violations(&[other(10_000, 20_401)], &kept).len(), 1);
+        assert_eq!(violations(&[other(CODE_BUDGET, 20_000)], &kept).len(), 1);
     }
 }

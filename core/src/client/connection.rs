@@ -28,11 +28,11 @@ pub(super) struct Connection {
     /// Encrypts and decrypts the messages of this connection.
     pub(super) channel: Initiator,
     /// When the server last answered. Other messages do not count, because they may be old.
-    pub(super) heard: Instant,
+    pub(super) last_response_at: Instant,
     /// How long this host has paused since then. That time does not count as the server's silence.
     pub(super) paused: Duration,
     /// When the last ping was queued.
-    pub(super) pinged: Instant,
+    pub(super) last_ping_at: Instant,
     /// The server did not answer the newest ping in time.
     pub(super) is_suspected: bool,
     /// When to check next whether a suspected server has a successor.
@@ -53,9 +53,9 @@ impl Connection {
     pub(super) const fn new(now: Instant) -> Self {
         Self {
             channel: Initiator::plain(),
-            heard: now,
+            last_response_at: now,
             paused: Duration::ZERO,
-            pinged: now,
+            last_ping_at: now,
             is_suspected: false,
             check_at: now,
             is_challenged: false,
@@ -97,11 +97,11 @@ impl Client {
         {
             // The answer to an earlier ping may still be on its way.
             self.connection.paused = now
-                .since(self.connection.heard)
+                .since(self.connection.last_response_at)
                 .min(late + self.config.silence_max.divided(8));
         }
         if self.is_due(Timer::Ping, now) {
-            (self.connection.pinged, self.connection.ping_due) = (now, true);
+            (self.connection.last_ping_at, self.connection.ping_due) = (now, true);
         }
         self.connection.is_suspected = self.is_due(Timer::Suspect, now);
         if self.is_due(Timer::Disconnect, now) {
@@ -176,7 +176,7 @@ impl Client {
             (ConnPhase::Connected { .. }, Command::GREETING, true) => self.handle_later_welcome(message)?,
             (_, Command::PING, true) => {
                 let ping_ms = decode_pong(message.body).map_err(|_| Violation)?;
-                (self.connection.heard, self.connection.paused) = (now, Duration::ZERO);
+                (self.connection.last_response_at, self.connection.paused) = (now, Duration::ZERO);
                 self.admission.set_ping_ms(ping_ms);
                 if self.config.voter.is_none() {
                     // A plain client's suspicion only causes a superblock read, so it can adopt the
@@ -246,7 +246,7 @@ impl Client {
             self.end_without_record();
             return Ok(());
         }
-        self.connection.heard = now;
+        self.connection.last_response_at = now;
         self.phase = ConnPhase::Connected { to };
         self.requests.send_again();
         self.emit(Event::Connected {

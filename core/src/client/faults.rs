@@ -6,7 +6,7 @@ use crate::platform::event::Fault;
 use crate::superblock::SuperError;
 
 /// Failed handshakes before a fault is reported. A single one may only mean that the server has stopped.
-const UNPROVEN_MAX: u8 = 3;
+const AUTH_FAILURES_MAX: u8 = 3;
 
 /// The faults since the client started, or lost its server.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -14,14 +14,14 @@ pub(super) struct Faults {
     error: Option<SuperError>,
     refusal: Option<Status>,
     /// Failed handshakes so far. Stays at the maximum once the fault was reported.
-    unproven: u8,
+    auth_failures: u8,
 }
 
 impl Faults {
     pub(super) const NONE: Self = Self {
         error: None,
         refusal: None,
-        unproven: 0,
+        auth_failures: 0,
     };
 
     /// The superblock could not be read. Returns the fault if it is new.
@@ -44,11 +44,15 @@ impl Faults {
     }
 
     /// A server failed to authenticate. Returns whether to report that now.
-    pub(super) const fn unproven(&mut self, certain: bool) -> bool {
-        if self.unproven == UNPROVEN_MAX {
+    pub(super) const fn auth_failed(&mut self, certain: bool) -> bool {
+        if self.auth_failures == AUTH_FAILURES_MAX {
             return false;
         }
-        self.unproven = if certain { UNPROVEN_MAX } else { self.unproven + 1 };
-        self.unproven == UNPROVEN_MAX
+        self.auth_failures = if certain {
+            AUTH_FAILURES_MAX
+        } else {
+            self.auth_failures + 1
+        };
+        self.auth_failures == AUTH_FAILURES_MAX
     }
 }

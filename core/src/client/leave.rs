@@ -77,7 +77,7 @@ impl Client {
     }
 
     /// Completes an unmount. An eviction overrides the outcome `how`.
-    pub(super) fn end_left(&mut self, how: Unmounted) {
+    pub(super) fn finish_unmount(&mut self, how: Unmounted) {
         self.end(self.unless_evicted(how));
     }
 
@@ -117,7 +117,7 @@ impl Client {
     /// response was lost, or it was evicted, or its first greeting never created a record.
     pub(super) fn end_without_record(&mut self) {
         let asked = self.has_said_farewell();
-        self.end_left(match self.admission.welcome {
+        self.finish_unmount(match self.admission.welcome {
             Some(_) if !asked => Unmounted::Evicted,
             Some(_) => Unmounted::Farewell,
             None => Unmounted::NeverMounted,
@@ -127,7 +127,7 @@ impl Client {
     /// The server answered the farewell.
     pub(super) fn handle_farewell_response(&mut self, id: RequestId) {
         if self.leaving.is_some_and(|leaving| leaving.farewell == Some(id)) {
-            self.end_left(Unmounted::Farewell);
+            self.finish_unmount(Unmounted::Farewell);
         }
     }
 
@@ -140,11 +140,11 @@ impl Client {
             .leaving_deadline(view)
             .is_some_and(|deadline| now >= deadline)
         {
-            self.end_left(Unmounted::LeftRecord);
+            self.finish_unmount(Unmounted::LeftRecord);
         } else if !self.admission.may_have_record() {
-            self.end_left(Unmounted::NeverMounted);
+            self.finish_unmount(Unmounted::NeverMounted);
         } else if view.is_some_and(|view| self.released_by(view)) {
-            self.end_left(Unmounted::Barrier);
+            self.finish_unmount(Unmounted::Barrier);
         }
     }
 

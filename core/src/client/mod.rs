@@ -173,7 +173,7 @@ impl Client {
     pub fn see_super(&mut self, now: Instant, view: &SuperView) {
         self.discovery.awaits_reading = false;
         self.discovery.shared_at = now;
-        self.adopt(now, view);
+        self.apply_view(now, view);
         // Switch to a successor, even if the current server still responds.
         if let Some(to) = self.target()
             && view.live_server().is_some_and(|server| server > to.server)
@@ -185,13 +185,13 @@ impl Client {
     }
 
     /// Ends the client if the unmount barrier has released it. Retries at once if the server has changed.
-    fn adopt(&mut self, now: Instant, view: &SuperView) {
+    fn apply_view(&mut self, now: Instant, view: &SuperView) {
         if self.ended.is_some() {
             return;
         }
         self.reconnect.faults.readable();
         if self.released_by(view) {
-            self.end_left(Unmounted::Barrier);
+            self.finish_unmount(Unmounted::Barrier);
         } else if self.phase == ConnPhase::Seeking
             && self.discovery.target(view, self.config.rid) != self.reconnect.tried
         {
@@ -250,8 +250,8 @@ impl Client {
 
     /// Whether `Mount` should read the superblock for the client.
     pub const fn wants_reading(&self) -> bool {
-        let looking = !matches!(self.phase, ConnPhase::Connecting { .. });
-        self.discovery.awaits_reading && looking && self.ended.is_none()
+        let may_read = !matches!(self.phase, ConnPhase::Connecting { .. });
+        self.discovery.awaits_reading && may_read && self.ended.is_none()
     }
 
     /// Handles the superblock read that the client requested. `Ok(None)` means that the read named an
@@ -266,7 +266,7 @@ impl Client {
             Ok(Some(view)) if self.phase != ConnPhase::Seeking => self.see_super(now, view),
             _ if self.phase != ConnPhase::Seeking => {}
             Ok(Some(view)) => {
-                self.adopt(now, view);
+                self.apply_view(now, view);
                 self.reconnect.read(now);
             }
             // The view's server is tried again. If it is dead, the failures start an election.
@@ -365,7 +365,7 @@ impl Client {
         let greeting = matches!(self.phase, ConnPhase::Greeting { .. });
         let addr = self.target().and_then(|to| to.addr).filter(|_| greeting);
         if let (Some(addr), false) = (addr, self.connection.channel.is_open())
-            && self.reconnect.faults.unproven(certain)
+            && self.reconnect.faults.auth_failed(certain)
         {
             self.emit(Event::Fault(Fault::Unproven(addr)));
         }
@@ -409,8 +409,12 @@ impl Client {
         let was_connected = matches!(self.phase, ConnPhase::Connected { .. });
         self.reset_connection();
         if was_connected {
-            self.reconnect
-                .lost(now, addr.map(|_| server), parting, self.connection.heard);
+            self.reconnect.lost(
+                now,
+                addr.map(|_| server),
+                parting,
+                self.connection.last_response_at,
+            );
             self.emit(Event::Disconnected { server });
         } else {
             self.reconnect.failed(now);
@@ -431,8 +435,12 @@ impl Client {
         match self.phase {
             ConnPhase::Seeking => self.poll_seeking(now, view),
             ConnPhase::Greeting {
-                to, checks: looks, ..
-            } if late && looks < WELCOME_CHECKS_MAX => self.check_for_successor(now, to, looks + 1),
+                to,
+                checks: checks_done,
+                ..
+            } if late && checks_done < WELCOME_CHECKS_MAX => {
+                self.check_for_successor(now, to, checks_done + 1)
+            }
             ConnPhase::Connecting { .. } | ConnPhase::Greeting { .. } if late => {
                 self.disconnect(now, Parting::Broke)
             }
@@ -508,8 +516,8 @@ impl Client {
     /// When the current or lost server last responded.
     pub const fn heard(&self) -> Instant {
         match self.phase {
-            ConnPhase::Connected { .. } => self.connection.heard,
-            _ => self.reconnect.heard,
+            ConnPhase::Connected { .. } => self.connection.last_response_at,
+            _ => self.reconnect.last_response_at,
         }
     }
 

@@ -30,7 +30,7 @@ pub(super) struct Reconnect {
     /// How the connection to the lost server ended.
     parting: Parting,
     /// When the lost server last responded.
-    pub(super) heard: Instant,
+    pub(super) last_response_at: Instant,
     failures: u32,
     /// When the next attempt is due, and the shortest delay after that.
     pub(super) next_try: Instant,
@@ -49,7 +49,7 @@ pub(super) struct Reconnect {
     /// always miss the moment at which a flooded server frees a slot.
     jitter: u32,
     /// The first attempt after a loss reuses the old address, without reading the superblock.
-    at_once: bool,
+    reuses_address: bool,
     /// The target of the latest attempt.
     pub(super) tried: Option<Target>,
     pub(super) faults: Faults,
@@ -75,7 +75,7 @@ impl Reconnect {
             since: now,
             lost: None,
             parting: Parting::Broke,
-            heard: now,
+            last_response_at: now,
             failures: 0,
             next_try: now,
             wait: RECONNECT_WAIT_MIN,
@@ -84,14 +84,14 @@ impl Reconnect {
             retry_lost_at: now,
             has_read: false,
             jitter,
-            at_once: false,
+            reuses_address: false,
             tried: None,
             faults: Faults::NONE,
         }
     }
 
     pub(super) const fn trusts_old_view(&self) -> bool {
-        self.at_once
+        self.reuses_address
     }
 
     /// Makes the next attempt due now, and resets the backoff.
@@ -124,7 +124,7 @@ impl Reconnect {
     // Not inlined: it has many callers, and 64-bit arithmetic is long code on 32-bit processors.
     #[inline(never)]
     fn schedule_retry(&mut self, now: Instant) {
-        self.at_once = false;
+        self.reuses_address = false;
         self.has_read = false;
         let wait = self.wait.max(self.retry_delay(now));
         self.next_try = now + (wait - Duration(wait.0 / 4).drawn(self.jitter));
@@ -146,9 +146,9 @@ impl Reconnect {
         if !self.has_just_lost(now) {
             return RECONNECT_WAIT_MIN;
         }
-        let lasts = Duration(now.since(self.pace_since).0 / LOST_WAIT_DIVISOR);
-        let took = now.since(self.try_began).times(ATTEMPT_BACKOFF_FACTOR);
-        lasts.max(took).clamp(LOST_WAIT_MIN, LOST_WAIT_MAX)
+        let by_outage = Duration(now.since(self.pace_since).0 / LOST_WAIT_DIVISOR);
+        let by_attempt = now.since(self.try_began).times(ATTEMPT_BACKOFF_FACTOR);
+        by_outage.max(by_attempt).clamp(LOST_WAIT_MIN, LOST_WAIT_MAX)
     }
 
     /// The attempt found no server to connect to.
@@ -195,8 +195,8 @@ impl Reconnect {
         *self = Self {
             lost: server,
             parting,
-            heard,
-            at_once: matches!(parting, Parting::Broke | Parting::Silent),
+            last_response_at: heard,
+            reuses_address: matches!(parting, Parting::Broke | Parting::Silent),
             wait: Duration::ZERO,
             ..Self::new(now, self.jitter)
         };

@@ -30,24 +30,27 @@ impl Client {
     pub(super) fn due_at(&self, timer: Timer) -> Instant {
         let (connection, ping_ms) = (&self.connection, self.admission.ping_ms());
         // A voter's ping interval shows the server's setting. The longer of the two counts.
-        let votes = self.leaving.is_none()
+        let is_voter = self.leaving.is_none()
             && self
                 .admission
                 .welcome
                 .as_ref()
                 .is_some_and(|welcome| welcome.voter);
-        let servers_us = u32::from(ping_ms) * 1_000 * u32::from(VOTER_PINGS_PER_SILENCE) * u32::from(votes);
-        let silence_max = self.config.silence_max.max(Duration(servers_us.into()));
-        let silent_from = connection.heard + connection.paused;
+        let server_limit_us =
+            u32::from(ping_ms) * 1_000 * u32::from(VOTER_PINGS_PER_SILENCE) * u32::from(is_voter);
+        let silence_max = self.config.silence_max.max(Duration(server_limit_us.into()));
+        let silent_from = connection.last_response_at + connection.paused;
         match (&self.phase, timer) {
             (ConnPhase::Seeking, Timer::Retry) => self.reconnect.next_try,
             (ConnPhase::Connecting { until, .. } | ConnPhase::Greeting { until, .. }, Timer::Join) => *until,
-            (ConnPhase::Connected { .. }, Timer::Ping) if connection.heard >= connection.pinged => {
-                connection.pinged + Duration::from_millis(ping_ms.into())
+            (ConnPhase::Connected { .. }, Timer::Ping)
+                if connection.last_response_at >= connection.last_ping_at =>
+            {
+                connection.last_ping_at + Duration::from_millis(ping_ms.into())
             }
             (ConnPhase::Connected { .. }, Timer::Suspect) => {
                 let detection = self.discovery.detection;
-                let setting = if detection.is_short() && !votes {
+                let setting = if detection.is_short() && !is_voter {
                     Duration(detection.micros().into())
                 } else {
                     silence_max

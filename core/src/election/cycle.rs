@@ -1,6 +1,7 @@
-//! The election's I/O loop. One *cycle* reads the superblock, reads the whole quorum region (a
+//! The election's I/O loop. A full *cycle* reads the superblock, reads the whole quorum region (a
 //! *collect*), writes one region block, and pauses. The current stage decides after each read, and this
-//! file turns its decisions into disk requests, one at a time.
+//! file turns its decisions into disk requests, one at a time. A candidate skips the superblock in most
+//! cycles, and while it seals may read only the block that it will overwrite.
 //!
 //! A write that fails may still land for W (`write_time_max`), so no region write follows it until then (R2).
 
@@ -252,7 +253,7 @@ impl Election {
                 let Some(result) = self.collect.handle(now, id, outcome, &mut self.voter) else {
                     return;
                 };
-                self.voter.pace.io_took(now, took);
+                self.voter.latency.io_took(now, took);
                 match result {
                     Ok(CollectProgress::Read) => {}
                     Ok(CollectProgress::Pause(pause)) => self.step = CycleStep::Reread(now + pause),
@@ -264,7 +265,7 @@ impl Election {
             CycleStep::Write(issued) if issued == id => self.write_ended(now, outcome, took, false),
             CycleStep::Ring(issued) if issued == id => self.write_ended(now, outcome, took, true),
             CycleStep::Bell(issued) if issued == id => {
-                self.voter.pace.io_took(now, took);
+                self.voter.latency.io_took(now, took);
                 self.bell_read(now, outcome);
             }
             CycleStep::SuperWrite => self.handle_update(now, supers, id, outcome),
@@ -278,7 +279,7 @@ impl Election {
         let voter = &mut self.voter;
         voter.seen.seal.complete();
         voter.disk_failing = false;
-        voter.pace.cycle_took(now.since(self.cycle_began));
+        voter.latency.cycle_took(now.since(self.cycle_began));
         let was_partial: bool = voter.seen.overflow.is_partial;
         if !voter.end_merge(now, self.stage.ballot_in_log()) {
             return self.pause(now, RETRY_PAUSE.times(was_partial.into()));
@@ -329,7 +330,7 @@ impl Election {
 
     fn write_ended(&mut self, now: Instant, outcome: DiskOutcome<'_>, took: Duration, ring: bool) {
         let voter = &mut self.voter;
-        voter.pace.io_took(now, took);
+        voter.latency.io_took(now, took);
         if let Some(error) = outcome.write_error() {
             let at = if ring {
                 voter.seen.volume.map(|volume| volume.doorbell)
@@ -347,7 +348,7 @@ impl Election {
             }
             // Timeouts must allow for a collect, so a cycle with a probe is not measured.
             if voter.seen.collect_began >= self.cycle_began {
-                voter.pace.cycle_took(now.since(self.cycle_began));
+                voter.latency.cycle_took(now.since(self.cycle_began));
             }
             voter.published.void_due = false;
             voter.published.wrote = true;
@@ -386,7 +387,7 @@ impl Election {
         if matches!(self.stage, VoterStage::Lead(_)) && !again {
             // A single block may be bad. The leader keeps serving, and tries another block after W.
             self.pause(now, Duration::ZERO);
-            return self.leader_read_failed(now);
+            return self.count_leader_failure(now);
         }
         self.step = CycleStep::Hold(self.no_writes_until);
         self.leader_failed(now);
@@ -398,7 +399,7 @@ impl Election {
             self.disk_fault(region, false, error);
         }
         self.pause(now, RETRY_PAUSE);
-        self.leader_read_failed(now);
+        self.count_leader_failure(now);
     }
 
     /// Marks the disk as failing. Of consecutive faults, only the first is reported.
@@ -410,7 +411,7 @@ impl Election {
     }
 
     /// Counts a leader's I/O failure, and stops it after too many in a row.
-    fn leader_read_failed(&mut self, now: Instant) {
+    fn count_leader_failure(&mut self, now: Instant) {
         if let VoterStage::Lead(lead) = &mut self.stage
             && lead.read_failed()
         {
@@ -443,7 +444,7 @@ impl Election {
             DiskOutcome::Failed(error) => {
                 self.disk_fault(at, false, error);
                 self.pause(now, RETRY_PAUSE);
-                return self.leader_read_failed(now);
+                return self.count_leader_failure(now);
             }
         };
         self.voter.disk_failing = false;
@@ -498,7 +499,7 @@ impl Voter {
         let seals = |peer: &&Peer| peer.takes_part(lately) && peer.taking_over().is_some() && !peer.sealed();
         let cycles = self.seen.peers.iter().filter(seals).map(Peer::cycle);
         let slowest = cycles.fold(Duration::ZERO, Duration::max);
-        (slowest > self.pace.cycle().times(MUCH_SLOWER)).then_some(slowest)
+        (slowest > self.latency.cycle().times(MUCH_SLOWER)).then_some(slowest)
     }
 
     /// Whether the active voters are too few to overload the disk.

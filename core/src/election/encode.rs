@@ -54,7 +54,7 @@ impl Election {
                 VoterStage::Lead(lead) => lead.answer(voter),
                 _ => None,
             },
-            cycle: voter.pace.cycle(),
+            cycle: voter.latency.cycle(),
         }
     }
 

@@ -7,7 +7,7 @@ use crate::platform::time::Instant;
 #[derive(Clone, Debug)]
 pub(super) struct FailedWrites {
     /// The copy to which a write failed. The next update relies on the other copy.
-    pub(super) refused_copy: Option<usize>,
+    pub(super) failed_copy: Option<usize>,
     /// The time after which no failed write can land (A3).
     quiet_at: Instant,
     /// When the newest read of the superblock began.
@@ -17,7 +17,7 @@ pub(super) struct FailedWrites {
 impl FailedWrites {
     pub(super) const fn new() -> Self {
         Self {
-            refused_copy: None,
+            failed_copy: None,
             quiet_at: Instant(0),
             reading_began: Instant(0),
         }
@@ -30,7 +30,7 @@ impl FailedWrites {
     /// Records that a write to `copy` failed. That write may land until `quiet_at`.
     /// If an earlier failed write may still land too, the next update can rely on neither copy.
     pub(super) fn failed(&mut self, now: Instant, copy: usize, quiet_at: Instant) {
-        self.refused_copy = (now >= self.quiet_at).then_some(copy);
+        self.failed_copy = (now >= self.quiet_at).then_some(copy);
         self.quiet_at = quiet_at;
     }
 

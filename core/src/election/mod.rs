@@ -351,7 +351,7 @@ impl Election {
 
     /// Ends any candidacy or leadership, because this node leaves.
     pub fn leave(&mut self, now: Instant) {
-        self.voter.inputs.leaves = true;
+        self.voter.inputs.is_leaving = true;
         self.set_wanted(now, false, None);
         self.resign(now);
     }
@@ -379,8 +379,8 @@ impl Election {
     /// Whether this node has failed to serve, and other voters have not had their turn yet. They
     /// may need its vote.
     pub fn gives_others_a_turn(&self, now: Instant) -> bool {
-        let only_votes = &self.voter.holdoff;
-        let waits = matches!(self.stage, VoterStage::Stop(_)) || only_votes.is_pausing(now);
+        let holdoff = &self.voter.holdoff;
+        let waits = matches!(self.stage, VoterStage::Stop(_)) || holdoff.is_pausing(now);
         waits && self.voter.has_active_peer(now)
     }
 

@@ -61,7 +61,7 @@ impl Election {
         };
         let result = supers.handle_read(id, outcome, checksum, &mut merge);
         if result.is_some() {
-            self.voter.pace.io_took(now, now.since(self.io_began));
+            self.voter.latency.io_took(now, now.since(self.io_began));
         }
         match result {
             Some(Ok(reading)) => self.super_read(now, supers, reading, after),
@@ -101,7 +101,7 @@ impl Election {
 
     /// Begins the claim or the clean stop. The first claim of a ballot tries both copies.
     fn begin_update(&mut self, supers: &mut SuperStore, reading: Reading) {
-        let refused = self.voter.failed_writes.refused_copy.take();
+        let refused = self.voter.failed_writes.failed_copy.take();
         let refused = refused.filter(|_| self.stage.is_claimed());
         supers.update(reading, refused, |state| match &self.stage {
             VoterStage::Claim(claim) => succession::claim(state, claim.ballot),
@@ -144,7 +144,7 @@ impl Election {
         let Some(result) = &supers.handle_update(id, outcome) else {
             return;
         };
-        self.voter.pace.io_took(now, now.since(self.io_began));
+        self.voter.latency.io_took(now, now.since(self.io_began));
         // Keep cycling after a failure too, or the other voters would elect a new leader.
         self.pause(now, Duration::ZERO);
         match result {

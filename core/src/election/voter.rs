@@ -41,7 +41,7 @@ pub(super) struct Inputs {
     /// This voter should take part.
     pub(super) wanted: bool,
     /// The node is leaving.
-    pub(super) leaves: bool,
+    pub(super) is_leaving: bool,
     /// A server has admitted this voter.
     pub(super) admitted: bool,
     /// Leaders have a heartbeat, so none needs a ring to learn of a candidate.
@@ -75,7 +75,7 @@ pub(super) struct Published {
     /// The vote in `term`. It never changes within a term.
     pub(super) voted: Option<Rid>,
     /// The highest term on the device when this voter joined. It votes only in later terms.
-    pub(super) abstain: Option<Term>,
+    pub(super) abstain_up_to: Option<Term>,
     /// All its ballots up to this term are void.
     pub(super) void_term: Term,
     /// `void_term` has not been written yet.
@@ -140,7 +140,7 @@ pub(super) struct Voter {
     pub(super) published: Published,
     pub(super) config: BaseConfig,
     rng: Xoshiro128PlusPlus,
-    pub(super) pace: Pace,
+    pub(super) latency: Pace,
     pub(super) yielded: Yielded,
     pub(super) holdoff: Holdoff,
     /// The leader that was presumed dead, and when. The `PreVote` stage sets this, and `Silence` then
@@ -176,7 +176,7 @@ impl Voter {
             detection: Detection::of(config.silence_max),
             inputs: Inputs {
                 wanted: false,
-                leaves: false,
+                is_leaving: false,
                 admitted: false,
                 has_heartbeat: false,
                 eagerness: Eagerness::Usual,
@@ -192,11 +192,11 @@ impl Voter {
                 may_use_seat: false,
             },
             seen: Observed::new(limits),
-            pace: Pace::new(config.write_time_max),
+            latency: Pace::new(config.write_time_max),
             published: Published {
                 term: Term(0),
                 voted: None,
-                abstain: None,
+                abstain_up_to: None,
                 void_term: Term(0),
                 void_due: false,
                 void_to_erase: None,
@@ -295,7 +295,7 @@ impl Voter {
 
     /// The earliest time that counts as recent.
     pub(super) fn recently(&self, now: Instant) -> Instant {
-        let recent = ACTIVITY_WINDOW.max(self.pace.cycle().times(8));
+        let recent = ACTIVITY_WINDOW.max(self.latency.cycle().times(8));
         now.back(recent)
     }
 

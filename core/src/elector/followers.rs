@@ -52,14 +52,14 @@ impl Followers {
     /// Records a follower's report in its own slot, or else in the one that expires first.
     pub(super) fn note(&mut self, rid: Rid, number: u64) {
         let short_rid = rid.value() as u32;
-        let place = crate::base::least(self.0.iter_mut(), |follower| {
+        let slot = crate::base::least(self.0.iter_mut(), |follower| {
             match follower.short_rid == short_rid {
                 true => 0,
                 false => follower.rounds_left + 1,
             }
         });
-        if let Some(place) = place {
-            *place = Follower {
+        if let Some(slot) = slot {
+            *slot = Follower {
                 short_rid,
                 rounds_left: FORGET_ROUNDS,
                 would_lead: number.is_multiple_of(2),

@@ -102,7 +102,7 @@ pub(super) struct Heartbeat {
     /// Whether this follower would lead. `None` if its disk has trouble, so that it does not report.
     pub(super) would_lead: Option<bool>,
     /// Whether the next request is for the second doorbell.
-    bell: bool,
+    is_second_bell: bool,
     watch: Watch,
     /// Writes of this elector so far.
     written: u64,
@@ -134,7 +134,7 @@ impl Heartbeat {
             has_read_bell: false,
             followers: Followers::default(),
             would_lead: Some(true),
-            bell: false,
+            is_second_bell: false,
             watch: Watch::default(),
             written: 0,
             detection: Detection::of(silence_max),
@@ -223,13 +223,13 @@ impl Heartbeat {
     }
 
     fn block(&self, volume: &SuperBlock) -> BlockNo {
-        BlockNo(volume.geometry.doorbell.0 + u64::from(self.bell))
+        BlockNo(volume.geometry.doorbell.0 + u64::from(self.is_second_bell))
     }
 
     /// Whether a leader reads the next doorbell for reports before it overwrites it. It does not while
     /// writes to the second doorbell fail, because a stale report would stay there.
     fn reads_before_beat(&self, now: Instant) -> bool {
-        (self.bell || self.is_slow(now)) && !self.has_read_bell && !self.is_failing[1][1]
+        (self.is_second_bell || self.is_slow(now)) && !self.has_read_bell && !self.is_failing[1][1]
     }
 
     /// Whether a leader skips the beats that would only replace its own.
@@ -326,7 +326,7 @@ impl Heartbeat {
         if !write && self.step != Step::Read(id) {
             return None;
         }
-        let bell = usize::from(self.bell);
+        let bell = usize::from(self.is_second_bell);
         let error = match outcome {
             _ if write => outcome.write_error(),
             DiskOutcome::Read(_) => None,
@@ -356,7 +356,7 @@ impl Heartbeat {
             Role::Beats(own) if !write => {
                 (self.has_read_bell, self.read_took) = (self.handle_leader_read(now, own, found), took);
             }
-            Role::Beats(_) if !self.bell => {
+            Role::Beats(_) if !self.is_second_bell => {
                 self.slow_beat_at = now + SLOW_INTERVAL;
                 pause_from = now.back(self.read_took.min(self.interval()));
             }
@@ -379,7 +379,7 @@ impl Heartbeat {
     /// Switches to the other doorbell, and ages the follower table when that is due.
     fn next_bell(&mut self) {
         const ROUND_US: u32 = 2 * BEAT_INTERVAL.0 as u32;
-        self.bell = !self.bell;
+        self.is_second_bell = !self.is_second_bell;
         // Followers with a longer detection time report at the default rate, so age the table at that rate.
         self.round_us += interval_us(self.detection);
         if self.round_us >= ROUND_US {
@@ -397,9 +397,11 @@ impl Heartbeat {
             return true;
         };
         if rid == own.rid {
-            return !self.is_slow(now) || ring & SLOW == 0 || !self.bell && now >= self.slow_beat_at;
+            return !self.is_slow(now)
+                || ring & SLOW == 0
+                || !self.is_second_bell && now >= self.slow_beat_at;
         }
-        match self.bell {
+        match self.is_second_bell {
             true => self.followers.note(rid, ring),
             // Only a follower that suspects a failure rings the first doorbell. It then ignores its peer
             // signal for a while.
@@ -415,7 +417,7 @@ impl Heartbeat {
     /// never presumed dead, because every successor would be fenced as well.
     fn handle_follower_read(&mut self, leader: Ballot, found: Option<Doorbell>, own: Rid) {
         let missed_max = self.missed_max();
-        let (watch, bell) = (&mut self.watch, usize::from(self.bell));
+        let (watch, bell) = (&mut self.watch, usize::from(self.is_second_bell));
         let beat = found.filter(|found| (found.rid, found.term) == (Some(leader.rid), leader.term));
         // A leader counts its writes from 1.
         let ring = beat.and_then(|beat| NonZeroU64::new(beat.ring));
@@ -434,7 +436,7 @@ impl Heartbeat {
         // A slow leader answers each report with a beat, so a new follower reports until it has seen two.
         if new_beat.is_some() || watch.is_slow && ring.is_some() {
             let is_known = watch.verdict == Verdict::Confirmed;
-            if !self.bell {
+            if !self.is_second_bell {
                 watch.report_after = watch.report_after.saturating_sub(1);
             } else if watch.report_after == 0 && (is_known || watch.is_slow) && self.would_lead.is_some() {
                 let factor = if watch.is_slow {

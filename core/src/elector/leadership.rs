@@ -24,13 +24,15 @@ impl Elector {
     /// [`ElectorPlatform::follow`](super::ElectorPlatform::follow).
     pub fn leadership(&self, now: Instant) -> Leadership {
         let Some(LeaderState {
-            ballot, role: duty, ..
+            ballot,
+            role: platform_role,
+            ..
         }) = self.leading.filter(|_| !self.has_ended())
         else {
             return Leadership::None;
         };
         let election = &self.election;
-        duty.leadership(now, ballot, election.right_until(), election.is_replaced(ballot))
+        platform_role.leadership(now, ballot, election.right_until(), election.is_replaced(ballot))
     }
 
     /// The ballot under which this host may write, and the end of that right. A watchdog must reset
@@ -48,7 +50,7 @@ impl Elector {
     /// Stops leading cleanly, and leaves the next election to others for a while. Does nothing if
     /// this elector does not lead.
     pub fn resign(&mut self, now: Instant) {
-        let Some(leading) = self.leading.as_mut().filter(|office| !office.ends) else {
+        let Some(leading) = self.leading.as_mut().filter(|state| !state.ends) else {
             return;
         };
         match leading.role {
@@ -68,9 +70,9 @@ impl Elector {
         }
         self.election.emit(Event::Unmounting);
         let mut begins = now;
-        if let Some(office) = self.leading.as_mut().filter(|office| office.role.is_active()) {
+        if let Some(state) = self.leading.as_mut().filter(|office| office.role.is_active()) {
             begins += self.step_down_time;
-            office.role.request_step_down(begins, AfterStepDown::Unmount);
+            state.role.request_step_down(begins, AfterStepDown::Unmount);
         }
         // A leader that has just fenced another one must wait for W before it can stop cleanly.
         let wait = self.election.config().write_time_max;
@@ -89,7 +91,7 @@ impl Elector {
         if remains == Remains::Something {
             return self.end(Unmounted::NotSteppedDown);
         }
-        let then = self.leading.as_mut().and_then(|office| office.role.end());
+        let then = self.leading.as_mut().and_then(|state| state.role.end());
         self.has_input |= then.is_some();
         if then == Some(AfterStepDown::Resign) {
             self.resign_and_hold_off(now);
@@ -104,8 +106,8 @@ impl Elector {
     /// The ballot under which the platform acts as leader.
     pub(super) fn acts_under(&self) -> Option<Ballot> {
         self.leading
-            .filter(|office| office.role.is_active())
-            .map(|office| office.ballot)
+            .filter(|state| state.role.is_active())
+            .map(|state| state.ballot)
     }
 
     /// Whether this elector is unmounting, and its platform no longer acts as leader.

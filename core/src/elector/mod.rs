@@ -83,7 +83,7 @@ pub struct Elector {
     step_down_time: Duration,
     unmount_time_max: Option<Duration>,
     polled_at: Instant,
-    spares: StandbyCount,
+    standbys: StandbyCount,
     heartbeat: Heartbeat,
     supers: SuperStore,
     election: Election,
@@ -107,7 +107,7 @@ impl Elector {
             heartbeat: Heartbeat::new(config.silence_max),
             ids: IoIds::new(Owner::Client),
             lifecycle: Lifecycle::Running,
-            spares: StandbyCount::NEW,
+            standbys: StandbyCount::NEW,
             has_started: false,
             leading: None,
             beats_until: None,
@@ -222,7 +222,7 @@ impl Elector {
     /// The standby count from this leadership's last [`Event::Spares`]. Electors before 0.4 are not counted.
     #[doc(alias = "standbys")]
     pub const fn spares(&self) -> Option<Spares> {
-        self.spares.reported()
+        self.standbys.reported()
     }
 
     /// This elector's identity.
@@ -336,11 +336,11 @@ impl Elector {
             .is_none()
             .then(|| election.is_willing(now));
         let (Some(_), Some(view)) = (election.elected(), self.supers.view()) else {
-            return self.spares.restart(now);
+            return self.standbys.restart(now);
         };
-        if self.spares.is_due(now) {
+        if self.standbys.is_due(now) {
             let found = self.heartbeat.standbys(view.state.quorum_count);
-            if self.spares.note(now, found) {
+            if self.standbys.note(now, found) {
                 election.emit(Event::Spares(found));
             }
         }

@@ -145,7 +145,7 @@ pub enum RegionBlock<'a> {
 pub struct RegionEntries<'a> {
     entries: &'a [PackedEntry],
     rest: &'a [PackedEntry],
-    absurd: usize,
+    invalid_terms: usize,
     repeats: bool,
 }
 
@@ -402,19 +402,19 @@ fn read_log(
     if !tail_is_zero {
         zero(Field::Log, unused.as_bytes())?;
     }
-    let mut absurd = 0;
+    let mut invalid_terms = 0;
     let mut last_rid = 0;
     for bytes in entries {
         bytes.validate()?;
         let rid = bytes.rid.get();
         check(rid > last_rid, Field::LogRid, rid)?;
         last_rid = rid;
-        absurd += usize::from(field::exceeds_term_max(bytes.term));
+        invalid_terms += usize::from(field::exceeds_term_max(bytes.term));
     }
     Ok(RegionEntries {
         entries,
         rest: entries,
-        absurd,
+        invalid_terms,
         repeats: false,
     })
 }
@@ -489,7 +489,7 @@ impl<'a> RegionEntries<'a> {
     /// The number of entries that are ignored because their term is above
     /// [`crate::bounds::TERM_MAX`].
     pub const fn absurd(&self) -> usize {
-        self.absurd
+        self.invalid_terms
     }
 
     /// The entries in their on-disk form.

@@ -37,7 +37,7 @@ pub(super) struct Fitness {
     is_backend_unfit: bool,
     #[cfg(feature = "store")]
     recheck_at: Instant,
-    spares: StandbyCount,
+    standbys: StandbyCount,
     shared_disk: SharedDiskCheck,
 }
 
@@ -49,7 +49,7 @@ impl Fitness {
         is_backend_unfit: false,
         #[cfg(feature = "store")]
         recheck_at: Instant(0),
-        spares: StandbyCount::NEW,
+        standbys: StandbyCount::NEW,
         shared_disk: SharedDiskCheck::NEW,
     };
 
@@ -97,19 +97,19 @@ impl<M: Memory, S: Service> Mount<M, S> {
     /// could not find out. `Some(false)` means that its disk is a clone, and it does not become a
     /// candidate.
     pub const fn shares_disk(&self) -> Option<bool> {
-        self.fitness.shared_disk.verdict
+        self.fitness.shared_disk.is_shared
     }
 
     /// Treats the disk as a clone until it shows another leader's write. Call this after a remount if the
     /// previous [`shares_disk`](Self::shares_disk) was `Some(false)`.
     pub const fn distrust_disk(&mut self) {
-        self.fitness.shared_disk.verdict = Some(false);
+        self.fitness.shared_disk.is_shared = Some(false);
     }
 
     /// Skips the proof that the disk is shared, for a platform that has a proof of its own.
     #[doc(hidden)]
     pub const fn trust_disk(&mut self) {
-        self.fitness.shared_disk.verdict = Some(true);
+        self.fitness.shared_disk.is_shared = Some(true);
     }
 
     /// Whether this voter could take over from its leader, according to its checks so far.
@@ -120,7 +120,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
     /// The standby count from this leadership's last [`Event::Spares`].
     #[doc(alias = "standbys")]
     pub const fn spares(&self) -> Option<Spares> {
-        self.fitness.spares.reported()
+        self.fitness.standbys.reported()
     }
 
     fn readiness(&self, now: Instant) -> Readiness {
@@ -175,7 +175,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         // An old clone names an earlier leader, at whose address a successor may now serve. An attacker
         // can fake that, so the suspicion lasts only as long as the symptom.
         let is_suspect = self.client.meets_unknown_server();
-        election.set_disk_is_clone(!sharing.verdict.unwrap_or(!is_suspect));
+        election.set_disk_is_clone(!sharing.is_shared.unwrap_or(!is_suspect));
         self.client.readiness = self.readiness(now);
         if self.other_server().is_some() {
             (self.fitness.hand_over_at, self.fitness.hand_overs) = (Instant(0), 0);
@@ -188,12 +188,12 @@ impl<M: Memory, S: Service> Mount<M, S> {
         let serves =
             self.served.is_some_and(|served| served.is_steady()) && self.server.state() == State::Serving;
         let (Some(election), Some(view), true) = (&mut self.election, self.supers.view(), serves) else {
-            return self.fitness.spares.restart(now);
+            return self.fitness.standbys.restart(now);
         };
         let (fitness, needed) = (&mut self.fitness, view.state.quorum_count);
-        if fitness.spares.is_due(now) {
+        if fitness.standbys.is_due(now) {
             let found = self.server.count_standbys(Instant(0), needed);
-            if fitness.spares.note(now, found) {
+            if fitness.standbys.note(now, found) {
                 election.emit(Event::Spares(found));
             }
         }

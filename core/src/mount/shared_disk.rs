@@ -21,7 +21,7 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SharedDiskCheck {
     /// Whether the disk is shared; `None` while that is not known.
-    pub(super) verdict: Option<bool>,
+    pub(super) is_shared: Option<bool>,
     /// A block of this search was invalid, and may hold the record.
     is_unsure: bool,
     /// The next read of the search. Even numbers stand for the first copy of the table.
@@ -34,7 +34,7 @@ pub(super) struct SharedDiskCheck {
 
 impl SharedDiskCheck {
     pub(super) const NEW: Self = Self {
-        verdict: None,
+        is_shared: None,
         is_unsure: false,
         next: 0,
         issued: None,
@@ -51,7 +51,7 @@ impl SharedDiskCheck {
     }
 
     fn mark_shared(&mut self) -> Option<Event> {
-        (self.verdict.replace(true) == Some(false)).then_some(Event::DiskShared)
+        (self.is_shared.replace(true) == Some(false)).then_some(Event::DiskShared)
     }
 
     const fn block(&self, state: &SuperBlock) -> BlockNo {
@@ -69,7 +69,7 @@ impl SharedDiskCheck {
         state: &SuperBlock,
         watches: bool,
     ) -> Option<DiskRequest> {
-        if (self.verdict == Some(true) && !watches) || self.issued.is_some() || now < self.search_at {
+        if (self.is_shared == Some(true) && !watches) || self.issued.is_some() || now < self.search_at {
             return None;
         }
         self.issued = Some(id);
@@ -96,7 +96,7 @@ impl SharedDiskCheck {
         self.issued = None;
         // Once the disk is known to be shared, reads only poll for an eviction.
         let again = now
-            + if self.verdict == Some(true) {
+            + if self.is_shared == Some(true) {
                 WATCH_INTERVAL
             } else {
                 SEARCH_INTERVAL
@@ -131,8 +131,8 @@ impl SharedDiskCheck {
         (self.next, self.search_at) = (0, again);
         // A false alarm would leave the cluster without a standby, so report only a certain result.
         let is_unsure = core::mem::take(&mut self.is_unsure);
-        let server = server.filter(|_| !is_unsure && self.verdict.is_none())?;
-        self.verdict = Some(false);
+        let server = server.filter(|_| !is_unsure && self.is_shared.is_none())?;
+        self.is_shared = Some(false);
         Some(Event::Fault(Fault::DiskNotShared { server }))
     }
 }

@@ -13,7 +13,7 @@ use crate::server::{Memory, State};
 
 /// A voter that was never connected to the server joins the election after this many failed attempts. One
 /// failed connect does not show that the server is dead.
-const FAILURES_BEFORE_ASKING: u32 = 2;
+const FAILURES_BEFORE_ELECTION: u32 = 2;
 
 impl<M: Memory, S: Service> Mount<M, S> {
     /// Polls each state machine once, in dependency order. The election's outcome decides whether the
@@ -118,7 +118,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
                 let unpublished = view.state.server_addr.is_none() && age >= UNPUBLISHED_TIME;
                 let gone =
                     lost.is_some() && (parting != Parting::Broke || failures > 0 || age >= RECONNECT_TIME);
-                let unreachable = gone || failures >= FAILURES_BEFORE_ASKING;
+                let unreachable = gone || failures >= FAILURES_BEFORE_ELECTION;
                 // A late write may name an earlier ballot of this node again. No connect fails then.
                 let is_own = |server: Ballot| self.has_seats() && server.rid == self.rid();
                 view.live_server().is_none_or(is_own) || unpublished || unreachable

@@ -83,9 +83,9 @@ enum Phase {
     Write,
     Flush,
     /// The other side must now read the new content.
-    ReadThere,
+    ReadByOther,
     /// So must the side that wrote it.
-    ReadHere,
+    ReadByWriter,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -207,7 +207,7 @@ impl Conformance {
             if !self.pattern(index as u64).map(u64::to_le_bytes).eq(words) {
                 return Err(Violation::Stale {
                     side: self.side(),
-                    written_by_other: self.phase == Phase::ReadThere,
+                    written_by_other: self.phase == Phase::ReadByOther,
                     block: BlockNo(self.first.0 + index as u64),
                 });
             }
@@ -229,9 +229,9 @@ impl Conformance {
         self.phase = match self.phase {
             Phase::Warm => Phase::Write,
             Phase::Write if !self.durable() => Phase::Flush,
-            Phase::Write | Phase::Flush => Phase::ReadThere,
-            Phase::ReadThere => Phase::ReadHere,
-            Phase::ReadHere => {
+            Phase::Write | Phase::Flush => Phase::ReadByOther,
+            Phase::ReadByOther => Phase::ReadByWriter,
+            Phase::ReadByWriter => {
                 self.round += 1;
                 Phase::Warm
             }
@@ -255,7 +255,7 @@ impl Conformance {
 
     const fn side(&self) -> Side {
         let here_writes = self.round.is_multiple_of(2);
-        let writer = matches!(self.phase, Phase::Write | Phase::Flush | Phase::ReadHere);
+        let writer = matches!(self.phase, Phase::Write | Phase::Flush | Phase::ReadByWriter);
         if here_writes == writer {
             Side::Here
         } else {
@@ -274,7 +274,7 @@ impl Conformance {
                 limit,
             },
             Phase::Flush => DiskRequest::Flush { id, limit },
-            Phase::Warm | Phase::ReadThere | Phase::ReadHere => DiskRequest::Read {
+            Phase::Warm | Phase::ReadByOther | Phase::ReadByWriter => DiskRequest::Read {
                 id,
                 first,
                 count,

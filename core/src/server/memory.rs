@@ -94,12 +94,12 @@ pub(super) struct BlockMarks {
     /// The second copy is written first, because the first copy is the newer one.
     pub(super) second_first: bool,
     /// Set if this group's write to one copy has failed.
-    pub(super) refused: Option<OtherCopy>,
+    pub(super) after_failure: Option<OtherCopy>,
     /// A write to one copy failed while a former leader's write could still land on the other. The block
     /// stays dirty until it is rewritten after that window.
     pub(super) in_doubt: bool,
     /// Copies on which a write that failed may still land.
-    pub(super) late: [bool; 2],
+    pub(super) may_land_late: [bool; 2],
 }
 
 impl ClientSlot {
@@ -204,7 +204,7 @@ pub(super) struct Due {
     pub(super) refusal: bool,
     pub(super) welcome: bool,
     pub(super) farewell: bool,
-    pub(super) answers: bool,
+    pub(super) responses: bool,
     pub(super) ping: bool,
     pub(super) pong: bool,
     pub(super) resigning: bool,

@@ -116,7 +116,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         }
         let run = self.run.as_mut()?;
         let (clients, slots) = self.memory.slots();
-        let places = clients.len().min(run.layout.clients() as usize);
+        let client_count = clients.len().min(run.layout.clients() as usize);
         Some(Parts {
             config: &self.config,
             service: &mut self.service,
@@ -124,7 +124,7 @@ impl<M: Memory, S: Service> Server<M, S> {
             state: self.state,
             conns: &mut self.conns,
             run,
-            clients: &mut clients[..places],
+            clients: &mut clients[..client_count],
             slots,
             events: &mut self.events,
         })
@@ -554,7 +554,7 @@ impl<M: Memory, S: Service> Server<M, S> {
             .run
             .voter_slots
             .iter()
-            .map(|&place| parts.clients[place as usize].conn);
+            .map(|&client| parts.clients[client as usize].conn);
         for slot in conns.filter(|&conn| conn != NONE) {
             let conn = &mut parts.slots[slot as usize];
             if !core::mem::replace(&mut conn.has_proof, true)

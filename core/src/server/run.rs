@@ -375,7 +375,8 @@ impl<S: Service> Parts<'_, S> {
         self.run.farewells.changed = true;
         for client in &*self.clients {
             if client.window.has_waiting() && client.conn != NONE {
-                self.conns.mark(self.slots, client.conn, |due| due.answers = true);
+                self.conns
+                    .mark(self.slots, client.conn, |due| due.responses = true);
             }
         }
     }
@@ -409,7 +410,7 @@ impl<S: Service> Parts<'_, S> {
             return None;
         };
         if self.run.timers.expire(Timer::TableQuiet, now) {
-            committer.settle(self.clients);
+            committer.forget_failed_writes(self.clients);
         }
         if committer.is_idle() && self.run.timers.expire(Timer::PredecessorQuiet, now) {
             committer.predecessor_writes = false;

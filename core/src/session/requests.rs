@@ -58,14 +58,14 @@ impl Entry {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Requests {
     next: RequestId,
-    kept: [Entry; REQUESTS_IN_FLIGHT_MAX],
+    entries: [Entry; REQUESTS_IN_FLIGHT_MAX],
 }
 
 impl Default for Requests {
     fn default() -> Self {
         Self {
             next: RequestId(1),
-            kept: [Entry::EMPTY; REQUESTS_IN_FLIGHT_MAX],
+            entries: [Entry::EMPTY; REQUESTS_IN_FLIGHT_MAX],
         }
     }
 }
@@ -75,11 +75,11 @@ impl Requests {
     pub(crate) fn submit(&mut self, command: Command, body: &[u8]) -> Option<RequestId> {
         let is_in_window = self.next.0 < self.released().0 + REQUESTS_IN_FLIGHT_MAX as u64;
         let id = self.next;
-        let free = self.kept[ring_index(id)].state != State::Answered;
+        let free = self.entries[ring_index(id)].state != State::Answered;
         if !is_in_window || !free || body.len() > REQUEST_KEPT_BYTES {
             return None;
         }
-        let kept = &mut self.kept[ring_index(id)];
+        let kept = &mut self.entries[ring_index(id)];
         *kept = Entry {
             id,
             command,
@@ -93,7 +93,7 @@ impl Requests {
 
     /// The lowest id without a response. The server may forget all lower ones.
     pub(crate) fn released(&self) -> RequestId {
-        let open = self.kept.iter().filter(|kept| kept.is_open());
+        let open = self.entries.iter().filter(|kept| kept.is_open());
         open.map(|kept| kept.id).fold(self.next, RequestId::min)
     }
 
@@ -104,14 +104,14 @@ impl Requests {
 
     /// Marks all outstanding requests for retransmission on a new connection.
     pub(crate) fn send_again(&mut self) {
-        for kept in self.kept.iter_mut().filter(|kept| kept.is_open()) {
+        for kept in self.entries.iter_mut().filter(|kept| kept.is_open()) {
             kept.state = State::Unsent;
         }
     }
 
     /// The unsent request with the lowest id. `farewell_held` skips a request to leave the cluster.
     pub(crate) fn next_to_send(&mut self, farewell_held: bool) -> Option<(RequestId, Command, &[u8])> {
-        let unsent = self.kept.iter_mut().filter(|kept| {
+        let unsent = self.entries.iter_mut().filter(|kept| {
             kept.state == State::Unsent && !(farewell_held && kept.command == Command::FAREWELL)
         });
         let unsent = least(unsent, |kept| kept.id)?;
@@ -121,7 +121,7 @@ impl Requests {
 
     /// Stores a response, and returns the stored length. `None` for a duplicate or an unknown id.
     pub(crate) fn store_response(&mut self, id: RequestId, body: &[u8]) -> Option<usize> {
-        let kept = &mut self.kept[ring_index(id)];
+        let kept = &mut self.entries[ring_index(id)];
         if kept.id != id || !kept.is_open() {
             return None;
         }
@@ -132,7 +132,7 @@ impl Requests {
 
     /// Allows the entry to be reused, because its response was reported to the platform.
     pub(crate) fn mark_reported(&mut self, id: RequestId) {
-        let kept = &mut self.kept[ring_index(id)];
+        let kept = &mut self.entries[ring_index(id)];
         // The request may have been abandoned meanwhile.
         if kept.id == id {
             kept.state = State::Reported;
@@ -141,7 +141,7 @@ impl Requests {
 
     /// The stored part of a response. Empty once the entry has been reused.
     pub(crate) fn response(&self, id: RequestId) -> &[u8] {
-        let kept = &self.kept[ring_index(id)];
+        let kept = &self.entries[ring_index(id)];
         match kept.state {
             State::Answered | State::Reported if kept.id == id => kept.body(),
             _ => &[],
@@ -150,7 +150,7 @@ impl Requests {
 
     /// Drops every request, because the session has ended.
     pub(crate) fn abandon(&mut self) {
-        self.kept = [Entry::EMPTY; REQUESTS_IN_FLIGHT_MAX];
+        self.entries = [Entry::EMPTY; REQUESTS_IN_FLIGHT_MAX];
     }
 }
 

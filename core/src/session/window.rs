@@ -97,7 +97,7 @@ impl Window {
     }
 
     /// The window's entries, in id order.
-    fn kept(&self) -> impl Iterator<Item = (RequestId, &Exchange)> {
+    fn entries(&self) -> impl Iterator<Item = (RequestId, &Exchange)> {
         let numbers = (0..REQUESTS_IN_FLIGHT_MAX).map(|skip| self.released.0.saturating_add(skip as u64));
         numbers.map(|number| (RequestId(number), &self.exchanges[ring_index(RequestId(number))]))
     }
@@ -147,7 +147,7 @@ impl Window {
 
     /// The next thing to do; with `execute` this may be a request to execute.
     pub(crate) fn next_due(&self, execute: bool) -> Option<Due<'_>> {
-        let (id, exchange) = self.kept().find(|(_, exchange)| match exchange.state {
+        let (id, exchange) = self.entries().find(|(_, exchange)| match exchange.state {
             State::Waiting => execute,
             state => state == State::Due,
         })?;

@@ -213,7 +213,7 @@ pub struct Store<M> {
     /// That store's format version, if it was the reason.
     unsupported_format: Option<u32>,
     /// The layout and client count for which the platform had too little memory.
-    refused: Option<(Layout, u32)>,
+    lacks_memory_for: Option<(Layout, u32)>,
     notices: Notices,
     lifecycle: Lifecycle,
     growth: LargeOnly<Growth>,
@@ -229,7 +229,7 @@ impl<M: StoreMemory> Store<M> {
             seat: None,
             is_unfit: false,
             unsupported_format: None,
-            refused: None,
+            lacks_memory_for: None,
             notices: Notices(heapless::Deque::new()),
             lifecycle: Lifecycle::Off,
             growth: LargeOnly::NONE,
@@ -328,17 +328,19 @@ impl<M: StoreMemory> Store<M> {
             };
         }
         let Some(layout) = opening.layout else {
-            opening.marker.inspect(|_| self.notices.emit(Notice::NoLabel));
+            opening
+                .last_generation
+                .inspect(|_| self.notices.emit(Notice::NoLabel));
             return Lifecycle::Off;
         };
         if opening.has_mirror() {
             self.notices.emit(Notice::HasMirror);
             return Lifecycle::Off;
         }
-        let mut turn = None;
-        if let Some((seat, markers)) = self.seat.zip(opening.seat_markers) {
-            turn = seat.choose_block_set(self.rules, &markers, None);
-            if turn.is_none() || !seat.is_held(self.rules, &markers) {
+        let mut block_set = None;
+        if let Some((seat, markers)) = self.seat.zip(opening.seat_records) {
+            block_set = seat.choose_block_set(self.rules, &markers, None);
+            if block_set.is_none() || !seat.is_held(self.rules, &markers) {
                 return Lifecycle::Failed(Fault::SeatTaken);
             }
         }
@@ -346,7 +348,7 @@ impl<M: StoreMemory> Store<M> {
             headers: opening.headers,
             layout,
             generation: Generation {
-                number: turn.map_or(opening.marker.unwrap_or(0) + 1, |turn| turn.number),
+                number: block_set.map_or(opening.last_generation.unwrap_or(0) + 1, |turn| turn.number),
                 term: opening.site.term.0,
             },
             rules: self.rules,
@@ -356,7 +358,7 @@ impl<M: StoreMemory> Store<M> {
                 blocks: self.parallel.write_blocks.max(1),
             },
         };
-        self.run(now, context, Recovery::new(turn), opening)
+        self.run(now, context, Recovery::new(block_set), opening)
     }
 
     /// Asks the platform for the memory of this layout, and releases it unless it is enough.
@@ -364,7 +366,7 @@ impl<M: StoreMemory> Store<M> {
         let needs: Needs = Needs::of(layout, clients);
         self.memory.prepare_for(layout, &needs);
         self.is_unfit = !self.memory.areas().has(layout.cache_pages_min(), &needs);
-        self.refused = self.is_unfit.then_some((*layout, clients));
+        self.lacks_memory_for = self.is_unfit.then_some((*layout, clients));
         if self.is_unfit {
             self.memory.release();
         }
@@ -377,7 +379,7 @@ impl<M: StoreMemory> Store<M> {
         let layout: Layout = context.layout;
         self.unsupported_format = (!layout.is_supported()).then(|| layout.version());
         if self.unsupported_format.is_some() {
-            (self.is_unfit, self.refused) = (true, None);
+            (self.is_unfit, self.lacks_memory_for) = (true, None);
             self.notices.emit(Notice::NoLabel);
             return Lifecycle::Off;
         }
@@ -440,7 +442,7 @@ impl<M: StoreMemory> Backend for Store<M> {
     }
 
     fn recheck_fitness(&mut self) {
-        if let (Lifecycle::Off, Some((layout, clients))) = (&self.lifecycle, self.refused)
+        if let (Lifecycle::Off, Some((layout, clients))) = (&self.lifecycle, self.lacks_memory_for)
             && self.acquire_memory(&layout, clients)
         {
             self.memory.release();

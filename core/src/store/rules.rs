@@ -426,16 +426,16 @@ impl Rules {
     /// The number for a new generation, or `None` if an epoch record has no valid copy (F1, F3). After
     /// [`AfterRoots::OtherTurn`], `before` is the number that it abandons.
     pub fn seat_number<H>(self, seat: u64, markers: &Markers<H>, before: Option<u64>) -> Option<u64> {
-        let number = |turn: u64| self.marker_number(&markers[turn as usize]);
+        let number = |block_set: u64| self.marker_number(&markers[block_set as usize]);
         let next = (0..TURNS).try_fold(0, |highest, turn| Some(number(turn)?.max(highest)))? + 1;
         let first = seat * SEAT_TURNS;
-        let turn = match before {
+        let block_set = match before {
             _ if !self.hold(Rule::OwnSeat) => next % TURNS,
             Some(before) => first + (before + 1) % SEAT_TURNS,
             // The less recently used block set rarely holds the newest checkpoint record.
             None => first + u64::from(number(first + 1) <= number(first)),
         };
-        Some(next + (turn + TURNS - next % TURNS) % TURNS)
+        Some(next + (block_set + TURNS - next % TURNS) % TURNS)
     }
 
     /// Whether a host may read the epoch records in order to claim a block set (F2).
@@ -446,21 +446,23 @@ impl Rules {
     /// Whether a leadership check passes (F3).
     pub fn seat_look_succeeds<H>(self, own: u64, markers: &Markers<H>) -> bool {
         (0..TURNS)
-            .filter(|&turn| turn == (own + 1) % TURNS || self.hold(Rule::LookAtAll))
-            .all(|turn| self.look_succeeds(own, self.marker_number(&markers[turn as usize])))
+            .filter(|&block_set| block_set == (own + 1) % TURNS || self.hold(Rule::LookAtAll))
+            .all(|block_set| self.look_succeeds(own, self.marker_number(&markers[block_set as usize])))
     }
 
     /// The next recovery step (F1, F4). The leadership check must have started after `found` was read.
     pub fn after_roots(self, own: u64, found: FoundRoots, look_has_succeeded: bool) -> AfterRoots {
-        let (turn, newest) = (own % TURNS, found.newest % TURNS);
-        let holds_fallback = found.fallback.is_some_and(|fallback| fallback % TURNS == turn);
+        let (block_set, newest) = (own % TURNS, found.newest % TURNS);
+        let holds_fallback = found
+            .fallback
+            .is_some_and(|fallback| fallback % TURNS == block_set);
         if found.newest >= own || !look_has_succeeded && self.hold(Rule::LookBeforeCopy) {
             AfterRoots::Stop
-        } else if newest == turn && self.hold(Rule::OtherTurn) {
+        } else if newest == block_set && self.hold(Rule::OtherTurn) {
             AfterRoots::OtherTurn
         } else if !holds_fallback || !self.hold(Rule::SpareFallback) {
             AfterRoots::CopyLog
-        } else if newest / SEAT_TURNS == turn / SEAT_TURNS {
+        } else if newest / SEAT_TURNS == block_set / SEAT_TURNS {
             AfterRoots::CompleteRoot
         } else {
             AfterRoots::OtherTurn

@@ -30,7 +30,7 @@ pub struct SuperWriter {
     first: usize,
     /// A write to the first copy failed. Updates go only to the other copy, and set
     /// [`SuperBlock::alone`].
-    refused: bool,
+    first_failed: bool,
     second_due: bool,
     /// No update has been in progress since the last read began.
     idle_since_read: bool,
@@ -54,7 +54,7 @@ impl SuperWriter {
         Self {
             state: view.state,
             first: view.first_to_write(),
-            refused: false,
+            first_failed: false,
             second_due: false,
             idle_since_read: false,
             undone: false,
@@ -74,7 +74,7 @@ impl SuperWriter {
 
     /// Leaves out a copy to which a write failed, until the next leader tries both again.
     pub fn leave_out(&mut self, copy: usize) {
-        (self.first, self.refused) = (copy, safety::holds(Rule::OneCopyIsEnough));
+        (self.first, self.first_failed) = (copy, safety::holds(Rule::OneCopyIsEnough));
     }
 
     /// The state that was read, or that of the newest update, even if this update has not
@@ -120,7 +120,7 @@ impl SuperWriter {
     fn begin(&mut self, seq: u64) {
         assert!(self.update.is_none(), "one super block update at a time");
         (self.state.seq, self.idle_since_read, self.undone) = (seq, false, false);
-        self.state.alone |= self.refused;
+        self.state.alone |= self.first_failed;
         self.second_due = !self.state.alone;
         self.update = Some(Step::Due(if self.state.alone {
             1 - self.first

@@ -78,7 +78,7 @@ impl LockBlock {
 /// What a board does after it has read the other's block.
 pub(super) enum LockAction {
     /// Holds the lock from now on.
-    Enter,
+    Acquire,
     /// Sets whether it wants the lock, and reads again.
     Want(bool),
     /// Reads again at once, because one read may be wrong (V5).
@@ -173,7 +173,7 @@ impl Lock {
                 self.clear_readings = clear_readings;
                 LockAction::Confirm
             }
-            _ => LockAction::Enter,
+            _ => LockAction::Acquire,
         }
     }
 }

@@ -486,7 +486,7 @@ impl Opener {
                     LockAction::Confirm => {}
                     LockAction::Wait => self.paused_until = now + WATCH_INTERVAL,
                     LockAction::Fence(victim) => self.stage = Stage::Fence { victim, until: None },
-                    LockAction::Enter => {
+                    LockAction::Acquire => {
                         self.holds_lock = true;
                         self.read_supers(false);
                     }

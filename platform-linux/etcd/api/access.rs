@@ -29,25 +29,25 @@ pub(super) struct AuthContext {
     pub(super) caller: Caller,
     pub(super) registry: Arc<Registry>,
     /// `None` while authentication is off.
-    who: Option<Identity>,
+    identity: Option<Identity>,
 }
 
 impl AuthContext {
     pub(super) fn new(caller: &Caller, registry: Arc<Registry>) -> Result<Self> {
-        let who = registry
+        let identity = registry
             .is_enabled
             .then(|| identify(caller, &registry))
             .transpose()?;
         Ok(Self {
             caller: caller.stamped(&registry),
             registry,
-            who,
+            identity,
         })
     }
 
     pub(super) fn rights(&self) -> Rights<'_> {
-        match self.who {
-            Some(who) => Rights::Of(self.registry.users().expect("they have told who it is"), who),
+        match self.identity {
+            Some(identity) => Rights::Of(self.registry.users().expect("they have told who it is"), identity),
             None => Rights::All,
         }
     }
@@ -77,7 +77,7 @@ where
     loop {
         let refusal = match AuthContext::new(caller, Arc::clone(&registry)) {
             Err(refusal) => refusal,
-            Ok(pass) => match work(pass).await {
+            Ok(context) => match work(context).await {
                 Err(refusal @ (Error::Outdated | Error::Auth(_))) => refusal,
                 done => return done,
             },

@@ -199,7 +199,7 @@ async fn find(caller: &Caller, id: LeaseId) -> Result<(u64, Option<Lease>)> {
 }
 
 /// Fails unless the lease exists.
-pub(super) async fn demand(caller: &Caller, id: LeaseId) -> Result<()> {
+pub(super) async fn demand_exists(caller: &Caller, id: LeaseId) -> Result<()> {
     find(caller, id).await?.1.map(drop).ok_or(Error::LeaseNotFound)
 }
 

@@ -27,7 +27,7 @@ const STALL_TIME_MAX: Duration = Duration::from_secs(60);
 const TRIES: usize = 3;
 
 /// A chunk of the file, the number of bytes remaining after it, and the revision.
-type Piece = (Vec<u8>, u64, u64);
+type Chunk = (Vec<u8>, u64, u64);
 
 pub(crate) async fn save(caller: &Caller, mut requests: Inbound, outbox: &Outbox) -> Result<()> {
     // A request in JSON may have no body.
@@ -35,12 +35,12 @@ pub(crate) async fn save(caller: &Caller, mut requests: Inbound, outbox: &Outbox
         let Empty {} = request?.decode()?;
     }
     let permit = PERMITS.acquire().await;
-    let (store, (send, mut pieces)) = (caller.store().link.connection().await, mpsc::channel(4));
-    let maker = tokio::task::spawn_blocking(move || {
+    let (store, (send, mut chunks)) = (caller.store().link.connection().await, mpsc::channel(4));
+    let producer = tokio::task::spawn_blocking(move || {
         let _permit = permit;
-        make(&store, &send)
+        produce(&store, &send)
     });
-    while let Some((blob, remaining_bytes, revision)) = pieces.recv().await {
+    while let Some((blob, remaining_bytes, revision)) = chunks.recv().await {
         let response = SnapshotResponse {
             header: caller.header(revision),
             remaining_bytes,
@@ -49,7 +49,7 @@ pub(crate) async fn save(caller: &Caller, mut requests: Inbound, outbox: &Outbox
         let sent = tokio::time::timeout(STALL_TIME_MAX, outbox.send(response)).await;
         sent.map_err(|_| Error::TimedOut)??;
     }
-    match maker.await.unwrap_or(Err(SaveError::Abandoned)) {
+    match producer.await.unwrap_or(Err(SaveError::Abandoned)) {
         Ok(()) => Ok(()),
         Err(SaveError::Store(error)) => Err(error.into()),
         Err(SaveError::Files(error)) => {
@@ -64,16 +64,16 @@ pub(crate) async fn save(caller: &Caller, mut requests: Inbound, outbox: &Outbox
     }
 }
 
-fn make(store: &Connection, pieces: &mpsc::Sender<Piece>) -> Result<(), SaveError> {
+fn produce(store: &Connection, chunks: &mpsc::Sender<Chunk>) -> Result<(), SaveError> {
     let mut tries = 1..TRIES;
     let capture = loop {
-        match Capture::of(store, || pieces.is_closed()) {
+        match Capture::of(store, || chunks.is_closed()) {
             Err(SaveError::Store(kv::Error::Store(Failure::Compacted(_)))) if tries.next().is_some() => {}
             captured => break captured?,
         }
     };
     let revision = capture.revision;
-    let send = |blob, remaining| pieces.blocking_send((blob, remaining, revision));
+    let send = |blob, remaining| chunks.blocking_send((blob, remaining, revision));
     Ok(capture
         .stream(|blob, remaining| send(blob, remaining).map_err(|_| io::ErrorKind::BrokenPipe.into()))?)
 }

@@ -28,7 +28,7 @@ pub(super) struct Call {
     pub(super) route: &'static Route,
     wire: Wire,
     timeout: ClientTimeout,
-    counted: CallRecorder,
+    recorder: CallRecorder,
 }
 
 /// When a call gives up, from its `grpc-timeout` header and etcd's `hasleader` metadata.
@@ -82,7 +82,7 @@ impl Call {
         caller.credentials.token = token.map(|token| token.strip_prefix("Bearer ").unwrap_or(token).into());
         Ok(Self {
             timeout: ClientTimeout::of(headers)?,
-            counted: CallRecorder::begin(server, route),
+            recorder: CallRecorder::begin(server, route),
             caller,
             route,
             wire,
@@ -102,11 +102,11 @@ impl Call {
         handler: Unary,
         request: impl Future<Output = Result<(Incoming, Claim)>>,
     ) -> Result<Bytes> {
-        let answered = async {
+        let respond = async {
             let claim = self.admit(Resource::Requests)?;
             let work = async {
                 let (request, memory) = request.await?;
-                self.counted.traffic().received_bytes.add(memory.amount());
+                self.recorder.traffic().received_bytes.add(memory.amount());
                 handler(&self.caller, request, self.wire).await
             };
             let bytes = tokio::select! {
@@ -116,12 +116,12 @@ impl Call {
             };
             let mut memory = self.caller.account.open(Resource::ResponseBytes);
             memory.overdraw(bytes.len());
-            self.counted.traffic().sent_bytes.add(bytes.len());
+            self.recorder.traffic().sent_bytes.add(bytes.len());
             Ok(with_guard(bytes, (claim, memory)))
         };
-        let answer = answered.await;
-        self.counted.end(answer.as_ref().err());
-        answer
+        let result = respond.await;
+        self.recorder.end(result.as_ref().err());
+        result
     }
 
     /// Resolves when the call times out. A call waits through failovers until its deadline or, without
@@ -145,9 +145,9 @@ impl Call {
         self.timeout.needs_leader |= self.wire == Wire::Json;
         let claim = self
             .admit(Resource::Streams)
-            .inspect_err(|error| self.counted.end(Some(error)))?;
+            .inspect_err(|error| self.recorder.end(Some(error)))?;
         let (queue, responses) = mpsc::unbounded_channel();
-        let traffic = Arc::clone(self.counted.traffic());
+        let traffic = Arc::clone(self.recorder.traffic());
         let counting = Arc::clone(&traffic);
         let requests = requests.inspect(move |request| {
             if let Ok(Incoming::Protobuf(bytes)) = request {
@@ -163,7 +163,7 @@ impl Call {
                 () = self.caller.gateway.stopping() => Err(Error::Stopped),
                 error = self.timed_out(), if self.timeout.deadline.is_some() => Err(error),
             };
-            self.counted.end(ended.as_ref().err());
+            self.recorder.end(ended.as_ref().err());
             // The client may be gone.
             let _ = ended.map_err(|error| queue.send(Err(error)));
         });

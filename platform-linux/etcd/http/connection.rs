@@ -78,7 +78,7 @@ pub(super) async fn serve(
         .auto_date_header(false);
     let service = service_fn(|request| {
         Arc::clone(&server)
-            .handle(caller.clone(), config.offer, config.tls.is_some(), request)
+            .handle(caller.clone(), config.apis, config.tls.is_some(), request)
             .map(Ok::<_, Infallible>)
     });
     let mut connection =

@@ -23,7 +23,7 @@ use crate::error::{Error, Result};
 use crate::limits::Claim;
 use crate::wire::{GRPC_PREFIX_BYTES, Incoming};
 
-const KIND: &str = "application/grpc";
+const GRPC_CONTENT_TYPE: &str = "application/grpc";
 
 /// As in etcd, a message may exceed `--max-request-bytes` by this much before it is refused unread.
 const MESSAGE_MARGIN_BYTES: usize = 512 << 10;
@@ -55,13 +55,13 @@ pub(super) fn message_bytes_max(caller: &Caller) -> usize {
 
 pub(super) fn is_grpc(request: &Request) -> bool {
     let kind = request.headers().get(CONTENT_TYPE);
-    let rest = kind.and_then(|kind| kind.as_bytes().strip_prefix(KIND.as_bytes()));
+    let rest = kind.and_then(|kind| kind.as_bytes().strip_prefix(GRPC_CONTENT_TYPE.as_bytes()));
     rest.is_some_and(|rest| matches!(rest.strip_prefix(b"+proto").unwrap_or(rest), [] | [b';', ..]))
 }
 
 /// Advertises gzip for requests. Responses are never compressed, which every client must accept.
-fn finish(answered: Result<Response>) -> Response {
-    let mut response = answered.unwrap_or_else(|error| error.status().into_http());
+fn finish(result: Result<Response>) -> Response {
+    let mut response = result.unwrap_or_else(|error| error.status().into_http());
     response
         .headers_mut()
         .insert("grpc-accept-encoding", HeaderValue::from_static("gzip"));
@@ -93,7 +93,7 @@ fn trailers(status: &Status) -> Frame<Bytes> {
     Frame::trailers(trailers)
 }
 
-fn done() -> Frame<Bytes> {
+fn ok_trailers() -> Frame<Bytes> {
     let mut trailers = HeaderMap::with_capacity(1);
     trailers.insert(Status::GRPC_STATUS, HeaderValue::from_static("0"));
     Frame::trailers(trailers)
@@ -117,7 +117,12 @@ pub(super) fn handle(call: Result<Call>, request: Request) -> BoxFuture<'static,
         Handler::Unary(handler) => Box::pin(async move {
             let request = pin!(only_message(body, compression, &call.caller));
             let answer = call.unary(handler, request).await;
-            finish(answer.map(|answer| body::streamed(KIND, stream::iter([Frame::data(answer), done()]))))
+            finish(answer.map(|answer| {
+                body::streamed(
+                    GRPC_CONTENT_TYPE,
+                    stream::iter([Frame::data(answer), ok_trailers()]),
+                )
+            }))
         }),
         Handler::Streaming(handler) => {
             Box::pin(ready(finish(begin_stream(call, handler, body, compression))))
@@ -170,5 +175,8 @@ fn begin_stream(
     // hyper ends the stream at its first trailers.
     let frames =
         responses.map(|response| response.map_or_else(|error| trailers(&error.status()), Frame::data));
-    Ok(body::streamed(KIND, frames.chain(stream::iter([done()]))))
+    Ok(body::streamed(
+        GRPC_CONTENT_TYPE,
+        frames.chain(stream::iter([ok_trailers()])),
+    ))
 }

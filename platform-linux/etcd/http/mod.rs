@@ -87,15 +87,15 @@ impl Server {
     fn handle(
         self: Arc<Self>,
         caller: Caller,
-        offer: ServedApis,
+        apis: ServedApis,
         has_tls: bool,
         request: Request,
     ) -> BoxFuture<'static, Response> {
         if !grpc::is_grpc(&request) {
-            return Box::pin(self.handle_non_grpc(caller, offer, has_tls, request));
+            return Box::pin(self.handle_non_grpc(caller, apis, has_tls, request));
         }
         let call = match routes::find(Wire::Grpc, request.uri().path()) {
-            _ if !matches!(offer, ServedApis::All | ServedApis::Grpc) => Err(Error::Unimplemented(
+            _ if !matches!(apis, ServedApis::All | ServedApis::Grpc) => Err(Error::Unimplemented(
                 "this port has no gRPC. Use one of --listen-client-urls",
             )),
             Ok(_) if request.method() != Method::POST => return Box::pin(ready(wrong_method())),
@@ -109,12 +109,12 @@ impl Server {
     async fn handle_non_grpc(
         self: Arc<Self>,
         caller: Caller,
-        offer: ServedApis,
+        apis: ServedApis,
         has_tls: bool,
         request: Request,
     ) -> Response {
         let settings = &self.gateway.settings;
-        if offer != ServedApis::Probes
+        if apis != ServedApis::Probes
             && !has_tls
             && !browsers::has_allowed_host(&request, &settings.host_whitelist)
         {
@@ -127,7 +127,7 @@ impl Server {
         let mut response = match request.method() == Method::OPTIONS && origin.is_some() {
             true => body::full(StatusCode::OK, TEXT, ""),
             false => self
-                .route_http(caller, offer, request)
+                .route_http(caller, apis, request)
                 .await
                 .unwrap_or_else(|error| json::error_response(&error)),
         };
@@ -140,11 +140,11 @@ impl Server {
     async fn route_http(
         self: Arc<Self>,
         caller: Caller,
-        offer: ServedApis,
+        apis: ServedApis,
         request: Request,
     ) -> Result<Response> {
         let path = request.uri().path();
-        let lacking = match offer {
+        let lacking = match apis {
             ServedApis::Grpc => Some("this port has only gRPC. Use one of --listen-client-http-urls"),
             ServedApis::Probes => Some("this port has only /metrics, /health, /readyz, /livez and /version"),
             _ => (!self.gateway.settings.enable_grpc_gateway).then_some("--enable-grpc-gateway is false"),

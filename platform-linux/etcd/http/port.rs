@@ -40,7 +40,7 @@ pub(crate) struct Port {
 /// The settings for a listener's connections.
 #[derive(Clone)]
 pub(super) struct PortConfig {
-    pub(super) offer: ServedApis,
+    pub(super) apis: ServedApis,
     pub(super) tls: Option<Arc<Acceptor>>,
 }
 
@@ -107,7 +107,7 @@ impl Listener {
 impl Port {
     pub(crate) async fn open(
         url: &mut Url,
-        offer: ServedApis,
+        apis: ServedApis,
         tls: Option<&Arc<Acceptor>>,
     ) -> io::Result<Self> {
         let (began, tls) = (Instant::now(), tls.filter(|_| url.scheme.has_tls()).cloned());
@@ -119,7 +119,7 @@ impl Port {
                 listener => {
                     return Ok(Self {
                         listener: listener?,
-                        config: PortConfig { offer, tls },
+                        config: PortConfig { apis, tls },
                     });
                 }
             }

@@ -154,10 +154,10 @@ pub(super) fn find(wire: Wire, path: &str) -> Result<&'static Route, Unrouted> {
     let path = match wire {
         Wire::Grpc => path,
         Wire::Json => {
-            let behind = ["/v3beta", "/v3alpha", "/v3"]
+            let suffix = ["/v3beta", "/v3alpha", "/v3"]
                 .into_iter()
                 .find_map(|version| path.strip_prefix(version));
-            behind.ok_or(Unrouted::Unknown)?
+            suffix.ok_or(Unrouted::Unknown)?
         }
     };
     let is_route = |route: &&Route| {

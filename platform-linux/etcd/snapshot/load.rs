@@ -145,10 +145,10 @@ fn locate_keys(reader: &Reader<'_>) -> io::Result<(Sorted, u64)> {
         || io::Error::other("this file of bbolt has no bucket \"key\", expected a snapshot of etcd v3");
     let (mut locations, mut revision) = (Sorter::default(), 1);
     reader.each(&reader.bucket(schema::KEYS)?.ok_or_else(foreign)?, |item| {
-        let (stamp, Named { name: key }) = (RevisionKey::decode(item.key)?, decode(item.value)?);
-        revision = stamp.revision;
+        let (change, Named { name: key }) = (RevisionKey::decode(item.key)?, decode(item.value)?);
+        revision = change.revision;
         let location = [item.offset, item.value.len() as u64].map(u64::to_be_bytes);
-        match (key.is_empty(), stamp.is_tombstone) {
+        match (key.is_empty(), change.is_tombstone) {
             // Such an entry only raises the revision.
             (true, _) => Ok(()),
             (false, true) => locations.insert(&key, &[]),

@@ -77,7 +77,7 @@ pub(crate) struct Link {
     pub(crate) leaders_seen: Counter,
     pub(crate) leaders_lost: Counter,
     /// The last leader whose address was read from the device.
-    located: Arc<tokio::sync::Mutex<Option<(Ballot, SocketAddr)>>>,
+    cached_addr: Arc<tokio::sync::Mutex<Option<(Ballot, SocketAddr)>>>,
 }
 
 impl Link {
@@ -93,7 +93,7 @@ impl Link {
             alarms: Alarms::default(),
             leaders_seen: Counter::default(),
             leaders_lost: Counter::default(),
-            located: Arc::default(),
+            cached_addr: Arc::default(),
         })
     }
 
@@ -169,7 +169,7 @@ impl Link {
 
     /// The `--server-addr` of the leader. This reads the device once for each leader, and so may hang.
     pub(crate) async fn leader_addr(&self) -> Option<SocketAddr> {
-        let mut located = Arc::clone(&self.located).lock_owned().await;
+        let mut located = Arc::clone(&self.cached_addr).lock_owned().await;
         let (leader, device) = (self.leader()?, self.device.clone());
         let addr_of_leader = move |located: Option<(Ballot, _)>| {
             located.filter(|found| found.0 == leader).map(|found| found.1)

@@ -76,8 +76,8 @@ struct TlsOptions {
     builder: ConfigBuilder<ServerConfig, WantsVerifier>,
     cert: PathBuf,
     key: PathBuf,
-    authorities: Option<PathBuf>,
-    revoked: Option<PathBuf>,
+    ca_file: Option<PathBuf>,
+    crl_file: Option<PathBuf>,
     hostnames: Vec<ServerName<'static>>,
     common_names: Vec<String>,
 }
@@ -110,8 +110,8 @@ impl TlsOptions {
             builder,
             cert,
             key,
-            authorities: settings.trusted_ca_file.clone(),
-            revoked: settings.client_crl_file.clone(),
+            ca_file: settings.trusted_ca_file.clone(),
+            crl_file: settings.client_crl_file.clone(),
             common_names: settings.client_cert_allowed_cn.clone(),
             hostnames: settings
                 .client_cert_allowed_hostname
@@ -127,18 +127,18 @@ impl TlsOptions {
                 .ok()
                 .map(|file| (file.ino(), file.len(), file.ctime(), file.ctime_nsec()))
         };
-        let files = [&self.cert, &self.key].into_iter().chain(&self.authorities);
-        files.chain(&self.revoked).map(stamp).collect()
+        let files = [&self.cert, &self.key].into_iter().chain(&self.ca_file);
+        files.chain(&self.crl_file).map(stamp).collect()
     }
 
     fn verifier(&self) -> Result<Arc<dyn ClientCertVerifier>, String> {
-        let Some(path) = &self.authorities else {
+        let Some(path) = &self.ca_file else {
             return Ok(WebPkiClientVerifier::no_client_auth());
         };
         let file = TlsFile("--trusted-ca-file", path);
         let mut verifier =
             Verifier::trusting(file.certificates()?).map_err(|error| file.error(explain(&error)))?;
-        if let Some(path) = &self.revoked {
+        if let Some(path) = &self.crl_file {
             verifier.revoked = TlsFile("--client-crl-file", path).revoked()?;
         }
         (verifier.hostnames, verifier.common_names) = (self.hostnames.clone(), self.common_names.clone());

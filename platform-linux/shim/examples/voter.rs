@@ -118,7 +118,8 @@ fn run(path: &Path, addr: SocketAddr) -> Result<()> {
     Err(format!("the voter has stopped ({end:?}); start it again").into())
 }
 
-/// Creates an image of 1,024 blocks for eight clients, with a quorum of one.
+/// Creates an image of 1,024 blocks for eight clients, with a quorum of one. `lay_out` overwrites
+/// without any check, which is safe only on a new file. For a real disk, use core's `volume::Opener`.
 fn format(path: &Path) -> Result<()> {
     File::create_new(path)?.set_len(1024 * BLOCK_BYTES as u64)?;
     let device: DeviceFile = DeviceFile::open(path, Access::ReadWrite)?;

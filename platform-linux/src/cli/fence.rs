@@ -130,7 +130,7 @@ fn run_agents(args: &Args, volume: &Volume, runtime: &RuntimeDir, victim: LogEnt
     let map = args.fence_map.as_deref().map(FenceMap::open).transpose()?;
     let needed = || Chain::new(&args.fence, map.as_ref()).time_needed();
     let time_max = args.fence_timeout_ms.map_or_else(needed, Duration::from_millis);
-    let means = Means {
+    let config = Means {
         agents: args.fence.clone(),
         reservation: None,
         map,
@@ -154,7 +154,7 @@ fn run_agents(args: &Args, volume: &Volume, runtime: &RuntimeDir, victim: LogEnt
         // The receiver is dropped once the result is known.
         let _ = wake.send(());
     };
-    let mut fencer = Fencer::new(means, Arc::new(wake));
+    let mut fencer = Fencer::new(config, Arc::new(wake));
     fencer.start(&FenceRequest { victim, attempt: 1 });
     loop {
         if let Some(report) = fencer.next_report() {

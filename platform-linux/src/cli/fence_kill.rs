@@ -63,11 +63,11 @@ fn run_action(args: &Args) -> Result<ExitCode, String> {
     } else {
         BTreeMap::new()
     };
-    let named = |key: &str| parameters.get(key).map(String::as_str);
+    let parameter = |key: &str| parameters.get(key).map(String::as_str);
     let action = args
         .action
         .as_deref()
-        .or_else(|| named("action"))
+        .or_else(|| parameter("action"))
         .unwrap_or("off");
     match action {
         "metadata" => {
@@ -84,7 +84,7 @@ fn run_action(args: &Args) -> Result<ExitCode, String> {
     }
     let victim = ["ostrakon_rid", "plug", "port", "nodename"]
         .into_iter()
-        .find_map(named);
+        .find_map(parameter);
     let victim = args
         .rid
         .as_deref()
@@ -92,7 +92,7 @@ fn run_action(args: &Args) -> Result<ExitCode, String> {
         .ok_or("no victim: expected ostrakon_rid= or --rid")?;
     let rid = parse_rid(victim)?;
     // A member of one volume must not be able to kill a node of another volume.
-    let volume = named("ostrakon_volume").map(parse_volume).transpose()?;
+    let volume = parameter("ostrakon_volume").map(parse_volume).transpose()?;
     let dirs = RuntimeDir::candidates();
     if action == "status" {
         return match look(&dirs, volume, rid) {
@@ -101,7 +101,7 @@ fn run_action(args: &Args) -> Result<ExitCode, String> {
             Found::Unknown => Err(format!("mount {rid} has no lock file on this host")),
         };
     }
-    let limit = timeout(args, named("timeout_ms"))?;
+    let limit = timeout(args, parameter("timeout_ms"))?;
     // The fence has succeeded even if printing fails.
     print_line(
         &match kill(&dirs, volume, rid, limit).map_err(|error| error.to_string())? {
@@ -113,14 +113,14 @@ fn run_action(args: &Args) -> Result<ExitCode, String> {
 }
 
 /// `--timeout-ms` takes precedence over the `timeout_ms=` parameter on stdin.
-fn timeout(args: &Args, named: Option<&str>) -> Result<Duration, String> {
-    let named = named.map(|text| {
+fn timeout(args: &Args, parameter: Option<&str>) -> Result<Duration, String> {
+    let parameter = parameter.map(|text| {
         text.parse()
             .map_err(|_| format!("timeout_ms={text}: expected milliseconds"))
     });
-    let ms = match (args.timeout_ms, named) {
+    let ms = match (args.timeout_ms, parameter) {
         (Some(ms), _) => ms,
-        (None, Some(named)) => named?,
+        (None, Some(parameter)) => parameter?,
         (None, None) => 10_000,
     };
     Ok(Duration::from_millis(ms))

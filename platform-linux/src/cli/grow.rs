@@ -21,7 +21,7 @@ use crate::disk::Access;
 use crate::offline::exclusive::write_durably;
 use crate::offline::format::Leaders;
 use crate::offline::store::growth::{check_format, online_obstacle};
-use crate::offline::store::rewrite::{Growth, Voters, grow};
+use crate::offline::store::rewrite::{GrowOptions, Voters, grow};
 use crate::offline::{StoreHead, Volume};
 
 const UNCHANGED: &str = "no additional space to use, so the size and limits are unchanged";
@@ -72,7 +72,7 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
             .check_fenced()
             .map_err(|why| Exit::Usage.because(why))?;
     }
-    let growth = Growth {
+    let growth = GrowOptions {
         adds_store: args.store,
         device_blocks: args.size.map(|bytes| bytes / BLOCK_BYTES as u64),
         options: args.limits.options(),
@@ -80,16 +80,16 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
         voters: args.stopped.voters(),
     };
     let refuse = |why: String| Exit::Refused.because(format_args!("{}: {why}", device.display()));
-    let words: String = match is_online(&device, &growth).map_err(refuse)? {
+    let summary: String = match is_online(&device, &growth).map_err(refuse)? {
         true => grow_online(&device, &growth, Duration::from_millis(args.wait_ms))?,
         false => grow_offline(&device, growth)?,
     };
-    Ok(print_line(&format!("{}: {words}", device.display())))
+    Ok(print_line(&format!("{}: {summary}", device.display())))
 }
 
 /// Whether to grow online, through the leader. An unreadable volume yields `false`, so that the offline
 /// path reports the error.
-fn is_online(device: &Path, growth: &Growth) -> Result<bool, String> {
+fn is_online(device: &Path, growth: &GrowOptions) -> Result<bool, String> {
     let Ok(volume) = Volume::open(device, Access::Read) else {
         return Ok(false);
     };
@@ -101,13 +101,13 @@ fn is_online(device: &Path, growth: &Growth) -> Result<bool, String> {
         check_format(layout, growth.options, growth.leaders).map_err(|error| error.to_string())?;
     }
     let is_running: bool = volume.view().live_server().is_some() && growth.voters != Voters::Stopped;
-    if (volume.mirror().is_none() || volume.stands_in()) && !is_running {
+    if (volume.mirror().is_none() || volume.replaces_witness()) && !is_running {
         return Ok(false);
     }
 
     if let Some(why) = layout.as_ref().and_then(online_obstacle) {
         Err(why)
-    } else if volume.replica_label().is_some() && !volume.stands_in() {
+    } else if volume.replica_label().is_some() && !volume.replaces_witness() {
         Err(
             "this is one replica of a replicated volume. Name the witness or the configuration, and \
              both replicas grow"
@@ -123,7 +123,7 @@ fn is_online(device: &Path, growth: &Growth) -> Result<bool, String> {
     }
 }
 
-fn grow_online(device: &Path, growth: &Growth, step_timeout: Duration) -> Result<String, Exit> {
+fn grow_online(device: &Path, growth: &GrowOptions, step_timeout: Duration) -> Result<String, Exit> {
     let request = Request {
         device_blocks: growth.device_blocks,
         options: growth.options,
@@ -137,7 +137,7 @@ fn grow_online(device: &Path, growth: &Growth, step_timeout: Duration) -> Result
     })
 }
 
-fn grow_offline(device: &Path, growth: Growth) -> Result<String, Exit> {
+fn grow_offline(device: &Path, growth: GrowOptions) -> Result<String, Exit> {
     match grow(device, growth, &mut write_durably) {
         Ok([_, None]) => Ok("the volume has no store; --store adds one".to_owned()),
         Ok([old, Some(new)]) if old == Some(new) => Ok(format!("{UNCHANGED}: {}", describe(&new))),

@@ -63,18 +63,18 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
              --seat {seat} and --copy"
         )));
     }
-    let Some(tenants) = Seats::owners(&volume).map_err(failed)? else {
+    let Some(owners) = Seats::owners(&volume).map_err(failed)? else {
         return Err(Exit::Usage.because(format_args!(
             "{device} has no seats, because it was formatted without --no-fence"
         )));
     };
     let holder = SeatHolder::new(machine::host_id(), args.server_addr);
-    let (old, new) = (tenants[seat.index() as usize], SeatOwner::Host(holder));
+    let (old, new) = (owners[seat.index() as usize], SeatOwner::Host(holder));
     if old == new {
         return Ok(print_line(&format!(
             "{device}: seat {seat} belongs to this host already"
         )));
-    } else if tenants[1 - seat.index() as usize].name_of(holder).is_some() {
+    } else if owners[1 - seat.index() as usize].name_of(holder).is_some() {
         return Err(
             Exit::Refused.because("this host has the other seat already. Each seat needs a host of its own")
         );

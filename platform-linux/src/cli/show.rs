@@ -29,7 +29,7 @@ pub(super) fn mark(mark: Mark) -> Value {
     json!({ "term": mark.term.0, "rid": format!("{:016x}", mark.rid) })
 }
 
-pub(super) fn text_of(param: &FenceParam) -> String {
+pub(super) fn fence_param_text(param: &FenceParam) -> String {
     printable(published(param))
 }
 
@@ -90,7 +90,7 @@ pub(super) fn log_entry(entry: &LogEntry) -> Value {
         "addr": entry.addr.to_string(),
         "quiet_ms": entry.quiet_ms,
         "fenced": entry.fence_confirmed,
-        "fence_param": text_of(&entry.fence_param),
+        "fence_param": fence_param_text(&entry.fence_param),
     })
 }
 
@@ -162,13 +162,13 @@ pub(super) fn print_line(text: &str) -> super::Exit {
 }
 
 /// The owner of a seat (leader slot). `holder` is for people, and `addr` for programs.
-pub(super) fn seat(seat: SeatNumber, tenants: [SeatOwner; 2]) -> Value {
-    let tenant = tenants[seat.index() as usize];
-    let addr = match tenant {
+pub(super) fn seat(seat: SeatNumber, owners: [SeatOwner; 2]) -> Value {
+    let owner = owners[seat.index() as usize];
+    let addr = match owner {
         SeatOwner::Host(holder) => Some(holder.addr.to_string()),
         SeatOwner::Nobody | SeatOwner::Unsettled => None,
     };
-    json!({ "seat": seat.index() + 1, "holder": tenant.to_string(), "addr": addr })
+    json!({ "seat": seat.index() + 1, "holder": owner.to_string(), "addr": addr })
 }
 
 /// A store's label, which records its format version and limits.

@@ -111,7 +111,7 @@ impl Target {
     }
 
     /// Whether both agree on all `MACHINE_KEYS`, whatever their other parameters.
-    pub(super) fn has_names_of(&self, other: &Self) -> bool {
+    pub(super) fn has_same_machine_keys(&self, other: &Self) -> bool {
         MACHINE_KEYS
             .iter()
             .all(|&key| self.0.get(key) == other.0.get(key))

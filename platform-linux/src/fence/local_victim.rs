@@ -78,7 +78,7 @@ pub(super) fn await_quiesced(means: &Means, victim: &LogEntry) -> Result<(), Str
          of this machine runs elsewhere. Switch that copy off, then confirm it with `ostrakon fence DEVICE {rid} --confirmed`"
     );
     // This marker file records that an earlier call saw the victim write.
-    let note = means.runtime.copy_note(means.volume, rid);
+    let note = means.runtime.clone_note(means.volume, rid);
     let note = note.map_err(|error| error.to_string())?;
     if inspect::exists(&note) {
         return Err(runs_elsewhere);
@@ -118,7 +118,7 @@ pub(super) fn prove_gone(means: &Means, victim: &LogEntry) -> Result<(), String>
             ("OSTRAKON_SERVER_ADDR", victim.addr.to_string()),
             ("OSTRAKON_VOLUME", means.volume.to_string()),
         ],
-        of: HookOwner::DeadMount {
+        owner: HookOwner::DeadNode {
             hooked: &hooked,
             timeout: means.time_max,
         },
@@ -129,7 +129,7 @@ pub(super) fn prove_gone(means: &Means, victim: &LogEntry) -> Result<(), String>
         ..Footprint::on(&means.device, &means.disks, means.write_time_max)
     };
     let footprint = footprint.with_notes_of(&means.runtime, means.volume, rid);
-    leftovers::prove(&footprint, Occasion::DeadMount).map_err(|left| left.of_dead_mount(rid))
+    leftovers::prove(&footprint, Occasion::DeadNode).map_err(|left| left.of_dead_node(rid))
 }
 
 /// The readable blocks of the quorum region by index, with the write number if the victim wrote the block.

@@ -39,7 +39,7 @@ impl Trial {
 }
 
 pub(super) fn find_problem(means: &Means) -> Option<String> {
-    let trouble = |HostStatus { agent, power, .. }| match power {
+    let problem_of = |HostStatus { agent, power, .. }| match power {
         Power::On | Power::NoStatus => None,
         Power::Off => Some(format!(
             "{agent} says that this host is off, so its parameters belong to another host"
@@ -48,6 +48,6 @@ pub(super) fn find_problem(means: &Means) -> Option<String> {
     };
     // A missing map line is reported separately, by `Means::missing_line`.
     let answers = means.chain().status_of(means.volume, &means.own, means.time_max);
-    let troubles = Vec::from_iter(answers.into_iter().filter_map(trouble));
-    (!troubles.is_empty()).then(|| troubles.join("; "))
+    let problems = Vec::from_iter(answers.into_iter().filter_map(problem_of));
+    (!problems.is_empty()).then(|| problems.join("; "))
 }

@@ -208,11 +208,11 @@ impl<S: Service> Host<S> {
             pool,
             mirror: None,
             wake: Arc::clone(&wake),
-            alone_since: None,
+            leaderless_since: None,
             message: vec![0; MESSAGE_BYTES_MAX].into(),
             buffer: None,
             device,
-            trial: means.clone().map(|means| Trial::start(means, Arc::clone(&wake))),
+            fence_self_test: means.clone().map(|means| Trial::start(means, Arc::clone(&wake))),
             fencer: means.map(|means| Fencer::new(means, wake)),
             tasks: LeaderTasks::new(hooks, runner),
             write_time_max,
@@ -376,7 +376,7 @@ impl Platform for Driver<'_> {
         }
         self.system.waits.handle_event(&event);
         self.system.rejoin.handle_event(&event);
-        let settles = match event {
+        let waits_for_drain = match event {
             Event::Silenced {
                 how: Silenced::Fenced,
                 ..
@@ -389,7 +389,7 @@ impl Platform for Driver<'_> {
         };
         self.emit(HostEvent::Mount(event));
         // Core delays leadership until the fenced leader's last write has drained. Report that delay.
-        if settles && self.system.tasks.has_tasks() {
+        if waits_for_drain && self.system.tasks.has_tasks() {
             let notice = Notice::Settling(self.system.longest_write_time);
             self.emit(HostEvent::Notice(notice));
         }
@@ -534,7 +534,7 @@ impl<'a> Driver<'a> {
     /// Reports what this mount waits for, if a report is due.
     fn report_waiting<M: Memory, S: Service>(&mut self, mount: &Mount<M, S>) {
         let system = &mut *self.system;
-        let situation = WaitContext {
+        let context = WaitContext {
             connected: system.ended.is_some() || mount.connected_to().is_some(),
             hook: system.tasks.hook(),
             voter: system.fencer.is_some(),
@@ -544,7 +544,7 @@ impl<'a> Driver<'a> {
             disk_error: system.last_disk_error.as_deref(),
             view: mount.super_view(),
         };
-        if let Some(waiting) = system.waits.due(clock::now(), &situation) {
+        if let Some(waiting) = system.waits.due(clock::now(), &context) {
             self.emitted.push(HostEvent::Notice(Notice::Waiting(waiting)));
         }
     }

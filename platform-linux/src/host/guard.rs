@@ -87,16 +87,16 @@ impl Guard {
                 // Without this privilege, other users can delay the leader until it is fenced.
                 let _ = kernel::set_realtime_priority(kernel::Priority::Guard);
                 // The thread ends when the last guard is dropped.
-                while let Some(seen) = guarded.upgrade() {
+                while let Some(state) = guarded.upgrade() {
                     let now = clock::now();
-                    if seen.has_stalled(now) {
+                    if state.has_stalled(now) {
                         abort(STALLED);
                     }
-                    if seen.has_hung(now) {
+                    if state.has_hung(now) {
                         abort(HUNG);
                     }
-                    seen.feed();
-                    drop(seen);
+                    state.feed();
+                    drop(state);
                     std::thread::sleep(clock::std_duration(interval));
                 }
             });
@@ -110,7 +110,7 @@ impl Guard {
     /// watchdog, it cannot start acting while the returned lock is held.
     pub fn release_watchdog(&self) -> impl Sized {
         let mut watchdog = self.shared.watchdog();
-        if let (Some(watchdog), true) = (&mut watchdog, self.is_quiet()) {
+        if let (Some(watchdog), true) = (&mut watchdog, self.is_quiesced()) {
             watchdog.disarm();
         }
         watchdog
@@ -120,8 +120,8 @@ impl Guard {
     pub fn begin_round(&self) {
         let until = self.shared.acting_until.load(Ordering::SeqCst);
         // Without a valid lease, the round issues no write that could be late. It only stops the service.
-        let has_right = clock::now() < Instant(until);
-        let until = if has_right { until } else { Instant::NEVER.0 };
+        let has_lease = clock::now() < Instant(until);
+        let until = if has_lease { until } else { Instant::NEVER.0 };
         self.shared.round_until.store(until, Ordering::SeqCst);
     }
 
@@ -146,7 +146,7 @@ impl Guard {
         }
     }
 
-    fn is_quiet(&self) -> bool {
+    fn is_quiesced(&self) -> bool {
         self.shared.acting_until.load(Ordering::SeqCst) == NONE && self.shared.writes().is_empty()
     }
 
@@ -268,9 +268,9 @@ mod tests {
         let late = clock::now() + W;
         assert!(guard.shared.may_feed(early) && !guard.shared.may_feed(late));
         guard.acting(None);
-        assert!(!guard.is_quiet() && guard.shared.has_hung(late));
+        assert!(!guard.is_quiesced() && guard.shared.has_hung(late));
         drop(hangs);
-        assert!(guard.is_quiet() && guard.shared.may_feed(late));
+        assert!(guard.is_quiesced() && guard.shared.may_feed(late));
     }
 
     #[test]
@@ -301,7 +301,7 @@ mod tests {
             let _exiting = guard.release_watchdog();
             scope.spawn(|| guard.acting(Some(Instant::NEVER)));
             std::thread::sleep(clock::std_duration(W));
-            assert!(guard.is_quiet());
+            assert!(guard.is_quiesced());
         });
     }
 

@@ -225,7 +225,7 @@ fn run_recorded(
             let hook = Some(DueHook {
                 command: Some(command),
                 environment: job.environment,
-                of: HookOwner::ThisMount { hooked, added },
+                owner: HookOwner::ThisNode { hooked, added },
             });
             let left = leftovers::prove(&Footprint { hook, ..footprint }, leftovers::Occasion::Deposed).err();
             if !matches!(left, Some(Leftover::HookFailed(_))) {

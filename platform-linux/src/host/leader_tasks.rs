@@ -42,7 +42,7 @@ pub(super) struct LeaderTasks {
     /// Nothing more is started under this ballot, because something failed or has ended.
     abandoned_ballot: Option<Ballot>,
     /// Whether a leftover may stay active indefinitely. Never reset.
-    left_behind: bool,
+    has_lasting_leftover: bool,
     /// How the program failed, if this host leaves for that reason.
     ending: Option<Ending>,
 }
@@ -73,7 +73,7 @@ impl LeaderTasks {
             course: Course::Run,
             remains: Remains::Nothing,
             abandoned_ballot: None,
-            left_behind: false,
+            has_lasting_leftover: false,
             ending: None,
         }
     }
@@ -101,14 +101,14 @@ impl LeaderTasks {
             self.output_expander
                 .take_if(|_| matches!(event, RunnerEvent::Started(..)));
             stops |= failure.is_some() || matches!(event, RunnerEvent::Stopping(_));
-            if matches!(event, RunnerEvent::Started { .. }) && !self.left_behind {
+            if matches!(event, RunnerEvent::Started { .. }) && !self.has_lasting_leftover {
                 self.remains = Remains::Nothing;
             }
             if let RunnerEvent::Gone(end) = &event
                 && *end != End::InTime
             {
                 self.remains = Remains::Something;
-                self.left_behind |= *end != End::Killed;
+                self.has_lasting_leftover |= *end != End::Killed;
             }
             if matches!(event, RunnerEvent::Gone(End::Left(_))) {
                 self.give_up(MountRequest::Resign, &mut output);
@@ -139,7 +139,7 @@ impl LeaderTasks {
             // A program that was killed at lease expiry did not stop cleanly. But reporting that would
             // end the mount, and the next lease renewal may still succeed. So hold it back while the
             // lease is expired.
-            let only_killed = self.remains == Remains::Something && !self.left_behind;
+            let only_killed = self.remains == Remains::Something && !self.has_lasting_leftover;
             output.remains = (!only_killed || now < until).then_some(self.remains);
         }
         output
@@ -177,7 +177,7 @@ impl LeaderTasks {
             (Occasion::Deposed, Stage::Deposed(_)) => {
                 if report.error.is_some() {
                     self.remains = Remains::Something;
-                    self.left_behind = true;
+                    self.has_lasting_leftover = true;
                     // This host may still lead, if only its service was stopped.
                     self.give_up(MountRequest::Resign, output);
                 }
@@ -207,7 +207,7 @@ impl LeaderTasks {
                     self.is_program_gone(),
                     "a leadership starts only after the last program is gone"
                 );
-                if !self.left_behind {
+                if !self.has_lasting_leftover {
                     self.remains = Remains::Nothing;
                 }
                 if let Some(runner) = &self.runner {
@@ -273,7 +273,7 @@ impl LeaderTasks {
 
     /// Whether anything runs, or may run, because this host leads or led.
     pub(super) fn is_active(&self) -> bool {
-        self.left_behind || self.stage != Stage::Idle
+        self.has_lasting_leftover || self.stage != Stage::Idle
     }
 
     /// The hook that runs now, and holds up everything else.

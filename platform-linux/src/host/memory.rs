@@ -9,7 +9,7 @@ use rustix::process::{Resource, getrlimit};
 /// flood each is closed after a second, and one host cannot easily open this many per second.
 const UNAUTHENTICATED_SLOTS: usize = 2_048;
 
-fn unauthenticated() -> usize {
+fn unauthenticated_slots() -> usize {
     let files = getrlimit(Resource::Nofile).current;
     let files = files.map_or(usize::MAX, |files| files as usize);
     UNAUTHENTICATED_SLOTS.min(files / 8).max(UNAUTHENTICATED_MAX)
@@ -41,7 +41,7 @@ impl HeapMemory {
 impl Memory for HeapMemory {
     fn slots(&mut self) -> (&mut [ClientSlot], &mut [ConnSlot]) {
         if self.is_allocation_pending()
-            && let Some(conns) = try_filled(self.count + unauthenticated(), ConnSlot::default)
+            && let Some(conns) = try_filled(self.count + unauthenticated_slots(), ConnSlot::default)
             && let Some(clients) = try_filled(self.count, ClientSlot::default)
         {
             (self.clients, self.conns) = (clients.into(), conns.into());

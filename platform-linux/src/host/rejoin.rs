@@ -8,7 +8,7 @@ use ostrakon_core::platform::event::Event;
 use ostrakon_core::platform::time::{Duration, Instant};
 
 /// How long to wait for the leader to acknowledge the leave request, which frees this voter's slot.
-const FAREWELL_TIME: Duration = Duration::from_secs(1);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct Rejoin {
@@ -37,7 +37,7 @@ impl Rejoin {
     pub(super) fn deadline(&self) -> Option<Instant> {
         self.lost_at
             .filter(|_| !self.is_elected)
-            .map(|at| at + FAREWELL_TIME)
+            .map(|at| at + LEAVE_TIMEOUT)
     }
 }
 
@@ -56,6 +56,6 @@ mod tests {
         assert!(rejoin.begin(Instant(5)) && !rejoin.begin(Instant(9)));
         assert_eq!(rejoin.deadline(), None);
         rejoin.handle_event(&Event::StoppedServing { ballot, clean: true });
-        assert_eq!(rejoin.deadline(), Some(Instant(5) + FAREWELL_TIME));
+        assert_eq!(rejoin.deadline(), Some(Instant(5) + LEAVE_TIMEOUT));
     }
 }

@@ -45,7 +45,7 @@ const BATCHES_MAX: usize = 8;
 const KILLED_TIME: Duration = Duration::from_secs(1);
 
 /// How long a voter whose replica cannot lead waits for a leader to accept its leave request.
-const FAREWELL_TIME: Duration = Duration::from_secs(3);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A wait of at least this length counts as idle, and spare buffers are freed before it.
 const IDLE_WAIT_MIN: Duration = Duration::from_millis(250);
@@ -99,7 +99,7 @@ pub(super) struct System {
     /// Replaces `pool` for a voter with a replica.
     pub(super) mirror: Option<MirrorDriver>,
     /// Since when that voter has been trying to leave while it has no leader and cannot lead itself.
-    pub(super) alone_since: Option<Instant>,
+    pub(super) leaderless_since: Option<Instant>,
     pub(super) wake: Wake,
     /// Buffer for the next outgoing message.
     pub(super) message: Box<[u8]>,
@@ -108,7 +108,7 @@ pub(super) struct System {
     pub(super) device: Arc<LockedDevice>,
     pub(super) fencer: Option<Fencer>,
     /// The startup self-test of the fence agents.
-    pub(super) trial: Option<Trial>,
+    pub(super) fence_self_test: Option<Trial>,
     pub(super) tasks: LeaderTasks,
     pub(super) write_time_max: Duration,
     /// The longest W of all voters, as far as this host knows.
@@ -176,20 +176,20 @@ impl System {
         if self.rejoins_at().is_some_and(|at| at <= now) {
             mount.force();
         }
-        let is_alone = self.applied_command == Order::Unmount && mount.connected_to().is_none();
-        let is_alone = is_alone && self.mirror.as_ref().is_some_and(MirrorDriver::cannot_lead);
-        self.alone_since = is_alone.then(|| self.alone_since.unwrap_or(now));
+        let is_leaderless = self.applied_command == Order::Unmount && mount.connected_to().is_none();
+        let is_leaderless = is_leaderless && self.mirror.as_ref().is_some_and(MirrorDriver::cannot_lead);
+        self.leaderless_since = is_leaderless.then(|| self.leaderless_since.unwrap_or(now));
         if self
-            .alone_since
-            .is_some_and(|since| now.since(since) >= FAREWELL_TIME)
+            .leaderless_since
+            .is_some_and(|since| now.since(since) >= LEAVE_TIMEOUT)
         {
             mount.force();
         }
-        let order = self.orders.standing();
-        if order <= self.applied_command {
+        let command = self.orders.standing();
+        if command <= self.applied_command {
             return;
         }
-        match order {
+        match command {
             Order::Stay => {}
             Order::Unmount
                 if self
@@ -206,7 +206,7 @@ impl System {
                 self.tasks.kill(now);
             }
         }
-        self.applied_command = order;
+        self.applied_command = command;
     }
 
     /// After a lost reservation key: when to force the unmount, so that the node can register again.
@@ -254,7 +254,7 @@ impl System {
     }
 
     fn take_fences<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>) {
-        let trouble = self.trial.as_ref().and_then(Trial::trouble);
+        let trouble = self.fence_self_test.as_ref().and_then(Trial::trouble);
         self.pending_events
             .extend(trouble.map(Notice::NotFenceable).map(HostEvent::Notice));
         while let Some(what) = self.fencer.as_ref().and_then(Fencer::next_forgotten) {
@@ -359,8 +359,8 @@ impl System {
     }
 
     fn next_wait(&mut self, mount: Option<Instant>) -> Duration {
-        let moved = std::mem::take(&mut self.program_changed);
-        if moved || self.resigns || self.net.has_work() || !self.pending_events.is_empty() {
+        let has_changed = std::mem::take(&mut self.program_changed);
+        if has_changed || self.resigns || self.net.has_work() || !self.pending_events.is_empty() {
             return Duration::ZERO;
         }
         let now = clock::now();

@@ -86,7 +86,7 @@ pub(super) struct WaitReporter {
     /// Whether this node was elected, and has neither served nor given up since.
     is_elected: bool,
     /// Whether the superblock was invalid, and no later event has shown it to be readable.
-    super_lost: bool,
+    superblock_invalid: bool,
     schedule: Option<ReportSchedule>,
 }
 
@@ -102,11 +102,13 @@ impl WaitReporter {
         match *event {
             Event::Asking { votes, needed } | Event::WaitingForQuorum { votes, needed } => {
                 self.votes = Some((votes, needed));
-                self.super_lost = false;
+                self.superblock_invalid = false;
             }
-            Event::Elected(_) => (self.is_elected, self.super_lost) = (true, false),
+            Event::Elected(_) => (self.is_elected, self.superblock_invalid) = (true, false),
             // After an I/O error nothing is known of the content.
-            Event::Fault(Fault::Super(ref error)) => self.super_lost = !matches!(error, SuperError::Io(_)),
+            Event::Fault(Fault::Super(ref error)) => {
+                self.superblock_invalid = !matches!(error, SuperError::Io(_))
+            }
             Event::Fencing { victim, attempt } | Event::FenceFailed { victim, attempt } => {
                 self.fence = Some((victim, attempt));
             }
@@ -126,7 +128,7 @@ impl WaitReporter {
 
     /// The report that is due now, if there is one.
     pub(super) fn due(&mut self, now: Instant, situation: &WaitContext<'_>) -> Option<Waiting> {
-        let Some(wait) = self.wait(situation) else {
+        let Some(wait) = self.current_cause(situation) else {
             self.schedule = None;
             return None;
         };
@@ -157,7 +159,7 @@ impl WaitReporter {
         self.schedule.as_ref().map(|schedule| schedule.due)
     }
 
-    fn wait(&self, situation: &WaitContext<'_>) -> Option<Wait> {
+    fn current_cause(&self, situation: &WaitContext<'_>) -> Option<Wait> {
         if let Some(hook) = situation.hook {
             return Some(Wait::Hook(hook));
         }
@@ -170,7 +172,7 @@ impl WaitReporter {
         if let Some((victim, attempts)) = self.fence {
             return Some(Wait::Fence { victim, attempts });
         }
-        if self.super_lost {
+        if self.superblock_invalid {
             return Some(Wait::SuperBlock);
         }
         if self.is_elected {
@@ -259,7 +261,7 @@ mod tests {
     #[test]
     fn a_candidate_at_work_waits_for_its_fences_alone() {
         let mut waits = WaitReporter::default();
-        let wait = |waits: &WaitReporter| waits.wait(&ALONE);
+        let wait = |waits: &WaitReporter| waits.current_cause(&ALONE);
         waits.handle_event(&Event::Asking { votes: 1, needed: 2 });
         waits.handle_event(&Event::Elected(VICTIM));
         assert_eq!(wait(&waits), None);
@@ -283,6 +285,6 @@ mod tests {
             disk_error: Some("gone"),
             ..ALONE
         };
-        assert_eq!(waits.wait(&gone), Some(Wait::Device("gone".to_owned())));
+        assert_eq!(waits.current_cause(&gone), Some(Wait::Device("gone".to_owned())));
     }
 }

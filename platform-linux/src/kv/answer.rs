@@ -97,7 +97,7 @@ impl Part {
 pub struct Answer {
     /// `None` once the response has ended.
     pub(super) mailbox: Option<Arc<Mailbox>>,
-    pub(super) link: Arc<SharedState>,
+    pub(super) shared: Arc<SharedState>,
 }
 
 impl Answer {
@@ -114,13 +114,13 @@ impl Answer {
         let error = match std::task::ready!(mailbox.take(context.waker())) {
             Delivery::Part { part, has_caught_up } => {
                 if has_caught_up {
-                    self.link.wake_loop();
+                    self.shared.wake_loop();
                 }
                 return Poll::Ready(Some(Ok(part)));
             }
             Delivery::End(ResponseEnd::Complete) => None,
             Delivery::End(ResponseEnd::Failed(failure)) => Some(Error::Store(failure)),
-            Delivery::End(ResponseEnd::Abandoned) => Some(self.link.end_reason()),
+            Delivery::End(ResponseEnd::Abandoned) => Some(self.shared.end_reason()),
         };
         self.mailbox = None;
         Poll::Ready(error.map(Err))
@@ -157,7 +157,7 @@ impl Drop for Answer {
     fn drop(&mut self) {
         if let Some(mailbox) = &self.mailbox {
             mailbox.cancel();
-            self.link.wake_loop();
+            self.shared.wake_loop();
         }
     }
 }

@@ -37,7 +37,7 @@ pub(super) struct SharedState {
     /// Wakes the event loop, or asks it to unmount.
     pub(super) orders: Orders,
     ended: OnceLock<Error>,
-    server: Mutex<Option<Ballot>>,
+    leader: Mutex<Option<Ballot>>,
     is_turn_due: AtomicBool,
     /// The task that drives the event loop, if that has no thread of its own.
     task: Mutex<Option<Waker>>,
@@ -63,9 +63,9 @@ impl SharedState {
 
     /// Clears the wake-up flag, and publishes the leader. Must precede processing the calls, or a wake-up
     /// could be lost.
-    pub(super) fn begin_turn(&self, server: Option<Ballot>) {
+    pub(super) fn begin_turn(&self, leader: Option<Ballot>) {
         self.is_turn_due.swap(false, Ordering::SeqCst);
-        *self.server.lock().unwrap_or_else(PoisonError::into_inner) = server;
+        *self.leader.lock().unwrap_or_else(PoisonError::into_inner) = leader;
     }
 
     /// Starts unmounting. Only the first reason is kept.
@@ -88,7 +88,7 @@ impl SharedState {
 pub struct Connection {
     rid: Rid,
     calls: Sender<Call>,
-    link: Arc<SharedState>,
+    shared: Arc<SharedState>,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
@@ -138,22 +138,22 @@ impl Connection {
         timeout: std::time::Duration,
     ) -> Result<(Self, PolledMount), Error> {
         let volume = Volume::open(device, Access::Read).map_err(|error| Error::Volume(error.into()))?;
-        let (link, (calls, waiting)) = (Arc::<SharedState>::default(), mpsc::channel());
+        let (shared, (calls, waiting)) = (Arc::<SharedState>::default(), mpsc::channel());
         let dispatcher = Dispatcher {
             waiting,
-            link: Arc::clone(&link),
+            shared: Arc::clone(&shared),
             timeout: Duration(timeout.as_micros().clamp(TIMEOUT_MIN_MICROS, TIMEOUT_MAX_MICROS) as u64),
             timeout_scope,
             leaderless_since: None,
             device: volume.mirror().is_none().then(|| device.to_owned()),
             space_check: None,
         };
-        let mut options = HostOptions::client(volume, link.orders.clone()).map_err(Error::system)?;
+        let mut options = HostOptions::client(volume, shared.orders.clone()).map_err(Error::system)?;
         options.config.unmount_time_max = Some(UNMOUNT_TIMEOUT);
         let connection = Self {
             rid: options.config.rid,
             calls,
-            link,
+            shared,
             thread: Mutex::new(None),
         };
         let host = Host::start(options, caller()).map_err(Error::system)?;
@@ -193,23 +193,23 @@ impl Connection {
         let mailbox = Arc::<Mailbox>::default();
         // If the mount has ended, the call is dropped, and the response reports why.
         let _ = self.calls.send(Call::new(encode, is_watch, Arc::clone(&mailbox)));
-        self.link.wake_loop();
+        self.shared.wake_loop();
         Answer {
             mailbox: Some(mailbox),
-            link: Arc::clone(&self.link),
+            shared: Arc::clone(&self.shared),
         }
     }
 
     /// The ballot of the connected leader. `None` during a failover, and after the connection has ended.
     #[doc(alias = "leader")]
     pub fn server(&self) -> Option<Ballot> {
-        let server = *self.link.server.lock().unwrap_or_else(PoisonError::into_inner);
-        server.filter(|_| self.ended().is_none())
+        let leader = *self.shared.leader.lock().unwrap_or_else(PoisonError::into_inner);
+        leader.filter(|_| self.ended().is_none())
     }
 
     /// Why this connection has ended, if it has. Only a new connection can then make requests.
     pub fn ended(&self) -> Option<&Error> {
-        self.link.ended.get()
+        self.shared.ended.get()
     }
 
     /// The lease that ends when this connection is closed or evicted.
@@ -220,7 +220,7 @@ impl Connection {
     /// Leaves the cluster, which takes at most a second. Dropping the connection does the same. A
     /// [`PolledMount`] leaves in its next turns.
     pub fn close(&self) {
-        self.link.end(Error::Closed);
+        self.shared.end(Error::Closed);
         let mut thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner);
         // If the thread panicked, that has already been printed.
         let _ = thread.take().map(JoinHandle::join);

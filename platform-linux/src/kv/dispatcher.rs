@@ -85,9 +85,9 @@ impl Call {
                     entry(&item, std::mem::take(&mut self.long_key)),
                     item.value_bytes as usize,
                 ));
-                return self.fill(item.value);
+                return self.append_value(item.value);
             }
-            Piece::Value(bytes) => return self.fill(bytes),
+            Piece::Value(bytes) => return self.append_value(bytes),
             Piece::Lost(block) => {
                 let key = self.partial_entry.take().map(|(_, entry, _)| entry.key);
                 Part::Lost { block, key }
@@ -101,7 +101,7 @@ impl Call {
     }
 
     /// Appends to the pending entry's value, and returns the entry once it is complete.
-    fn fill(&mut self, bytes: &[u8]) -> Option<Part> {
+    fn append_value(&mut self, bytes: &[u8]) -> Option<Part> {
         self.partial_entry.as_mut()?.1.value.extend_from_slice(bytes);
         let whole = self
             .partial_entry
@@ -187,7 +187,7 @@ const PROBES_PER_TIMEOUT: u64 = 8;
 /// Assigns calls to free lanes, and ends the connection when it times out.
 pub(super) struct Dispatcher {
     pub(super) waiting: Receiver<Call>,
-    pub(super) link: Arc<SharedState>,
+    pub(super) shared: Arc<SharedState>,
     pub(super) timeout: Duration,
     pub(super) timeout_scope: TimeoutScope,
     /// Since when no leader has been connected.
@@ -202,10 +202,10 @@ impl Dispatcher {
     /// Ends the connection if the image's filesystem is full. Runs in a thread, because that may hang.
     fn check_free_space(&mut self) {
         if self.space_check.as_ref().is_none_or(JoinHandle::is_finished) {
-            let (device, link) = (self.device.clone(), Arc::clone(&self.link));
+            let (device, shared) = (self.device.clone(), Arc::clone(&self.shared));
             let check = move || {
                 if device.as_deref().is_some_and(lacks_space) {
-                    link.end(Error::NoRoom);
+                    shared.end(Error::NoRoom);
                 }
             };
             self.space_check = std::thread::Builder::new().spawn(check).ok();
@@ -256,8 +256,8 @@ impl Dispatcher {
     /// deadline.
     fn check_timeout(&self, now: Instant, since: Instant) -> Option<Instant> {
         let until = since + self.timeout;
-        if now >= until && self.link.orders.standing() == Order::Stay {
-            self.link
+        if now >= until && self.shared.orders.standing() == Order::Stay {
+            self.shared
                 .end(match self.device.as_deref().is_some_and(lacks_space) {
                     true => Error::NoRoom,
                     false => Error::NoServer(clock::std_duration(self.timeout)),
@@ -292,7 +292,7 @@ fn deliver_to_reader(client: &mut Client<Calls, LANES_MAX>, lane: Lane) -> bool 
 impl Steer<Caller> for Dispatcher {
     fn hear(&mut self, event: &HostEvent) -> bool {
         match event {
-            HostEvent::Mount(Event::Evicted) => self.link.end(Error::Evicted),
+            HostEvent::Mount(Event::Evicted) => self.shared.end(Error::Evicted),
             // The leader may have stopped on a full filesystem, and its successors would do the same.
             HostEvent::Mount(Event::Disconnected { .. }) => self.check_free_space(),
             _ => {}
@@ -301,17 +301,17 @@ impl Steer<Caller> for Dispatcher {
     }
 
     fn turn(&mut self, now: Instant, mount: &mut Mount<HeapMemory, Caller>, _acts: bool) -> Steering {
-        let server = mount.connected_to().map(|(ballot, _)| ballot);
-        self.link.begin_turn(server);
-        self.leaderless_since = server.is_none().then(|| self.leaderless_since.unwrap_or(now));
+        let leader = mount.connected_to().map(|(ballot, _)| ballot);
+        self.shared.begin_turn(leader);
+        self.leaderless_since = leader.is_none().then(|| self.leaderless_since.unwrap_or(now));
         let client = &mut mount.service().caller;
         let mut is_due = false;
         for lane in (0..LANES_MAX as u8).map(Lane) {
             is_due |= deliver_to_reader(client, lane);
         }
-        is_due |= self.link.orders.standing() == Order::Stay && self.begin_calls(client);
+        is_due |= self.shared.orders.standing() == Order::Stay && self.begin_calls(client);
         let (mut idle_since, mut probe_at) = (None, None);
-        if self.timeout_scope == TimeoutScope::Responses && self.link.orders.standing() == Order::Stay {
+        if self.timeout_scope == TimeoutScope::Responses && self.shared.orders.standing() == Order::Stay {
             idle_since = Self::oldest_idle_since(now, &mut client.application);
             probe_at = idle_since.is_none().then(|| self.probe(now, client)).flatten();
         }

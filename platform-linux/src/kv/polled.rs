@@ -24,15 +24,15 @@ use crate::host::EmbeddedClient;
 /// If it is not driven, it looks like a frozen host, and is evicted after the leader's `--recovery-ms`.
 #[must_use = "a connection does nothing without the turns of its mount"]
 pub struct PolledMount {
-    guest: Box<EmbeddedClient<Caller>>,
+    event_loop: Box<EmbeddedClient<Caller>>,
     dispatcher: Dispatcher,
     has_failed: bool,
 }
 
 impl PolledMount {
-    pub(super) fn new(guest: EmbeddedClient<Caller>, dispatcher: Dispatcher) -> Self {
+    pub(super) fn new(event_loop: EmbeddedClient<Caller>, dispatcher: Dispatcher) -> Self {
         Self {
-            guest: Box::new(guest),
+            event_loop: Box::new(event_loop),
             dispatcher,
             has_failed: false,
         }
@@ -45,7 +45,7 @@ impl PolledMount {
 
     /// Ready when the application has sent, cancelled or resumed a request.
     pub fn poll_requests(&self, context: &mut Context<'_>) -> Poll<()> {
-        match self.dispatcher.link.is_turn_due(context.waker()) {
+        match self.dispatcher.shared.is_turn_due(context.waker()) {
             true => Poll::Ready(()),
             false => Poll::Pending,
         }
@@ -65,12 +65,12 @@ impl PolledMount {
     }
 
     fn take_turn(&mut self) -> Option<Duration> {
-        (!self.has_failed).then(|| self.guest.turn(&mut self.dispatcher))?
+        (!self.has_failed).then(|| self.event_loop.turn(&mut self.dispatcher))?
     }
 
     fn wait_for_input(&mut self, wait: Duration) {
-        if let Err(error) = self.guest.take_events(wait) {
-            self.dispatcher.link.end(Error::system(error));
+        if let Err(error) = self.event_loop.take_events(wait) {
+            self.dispatcher.shared.end(Error::system(error));
             self.has_failed = true;
         }
     }
@@ -78,14 +78,14 @@ impl PolledMount {
 
 impl Drop for PolledMount {
     fn drop(&mut self) {
-        let link = &self.dispatcher.link;
-        link.end(link.end_reason());
+        let shared = &self.dispatcher.shared;
+        shared.end(shared.end_reason());
     }
 }
 
 impl AsRawFd for PolledMount {
     fn as_raw_fd(&self) -> RawFd {
-        self.guest.as_raw_fd()
+        self.event_loop.as_raw_fd()
     }
 }
 

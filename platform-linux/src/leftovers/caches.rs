@@ -138,7 +138,7 @@ impl Disks {
         let disks = FreeDisks::among(self);
         disks.uncounted().map_or(Ok(()), Err)?;
         let deadline = Instant::now() + REFRESH_TIME;
-        run_all(&disks.unshared, AWAIT_READS, deadline).map_or(Ok(()), Err)?;
+        run_all(&disks.drainable, AWAIT_READS, deadline).map_or(Ok(()), Err)?;
         let late = run_all(&disks.all, FLUSH, Instant::now() + REFRESH_TIME);
         // This host writes to a disk whose flush is slow. An unnamed one belongs to another
         // service.
@@ -182,7 +182,7 @@ impl Disks {
     fn write_out_by(&self, deadline: Instant) -> Option<String> {
         let disks = FreeDisks::among(self);
         let round = |_| {
-            run_all(&disks.all, FLUSH, deadline).or_else(|| run_all(&disks.unshared, AWAIT_WRITES, deadline))
+            run_all(&disks.all, FLUSH, deadline).or_else(|| run_all(&disks.drainable, AWAIT_WRITES, deadline))
         };
         // Twice, because a loop device writes to another disk.
         (0..2).find_map(round).or_else(|| disks.uncounted())
@@ -357,7 +357,7 @@ fn in_use() -> BTreeSet<Device> {
 struct FreeDisks {
     all: BTreeSet<PathBuf>,
     /// Those without a mounted or swap device on top. The others may have requests in flight at all times.
-    unshared: BTreeSet<PathBuf>,
+    drainable: BTreeSet<PathBuf>,
 }
 
 impl FreeDisks {
@@ -375,7 +375,7 @@ impl FreeDisks {
         {
             let Some(node) = name(device) else { continue };
             if !BlockDevice::of(device).underlies_any(&mounted) {
-                free.unshared.insert(node.clone());
+                free.drainable.insert(node.clone());
             }
             free.all.insert(node);
         }
@@ -384,7 +384,7 @@ impl FreeDisks {
 
     /// Describes a disk for which the kernel keeps no I/O statistics.
     fn uncounted(&self) -> Option<String> {
-        self.unshared.iter().find_map(|disk| in_flight::uncounted(disk))
+        self.drainable.iter().find_map(|disk| in_flight::uncounted(disk))
     }
 }
 
@@ -420,8 +420,8 @@ fn flush(disk: &Path) {
 /// it has no second size for a disk with sectors of 4096 bytes.
 fn purge(disk: &Path) -> Result<(), Errno> {
     // A disk and its partition cannot be claimed at the same time.
-    static ALONE: Mutex<()> = Mutex::new(());
-    let _alone = ALONE.lock();
+    static PURGE_LOCK: Mutex<()> = Mutex::new(());
+    let _guard = PURGE_LOCK.lock();
     let disk = open(disk, OFlags::EXCL)?;
     let usual = kernel::block_size(&disk)?;
     kernel::set_block_size(&disk, usual / 2).or_else(|_| kernel::set_block_size(&disk, usual * 2))?;

@@ -23,18 +23,18 @@ pub(crate) struct DueHook<'a> {
     /// `None` if this node has none, although the dead one may have had one.
     pub(crate) command: Option<&'a str>,
     pub(crate) environment: Vec<(&'static str, String)>,
-    pub(crate) of: HookOwner<'a>,
+    pub(crate) owner: HookOwner<'a>,
 }
 
 /// The node whose work the hook undoes. The file `hooked` exists while the hook is due.
 #[derive(Clone, Copy)]
 pub(crate) enum HookOwner<'a> {
-    ThisMount {
+    ThisNode {
         hooked: Option<&'a Path>,
         added: &'a Added,
     },
     /// A dead node. Its last hook may still be running, and gets `timeout` to finish.
-    DeadMount { hooked: &'a Path, timeout: Duration },
+    DeadNode { hooked: &'a Path, timeout: Duration },
 }
 
 impl DueHook<'_> {
@@ -46,10 +46,10 @@ impl DueHook<'_> {
             };
             unmount_with(host, hooked, added, command).map(Leftover::HookFailed)
         };
-        match self.of {
-            HookOwner::ThisMount { hooked, added } => undo(hooked, added),
-            HookOwner::DeadMount { hooked, .. } if !inspect::exists(hooked) => None,
-            HookOwner::DeadMount { hooked, timeout } => {
+        match self.owner {
+            HookOwner::ThisNode { hooked, added } => undo(hooked, added),
+            HookOwner::DeadNode { hooked, .. } if !inspect::exists(hooked) => None,
+            HookOwner::DeadNode { hooked, timeout } => {
                 await_end(hooked, timeout).or_else(|| undo(Some(hooked), &Added::read(hooked)))
             }
         }
@@ -93,8 +93,8 @@ pub(crate) fn run(
             .spawn()?;
         let noted = note.map_or(Ok(()), |note| runtime::note_process(note, shell.id()));
         let noted = if undoes { Ok(()) } else { noted };
-        let word = shell.stdin.take().filter(|_| noted.is_ok());
-        let released = word.map_or(Ok(()), |mut word| word.write_all(b"begin\n"));
+        let stdin = shell.stdin.take().filter(|_| noted.is_ok());
+        let released = stdin.map_or(Ok(()), |mut word| word.write_all(b"begin\n"));
         let status = shell.wait()?;
         if !status.success() {
             // The hook counts as running until its group is gone. This delays the clean stop.

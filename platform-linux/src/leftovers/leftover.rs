@@ -29,7 +29,7 @@ pub(crate) enum Leftover {
     HookRuns(i32),
     HookFailed(String),
     /// A process or the kernel still uses a disk.
-    User(String),
+    DiskUser(String),
     /// A write in a cache, a queue or a socket.
     Write(String),
     OpenDevice(OpenDevice),
@@ -54,7 +54,7 @@ impl Leftover {
             | Self::NotStopped(_)
             | Self::Mounted(_)
             | Self::UnseenMounts
-            | Self::User(_)
+            | Self::DiskUser(_)
             | Self::OpenDevice(_) => RemountAction::RemoveLock,
             Self::Write(_) => RemountAction::NoteWrites,
             Self::UnknownAddresses(_) | Self::Unwatched | Self::HookRuns(_) | Self::HookFailed(_) => {
@@ -64,7 +64,7 @@ impl Leftover {
     }
 
     /// The message and remedy, if this is a leftover of the dead node `rid`.
-    pub(crate) fn of_dead_mount(&self, rid: Rid) -> String {
+    pub(crate) fn of_dead_node(&self, rid: Rid) -> String {
         let confirm = format!("run `ostrakon fence DEVICE {rid} --confirmed`");
         let rest = match self {
             Self::Mounted(held) => format!("but a device that its program or hook mounted is left: {held}"),
@@ -108,7 +108,7 @@ impl fmt::Display for Leftover {
             | Self::NotStopped(words)
             | Self::Mounted(words)
             | Self::HookFailed(words)
-            | Self::User(words)
+            | Self::DiskUser(words)
             | Self::Write(words) => f.write_str(words),
             Self::NewAddress(address) => write!(f, "address {address}"),
             Self::UnknownAddresses(error) => write!(f, "cannot check what the program left: {error}"),

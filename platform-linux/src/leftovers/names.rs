@@ -70,6 +70,6 @@ fn describe(device @ (major, minor): Device) -> String {
 
 /// The inode of a device in sysfs. A later device with the same number has another inode.
 fn identity(device: Device) -> Option<u64> {
-    let folder = inspect::metadata(BlockDevice::of(device).sysfs_dir());
-    folder.ok().map(|folder| folder.ino())
+    let dir = inspect::metadata(BlockDevice::of(device).sysfs_dir());
+    dir.ok().map(|folder| folder.ino())
 }

@@ -15,7 +15,7 @@ pub(crate) enum Occasion {
     /// This node has stopped leading, and runs --on-deposed.
     Deposed,
     /// A leader was a process of this host, and has died.
-    DeadMount,
+    DeadNode,
     /// A node is about to register its reservation key, which lets this host write again.
     Registering,
 }
@@ -102,7 +102,7 @@ const fn checks(occasion: Occasion) -> &'static [(Check, When)] {
             (DiskErrors, Always),
             (Paths, Always),
         ],
-        Occasion::DeadMount => &[
+        Occasion::DeadNode => &[
             (Mounted, AloneOnHost),
             (Stopped, AloneOnHost),
             (Hook, AloneOnHost),
@@ -192,14 +192,14 @@ impl Check {
             },
             Self::Mounted => host.held(&footprint.mounted).map(Leftover::Mounted),
             Self::Hook => footprint.hook.as_ref()?.run(host),
-            Self::Users => host.busy(disks, volume).map(Leftover::User),
+            Self::Users => host.busy(disks, volume).map(Leftover::DiskUser),
             Self::UnitUsers => {
                 let units = footprint.units?;
                 let looped = units.loop_device();
                 host.held(&units.uppermost())
                     .or_else(|| Some(format!("{} uses one of the disks", looped?)))
                     .or_else(|| host.writer(disks, volume))
-                    .map(Leftover::User)
+                    .map(Leftover::DiskUser)
             }
             Self::Caches => host.write_out(&footprint.written()).map(Leftover::Write),
             Self::DiskCaches => host.write_out_disks(&footprint.written()).map(Leftover::Write),

@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use ostrakon_core::format::ids::{Rid, VolumeId};
 
-use super::Occasion::{DeadMount, Deposed, ProgramEnded, Registering};
+use super::Occasion::{DeadNode, Deposed, ProgramEnded, Registering};
 use super::probes::Probes;
 use super::proof::prove_with;
 use super::*;
 use crate::runtime::{Found, MountLock, Note, RuntimeDir};
 use crate::sys::devices::{self, Device};
 
-const OCCASIONS: [Occasion; 4] = [ProgramEnded, Deposed, DeadMount, Registering];
+const OCCASIONS: [Occasion; 4] = [ProgramEnded, Deposed, DeadNode, Registering];
 const W: Duration = Duration::from_secs(3600);
 const VOLUME: VolumeId = VolumeId([1; 16]);
 
@@ -88,7 +88,7 @@ impl Scene {
             hook: Some(DueHook {
                 command: Some(if self.fault == "hook" { "false" } else { "true" }),
                 environment: Vec::new(),
-                of: HookOwner::ThisMount {
+                owner: HookOwner::ThisNode {
                     hooked: None,
                     added: &self.added,
                 },
@@ -236,13 +236,9 @@ fn the_checks_have_their_order_and_their_conditions() {
     );
     expect(Deposed, |_| {}, &format!("hook's mount, user, {writes}"));
     let (undoing, disks) = ("mount, hook's mount, address", "user, cache, share, socket");
-    expect(DeadMount, |_| {}, &format!("{undoing}, {disks}, W"));
-    expect(DeadMount, |it| it.had_service = false, &format!("{undoing}, W"));
-    expect(
-        DeadMount,
-        |it| it.is_alone_on_host = false,
-        &format!("{disks}, W"),
-    );
+    expect(DeadNode, |_| {}, &format!("{undoing}, {disks}, W"));
+    expect(DeadNode, |it| it.had_service = false, &format!("{undoing}, W"));
+    expect(DeadNode, |it| it.is_alone_on_host = false, &format!("{disks}, W"));
     expect(Registering, |_| {}, "unit, user, cache, socket, W, unit, user");
     let scene = Scene::with("unreadable");
     assert_eq!(scene.prove(ProgramEnded, |_| {}), Ok(()));
@@ -303,14 +299,14 @@ fn the_hook_of_a_dead_mount_is_due_until_it_has_succeeded() {
     let hooked = scene.runtime.hooked(VOLUME, rid());
     fs::write(&hooked, "").unwrap();
     let run = |command| {
-        let of = HookOwner::DeadMount {
+        let of = HookOwner::DeadNode {
             hooked: &hooked,
             timeout: W,
         };
         DueHook {
             command,
             environment: Vec::new(),
-            of,
+            owner: of,
         }
         .run(&scene)
     };

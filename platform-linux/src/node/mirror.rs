@@ -20,10 +20,10 @@ const SCRUB_PERIOD: Duration = Duration::from_secs(24 * 3600);
 
 /// Records the replica's path, so that the gateway and local commands can find it if the witness is lost.
 pub(super) fn record_paths(options: &Options) -> Result<(), Failure> {
-    let Some((copy, seat)) = options.replica.as_ref().zip(options.seat) else {
+    let Some((replica, seat)) = options.replica.as_ref().zip(options.seat) else {
         return Ok(());
     };
-    let noted = RuntimeDir::default_dir().note_mirror(&options.device, copy, seat);
+    let noted = RuntimeDir::default_dir().note_mirror(&options.device, replica, seat);
     noted.map_err(|error| {
         Cause::Host.because(format_args!(
             "cannot record the paths of the replica and the witness: {error}"

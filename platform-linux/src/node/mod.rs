@@ -113,7 +113,7 @@ pub(crate) fn run(
         log_error(warning);
     }
     let _port = options.server_addr.map(hold_port).transpose()?;
-    let _copy_port = options
+    let _replication_port = options
         .replica_addr()
         .map(|addr| hold_port_of(COPY_ADDR, addr))
         .transpose()?;

@@ -83,7 +83,7 @@ impl Node {
         let means = host.means.as_ref();
         notices.extend(means.and_then(Means::missing_line).map(Notice::NotInMap));
         let param = host.config.voter.map(|voter| voter.fence_param);
-        self.join_placement(id, param.unwrap_or_default(), &notices)?;
+        self.start_monitors(id, param.unwrap_or_default(), &notices)?;
         self.run_event_loop(host, (seat.as_ref(), mirror), &notices, barrier)
     }
 
@@ -161,7 +161,7 @@ impl Node {
 
     /// Starts the monitors that outlive a mount, if they are not running yet: a voter's health checks,
     /// the comparison of its I/O timeout with the other voters', and the placement of its service.
-    fn join_placement(
+    fn start_monitors(
         &mut self,
         volume: VolumeId,
         param: FenceParam,
@@ -223,10 +223,10 @@ impl Node {
             seat.is_none() || mirror.is_none(),
             "a replica takes the place of the held seat"
         );
-        let of_copy = mirror
+        let replica_seat = mirror
             .as_ref()
             .map(|mirror| (mirror.settings.seat, holder(mirror.settings.seat)));
-        if let Some((number, holder)) = seat.map(|seat| (seat.number, seat.holder)).or(of_copy) {
+        if let Some((number, holder)) = seat.map(|seat| (seat.number, seat.holder)).or(replica_seat) {
             service.backend = service.backend.with_seat(number, holder);
         }
         let mut host = Host::start(host, service).map_err(|error| Cause::Host.because(error))?;
@@ -252,10 +252,11 @@ impl Node {
             }
         };
         let member = self.carried.member.as_mut();
-        let mut monitors = self.carried.health.as_mut().map(|vitals| VoterExtension {
-            health: vitals,
-            member,
-        });
+        let mut monitors = self
+            .carried
+            .health
+            .as_mut()
+            .map(|health| VoterExtension { health, member });
         let mut controller = ExtensionPair(self.carried.write_times.as_mut(), monitors.as_mut());
         let ended = host.run_steered(&mut StoreNews::new(&mut controller), on_event);
         self.carried.ending = host.program_ending().or(self.carried.ending);

@@ -25,10 +25,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Time allowed for one registration attempt, excluding its waits for in-flight writes.
-const TRY_TIME: Duration = Duration::from_secs(30);
+const ATTEMPT_TIME: Duration = Duration::from_secs(30);
 
 /// How many I/O timeouts an attempt may wait: always one, plus one for each LUN with a hung path.
-const WAITS_OF_A_TRY: u32 = 4;
+const IO_TIMEOUTS_PER_ATTEMPT: u32 = 4;
 
 /// Another mount of this volume on this host.
 pub(super) fn other_local_mount(volume: VolumeId, rid: Rid) -> Option<String> {
@@ -51,7 +51,7 @@ pub(super) fn register(node: &Node, means: &Means, has_claim: bool) -> Result<Op
     let (mut logged, mut logged_at) = (String::new(), Instant::now());
     loop {
         // This extends both systemd's start timeout and `WatchdogSec=`.
-        let allowed = TRY_TIME + means.write_time_max * WAITS_OF_A_TRY;
+        let allowed = ATTEMPT_TIME + means.write_time_max * IO_TIMEOUTS_PER_ATTEMPT;
         notify.send(&format!("EXTEND_TIMEOUT_USEC={}", allowed.as_micros()));
         let covered = Covered::find(&means.device, &means.disks).map_err(failed)?;
         covered.assign(&means.runtime, means.volume).map_err(failed)?;

@@ -107,7 +107,7 @@ fn change(path: &Path, change: impl Fn(&mut SuperBlock)) -> Result<SuperBlock, C
 pub(super) fn open_locked(path: &Path) -> Result<DeviceFile, ChangeError> {
     super::witness::probe_if_known(path)?;
     let device = DeviceFile::open(path, Access::ReadWrite).map_err(OfflineError::Open)?;
-    super::mirror::refuse(&device)?;
+    super::mirror::require_plain_volume(&device)?;
     match device.hold(Hold::Alone) {
         Ok(true) => Ok(device),
         Ok(false) => Err(ChangeError::Held),

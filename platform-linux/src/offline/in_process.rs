@@ -10,7 +10,7 @@ use std::path::Path;
 use super::exclusive::{Write, write_durably};
 use super::format::Leaders;
 use super::mirror;
-use super::store::rewrite::{self, Growth, Voters};
+use super::store::rewrite::{self, GrowOptions, Voters};
 use crate::disk::IoError;
 
 /// Why a command has not completed.
@@ -33,7 +33,7 @@ fn reported(error: impl Display) -> Failure {
 }
 
 /// Runs `command` with a writer that enforces the limit. The last allowed write lands, but returns an error.
-fn limited<T, E: Display>(
+fn with_write_limit<T, E: Display>(
     limit: WriteLimit,
     command: impl FnOnce(&mut Write<'_>) -> Result<T, E>,
 ) -> Result<T, Failure> {
@@ -51,13 +51,13 @@ fn limited<T, E: Display>(
 /// `ostrakon mirror promote --accept-loss`. Returns the store's revision before and after the promotion,
 /// which skips ahead so that it does not reuse the abandoned replica's revisions.
 pub fn promote(witness: &Path, replica: &Path, limit: WriteLimit) -> Result<[u64; 2], Failure> {
-    limited(limit, |write| mirror::promote(witness, replica, true, write)).map(|done| done.revisions)
+    with_write_limit(limit, |write| mirror::promote(witness, replica, true, write)).map(|done| done.revisions)
 }
 
 /// `ostrakon upgrade --copy`, which upgrades a replica's store format. Returns whether there was anything
 /// to do.
 pub fn upgrade_replica(witness: &Path, replica: &Path, limit: WriteLimit) -> Result<bool, Failure> {
-    limited(limit, |write| mirror::upgrade_stopped(witness, replica, write))
+    with_write_limit(limit, |write| mirror::upgrade_stopped(witness, replica, write))
 }
 
 /// `ostrakon mirror undo` without `--onto-witness`: makes the replica a plain volume. It has no write limit.
@@ -72,18 +72,18 @@ pub fn convert(witness: &Path, replica: &Path) -> Result<(), Failure> {
 
 /// `ostrakon kv repair`. Returns whether the store was corrupt, or too full to recover.
 pub fn repair(volume: &Path, limit: WriteLimit) -> Result<bool, Failure> {
-    limited(limit, |write| {
+    with_write_limit(limit, |write| {
         rewrite::repair(volume, Voters::Stopped, &mut |_, _| {}, |_, _| {}, write)
     })
 }
 
 /// `ostrakon grow` on the image file of a `--no-fence` volume, to a total of `device_blocks`.
 pub fn grow(volume: &Path, device_blocks: u64, limit: WriteLimit) -> Result<(), Failure> {
-    let growth: Growth = Growth {
+    let growth: GrowOptions = GrowOptions {
         device_blocks: Some(device_blocks),
         leaders: Leaders::Seats,
         voters: Voters::Stopped,
-        ..Growth::default()
+        ..GrowOptions::default()
     };
-    limited(limit, |write| rewrite::grow(volume, growth, write)).map(drop)
+    with_write_limit(limit, |write| rewrite::grow(volume, growth, write)).map(drop)
 }

@@ -41,7 +41,7 @@ pub struct Volume {
     view: SuperView,
     translate_super: Translation,
     mirror: Option<(Identity, Label)>,
-    stands_in: bool,
+    replaces_witness: bool,
 }
 
 impl Volume {
@@ -60,7 +60,7 @@ impl Volume {
                 .filter_map(|replica| witness::open(replica, witness::TIMEOUT).ok());
             match opened.find(|replica| replica.replica_label().is_some()) {
                 Some(replica) => Ok(Self {
-                    stands_in: true,
+                    replaces_witness: true,
                     ..replica
                 }),
                 None => witness::open(path, witness::TIMEOUT),
@@ -122,7 +122,7 @@ impl Volume {
             view,
             translate_super,
             mirror,
-            stands_in: false,
+            replaces_witness: false,
         })
     }
 
@@ -133,8 +133,8 @@ impl Volume {
 
     /// Whether this is a replica opened in place of its witness. It shows the leader, but its store may
     /// be stale.
-    pub(crate) const fn stands_in(&self) -> bool {
-        self.stands_in
+    pub(crate) const fn replaces_witness(&self) -> bool {
+        self.replaces_witness
     }
 
     /// Fails if the device is too small for its store. The superblock does not show an online growth.

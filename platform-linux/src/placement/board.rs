@@ -73,8 +73,8 @@ impl Board {
             .last_polls
             .values()
             .all(|poll| poll.version == self.published.version);
-        let heir = self.bulletin.heir().filter(|_| all_know)?;
-        Some(&self.bulletin.hosts.get(&heir)?.node)
+        let target = self.bulletin.heir().filter(|_| all_know)?;
+        Some(&self.bulletin.hosts.get(&target)?.node)
     }
 
     /// Receives a chunk of a message. `None` if it is out of sequence, or the message is invalid.
@@ -87,8 +87,8 @@ impl Board {
                 self.extras.profiles.insert(from, profile);
                 self.handle_message(now, from, Message::Report(*report));
             }
-            Ok(ExtendedMessage::Standby(order)) => {
-                self.extras.orders.insert(order.host, order);
+            Ok(ExtendedMessage::Standby(command)) => {
+                self.extras.orders.insert(command.host, command);
                 self.publish();
             }
             Err(_) => {
@@ -165,10 +165,10 @@ impl Board {
             mere_voters,
         } = &mut self.extras;
         profiles.retain(|id, _| hosts.contains_key(id));
-        orders.retain(|id, order| {
+        orders.retain(|id, command| {
             profiles
                 .get(id)
-                .is_some_and(|host| !matches!(host.obeyed, Some((number, _)) if number == order.number))
+                .is_some_and(|host| !matches!(host.obeyed, Some((number, _)) if number == command.number))
         });
         hosts
             .keys()

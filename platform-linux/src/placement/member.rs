@@ -186,12 +186,12 @@ impl Member {
 
     /// Updates the reported activity. Running hooks count as starting or stopping, because an operator
     /// may touch the data of a service that is reported as idle.
-    fn note_activity(&mut self, acts: bool, is_wanted: bool) {
+    fn note_activity(&mut self, is_active: bool, is_wanted: bool) {
         let is_idle = |activity: &Activity| matches!(activity, Activity::Idle | Activity::Settling);
-        if acts && is_idle(&self.own.activity) {
+        if is_active && is_idle(&self.own.activity) {
             self.own.since_ms = clock::unix_ms();
         }
-        self.own.activity = match (acts && is_idle(&self.program), is_wanted) {
+        self.own.activity = match (is_active && is_idle(&self.program), is_wanted) {
             (true, true) => Activity::Starting,
             (true, false) => Activity::Stopping,
             (false, _) => self.program.clone(),
@@ -228,20 +228,20 @@ impl Member {
 
     /// Whether this host should run, keep or stop the service while it leads.
     fn service_action(&self, board: &Board) -> Course {
-        let has_heir = self.bulletin().is_some_and(Bulletin::has_successor);
+        let has_successor = self.bulletin().is_some_and(Bulletin::has_successor);
         match &self.own.obstacle {
             _ if self.own.directives.maintenance => Course::Keep,
             Some(_) if self.agent_starts => Course::Run,
             // The service runs until the other hosts know who takes over.
-            Some(Obstacle::Standby) if has_heir => Course::Keep,
+            Some(Obstacle::Standby) if has_successor => Course::Keep,
             Some(_) => Course::Stop,
-            None if self.is_held_back(board) => Course::Keep,
+            None if self.is_start_blocked(board) => Course::Keep,
             None => Course::Run,
         }
     }
 
     /// Whether a start would mount a filesystem that some host has mounted by hand.
-    fn is_held_back(&self, board: &Board) -> bool {
+    fn is_start_blocked(&self, board: &Board) -> bool {
         let is_mounted = self.own.mounted_by_hand || board.bulletin().mounted_by_hand().is_some();
         is_mounted && self.own.pid.is_none()
     }
@@ -281,12 +281,12 @@ impl Member {
     fn hand_over(&self, now: Instant, mount: &mut Mount<HeapMemory, WithStore<Board>>) -> Option<Notice> {
         // Without a link, this host may know of no other host, so it resigns without a target.
         let is_cut_off = matches!(self.own.obstacle, Some(Obstacle::NoLink(_)));
-        let heir = mount
+        let target = mount
             .service()
             .service
             .announced_target()
             .or(is_cut_off.then_some("any other host"))?;
-        let notice = Notice::HandOver(heir.to_owned());
+        let notice = Notice::HandOver(target.to_owned());
         mount.resign(now);
         Some(notice)
     }
@@ -312,7 +312,7 @@ impl Member {
         &mut self,
         now: Instant,
         mount: &mut VoterMount,
-        acts: bool,
+        is_active: bool,
         roster: Option<&Roster>,
     ) -> Steering {
         let (id, mut notices) = (mount.rid().value(), Vec::new());
@@ -333,7 +333,7 @@ impl Member {
         if leads && course != Course::Run && self.program == Activity::Settling {
             self.program = Activity::Idle;
         }
-        self.note_activity(acts, leads && course == Course::Run);
+        self.note_activity(is_active, leads && course == Course::Run);
         // Otherwise a host that is cut off beyond its link could take a healthy service away.
         mount.set_useful_alone(!self.service.is_only_a_program() && self.own.activity != Activity::Idle);
         if leads && !self.own.directives.maintenance && !self.agent_starts {

@@ -141,7 +141,7 @@ struct Sampler {
     ping_at: Instant,
 }
 
-const fn span(time: std::time::Duration) -> Duration {
+const fn core_duration(time: std::time::Duration) -> Duration {
     Duration(time.as_micros() as u64)
 }
 
@@ -176,7 +176,7 @@ impl Network {
         let now = clock::now();
         let mut watch = Sampler {
             own: needs.own.to_canonical(),
-            grace: span(needs.grace),
+            grace: core_duration(needs.grace),
             changes: netlink::changes_of_links_and_addresses()?,
             has_changed: true,
             interface: None,
@@ -228,7 +228,7 @@ impl Sampler {
     fn sample(&mut self) -> NetworkState {
         let (now, own, mut state) = (self.time.advance(clock::now()), self.own, NetworkState::default());
         // If the kernel does not answer, the last state stays until the next sample.
-        self.has_changed = self.has_changed && self.ask_kernel().is_err();
+        self.has_changed = self.has_changed && self.read_interfaces().is_err();
         let link = self.link.sample(now, self.has_carrier, self.grace);
         if let (LinkHealth::Lost, Some((_, name))) = (link, &self.interface) {
             state.lost.insert(Part::Link, lost_link(name, own));
@@ -240,7 +240,7 @@ impl Sampler {
         }
         state.is_unstable = [link, address] != [LinkHealth::Stable; 2];
         for (ip, link) in &mut self.floating {
-            let loss = link.sample(now, span(ip.carrier_delay));
+            let loss = link.sample(now, core_duration(ip.carrier_delay));
             state.floating = state.floating.max(loss.map(|loss| (loss, ip.nic.clone())));
         }
         self.ping(now, &mut state);
@@ -270,7 +270,7 @@ impl Sampler {
         }
     }
 
-    fn ask_kernel(&mut self) -> io::Result<()> {
+    fn read_interfaces(&mut self) -> io::Result<()> {
         let (mut addresses, mut links) = (HostAddress::all()?, Link::all()?);
         for (ip, floating) in &mut self.floating {
             floating.has_carrier = links.iter().any(|link| link.name == ip.nic && link.has_carrier);

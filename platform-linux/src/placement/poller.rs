@@ -104,7 +104,7 @@ pub(super) struct Poller {
     /// When the command times out. `NEVER` once it is unmounting.
     until: Instant,
     /// Since when we have been connected to the leader and waiting for its reply.
-    owed_since: Option<Instant>,
+    awaiting_since: Option<Instant>,
     /// How long the command may take after the first complete reply.
     timeout: Option<Duration>,
 }
@@ -118,7 +118,7 @@ impl Poller {
             outbox: None,
             has_update: false,
             reply: None,
-            owed_since: None,
+            awaiting_since: None,
             until,
             timeout: Some(timeout),
         }
@@ -153,14 +153,14 @@ impl Poller {
 
     /// The command's deadline, extended while a reply is outstanding.
     fn deadline(&mut self, now: Instant, is_complete: bool) -> Instant {
-        let is_owed = self.reply.as_ref().is_some_and(|reply| {
+        let is_awaited = self.reply.as_ref().is_some_and(|reply| {
             let leader = reply.roster.as_ref().and_then(Roster::leading);
             self.outbox.is_some() || !is_complete && leader.is_none_or(|it| it.role == Role::Service)
         });
         // The public `Visitor` promises its own deadlines.
-        self.owed_since =
-            (is_owed && self.subject != Subject::Bulletin).then(|| self.owed_since.unwrap_or(now));
-        self.owed_since
+        self.awaiting_since =
+            (is_awaited && self.subject != Subject::Bulletin).then(|| self.awaiting_since.unwrap_or(now));
+        self.awaiting_since
             .map_or(self.until, |since| self.until.max(since + SLOW_LEADER_TIME))
     }
 
@@ -184,7 +184,7 @@ impl Poller {
         self.has_update |= roster.is_some() || snapshot.is_some();
         reply.roster = roster.or(reply.roster.take());
         // Ignore a new leader's bulletin until it contains the leader's own report.
-        let snapshot = snapshot.filter(|edition| edition.bulletin.leading().is_some());
+        let snapshot = snapshot.filter(|it| it.bulletin.leading().is_some());
         reply.snapshot = snapshot.or(reply.snapshot.take());
         let is_free = self.roster.is_free() && self.bulletin.is_free();
         match self.outbox.take_if(|_| is_free) {
@@ -224,7 +224,7 @@ impl Poller {
         let is_due = is_complete && self.has_update && self.outbox.is_none();
         if let Some(reply) = self.reply.as_ref().filter(|_| is_due) {
             self.has_update = false;
-            self.until = self.timeout.take().map_or(self.until, |patience| now + patience);
+            self.until = self.timeout.take().map_or(self.until, |timeout| now + timeout);
             match decide(&reply.view()) {
                 Progress::Send(message) => self.outbox = Some(message),
                 Progress::Wait => {}

@@ -41,19 +41,19 @@ impl ProfileReporter {
         let new = hosts.iter().filter(|(id, _)| !self.named.contains(id));
         notices.extend(new.filter_map(|(&id, host)| Some(Notice::Host(Rid::new(id)?, host.node.clone()))));
         self.named = hosts.keys().copied().collect();
-        let obeyed = self.profile.obeyed.as_ref().map(|&(number, _)| number);
-        if let Some(&order) = snapshot
+        let executed = self.profile.obeyed.as_ref().map(|&(number, _)| number);
+        if let Some(&command) = snapshot
             .annex
             .orders
             .get(&own)
-            .filter(|order| Some(order.number) != obeyed)
+            .filter(|command| Some(command.number) != executed)
         {
             let state = self.state.clone();
             self.standby_job.begin(move || {
                 (
-                    order.number,
+                    command.number,
                     state
-                        .set_standby(order.on)
+                        .set_standby(command.on)
                         .map_err(|error| truncate_reason(&error.to_string())),
                 )
             });
@@ -62,8 +62,8 @@ impl ProfileReporter {
 
     /// Acknowledges a standby command that has finished.
     pub(super) fn collect_result(&mut self) {
-        if let Some(obeyed) = self.standby_job.take() {
-            self.profile.obeyed = Some(obeyed);
+        if let Some(executed) = self.standby_job.take() {
+            self.profile.obeyed = Some(executed);
         }
     }
 

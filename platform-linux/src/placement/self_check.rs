@@ -89,8 +89,8 @@ impl PeriodicCheck {
         let result = self.running.take().filter(|(of, _)| *of == (leader, self.scope));
         let before = result.and_then(|(_, found)| self.found.replace(found));
         if !self.running.is_busy() && self.began.is_none_or(|at| now.since(at) >= self.scope.interval()) {
-            let (scope, examine) = (self.scope, Arc::clone(&check.0));
-            self.running.begin(move || ((leader, scope), examine(scope)));
+            let (scope, run_check) = (self.scope, Arc::clone(&check.0));
+            self.running.begin(move || ((leader, scope), run_check(scope)));
             self.began = Some(now);
         }
         before.is_some() && before != self.found
@@ -109,7 +109,7 @@ pub(super) struct SelfCheck {
 
 impl SelfCheck {
     pub(super) fn new(check: SelfCheckFn, orders: &Orders) -> Self {
-        let series = |scope| PeriodicCheck {
+        let periodic = |scope| PeriodicCheck {
             scope,
             running: Background::new(orders.clone()),
             began: None,
@@ -118,8 +118,8 @@ impl SelfCheck {
         Self {
             check,
             leader: None,
-            host: series(CheckScope::Host),
-            fence: series(CheckScope::HostAndFence),
+            host: periodic(CheckScope::Host),
+            fence: periodic(CheckScope::HostAndFence),
             idle_at: Instant(0),
         }
     }
@@ -149,8 +149,8 @@ impl SelfCheck {
         };
         if self.leader.replace(leader) != Some(leader) || self.host.scope != scope {
             (self.idle_at, self.host.scope) = (now, scope);
-            for series in [&mut self.host, &mut self.fence] {
-                (series.began, series.found) = (None, None);
+            for periodic in [&mut self.host, &mut self.fence] {
+                (periodic.began, periodic.found) = (None, None);
             }
         }
         let began = self.host.began;

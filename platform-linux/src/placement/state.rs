@@ -72,12 +72,12 @@ impl StateDir {
         )
     }
 
-    pub(super) fn has_copied_disk(&self) -> bool {
+    pub(super) fn has_cloned_disk(&self) -> bool {
         inspect::metadata(self.0.join(COPIED_DISK)).is_ok()
     }
 
-    pub(super) fn set_copied_disk(&self, is_copy: bool) -> io::Result<()> {
-        match is_copy {
+    pub(super) fn set_cloned_disk(&self, is_clone: bool) -> io::Result<()> {
+        match is_clone {
             true => self.write(COPIED_DISK, b""),
             false => self.remove(COPIED_DISK),
         }

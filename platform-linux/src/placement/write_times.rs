@@ -79,7 +79,7 @@ fn decode(bytes: &[u8]) -> Option<Duration> {
 /// A voter's side. It survives remounts.
 #[derive(Debug)]
 pub(crate) struct WriteTimes {
-    address: u64,
+    address_hash: u64,
     own: Duration,
     /// The longest timeout of all voters, if it exceeds ours.
     longer: Option<Duration>,
@@ -99,7 +99,7 @@ impl WriteTimes {
         let state = StateDir::of(volume, &addr.to_string());
         let saved = state.longer_write_time();
         Self {
-            address: machine::fnv1a(addr.to_string().as_bytes()),
+            address_hash: machine::fnv1a(addr.to_string().as_bytes()),
             own,
             longer: saved.filter(|&time| own < time && time <= TIME_MAX),
             reported: None,
@@ -154,14 +154,14 @@ impl Steer<WithStore<Board>> for WriteTimes {
         mount: &mut Mount<HeapMemory, WithStore<Board>>,
         _acts: bool,
     ) -> Steering {
-        let settles = mount.settling_time(now) > self.own;
+        let awaits_drain = mount.settling_time(now) > self.own;
         let answer = self.answered.take().and_then(|id| decode(mount.answer(id)));
         let serves = matches!(mount.connected_to(), Some((_, None)));
         // A stopping leader clears its table before its connection to itself ends.
         let knows_voters = serves && mount.service().service.bulletin().leader == mount.rid().value();
         let table = mount.service().service.write_times();
         // If this leader dies while it waits for a predecessor's writes, the next one must wait too.
-        table.own = self.longer.filter(|_| settles).unwrap_or(self.own);
+        table.own = self.longer.filter(|_| awaits_drain).unwrap_or(self.own);
         if let Some(longest) = knows_voters.then(|| table.longest()).or(answer) {
             self.longer = Some(longest).filter(|&time| time > self.own);
         }
@@ -173,7 +173,10 @@ impl Steer<WithStore<Board>> for WriteTimes {
         }
         if self.asked.is_none() && mount.connected_to().is_some() && !serves {
             if now >= self.next_at {
-                self.asked = mount.submit(WRITE_TIME, &[self.address, own.0].map(u64::to_le_bytes).concat());
+                self.asked = mount.submit(
+                    WRITE_TIME,
+                    &[self.address_hash, own.0].map(u64::to_le_bytes).concat(),
+                );
                 self.next_at = now + ASK_INTERVAL;
             }
             steering.next_turn = earliest(&[self.asked.map(|_| now), Some(self.next_at)]);

@@ -203,7 +203,7 @@ impl RunMonitor {
                 }
                 Ok(Report::Stopped) => summary.left = None,
                 Ok(Report::Condition(condition)) => (self.emit)(RunnerEvent::Condition(condition)),
-                Ok(Report::Left(why)) => summary.left = Some(why),
+                Ok(Report::NotStopped(why)) => summary.left = Some(why),
                 Ok(Report::Ended(ending)) => {
                     drop(renewal.take());
                     // Remove the addresses before the unmount. `await_exit` retries, and reports a failure.
@@ -270,7 +270,7 @@ impl RunMonitor {
                 Some(supervisor::IN_TIME | supervisor::KILLED | supervisor::STILL_OPEN) => {
                     MountTracking::Complete
                 }
-                Some(supervisor::UNSEEN) => MountTracking::Late,
+                Some(supervisor::UNSEEN_MOUNTS) => MountTracking::Late,
                 _ => MountTracking::Killed,
             },
             hook_follows: self.options.has_deposed_hook,

@@ -27,9 +27,9 @@ const STUCK_TIME: Duration = Duration::from_secs(5);
 
 /// Under a lease, the program is asked to end when only a third of the lease is left. It is killed when a
 /// tenth is left.
-const WARN_PART: u64 = 3;
+const WARN_DIVISOR: u64 = 3;
 /// See [`WARN_DIVISOR`].
-const KILL_PART: u64 = 10;
+const KILL_DIVISOR: u64 = 10;
 
 /// Shortest and longest pause before a program is started again.
 const RESTART_PAUSE_MIN: Duration = Duration::from_secs(1);
@@ -197,10 +197,10 @@ impl Runner {
         let event = self.events.try_iter().find(counts)?;
         let failure = match &event {
             RunnerEvent::Ended(ending) => self
-                .ended(now)
+                .handle_exit(now)
                 .then(|| format!("the program ended with {ending}")),
             // Without a run, not even the supervisor could be started.
-            RunnerEvent::Failed(why) => (self.run.is_none() || self.ended(now)).then(|| why.clone()),
+            RunnerEvent::Failed(why) => (self.run.is_none() || self.handle_exit(now)).then(|| why.clone()),
             RunnerEvent::Condition(Condition::Failed(why)) if !is_left_alone => {
                 self.pause_before_restart(now);
                 self.stop(now, Instant::NEVER);
@@ -226,7 +226,7 @@ impl Runner {
 
     /// Returns whether the exit was unrequested, and then schedules the restart. Other processes of the
     /// program may still exist.
-    fn ended(&mut self, now: Instant) -> bool {
+    fn handle_exit(&mut self, now: Instant) -> bool {
         let Some(run) = &mut self.run else { return false };
         // The exit was requested, either explicitly or because the lease was about to expire.
         if run.stop_by.is_some() || now >= run.deadline.warn_at() {
@@ -305,8 +305,8 @@ impl Runner {
             },
             Some(lease) => RunDeadline {
                 until,
-                warn: Duration(lease.0 / WARN_PART),
-                kill: Duration(lease.0 / KILL_PART),
+                warn: Duration(lease.0 / WARN_DIVISOR),
+                kill: Duration(lease.0 / KILL_DIVISOR),
             },
         }
     }

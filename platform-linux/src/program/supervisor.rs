@@ -39,7 +39,7 @@ use crate::{clock, runtime};
 /// the supervisor has not seen, or a device that it opened is still open.
 pub(super) const IN_TIME: u8 = 0;
 pub(super) const KILLED: u8 = 3;
-pub(super) const UNSEEN: u8 = 4;
+pub(super) const UNSEEN_MOUNTS: u8 = 4;
 pub(super) const STILL_OPEN: u8 = 5;
 
 /// Pause between two rounds of killing. A killed process needs about this long to end.
@@ -159,7 +159,7 @@ impl Supervisor {
             // One child in each round, because the program may create orphans faster than this loop
             // reaps them.
             let child = rustix::process::wait(WaitOptions::NOHANG).ok().flatten();
-            let ended = child.is_some_and(|(pid, status)| self.ended(pid, status));
+            let ended = child.is_some_and(|(pid, status)| self.handle_exit(pid, status));
             let now = clock::now();
             let late = now >= self.kill_at();
             if ended || late {
@@ -172,7 +172,7 @@ impl Supervisor {
                 self.kill_all()?;
                 return Ok(match killed {
                     _ if self.mounts.is_some() && !await_closed_devices() => STILL_OPEN,
-                    _ if self.has_unseen_mounts => UNSEEN,
+                    _ if self.has_unseen_mounts => UNSEEN_MOUNTS,
                     true => KILLED,
                     false => IN_TIME,
                 });
@@ -185,7 +185,7 @@ impl Supervisor {
     }
 
     /// Reports the end of the program's first process. Returns whether `pid` was that process.
-    fn ended(&mut self, pid: Pid, status: WaitStatus) -> bool {
+    fn handle_exit(&mut self, pid: Pid, status: WaitStatus) -> bool {
         let ending = match (status.exit_status(), status.terminating_signal()) {
             (Some(code), _) => Ending::Code(code),
             (None, Some(signal)) => Ending::Signal(signal),
@@ -218,7 +218,7 @@ impl Supervisor {
         };
         loop {
             match rustix::process::wait(options) {
-                Ok(Some((pid, status))) => drop(self.ended(pid, status)),
+                Ok(Some((pid, status))) => drop(self.handle_exit(pid, status)),
                 Ok(None) => {
                     kill_others();
                     std::thread::sleep(clock::std_duration(KILL_PAUSE));
@@ -332,19 +332,19 @@ impl Supervisor {
             false => (ProcessSettings::inherited().command(program), Stdio::null()),
         };
         command.args(arguments).stdin(input);
-        let refused = kernel::disable_io_uring().map_err(|error| {
+        let prepared = kernel::disable_io_uring().map_err(|error| {
             io::Error::other(format!(
                 "a sandbox does not let ostrakon refuse io_uring to the program: {error}"
             ))
         });
-        let refused = refused.and_then(|()| super::reenter_working_dir().map_err(io::Error::other));
+        let prepared = prepared.and_then(|()| super::reenter_working_dir().map_err(io::Error::other));
         // The program must not inherit the protection from the out-of-memory killer. If it leaked
         // memory, the kernel would kill everything else first.
         let protection = fs::read_to_string(OOM_SCORE).unwrap_or_default();
         let protect = |how: &str| protection.starts_with('-').then(|| fs::write(OOM_SCORE, how));
         protect("0");
         let started =
-            refused.and_then(|()| kernel::kill_with_parent(kernel::in_own_session(&mut command)).spawn());
+            prepared.and_then(|()| kernel::kill_with_parent(kernel::in_own_session(&mut command)).spawn());
         protect(&protection);
         match started {
             Ok(child) => self.program = Some(Pid::from_child(&child)),

@@ -66,7 +66,7 @@ pub(super) enum Report {
     /// The agent or systemd has confirmed the stop of the program, or it was never started.
     Stopped,
     /// The stop is not confirmed, so the program may still run. The text says why.
-    Left(String),
+    NotStopped(String),
 }
 
 /// The health of a service.
@@ -115,8 +115,12 @@ impl fmt::Display for SupervisorCommand {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Start => f.write_str("start"),
-            Self::Deadline(right) => {
-                write!(f, "right {} {} {}", right.until.0, right.warn.0, right.kill.0)
+            Self::Deadline(deadline) => {
+                write!(
+                    f,
+                    "right {} {} {}",
+                    deadline.until.0, deadline.warn.0, deadline.kill.0
+                )
             }
             Self::Stop(grace) => write!(f, "stop {}", grace.0),
             Self::Signal(signal) => write!(f, "signal {signal}"),
@@ -152,7 +156,7 @@ impl fmt::Display for Report {
         let mut with_reason = |verb, why: &str| write!(f, "{verb} {}", why.replace('\n', " "));
         match self {
             Self::Failed(why) => with_reason("failed", why),
-            Self::Left(why) => with_reason("left", why),
+            Self::NotStopped(why) => with_reason("left", why),
             Self::Condition(Condition::Failing(why)) => with_reason("failing", why),
             Self::Condition(Condition::Failed(why)) => with_reason("unhealthy", why),
             Self::Condition(Condition::Healthy) => f.write_str("healthy"),
@@ -179,7 +183,7 @@ impl FromStr for Report {
         let (verb, rest) = line.split_once(' ').unwrap_or((line, ""));
         match (verb, rest.split_once(' ')) {
             ("failed", _) => Ok(Self::Failed(rest.to_owned())),
-            ("left", _) => Ok(Self::Left(rest.to_owned())),
+            ("left", _) => Ok(Self::NotStopped(rest.to_owned())),
             ("failing", _) => Ok(Self::Condition(Condition::Failing(rest.to_owned()))),
             ("unhealthy", _) => Ok(Self::Condition(Condition::Failed(rest.to_owned()))),
             ("healthy", None) => Ok(Self::Condition(Condition::Healthy)),
@@ -244,7 +248,7 @@ mod tests {
         for report in [
             Report::Failed("no such file: x".to_owned()),
             Report::Failed(String::new()),
-            Report::Left("the stop failed".to_owned()),
+            Report::NotStopped("the stop failed".to_owned()),
             Report::Prepared,
             Report::Stopped,
             Report::Condition(Condition::Healthy),

@@ -58,14 +58,14 @@ impl Printer {
             .spawn(move || {
                 // A line is lost if the reader is gone or the disk is full. Keep trying later lines,
                 // because space may be freed.
-                let mut begins = "";
+                let mut separator = "";
                 for (line, lost) in waiting {
                     if lost > 0 {
                         log_error(format_args!("{lost} events were lost: nobody read them"));
                     }
-                    let written = write_all(&mut out, &format!("{begins}{line}\n"));
+                    let written = write_all(&mut out, &format!("{separator}{line}\n"));
                     // A failed write may have left half a line.
-                    begins = if written.is_ok() { "" } else { "\n" };
+                    separator = if written.is_ok() { "" } else { "\n" };
                 }
                 let _ = finished.send(());
             })?;

@@ -67,7 +67,7 @@ impl VoterGauges {
             ]);
         }
         if let Some(copies) = &self.replicas {
-            let swept = copies
+            let resynced = copies
                 .swept_percent
                 .unwrap_or(if copies.count == 2 { 100 } else { 0 });
             gauges.extend([
@@ -79,7 +79,7 @@ impl VoterGauges {
                 (
                     "swept_percent",
                     "How much of the second copy a sweep has made.",
-                    swept.into(),
+                    resynced.into(),
                 ),
                 (
                     "healed_blocks",

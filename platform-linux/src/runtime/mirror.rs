@@ -14,7 +14,7 @@ use crate::machine::fnv1a;
 pub(crate) struct MirrorPaths {
     pub(crate) witness: PathBuf,
     /// A test setup on one machine has two.
-    pub(crate) copies: Vec<PathBuf>,
+    pub(crate) replicas: Vec<PathBuf>,
 }
 
 /// The record's name, derived without accessing the file, which may hang.
@@ -27,9 +27,9 @@ fn name(path: &Path, seat: SeatNumber) -> (String, u64) {
 }
 
 impl RuntimeDir {
-    pub(crate) fn note_mirror(&self, witness: &Path, copy: &Path, seat: SeatNumber) -> io::Result<()> {
-        let text = serde_json::to_string(&[std::path::absolute(witness)?, std::path::absolute(copy)?])?;
-        [witness, copy].into_iter().try_for_each(|path| {
+    pub(crate) fn note_mirror(&self, witness: &Path, replica: &Path, seat: SeatNumber) -> io::Result<()> {
+        let text = serde_json::to_string(&[std::path::absolute(witness)?, std::path::absolute(replica)?])?;
+        [witness, replica].into_iter().try_for_each(|path| {
             let (kind, hash) = name(path, seat);
             write_note(&self.disk_note(&kind, hash)?, &text)
         })
@@ -38,7 +38,7 @@ impl RuntimeDir {
     /// The replicas on this host. `None` unless one of its voters has used this path as the witness.
     pub(crate) fn replicas_of(&self, witness: &Path) -> Option<Vec<PathBuf>> {
         let noted = self.mirror_of(witness)?;
-        (std::path::absolute(witness).ok()? == noted.witness).then_some(noted.copies)
+        (std::path::absolute(witness).ok()? == noted.witness).then_some(noted.replicas)
     }
 
     /// `None` unless a voter on this host has used this path as a witness or a replica.
@@ -48,9 +48,9 @@ impl RuntimeDir {
             let text = std::fs::read(self.disk_note_path(&kind, hash)).ok()?;
             serde_json::from_slice::<(PathBuf, PathBuf)>(&text).ok()
         });
-        let (mut witnesses, copies): (Vec<_>, _) = notes.unzip();
+        let (mut witnesses, replicas): (Vec<_>, _) = notes.unzip();
         let witness = witnesses.pop().filter(|_| self.distrust().is_none())?;
-        Some(MirrorPaths { witness, copies })
+        Some(MirrorPaths { witness, replicas })
     }
 }
 
@@ -70,7 +70,7 @@ mod tests {
         runtime.note_mirror(witness, copy, SeatNumber::Two).unwrap();
         let both = MirrorPaths {
             witness: witness.into(),
-            copies: vec![copy.into()],
+            replicas: vec![copy.into()],
         };
         assert_eq!(
             [witness, copy].map(|path| runtime.mirror_of(path)),

@@ -129,7 +129,7 @@ impl RuntimeDir {
 
     /// If the files in this directory cannot be trusted, the reason.
     pub fn distrust(&self) -> Option<String> {
-        check(&self.0.join("ostrakon")).err()
+        check_trusted(&self.0.join("ostrakon")).err()
     }
 
     fn volume_dir(&self, volume: VolumeId) -> PathBuf {
@@ -213,7 +213,7 @@ impl RuntimeDir {
                 .parse()
                 .ok()
         };
-        check(&dir).is_ok() && term().is_some_and(|term: u64| leader.term.0 <= term)
+        check_trusted(&dir).is_ok() && term().is_some_and(|term: u64| leader.term.0 <= term)
     }
 
     /// Notes for `ostrakon status` why a leader could not be fenced. `None` removes the note.
@@ -228,7 +228,7 @@ impl RuntimeDir {
 
     /// Why this host could not fence a leader in its last try.
     pub(crate) fn unfenced(&self, volume: VolumeId, leader: Ballot) -> Option<String> {
-        check(&self.volume_dir(volume)).ok()?;
+        check_trusted(&self.volume_dir(volume)).ok()?;
         inspect::read_to_string(self.unfenced_note(volume, leader)).ok()
     }
 
@@ -255,7 +255,7 @@ impl RuntimeDir {
     }
 
     /// A file that exists if this node was seen running on a clone of this machine. Creates its directory.
-    pub(crate) fn copy_note(&self, volume: VolumeId, rid: Rid) -> io::Result<PathBuf> {
+    pub(crate) fn clone_note(&self, volume: VolumeId, rid: Rid) -> io::Result<PathBuf> {
         Ok(self.make_dir(volume)?.join(format!("{rid}.copy")))
     }
 
@@ -274,7 +274,7 @@ impl RuntimeDir {
     /// The file of [`MountLock::note_open_device`], if it exists.
     pub(crate) fn open_device(&self, volume: VolumeId) -> Option<PathBuf> {
         let note = self.volume_dir(volume).join(open_device_note());
-        (check(&self.volume_dir(volume)).is_ok() && inspect::exists(&note)).then_some(note)
+        (check_trusted(&self.volume_dir(volume)).is_ok() && inspect::exists(&note)).then_some(note)
     }
 
     /// Whether this mount has left this note.
@@ -428,16 +428,16 @@ fn create_private_dir(dir: PathBuf) -> io::Result<PathBuf> {
     };
     // Checks before, so that nothing is made behind another user's link. Checks again after,
     // when nobody can put a link there any more.
-    check(&dir).map_err(refused)?;
+    check_trusted(&dir).map_err(refused)?;
     let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir);
     made.map_err(|error| refused(format!("{}: {error}", dir.display())))?;
-    check(&dir).map_err(refused)?;
+    check_trusted(&dir).map_err(refused)?;
     Ok(dir)
 }
 
 /// Refuses a path that anybody but root and this user could redirect. Parts that do not exist yet
 /// are accepted.
-fn check(path: &Path) -> Result<(), String> {
+fn check_trusted(path: &Path) -> Result<(), String> {
     let path = std::path::absolute(path).map_err(|error| format!("{}: {error}", path.display()))?;
     let own = rustix::process::geteuid().as_raw();
     for part in path.ancestors() {
@@ -462,7 +462,7 @@ fn check(path: &Path) -> Result<(), String> {
 }
 
 fn probe_lock(path: &Path) -> Found {
-    if path.parent().is_none_or(|dir| check(dir).is_err()) {
+    if path.parent().is_none_or(|dir| check_trusted(dir).is_err()) {
         return Found::Unknown;
     }
     let Ok(mut file) = inspect::open(path) else {
@@ -474,7 +474,7 @@ fn probe_lock(path: &Path) -> Found {
             // The file was created a moment ago, and is not locked yet.
             None => Found::Unknown,
             // The kernel drops the lock before it unmounts the filesystems of the namespace.
-            Some((_, Some(supervisor))) if is_held(&supervisor_lock(path)) || has_not_ended(&supervisor) => {
+            Some((_, Some(supervisor))) if is_held(&supervisor_lock(path)) || is_running(&supervisor) => {
                 Found::Alive(supervisor)
             }
             Some(_) => Found::Dead,
@@ -556,7 +556,7 @@ fn read_holders(file: &mut File) -> Option<(Holder, Option<Holder>)> {
 
 /// Whether a thread of the process still runs. A zombie has none. The last thread of a supervisor
 /// ends when everything in its namespace has ended.
-fn has_not_ended(process: &Holder) -> bool {
+fn is_running(process: &Holder) -> bool {
     let Some(pid) = Pid::from_raw(process.pid) else {
         return false;
     };

@@ -35,7 +35,7 @@ impl Options {
     pub(crate) fn open(
         &self,
         access: Access,
-        waits: impl Fn() -> bool,
+        keep_waiting: impl Fn() -> bool,
     ) -> Result<Option<(Volume, Stack)>, Failure> {
         if let Some(copy) = &self.replica {
             return super::mirror::open_either(self, copy).map(|volume| Some((volume, Stack::default())));
@@ -62,7 +62,7 @@ impl Options {
         loop {
             match opened.recv_timeout(POLL_INTERVAL) {
                 Ok(opened) => return opened.map(Some),
-                Err(RecvTimeoutError::Timeout) if !waits() => return Ok(None),
+                Err(RecvTimeoutError::Timeout) if !keep_waiting() => return Ok(None),
                 Err(RecvTimeoutError::Timeout) if begun.elapsed() < limit => {}
                 Err(_) => {
                     return Err(Cause::Host.because(format_args!(
@@ -126,10 +126,10 @@ fn open_now(path: &Path, access: Access, test_device: TestDeviceOptions) -> Resu
     device.set_delay(test_device.io_delay);
     device.set_stall(test_device.io_stall_file);
     // A replica is locked exclusively by its voter, so failing to lock one is no error.
-    let is_copy = || crate::offline::mirror::identify(&device).is_some();
+    let is_replica = || crate::offline::mirror::identify(&device).is_some();
     let held = device
         .hold(Hold::Shared)
-        .map(|held| held || is_copy())
+        .map(|held| held || is_replica())
         .map_err(|error| OfflineError::Io {
             path: path.to_owned(),
             block: 0,

@@ -93,7 +93,7 @@ pub(super) fn after_volume(setup: &Setup, volume: VolumeId, runs_here: bool, fin
             .refuse_error(Cause::Host, why, "See docs/services.md");
     }
     let nearest = runtime.path().ancestors().find(|directory| directory.exists());
-    let closed = || {
+    let unwritable = || {
         nearest.and_then(|directory| {
             Some(format!(
                 "{}: {}",
@@ -104,7 +104,7 @@ pub(super) fn after_volume(setup: &Setup, volume: VolumeId, runs_here: bool, fin
     };
     if let Some(why) = runtime
         .distrust()
-        .or_else(|| closed().filter(|_| !runtime.path().join("ostrakon").exists()))
+        .or_else(|| unwritable().filter(|_| !runtime.path().join("ostrakon").exists()))
     {
         findings.about(Topic::Files).refuse(
             Cause::Host,

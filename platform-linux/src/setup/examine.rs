@@ -104,10 +104,10 @@ impl Setup {
         }
         // If the fence map failed to load, agents would contact their default devices.
         let has_map = options.fence_map.is_some() == setup.map.is_some();
-        if let Some(means) = setup.fence_config(id, entropy::rid()).filter(|_| has_map) {
-            power::query_all(options, &means, &mut findings);
+        if let Some(config) = setup.fence_config(id, entropy::rid()).filter(|_| has_map) {
+            power::query_all(options, &config, &mut findings);
             if let Some(leader) = leader {
-                power::is_in_map(options, &means, &leader, &mut findings);
+                power::is_in_map(options, &config, &leader, &mut findings);
             }
         }
         advice::from_settings(options, &mut findings);
@@ -134,8 +134,8 @@ impl Setup {
         if options.replica.is_none() {
             self.trial_write.examine(options, &mut findings);
         }
-        if let Some((leader, means)) = leader.zip(self.fence_config(ANY_VOLUME, entropy::rid())) {
-            power::query_leader(options, &means, leader, &mut findings);
+        if let Some((leader, config)) = leader.zip(self.fence_config(ANY_VOLUME, entropy::rid())) {
+            power::query_leader(options, &config, leader, &mut findings);
         }
         findings
             .iter()

@@ -52,9 +52,9 @@ impl Options {
 }
 
 /// Opens the witness, or failing that the replica. Both hold the volume key.
-pub(super) fn open_either(options: &Options, copy: &Path) -> Result<Volume, Failure> {
+pub(super) fn open_either(options: &Options, replica: &Path) -> Result<Volume, Failure> {
     let (witness, limit) = (&options.device, clock::std_duration(options.io_timeout));
-    let own = open(copy, limit)
+    let own = open(replica, limit)
         .ok()
         .filter(|volume| volume.replica_label().is_some());
     match (open(witness, if own.is_some() { WITNESS_TIME } else { limit }), own) {
@@ -85,7 +85,7 @@ pub(super) fn examine(options: &Options, volume: &Volume, findings: &mut Finding
         return false;
     };
     match (&options.replica, options.seat) {
-        (Some(copy), Some(seat)) => {
+        (Some(replica), Some(seat)) => {
             let cards = volume.cards();
             let (own, newest) = (
                 cards[seat.index() as usize],
@@ -100,7 +100,7 @@ pub(super) fn examine(options: &Options, volume: &Volume, findings: &mut Finding
                 .max(layout.map_or(0, |layout| geometry.reserved.0 + layout.blocks()));
             examine_replica(
                 options,
-                copy,
+                replica,
                 Expected {
                     identity,
                     seat,
@@ -213,8 +213,8 @@ pub(super) fn examine_for_check(
     runs_here: bool,
     findings: &mut Findings,
 ) {
-    if let (Some(copy), Some(addr)) = (&options.replica, options.replica_addr()) {
-        examine_port_and_paths(options, volume, (copy, addr), runs_here, findings);
+    if let (Some(replica), Some(addr)) = (&options.replica, options.replica_addr()) {
+        examine_port_and_paths(options, volume, (replica, addr), runs_here, findings);
     }
     let has_settled = |roster: &Roster| roster.leading().is_some_and(|leader| leader.copies.is_some());
     let seen = AdminClient::of(volume.device().path()).await_roster(SETTLING_TIME, has_settled);
@@ -230,7 +230,7 @@ pub(super) fn examine_for_check(
 fn examine_port_and_paths(
     options: &Options,
     volume: &Volume,
-    (copy, addr): (&Path, SocketAddr),
+    (replica, addr): (&Path, SocketAddr),
     runs_here: bool,
     findings: &mut Findings,
 ) {
@@ -253,7 +253,7 @@ fn examine_port_and_paths(
             .map(|found| found.dev())
     };
     if volume.is_witness()
-        && filesystem(copy).is_some_and(|own| Some(own) == options.inspect_device(filesystem).flatten())
+        && filesystem(replica).is_some_and(|own| Some(own) == options.inspect_device(filesystem).flatten())
     {
         findings.about(Topic::Witness).warn(
             "the replica and the witness share a filesystem, which is a single point of failure",

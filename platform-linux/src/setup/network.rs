@@ -35,7 +35,7 @@ pub(super) fn may_ping(options: &Options, findings: &mut Findings) {
     }
 }
 
-fn answers(mut echo: Echo) -> bool {
+fn replies_to_ping(mut echo: Echo) -> bool {
     (0..PINGS).any(|_| {
         echo.send();
         std::thread::sleep(PING_PAUSE);
@@ -67,7 +67,7 @@ pub(super) fn examine(options: &Options, findings: &mut Findings) {
     }
     for echo in options.must_reach.iter().filter_map(|&ip| Echo::open(ip).ok()) {
         let option = format!("--must-reach {}", echo.to);
-        match answers(echo) {
+        match replies_to_ping(echo) {
             true => about.good(format!("{option}: the address answers")),
             false => about.no_failover(
                 format!("{option}: the address answers no ping"),
@@ -99,10 +99,10 @@ pub(super) fn examine_shared_disk(options: &Options, volume: &Volume, findings: 
             ),
         };
     };
-    let caller = AdminClient::of(&options.device);
+    let client = AdminClient::of(&options.device);
     let unknown = format!("so this host cannot tell whether {device} is the leader's disk or a copy");
-    match caller.query() {
-        Ok(Some(seen)) => match seen.shares_disk {
+    match client.query() {
+        Ok(Some(reply)) => match reply.shares_disk {
             Some(true) => about.good(format!("the leader at {addr} answers, and {device} shows its writes")),
             Some(false) => about.refuse_error(Cause::Unusable, format!("{device}: {}", Part::COPIED_DISK), ""),
             None => about.warn(
@@ -110,7 +110,7 @@ pub(super) fn examine_shared_disk(options: &Options, volume: &Volume, findings: 
                 "`ostrakon dump` names the blocks. Check the device",
             ),
         },
-        Ok(None) if caller.no_reply.get() == NoReplyReason::TableFull => about.warn_error(
+        Ok(None) if client.no_reply.get() == NoReplyReason::TableFull => about.warn_error(
             format!("the leader at {addr} cannot be asked, because {}", NoReplyReason::TABLE_FULL),
             "",
         ),

@@ -13,16 +13,16 @@ const CORRECT_MAP: &str =
     "Give the right address, password and plug in a fence map (--fence-map), on all hosts";
 
 /// Queries the status of this host, and of each host in the fence map.
-pub(super) fn query_all(options: &Options, means: &Means, findings: &mut Findings) {
+pub(super) fn query_all(options: &Options, config: &Means, findings: &mut Findings) {
     // An agent that is missing has its own finding.
-    if means.agents.iter().all(|agent| agent.check().is_err()) {
+    if config.agents.iter().all(|agent| agent.check().is_err()) {
         return;
     }
-    let (chain, mut about) = (means.chain(), findings.about(Topic::FenceStatus));
+    let (chain, mut about) = (config.chain(), findings.about(Topic::FenceStatus));
     // With a lease, another host takes over without an agent.
     let needs_agent = options.lease().is_none();
-    let own = chain.status_of(means.volume, &means.own, means.time_max);
-    if let Some(line) = means.missing_line() {
+    let own = chain.status_of(config.volume, &config.own, config.time_max);
+    if let Some(line) = config.missing_line() {
         let text = "--fence-map lacks this host, so other hosts cannot fence it";
         add_problem(
             &mut about,
@@ -31,12 +31,12 @@ pub(super) fn query_all(options: &Options, means: &Means, findings: &mut Finding
             &format!("On all hosts, {line}"),
         );
     }
-    evaluate(&mut about, &own, Known::Runs, needs_agent);
+    evaluate(&mut about, &own, Known::Running, needs_agent);
     // A map that cannot be read was refused when it was opened.
     let all = chain
-        .status_of_all(means.volume, means.time_max)
+        .status_of_all(config.volume, config.time_max)
         .unwrap_or_default();
-    let own_names = [means.own.addr.to_string(), means.own.addr.ip().to_string()];
+    let own_names = [config.own.addr.to_string(), config.own.addr.ip().to_string()];
     // A map without per-host lines can still work, because the plug defaults to the host's address.
     let has_lines = !all.is_empty();
     let mut others = BTreeMap::<_, Vec<_>>::new();
@@ -45,7 +45,7 @@ pub(super) fn query_all(options: &Options, means: &Means, findings: &mut Finding
     }
     // A plug that another host publishes is known only when that host leads.
     let map_has_plugs = options.fence_param.is_none();
-    if others.is_empty() && means.map.is_some() && map_has_plugs {
+    if others.is_empty() && config.map.is_some() && map_has_plugs {
         add_problem(
             &mut about,
             needs_agent && has_lines,
@@ -53,19 +53,19 @@ pub(super) fn query_all(options: &Options, means: &Means, findings: &mut Finding
             "Give each host a line: its address, and then its plug= or ip=",
         );
     }
-    for answers in others.values() {
-        evaluate(&mut about, answers, Known::Nothing, needs_agent && map_has_plugs);
+    for statuses in others.values() {
+        evaluate(&mut about, statuses, Known::Nothing, needs_agent && map_has_plugs);
     }
 }
 
 /// Checks that the agents report the running leader as on, if a takeover would need them.
-pub(super) fn query_leader(options: &Options, means: &Means, leader: &LogEntry, findings: &mut Findings) {
-    if is_in_map(options, means, leader, findings) {
-        let answers = means.chain().status_of(means.volume, leader, means.time_max);
+pub(super) fn query_leader(options: &Options, config: &Means, leader: &LogEntry, findings: &mut Findings) {
+    if is_in_map(options, config, leader, findings) {
+        let statuses = config.chain().status_of(config.volume, leader, config.time_max);
         evaluate(
             &mut findings.about(Topic::FenceStatus),
-            &answers,
-            Known::Runs,
+            &statuses,
+            Known::Running,
             true,
         );
     }
@@ -75,20 +75,20 @@ pub(super) fn query_leader(options: &Options, means: &Means, leader: &LogEntry, 
 /// none has.
 pub(super) fn is_in_map(
     options: &Options,
-    means: &Means,
+    config: &Means,
     leader: &LogEntry,
     findings: &mut Findings,
 ) -> bool {
-    if means.agents.is_empty() || options.lease().is_some() || leader.addr.ip() == means.own.addr.ip() {
+    if config.agents.is_empty() || options.lease().is_some() || leader.addr.ip() == config.own.addr.ip() {
         return false;
     }
     let report = |why| {
         let text = format!("this host cannot fence the leader at {}: {why}", leader.addr);
         findings.about(Topic::FenceStatus).no_failover(text, CORRECT_MAP);
     };
-    means
+    config
         .chain()
-        .can_fence(&means.own, leader)
+        .can_fence(&config.own, leader)
         .map_err(report)
         .is_ok()
 }
@@ -96,23 +96,23 @@ pub(super) fn is_in_map(
 /// What is known about a host's state, independently of the agents.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Known {
-    Runs,
+    Running,
     Nothing,
 }
 
 /// Evaluates all agents' responses for one host. One working agent is enough for a failover.
-fn evaluate(about: &mut TopicFindings<'_>, answers: &[HostStatus], known: Known, needs_agent: bool) {
-    let all_fail = answers
+fn evaluate(about: &mut TopicFindings<'_>, statuses: &[HostStatus], known: Known, needs_agent: bool) {
+    let all_fail = statuses
         .iter()
-        .all(|answer| matches!(answer.power, Power::Failed(_)));
-    for HostStatus { host, agent, power } in answers {
+        .all(|status| matches!(status.power, Power::Failed(_)));
+    for HostStatus { host, agent, power } in statuses {
         match power {
             Power::On => about.good(format!("{agent} says that {host} is on")),
             Power::NoStatus => about.good(format!(
                 "{agent} has no status for {host}, so only a drill tests it"
             )),
             // This agent would falsely confirm a fence, even if the others work.
-            Power::Off if known == Known::Runs => {
+            Power::Off if known == Known::Running => {
                 about.no_failover(
                     format!("{agent} says that {host} is off, but it runs"),
                     CORRECT_MAP,

@@ -244,9 +244,9 @@ impl Rules<'_> {
             "Give --fence lease too, or leave out --watchdog",
         );
         if let (Some(service), Some(lease)) = (&options.service, options.lease()) {
-            let quiet = clock::std_duration(lease + options.io_timeout);
+            let takeover_delay = clock::std_duration(lease + options.io_timeout);
             self.refuse_if(
-                !service.parts.addresses.is_empty() && quiet < Address::LINGERS,
+                !service.parts.addresses.is_empty() && takeover_delay < Address::LINGERS,
                 format_args!(
                     "--address: two hosts could have it at once, because it expires only after {:?}",
                     Address::LINGERS

@@ -54,7 +54,7 @@ pub(super) fn examine(options: &Options, volume: &Volume, findings: &mut Finding
         const ONLY_VOTES: &str = "this voter has no seat, so it votes and never leads";
         match Seats::owners(volume) {
             Ok(None) => {}
-            Ok(Some(tenants)) if !tenants.contains(&SeatOwner::Nobody) => about.good(ONLY_VOTES),
+            Ok(Some(owners)) if !owners.contains(&SeatOwner::Nobody) => about.good(ONLY_VOTES),
             _ => about.warn(
                 ONLY_VOTES,
                 "Give --seat 1 or --seat 2, unless two other hosts will have them",
@@ -62,12 +62,12 @@ pub(super) fn examine(options: &Options, volume: &Volume, findings: &mut Finding
         }
         return;
     };
-    let tenants = Seats::owners(volume);
-    let recorded: Option<SeatHolder> = tenants
+    let owners = Seats::owners(volume);
+    let recorded: Option<SeatHolder> = owners
         .as_ref()
         .ok()
-        .and_then(|tenants| (*tenants)?[seat.index() as usize].name_of(holder));
-    match tenants.map(|tenants| refusal(&options.device, (seat, holder), tenants?)) {
+        .and_then(|owners| (*owners)?[seat.index() as usize].name_of(holder));
+    match owners.map(|tenants| refusal(&options.device, (seat, holder), tenants?)) {
         Ok(None) if recorded.is_some_and(|recorded| recorded != holder) => about.warn(
             format!(
                 "seat {seat} was claimed without a machine ID, so any machine with the address {} can use it",
@@ -109,7 +109,7 @@ fn seat_command(device: &Path, seat: SeatNumber, holder: SeatHolder) -> String {
 fn refusal(
     device: &Path,
     (seat, holder): (SeatNumber, SeatHolder),
-    tenants: [SeatOwner; 2],
+    owners: [SeatOwner; 2],
 ) -> Option<(String, String)> {
     let (own, index) = (SeatOwner::Host(holder), seat.index() as usize);
     let other = SeatNumber::ALL[1 - index];
@@ -117,9 +117,9 @@ fn refusal(
         "switch the old host off, and run `{}` here",
         seat_command(device, seat, holder)
     );
-    match (tenants[index], tenants[1 - index]) {
-        (tenant, _) if tenant.name_of(holder).is_some() => None,
-        (_, tenant) if tenant.name_of(holder).is_some() => Some((
+    match (owners[index], owners[1 - index]) {
+        (owner, _) if owner.name_of(holder).is_some() => None,
+        (_, owner) if owner.name_of(holder).is_some() => Some((
             format!("--seat {seat}: this host has seat {other} already"),
             format!("Give --seat {other}"),
         )),
@@ -133,12 +133,12 @@ fn refusal(
                 "In a container, mount the host's /etc/machine-id. To replace a host instead, {hand_over}"
             ),
         )),
-        (tenant, SeatOwner::Nobody) => Some((
-            format!("--seat {seat}: this seat belongs to {tenant}, but this host is {own}"),
+        (owner, SeatOwner::Nobody) => Some((
+            format!("--seat {seat}: this seat belongs to {owner}, but this host is {own}"),
             format!("Give --seat {other}, which is free. To replace a host instead, {hand_over}"),
         )),
-        (tenant, _) => Some((
-            format!("--seat {seat}: this seat belongs to {tenant}, but this host is {own}"),
+        (owner, _) => Some((
+            format!("--seat {seat}: this seat belongs to {owner}, but this host is {own}"),
             format!(
                 "For a voter that never leads, leave out --seat. To replace a host or its address, {hand_over}"
             ),

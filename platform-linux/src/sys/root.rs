@@ -29,8 +29,8 @@ impl Default for Root {
 
 impl Root {
     #[cfg(test)]
-    pub(crate) fn at(folder: &Path) -> Self {
-        Self(folder.to_owned())
+    pub(crate) fn at(directory: &Path) -> Self {
+        Self(directory.to_owned())
     }
 
     /// Resolves an absolute path under this root.

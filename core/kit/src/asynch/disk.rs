@@ -157,7 +157,7 @@ impl<D: AsyncDriver> Disk for AsyncDisk<'_, D> {
 
     fn complete(&mut self, clock: &impl Clock, mut on_complete: impl FnMut(IoId, DiskOutcome<'_>)) {
         let (request, transferred, state) = match self.state {
-            RequestState::Completed(request, moved) => (request, moved, RequestState::Idle),
+            RequestState::Completed(request, transferred) => (request, transferred, RequestState::Idle),
             RequestState::Queued(request) if request.time_left(clock).is_err() => {
                 (request, Err(DiskError::TimedOut), RequestState::Idle)
             }

@@ -52,7 +52,7 @@ impl StoreService {
     /// whether this released a held stream.
     fn check_leader(&mut self, leader: Ballot) -> bool {
         let call = &mut self.client.application.lanes[CALL];
-        if self.leader.replace(leader) != Some(leader) && call.is_reset_in_flight() {
+        if self.leader.replace(leader) != Some(leader) && call.is_factory_reset_in_flight() {
             call.abort(Error::OutcomeUnknown);
         }
         take(&mut self.is_stream_held)
@@ -61,7 +61,7 @@ impl StoreService {
 
 impl Caller for StoreService {
     fn begin_stream(&mut self) {
-        self.is_stream_held = self.client.application.lanes[CALL].is_reset_in_flight();
+        self.is_stream_held = self.client.application.lanes[CALL].is_factory_reset_in_flight();
         self.client.begin_stream();
     }
 

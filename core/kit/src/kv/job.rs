@@ -130,7 +130,7 @@ impl Job {
         matches!(self.state.stage, Stage::Sent)
     }
 
-    pub(super) fn is_reset_in_flight(&self) -> bool {
+    pub(super) fn is_factory_reset_in_flight(&self) -> bool {
         self.is_sent() && self.request() == Maintenance::FactoryReset.to_bytes()
     }
 
@@ -215,8 +215,8 @@ impl Job {
         }
     }
 
-    const fn advance_to(&mut self, task: Operation) {
-        (self.state.operation, self.state.stage) = (task, Stage::Due);
+    const fn advance_to(&mut self, operation: Operation) {
+        (self.state.operation, self.state.stage) = (operation, Stage::Due);
     }
 
     /// Records that this reformat may erase the disk from now on.

@@ -50,7 +50,7 @@ impl Jobs {
     /// Validates the key and value lengths.
     pub(super) fn check(&self, call: &Call<'_>) -> Result<(), Error> {
         let length = |value: Option<&[u8]>| value.map_or(0, <[u8]>::len);
-        let (key, key_bytes_min, found) = match *call {
+        let (key, key_bytes_min, value_length) = match *call {
             Call::Maintain(_) | Call::Reformat(_) => return Ok(()),
             Call::List(prefix) | Call::DeletePrefix(prefix) => (prefix, 0, 0),
             Call::Get(key) | Call::Delete(key) => (key, 1, 0),
@@ -61,9 +61,10 @@ impl Jobs {
             return Err(Error::KeyLength { found: key.len() });
         }
         let max = self.value_bytes;
-        (found <= max)
-            .then_some(())
-            .ok_or(Error::ValueLength { found, max })
+        (value_length <= max).then_some(()).ok_or(Error::ValueLength {
+            found: value_length,
+            max,
+        })
     }
 
     /// Starts a call that has passed `check`.

@@ -260,11 +260,11 @@ impl<'a> Channel<'a> {
 
     /// Applies the timers and returns the next frame, if one is due. A pending reset goes first.
     pub(super) fn next_frame(&mut self, now: Instant) -> Option<EncodedFrame> {
-        let is_sent = self.buffers.outgoing.is_empty();
+        let is_drained = self.buffers.outgoing.is_empty();
         if self.retransmit_at.is_none() {
             self.progress_at = now;
         }
-        if self.state == State::Closing && (is_sent || now >= self.progress_at + LINGER) {
+        if self.state == State::Closing && (is_drained || now >= self.progress_at + LINGER) {
             self.abort();
         }
         if let Some((conn, number)) = self.next.take_if(|_| self.state == State::Idle) {

@@ -83,7 +83,7 @@ pub struct Link<'a, P> {
     message: &'a mut [u8],
     is_listening: bool,
     /// The latest outgoing connection number. It starts at random, so that it differs after a restart.
-    number: u32,
+    conn_number: u32,
     /// Bytes received since the last zero delimiter. `None` while discarding an oversized frame.
     incoming: Option<EncodedFrame>,
     /// The part of the current frame that the port has not accepted yet.
@@ -91,7 +91,7 @@ pub struct Link<'a, P> {
     /// When to read again, if the last read hit its limit or failed.
     read_at: Option<Instant>,
     /// Round-robin state: whether the server channel was the last one polled for a frame.
-    servers_turn: bool,
+    server_polled_last: bool,
     /// Whether the port needs `flush` at all, and whether it holds unflushed bytes.
     is_flush_enabled: bool,
     needs_flush: bool,
@@ -125,11 +125,11 @@ impl<'a, P: Read + ReadReady + Write + WriteReady> Link<'a, P> {
             ],
             message: &mut memory.message,
             is_listening: false,
-            number: 0,
+            conn_number: 0,
             incoming: Some(EncodedFrame::new()),
             outgoing: EncodedFrame::new(),
             read_at: None,
-            servers_turn: false,
+            server_polled_last: false,
             is_flush_enabled: true,
             needs_flush: false,
             retry: Duration::ZERO,
@@ -270,8 +270,8 @@ impl<'a, P: Read + ReadReady + Write + WriteReady> Link<'a, P> {
     /// The next frame to send. The channels alternate, and a probe goes only if neither has a frame.
     fn next_frame(&mut self, now: Instant) -> Option<EncodedFrame> {
         let frame = (0..self.channels.len()).find_map(|_| {
-            self.servers_turn = !self.servers_turn;
-            self.channels[usize::from(self.servers_turn)].next_frame(now)
+            self.server_polled_last = !self.server_polled_last;
+            self.channels[usize::from(self.server_polled_last)].next_frame(now)
         });
         frame.or_else(|| self.monitor.next_frame())
     }
@@ -283,8 +283,8 @@ const fn increment(counter: &mut u32) {
 
 impl<P: Read + ReadReady + Write + WriteReady> Network for Link<'_, P> {
     fn restart(&mut self, seed: u64) {
-        (self.is_listening, self.number) = (false, seed as u32);
-        self.monitor.restart(self.number);
+        (self.is_listening, self.conn_number) = (false, seed as u32);
+        self.monitor.restart(self.conn_number);
         self.channels.iter_mut().for_each(Channel::restart);
     }
 
@@ -297,8 +297,8 @@ impl<P: Read + ReadReady + Write + WriteReady> Network for Link<'_, P> {
             }
             NetRequest::Connect(conn, _) => {
                 // Skip 0, which an unused server channel would mistake for its previous connection.
-                self.number = self.number.wrapping_add(1).max(1);
-                self.channels[Role::Client as usize].connect(conn, self.number);
+                self.conn_number = self.conn_number.wrapping_add(1).max(1);
+                self.channels[Role::Client as usize].connect(conn, self.conn_number);
             }
             NetRequest::Close(conn) => self.channels.iter_mut().for_each(|channel| channel.close(conn)),
         }

@@ -117,7 +117,7 @@ impl<H: Hal, T: Transport> Device for Virtio<H, T> {
         self.driver.ack_interrupt();
         let token = self.driver.peek_used()?;
         // An unknown token blocks the queue. The requests then time out, and the disk is lost.
-        let holds = |slot: &Slot| slot.in_flight.is_some_and(|(lent, _)| lent == token);
+        let holds = |slot: &Slot| slot.in_flight.is_some_and(|(slot_token, _)| slot_token == token);
         let index = self.slots.iter().position(holds)?;
         let slot = &mut self.slots[index];
         let (_, transfer) = slot.in_flight.take()?;

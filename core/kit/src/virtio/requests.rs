@@ -9,7 +9,7 @@ use super::REQUESTS_MAX;
 /// virtio reports the same error for a bad block and a detached disk. A failed read counts as a medium
 /// error only within this time of a successful read. That is far below the default `write_time_max`, so a
 /// detached disk does not cause core to treat a block as empty.
-const PRESENT_TIME: Duration = Duration::from_millis(100);
+const MEDIUM_ERROR_WINDOW: Duration = Duration::from_millis(100);
 
 /// A read or a write that lies within the device and within a buffer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -155,7 +155,9 @@ impl<D: Device> Requests<D> {
     }
 
     fn outcome(&mut self, now: Instant, slot: usize, transfer: Transfer, succeeded: bool) -> DiskOutcome<'_> {
-        let is_present = self.last_good_read.is_some_and(|at| now.since(at) < PRESENT_TIME);
+        let is_present = self
+            .last_good_read
+            .is_some_and(|at| now.since(at) < MEDIUM_ERROR_WINDOW);
         match (succeeded, transfer.is_read) {
             (true, true) => {
                 self.last_good_read = Some(now);

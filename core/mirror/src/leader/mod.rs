@@ -151,7 +151,7 @@ impl Leader {
         if matches!(kind, TaskKind::Write(..)) {
             self.has_written = true;
             if let Some(Session { sync: Some(sync), .. }) = &mut self.session {
-                sync.note_write(now, io.grid.covering(&blocks));
+                sync.note_write(now, io.regions.covering(&blocks));
             }
         }
         self.requested_at = now;
@@ -369,7 +369,10 @@ impl Leader {
         let is_store_busy: bool = now.since(self.requested_at) < STORE_IDLE_TIME;
         match stage {
             SessionStage::Resyncing(_) => {
-                if self.progress.update(sync.regions_left(node.io.grid, &self.tasks)) {
+                if self
+                    .progress
+                    .update(sync.regions_left(node.io.regions, &self.tasks))
+                {
                     node.resync_failures.clear();
                 }
                 sync.poll_resync(now, &mut node.io, &mut self.tasks, is_store_busy);
@@ -444,14 +447,14 @@ impl Leader {
     /// Offers a resync, if the peer is ready for one and the backoff has passed (C6).
     fn invite(&mut self, now: Instant, node: &mut Node, head: Head) {
         self.blocked_since = None;
-        let is_fit = node.link.peer().is_some_and(|peer| {
+        let is_peer_ready = node.link.peer().is_some_and(|peer| {
             peer.head.is_some_and(|head| head.standing != Standing::Alone)
                 && (!peer.is_slow || node.replica.is_slow())
         });
         let cannot_open = !self.has_written && now.since(self.since) > STORE_OPEN_TIMEOUT;
         // A resync must cover all that either replica may hold (C15).
         let is_same_size: bool = node.peer_extent() == node.replica.extent();
-        let may_pair: bool = is_fit && is_same_size && !node.is_split() && !node.is_peer_leaving();
+        let may_pair: bool = is_peer_ready && is_same_size && !node.is_split() && !node.is_peer_leaving();
         if may_pair
             && !node.is_contested(&head)
             && now >= self.invite_at
@@ -475,7 +478,7 @@ impl Leader {
 
     /// Asks the peer for consent if it could give it (C5), and otherwise claims on the witness (C4).
     fn try_standalone(&mut self, now: Instant, node: &mut Node, head: Head) -> Result<(), MustResign> {
-        let stranded_at = *self.blocked_since.get_or_insert(now);
+        let blocked_since = *self.blocked_since.get_or_insert(now);
         let pair = head
             .pair
             .filter(|_| now >= self.ask_at && node.link.is_responsive(now) && node.could_consent(&head));
@@ -493,7 +496,7 @@ impl Leader {
                 (self.claim, self.claim_at) = (None, now + TRY_TIME);
             }
             (Some((None, since)), pair) if pair.is_none() || now.since(since) < TRY_TIME => {}
-            (None, _) if now.since(stranded_at) > STANDALONE_TIMEOUT + node.io.settings.cut_off_delay => {
+            (None, _) if now.since(blocked_since) > STANDALONE_TIMEOUT + node.io.settings.cut_off_delay => {
                 return Err(MustResign);
             }
             (_, Some(pair)) => {

@@ -53,13 +53,13 @@ impl Scan {
         self.due.is_empty() && self.current.is_empty()
     }
 
-    fn next_chunk(&mut self, grid: RegionMap) -> Option<Range<u64>> {
+    fn next_chunk(&mut self, regions: RegionMap) -> Option<Range<u64>> {
         if self.current.is_empty() {
             self.cursor = *self.due.range(self.cursor..).next().or(self.due.first())?;
-            let start: u64 = grid.blocks(self.cursor).start;
+            let start: u64 = regions.blocks(self.cursor).start;
             self.current = start..start;
             while self.current.end - start < CHUNK_BLOCKS && self.due.remove(&self.cursor) {
-                self.current.end = grid.blocks(self.cursor).end;
+                self.current.end = regions.blocks(self.cursor).end;
                 self.cursor += 1;
             }
         }
@@ -98,7 +98,7 @@ impl Synchronizer {
     /// there is none, plus known corrupt blocks. From now on, every request must be forwarded to the
     /// peer.
     pub(super) fn begin(now: Instant, io: &mut Io, replica: &Replica, theirs: Option<&Changes>) -> Self {
-        let (ours, rules, all) = (replica.intent.changes(), io.rules(), io.grid.all());
+        let (ours, rules, all) = (replica.intent.changes(), io.rules(), io.regions.all());
         let shared =
             theirs.and_then(|theirs| Some((theirs, rules.shared_point(ours.points, theirs.points)?)));
         let is_due = |region: &Region| {
@@ -112,7 +112,7 @@ impl Synchronizer {
         let corrupt = replica
             .corrupt
             .iter()
-            .flat_map(|&at| io.grid.covering(&(at..at + 1)));
+            .flat_map(|&at| io.regions.covering(&(at..at + 1)));
         let due: Regions = all.clone().filter(is_due).chain(corrupt).collect();
         // With a fixed start, frequent elections would keep the scrub from the end of a large store.
         let cursor = (io.random_id().get() % u64::from(all.end.max(1))) as Region;
@@ -140,16 +140,16 @@ impl Synchronizer {
     }
 
     /// The regions whose comparison is in progress.
-    fn in_progress(&self, grid: RegionMap, tasks: &Tasks) -> Regions {
+    fn in_progress(&self, regions: RegionMap, tasks: &Tasks) -> Regions {
         tasks
             .comparisons()
             .chain([&self.resync.current])
-            .flat_map(|blocks| grid.covering(blocks))
+            .flat_map(|blocks| regions.covering(blocks))
             .collect()
     }
 
-    pub(super) fn regions_left(&self, grid: RegionMap, tasks: &Tasks) -> usize {
-        self.resync.due.len() + self.in_progress(grid, tasks).len()
+    pub(super) fn regions_left(&self, regions: RegionMap, tasks: &Tasks) -> usize {
+        self.resync.due.len() + self.in_progress(regions, tasks).len()
     }
 
     pub(super) fn has_resynced(&self, tasks: &Tasks) -> bool {
@@ -171,14 +171,14 @@ impl Synchronizer {
             COMPARISONS_MAX
         };
         while tasks.comparisons().count() < limit
-            && let Some(chunk) = self.resync.next_chunk(io.grid)
+            && let Some(chunk) = self.resync.next_chunk(io.regions)
         {
             tasks.add(now, io, chunk, TaskKind::Compare);
         }
         if now >= self.point_at && self.can_set_point(tasks) {
             // Regions not yet compared stay marked, so that an interrupted resync can resume from this point.
             let pending = self
-                .in_progress(io.grid, tasks)
+                .in_progress(io.regions, tasks)
                 .into_iter()
                 .chain(self.resync.due.iter().copied());
             let marks: Regions = pending
@@ -189,7 +189,7 @@ impl Synchronizer {
     }
 
     pub(super) fn poll_in_sync(&mut self, now: Instant, io: &mut Io, tasks: &mut Tasks, marks: usize) {
-        let has_many_marks: bool = marks > IDLE_MARKS_MAX.min(io.grid.all().len() / 8);
+        let has_many_marks: bool = marks > IDLE_MARKS_MAX.min(io.regions.all().len() / 8);
         if (self.points_due > 0 || has_many_marks && now >= self.point_at) && self.can_set_point(tasks) {
             self.points_due = self.points_due.saturating_sub(1);
             self.set_point(now, io, tasks, Regions::new());
@@ -200,11 +200,11 @@ impl Synchronizer {
     }
 
     fn continue_scrub(&mut self, now: Instant, io: &mut Io, tasks: &mut Tasks) {
-        let (period, blocks) = (io.settings.scrub_period, io.grid.store());
+        let (period, blocks) = (io.settings.scrub_period, io.regions.store());
         let chunks: u64 = (blocks.end - blocks.start).div_ceil(CHUNK_BLOCKS).max(1);
         self.scrub_at = now + SCRUB_INTERVAL.min(Duration(period.0 / (2 * chunks)));
         if now >= self.pass_at {
-            (self.scrub.due, self.pass_at) = (io.grid.all().collect(), now + period);
+            (self.scrub.due, self.pass_at) = (io.regions.all().collect(), now + period);
         }
         if let Some((mut batch, _)) = self.written.take_if(|(_, at)| now.since(*at) >= SCRUB_BATCH_TIME) {
             self.batch.due.append(&mut batch);
@@ -215,7 +215,7 @@ impl Synchronizer {
         } else {
             &mut self.scrub
         };
-        if let Some(chunk) = scan.next_chunk(io.grid) {
+        if let Some(chunk) = scan.next_chunk(io.regions) {
             tasks.add(now, io, chunk, TaskKind::Compare);
         }
     }

@@ -171,14 +171,14 @@ impl Task {
 
     fn read(&mut self, context: &mut Context<'_>) {
         self.local_pending += 1;
-        let effort: ReadPolicy = match self.stage {
+        let policy: ReadPolicy = match self.stage {
             _ if !self.is_comparison() => ReadPolicy::FailFast,
             Stage::Rereading(_) => ReadPolicy::Isolate,
             _ => ReadPolicy::SkipKnownBad,
         };
         context
             .replica
-            .read(context.now, context.io, self.ticket, self.blocks.clone(), effort);
+            .read(context.now, context.io, self.ticket, self.blocks.clone(), policy);
     }
 
     fn write(&mut self, context: &mut Context<'_>, first: u64, bytes: Vec<u8>, durable: bool) {

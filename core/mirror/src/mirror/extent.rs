@@ -9,7 +9,7 @@ impl Mirror {
     /// has `requested`. `None` if it is large enough.
     pub fn missing_extent(&self, requested: u64) -> Option<u64> {
         let (replica, wanted) = (&self.node.replica, requested.max(self.node.peer_extent()));
-        let wanted: u64 = wanted.min(self.node.io.grid.extended(wanted).store().end);
+        let wanted: u64 = wanted.min(self.node.io.regions.extended(wanted).store().end);
         (replica.head().is_some() && wanted > replica.extent().max(replica.allocated)).then_some(wanted)
     }
 

@@ -213,7 +213,7 @@ impl Mirror {
         } = &mut self.node;
         link.note_message(now, Some(&body).filter(|body| body.has_valid_epoch())?);
         match (body, &mut self.role) {
-            (Body::ShadowWrite(note), _) => self.shadow.handle_peer_write(io, &note)?,
+            (Body::ShadowWrite(write), _) => self.shadow.handle_peer_write(io, &write)?,
             (Body::ShadowAck(ticket), _) => self.shadow.handle_peer_ack(io, ticket),
             (Body::Reply(session, reply), Role::Leads(leader)) => {
                 leader.handle_reply(now, &mut self.node, session, reply)?

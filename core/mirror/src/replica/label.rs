@@ -187,7 +187,8 @@ impl Replica {
             (Step::Write, ..) => {
                 self.label = self.pending_label.take().map(|(label, _)| label);
                 (self.is_ready, self.trouble) = (true, None);
-                io.grid = RegionMap::of(blocks::store(&io.settings.state.geometry)).extended(self.extent());
+                io.regions =
+                    RegionMap::of(blocks::store(&io.settings.state.geometry)).extended(self.extent());
                 (self.probed_at, self.written_at) = (Some(now), Some(now));
                 self.intent.set_replica_state(self.state().unwrap_or_default());
                 self.remove_unused_undo(now, io);

@@ -39,7 +39,7 @@ use crate::version::Version;
 const SLOW_AFTER: Duration = Duration::from_secs(1);
 
 /// The replica is no longer slow after this time without a slow transfer.
-const CALM_TIME: Duration = Duration::from_secs(10);
+const SLOW_COOLDOWN: Duration = Duration::from_secs(10);
 
 /// The result of an I/O. Only a read carries blocks or an error.
 pub(crate) type Completion = (Ticket, Result<Blocks, DiskError>);
@@ -289,7 +289,7 @@ impl Replica {
     }
 
     pub(crate) fn poll(&mut self, now: Instant, io: &mut Io) {
-        self.slow.take_if(|(_, last)| now.since(*last) >= CALM_TIME);
+        self.slow.take_if(|(_, last)| now.since(*last) >= SLOW_COOLDOWN);
         self.poll_label(now, io);
         self.poll_writes(now, io);
     }

@@ -39,7 +39,7 @@ impl Replica {
         let blocks: Range<u64> = first..first + u64::from(blocks_in(&bytes));
         self.corrupt.retain(|block| !blocks.contains(block));
         self.mismatched.retain(|block| !blocks.contains(block));
-        self.intent.mark(io.grid.covering(&blocks));
+        self.intent.mark(io.regions.covering(&blocks));
         self.note_generations(io, first, &bytes);
         if let Some(seq) = newest_root_in(io, first, &bytes) {
             self.newest_root = self.newest_root.max(seq);
@@ -81,7 +81,7 @@ impl Replica {
             });
 
             let open = issued.chain(self.queue.values().map(|write| &write.blocks));
-            marks.extend(open.flat_map(|blocks| io.grid.covering(blocks)));
+            marks.extend(open.flat_map(|blocks| io.regions.covering(blocks)));
         }
         self.intent.open_point(ticket, point, marks);
         match io.rules().hold(Rule::FlushSyncPoint) {
@@ -107,7 +107,7 @@ impl Replica {
             self.track(now, io.write(Device::Copy, BITMAP, block, true), Purpose::Bitmap);
         }
         for (key, write) in core::mem::take(&mut self.queue) {
-            let is_marked: bool = self.intent.are_durable(io.grid.covering(&write.blocks));
+            let is_marked: bool = self.intent.are_durable(io.regions.covering(&write.blocks));
             if io
                 .rules()
                 .may_write(is_marked, write.is_saved || self.undo_id().is_none())

@@ -27,7 +27,7 @@ const CARD_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The election stops using a witness that takes longer than this, for at least `SLOW_COOLDOWN`.
 pub(crate) const SLOW_AFTER: Duration = Duration::from_millis(250);
-const CALM_TIME: Duration = Duration::from_secs(3);
+const SLOW_COOLDOWN: Duration = Duration::from_secs(3);
 
 /// An election takes about 50 transfers. Above this mean latency, it uses the hosts' shadow copies instead.
 const MEAN_LATENCY_MAX: Duration = Duration::from_millis(20);
@@ -172,7 +172,7 @@ impl Witness {
 
     /// A request of the election has failed, or takes too long.
     pub(crate) fn mark_slow(&mut self, now: Instant) {
-        (self.slow_until, self.probe_at) = (now + CALM_TIME, now);
+        (self.slow_until, self.probe_at) = (now + SLOW_COOLDOWN, now);
     }
 
     pub(crate) fn poll(&mut self, now: Instant, io: &mut Io, input: ProbeInput) {
@@ -195,7 +195,7 @@ impl Witness {
         };
         self.record_latency(now.since(probe.since));
         if now.since(probe.since) > SLOW_AFTER {
-            self.slow_until = now + CALM_TIME;
+            self.slow_until = now + SLOW_COOLDOWN;
         }
         let next = match (probe.step, outcome) {
             (Step::Header, DiskOutcome::Read(bytes)) => self.read_header(now, io, bytes, probe.expected),

@@ -89,7 +89,7 @@ impl Log {
         self.index_of(rid).map(|at| self.entries[at].unpack())
     }
 
-    /// The highest ballot that is live: its fence was not confirmed.
+    /// The highest ballot whose fence has not been confirmed.
     pub fn highest(&self) -> Option<Ballot> {
         let live = self.entries.iter().filter(|entry| !entry.fence_confirmed());
         Ballot::highest(live.map(PackedEntry::ballot))

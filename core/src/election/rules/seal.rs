@@ -77,7 +77,7 @@ struct LastReadings {
     written: Blocks,
     /// Invalid blocks. Their pair is a fingerprint of the bytes, and when it was first seen.
     bad: Blocks,
-    of: [(u64, u64); REGION_BLOCKS],
+    pairs: [(u64, u64); REGION_BLOCKS],
 }
 
 impl LastReadings {
@@ -86,35 +86,35 @@ impl LastReadings {
             written: Blocks::NONE,
             bad: Blocks::NONE,
             // A constant is written in place. A plain array would be built on the stack.
-            of: const { [(0, 0); REGION_BLOCKS] },
+            pairs: const { [(0, 0); REGION_BLOCKS] },
         }
     }
 
     const fn forget(&mut self, index: usize) {
         self.written.set(index, false);
         self.bad.set(index, false);
-        self.of[index] = (0, 0);
+        self.pairs[index] = (0, 0);
     }
 
     fn is_written(&self, index: usize, writer: Rid, write_nr: WriteNr) -> bool {
-        self.written.has(index) && self.of[index] == (writer.value(), write_nr.0)
+        self.written.has(index) && self.pairs[index] == (writer.value(), write_nr.0)
     }
 
     const fn write(&mut self, index: usize, writer: Rid, write_nr: WriteNr) {
         self.written.set(index, true);
         self.bad.set(index, false);
-        self.of[index] = (writer.value(), write_nr.0);
+        self.pairs[index] = (writer.value(), write_nr.0);
     }
 
     /// Records an invalid block. Returns when these bytes were first seen in it.
     fn record_invalid(&mut self, index: usize, fingerprint: u32, now: Instant) -> Instant {
         let fingerprint = u64::from(fingerprint);
-        if self.bad.has(index) && self.of[index].0 == fingerprint {
-            return Instant(self.of[index].1);
+        if self.bad.has(index) && self.pairs[index].0 == fingerprint {
+            return Instant(self.pairs[index].1);
         }
         self.written.set(index, false);
         self.bad.set(index, true);
-        self.of[index] = (fingerprint, now.0);
+        self.pairs[index] = (fingerprint, now.0);
         now
     }
 }
@@ -163,7 +163,7 @@ impl SealCheck {
 
     /// Forgets all collects. Blocks that refused a write are still avoided.
     pub fn forget(&mut self) {
-        self.seen.of.fill((0, 0));
+        self.seen.pairs.fill((0, 0));
         (self.seen.written, self.seen.bad) = (Blocks::NONE, Blocks::NONE);
         (self.carries, self.damaged, self.target) = (Blocks::NONE, Blocks::NONE, None);
         self.fail();

@@ -12,7 +12,7 @@ use crate::platform::time::{Duration, Instant};
 const BUCKET: Duration = Duration::from_secs(10);
 
 /// A published cycle of this length adds a fifth of a second to a failover.
-const STRETCHED_AFTER: Duration = Duration::from_millis(100);
+const HIGH_LATENCY: Duration = Duration::from_millis(100);
 
 /// Measured times of this node's cycles and I/Os.
 ///
@@ -65,7 +65,7 @@ impl Pace {
 
     /// Whether the times that this voter publishes would delay a failover noticeably.
     pub fn is_stretched(&self) -> bool {
-        self.cycle.max(self.longest_io()) > STRETCHED_AFTER
+        self.cycle.max(self.longest_io()) > HIGH_LATENCY
     }
 
     /// Time of a cycle.

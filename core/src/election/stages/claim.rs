@@ -31,7 +31,7 @@ impl Claim {
     pub(super) fn advance(&self, now: Instant, reading: &Reading, voter: &mut Voter) -> Transition {
         let ballot = self.ballot;
         voter.renew_lease(succession::look_gives_right(&voter.seen.log, reading, ballot));
-        let waits = match voter.failed_writes.refused_copy {
+        let waits = match voter.failed_writes.failed_copy {
             // The claim will be in only one copy, where a fenced predecessor's late write would destroy it.
             Some(_) if self.issued => now < voter.victims_quiet_at,
             // A copy that refused a write of an earlier ballot is tried again.

@@ -13,7 +13,7 @@ use crate::safety::{self, Rule};
 use crate::superblock::Reading;
 
 /// A leader abandons a blocked stop after this multiple of its lease plus W, the write timeout.
-const STOPS_PER_QUIET_TIME: u64 = 3;
+const STOP_TIMEOUT_FACTOR: u64 = 3;
 
 /// A leader that stops.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -102,7 +102,7 @@ impl Stop {
     fn wait_or_abandon(&self, now: Instant, voter: &mut Voter) -> Transition {
         let lease = voter.settings.lease.unwrap_or(Duration::ZERO);
         let quiet_time = lease + voter.config.write_time_max;
-        if now.since(self.since) < quiet_time.times(STOPS_PER_QUIET_TIME) {
+        if now.since(self.since) < quiet_time.times(STOP_TIMEOUT_FACTOR) {
             return (None, Next::Vote);
         }
         voter.abandon(self.ballot)

@@ -97,13 +97,13 @@ impl Silence {
         voter.seen.overflow.evicting = Blocks::NONE;
         let mut longest = Duration::ZERO;
         for entry in succession::victims(&voter.seen.log, ballot) {
-            let asked = voter.grace_period(entry.ballot());
-            longest = longest.max(asked);
+            let grace = voter.grace_period(entry.ballot());
+            longest = longest.max(grace);
             let victim = Victim {
                 ballot: entry.ballot(),
                 quiet_ms: entry.quiet_ms(),
                 state: VictimState::Grace,
-                due: now + asked,
+                due: now + grace,
             };
             debug_assert!(!voter.victims.is_full(), "R7: no victim is dropped");
             // Cannot fail: this list is as large as the log.
@@ -197,8 +197,8 @@ impl Silence {
 
     /// Whether the doorbell is to be rung for a predecessor that may still stop.
     pub(super) fn wants_to_ring(&self, now: Instant, voter: &Voter) -> bool {
-        let asked = |victim: &Victim| victim.state == VictimState::Grace;
-        self.rang.is_none_or(|last| now.since(last) >= RING_PAUSE) && voter.victims.iter().any(asked)
+        let is_in_grace = |victim: &Victim| victim.state == VictimState::Grace;
+        self.rang.is_none_or(|last| now.since(last) >= RING_PAUSE) && voter.victims.iter().any(is_in_grace)
     }
 
     pub(super) const fn has_rung(&mut self, now: Instant) {
@@ -367,10 +367,10 @@ impl Voter {
             Duration::ZERO
         } else if self.seen.server() == Some(ballot) {
             // This includes a leader between the two writes of its clean stop.
-            ASK_TIME.max(self.pace.longest_io().times(4))
+            ASK_TIME.max(self.latency.longest_io().times(4))
         } else {
             let slowest = self.seen.peers.slowest_cycle(self.seen.collect_began);
-            self.pace.election_timeout(slowest, 0)
+            self.latency.election_timeout(slowest, 0)
         }
     }
 
@@ -396,9 +396,12 @@ impl Voter {
             let quiet = Duration::from_millis(victim.quiet_ms.into()).max(self.victims_write_time);
             (self.recently(now), ASK_TIME + quiet)
         } else {
-            let mute = self.config.write_time_max + self.grace_period(ballot);
-            let since = now.back(mute);
-            (since, mute.max(Duration(self.settings.fence_time_max.0 / 2)))
+            let stall_time = self.config.write_time_max + self.grace_period(ballot);
+            let since = now.back(stall_time);
+            (
+                since,
+                stall_time.max(Duration(self.settings.fence_time_max.0 / 2)),
+            )
         };
         let owner = self.seen.peers.owner(ballot);
         owner.is_some_and(|peer| peer.is_active(since))

@@ -62,18 +62,18 @@ impl VoterStage {
         }
         voter.yielded.expire(now);
         let on_disk = voter.highest_term();
-        voter.published.abstain.get_or_insert(on_disk);
+        voter.published.abstain_up_to.get_or_insert(on_disk);
         let (voted, rival) = (voter.adopt_term_and_vote(), voter.seen.rival());
         let beaten = voted || rival.is_some();
         let is_unwilling = voter.eagerness() == Eagerness::Unwilling;
         let stage = match self {
             Self::Entry(entry) => return entry.advance(now, voter),
             Self::PreVote(_) | Self::BackOff(_) if is_unwilling => Some(voter.become_follower(now)),
-            Self::PreVote(ask) if !beaten || (!voted && rival == ask.leader) => {
+            Self::PreVote(pre_vote) if !beaten || (!voted && rival == pre_vote.leader) => {
                 if beaten {
-                    ask.leader_wrote(now);
+                    pre_vote.leader_wrote(now);
                 }
-                return ask.advance(now, voter);
+                return pre_vote.advance(now, voter);
             }
             _ if beaten => Some(voter.become_follower(now)),
             Self::BackOff(back_off) => return back_off.advance(now, voter),
@@ -135,9 +135,9 @@ impl Voter {
         let recently = self.recently(now);
         let slowest = self.seen.peers.slowest_cycle(recently);
         let length = if timer.kind == TimerKind::StandsBack && self.has_active_peer(now) {
-            self.pace.stand_back(slowest, timer.random)
+            self.latency.stand_back(slowest, timer.random)
         } else {
-            self.pace.election_timeout(slowest, timer.random)
+            self.latency.election_timeout(slowest, timer.random)
         };
         now.since(timer.since) >= length && !self.yielded.is_fresh(now)
     }
@@ -226,7 +226,7 @@ impl Voter {
             published.voted = None;
         }
         let term = published.term;
-        if published.voted.is_some() || published.abstain.is_none_or(|abstain| term <= abstain) {
+        if published.voted.is_some() || published.abstain_up_to.is_none_or(|abstain| term <= abstain) {
             return false;
         }
         let candidates = peers

@@ -113,7 +113,7 @@ impl Lead {
         self.since = now;
         // Each arriving voter waits for the write of its record. The time is fixed now, so a later
         // stall of the disk does not extend it.
-        self.counts_from = now + VOTER_JOIN_TIME + voter.pace.answer_interval();
+        self.counts_from = now + VOTER_JOIN_TIME + voter.latency.answer_interval();
     }
 
     /// Reports each lease expiry once, while the server is serving.
@@ -128,7 +128,7 @@ impl Lead {
     /// Begins a full leadership check if one is due, and otherwise polls the doorbell.
     pub(in crate::election) fn next_check(&mut self, now: Instant, voter: &mut Voter) -> Next {
         if self.refresh_at <= now && self.refresh == Refresh::Waits {
-            voter.pace.forget_cycle();
+            voter.latency.forget_cycle();
             self.refresh = Refresh::Measures;
         }
         let interval = match voter.settings.lease {
@@ -175,7 +175,7 @@ impl Lead {
         let base = if now < self.ringing_until {
             // After a disk stall the interval is long. Cap the pause, because pre-candidates learn the
             // interval only from the answer.
-            let interval = Duration(voter.pace.answer_interval().0 / 4).min(BELL_INTERVAL);
+            let interval = Duration(voter.latency.answer_interval().0 / 4).min(BELL_INTERVAL);
             let due = self.answer_due().filter(|&due| now < due);
             due.map_or(interval, |due| interval.min(due.since(now)))
         } else {
@@ -197,7 +197,7 @@ impl Lead {
             let renew_at = self.checked_at + lease.divided(RENEWALS_PER_LEASE);
             renew_at.since(now)
         });
-        Next::Pause(renewal.map_or(pause, |look| pause.min(look)))
+        Next::Pause(renewal.map_or(pause, |renew_in| pause.min(renew_in)))
     }
 
     /// Decides after a read of the whole region. Reasons to stop come first. A lease is renewed only
@@ -237,9 +237,9 @@ impl Lead {
         if !facts.serving {
             return false;
         }
-        let mine = facts.voters.max(1);
-        if voter.is_outvoted(self.ballot, mine) {
-            voter.remember_yield(now, mine);
+        let own_voters = facts.voters.max(1);
+        if voter.is_outvoted(self.ballot, own_voters) {
+            voter.remember_yield(now, own_voters);
             return true;
         }
         if facts.remote_seen {
@@ -280,7 +280,7 @@ impl Lead {
         voter.yielded.for_quorum = true;
         // A voter waits one election timeout before its pre-vote, and one before its candidacy.
         let slowest = voter.seen.peers.slowest_cycle(voter.seen.collect_began);
-        let turn = STALLED_MIN + voter.pace.election_timeout(slowest, 0).times(2);
+        let turn = STALLED_MIN + voter.latency.election_timeout(slowest, 0).times(2);
         voter.holdoff.let_others_try(now, all - 1, turn.min(TURN_MAX));
         true
     }
@@ -364,7 +364,7 @@ impl Lead {
         let facts = voter.inputs.facts;
         (facts.serving && voter.seen.collect_began >= counted).then(|| Answer {
             voters: facts.voters.max(1),
-            interval: voter.pace.answer_interval(),
+            interval: voter.latency.answer_interval(),
         })
     }
 
@@ -388,7 +388,7 @@ impl Voter {
     /// `now + wait` if the published latencies are high, and otherwise never. Electors do not use them.
     fn refresh_at(&self, now: Instant, wait: Duration) -> Instant {
         let is_stretched =
-            self.pace.is_stretched() || self.pace.cycle() > self.detection.scale(BELL_INTERVAL);
+            self.latency.is_stretched() || self.latency.cycle() > self.detection.scale(BELL_INTERVAL);
         match is_stretched && !self.inputs.has_heartbeat {
             true => now + wait,
             false => Instant::NEVER,
@@ -420,12 +420,12 @@ impl Voter {
     }
 
     /// Whether a quorum has elected another leader, with more voters than reach this one.
-    fn is_outvoted(&self, own: Ballot, mine: u16) -> bool {
+    fn is_outvoted(&self, own: Ballot, own_voters: u16) -> bool {
         let (quorum, peers) = (self.seen.quorum_count(), &self.seen.peers);
         let votes = |ballot: Ballot| 1 + peers.votes(ballot.term, ballot.rid);
         peers.active(self.seen.collect_began).any(|peer| {
             peer.own().is_some_and(|theirs| {
-                peer.won() && theirs > own && votes(theirs) >= quorum && votes(theirs) > mine
+                peer.won() && theirs > own && votes(theirs) >= quorum && votes(theirs) > own_voters
             })
         })
     }

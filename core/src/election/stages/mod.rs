@@ -183,7 +183,7 @@ impl VoterStage {
             Some(higher) => Some(GaveUp::Higher(higher)),
             None if is_partial => Some(GaveUp::Overtaken),
             None if voter.inputs.wanted => None,
-            None if voter.inputs.leaves => Some(GaveUp::Unmounting),
+            None if voter.inputs.is_leaving => Some(GaveUp::Unmounting),
             None => Some(GaveUp::ServerReached),
         };
         if let Some(why) = why {
@@ -268,7 +268,7 @@ impl VoterStage {
                 (
                     stage,
                     if fences {
-                        Next::Pause(voter.pace.cycle())
+                        Next::Pause(voter.latency.cycle())
                     } else {
                         next
                     },
@@ -284,7 +284,7 @@ impl VoterStage {
     /// Whether to ring the doorbell: in a pre-vote, or for a predecessor that may still stop.
     pub(super) fn wants_to_ring(&self, now: Instant, voter: &Voter) -> bool {
         match self {
-            Self::PreVote(ask) => ask.wants_to_ring(now, voter),
+            Self::PreVote(pre_vote) => pre_vote.wants_to_ring(now, voter),
             Self::Silence(silence) => !voter.inputs.has_heartbeat && silence.wants_to_ring(now, voter),
             _ => false,
         }
@@ -292,7 +292,7 @@ impl VoterStage {
 
     pub(super) fn has_rung(&mut self, now: Instant) {
         match self {
-            Self::PreVote(ask) => ask.has_rung(now),
+            Self::PreVote(pre_vote) => pre_vote.has_rung(now),
             Self::Silence(silence) => silence.has_rung(now),
             _ => {}
         }

@@ -108,7 +108,7 @@ impl PreVote {
         }
         // A leader answers only while the doorbell rings. A voter that could not ring for a while has
         // missed the answer, and must restart its timeout.
-        let gap = RINGING_TIME.max(voter.pace.cycle().times(CYCLES_PER_RING_MAX));
+        let gap = RINGING_TIME.max(voter.latency.cycle().times(CYCLES_PER_RING_MAX));
         self.rang.take_if(|(_, last)| now.since(*last) >= gap);
         let since = self.since.max(voter.recently(now));
         let (me, round) = (voter.config.rid, voter.published.round);
@@ -167,7 +167,7 @@ impl PreVote {
         if voter.holdoff.is_turn_of_others(now) && voter.has_active_peer(now) {
             return true;
         }
-        let (recently, own) = (voter.recently(now), voter.pace.cycle());
+        let (recently, own) = (voter.recently(now), voter.latency.cycle());
         let is_unreachable = voter.seems_unreachable();
         let higher = voter
             .seen
@@ -182,7 +182,7 @@ impl PreVote {
             });
         let since = *self.passed.get_or_insert(now);
         let slowest = voter.seen.peers.slowest_cycle(recently);
-        higher && now.since(since) < voter.pace.election_timeout(slowest, 0)
+        higher && now.since(since) < voter.latency.election_timeout(slowest, 0)
     }
 
     /// Checks the leader that the superblock names. It counts as dead if the node has reported that
@@ -287,9 +287,10 @@ impl BackOff {
             let stage = voter.become_follower(now);
             return (Some(stage), voter.vote_as_follower(now));
         }
-        let calls = |leader: &Peer| leader.unreachable() && leader.is_active(voter.seen.collect_began);
-        let is_called = !voter.seems_unreachable() && voter.seen.peers.owner(self.leader).is_some_and(calls);
-        if self.until <= now || voter.seen.pre_candidate().is_some() || is_called {
+        let is_cut_off = |leader: &Peer| leader.unreachable() && leader.is_active(voter.seen.collect_began);
+        let should_take_over =
+            !voter.seems_unreachable() && voter.seen.peers.owner(self.leader).is_some_and(is_cut_off);
+        if self.until <= now || voter.seen.pre_candidate().is_some() || should_take_over {
             let backoff = Duration(self.backoff.times(2).0.min(BACKOFF_MAX.0));
             let stage = VoterStage::PreVote(PreVote::begin(now, backoff, voter));
             return (Some(stage), voter.vote_as_follower(now));
@@ -332,6 +333,6 @@ impl Voter {
             detection.scale(usual)
         };
         let cycle = peer.map_or(Duration::ZERO, Peer::cycle);
-        (answer, self.pace.dead_after(least, cycle, interval))
+        (answer, self.latency.dead_after(least, cycle, interval))
     }
 }

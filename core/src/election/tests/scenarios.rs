@@ -306,7 +306,7 @@ fn a_clock_that_jumps_before_the_seal_does_not_put_the_fence_off() {
         world.nodes[second]
             .election
             .voter
-            .pace
+            .latency
             .cycle_took(SECOND.times(300));
         world.pass(Duration(100));
     }

@@ -84,9 +84,9 @@ impl<S: Service> Parts<'_, S> {
     }
 
     fn send_handshake_reply(&mut self, slot: u32, buffer: &mut [u8]) -> Option<usize> {
-        let line = &mut self.slots[slot as usize].crypto;
+        let crypto = &mut self.slots[slot as usize].crypto;
         let (secret, identity) = (self.run.publisher.secret(), &self.run.publisher.identity);
-        let (length, incompatible) = line.reply(&secret, identity, Offer::OURS, self.entropy, buffer)?;
+        let (length, incompatible) = crypto.reply(&secret, identity, Offer::OURS, self.entropy, buffer)?;
         if let Some(offer) = incompatible {
             self.try_emit(Event::Fault(Fault::PeerSpeaks(offer)));
         }
@@ -106,14 +106,14 @@ impl<S: Service> Parts<'_, S> {
         if core::mem::take(&mut due.farewell) {
             return response(Command::FAREWELL, Status::Ok, conn.farewell, &[]).encode(buffer);
         }
-        if due.answers {
+        if due.responses {
             let sent = self.send_response(slot, buffer);
             if sent.is_some() {
                 return sent;
             }
         }
         let due = &mut self.slots[slot as usize].due;
-        due.answers = false;
+        due.responses = false;
         #[cfg(feature = "store")]
         if core::mem::take(&mut due.no_backend) {
             return response(Command::STREAM, Status::UnknownCommand, RequestId(0), &[]).encode(buffer);

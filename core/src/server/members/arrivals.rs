@@ -28,8 +28,8 @@ impl<S: Service> Parts<'_, S> {
         slot: u32,
         bytes: &mut [u8],
     ) -> Result<usize, Violation> {
-        let line = &mut self.slots[slot as usize].crypto;
-        let (arrived, length) = line
+        let crypto = &mut self.slots[slot as usize].crypto;
+        let (arrived, length) = crypto
             .take(&self.run.publisher.secret(), bytes)
             .map_err(|Broken| Violation)?;
         match arrived {
@@ -133,8 +133,8 @@ impl<S: Service> Parts<'_, S> {
     fn would_strand(&self, slot: u32) -> bool {
         let local = slots::conn_id(slot, self.slots.len()) == ConnId::LOCAL;
         let nobody_stays = || {
-            let census = self.member_counts();
-            census.mounted == census.leaving
+            let counts = self.member_counts();
+            counts.mounted == counts.leaving
         };
         self.run.releases_all() && !local && nobody_stays()
     }
@@ -291,7 +291,7 @@ impl<S: Service> Parts<'_, S> {
             .arrive(message.id, message.command, message.body)
             .map_err(|_| Violation)?;
         if arrival == Arrival::Due {
-            self.conns.mark(self.slots, slot, |due| due.answers = true);
+            self.conns.mark(self.slots, slot, |due| due.responses = true);
         }
         Ok(())
     }

@@ -21,7 +21,7 @@ use crate::server::run::DiskFault;
 const SEQS_PER_TERM: u64 = 1 << 32;
 
 /// Caps the jump, so that sequence numbers cannot run out.
-const LEAPING_TERM_MAX: u64 = 1 << 31;
+const SEQ_JUMP_TERM_MAX: u64 = 1 << 31;
 
 /// The progress of a group. A pass writes one copy of each of its blocks: pass 0 the older copies, and
 /// pass 1 the others.
@@ -94,7 +94,7 @@ impl Committer {
     /// Makes the first group rewrite every non-empty block, with a higher sequence number than a fenced
     /// predecessor can have used. Its delayed write could otherwise evict a client that was just loaded.
     pub(crate) fn overtake_predecessor(&mut self, term: Term, clients: &mut [ClientSlot]) {
-        self.seq = self.seq.max(term.0.min(LEAPING_TERM_MAX) * SEQS_PER_TERM);
+        self.seq = self.seq.max(term.0.min(SEQ_JUMP_TERM_MAX) * SEQS_PER_TERM);
         self.predecessor_writes = true;
         for block in 0..self.layout.blocks() {
             let slots = self.layout.slots(clients, block);
@@ -181,7 +181,7 @@ impl Committer {
                     continue;
                 }
                 // Writes may still land on both copies, and would undo the change.
-                let is_overwritten = (changes || marks.in_doubt) && marks.late == [true; 2];
+                let is_overwritten = (changes || marks.in_doubt) && marks.may_land_late == [true; 2];
                 if is_overwritten || (marks.in_doubt && self.predecessor_writes) {
                     self.waiting = true;
                     continue;
@@ -211,7 +211,7 @@ impl Committer {
         let mut copy_of = |block: u32| {
             let marks = self.layout.first_slot(clients, block).block;
             let copy = usize::from(marks.second_first) ^ usize::from(pass == 1);
-            (marks.in_this_group && !matches!(marks.refused, Some(OtherCopy::Skipped))).then_some(copy)
+            (marks.in_this_group && !matches!(marks.after_failure, Some(OtherCopy::Skipped))).then_some(copy)
         };
         let blocks = self.layout.blocks();
         let (first, copy) = (next..blocks).find_map(|block| Some((block, copy_of(block)?)))?;
@@ -315,11 +315,11 @@ impl Committer {
             let copy = usize::from(marks.second_first) ^ usize::from(pass);
             marks.second_first ^= pass == 1;
             // A block must not rely on a copy on which a failed write may still land.
-            let other_too = marks.refused.is_some() || marks.late[1 - copy];
-            marks.late[copy] = true;
+            let other_too = marks.after_failure.is_some() || marks.may_land_late[1 - copy];
+            marks.may_land_late[copy] = true;
             // Without a change, do not risk a torn write on the only good copy.
             let skips_other = !changes && issued.blocks.len() == 1;
-            marks.refused = Some(if skips_other {
+            marks.after_failure = Some(if skips_other {
                 OtherCopy::Skipped
             } else {
                 OtherCopy::Written
@@ -333,9 +333,9 @@ impl Committer {
     }
 
     /// Call this once every failed write has either landed or never will.
-    pub(crate) fn settle(&self, clients: &mut [ClientSlot]) {
+    pub(crate) fn forget_failed_writes(&self, clients: &mut [ClientSlot]) {
         for block in 0..self.layout.blocks() {
-            self.layout.first_slot(clients, block).block.late = [false; 2];
+            self.layout.first_slot(clients, block).block.may_land_late = [false; 2];
         }
     }
 
@@ -345,7 +345,7 @@ impl Committer {
         for block in 0..self.layout.blocks() {
             let marks = &mut self.layout.first_slot(clients, block).block;
             marks.in_doubt &= marks.in_next_group;
-            (marks.in_this_group, marks.refused) = (false, None);
+            (marks.in_this_group, marks.after_failure) = (false, None);
         }
     }
 }

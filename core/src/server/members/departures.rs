@@ -89,30 +89,30 @@ impl<S: Service> Parts<'_, S> {
 
     /// The mounted voters.
     pub(crate) fn voters(&self) -> impl Iterator<Item = &ClientSlot> {
-        let places = self.run.voter_slots.iter();
-        places
-            .map(|&place| &self.clients[place as usize])
+        let indices = self.run.voter_slots.iter();
+        indices
+            .map(|&index| &self.clients[index as usize])
             .filter(|client| client.is_mounted())
     }
 
     /// Counts who is mounted and who wants to leave.
     pub(crate) fn member_counts(&self) -> MemberCounts {
-        let mut census = MemberCounts {
+        let mut counts = MemberCounts {
             quorum_count: self.run.publisher.quorum_count,
             ..MemberCounts::default()
         };
         for client in self.clients.iter().filter(|client| client.is_mounted()) {
             let leaving = client.farewell != RequestId(0);
-            census.mounted += 1;
-            census.leaving += u32::from(leaving);
+            counts.mounted += 1;
+            counts.leaving += u32::from(leaving);
             // Only voters that have been active since the last probe count towards a quorum.
-            let there = self.is_active_since(client.conn, self.run.farewells.probed_at);
+            let is_active = self.is_active_since(client.conn, self.run.farewells.probed_at);
             // A voter that was not welcomed yet does not know of its record, and may just leave.
-            let votes = there && client.is_elector() && client.state == MemberState::Mounted;
-            census.voters_connected += u32::from(votes);
-            census.voters_staying += u32::from(votes && !leaving);
+            let votes = is_active && client.is_elector() && client.state == MemberState::Mounted;
+            counts.voters_connected += u32::from(votes);
+            counts.voters_staying += u32::from(votes && !leaving);
         }
-        census
+        counts
     }
 
     /// Starts to release the clients that may leave, if anything relevant has changed.
@@ -120,7 +120,7 @@ impl<S: Service> Parts<'_, S> {
         if !self.run.farewells.begin() {
             return;
         }
-        let census = self.member_counts();
+        let counts = self.member_counts();
         let mut barrier = false;
         // Release the leader's own client first, because nothing runs on its host any more.
         let own = self.find(self.config.rid);
@@ -136,7 +136,7 @@ impl<S: Service> Parts<'_, S> {
             if client.farewell == RequestId(0) {
                 continue;
             }
-            match decide(&census, who) {
+            match decide(&counts, who) {
                 Decision::Now => self.begin_removal(slot as u32),
                 Decision::One => {
                     self.run.farewells.waiting = true;
@@ -214,7 +214,7 @@ impl<S: Service> Parts<'_, S> {
         index::remove(self.clients, slot);
         self.clients[slot as usize].clear();
         self.run.free_from = self.run.free_from.min(slot as usize);
-        self.run.voter_slots.retain(|&place| place != slot);
+        self.run.voter_slots.retain(|&voter| voter != slot);
         if conn == NONE {
             return;
         }

@@ -29,10 +29,11 @@ impl<S: Service> Parts<'_, S> {
         boot: &BootId,
         addr: &Option<SocketAddr>,
     ) {
-        let is_cramped = addr.is_some() && self.clients.len() < VOTERS_MAX;
+        let is_small_and_full = addr.is_some() && self.clients.len() < VOTERS_MAX;
         let is_gone = |evicted: &ClientRecord| {
             let has_rebooted = host.0 != 0 && evicted.boot.differs_from(boot);
-            is_cramped || evicted.host == host && (has_rebooted || addr.is_some() && evicted.addr == *addr)
+            is_small_and_full
+                || evicted.host == host && (has_rebooted || addr.is_some() && evicted.addr == *addr)
         };
         let gone = self.run.voter_slots.iter().copied().find(|&slot| {
             let client = &self.clients[slot as usize];

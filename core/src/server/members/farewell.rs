@@ -41,12 +41,12 @@ pub(crate) enum Decision {
 
 /// A voter stays while the remaining clients need it to elect a server. A voter still votes while
 /// its farewell waits. So if there are more voters than a quorum, one can always go.
-pub(crate) const fn decide(census: &MemberCounts, who: ClientKind) -> Decision {
+pub(crate) const fn decide(counts: &MemberCounts, who: ClientKind) -> Decision {
     match who {
         ClientKind::Plain | ClientKind::Evicted => Decision::Now,
-        ClientKind::Voter if census.voters_staying >= census.quorum_count as u32 => Decision::Now,
-        ClientKind::Voter if census.leaving == census.mounted => Decision::Barrier,
-        ClientKind::Voter if census.voters_connected > census.quorum_count as u32 => Decision::One,
+        ClientKind::Voter if counts.voters_staying >= counts.quorum_count as u32 => Decision::Now,
+        ClientKind::Voter if counts.leaving == counts.mounted => Decision::Barrier,
+        ClientKind::Voter if counts.voters_connected > counts.quorum_count as u32 => Decision::One,
         ClientKind::Voter => Decision::Hold,
     }
 }

@@ -38,7 +38,7 @@ pub(crate) enum LoadProgress {
 enum ChunkRead {
     Due,
     Issued(IoId),
-    Taken,
+    Done,
 }
 
 /// Reads the table in chunks of one disk request per copy.
@@ -168,8 +168,8 @@ impl Loader {
         clients: &mut [ClientSlot],
     ) -> LoadProgress {
         self.tries = 0;
-        self.copies[copy] = ChunkRead::Taken;
-        let both = self.copies == [ChunkRead::Taken; 2];
+        self.copies[copy] = ChunkRead::Done;
+        let both = self.copies == [ChunkRead::Done; 2];
         for index in 0..self.count {
             let block = bytes.map_or(&[][..], |bytes| {
                 let from = index as usize * BLOCK_BYTES;
@@ -262,13 +262,13 @@ impl Loader {
     fn fill(&self, block: u32, found: Option<&TableBlock<'_>>, clients: &mut [ClientSlot]) {
         for (index, client) in self.layout.slots(clients, block).iter_mut().enumerate() {
             let record = found.and_then(|found| self.record(found, index));
-            let standing = match record {
+            let state = match record {
                 None => MemberState::Free,
                 Some(record) if record.evicted => MemberState::EvictedVoter,
                 Some(_) => MemberState::Mounted,
             };
-            client.fill(record, standing);
-            client.expected = standing == MemberState::Mounted;
+            client.fill(record, state);
+            client.expected = state == MemberState::Mounted;
         }
     }
 }

@@ -47,15 +47,15 @@ impl<M: Memory, S: Service> Server<M, S> {
     pub fn voters_heard(&mut self, since: Instant, wrote: impl Fn(Rid) -> bool) -> u16 {
         let own = self.config.rid;
         let Some(parts) = self.parts() else { return 0 };
-        let heard = parts.run.voter_slots.iter().filter(|&&place| {
-            let client = &parts.clients[place as usize];
+        let active = parts.run.voter_slots.iter().filter(|&&index| {
+            let client = &parts.clients[index as usize];
             let votes = |record: ClientRecord| record.rid == own || wrote(record.rid);
             client.is_mounted()
                 && parts.is_active_since(client.conn, since)
                 && client.record.is_some_and(votes)
         });
         // `voter_slots` is short, so the count fits.
-        heard.count() as u16
+        active.count() as u16
     }
 
     /// Counts the other voters that were active at `since` or later, by the readiness that they last

@@ -30,10 +30,10 @@ impl<S: Service> Parts<'_, S> {
 
     /// When the wait for the clients of the previous server ends.
     pub(crate) fn recovery_end(&self) -> Instant {
-        self.run.recovery.absence_counts_from + self.return_time()
+        self.run.recovery.absence_counts_from + self.reconnect_timeout()
     }
 
-    fn return_time(&self) -> Duration {
+    fn reconnect_timeout(&self) -> Duration {
         ping_times::return_time(self.config.recovery_time, self.run.client_counts.recent_peak)
     }
 
@@ -147,7 +147,7 @@ impl<S: Service> Parts<'_, S> {
     /// How long a client that lost its connection to this server may take to reconnect. While all others
     /// wait to leave, it gets only the time to notice the loss and retry.
     fn absence_max(&self) -> Duration {
-        let usual = self.return_time();
+        let usual = self.reconnect_timeout();
         if !self.all_connected_are_leaving() {
             return usual;
         }
@@ -157,7 +157,7 @@ impl<S: Service> Parts<'_, S> {
 
     /// Evicts clients that were disconnected too long. Returns `false` if the event queue filled up first.
     fn evict_absent(&mut self, now: Instant) -> bool {
-        let (return_time, absence_max) = (self.return_time(), self.absence_max());
+        let (reconnect_timeout, absence_max) = (self.reconnect_timeout(), self.absence_max());
         for slot in 0..self.clients.len() {
             let client = &self.clients[slot];
             if client.state != MemberState::Mounted || client.conn != NONE {
@@ -165,7 +165,7 @@ impl<S: Service> Parts<'_, S> {
             }
             let since = client.disconnected_at.max(self.run.recovery.absence_counts_from);
             let lost_here = client.disconnected_at >= self.run.recovery.absence_counts_from;
-            if now.since(since) < if lost_here { absence_max } else { return_time } {
+            if now.since(since) < if lost_here { absence_max } else { reconnect_timeout } {
                 continue;
             }
             if self.events.len() + EVENTS_RESERVED >= EVENTS_MAX {

@@ -73,10 +73,10 @@ impl Responder {
     /// Writes the challenge, if it is due, and returns its length.
     pub fn challenge(&mut self, entropy: &mut Entropy, out: &mut [u8]) -> Option<usize> {
         let Self::Silent = self else { return None };
-        let place = out.first_chunk_mut::<CHALLENGE_BYTES>()?;
+        let challenge = out.first_chunk_mut::<CHALLENGE_BYTES>()?;
         let drawn = entropy.draw();
-        place.copy_from_slice(&drawn[..CHALLENGE_BYTES]);
-        *self = Self::Challenged(*place);
+        challenge.copy_from_slice(&drawn[..CHALLENGE_BYTES]);
+        *self = Self::Challenged(*challenge);
         Some(CHALLENGE_BYTES)
     }
 

@@ -77,8 +77,8 @@ impl KeyPair {
     }
 
     /// The pair in `slot`, which is generated on first use.
-    pub(crate) fn get_or_generate<'a>(place: &'a mut Option<Self>, entropy: &mut Entropy) -> &'a Self {
-        place.get_or_insert_with(|| Self::draw(entropy))
+    pub(crate) fn get_or_generate<'a>(slot: &'a mut Option<Self>, entropy: &mut Entropy) -> &'a Self {
+        slot.get_or_insert_with(|| Self::draw(entropy))
     }
 
     /// The pair that belongs to a secret key.

@@ -266,8 +266,8 @@ impl Applier {
     }
 
     fn set_private(&mut self, data: &mut Data<'_, '_>, value: (u8, &[u8], u64)) -> Result<Stage, Stall> {
-        let is_whole = data.set_private(value, (&mut self.offset, &mut self.cursor))?;
-        Ok(if is_whole { Stage::Result } else { Stage::Begin })
+        let is_done = data.set_private(value, (&mut self.offset, &mut self.cursor))?;
+        Ok(if is_done { Stage::Result } else { Stage::Begin })
     }
 
     /// Returns the next stage, or `None` if the operation is done.

@@ -229,7 +229,7 @@ impl Decider {
                 let is_new: bool = data.newest(key, |version| version.exists())? != Some(true);
                 if is_long(key) {
                     if is_new && self.branches < names::levels(key.len()) {
-                        data.visit_branch(key, self.branches)?;
+                        data.verify_branch(key, self.branches)?;
                         self.branches += 1;
                         return Ok(None);
                     }
@@ -272,7 +272,7 @@ impl Decider {
                 .get(&Stamp::after(data.counters.revision).history(&[]))?;
         }
         if data.context.layout.is_large() && self.changes_long_key {
-            data.visit_next_history_node()?;
+            data.verify_next_history_node()?;
         }
         if self.demand.pages > 0 && !self.demand.uses_reserve {
             data.tree.space.state.refused_at = None;
@@ -377,7 +377,7 @@ impl Decider {
     /// The etcd gateway must be able to start on a full store, so a private value may use part of the
     /// space reserved for deletions.
     fn check_private(&mut self, data: &mut Data<'_, '_>, slot: u8, value: &[u8]) -> Decided {
-        if data.visit_private(slot, &mut self.cursor)? != Scanned::End {
+        if data.verify_private(slot, &mut self.cursor)? != Scanned::End {
             return Ok(None);
         }
         self.demand = Demand {
@@ -446,7 +446,7 @@ impl Decider {
             self.cursor = Lease::key(above);
             skip_row(&mut self.cursor);
         }
-        let (ends, now) = (data.lease_ends(), data.times.now);
+        let (ends, now) = (data.lease_ends(), data.lease_clock.now);
         let is_lease = |row: &[u8]| Table::Leases.within(row).is_some();
         let scanned = data.scan_while(&mut self.cursor, is_lease, |row, value| {
             let (id, lease) = (LeaseId(Table::Leases.number(row)?.0), Lease::decode(value)?);
@@ -474,7 +474,7 @@ impl Decider {
         if let InternalRequest::Expire(id) = internal
             && data
                 .lease(id)?
-                .is_none_or(|lease| data.lease_ends()(&lease) > data.times.now)
+                .is_none_or(|lease| data.lease_ends()(&lease) > data.lease_clock.now)
         {
             return Ok(Some(Verdict::Respond));
         }
@@ -557,6 +557,6 @@ fn status(data: &Data<'_, '_>) -> StoreStatus {
         is_full: data.is_full(),
         tree_pages: Some(data.tree.space.state.used),
         young_revisions_dropped: data.tree.space.state.young_revisions_dropped,
-        damaged: (data.damaged != 0).then(|| data.context.page_block(data.damaged)),
+        damaged: (data.corrupt_page != 0).then(|| data.context.page_block(data.corrupt_page)),
     }
 }

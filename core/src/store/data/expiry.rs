@@ -87,9 +87,9 @@ impl ExpiryScan {
     /// When to log the lease clock next, given its last `recorded` value. The interval is short if a
     /// lease is about to expire, and also for a new leader, so that leases expire despite repeated
     /// failovers.
-    pub(in crate::store) fn next_tick(&self, times: &LeaseClock, recorded: u64) -> Option<Instant> {
-        let last = times.instant_of(recorded);
-        let pause = (self.first_expiry.if_ever()?.since(last).0 / 16).min(last.since(times.since).0 / 2);
+    pub(in crate::store) fn next_tick(&self, clock: &LeaseClock, recorded: u64) -> Option<Instant> {
+        let last = clock.instant_of(recorded);
+        let pause = (self.first_expiry.if_ever()?.since(last).0 / 16).min(last.since(clock.since).0 / 2);
         Some(last + Duration(pause).clamp(TICK_MIN, TICK_MAX))
     }
 
@@ -112,7 +112,7 @@ impl ExpiryScan {
         data: &mut Data<'_, '_>,
         is_mounted: IsMounted<'_>,
     ) -> Result<Option<InternalRequest>, Stall> {
-        let (table, ends, now, mut found) = (self.cursor[0], data.lease_ends(), data.times.now, None);
+        let (table, ends, now, mut found) = (self.cursor[0], data.lease_ends(), data.lease_clock.now, None);
         let scanned = data.scan_while(
             &mut self.cursor,
             |row| row.starts_with(&[table]),
@@ -129,7 +129,7 @@ impl ExpiryScan {
             },
         );
         let scanned = match scanned {
-            Err(Stall::Damaged(_)) => data.tree.skip_damage(&mut self.cursor),
+            Err(Stall::Corrupt(_)) => data.tree.skip_corrupt(&mut self.cursor),
             scanned => scanned?,
         };
         match scanned {

@@ -9,7 +9,7 @@ use crate::bounds::BLOCK_BYTES;
 use crate::store::tree::{Flow, RowKey, Scanned, Stall, set_key};
 
 /// The most corrupt leaves to skip. Every step revisits them, so they must fit in the smallest cache.
-const DAMAGED_LEAVES_MAX: usize = 3;
+const CORRUPT_LEAVES_MAX: usize = 3;
 
 /// From this history limit on, whole leaves are dropped at once, which may undershoot the limit by one.
 const LONG_HISTORY_BYTES: u64 = 16 * BLOCK_BYTES as u64;
@@ -87,20 +87,20 @@ impl HistoryGc {
         } else {
             0
         };
-        data.with_row(row, |data, whole| {
-            let key = &whole[change.stamp.history(&[]).len()..];
+        data.with_row(row, |data, full_row| {
+            let key = &full_row[change.stamp.history(&[]).len()..];
             if removed < chunks {
                 remove_chunk(data, change.replaced, removed)?;
                 self.removed = (value, removed + 1);
             } else if change.is_deletion
-                && unless_damaged(data.newest(key, |version| version.stamp))? == Some(change.stamp)
+                && ignore_corrupt(data.newest(key, |version| version.stamp))? == Some(change.stamp)
             {
                 data.tree.remove(&Table::Keys.key(&[key]))?;
             } else if change.is_deletion
                 && is_long(key)
                 && let Some(level) = names::levels(key.len()).checked_sub(self.unlinked + 1)
             {
-                unless_damaged(data.unlink(Table::KEYS, key, level))?;
+                ignore_corrupt(data.unlink(Table::KEYS, key, level))?;
                 self.unlinked += 1;
             } else {
                 data.tree.remove(row)?;
@@ -120,14 +120,14 @@ fn remove_chunk(data: &mut Data<'_, '_>, (value, chunks): (Stamp, u16), index: u
         data.tree
             .read_leaves_ahead(value.chunk(index), &within, LEAVES_AHEAD, LEAVES_AHEAD);
     }
-    unless_damaged(result)
+    ignore_corrupt(result)
 }
 
 /// Counts the uncompacted revisions, less than five minutes old, that a step has dropped.
 fn count_young_revisions(data: &mut Data<'_, '_>, oldest_before: u64) {
     let swept: u64 = data.counters.swept;
     if let Some(ledger) = data.tree.space.ledger().filter(|_| swept > oldest_before) {
-        let young_above: u64 = ledger.ages.young_above(data.times.now);
+        let young_above: u64 = ledger.ages.young_above(data.lease_clock.now);
         data.tree.space.state.young_revisions_dropped += swept.saturating_sub(young_above.max(oldest_before));
     }
 }
@@ -135,14 +135,14 @@ fn count_young_revisions(data: &mut Data<'_, '_>, oldest_before: u64) {
 /// Removes the leaf of a row, if it has only changes below this revision that own no other rows.
 fn remove_leaf(data: &mut Data<'_, '_>, row: &[u8], below: u64) -> Result<bool, Stall> {
     let (mut swept, mut bytes) = (data.counters.swept, 0);
-    let may_go = |row: &[u8], value: &[u8]| {
+    let is_removable = |row: &[u8], value: &[u8]| {
         Change::decode(row, value).is_some_and(|change @ Change { new, old, .. }| {
             (swept, bytes) = (swept.max(new.stamp.revision), bytes + change.history_bytes());
             new.stamp.revision < below && new.exists() && old.chunks() == 0
         })
     };
-    let is_removed =
-        data.context.layout.history_bytes >= LONG_HISTORY_BYTES && data.tree.remove_leaf(row, may_go)?;
+    let is_removed = data.context.layout.history_bytes >= LONG_HISTORY_BYTES
+        && data.tree.remove_leaf(row, is_removable)?;
     if is_removed {
         data.counters.swept = swept;
         data.counters.history_bytes = data.counters.history_bytes.saturating_sub(bytes);
@@ -163,13 +163,13 @@ fn oldest(data: &mut Data<'_, '_>, cursor: &mut RowKey) -> Result<Option<OldestC
         });
         Some(Flow::Stop)
     };
-    let mut skips = 0..DAMAGED_LEAVES_MAX;
+    let mut skips = 0..CORRUPT_LEAVES_MAX;
     loop {
-        unless_damaged(data.unlink_at(cursor))?;
+        ignore_corrupt(data.unlink_at(cursor))?;
         let scanned = match data.scan_while(cursor, |_| true, &mut visit) {
             // Many branches may lead to the same corrupt leaf, so those skips do not count.
-            Err(Stall::Damaged(_)) if data.tail_at(cursor).is_some() || skips.next().is_some() => {
-                data.skip_damage(cursor)
+            Err(Stall::Corrupt(_)) if data.tail_at(cursor).is_some() || skips.next().is_some() => {
+                data.skip_corrupt(cursor)
             }
             scanned => scanned?,
         };
@@ -180,6 +180,6 @@ fn oldest(data: &mut Data<'_, '_>, cursor: &mut RowKey) -> Result<Option<OldestC
 }
 
 /// Ignores a row in a corrupt page, so that the rest of the history can still be collected.
-fn unless_damaged<T: Default>(result: Result<T, Stall>) -> Result<T, Stall> {
+fn ignore_corrupt<T: Default>(result: Result<T, Stall>) -> Result<T, Stall> {
     result.or_else(|stall| (stall != Stall::Wait).then(T::default).ok_or(stall))
 }

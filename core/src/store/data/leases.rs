@@ -39,15 +39,15 @@ impl Data<'_, '_> {
 
     /// Returns a function that computes a lease's expiry time.
     pub(super) fn lease_ends(&self) -> impl Fn(&Lease) -> Instant + use<> {
-        let (format, term, times) = (self.format(), self.context.generation.term, self.times);
+        let (format, term, clock) = (self.format(), self.context.generation.term, self.lease_clock);
         move |lease| {
             let time = lease.time_ms.saturating_mul(1000);
             match format {
-                Format::One if lease.term == term => Instant(lease.renewed).max(times.since) + Duration(time),
-                Format::One => times.since + Duration(time),
-                _ if lease.term == 0 => times.instant_of(lease.renewed.saturating_add(time)),
+                Format::One if lease.term == term => Instant(lease.renewed).max(clock.since) + Duration(time),
+                Format::One => clock.since + Duration(time),
+                _ if lease.term == 0 => clock.instant_of(lease.renewed.saturating_add(time)),
                 // The row predates the upgrade from format 1, when the clock started at 0.
-                _ => times.instant_of(time),
+                _ => clock.instant_of(time),
             }
         }
     }
@@ -61,7 +61,7 @@ impl Data<'_, '_> {
     /// Writes a lease's row, restarting its TTL. From format 2 on, that counts from the log record's `clock`.
     pub(super) fn renew(&mut self, id: LeaseId, time_ms: u64, clock: u64) -> Result<(), Stall> {
         let (term, renewed) = match self.format() {
-            Format::One => (self.context.generation.term, self.times.now.0),
+            Format::One => (self.context.generation.term, self.lease_clock.now.0),
             _ => (0, clock),
         };
         self.tree

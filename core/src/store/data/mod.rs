@@ -56,9 +56,9 @@ pub(super) struct Data<'a, 'b> {
     tree: &'a mut Tree<'b>,
     counters: &'a mut Counters,
     context: &'a Context,
-    times: LeaseClock,
+    lease_clock: LeaseClock,
     /// The number of a page that is known to be corrupt, or 0.
-    damaged: u32,
+    corrupt_page: u32,
     /// Reassembles long keys. If it is empty, scans do not descend into their tries.
     key_buffer: &'a mut [u8],
 }
@@ -88,15 +88,19 @@ pub(super) fn prefetch_leaf(tree: &mut Tree<'_>, request: &[u8]) -> bool {
 }
 
 impl<'a, 'b> Data<'a, 'b> {
-    pub(super) const fn new(disk: &'a mut Disk<'b>, counters: &'a mut Counters, times: LeaseClock) -> Self {
-        let damaged = disk.checkpoint.damaged;
+    pub(super) const fn new(
+        disk: &'a mut Disk<'b>,
+        counters: &'a mut Counters,
+        lease_clock: LeaseClock,
+    ) -> Self {
+        let corrupt_page = disk.checkpoint.corrupt_page;
         let (tree, context) = (&mut disk.tree, disk.context);
         Self {
             tree,
             counters,
             context,
-            times,
-            damaged,
+            lease_clock,
+            corrupt_page,
             key_buffer: &mut [],
         }
     }
@@ -128,8 +132,10 @@ impl<'a, 'b> Data<'a, 'b> {
         index: u16,
         visit: impl FnOnce(&[u8]) -> T,
     ) -> Result<T, Stall> {
-        let is_whole = |chunk: &[u8]| chunk.len() == rows::chunk_bytes(value_bytes, index);
-        self.needed_row(&stamp.chunk(index), |chunk| is_whole(chunk).then(|| visit(chunk)))
+        let is_complete = |chunk: &[u8]| chunk.len() == rows::chunk_bytes(value_bytes, index);
+        self.needed_row(&stamp.chunk(index), |chunk| {
+            is_complete(chunk).then(|| visit(chunk))
+        })
     }
 
     /// Visits the newest versions of these keys in one leaf, from the cursor on.

@@ -33,10 +33,10 @@ impl<'a> PrivatePart<'a> {
     pub(super) fn decode(index: u16, value: &'a [u8]) -> Option<Self> {
         let mut input = Input(value);
         let (record, value_bytes) = (input.u64()?, input.u32()?);
-        let is_whole = (usize::from(index) * CHUNK_BYTES + 1..=VALUE_BYTES_LIMIT)
+        let is_valid = (usize::from(index) * CHUNK_BYTES + 1..=VALUE_BYTES_LIMIT)
             .contains(&(value_bytes as usize))
             && input.0.len() == rows::chunk_bytes(value_bytes, index);
-        is_whole.then_some(Self {
+        is_valid.then_some(Self {
             record,
             value_bytes,
             bytes: input.0,
@@ -47,7 +47,7 @@ impl<'a> PrivatePart<'a> {
 impl Data<'_, '_> {
     /// Reads one leaf of a slot, to detect corruption before an update is logged. The cursor must start
     /// empty.
-    pub(super) fn visit_private(&mut self, slot: u8, cursor: &mut RowKey) -> Result<Scanned, Stall> {
+    pub(super) fn verify_private(&mut self, slot: u8, cursor: &mut RowKey) -> Result<Scanned, Stall> {
         if cursor.is_empty() {
             *cursor = PrivatePart::key(slot, 0);
         }

@@ -129,7 +129,7 @@ impl Data<'_, '_> {
         });
         let scanned: Scanned = match scanned {
             Ok(scanned) => scanned,
-            Err(Stall::Damaged(_)) => self.tree.skip_damage(&mut cursor),
+            Err(Stall::Corrupt(_)) => self.tree.skip_corrupt(&mut cursor),
             Err(Stall::Wait) => {
                 self.tree
                     .read_leaves_ahead(cursor, &may_be_charged, LEAVES_AHEAD, LEAVES_AHEAD);

@@ -74,8 +74,8 @@ impl Data<'_, '_> {
         let (Some(_), Some(key)) = (self.tree.cache.hints(), key) else {
             return Ok(unknown(stamp));
         };
-        let name = past.hint_key(&[key]);
-        let hint = self.hint(name).filter(|hint| (past.before..stamp).contains(hint));
+        let hash = past.hint_key(&[key]);
+        let hint = self.hint(hash).filter(|hint| (past.before..stamp).contains(hint));
         let nearest = hint.unwrap_or(stamp);
         let row = nearest.history(key);
         let replaced = self.row(&row, |value| {
@@ -83,7 +83,7 @@ impl Data<'_, '_> {
         });
         match replaced {
             Ok(Some((earlier, _))) if earlier >= past.before => {
-                self.set_hint(name, earlier);
+                self.set_hint(hash, earlier);
                 self.scan_forward(past);
                 Ok(unknown(earlier))
             }
@@ -94,15 +94,15 @@ impl Data<'_, '_> {
             Err(Stall::Wait) => Err(Stall::Wait),
             // Fall back to the plain version chain. The hint was wrong, or that path will report the
             // corruption.
-            Ok(None) | Err(Stall::Damaged(_)) => Ok(unknown(stamp)),
+            Ok(None) | Err(Stall::Corrupt(_)) => Ok(unknown(stamp)),
         }
     }
 
     /// Advances the forward scan a little, and stores each key's first change after the snapshot as a hint.
     fn scan_forward(&mut self, past: Snapshot<'_>) {
-        let name = past.scan_hint_key();
+        let hash = past.scan_hint_key();
         let from = self
-            .hint(name)
+            .hint(hash)
             .map_or(past.before, |stamp| stamp.max(past.before));
         let (mut cursor, mut position) = (from.history(&[]), from);
         let mut scanned = Ok(Scanned::More);
@@ -117,8 +117,8 @@ impl Data<'_, '_> {
                 let is_full = is_first && finds.push((past.hint_key(&[key]), new.stamp)).is_err();
                 Some(if is_full { Flow::Stop } else { Flow::Next })
             });
-            for (name, stamp) in finds {
-                self.set_hint(name, stamp);
+            for (hash, stamp) in finds {
+                self.set_hint(hash, stamp);
             }
             if matches!(scanned, Ok(Scanned::End) | Err(_)) {
                 break;
@@ -136,11 +136,11 @@ impl Data<'_, '_> {
             }
             _ => {}
         }
-        self.set_hint(name, position);
+        self.set_hint(hash, position);
     }
 
-    fn hint(&mut self, name: u64) -> Option<Stamp> {
-        let hint = self.tree.cache.hints()?.get(name)?;
+    fn hint(&mut self, hash: u64) -> Option<Stamp> {
+        let hint = self.tree.cache.hints()?.get(hash)?;
         let mut input = Input(&hint);
         Some(Stamp {
             revision: input.u64()?,
@@ -148,13 +148,13 @@ impl Data<'_, '_> {
         })
     }
 
-    fn set_hint(&mut self, name: u64, stamp: Stamp) {
+    fn set_hint(&mut self, hash: u64, stamp: Stamp) {
         let mut hint = Hint::default();
         Output::new(&mut hint)
             .u64(stamp.revision)
             .bytes(&stamp.op.to_le_bytes());
         if let Some(mut hints) = self.tree.cache.hints() {
-            hints.set(name, hint);
+            hints.set(hash, hint);
         }
     }
 }

@@ -195,11 +195,11 @@ impl Headers {
 
     /// The bytes depend only on the generation number. So if two leaders take the same number, a delayed
     /// or torn write by one cannot corrupt the other's epoch record.
-    pub(super) fn write_marker(&self, block: &mut Block, at: u64, generation: u64) {
+    pub(super) fn write_epoch_record(&self, block: &mut Block, at: u64, generation: u64) {
         self.write(block, Kind::StoreMarker, at, |out| _ = out.u64(generation));
     }
 
-    pub(super) fn read_marker(&self, bytes: &[u8], at: u64) -> Option<u64> {
+    pub(super) fn read_epoch_record(&self, bytes: &[u8], at: u64) -> Option<u64> {
         self.read(bytes, (Kind::StoreMarker, at), counter)
     }
 

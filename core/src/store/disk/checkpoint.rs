@@ -54,7 +54,7 @@ pub(in crate::store) struct Checkpoint {
     /// The newest checkpoint record, or the one being written.
     pub(super) root: Root,
     /// [`Root::damaged`] for the next checkpoint.
-    pub(in crate::store) damaged: u32,
+    pub(in crate::store) corrupt_page: u32,
     /// Transfers in flight.
     writes: usize,
     /// The remaining budget of the current batch.
@@ -73,7 +73,7 @@ impl Checkpoint {
     }
 
     pub(in crate::store) const fn is_under_repair(&self) -> bool {
-        self.damaged == Root::UNDER_REPAIR
+        self.corrupt_page == Root::UNDER_REPAIR
     }
 
     pub(super) fn needs_check(&self) -> bool {
@@ -98,11 +98,11 @@ pub(super) const fn checkpoint_tag(root: RootName) -> u32 {
 
 impl Disk<'_> {
     /// Whether a checkpoint can and should start: the log is long, the noted corrupt page has changed, or
-    /// the cache or allocation zone is full. See [`Root::log_from`] for the argument.
+    /// the cache or allocation zone is full. `log_from` is as in [`Root::log_from`].
     pub(in crate::store) fn is_checkpoint_due(&self, log_from: u64) -> bool {
         let (cache, log, layout) = (&self.tree.cache.state, &self.log.state, &self.context.layout);
         let frees_log = log_from > log.from && log.end - log.from >= layout.tail_blocks();
-        let damage_changed = self.checkpoint.damaged != self.checkpoint.root.damaged;
+        let damage_changed = self.checkpoint.corrupt_page != self.checkpoint.root.damaged;
         self.recovery.allows_checkpoints()
             && self.checkpoint.is_settled()
             && (frees_log || damage_changed || cache.needs_checkpoint && cache.changed_pages() > 0)
@@ -114,9 +114,9 @@ impl Disk<'_> {
     }
 
     /// Notes a corrupt page in later checkpoint records, so that tools see it without a scan.
-    pub(in crate::store) fn note_damage(&mut self, place: u32) {
-        if self.checkpoint.damaged == 0 && self.context.layout.format >= Format::Two {
-            self.checkpoint.damaged = place;
+    pub(in crate::store) fn note_corrupt(&mut self, page_no: u32) {
+        if self.checkpoint.corrupt_page == 0 && self.context.layout.format >= Format::Two {
+            self.checkpoint.corrupt_page = page_no;
         }
     }
 
@@ -126,8 +126,8 @@ impl Disk<'_> {
             self.checkpoint.is_settled(),
             "the previous checkpoint has settled (S4)"
         );
-        if !self.tree.space.is_taken(self.checkpoint.damaged) && !self.checkpoint.is_under_repair() {
-            self.checkpoint.damaged = 0;
+        if !self.tree.space.is_taken(self.checkpoint.corrupt_page) && !self.checkpoint.is_under_repair() {
+            self.checkpoint.corrupt_page = 0;
         }
         assert!(
             counters.applied >= self.checkpoint.root.counters.applied && log_from <= self.log.state.end,
@@ -135,7 +135,7 @@ impl Disk<'_> {
         );
         let (generation, seq) = (self.context.generation, self.checkpoint.root.name.seq + 1);
         self.tree.freeze(
-            self.context.turn(),
+            self.context.block_set(),
             checkpoint_tag(RootName {
                 generation,
                 seq: seq + 1,
@@ -165,7 +165,7 @@ impl Disk<'_> {
             has_mirror: false,
             layout: self.checkpoint.root.layout,
             planned: self.checkpoint.root.planned,
-            damaged: self.checkpoint.damaged,
+            damaged: self.checkpoint.corrupt_page,
             usage_pages,
             charged_bytes,
         };
@@ -235,10 +235,10 @@ impl Disk<'_> {
     }
 
     fn write_pages(&mut self, out: &mut [Block]) -> Option<Transfer> {
-        let (place, count) = self.tree.cache.next_write(out)?;
-        let first = self.context.layout.page(place);
-        let places = self.context.layout.first_page()..=self.context.layout.pages - count as u32;
-        assert!(places.contains(&place), "pages go to the places of pages");
+        let (page_no, count) = self.tree.cache.next_write(out)?;
+        let first = self.context.layout.page(page_no);
+        let valid = self.context.layout.first_page()..=self.context.layout.pages - count as u32;
+        assert!(valid.contains(&page_no), "pages go to the places of pages");
         for (block, at) in out[..count].iter_mut().zip(first..) {
             let is_new = Page::of(block).birth == checkpoint_tag(self.checkpoint.root.name);
             assert!(is_new, "a checkpoint writes only the pages that were born for it");
@@ -249,7 +249,10 @@ impl Disk<'_> {
 
     fn write_map(&mut self, map_next: u64, out: &mut [Block]) -> Transfer {
         let (context, name) = (self.context, self.checkpoint.root.name);
-        let first = context.layout.map(context.turn(), context.rules.slot(name.seq)) + map_next;
+        let first = context
+            .layout
+            .map(context.block_set(), context.rules.slot(name.seq))
+            + map_next;
         let parts = self.frozen_map.chunks(MAP_BYTES).skip(map_next as usize);
         let mut count = 0;
         for (block, part) in out.iter_mut().zip(parts) {

@@ -92,7 +92,7 @@ impl Disk<'_> {
             context.headers.write_root(&mut out[0], at, &root);
             return Some(transfer(Action::WriteDurably, at, 1));
         }
-        let map: u64 = new.map(context.turn(), context.rules.slot(root.name.seq));
+        let map: u64 = new.map(context.block_set(), context.rules.slot(root.name.seq));
         let (zones, mut count) = ([context.layout.zone_pages, new.zone_pages], 0);
         for (block, index) in out.iter_mut().zip(written..new.map_blocks()) {
             let part: [u8; MAP_BYTES] = core::array::from_fn(|at| {

@@ -2,7 +2,7 @@
 //! records. Tools use this to display a volume without mounting it.
 
 use super::blocks::Headers;
-use super::layout::{LAST_LABEL, Layout, MAPS, MARKERS, ROOTS};
+use super::layout::{EPOCH_RECORDS, LAST_LABEL, Layout, MAPS, ROOTS};
 use crate::bounds::BLOCK_BYTES;
 use crate::format::ids::BlockNo;
 use crate::format::{BlockError, Kind, SuperBlock, header};
@@ -62,13 +62,13 @@ impl HeadBlock {
                 Kind::StoreLabel,
                 headers.read_label(bytes, index).map(Self::Label),
             ),
-            ..MARKERS => (
+            ..EPOCH_RECORDS => (
                 Kind::StoreLabel,
                 headers.read_label(bytes, index).map(Self::Label),
             ),
-            MARKERS..ROOTS => (
+            EPOCH_RECORDS..ROOTS => (
                 Kind::StoreMarker,
-                headers.read_marker(bytes, index).map(Self::Marker),
+                headers.read_epoch_record(bytes, index).map(Self::Marker),
             ),
             ROOTS.. => {
                 let summary = headers.read_root(bytes, index).map(|root| RootSummary {

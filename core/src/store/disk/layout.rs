@@ -23,8 +23,8 @@ use crate::store::tree::{Retired, map_bytes};
 /// Copies of each checkpoint record, and label copies before the epoch records. The next three constants
 /// are the first blocks of their areas.
 pub(super) const COPIES: u64 = 2;
-pub(super) const MARKERS: u64 = COPIES;
-pub(super) const ROOTS: u64 = MARKERS + TURNS;
+pub(super) const EPOCH_RECORDS: u64 = COPIES;
+pub(super) const ROOTS: u64 = EPOCH_RECORDS + TURNS;
 pub(super) const MAPS: u64 = ROOTS + TURNS * SLOTS * COPIES;
 
 /// The second copy of the label. Format 3 keeps it for older clients.
@@ -42,8 +42,8 @@ pub(super) const ROOT_SLOTS: u64 = TURNS * SLOTS;
 
 /// Only a store with seats has these blocks: two copies of each epoch record, and two blocks per seat for
 /// its first claim. The maps follow them.
-pub(super) const SEAT_MARKERS: u64 = MAPS;
-pub(super) const SEAT_CLAIMS: u64 = SEAT_MARKERS + TURNS * COPIES;
+pub(super) const SEAT_EPOCH_RECORDS: u64 = MAPS;
+pub(super) const SEAT_CLAIMS: u64 = SEAT_EPOCH_RECORDS + TURNS * COPIES;
 pub(super) const SEATS_END: u64 = SEAT_CLAIMS + 4;
 
 /// An allocation zone must cover the largest single B+tree update.
@@ -469,8 +469,8 @@ impl Layout {
     }
 
     /// The first block of a checkpoint slot's allocation map.
-    pub(super) const fn map(&self, turn: u64, slot: u64) -> u64 {
-        self.maps_from as u64 + (turn * SLOTS + slot) * self.map_blocks()
+    pub(super) const fn map(&self, block_set: u64, slot: u64) -> u64 {
+        self.maps_from as u64 + (block_set * SLOTS + slot) * self.map_blocks()
     }
 
     /// The distance from a log block to the next one of the same copy. In format 2, the copies of a
@@ -485,11 +485,11 @@ impl Layout {
 
     /// The address of one copy of a log block, and the log blocks left until its ring wraps. With distant
     /// copies, the first copies of all four rings precede the second copies.
-    pub(super) const fn log(&self, turn: u64, number: u64, copy: u64) -> (u64, u64) {
+    pub(super) const fn log(&self, block_set: u64, number: u64, copy: u64) -> (u64, u64) {
         let index = number % self.ring();
         let offset = match self.has_distant_copies() {
-            true => (copy * TURNS + turn) * self.ring() + index,
-            false => turn * self.ring_blocks as u64 + index * self.log_copies() + copy,
+            true => (copy * TURNS + block_set) * self.ring() + index,
+            false => block_set * self.ring_blocks as u64 + index * self.log_copies() + copy,
         };
         (self.map(TURNS, 0) + offset, self.ring() - index)
     }
@@ -499,8 +499,8 @@ impl Layout {
     }
 
     /// The address of a page.
-    pub(in crate::store) const fn page(&self, place: u32) -> u64 {
-        self.pages_from as u64 + place as u64
+    pub(in crate::store) const fn page(&self, page_no: u32) -> u64 {
+        self.pages_from as u64 + page_no as u64
     }
 }
 

@@ -175,7 +175,7 @@ impl Log<'_> {
         } else if state.issued < state.end && state.durable == state.issued {
             let together = layout.log_stride().min(blocks_max);
             let count = (state.end - from)
-                .min(layout.log(context.turn(), from, 0).1)
+                .min(layout.log(context.block_set(), from, 0).1)
                 .min(layout.batch_blocks())
                 .min(blocks_max / together);
             state.issued += count;
@@ -203,7 +203,7 @@ impl Log<'_> {
         out: &mut [Block],
     ) -> Transfer {
         let (generation, layout) = (context.generation, &context.layout);
-        let (first, to_ring_end) = layout.log(context.turn(), numbers.start, copies.start);
+        let (first, to_ring_end) = layout.log(context.block_set(), numbers.start, copies.start);
         assert!(
             numbers.end - self.state.from <= layout.ring() && numbers.end - numbers.start <= to_ring_end,
             "a write of the log stays in its ring, and spares the blocks that the settled root needs"

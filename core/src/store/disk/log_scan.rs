@@ -64,10 +64,10 @@ impl LogScan {
 
     /// The address of a log block's first copy.
     pub(super) fn address(&self, context: &Context, number: u64) -> u64 {
-        context.layout.log(self.turn(context), number, 0).0
+        context.layout.log(self.block_set(context), number, 0).0
     }
 
-    fn turn(&self, context: &Context) -> u64 {
+    fn block_set(&self, context: &Context) -> u64 {
         context.rules.turn(self.generation.number)
     }
 
@@ -75,7 +75,7 @@ impl LogScan {
     pub(super) fn next_read(&self, context: &Context, capacity: u64) -> (u64, u64) {
         let layout = &context.layout;
         let (number, tried) = (self.next / layout.log_copies(), self.next % layout.log_copies());
-        let (first, to_ring_end) = layout.log(self.turn(context), number, tried ^ self.preferred);
+        let (first, to_ring_end) = layout.log(self.block_set(context), number, tried ^ self.preferred);
         let wanted = self
             .end
             .map_or(capacity, |end| end + Self::overshoot(context) + 1 - number);

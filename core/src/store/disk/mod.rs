@@ -75,18 +75,19 @@ pub(super) struct Context {
 
 impl Context {
     /// The block set that this generation writes.
-    fn turn(&self) -> u64 {
+    fn block_set(&self) -> u64 {
         self.rules.turn(self.generation.number)
     }
 
     /// The blocks that hold the two copies of a checkpoint record.
     fn root_copies(&self, name: RootName) -> [u64; layout::COPIES as usize] {
-        let turn = self.rules.turn(name.generation.number);
-        self.layout.root_copies(turn * SLOTS + self.rules.slot(name.seq))
+        let block_set = self.rules.turn(name.generation.number);
+        self.layout
+            .root_copies(block_set * SLOTS + self.rules.slot(name.seq))
     }
 
-    pub(super) const fn page_block(&self, place: u32) -> crate::BlockNo {
-        self.headers.block(self.layout.page(place))
+    pub(super) const fn page_block(&self, page_no: u32) -> crate::BlockNo {
+        self.headers.block(self.layout.page(page_no))
     }
 }
 
@@ -104,7 +105,7 @@ enum Tag {
     Checkpoint,
     LeadershipCheck,
     /// A write that precedes the log copy: the epoch record, or a checkpoint record that lacks a copy.
-    Marker,
+    EpochRecord,
     Recovery,
     Scrub,
 }
@@ -114,7 +115,7 @@ impl Tag {
         Self::Log,
         Self::Checkpoint,
         Self::LeadershipCheck,
-        Self::Marker,
+        Self::EpochRecord,
         Self::Recovery,
         Self::Scrub,
     ];
@@ -135,7 +136,7 @@ impl Tag {
 pub(super) struct Reads {
     checks: LeadershipChecks,
     /// Reads the epoch records for leadership checks.
-    markers: seat_steps::MarkerReader,
+    epoch_records: seat_steps::EpochRecordReader,
     /// One bit per read that returned an invalid page, and the check that will confirm the corruption (S7).
     suspect_reads: Option<(u64, RequiredCheck)>,
     /// After an error, no page is read before this time.
@@ -178,7 +179,7 @@ impl Reads {
         earliest(&[
             self.retry_at,
             recovery.reader.retry_at,
-            self.markers.reader.retry_at,
+            self.epoch_records.reader.retry_at,
             self.scrub.next_deadline(),
         ])
     }
@@ -189,7 +190,7 @@ impl Disk<'_> {
     pub(super) fn wake(&mut self, now: Instant) {
         self.reads.retry_at.take_if(|at| now >= *at);
         self.recovery.reader.wake(now);
-        self.reads.markers.reader.wake(now);
+        self.reads.epoch_records.reader.wake(now);
     }
 
     /// Whether no leadership check is queued or in flight.
@@ -216,17 +217,17 @@ impl Disk<'_> {
     }
 
     /// The block in which a successor would write its epoch record.
-    fn next_marker(&self) -> u64 {
-        Self::marker_at(self.context.generation.number + 1)
+    fn next_epoch_block(&self) -> u64 {
+        Self::epoch_block(self.context.generation.number + 1)
     }
 
     fn poll_read(&mut self, now: Instant, blocks_max: usize) -> Option<Transfer> {
         if self.reads.checks.current != CheckState::None {
             self.reads.checks.current = CheckState::Issued;
-            let (next_marker, markers) = (self.next_marker(), &mut self.reads.markers);
+            let (next_block, records) = (self.next_epoch_block(), &mut self.reads.epoch_records);
             let read = match self.context.seat {
-                Some(_) => markers.poll(now, blocks_max as u64),
-                None => markers.reader.read(now, next_marker, 1),
+                Some(_) => records.poll(now, blocks_max as u64),
+                None => records.reader.read(now, next_block, 1),
             };
             if let Some(read) = read {
                 return Some(Tag::LeadershipCheck.transfer(Action::Read, read.first, read.count.into()));
@@ -235,11 +236,11 @@ impl Disk<'_> {
         if self.reads.retry_at.is_some() {
             return None;
         }
-        let (tag, place, count) = self.tree.cache.next_read(blocks_max)?;
+        let (tag, page_no, count) = self.tree.cache.next_read(blocks_max)?;
         Some(Transfer {
             tag,
             action: Action::Read,
-            first: self.context.layout.page(place),
+            first: self.context.layout.page(page_no),
             count,
         })
     }
@@ -274,20 +275,20 @@ impl Disk<'_> {
             Tag::Log => {
                 self.context
                     .layout
-                    .log(self.context.turn(), self.log.writing().start, 0)
+                    .log(self.context.block_set(), self.log.writing().start, 0)
                     .0
             }
             Tag::Checkpoint => self.checkpoint.last_at,
-            Tag::Marker => match self.recovery.stage {
+            Tag::EpochRecord => match self.recovery.stage {
                 recovery::RecoveryStage::CompleteRoot { copy, .. } => self.found_root_block(copy),
-                _ => self.own_marker(),
+                _ => self.own_epoch_block(),
             },
         };
         if let Some(error) = outcome.write_error() {
             let (first, write) = (self.context.headers.block(at), true);
             // With a seat there is no retry: the leader stops, and waits out the failed write (F2).
-            if purpose == Tag::Marker && error != DiskError::TimedOut && self.context.seat.is_none() {
-                self.marker_refused(now);
+            if purpose == Tag::EpochRecord && error != DiskError::TimedOut && self.context.seat.is_none() {
+                self.retry_epoch_record(now);
                 return Some(DiskEvent::Unwritable(first));
             }
             return Some(DiskEvent::Failed(Fault::Disk { first, write, error }));
@@ -295,7 +296,7 @@ impl Disk<'_> {
         match purpose {
             Tag::Log => self.log.wrote(),
             Tag::Checkpoint => self.checkpoint_wrote(),
-            _ => self.marker_written(),
+            _ => self.record_written(),
         }
         None
     }
@@ -352,14 +353,14 @@ impl Disk<'_> {
             .headers
             .verify(bytes, Kind::StorePage, self.context.layout.page(link.place));
         let block = block.filter(|block| Page::of(block).is_page_of(link))?;
-        if self.checkpoint.damaged == link.place {
-            self.checkpoint.damaged = 0;
+        if self.checkpoint.corrupt_page == link.place {
+            self.checkpoint.corrupt_page = 0;
         }
         Some(block)
     }
 
     /// Completes a read whose corruption a leadership check has confirmed (S7). Returns the page number.
-    pub(super) fn next_damaged(&mut self) -> Option<u32> {
+    pub(super) fn next_corrupt(&mut self) -> Option<u32> {
         let (reads, check) = self
             .reads
             .suspect_reads
@@ -372,12 +373,12 @@ impl Disk<'_> {
     }
 
     fn handle_check(&mut self, now: Instant, outcome: DiskOutcome<'_>) -> Option<DiskEvent> {
-        let (at, bytes) = self.reads.markers.reader.blocks(now, outcome).next()?;
-        let marker = self.context.headers.read_marker(bytes, at);
+        let (at, bytes) = self.reads.epoch_records.reader.blocks(now, outcome).next()?;
+        let generation = self.context.headers.read_epoch_record(bytes, at);
         if !self
             .context
             .rules
-            .look_succeeds(self.context.generation.number, marker)
+            .look_succeeds(self.context.generation.number, generation)
         {
             return Some(DiskEvent::Superseded);
         }

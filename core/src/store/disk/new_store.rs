@@ -3,7 +3,7 @@
 
 use super::blocks::{Headers, Label, MAP_BYTES, Root};
 use super::checkpoint::checkpoint_tag;
-use super::layout::{Layout, MARKERS, ROOTS, SEAT_MARKERS, SEATS_END};
+use super::layout::{EPOCH_RECORDS, Layout, ROOTS, SEAT_EPOCH_RECORDS, SEATS_END};
 use crate::format::ids::BlockNo;
 use crate::format::{Kind, SuperBlock};
 use crate::platform::checksum::Checksum;
@@ -66,10 +66,14 @@ impl NewStore {
         let (layout, mut step) = (&self.layout, step);
         let ([root, copy], leaf) = (layout.root_copies(0), layout.page(layout.first_page()));
         let runs = [
-            MARKERS..ROOTS,
+            EPOCH_RECORDS..ROOTS,
             root..root + 1,
             copy..copy + 1,
-            SEAT_MARKERS..if layout.has_seats { SEATS_END } else { SEAT_MARKERS },
+            SEAT_EPOCH_RECORDS..if layout.has_seats {
+                SEATS_END
+            } else {
+                SEAT_EPOCH_RECORDS
+            },
             layout.map(0, 0)..layout.map(0, 1),
             leaf..leaf + 1,
         ];
@@ -102,16 +106,16 @@ impl NewStore {
     /// Generates block `at` of the empty store with this checkpoint record. Unused blocks are zeroed.
     pub(super) fn fill(&self, block: &mut Block, at: u64, root: &Root) {
         let (headers, layout, number) = (&self.headers, self.layout, root.name.generation.number);
-        let (turn, slot) = (Rules::ALL.turn(number), Rules::ALL.slot(root.name.seq));
-        let map = layout.map(turn, slot);
+        let (block_set, slot) = (Rules::ALL.turn(number), Rules::ALL.slot(root.name.seq));
+        let map = layout.map(block_set, slot);
         if layout.labels().any(|label| label == at) {
             let is_closed = false;
             headers.write_label(block, at, Label { layout, is_closed }, self.reserved_blocks);
-        } else if (MARKERS..ROOTS).contains(&at) {
-            headers.write_marker(block, at, number);
-        } else if layout.root_copies(turn * SLOTS + slot).contains(&at) {
+        } else if (EPOCH_RECORDS..ROOTS).contains(&at) {
+            headers.write_epoch_record(block, at, number);
+        } else if layout.root_copies(block_set * SLOTS + slot).contains(&at) {
             headers.write_root(block, at, root);
-        } else if layout.has_seats && (SEAT_MARKERS..SEATS_END).contains(&at) {
+        } else if layout.has_seats && (SEAT_EPOCH_RECORDS..SEATS_END).contains(&at) {
             headers.write_seat_marker(block, at, Marker { number, host: None });
         } else if (map..map + layout.map_blocks()).contains(&at) {
             let ((byte, bit), mut part) = (bit_of(root.tree.place, layout.zone_pages), [0; MAP_BYTES]);

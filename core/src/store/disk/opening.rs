@@ -4,10 +4,10 @@
 //! It needs none of the store's memory. `Store::open` uses the result to size that memory and start recovery.
 
 use super::blocks::{Headers, Root};
-use super::layout::{LAST_LABEL, Layout, MAPS, MARKERS, ROOTS};
+use super::layout::{EPOCH_RECORDS, LAST_LABEL, Layout, MAPS, ROOTS};
 use super::reader::BlockReader;
-use super::seat::{OwnSeat, marker_block};
-use super::seat_steps::{MarkerReader, SeenMarkers};
+use super::seat::{OwnSeat, seat_epoch_block};
+use super::seat_steps::{EpochRecordReader, EpochRecords};
 use crate::format::ids::BlockNo;
 use crate::platform::disk::DiskOutcome;
 use crate::platform::time::{Duration, Instant};
@@ -35,13 +35,13 @@ pub(in crate::store) struct Opening {
     is_closed: bool,
     pub(in crate::store) layout: Option<Layout>,
     /// The highest generation in a valid epoch record.
-    pub(in crate::store) marker: Option<u64>,
+    pub(in crate::store) last_generation: Option<u64>,
     /// The newest checkpoint record. Recovery re-reads it once its own epoch record is durable (S1).
     root: Option<Root>,
     seat: Option<OwnSeat>,
-    seat_reader: MarkerReader,
+    seat_reader: EpochRecordReader,
     /// The epoch records of a store with seats, which are read last.
-    pub(in crate::store) seat_markers: Option<SeenMarkers>,
+    pub(in crate::store) seat_records: Option<EpochRecords>,
 }
 
 impl Opening {
@@ -64,11 +64,11 @@ impl Opening {
             unreadable: 0,
             is_closed: false,
             layout: None,
-            marker: None,
+            last_generation: None,
             root: None,
             seat,
-            seat_reader: MarkerReader::default(),
-            seat_markers: None,
+            seat_reader: EpochRecordReader::default(),
+            seat_records: None,
         }
     }
 
@@ -76,25 +76,25 @@ impl Opening {
     /// record may hide a generation, if a checkpoint record of its block set is unreadable too. With
     /// seats, every epoch record is needed (F3).
     pub(in crate::store) fn missing_block(&self) -> Option<BlockNo> {
-        if let Some(markers) = &self.seat_markers {
-            let turn = markers.iter().position(|copies| *copies == [None, None])?;
-            return Some(self.headers.block(marker_block(turn as u64, 0)));
+        if let Some(records) = &self.seat_records {
+            let block_set = records.iter().position(|copies| *copies == [None, None])?;
+            return Some(self.headers.block(seat_epoch_block(block_set as u64, 0)));
         }
         let is_unreadable = |at: u64| self.unreadable >> at & 1 == 1;
         // From format 3 on, recovery itself checks for unreadable checkpoint records.
         let adjacent = self.layout.filter(|layout| !layout.has_distant_copies());
-        let lacks_root = |turn, slot| {
+        let lacks_root = |block_set, slot| {
             adjacent.is_some_and(|layout| {
                 layout
-                    .root_copies(turn * SLOTS + slot)
+                    .root_copies(block_set * SLOTS + slot)
                     .into_iter()
                     .all(is_unreadable)
             })
         };
-        let turns = (0..TURNS).filter(|&turn| (0..SLOTS).any(|slot| lacks_root(turn, slot)));
-        let labels = (0..MARKERS).chain(self.marker.map(|_| LAST_LABEL));
+        let block_sets = (0..TURNS).filter(|&block_set| (0..SLOTS).any(|slot| lacks_root(block_set, slot)));
+        let labels = (0..EPOCH_RECORDS).chain(self.last_generation.map(|_| LAST_LABEL));
         let labels = labels.filter(|_| self.layout.is_none());
-        let mut needed = labels.chain(turns.map(|turn| MARKERS + turn));
+        let mut needed = labels.chain(block_sets.map(|block_set| EPOCH_RECORDS + block_set));
         needed
             .find(|&at| is_unreadable(at))
             .map(|at| self.headers.block(at))
@@ -143,14 +143,14 @@ impl Opening {
 
     /// This host's seat, if the seats' epoch records are to be read next.
     fn seat_to_read(&self) -> Option<OwnSeat> {
-        let is_due = self.next >= MAPS && self.layout.is_some() && self.seat_markers.is_none();
+        let is_due = self.next >= MAPS && self.layout.is_some() && self.seat_records.is_none();
         self.seat.filter(|_| is_due)
     }
 
     /// Where the next read stops. Without a label so far, it skips the checkpoint records to try the last
     /// label copy.
     const fn end(&self) -> u64 {
-        if self.next >= MARKERS && self.next < ROOTS && self.layout.is_none() {
+        if self.next >= EPOCH_RECORDS && self.next < ROOTS && self.layout.is_none() {
             ROOTS
         } else {
             MAPS
@@ -179,12 +179,13 @@ impl Opening {
 
     pub(in crate::store) fn handle_disk(&mut self, now: Instant, outcome: DiskOutcome<'_>) {
         if let Some(seat) = self.seat_to_read() {
-            self.seat_markers = self.seat_reader.handle(now, outcome, (&self.headers, &seat));
+            self.seat_records = self.seat_reader.handle(now, outcome, (&self.headers, &seat));
             return;
         }
         for (at, bytes) in self.reader.blocks(now, outcome) {
             self.unreadable |= u32::from(bytes.is_empty()) << at;
-            let label = (at < MARKERS || at == LAST_LABEL).then(|| self.headers.read_any_label(bytes, at));
+            let label =
+                (at < EPOCH_RECORDS || at == LAST_LABEL).then(|| self.headers.read_any_label(bytes, at));
             if let Some(label @ Some(_)) = label {
                 let layout = label
                     .map(|label| label.layout)
@@ -193,7 +194,9 @@ impl Opening {
                 self.is_closed |= label.is_some_and(|label| label.is_closed);
                 self.layout = self.layout.or(layout).filter(|_| !self.is_closed);
             } else if at < ROOTS {
-                self.marker = self.marker.max(self.headers.read_marker(bytes, at));
+                self.last_generation = self
+                    .last_generation
+                    .max(self.headers.read_epoch_record(bytes, at));
             } else {
                 let is_newer = |root: &Root| {
                     self.root

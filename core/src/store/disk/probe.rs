@@ -184,7 +184,7 @@ impl Disk<'_> {
         );
         (number < self.log.state.durable).then(|| {
             (
-                layout.log(self.context.turn(), number, copy).0,
+                layout.log(self.context.block_set(), number, copy).0,
                 Target::Log(number),
             )
         })
@@ -214,6 +214,6 @@ impl Disk<'_> {
 
     /// Sets whether later checkpoint records flag an unfinished repair.
     pub(in crate::store) const fn set_under_repair(&mut self, is_under_repair: bool) {
-        self.checkpoint.damaged = if is_under_repair { Root::UNDER_REPAIR } else { 0 };
+        self.checkpoint.corrupt_page = if is_under_repair { Root::UNDER_REPAIR } else { 0 };
     }
 }

@@ -13,7 +13,7 @@
 //! Without a fence, leadership checks follow the reads of steps 2 and 4: see `seat_steps`.
 
 use super::blocks::MAP_BYTES;
-use super::layout::{COPIES, MARKERS, ROOTS};
+use super::layout::{COPIES, EPOCH_RECORDS, ROOTS};
 use super::leadership_check::RequiredCheck;
 use super::log_scan::{LogScan, LogStep};
 use super::reader::BlockReader;
@@ -33,7 +33,7 @@ use crate::store::tree::Link;
 #[repr(u8)]
 pub(super) enum RecoveryStage {
     /// Step 1.
-    Marker {
+    EpochRecord {
         is_issued: bool,
     },
     /// Step 2: reads the checkpoint records.
@@ -85,12 +85,12 @@ impl Recovery {
             )
     }
 
-    pub(in crate::store) fn new(turn: Option<BlockSetClaim>) -> Self {
+    pub(in crate::store) fn new(claim: Option<BlockSetClaim>) -> Self {
         let mut seat = SeatRecovery::default();
-        seat.marker_copies = turn.map_or(&[], |turn| turn.copies);
+        seat.pending_copies = claim.map_or(&[], |turn| turn.copies);
         Self {
             seat,
-            stage: RecoveryStage::Marker { is_issued: false },
+            stage: RecoveryStage::EpochRecord { is_issued: false },
             reader: BlockReader::default(),
             roots: RootScan::NEW,
             stuck: None,
@@ -98,7 +98,7 @@ impl Recovery {
     }
 
     /// Starts at step 2, for a generation whose epoch record is already durable.
-    pub(in crate::store) fn after_marker() -> Self {
+    pub(in crate::store) fn after_epoch_record() -> Self {
         Self {
             stage: RecoveryStage::Roots,
             ..Self::new(None)
@@ -147,7 +147,7 @@ impl Disk<'_> {
     }
 
     /// The block set of the checkpoint being recovered.
-    fn old_turn(&self) -> u64 {
+    fn old_block_set(&self) -> u64 {
         self.context
             .rules
             .turn(self.checkpoint.root.name.generation.number)
@@ -155,27 +155,27 @@ impl Disk<'_> {
 
     pub(super) fn old_map(&self) -> u64 {
         let slot = self.context.rules.slot(self.checkpoint.root.name.seq);
-        self.context.layout.map(self.old_turn(), slot)
+        self.context.layout.map(self.old_block_set(), slot)
     }
 
-    pub(super) fn marker_at(generation: u64) -> u64 {
-        MARKERS + generation % TURNS
+    pub(super) fn epoch_block(generation: u64) -> u64 {
+        EPOCH_RECORDS + generation % TURNS
     }
 
     pub(super) fn poll_recovery(&mut self, now: Instant, out: &mut [Block]) -> Option<Transfer> {
         let context = self.context;
         let (first, count) = match self.recovery.stage {
             _ if self.recovery.stuck.is_some() => return None,
-            RecoveryStage::Marker { is_issued: false } if self.recovery.reader.retry_at.is_none() => {
-                self.recovery.stage = RecoveryStage::Marker { is_issued: true };
+            RecoveryStage::EpochRecord { is_issued: false } if self.recovery.reader.retry_at.is_none() => {
+                self.recovery.stage = RecoveryStage::EpochRecord { is_issued: true };
                 if let Some(seat) = &context.seat {
                     return Some(self.write_seat_marker(seat, &mut out[0]));
                 }
-                let at = self.own_marker();
+                let at = self.own_epoch_block();
                 context
                     .headers
-                    .write_marker(&mut out[0], at, context.generation.number);
-                return Some(Tag::Marker.transfer(Action::WriteDurably, at, 1));
+                    .write_epoch_record(&mut out[0], at, context.generation.number);
+                return Some(Tag::EpochRecord.transfer(Action::WriteDurably, at, 1));
             }
             RecoveryStage::CompleteRoot {
                 copy,
@@ -187,7 +187,7 @@ impl Disk<'_> {
                     copy,
                     is_issued: true,
                 };
-                return Some(Tag::Marker.transfer(Action::WriteDurably, at, 1));
+                return Some(Tag::EpochRecord.transfer(Action::WriteDurably, at, 1));
             }
             RecoveryStage::Roots => self.recovery.roots.next_read(context),
             RecoveryStage::LostRoot(ref scan) => scan.next_read(context),
@@ -201,21 +201,21 @@ impl Disk<'_> {
 
     /// Retries a rejected epoch record. Stepping down would not help, because every successor needs the
     /// same block. The failed write may still land, but it has the same bytes.
-    pub(super) fn marker_refused(&mut self, now: Instant) {
-        self.recovery.stage = RecoveryStage::Marker { is_issued: false };
+    pub(super) fn retry_epoch_record(&mut self, now: Instant) {
+        self.recovery.stage = RecoveryStage::EpochRecord { is_issued: false };
         self.recovery.reader.back_off(now);
     }
 
     /// Advances after a write of the epoch record, or of a checkpoint record's missing copy.
-    pub(super) fn marker_written(&mut self) {
-        let copies = &mut self.recovery.seat.marker_copies;
+    pub(super) fn record_written(&mut self) {
+        let copies = &mut self.recovery.seat.pending_copies;
         copies.split_off_first();
         self.recovery.stage = match self.recovery.stage {
             RecoveryStage::CompleteRoot { copy, .. } if copy + 1 < COPIES => RecoveryStage::CompleteRoot {
                 copy: copy + 1,
                 is_issued: false,
             },
-            _ if !copies.is_empty() => RecoveryStage::Marker { is_issued: false },
+            _ if !copies.is_empty() => RecoveryStage::EpochRecord { is_issued: false },
             _ => self.recovery.read_roots(),
         };
     }
@@ -271,7 +271,7 @@ impl Disk<'_> {
 
     /// Retries after corruption. A replay restarts from the beginning, and skips the records already applied.
     pub(in crate::store) fn try_again(&mut self) {
-        self.tree.cache.forget_damage();
+        self.tree.cache.forget_corrupt();
         (self.recovery.stuck, self.reads.has_failed) = (None, false);
         match &mut self.recovery.stage {
             RecoveryStage::Roots => self.recovery.roots = RootScan::NEW,
@@ -290,7 +290,7 @@ impl Disk<'_> {
 
     /// Whether earlier leaders seem to have hit this corruption too: the checkpoint notes it, or is more
     /// than four generations old. `None` if no checkpoint record was found.
-    pub(in crate::store) fn has_damage_outlived_leaders(&self, block: crate::BlockNo) -> Option<bool> {
+    pub(in crate::store) fn is_old_corruption(&self, block: crate::BlockNo) -> Option<bool> {
         let found = self.recovery.roots.newest?;
         let was_noted = found.damaged != 0 && self.context.page_block(found.damaged) == block;
         Some(was_noted || self.context.generation.number > found.name.generation.number + TURNS)
@@ -320,11 +320,11 @@ impl Disk<'_> {
             .number_after_roots(self.context.generation.number, roots.found())
             .filter(|_| self.context.seat.is_none());
         (self.checkpoint.root, *self.tree.root, *counters) = (root, root.tree, root.counters);
-        (self.tree.space.state.used, self.checkpoint.damaged) = (root.used, root.damaged);
+        (self.tree.space.state.used, self.checkpoint.corrupt_page) = (root.used, root.damaged);
         let charged_bytes: Option<u64> = root.charged_bytes.checked_sub(1);
         self.tree.space.reset_meter(charged_bytes, counters.revision);
         self.recovery.stage = match number {
-            Some(_) => RecoveryStage::Marker { is_issued: false },
+            Some(_) => RecoveryStage::EpochRecord { is_issued: false },
             None if self.context.seat.is_some() => {
                 RecoveryStage::CheckBeforeCopy(self.reads.checks.require())
             }
@@ -347,7 +347,7 @@ impl Disk<'_> {
             self.recovery.stage = RecoveryStage::Map { next: index + 1 };
             return true;
         }
-        self.tree.space.resume_search(self.old_turn());
+        self.tree.space.resume_search(self.old_block_set());
         if !self.context.rules.hold(Rule::KeepZones) {
             self.tree.space.forget_zones();
         }

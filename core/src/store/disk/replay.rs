@@ -47,7 +47,9 @@ impl Replay {
     /// The first block and the length of the next read.
     pub(super) fn next_read(&self, context: &Context, log: &Log<'_>) -> (u64, u64) {
         let until = log.state.end.min(self.block + log.buffer.len() as u64);
-        let (first, _) = context.layout.log(context.turn(), self.loaded, self.bad_copies);
+        let (first, _) = context
+            .layout
+            .log(context.block_set(), self.loaded, self.bad_copies);
         let count = (until - self.loaded) * context.layout.log_stride();
         (first, if self.bad_copies == 0 { count } else { count.min(1) })
     }
@@ -55,7 +57,8 @@ impl Replay {
     /// Buffers a copy of the next block. Returns `false` if all its copies are invalid.
     pub(super) fn load(&mut self, context: &Context, log: &mut Log<'_>, at: u64, bytes: &[u8]) -> bool {
         let (generation, number) = (context.generation, self.loaded);
-        if at != context.layout.log(context.turn(), number, self.bad_copies).0 || number == log.state.end {
+        if at != context.layout.log(context.block_set(), number, self.bad_copies).0 || number == log.state.end
+        {
             // Not the copy that is needed next.
             return true;
         }
@@ -124,7 +127,10 @@ impl Disk<'_> {
                 Ok(None) if replay.block < self.log.state.end => {}
                 Ok(None) => self.recovery.stage = RecoveryStage::Done,
                 Ok(Some(_)) | Err(()) => {
-                    let (at, _) = self.context.layout.log(self.context.turn(), replay.begins, 0);
+                    let (at, _) = self
+                        .context
+                        .layout
+                        .log(self.context.block_set(), replay.begins, 0);
                     self.get_stuck(at);
                 }
             }

@@ -54,12 +54,12 @@ impl Disk<'_> {
 
     /// Whether this leader has claimed its block set (S1), and no checkpoint is in progress (S4).
     pub(in crate::store) fn may_reset(&self) -> bool {
-        let has_turn = self.recovery.stuck.is_some()
+        let has_block_set = self.recovery.stuck.is_some()
             || !matches!(
                 self.recovery.stage,
-                RecoveryStage::Marker { .. } | RecoveryStage::Roots | RecoveryStage::OtherLayout
+                RecoveryStage::EpochRecord { .. } | RecoveryStage::Roots | RecoveryStage::OtherLayout
             );
-        has_turn && self.checkpoint.is_settled()
+        has_block_set && self.checkpoint.is_settled()
     }
 
     pub(in crate::store) fn begin_reset(&self, old: &Counters, reserved_blocks: u64) -> Reset {

@@ -97,7 +97,7 @@ enum Stage {
     /// Measures the log that the successors have copied.
     Log(LogScan),
     /// Reads the first block past the `copied` ones in a successor's log ring.
-    Ring { turn: u64, copy: u64, copied: u64 },
+    Ring { block_set: u64, copy: u64, copied: u64 },
 }
 
 /// Stands for a successor whose allocation map is unreadable. No log block has this generation.
@@ -134,7 +134,11 @@ impl LossScan {
         match self.stage {
             Stage::Map(slot) => (context.layout.map(slot / SLOTS, slot % SLOTS), 1),
             Stage::Log(ref scan) => scan.next_read(context, context.layout.batch_blocks()),
-            Stage::Ring { turn, copy, copied } => (context.layout.log(turn, copied, copy).0, 1),
+            Stage::Ring {
+                block_set,
+                copy,
+                copied,
+            } => (context.layout.log(block_set, copied, copy).0, 1),
         }
     }
 
@@ -172,13 +176,17 @@ impl LossScan {
                 })),
                 _ => None,
             },
-            Stage::Ring { turn, copy, copied } => {
+            Stage::Ring {
+                block_set,
+                copy,
+                copied,
+            } => {
                 // Older formats lack the flag, so a copied block whose original is lost also matches.
                 let is_own = |block: &&LogBlock| block.has_root != 0 || context.layout.format < Format::Three;
                 let block = context.headers.read_log(bytes, at).filter(is_own);
                 let later = block.map(|block| block.name().generation);
                 let later = later.filter(|later| later.number > newest.name.generation.number);
-                let known = self.successors[turn as usize].filter(|&successor| successor != UNKNOWN);
+                let known = self.successors[block_set as usize].filter(|&successor| successor != UNKNOWN);
                 let generation = known.or(later).unwrap_or(UNKNOWN);
                 self.is_ring_unreadable = bytes.is_empty() && (self.is_ring_unreadable || copy == 0);
                 if block.is_some_and(|block| context.rules.has_served(generation, copied, block.name())) {
@@ -194,11 +202,15 @@ impl LossScan {
                 } else if copy + 1 == context.layout.log_copies() {
                     return match self.is_ring_unreadable {
                         true => Some(Err(LostRoot { at, content: None })),
-                        false => self.next_successor(turn + 1, copied),
+                        false => self.next_successor(block_set + 1, copied),
                     };
                 }
                 let copy = copy + 1;
-                self.stage = Stage::Ring { turn, copy, copied };
+                self.stage = Stage::Ring {
+                    block_set,
+                    copy,
+                    copied,
+                };
                 None
             }
         }
@@ -239,11 +251,11 @@ impl LossScan {
 
     /// Moves to the next successor's ring, from block set `from` on. If there is none, nothing was lost.
     fn next_successor(&mut self, from: u64, copied: u64) -> Option<Result<(), LostRoot>> {
-        let Some(turn) = (from..TURNS).find(|&turn| self.successors[turn as usize].is_some()) else {
+        let Some(block_set) = (from..TURNS).find(|&turn| self.successors[turn as usize].is_some()) else {
             return Some(Ok(()));
         };
         self.stage = Stage::Ring {
-            turn,
+            block_set,
             copy: 0,
             copied,
         };

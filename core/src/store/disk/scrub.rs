@@ -93,10 +93,10 @@ impl Disk<'_> {
                 return None;
             }
             // Not on disk yet, or below a corrupt inner page, which the cache's own read reports.
-            (Ok(_) | Err(Stall::Damaged(_)), _) => None,
+            (Ok(_) | Err(Stall::Corrupt(_)), _) => None,
         };
         let is_root = found.map_or_else(
-            |stall| stall == Stall::Damaged(self.tree.root.place),
+            |stall| stall == Stall::Corrupt(self.tree.root.place),
             |link| link == *self.tree.root,
         );
         self.advance_scrub(now, (scanned == Scanned::More).then_some(next), is_root);

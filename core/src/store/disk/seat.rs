@@ -8,7 +8,7 @@ use core::net::SocketAddr;
 use zerocopy::{FromBytes, IntoBytes};
 
 use super::blocks::{Headers, counter};
-use super::layout::{COPIES, SEAT_MARKERS};
+use super::layout::{COPIES, SEAT_EPOCH_RECORDS};
 use crate::format::Kind;
 use crate::format::field::AddrBytes;
 use crate::format::ids::HostId;
@@ -69,8 +69,8 @@ pub(in crate::store) struct OwnSeat {
 }
 
 /// The address of one copy of a block set's epoch record.
-pub(super) const fn marker_block(turn: u64, copy: u64) -> u64 {
-    SEAT_MARKERS + turn * COPIES + copy
+pub(super) const fn seat_epoch_block(block_set: u64, copy: u64) -> u64 {
+    SEAT_EPOCH_RECORDS + block_set * COPIES + copy
 }
 
 impl Headers {

@@ -5,11 +5,11 @@
 //! leadership check reads all epoch records. A `root` is a checkpoint record.
 
 use super::blocks::Headers;
-use super::layout::{COPIES, SEAT_CLAIMS, SEAT_MARKERS};
+use super::layout::{COPIES, SEAT_CLAIMS, SEAT_EPOCH_RECORDS};
 use super::reader::BlockReader;
 use super::recovery::RecoveryStage;
 use super::root_scan::LossScan;
-use super::seat::{OwnSeat, marker_block};
+use super::seat::{OwnSeat, seat_epoch_block};
 use super::{Disk, DiskEvent, Tag};
 use crate::platform::disk::DiskOutcome;
 use crate::platform::time::Instant;
@@ -19,15 +19,15 @@ use crate::store::limits::Block;
 use crate::store::rules::{AfterRoots, Marker, MarkerWrites, Markers, Rules, TURNS};
 
 /// All epoch records, with each holder reduced to whether it is this host.
-pub(in crate::store) type SeenMarkers = Markers<bool>;
+pub(in crate::store) type EpochRecords = Markers<bool>;
 
 /// Reads all epoch records, in one transfer unless the platform or a bad block prevents that.
 #[derive(Clone, Debug, Default)]
-pub(super) struct MarkerReader {
+pub(super) struct EpochRecordReader {
     pub(super) reader: BlockReader,
     /// The copies read or skipped in the current pass.
     done: u64,
-    markers: SeenMarkers,
+    records: EpochRecords,
     /// One bit per copy found unreadable earlier. A retry may take seconds, so such a copy is skipped as
     /// invalid while the other one is valid.
     unreadable: u8,
@@ -35,10 +35,10 @@ pub(super) struct MarkerReader {
     failed: u8,
 }
 
-impl MarkerReader {
+impl EpochRecordReader {
     pub(super) fn poll(&mut self, now: Instant, blocks_max: u64) -> Option<Transfer> {
         let (first, readable) = (
-            SEAT_MARKERS + self.done,
+            SEAT_EPOCH_RECORDS + self.done,
             (self.unreadable >> self.done).trailing_zeros(),
         );
         let count = blocks_max.min(SEAT_CLAIMS - first).min(readable.into());
@@ -52,13 +52,13 @@ impl MarkerReader {
         now: Instant,
         outcome: DiskOutcome<'_>,
         (headers, seat): (&Headers, &OwnSeat),
-    ) -> Option<SeenMarkers> {
+    ) -> Option<EpochRecords> {
         for (at, bytes) in self.reader.blocks(now, outcome) {
             let seen = headers.read_seat_marker(bytes, at).map(|marker| Marker {
                 number: marker.number,
                 host: marker.host.map(|holder| holder == seat.holder),
             });
-            self.markers.as_flattened_mut()[(at - SEAT_MARKERS) as usize] = seen;
+            self.records.as_flattened_mut()[(at - SEAT_EPOCH_RECORDS) as usize] = seen;
             self.failed |= u8::from(bytes.is_empty()) << self.done;
             self.done += 1;
         }
@@ -66,21 +66,21 @@ impl MarkerReader {
         if self.done < TURNS * COPIES {
             return None;
         }
-        let (markers, has_skipped) = (self.markers, self.unreadable != 0);
-        let lacks_marker = markers.contains(&[None, None]);
-        self.unreadable = if lacks_marker {
+        let (records, has_skipped) = (self.records, self.unreadable != 0);
+        let lacks_record = records.contains(&[None, None]);
+        self.unreadable = if lacks_record {
             0
         } else {
             self.unreadable | self.failed
         };
         (self.done, self.failed) = (0, 0);
         self.skip_unreadable();
-        (!lacks_marker || !has_skipped).then_some(markers)
+        (!lacks_record || !has_skipped).then_some(records)
     }
 
     fn skip_unreadable(&mut self) {
         while u64::from(self.unreadable) >> self.done & 1 == 1 {
-            self.markers.as_flattened_mut()[self.done as usize] = None;
+            self.records.as_flattened_mut()[self.done as usize] = None;
             self.done += 1;
         }
     }
@@ -99,11 +99,11 @@ impl OwnSeat {
     pub(in crate::store) fn choose_block_set(
         &self,
         rules: Rules,
-        markers: &SeenMarkers,
+        records: &EpochRecords,
         before: Option<u64>,
     ) -> Option<BlockSetClaim> {
-        let number = rules.seat_number(self.number.index(), markers, before)?;
-        let copies: &[u64] = match rules.marker_writes(&markers[(number % TURNS) as usize]) {
+        let number = rules.seat_number(self.number.index(), records, before)?;
+        let copies: &[u64] = match rules.marker_writes(&records[(number % TURNS) as usize]) {
             MarkerWrites::Forward | MarkerWrites::Together => &[0, 1],
             MarkerWrites::Backward => &[1, 0],
             MarkerWrites::FirstOnly => &[0],
@@ -112,8 +112,8 @@ impl OwnSeat {
     }
 
     /// Whether every valid copy of the seat's epoch records names this host.
-    pub(in crate::store) fn is_held(&self, rules: Rules, markers: &SeenMarkers) -> bool {
-        rules.has_seat(self.number.index(), true, markers)
+    pub(in crate::store) fn is_held(&self, rules: Rules, records: &EpochRecords) -> bool {
+        rules.has_seat(self.number.index(), true, records)
     }
 }
 
@@ -121,7 +121,7 @@ impl OwnSeat {
 #[derive(Clone, Debug, Default)]
 pub(super) struct SeatRecovery {
     /// See [`BlockSetClaim::copies`].
-    pub(super) marker_copies: &'static [u64],
+    pub(super) pending_copies: &'static [u64],
     /// Limits the rewrite of a checkpoint record to one attempt, in case it keeps lacking a copy.
     has_completed_root: bool,
 }
@@ -130,19 +130,19 @@ impl Disk<'_> {
     /// Writes the next copy of this generation's epoch record (F3).
     pub(super) fn write_seat_marker(&self, seat: &OwnSeat, out: &mut Block) -> Transfer {
         let (number, host) = (self.context.generation.number, Some(seat.holder));
-        let at = self.own_marker();
+        let at = self.own_epoch_block();
         self.context
             .headers
             .write_seat_marker(out, at, Marker { number, host });
-        Tag::Marker.transfer(Action::WriteDurably, at, 1)
+        Tag::EpochRecord.transfer(Action::WriteDurably, at, 1)
     }
 
     /// The address of the current epoch record write.
-    pub(super) fn own_marker(&self) -> u64 {
+    pub(super) fn own_epoch_block(&self) -> u64 {
         let number = self.context.generation.number;
-        match self.recovery.seat.marker_copies {
-            [copy, ..] => marker_block(number % TURNS, *copy),
-            [] => Self::marker_at(number),
+        match self.recovery.seat.pending_copies {
+            [copy, ..] => seat_epoch_block(number % TURNS, *copy),
+            [] => Self::epoch_block(number),
         }
     }
 
@@ -159,18 +159,18 @@ impl Disk<'_> {
         counters: &Counters,
     ) -> Option<DiskEvent> {
         let (context, rules) = (self.context, self.context.rules);
-        let markers = self
+        let records = self
             .reads
-            .markers
+            .epoch_records
             .handle(now, outcome, (&context.headers, seat))?;
-        if !rules.seat_look_succeeds(context.generation.number, &markers) || !seat.is_held(rules, &markers) {
+        if !rules.seat_look_succeeds(context.generation.number, &records) || !seat.is_held(rules, &records) {
             return Some(DiskEvent::Superseded);
         }
         self.reads.checks.pass();
         self.confirm_checkpoint();
         match self.recovery.stage {
             RecoveryStage::CheckBeforeCopy(check) if self.reads.checks.confirms(check) => {
-                return Some(self.follow_roots(seat, &markers));
+                return Some(self.follow_roots(seat, &records));
             }
             RecoveryStage::CheckBeforeRoot(check) if self.reads.checks.confirms(check) => {
                 self.begin_checkpoint(counters, 0);
@@ -183,7 +183,7 @@ impl Disk<'_> {
 
     /// Chooses the next recovery step, after the checkpoint records were read and a check has passed (F1,
     /// F4).
-    fn follow_roots(&mut self, seat: &OwnSeat, markers: &SeenMarkers) -> DiskEvent {
+    fn follow_roots(&mut self, seat: &OwnSeat, records: &EpochRecords) -> DiskEvent {
         let (own, rules) = (self.context.generation.number, self.context.rules);
         let state = &mut self.recovery.seat;
         let found = self.recovery.roots.found();
@@ -196,12 +196,12 @@ impl Disk<'_> {
                 }
             }
             AfterRoots::OtherTurn => {
-                let Some(turn) = seat.choose_block_set(rules, markers, Some(own)) else {
+                let Some(claim) = seat.choose_block_set(rules, records, Some(own)) else {
                     return DiskEvent::Superseded;
                 };
-                state.marker_copies = turn.copies;
-                self.recovery.stage = RecoveryStage::Marker { is_issued: false };
-                return DiskEvent::Renumbered(turn.number);
+                state.pending_copies = claim.copies;
+                self.recovery.stage = RecoveryStage::EpochRecord { is_issued: false };
+                return DiskEvent::Renumbered(claim.number);
             }
             AfterRoots::CompleteRoot | AfterRoots::Stop => return DiskEvent::Superseded,
         };

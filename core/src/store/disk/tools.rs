@@ -9,14 +9,14 @@ use super::blocks::{Headers, MAP_BYTES};
 pub use super::blocks::{Label, Root};
 use super::checkpoint::{SEQ_BITS, checkpoint_tag};
 use super::layout::{
-    LAST_LABEL, Layout, MAPS, MARKERS, ROOT_SLOTS, ROOTS, SEAT_CLAIMS, SEAT_MARKERS, SEATS_END,
+    EPOCH_RECORDS, LAST_LABEL, Layout, MAPS, ROOT_SLOTS, ROOTS, SEAT_CLAIMS, SEAT_EPOCH_RECORDS, SEATS_END,
 };
 use super::log::RecordHead;
 use super::log_scan::{LogScan, LogStep};
 pub use super::origin::Origin;
 pub use super::root_scan::LostRoot;
 use super::root_scan::{LossScan, RootScan};
-use super::seat::{SeatHolder, SeatNumber, marker_block};
+use super::seat::{SeatHolder, SeatNumber, seat_epoch_block};
 use super::{Context, WriteBatch};
 use crate::bounds::COUNTER_MAX;
 use crate::format::{Kind, SuperBlock};
@@ -56,7 +56,7 @@ fn placed(at: u64, fill: impl FnOnce(&mut Block)) -> Placed {
     (at, block)
 }
 
-fn turn(root: RootName) -> u64 {
+fn block_set_of(root: RootName) -> u64 {
     Rules::ALL.turn(root.generation.number)
 }
 
@@ -64,7 +64,7 @@ impl Codec {
     /// The blocks in which a leader looks for the label.
     pub const LABELS: [u64; 3] = [0, 1, LAST_LABEL];
     /// The epoch records.
-    pub const MARKERS: Range<u64> = MARKERS..ROOTS;
+    pub const MARKERS: Range<u64> = EPOCH_RECORDS..ROOTS;
     /// The checkpoint records at the start of the store.
     pub const ROOTS: Range<u64> = ROOTS..MAPS;
 
@@ -240,26 +240,26 @@ impl Codec {
 
     /// Encodes an epoch record.
     pub fn marker(&self, at: u64, generation: u64) -> Placed {
-        placed(at, |block| self.headers.write_marker(block, at, generation))
+        placed(at, |block| self.headers.write_epoch_record(block, at, generation))
     }
 
     /// Decodes the generation in an epoch record.
     pub fn read_marker(&self, bytes: &[u8], at: u64) -> Option<u64> {
-        self.headers.read_marker(bytes, at)
+        self.headers.read_epoch_record(bytes, at)
     }
 
     /// The seats' epoch records and claim blocks. Empty in a store with a fence.
     pub const fn seat_blocks(&self) -> Range<u64> {
-        SEAT_MARKERS..if self.layout.has_seats {
+        SEAT_EPOCH_RECORDS..if self.layout.has_seats {
             SEATS_END
         } else {
-            SEAT_MARKERS
+            SEAT_EPOCH_RECORDS
         }
     }
 
     /// The addresses of a block set's epoch record, in a store with seats.
-    pub const fn seat_marker_blocks(turn: u64) -> [u64; 2] {
-        [marker_block(turn, 0), marker_block(turn, 1)]
+    pub const fn seat_marker_blocks(block_set: u64) -> [u64; 2] {
+        [seat_epoch_block(block_set, 0), seat_epoch_block(block_set, 1)]
     }
 
     /// The two blocks for a seat's first claim. They are encoded like epoch records.
@@ -287,7 +287,7 @@ impl Codec {
 
     /// Encodes both copies of a checkpoint record.
     pub fn root(&self, root: &Root) -> impl Iterator<Item = Placed> {
-        let slot = turn(root.name) * SLOTS + Rules::ALL.slot(root.name.seq);
+        let slot = block_set_of(root.name) * SLOTS + Rules::ALL.slot(root.name.seq);
         self.layout
             .root_copies(slot)
             .into_iter()
@@ -301,7 +301,7 @@ impl Codec {
 
     /// The addresses of a checkpoint's allocation map.
     pub fn map_blocks(&self, root: RootName) -> Range<u64> {
-        let first = self.layout.map(turn(root), Rules::ALL.slot(root.seq));
+        let first = self.layout.map(block_set_of(root), Rules::ALL.slot(root.seq));
         first..first + self.layout.map_blocks()
     }
 
@@ -310,11 +310,11 @@ impl Codec {
     pub fn map(
         &self,
         root: RootName,
-        places: impl Iterator<Item = u32>,
+        pages: impl Iterator<Item = u32>,
         buffer: &mut [u8],
     ) -> impl Iterator<Item = Placed> {
-        places
-            .map(|place| tools::bit_of(place, self.layout.zone_pages))
+        pages
+            .map(|page_no| tools::bit_of(page_no, self.layout.zone_pages))
             .for_each(|(byte, bit)| buffer[byte] |= bit);
         let parts = self.map_blocks(root).zip(buffer.chunks(MAP_BYTES));
         parts.map(move |(at, part)| placed(at, |block| self.headers.write_map(block, at, root, part)))
@@ -340,8 +340,8 @@ impl Codec {
 
     /// The page numbers that a complete map assigns to the tree or to an allocation zone.
     pub fn taken(&self, map: &[u8]) -> impl Iterator<Item = u32> {
-        self.places().filter(|&place| {
-            let (byte, bit) = tools::bit_of(place, self.layout.zone_pages);
+        self.places().filter(|&page_no| {
+            let (byte, bit) = tools::bit_of(page_no, self.layout.zone_pages);
             map[byte] & bit != 0
         })
     }
@@ -364,12 +364,12 @@ impl Codec {
     /// The addresses of all copies of a log block.
     pub fn log_blocks(&self, root: RootName, number: u64) -> impl Iterator<Item = u64> + use<> {
         let layout = self.layout;
-        (0..layout.log_copies()).map(move |copy| layout.log(turn(root), number, copy).0)
+        (0..layout.log_copies()).map(move |copy| layout.log(block_set_of(root), number, copy).0)
     }
 
     /// The address of a log block's first copy.
     pub fn log_block(&self, root: RootName, number: u64) -> u64 {
-        self.layout.log(turn(root), number, 0).0
+        self.layout.log(block_set_of(root), number, 0).0
     }
 
     /// The name of a log block, and the number below which all were durable when it was written.
@@ -409,16 +409,22 @@ impl Codec {
     }
 
     /// The address of a page.
-    pub const fn page_block(&self, place: u32) -> u64 {
-        self.layout.page(place)
+    pub const fn page_block(&self, page_no: u32) -> u64 {
+        self.layout.page(page_no)
     }
 
     /// Encodes a page as written by checkpoint `root`, and returns it with its link.
-    pub fn page(&self, mut sheet: Sheet, place: u32, root: RootName) -> (Placed, Link) {
-        let (at, birth) = (self.page_block(place), checkpoint_tag(root));
+    pub fn page(&self, mut sheet: Sheet, page_no: u32, root: RootName) -> (Placed, Link) {
+        let (at, birth) = (self.page_block(page_no), checkpoint_tag(root));
         sheet.set_checkpoint_tag(birth);
         self.headers.finish(&mut sheet.0, Kind::StorePage, at);
-        ((at, sheet.0), Link { place, birth })
+        (
+            (at, sheet.0),
+            Link {
+                place: page_no,
+                birth,
+            },
+        )
     }
 
     /// Whether one page was written before another. Valid if they are under two million checkpoints apart.
@@ -433,11 +439,11 @@ impl Codec {
     }
 
     /// Decodes a page, and returns it with the link that would refer to it.
-    pub fn read_page(&self, bytes: &[u8], place: u32) -> Option<(Sheet, Link)> {
+    pub fn read_page(&self, bytes: &[u8], page_no: u32) -> Option<(Sheet, Link)> {
         Sheet::of(
             self.headers
-                .verify(bytes, Kind::StorePage, self.page_block(place))?,
-            place,
+                .verify(bytes, Kind::StorePage, self.page_block(page_no))?,
+            page_no,
         )
     }
 }

@@ -105,8 +105,11 @@ impl Engine<'_> {
         match passed {
             Ok(()) => self.conclude(call, None),
             Err(StepError::Failure(failure)) => self.conclude(call, Some(failure)),
-            Err(StepError::Stall(Stall::Damaged(place))) => {
-                self.conclude(call, Some(Failure::Damaged(self.disk.context.page_block(place))));
+            Err(StepError::Stall(Stall::Corrupt(page_no))) => {
+                self.conclude(
+                    call,
+                    Some(Failure::Damaged(self.disk.context.page_block(page_no))),
+                );
             }
             Err(StepError::Stall(Stall::Wait)) => self.calls.slot(call).response.reset(None),
         }
@@ -142,8 +145,8 @@ impl Engine<'_> {
             lease: LeaseId::NONE,
             clock,
         };
-        let is_whole = self.disk.log.append(self.disk.context, (head, request), &mut 0);
-        assert!(is_whole, "a keep-alive checks the room of the log first");
+        let is_appended = self.disk.log.append(self.disk.context, (head, request), &mut 0);
+        assert!(is_appended, "a keep-alive checks the room of the log first");
         Ok(())
     }
 }

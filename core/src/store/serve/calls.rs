@@ -52,7 +52,7 @@ pub struct CallSlot {
     /// The previous and next call of the same client.
     siblings: (u32, u32),
     /// [`NONE`] if no client is waiting for the response.
-    pub(super) seat: u32,
+    pub(super) client_no: u32,
     pub(super) call_id: CallId,
     pub(super) length: usize,
     pub(super) received: usize,
@@ -85,7 +85,7 @@ impl CallSlot {
         previous: 0,
         next: 0,
         siblings: (0, 0),
-        seat: 0,
+        client_no: 0,
         call_id: CallId {
             client: None,
             session: 0,
@@ -168,14 +168,19 @@ pub(super) struct CallsState {
 }
 
 impl CallsState {
-    pub(super) fn new(slots: &mut [CallSlot], seats: &mut [SeatSlot], long_bytes: usize) -> Self {
-        seats.fill(SeatSlot {
+    pub(super) fn new(slots: &mut [CallSlot], clients: &mut [SeatSlot], long_bytes: usize) -> Self {
+        clients.fill(SeatSlot {
             first: NONE,
             ..SeatSlot::EMPTY
         });
         let internal = &mut slots[INTERNAL_CALL as usize];
         *internal = CallSlot::EMPTY;
-        (internal.queue, internal.previous, internal.next, internal.seat) = (Queue::Held, NONE, NONE, NONE);
+        (
+            internal.queue,
+            internal.previous,
+            internal.next,
+            internal.client_no,
+        ) = (Queue::Held, NONE, NONE, NONE);
         internal.has_greeted = true;
         let mut ends = [(NONE, NONE); QUEUES];
         ends[Queue::Held as usize] = (INTERNAL_CALL, INTERNAL_CALL);
@@ -197,7 +202,7 @@ impl CallsState {
 pub(super) struct Calls<'a> {
     pub(super) state: &'a mut CallsState,
     pub(super) slots: &'a mut [CallSlot],
-    pub(super) seats: &'a mut [SeatSlot],
+    pub(super) clients: &'a mut [SeatSlot],
     /// The memory for long requests.
     pub(super) long: &'a mut [u8],
     pub(super) key_buffers: KeyBuffers<'a>,
@@ -257,8 +262,8 @@ impl Calls<'_> {
     }
 
     /// The call on a lane.
-    pub(super) fn find(&self, seat: u32, lane: u8) -> Option<u32> {
-        let SeatSlot { busy, first, .. } = self.seats[seat as usize];
+    pub(super) fn find(&self, client_no: u32, lane: u8) -> Option<u32> {
+        let SeatSlot { busy, first, .. } = self.clients[client_no as usize];
         let mut call = (busy >> lane & 1 == 1).then_some(first)?;
         while let Some(slot) = self
             .slots
@@ -271,16 +276,16 @@ impl Calls<'_> {
     }
 
     /// Allocates a call slot, unless none is free or others are waiting. The client is then invited later.
-    pub(super) fn open(&mut self, seat: u32, lane: u8) -> Option<u32> {
+    pub(super) fn open(&mut self, client_no: u32, lane: u8) -> Option<u32> {
         let call = (self.state.refused == 0)
-            .then(|| self.assign(seat, lane))
+            .then(|| self.assign(client_no, lane))
             .flatten();
-        self.set_refused(seat, lane, call.is_none());
+        self.set_refused(client_no, lane, call.is_none());
         call
     }
 
-    pub(super) fn set_refused(&mut self, seat: u32, lane: u8, is_refused: bool) {
-        let refused = &mut self.seats[seat as usize].refused;
+    pub(super) fn set_refused(&mut self, client_no: u32, lane: u8, is_refused: bool) {
+        let refused = &mut self.clients[client_no as usize].refused;
         self.state.refused -= refused.count_ones() as usize;
         *refused = *refused & !(1 << lane) | u64::from(is_refused) << lane;
         self.state.refused += refused.count_ones() as usize;
@@ -290,21 +295,21 @@ impl Calls<'_> {
         self.state.first(Queue::Free).is_some() || (self.state.unused as usize) < self.slots.len()
     }
 
-    fn assign(&mut self, seat: u32, lane: u8) -> Option<u32> {
+    fn assign(&mut self, client_no: u32, lane: u8) -> Option<u32> {
         if self.state.first(Queue::Free).is_none() && self.has_free_slot() {
             self.enter(self.state.unused, Queue::Free);
             self.state.unused += 1;
         }
         let call = self.state.first(Queue::Free)?;
         self.move_to(call, Queue::Receiving);
-        let sibling = core::mem::replace(&mut self.seats[seat as usize].first, call);
-        self.seats[seat as usize].busy |= 1 << lane;
+        let sibling = core::mem::replace(&mut self.clients[client_no as usize].first, call);
+        self.clients[client_no as usize].busy |= 1 << lane;
         if let Some(behind) = self.slots.get_mut(sibling as usize) {
             behind.siblings.0 = call;
         }
         let slot = &mut self.slots[call as usize];
-        slot.has_greeted = self.seats[seat as usize].has_greeted;
-        (slot.seat, slot.siblings, slot.call_id.lane) = (seat, (NONE, sibling), lane);
+        slot.has_greeted = self.clients[client_no as usize].has_greeted;
+        (slot.client_no, slot.siblings, slot.call_id.lane) = (client_no, (NONE, sibling), lane);
         (slot.extent, slot.is_watch, slot.is_held) = (None, false, false);
         slot.is_read_ahead = false;
         slot.response.reset(None);
@@ -314,19 +319,19 @@ impl Calls<'_> {
     /// Assigns free slots to refused lanes, round-robin across clients and across each client's lanes.
     pub(super) fn invite_refused(&mut self) {
         while self.state.refused > 0 && self.has_free_slot() {
-            let seat = self.state.next_refused;
-            self.state.next_refused = (seat + 1) % self.seats.len();
+            let client_no = self.state.next_refused;
+            self.state.next_refused = (client_no + 1) % self.clients.len();
             let (
                 SeatSlot {
                     refused, next_lane, ..
                 },
-                seat,
-            ) = (self.seats[seat], seat as u32);
+                client_no,
+            ) = (self.clients[client_no], client_no as u32);
             let lane =
                 (next_lane.wrapping_add(refused.rotate_right(next_lane).trailing_zeros()) % u64::BITS) as u8;
-            if let Some(call) = (refused != 0).then(|| self.assign(seat, lane)).flatten() {
-                self.seats[seat as usize].next_lane = u32::from(lane) + 1;
-                self.set_refused(seat, lane, false);
+            if let Some(call) = (refused != 0).then(|| self.assign(client_no, lane)).flatten() {
+                self.clients[client_no as usize].next_lane = u32::from(lane) + 1;
+                self.set_refused(client_no, lane, false);
                 self.invite(call);
             }
         }
@@ -360,41 +365,44 @@ impl Calls<'_> {
     /// Reports a failure to the current call's client through another slot, while the call itself is kept
     /// without a client. If no slot is free, the client is invited to resend its request.
     pub(super) fn detach_and_fail(&mut self, call: u32, failure: Failure) {
-        let (seat, call_id) = (self.slot(call).seat, self.slot(call).call_id);
+        let (client_no, call_id) = (self.slot(call).client_no, self.slot(call).call_id);
         self.detach(call);
-        if let Some(other) = (seat != NONE).then(|| self.open(seat, call_id.lane)).flatten() {
+        if let Some(other) = (client_no != NONE)
+            .then(|| self.open(client_no, call_id.lane))
+            .flatten()
+        {
             let slot = self.slot(other);
             (slot.call_id, slot.failure, slot.is_invited) = (call_id, Some(failure), false);
             self.move_to(other, Queue::Ready);
         }
     }
 
-    pub(super) fn cancel_all(&mut self, seat: u32) {
-        let Some(slot) = self.seats.get_mut(seat as usize) else {
+    pub(super) fn cancel_all(&mut self, client_no: u32) {
+        let Some(slot) = self.clients.get_mut(client_no as usize) else {
             return;
         };
         (slot.has_greeted, slot.takes_long_keys) = (false, false);
         self.state.refused -= core::mem::take(&mut slot.refused).count_ones() as usize;
-        while self.seats[seat as usize].first != NONE {
-            self.cancel(self.seats[seat as usize].first);
+        while self.clients[client_no as usize].first != NONE {
+            self.cancel(self.clients[client_no as usize].first);
         }
     }
 
     /// Removes a call from its client's list, which frees the lane. The call stays in its queue.
     fn detach(&mut self, call: u32) {
         let slot = &mut self.slots[call as usize];
-        let Some(seat) = self
-            .seats
-            .get_mut(core::mem::replace(&mut slot.seat, NONE) as usize)
+        let Some(client) = self
+            .clients
+            .get_mut(core::mem::replace(&mut slot.client_no, NONE) as usize)
         else {
             return;
         };
         let (before, behind) = slot.siblings;
-        seat.busy &= !(1 << slot.call_id.lane);
+        client.busy &= !(1 << slot.call_id.lane);
         *self
             .slots
             .get_mut(before as usize)
-            .map_or(&mut seat.first, |slot| &mut slot.siblings.1) = behind;
+            .map_or(&mut client.first, |slot| &mut slot.siblings.1) = behind;
         if let Some(slot) = self.slots.get_mut(behind as usize) {
             slot.siblings.0 = before;
         }

@@ -146,8 +146,11 @@ impl Engine<'_> {
             }
             Some(Ok(Verdict::Respond)) => self.finish(call, None),
             Some(Err(StepError::Stall(Stall::Wait))) => return false,
-            Some(Err(StepError::Stall(Stall::Damaged(place)))) => {
-                self.finish(call, Some(Failure::Damaged(self.disk.context.page_block(place))));
+            Some(Err(StepError::Stall(Stall::Corrupt(page_no)))) => {
+                self.finish(
+                    call,
+                    Some(Failure::Damaged(self.disk.context.page_block(page_no))),
+                );
             }
             Some(Err(StepError::Failure(Failure::Full))) => match self.reclaim_for_put() {
                 Ok(true) => {}
@@ -169,14 +172,14 @@ impl Engine<'_> {
             return false;
         };
         let (request, _) = self.calls.slots[call as usize].split(self.calls.long);
-        let is_whole = self
+        let is_appended = self
             .disk
             .log
             .append(self.disk.context, (record.head, request), done);
-        if is_whole {
+        if is_appended {
             self.work.job = Job::Apply(*record, Applier::default());
         }
-        is_whole
+        is_appended
     }
 
     /// Applies a few steps of the record, reclaiming space as needed. `call` is `None` during replay.
@@ -237,14 +240,14 @@ impl Engine<'_> {
     /// free pages halts the store. Returns `false` for an ordinary wait.
     fn stall(&mut self, call: Option<u32>, stall: Stall) -> bool {
         let block: BlockNo = match stall {
-            Stall::Damaged(place) => self.disk.context.page_block(place),
+            Stall::Corrupt(page_no) => self.disk.context.page_block(page_no),
             Stall::Wait if self.disk.tree.space.take_exhaustion() => {
                 // S10 does not cover a record that an older release logged, or a tree that it overfilled.
                 let is_promised: bool = matches!(&self.work.job, Job::Apply(record, _) if record.fits);
                 // Corrupt pages can also defeat packing, so a release build reports the store as stuck
                 // instead.
                 debug_assert!(
-                    !is_promised || self.disk.checkpoint.damaged != 0,
+                    !is_promised || self.disk.checkpoint.corrupt_page != 0,
                     "an admitted record finds its pages (S10)"
                 );
                 Failure::NO_FREE_PAGE
@@ -273,7 +276,7 @@ impl Engine<'_> {
         let slot = self.calls.slot(call);
         (slot.failure, slot.depends_on) = (failure, (self.counters.revision, self.disk.log.state.end));
         self.work.gc.pin(slot.response.oldest_needed());
-        if slot.seat == NONE && call != INTERNAL_CALL {
+        if slot.client_no == NONE && call != INTERNAL_CALL {
             // The client may have left, and the last mount scan may have missed this saved result.
             self.work.expiry.request_mount_scan();
         }

@@ -131,7 +131,7 @@ impl Engine<'_> {
             false => layout.history_bytes,
         };
         match self.trim_history(kept_bytes) {
-            Ok(false) | Err(Stall::Damaged(_)) => match self
+            Ok(false) | Err(Stall::Corrupt(_)) => match self
                 .work
                 .packer
                 .step(&mut self.disk.tree, self.disk.context.rules)

@@ -81,7 +81,7 @@ enum Purpose {
 enum Visit {
     Find,
     Read(Link),
-    Damaged(Link),
+    Corrupt(Link),
     Leave,
 }
 
@@ -195,7 +195,7 @@ impl Inspection {
             self.report = None;
             self.stage = match self.step(engine, is_mounted) {
                 Ok(stage) => stage,
-                Err(Stall::Damaged(place)) => self.restart(engine, engine.disk.context.page_block(place)),
+                Err(Stall::Corrupt(page_no)) => self.restart(engine, engine.disk.context.page_block(page_no)),
                 Err(Stall::Wait) if self.allows_checkpoints() && engine.checkpoint_if_due() => self.stage,
                 Err(Stall::Wait) => return retry_at,
             };
@@ -231,20 +231,20 @@ impl Inspection {
             }
             (Stage::Metadata { index, restores }, _) => self.check_metadata(engine, index, restores)?,
             (Stage::Walk(purpose, visit), _) => self.visit(engine, purpose, visit)?,
-            (Stage::Orphan(place), _) => self.find_orphan(engine, place)?,
+            (Stage::Orphan(page_no), _) => self.find_orphan(engine, page_no)?,
             // Adopted rows may fill their new leaves only by half, and the store may have been full.
             (Stage::Adopt(..), _) if engine.pack_if_overfull()? => self.stage,
             (Stage::Adopt(link, row), _) if engine.disk.tree.adopt(link, row)? => Stage::Adopt(link, row + 1),
             (Stage::Adopt(link, _), _) => Stage::Free(link.place),
-            (Stage::Lost(place), _) => {
+            (Stage::Lost(page_no), _) => {
                 self.lost = LostTables::ALL;
-                self.emit(ALL_KEYS, Stage::Free(place))
+                self.emit(ALL_KEYS, Stage::Free(page_no))
             }
-            (Stage::Free(place), _) => engine
+            (Stage::Free(page_no), _) => engine
                 .disk
                 .tree
-                .free(place)
-                .map(|()| self.after_orphan(engine, place))?,
+                .free(page_no)
+                .map(|()| self.after_orphan(engine, page_no))?,
             (Stage::Apply, Mode::Stuck(block)) => self.restart(engine, block),
             (Stage::Apply, _) if !engine.apply_records()? => Stage::Apply,
             (Stage::Apply, _) if !self.has_findings => Stage::Done { succeeded: true },
@@ -320,7 +320,7 @@ impl Inspection {
                 Ok(link) if disk.is_written(link) => return Ok(then(Visit::Read(link))),
                 Ok(_) => {}
                 // The corrupt ancestor was already reported on its own level.
-                Err(Stall::Damaged(_)) if !self.reported.is_empty() => {}
+                Err(Stall::Corrupt(_)) if !self.reported.is_empty() => {}
                 Err(stall) => return Err(stall),
             },
             (_, Visit::Read(link)) => {
@@ -331,20 +331,20 @@ impl Inspection {
                 if self.probe.check(disk, at, target)?.is_none() {
                     return Ok(self.emit(
                         Finding::Block(disk.context.headers.block(at)),
-                        then(Visit::Damaged(link)),
+                        then(Visit::Corrupt(link)),
                     ));
                 }
             }
-            (Purpose::Check, Visit::Damaged(_))
+            (Purpose::Check, Visit::Corrupt(_))
                 if self.repairs && disk.tree.rewrite(&self.walk, is_valid_row)? => {}
             // Format 1 cannot record an unfinished repair, and format 4's long keys need the offline tool.
-            (Purpose::Check, Visit::Damaged(link))
+            (Purpose::Check, Visit::Corrupt(link))
                 if self.repairs
                     && (disk.context.layout.format == Format::One || disk.context.layout.is_large()) =>
             {
                 return Ok(self.give_up(disk.context.page_block(link.place)));
             }
-            (Purpose::Check, Visit::Damaged(link)) => {
+            (Purpose::Check, Visit::Corrupt(link)) => {
                 let _ = self.reported.push(link.place);
                 self.report = self.walk.is_at_leaf(&disk.tree).then_some(Report::Keys);
             }
@@ -354,20 +354,20 @@ impl Inspection {
                     let may_be_leaf = self.walk.is_at_leaf(&disk.tree) || self.walk.level.is_none();
                     self.report =
                         (may_be_leaf && !self.reported.contains(&link.place)).then_some(Report::Keys);
-                    return Ok(then(Visit::Damaged(link)));
+                    return Ok(then(Visit::Corrupt(link)));
                 }
             }
-            (Purpose::Prune, Visit::Damaged(link)) => self.prune(engine, link)?,
+            (Purpose::Prune, Visit::Corrupt(link)) => self.prune(engine, link)?,
             (Purpose::RebuildMap | Purpose::Reach(_), _) => {
                 // Fail on a corrupt root page, or the traversal would silently miss all other pages.
                 disk.tree.depth()?;
-                let place = self.walk.link(&mut disk.tree)?.place;
+                let page_no = self.walk.link(&mut disk.tree)?.place;
                 match purpose {
-                    Purpose::Reach(first) if (first..first + WINDOW_PAGES).contains(&place) => {
-                        self.reached[(place - first) as usize / 8] |= 1 << (place % 8);
+                    Purpose::Reach(first) if (first..first + WINDOW_PAGES).contains(&page_no) => {
+                        self.reached[(page_no - first) as usize / 8] |= 1 << (page_no % 8);
                     }
                     Purpose::Reach(_) => {}
-                    _ => disk.tree.space.restore(place),
+                    _ => disk.tree.space.restore(page_no),
                 }
             }
         }
@@ -418,24 +418,31 @@ impl Inspection {
         Stage::Walk(Purpose::Reach(first), Visit::Find)
     }
 
-    fn find_orphan(&mut self, engine: &Engine<'_>, place: u32) -> Result<Stage, Stall> {
-        if self.reached[(place % WINDOW_PAGES) as usize / 8] & 1 << (place % 8) != 0 {
-            return Ok(self.after_orphan(engine, place));
+    fn find_orphan(&mut self, engine: &Engine<'_>, page_no: u32) -> Result<Stage, Stall> {
+        if self.reached[(page_no % WINDOW_PAGES) as usize / 8] & 1 << (page_no % 8) != 0 {
+            return Ok(self.after_orphan(engine, page_no));
         }
         let context = engine.disk.context;
         Ok(
-            match self
-                .probe
-                .check(&engine.disk, context.layout.page(place), Target::Page(None, None))?
-            {
-                Some(birth) => Stage::Adopt(Link { place, birth }, 0),
-                None => self.emit(Finding::Block(context.page_block(place)), Stage::Lost(place)),
+            match self.probe.check(
+                &engine.disk,
+                context.layout.page(page_no),
+                Target::Page(None, None),
+            )? {
+                Some(birth) => Stage::Adopt(
+                    Link {
+                        place: page_no,
+                        birth,
+                    },
+                    0,
+                ),
+                None => self.emit(Finding::Block(context.page_block(page_no)), Stage::Lost(page_no)),
             },
         )
     }
 
-    const fn after_orphan(&mut self, engine: &Engine<'_>, place: u32) -> Stage {
-        match place + 1 {
+    const fn after_orphan(&mut self, engine: &Engine<'_>, page_no: u32) -> Stage {
+        match page_no + 1 {
             next if next >= engine.disk.context.layout.pages => Stage::Apply,
             next if next.is_multiple_of(WINDOW_PAGES) => self.begin_window(next),
             next => Stage::Orphan(next),

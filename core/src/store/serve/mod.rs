@@ -47,7 +47,7 @@ use stuck::Stuck;
 const ROUNDS_PER_POLL: usize = 1024;
 
 /// How long the cache remembers that a page is corrupt, before a request may re-read it.
-const DAMAGE_TIME: Duration = Duration::from_secs(10);
+const CORRUPT_PAGE_TIME: Duration = Duration::from_secs(10);
 
 /// The longest that a log record waits for a checkpoint to start, so that an idle store needs no replay.
 const LOG_TIME_MAX: Duration = Duration::from_secs(5);
@@ -96,7 +96,7 @@ struct SchedulerState {
     watch_after: Instant,
     /// The number of log records replayed.
     replayed: u64,
-    forget_damage_at: Option<Instant>,
+    forget_corrupt_at: Option<Instant>,
     checkpoint_at: Option<Instant>,
     /// When the current request started, and when others may overtake it (`None` once they may).
     job_since: Option<Instant>,
@@ -173,7 +173,7 @@ impl RunState {
                 watches_are_due: false,
                 watch_after: Instant(0),
                 replayed: 0,
-                forget_damage_at: None,
+                forget_corrupt_at: None,
                 checkpoint_at: None,
                 job_since: None,
                 bypass_at: None,
@@ -231,7 +231,7 @@ impl RunState {
             calls: Calls {
                 state: &mut self.calls,
                 slots: areas.calls,
-                seats: areas.seats,
+                clients: areas.seats,
                 long: areas.requests,
                 key_buffers,
             },
@@ -302,7 +302,7 @@ impl RunState {
             work.is_busy.then_some(work.times.now),
             work.watches_are_due.then_some(work.watch_after),
             work.gc.retry_at,
-            work.forget_damage_at,
+            work.forget_corrupt_at,
             work.tick_at,
             work.bypass_at,
             work.stuck.and_then(|stuck| stuck.retry_at),
@@ -343,8 +343,8 @@ impl Engine<'_> {
             self.work.may_scan = false;
         }
         self.disk.wake(now);
-        if self.work.forget_damage_at.take_if(|at| now >= *at).is_some() {
-            self.disk.tree.cache.forget_damage();
+        if self.work.forget_corrupt_at.take_if(|at| now >= *at).is_some() {
+            self.disk.tree.cache.forget_corrupt();
             // An expiry scan, or the request that it issued, may have hit the corrupt page.
             self.work.expiry.request_mount_scan();
             self.work.expiry.scan_leases_by(now);
@@ -391,7 +391,7 @@ impl Engine<'_> {
             );
             return Some(Notice::Stuck { block, revision });
         }
-        let needs = || Notice::LacksMemory(Needs::of(&context.layout, self.calls.seats.len() as u32));
+        let needs = || Notice::LacksMemory(Needs::of(&context.layout, self.calls.clients.len() as u32));
         self.disk.tree.cache.state.is_too_small.then(needs)
     }
 
@@ -421,18 +421,18 @@ impl Engine<'_> {
         }
     }
 
-    fn report_damage(&mut self, place: u32) {
-        self.disk.note_damage(place);
+    fn report_corrupt(&mut self, page_no: u32) {
+        self.disk.note_corrupt(page_no);
         // Persist the note now: once a log record needs this page, the store is stuck and cannot checkpoint.
         self.checkpoint_if_due();
-        self.emit(Notice::Damaged(self.disk.context.page_block(place)));
+        self.emit(Notice::Damaged(self.disk.context.page_block(page_no)));
     }
 
     fn scrub(&mut self) {
         if self.work.mode != Mode::Serving {
             self.disk.reads.scrub.stop();
-        } else if let Some(place) = self.disk.scrub(self.work.times.now) {
-            self.report_damage(place);
+        } else if let Some(page_no) = self.disk.scrub(self.work.times.now) {
+            self.report_corrupt(page_no);
         }
     }
 
@@ -553,9 +553,9 @@ impl Engine<'_> {
         match event {
             DiskEvent::StillLeader => {
                 self.confirm();
-                while let Some(place) = self.disk.next_damaged() {
-                    self.work.forget_damage_at.get_or_insert(now + DAMAGE_TIME);
-                    self.report_damage(place);
+                while let Some(page_no) = self.disk.next_corrupt() {
+                    self.work.forget_corrupt_at.get_or_insert(now + CORRUPT_PAGE_TIME);
+                    self.report_corrupt(page_no);
                 }
             }
             DiskEvent::Superseded => self.emit(Notice::Superseded),

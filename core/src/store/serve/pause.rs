@@ -27,7 +27,7 @@ impl Engine<'_> {
             stuck.retry_at = stuck.retry_at.map(|_| now);
         }
         self.try_again_if_due();
-        self.disk.tree.cache.forget_damage();
+        self.disk.tree.cache.forget_corrupt();
         self.disk.reads.scrub.stop();
     }
 

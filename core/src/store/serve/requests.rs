@@ -91,14 +91,14 @@ impl Calls<'_> {
     /// Handles a client frame. `layout` supplies the request limits.
     pub(super) fn handle_frame(
         &mut self,
-        (seat, client): (u32, Rid),
+        (client_no, client): (u32, Rid),
         frame: &[u8],
         layout: &Layout,
     ) -> Result<(), BadFrame> {
         let (lane, frame) = ClientFrame::decode(frame)
-            .filter(|_| (seat as usize) < self.seats.len())
+            .filter(|_| (client_no as usize) < self.clients.len())
             .ok_or(BadFrame)?;
-        match (frame, self.find(seat, lane)) {
+        match (frame, self.find(client_no, lane)) {
             (
                 ClientFrame::Begin {
                     is_again,
@@ -117,19 +117,19 @@ impl Calls<'_> {
                     length: length as usize,
                     mark,
                 };
-                if let Some(call) = self.slot_for((seat, lane), old, (ticket, is_again)) {
+                if let Some(call) = self.slot_for((client_no, lane), old, (ticket, is_again)) {
                     self.begin(call, begin, layout.request_bytes());
                     return self.receive(call, 0, bytes, layout);
                 }
             }
-            (TAKES_LONG_KEYS, _) if SERVES_LARGE => self.seats[seat as usize].takes_long_keys = true,
+            (TAKES_LONG_KEYS, _) if SERVES_LARGE => self.clients[client_no as usize].takes_long_keys = true,
             (ClientFrame::More { offset, bytes }, Some(call)) => {
                 return self.receive(call, offset as usize, bytes, layout);
             }
             (ClientFrame::Hold(holds), Some(call)) => self.hold(call, holds),
             (ClientFrame::Cancel, Some(call)) => self.cancel(call),
-            (ClientFrame::Cancel, None) => self.set_refused(seat, lane, false),
-            (ClientFrame::Greeting, _) => self.seats[seat as usize].has_greeted = true,
+            (ClientFrame::Cancel, None) => self.set_refused(client_no, lane, false),
+            (ClientFrame::Greeting, _) => self.clients[client_no as usize].has_greeted = true,
             (ClientFrame::More { .. } | ClientFrame::Hold(_), None) => {}
         }
         Ok(())
@@ -138,7 +138,7 @@ impl Calls<'_> {
     /// The call slot for a `Begin` frame. `None` if the frame is a duplicate, or must wait for a slot.
     fn slot_for(
         &mut self,
-        (seat, lane): (u32, u8),
+        (client_no, lane): (u32, u8),
         old: Option<u32>,
         (ticket, is_again): (u64, bool),
     ) -> Option<u32> {
@@ -152,9 +152,9 @@ impl Calls<'_> {
             // Also a duplicate, whose original may have completed meanwhile.
             _ if is_again => return None,
             Some(call) => self.cancel(call),
-            None => self.set_refused(seat, lane, false),
+            None => self.set_refused(client_no, lane, false),
         }
-        self.open(seat, lane)
+        self.open(client_no, lane)
     }
 
     fn hold(&mut self, call: u32, holds: bool) {

@@ -48,7 +48,7 @@ impl Engine<'_> {
             let slot = self.calls.slot(call);
             has_advanced |= slot.depends_on.0 > self.work.confirmed;
             self.work.confirmed = self.work.confirmed.max(slot.depends_on.0);
-            match slot.seat {
+            match slot.client_no {
                 NONE => self.calls.close(call),
                 _ => self.calls.move_to(call, Queue::Ready),
             }
@@ -97,7 +97,7 @@ impl Engine<'_> {
         loop {
             let call = self.calls.state.first(Queue::Ready)?;
             let slot = self.calls.slot(call);
-            let queue = match Seat(slot.seat) {
+            let queue = match Seat(slot.client_no) {
                 _ if slot.is_held && !slot.is_invited => Queue::Held,
                 seat if can_send(seat) => return Some(seat),
                 _ => Queue::Blocked,
@@ -122,12 +122,12 @@ impl Engine<'_> {
             return Some(ServerFrame::Failed { ticket, failure }.encode(lane, frame));
         }
         let mut out = Output::new(&mut frame[PIECES_FROM..]);
-        let read = self.read(call, &mut out);
+        let read = self.fill_frame(call, &mut out);
         let (length, slot) = (out.length, self.calls.slot(call));
         let mark = (read != Ok(Progress::Ended)).then(|| slot.response.mark());
         slot.failure = match read {
-            Err(StepError::Stall(Stall::Damaged(place))) => {
-                Some(Failure::Damaged(self.disk.context.page_block(place)))
+            Err(StepError::Stall(Stall::Corrupt(page_no))) => {
+                Some(Failure::Damaged(self.disk.context.page_block(page_no)))
             }
             Err(StepError::Failure(failure)) => Some(failure),
             _ => None,
@@ -155,9 +155,10 @@ impl Engine<'_> {
     }
 
     /// Fills one frame with the next pieces of a call's response.
-    fn read(&mut self, call: u32, out: &mut Output<'_>) -> Result<Progress, StepError> {
+    fn fill_frame(&mut self, call: u32, out: &mut Output<'_>) -> Result<Progress, StepError> {
         let slot = &mut self.calls.slots[call as usize];
-        if self.disk.context.layout.is_large() && self.calls.seats[slot.seat as usize].takes_long_keys {
+        if self.disk.context.layout.is_large() && self.calls.clients[slot.client_no as usize].takes_long_keys
+        {
             slot.response.allow_long_keys();
         }
         let (bytes, response) = slot.split(self.calls.long);

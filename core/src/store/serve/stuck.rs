@@ -47,7 +47,7 @@ impl Engine<'_> {
         let (since, pause) = before.map_or((now, PAUSE_MIN), |before| {
             (before.since, before.pause.times(2).min(PAUSE_MAX))
         });
-        let timeout = match self.disk.has_damage_outlived_leaders(block) {
+        let timeout = match self.disk.is_old_corruption(block) {
             Some(false) => FIRST_LEADER_TIMEOUT,
             None => UNKNOWN_LEADER_TIMEOUT,
             Some(true) => LATER_LEADER_TIMEOUT,

@@ -21,7 +21,7 @@ enum State {
     Loading,
     Clean,
     /// The device has no valid page for this link.
-    Damaged,
+    Corrupt,
     /// The page has changed since the last checkpoint began.
     Dirty,
     /// The page was dirty, and has left the tree.
@@ -234,7 +234,7 @@ impl<'a> Cache<'a> {
                 return match frame.state {
                     State::Loading => Err(Stall::Wait),
                     State::Clean | State::Dirty | State::Frozen if frame.link == link => Ok(index),
-                    _ => Err(Stall::Damaged(link.place)),
+                    _ => Err(Stall::Corrupt(link.place)),
                 };
             }
             index = frame.chain;
@@ -275,11 +275,11 @@ impl<'a> Cache<'a> {
         if self.state.loading == 0 {
             return None;
         }
-        let (mut first, mut place, stage) = self.issue(|stage, _| stage != LoadStage::Issued)?;
+        let (mut first, mut page_no, stage) = self.issue(|stage, _| stage != LoadStage::Issued)?;
         let (mut last, mut count) = (first, 1);
         while stage == LoadStage::Due
             && (count as usize) < pages_max
-            && let Some((next, ..)) = self.issue(|stage, at| stage == LoadStage::Due && at == place + count)
+            && let Some((next, ..)) = self.issue(|stage, at| stage == LoadStage::Due && at == page_no + count)
         {
             self.state.loads[usize::from(last)].as_mut()?.follower = Some(next);
             (last, count) = (next, count + 1);
@@ -288,23 +288,23 @@ impl<'a> Cache<'a> {
         while SERVES_LARGE
             && stage == LoadStage::Due
             && (count as usize) < pages_max
-            && let Some((lower, ..)) = self.issue(|stage, at| stage == LoadStage::Due && at + 1 == place)
+            && let Some((lower, ..)) = self.issue(|stage, at| stage == LoadStage::Due && at + 1 == page_no)
         {
             self.state.loads[usize::from(lower)].as_mut()?.follower = Some(first);
-            (first, place, count) = (lower, place - 1, count + 1);
+            (first, page_no, count) = (lower, page_no - 1, count + 1);
         }
-        Some((first, place, count))
+        Some((first, page_no, count))
     }
 
     /// Marks the first matching read as issued. Returns its id, page number and previous stage.
     fn issue(&mut self, is_wanted: impl Fn(LoadStage, u32) -> bool) -> Option<(u8, u32, LoadStage)> {
         self.state.loads.iter_mut().zip(0..).find_map(|(load, number)| {
             let load = load.as_mut()?;
-            let place = self.frames[load.frame as usize].link.place;
-            is_wanted(load.stage, place).then(|| {
+            let page_no = self.frames[load.frame as usize].link.place;
+            is_wanted(load.stage, page_no).then(|| {
                 (
                     number,
-                    place,
+                    page_no,
                     core::mem::replace(&mut load.stage, LoadStage::Issued),
                 )
             })
@@ -356,32 +356,32 @@ impl<'a> Cache<'a> {
             self.pages[frame as usize] = *block;
             self.state.is_too_small |= !self.holds_levels(usize::from(Page::of(block).level).max(1));
         }
-        self.frames[frame as usize].state = block.map_or(State::Damaged, |_| State::Clean);
+        self.frames[frame as usize].state = block.map_or(State::Corrupt, |_| State::Clean);
     }
 
     /// Forgets which pages are corrupt, so that they are read again.
-    pub(in crate::store) fn forget_damage(&mut self) {
-        self.forget(State::Damaged);
+    pub(in crate::store) fn forget_corrupt(&mut self) {
+        self.forget(State::Corrupt);
     }
 
     /// Forgets the pages of a tree that was never changed. Returns `false` if one is being read.
     pub(in crate::store) fn forget_tree(&mut self) -> bool {
         self.forget(State::Clean);
-        self.forget(State::Damaged);
+        self.forget(State::Corrupt);
         self.state.loading == 0
     }
 
     /// Drops this page from the cache, if it is clean or corrupt.
-    pub(super) fn forget_page(&mut self, place: u32) -> Result<(), Stall> {
+    pub(super) fn forget_page(&mut self, page_no: u32) -> Result<(), Stall> {
         for index in 0..self.frames.len() {
             match self.frames[index] {
-                Frame { link, .. } if link.place != place => {}
+                Frame { link, .. } if link.place != page_no => {}
                 Frame {
                     state: State::Loading,
                     ..
                 } => return Err(Stall::Wait),
                 Frame {
-                    state: State::Clean | State::Damaged,
+                    state: State::Clean | State::Corrupt,
                     ..
                 } => self.drop_page(index as u32),
                 _ => {}
@@ -505,9 +505,9 @@ impl<'a> Cache<'a> {
         }
     }
 
-    fn bucket(&self, place: u32) -> usize {
+    fn bucket(&self, page_no: u32) -> usize {
         // Some processors divide 32 bits several times as fast as 64.
-        (place % self.frames.len() as u32) as usize
+        (page_no % self.frames.len() as u32) as usize
     }
 
     fn enter(&mut self, index: u32, link: Link, state: State) {
@@ -573,7 +573,7 @@ impl<'a> Cache<'a> {
             let index = self.state.hand;
             self.state.hand = (index + 1) % touched;
             let frame = &mut self.frames[index];
-            if matches!(frame.state, State::Clean | State::Damaged) {
+            if matches!(frame.state, State::Clean | State::Corrupt) {
                 let Some(passes) = frame.passes.checked_sub(1) else {
                     self.unhash(index as u32);
                     return index as u32;

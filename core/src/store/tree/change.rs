@@ -116,11 +116,11 @@ impl Tree<'_> {
     /// whether a page has moved.
     pub(super) fn relocate(&mut self, hops: &mut [Hop], new_pages: usize) -> Result<bool, Stall> {
         let moves = hops.iter().filter(|hop| !self.cache.is_dirty(hop.frame)).count();
-        let lacks_places: bool = self.space.left() < moves + new_pages;
-        if lacks_places || !self.cache.can_dirty(moves + new_pages) {
+        let lacks_pages: bool = self.space.left() < moves + new_pages;
+        if lacks_pages || !self.cache.can_dirty(moves + new_pages) {
             self.cache.state.needs_checkpoint = true;
             // Only changes free pages, so without dirty pages a checkpoint could not refill the zone.
-            self.space.state.is_exhausted = lacks_places && self.cache.state.changed_pages() == 0;
+            self.space.state.is_exhausted = lacks_pages && self.cache.state.changed_pages() == 0;
             return Err(Stall::Wait);
         }
         if moves > 0 {

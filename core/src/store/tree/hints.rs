@@ -34,25 +34,25 @@ impl<'a> Hints<'a> {
     }
 
     /// The bucket of a hash, and the index of its entry there, if any.
-    fn find(&self, name: u64) -> (usize, Option<usize>) {
-        let bucket = (((name >> 32) * self.0.len() as u64) >> 32) as usize;
-        let tag = &name.to_le_bytes()[..TAG_BYTES];
+    fn find(&self, hash: u64) -> (usize, Option<usize>) {
+        let bucket = (((hash >> 32) * self.0.len() as u64) >> 32) as usize;
+        let tag = &hash.to_le_bytes()[..TAG_BYTES];
         (
             bucket,
             self.0[bucket].iter().position(|entry| entry.starts_with(tag)),
         )
     }
 
-    pub(in crate::store) fn get(&self, name: u64) -> Option<Hint> {
-        let (bucket, index) = self.find(name);
+    pub(in crate::store) fn get(&self, hash: u64) -> Option<Hint> {
+        let (bucket, index) = self.find(hash);
         self.0[bucket][index?].last_chunk().copied()
     }
 
-    pub(in crate::store) fn set(&mut self, name: u64, hint: Hint) {
-        let (bucket, index) = self.find(name);
+    pub(in crate::store) fn set(&mut self, hash: u64, hint: Hint) {
+        let (bucket, index) = self.find(hash);
         let entries = &mut self.0[bucket];
         entries.copy_within(..index.unwrap_or(WAYS - 1), 1);
-        entries[0][..TAG_BYTES].copy_from_slice(&name.to_le_bytes()[..TAG_BYTES]);
+        entries[0][..TAG_BYTES].copy_from_slice(&hash.to_le_bytes()[..TAG_BYTES]);
         entries[0][TAG_BYTES..].copy_from_slice(&hint);
     }
 }

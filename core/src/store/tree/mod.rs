@@ -45,7 +45,7 @@ pub(super) enum Stall {
     /// A page read or a checkpoint must complete first.
     Wait,
     /// The page with this number is corrupt.
-    Damaged(u32),
+    Corrupt(u32),
 }
 
 /// Where a scan goes after a row.
@@ -117,7 +117,7 @@ impl Tree<'_> {
                 return Ok(frame);
             }
         }
-        Err(Stall::Damaged(link.place))
+        Err(Stall::Corrupt(link.place))
     }
 
     /// Finds the leaf of a key. After a stall, `path` has the pages above the missing one.
@@ -126,7 +126,7 @@ impl Tree<'_> {
         loop {
             let index = self.cache.search(frame, key);
             let (hop, page) = (Hop { frame, index }, self.cache.page(frame));
-            path.push(hop).map_err(|_| Stall::Damaged(self.root.place))?;
+            path.push(hop).map_err(|_| Stall::Corrupt(self.root.place))?;
             let Some(level) = page.level.checked_sub(1) else {
                 return Ok(hop);
             };
@@ -167,7 +167,7 @@ impl Tree<'_> {
             let flow = visit(leaf.key(index), leaf.value(index));
             if flow != Some(Flow::Next) {
                 set_key(cursor, &[leaf.key(index)]);
-                let damaged = Stall::Damaged(self.cache.link(frame).place);
+                let damaged = Stall::Corrupt(self.cache.link(frame).place);
                 return flow.map(|_| Scanned::Stopped).ok_or(damaged);
             }
         }
@@ -188,7 +188,7 @@ impl Tree<'_> {
     }
 
     /// Moves the cursor past the corrupt page at which a scan just stalled.
-    pub(super) fn skip_damage(&mut self, cursor: &mut RowKey) -> Scanned {
+    pub(super) fn skip_corrupt(&mut self, cursor: &mut RowKey) -> Scanned {
         let mut path = Path::new();
         if self.descend(cursor, &mut path).is_ok() {
             // The leaf has an invalid row.
@@ -218,7 +218,7 @@ impl Tree<'_> {
         self.space
             .is_in_range(link.place)
             .then_some(link)
-            .ok_or(Stall::Damaged(link.place))
+            .ok_or(Stall::Corrupt(link.place))
     }
 
     /// Reports a key's leaf as corrupt, because a row in it is invalid or missing.
@@ -226,7 +226,7 @@ impl Tree<'_> {
         let leaf = self.descend(key, &mut Path::new());
         leaf.map_or_else(
             |stall| stall,
-            |leaf| Stall::Damaged(self.cache.link(leaf.frame).place),
+            |leaf| Stall::Corrupt(self.cache.link(leaf.frame).place),
         )
     }
 
@@ -243,9 +243,9 @@ impl Tree<'_> {
 
     /// Starts a checkpoint: freezes the dirty pages, and refills the allocation zone of `block_set`.
     /// Pages dirtied from now on get `next_tag`.
-    pub(super) fn freeze(&mut self, turn: u64, next_tag: u32) {
+    pub(super) fn freeze(&mut self, block_set: u64, next_tag: u32) {
         self.cache.freeze();
-        self.space.refill(turn);
+        self.space.refill(block_set);
         *self.dirty_tag = next_tag;
     }
 }

@@ -63,7 +63,7 @@ impl Packer {
             return Ok(false);
         }
         let packed = match tree.pack(&mut self.cursor, rules) {
-            Err(Stall::Damaged(_)) => Packed::Passed(tree.skip_damage(&mut self.cursor)),
+            Err(Stall::Corrupt(_)) => Packed::Passed(tree.skip_corrupt(&mut self.cursor)),
             packed => packed?,
         };
         match packed {
@@ -163,7 +163,7 @@ impl Tree<'_> {
         }
         gap -= usize::from(level > 0) * GAP_BYTES_MIN;
         let next: u32 = match self.fetch(page.link(parent.index + 1), Some(level)) {
-            Err(Stall::Damaged(_)) => return Ok(None),
+            Err(Stall::Corrupt(_)) => return Ok(None),
             next => next?,
         };
         let [page, own, other]: [&Page; 3] =

@@ -86,27 +86,27 @@ impl Page {
         self.count() * SLOT_BYTES + PAGE_CAPACITY - usize::from(self.rows_from.get())
     }
 
-    fn number(&self, offset: usize) -> usize {
+    fn u16_at(&self, offset: usize) -> usize {
         u16::from_le_bytes([self.body[offset], self.body[offset + 1]]).into()
     }
 
-    fn set_number(&mut self, offset: usize, number: usize) {
+    fn set_u16(&mut self, offset: usize, number: usize) {
         self.body[offset..offset + 2].copy_from_slice(&(number as u16).to_le_bytes());
     }
 
     fn offset(&self, index: usize) -> usize {
-        self.number(index * SLOT_BYTES)
+        self.u16_at(index * SLOT_BYTES)
     }
 
     pub(super) fn key(&self, index: usize) -> &[u8] {
         let offset = self.offset(index);
-        &self.body[offset + ROW_HEAD_BYTES..][..self.number(offset)]
+        &self.body[offset + ROW_HEAD_BYTES..][..self.u16_at(offset)]
     }
 
     fn value_range(&self, index: usize) -> core::ops::Range<usize> {
         let offset = self.offset(index);
-        let start = offset + ROW_HEAD_BYTES + self.number(offset);
-        start..start + self.number(offset + 2)
+        let start = offset + ROW_HEAD_BYTES + self.u16_at(offset);
+        start..start + self.u16_at(offset + 2)
     }
 
     pub(super) fn value(&self, index: usize) -> &[u8] {
@@ -166,9 +166,9 @@ impl Page {
         let offset = end - ROW_HEAD_BYTES - key.len() - value.len();
         self.body
             .copy_within(index * SLOT_BYTES..count * SLOT_BYTES, (index + 1) * SLOT_BYTES);
-        self.set_number(index * SLOT_BYTES, offset);
-        self.set_number(offset, key.len());
-        self.set_number(offset + 2, value.len());
+        self.set_u16(index * SLOT_BYTES, offset);
+        self.set_u16(offset, key.len());
+        self.set_u16(offset + 2, value.len());
         self.body[offset + ROW_HEAD_BYTES..][..key.len()].copy_from_slice(key);
         self.body[end - value.len()..end].copy_from_slice(value);
         self.count = (count as u16 + 1).into();
@@ -252,7 +252,7 @@ impl Page {
         let mut starts = [0_u8; PAGE_CAPACITY / 8];
         let (mut offset, mut rows) = (usize::from(self.rows_from.get()), 0);
         while offset + ROW_HEAD_BYTES <= PAGE_CAPACITY {
-            let (key, value) = (self.number(offset), self.number(offset + 2));
+            let (key, value) = (self.u16_at(offset), self.u16_at(offset + 2));
             let is_link = self.level == 0 || value == size_of::<u64>();
             if key > ROW_KEY_BYTES_MAX || row_bytes(key, value) > ROW_BYTES_MAX || !is_link {
                 return false;

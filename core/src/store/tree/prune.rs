@@ -21,7 +21,7 @@ impl Traversal {
         let (link, scanned) = match self.level {
             Some(level) => tree.skip_page(level, &mut self.next),
             None if tree.space.is_in_range(tree.root.place) => (Ok(*tree.root), Scanned::End),
-            None => (Err(Stall::Damaged(tree.root.place)), Scanned::End),
+            None => (Err(Stall::Corrupt(tree.root.place)), Scanned::End),
         };
         if scanned == Scanned::End {
             self.next.clear();
@@ -42,7 +42,7 @@ impl Traversal {
     pub(in crate::store) fn advance(&mut self, tree: &mut Tree<'_>) -> Result<bool, Stall> {
         if self.next.is_empty() {
             let top = match tree.depth() {
-                Err(Stall::Damaged(_)) => 0,
+                Err(Stall::Corrupt(_)) => 0,
                 depth => depth? as u8 - 1,
             };
             self.level = self.level.unwrap_or(top).min(top).checked_sub(1);
@@ -66,7 +66,7 @@ impl Tree<'_> {
         };
         match self.fetch(link, walk.level.filter(|_| !path.is_empty())) {
             Ok(frame) => Ok((link, self.cache.page(frame).has_only(is_valid).then_some(frame))),
-            Err(Stall::Damaged(_)) => Ok((link, None)),
+            Err(Stall::Corrupt(_)) => Ok((link, None)),
             Err(Stall::Wait) => Err(Stall::Wait),
         }
     }
@@ -84,7 +84,7 @@ impl Tree<'_> {
             return Ok(false);
         };
         path.push(Hop { frame, index: 0 })
-            .map_err(|_| Stall::Damaged(link.place))?;
+            .map_err(|_| Stall::Corrupt(link.place))?;
         self.make_dirty(&mut path, 0).map(|_| true)
     }
 
@@ -130,9 +130,9 @@ impl Tree<'_> {
     }
 
     /// Frees an unreachable page.
-    pub(in crate::store) fn free(&mut self, place: u32) -> Result<(), Stall> {
-        self.cache.forget_page(place)?;
-        self.space.release(place);
+    pub(in crate::store) fn free(&mut self, page_no: u32) -> Result<(), Stall> {
+        self.cache.forget_page(page_no)?;
+        self.space.release(page_no);
         Ok(())
     }
 }

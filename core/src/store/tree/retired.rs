@@ -33,8 +33,8 @@ impl Retired {
         sum
     }
 
-    pub(super) fn contains(&self, place: u32) -> bool {
-        SERVES_LARGE && self.ranges().any(|range| range.contains(&place))
+    pub(super) fn contains(&self, page_no: u32) -> bool {
+        SERVES_LARGE && self.ranges().any(|range| range.contains(&page_no))
     }
 
     /// `None` if the list is full, or the range does not follow the others. It may be empty.

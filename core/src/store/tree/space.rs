@@ -19,7 +19,7 @@ pub(in crate::store) const fn map_bytes(pages: u32, zone_pages: u32) -> usize {
 /// Byte `index` of `map` after growing its zones from `old` to `new` entries. The added entries are
 /// empty, and the added pages are free.
 pub(in crate::store) fn grown_map_byte(map: &[u8], [old, new]: [u32; 2], index: usize) -> u8 {
-    let [old_zone, new_zone] = [old, new].map(|places| places as usize * ENTRY_BYTES);
+    let [old_zone, new_zone] = [old, new].map(|entries| entries as usize * ENTRY_BYTES);
     let source: Option<usize> = match index.checked_sub(map_bytes(0, new)) {
         Some(in_bits) => Some(map_bytes(0, old) + in_bits),
         None => (index % new_zone < old_zone).then(|| index / new_zone * old_zone + index % new_zone),
@@ -62,13 +62,13 @@ pub(in crate::store) struct SpaceState {
 
 impl SpaceState {
     pub(in crate::store) const fn new(
-        places: core::ops::Range<u32>,
+        valid: core::ops::Range<u32>,
         zone_pages: u32,
         retired: Retired,
     ) -> Self {
         Self {
-            first: places.start,
-            pages: places.end,
+            first: valid.start,
+            pages: valid.end,
             zone_pages,
             retired,
             left: 0..0,
@@ -97,23 +97,23 @@ impl Space<'_> {
         (zones.as_chunks_mut().0, bits)
     }
 
-    pub(super) fn is_in_range(&self, place: u32) -> bool {
-        (self.state.first..self.state.pages).contains(&place)
+    pub(super) fn is_in_range(&self, page_no: u32) -> bool {
+        (self.state.first..self.state.pages).contains(&page_no)
     }
 
     /// Whether this page is in the tree or in a zone.
-    pub(in crate::store) fn is_taken(&mut self, place: u32) -> bool {
-        self.is_in_range(place) && self.split().1[place as usize / 8] & 1 << (place % 8) != 0
+    pub(in crate::store) fn is_taken(&mut self, page_no: u32) -> bool {
+        self.is_in_range(page_no) && self.split().1[page_no as usize / 8] & 1 << (page_no % 8) != 0
     }
 
     /// Whether this page is allocated to the tree, and not to a zone.
-    pub(in crate::store) fn is_of_tree(&mut self, place: u32) -> bool {
-        self.is_taken(place) && !self.split().0.contains(&place.to_le_bytes())
+    pub(in crate::store) fn is_of_tree(&mut self, page_no: u32) -> bool {
+        self.is_taken(page_no) && !self.split().0.contains(&page_no.to_le_bytes())
     }
 
     /// Marks a page as used, while the map is being rebuilt.
-    pub(in crate::store) fn restore(&mut self, place: u32) {
-        self.split().1[place as usize / 8] |= 1 << (place % 8);
+    pub(in crate::store) fn restore(&mut self, page_no: u32) {
+        self.split().1[page_no as usize / 8] |= 1 << (page_no % 8);
     }
 
     /// How many pages can be allocated before the next checkpoint.
@@ -138,42 +138,42 @@ impl Space<'_> {
     }
 
     /// Frees a page. It cannot be reused until the next checkpoint adds it to a zone.
-    pub(super) fn release(&mut self, place: u32) {
+    pub(super) fn release(&mut self, page_no: u32) {
         self.state.used = self.state.used.saturating_sub(1);
-        self.split().1[place as usize / 8] &= !(1 << (place % 8));
+        self.split().1[page_no as usize / 8] &= !(1 << (page_no % 8));
     }
 
     /// Empties all zones. Only a test that leaves out a rule does this.
     pub(in crate::store) fn forget_zones(&mut self) {
         let (zones, bits) = self.split();
         for entry in zones {
-            let place = u32::from_le_bytes(core::mem::take(entry));
-            bits[place as usize / 8] &= !(u8::from(place != 0) << (place % 8));
+            let page_no = u32::from_le_bytes(core::mem::take(entry));
+            bits[page_no as usize / 8] &= !(u8::from(page_no != 0) << (page_no % 8));
         }
     }
 
     /// Continues the free page search where this block set's leader left off. That area was searched
     /// longest ago, so it has the most free pages.
-    pub(in crate::store) fn resume_search(&mut self, turn: u64) {
-        let last = (turn as usize + 1) * self.state.zone_pages as usize - 1;
+    pub(in crate::store) fn resume_search(&mut self, block_set: u64) {
+        let last = (block_set as usize + 1) * self.state.zone_pages as usize - 1;
         self.state.cursor = u32::from_le_bytes(self.split().0[last]) % self.state.pages;
     }
 
     /// Refills this block set's zone with free pages. They may be written only after the checkpoint with
     /// this map has settled, because the previous one may still use them (S4).
-    pub(super) fn refill(&mut self, turn: u64) {
+    pub(super) fn refill(&mut self, block_set: u64) {
         let (pages, size, mut cursor) = (
             self.state.pages,
             self.state.zone_pages as usize,
             self.state.cursor,
         );
-        let (places, retired) = (self.state.first..pages, self.state.retired);
+        let (valid, retired) = (self.state.first..pages, self.state.retired);
         let (zones, bits) = self.split();
-        let zone = &mut zones[turn as usize * size..][..size];
+        let zone = &mut zones[block_set as usize * size..][..size];
         let mut filled = 0;
         for index in 0..size {
             let entry = core::mem::take(&mut zone[index]);
-            if places.contains(&u32::from_le_bytes(entry)) {
+            if valid.contains(&u32::from_le_bytes(entry)) {
                 zone[filled] = entry;
                 filled += 1;
             }
@@ -182,7 +182,7 @@ impl Space<'_> {
         while filled < size && unseen > 0 {
             let (byte, bit) = (&mut bits[cursor as usize / 8], 1 << (cursor % 8));
             let step = if *byte == u8::MAX { 8 - cursor % 8 } else { 1 };
-            if *byte & bit == 0 && cursor >= places.start && !retired.contains(cursor) {
+            if *byte & bit == 0 && cursor >= valid.start && !retired.contains(cursor) {
                 *byte |= bit;
                 zone[filled] = cursor.to_le_bytes();
                 filled += 1;
@@ -190,7 +190,7 @@ impl Space<'_> {
             let step = step.min(pages - cursor);
             (cursor, unseen) = ((cursor + step) % pages, unseen - i64::from(step));
         }
-        let first = turn as usize * size;
+        let first = block_set as usize * size;
         (self.state.left, self.state.cursor) = (first..first + filled, cursor);
     }
 }

@@ -21,11 +21,15 @@ impl Sheet {
         Self(block)
     }
 
-    pub(in crate::store) fn of(block: &Block, place: u32) -> Option<(Self, Link)> {
+    pub(in crate::store) fn of(block: &Block, page_no: u32) -> Option<(Self, Link)> {
         let birth = Page::of(block).birth.get();
-        Page::of(block)
-            .is_valid()
-            .then_some((Self(*block), Link { place, birth }))
+        Page::of(block).is_valid().then_some((
+            Self(*block),
+            Link {
+                place: page_no,
+                birth,
+            },
+        ))
     }
 
     pub(in crate::store) fn set_checkpoint_tag(&mut self, birth: u32) {
@@ -68,8 +72,11 @@ impl Sheet {
 }
 
 /// The byte offset and bit mask of a page in the allocation map.
-pub(in crate::store) const fn bit_of(place: u32, zone_pages: u32) -> (usize, u8) {
-    (map_bytes(0, zone_pages) + place as usize / 8, 1 << (place % 8))
+pub(in crate::store) const fn bit_of(page_no: u32, zone_pages: u32) -> (usize, u8) {
+    (
+        map_bytes(0, zone_pages) + page_no as usize / 8,
+        1 << (page_no % 8),
+    )
 }
 
 /// The page numbers in a map's allocation zones, with 0 for each empty entry.

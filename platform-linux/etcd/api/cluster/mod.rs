@@ -32,7 +32,7 @@ fn with_this_gateway(caller: &Caller, records: &Records) -> Records {
 /// Background task: keeps this gateway registered, and refreshes its metadata cache, so that even an idle
 /// gateway learns of members and alarms.
 pub(crate) async fn keep_registered(caller: &Caller) {
-    let mut told = String::new();
+    let mut last_warning = String::new();
     loop {
         match register(caller).await {
             // A stuck store has its own alarm.
@@ -40,9 +40,9 @@ pub(crate) async fn keep_registered(caller: &Caller) {
             Err(Error::Outdated) => continue,
             Err(error) => {
                 let why = error.status().message().to_owned();
-                if std::mem::replace(&mut told, why) != told {
+                if std::mem::replace(&mut last_warning, why) != last_warning {
                     warn(format_args!(
-                        "this front cannot enter itself into the list of members: {told}"
+                        "this front cannot enter itself into the list of members: {last_warning}"
                     ));
                 }
             }

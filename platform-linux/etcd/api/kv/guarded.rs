@@ -54,7 +54,7 @@ pub(super) async fn run(caller: &Caller, txn: &Txn) -> Result<TxnResponse> {
         };
         // etcd validates the puts in order, and then the ranges, so a missing lease takes precedence.
         for id in Vec::from_iter(plan.leases().filter(|&id| id != LeaseId::NONE)) {
-            lease::demand(caller, id).await?;
+            lease::demand_exists(caller, id).await?;
         }
         return Err(refusal);
     }

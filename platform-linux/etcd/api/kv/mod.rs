@@ -47,12 +47,12 @@ pub(crate) async fn range(caller: &Caller, request: RangeRequest) -> Result<Rang
 
 pub(crate) async fn put(caller: &Caller, request: PutRequest) -> Result<PutResponse> {
     let id = request.lease;
-    let answered = run_single(caller, request.into()).await;
+    let result = run_single(caller, request.into()).await;
     // Outside a transaction, etcd reports a missing lease before a missing key.
-    if id != 0 && matches!(answered, Err(Error::KeyNotFound)) {
-        Box::pin(lease::demand(caller, lease_id::in_store(id))).await?;
+    if id != 0 && matches!(result, Err(Error::KeyNotFound)) {
+        Box::pin(lease::demand_exists(caller, lease_id::in_store(id))).await?;
     }
-    let (revision, response) = answered?;
+    let (revision, response) = result?;
     let header = caller.header(revision);
     Ok(PutResponse {
         header,

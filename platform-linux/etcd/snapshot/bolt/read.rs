@@ -79,18 +79,18 @@ impl<'a> Reader<'a> {
         root: &Root,
         mut take: impl FnMut(Item<'_>) -> io::Result<()>,
     ) -> io::Result<()> {
-        let mut walk = Traversal {
+        let mut traversal = Traversal {
             take: &mut take,
             last_key: None,
             pages_left: self.meta.pages,
         };
         match root {
-            &Root::Page(page) => self.visit_page(&mut walk, page, 0),
-            Root::Inline(offset, leaf) => self.visit(&mut walk, *offset, leaf, 0),
+            &Root::Page(page) => self.visit_page(&mut traversal, page, 0),
+            Root::Inline(offset, leaf) => self.visit(&mut traversal, *offset, leaf, 0),
         }
     }
 
-    fn visit_page(&self, walk: &mut Traversal<'_>, page: u64, depth: usize) -> io::Result<()> {
+    fn visit_page(&self, traversal: &mut Traversal<'_>, page: u64, depth: usize) -> io::Result<()> {
         let wrong = || corrupt(format_args!("page {page} does not belong to its tree"));
         if !(2..self.meta.pages).contains(&page) || depth > DEPTH_MAX {
             return Err(wrong());
@@ -106,13 +106,13 @@ impl<'a> Reader<'a> {
         if u64_at(&header, 0) != page || pages > self.meta.pages - page || pages * page_bytes > bytes_max {
             return Err(wrong());
         }
-        walk.pages_left = walk.pages_left.checked_sub(pages).ok_or_else(wrong)?;
+        traversal.pages_left = traversal.pages_left.checked_sub(pages).ok_or_else(wrong)?;
         let mut node = vec![0; (pages * page_bytes) as usize];
         self.file.read_exact_at(&mut node, offset)?;
-        self.visit(walk, offset, &node, depth)
+        self.visit(traversal, offset, &node, depth)
     }
 
-    fn visit(&self, walk: &mut Traversal<'_>, offset: u64, node: &[u8], depth: usize) -> io::Result<()> {
+    fn visit(&self, traversal: &mut Traversal<'_>, offset: u64, node: &[u8], depth: usize) -> io::Result<()> {
         let wrong = || corrupt(format_args!("the node at byte {offset} is invalid"));
         let part = |range: Range<u64>| {
             let range = usize::try_from(range.start).ok()?..usize::try_from(range.end).ok()?;
@@ -126,21 +126,21 @@ impl<'a> Reader<'a> {
         for at in (1..=count).map(|index| index * UNIT_BYTES as u64) {
             let element = part(at..at + UNIT_BYTES as u64).ok_or_else(wrong)?;
             if kind == BRANCH {
-                self.visit_page(walk, u64_at(element, 8), depth + 1)?;
+                self.visit_page(traversal, u64_at(element, 8), depth + 1)?;
                 continue;
             }
             let [position, key_bytes, value_bytes] =
                 [4, 8, 12].map(|field| u64::from(u32_at(element, field)));
             let (key_at, value_at) = (at + position, at + position + key_bytes);
             let key = part(key_at..value_at).ok_or_else(wrong)?;
-            if walk
+            if traversal
                 .last_key
                 .replace(key.to_vec())
                 .is_some_and(|last| &last[..] >= key)
             {
                 return Err(wrong());
             }
-            (walk.take)(Item {
+            (traversal.take)(Item {
                 key,
                 value: part(value_at..value_at + value_bytes).ok_or_else(wrong)?,
                 offset: offset + value_at,

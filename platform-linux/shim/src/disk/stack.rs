@@ -43,7 +43,7 @@ pub struct Disk {
     /// Whether the disk may lose an acknowledged write that was not flushed.
     pub volatile_cache: bool,
     /// Empty if sysfs shows no timeouts.
-    waits: Vec<KernelTimeout>,
+    timeouts: Vec<KernelTimeout>,
     driver: Driver,
     /// Number of paths that a write may try in turn. This disk is one of them.
     paths: u64,
@@ -140,7 +140,7 @@ impl Disk {
         if self.never_times_out() {
             return None;
         }
-        let times = self.waits.iter().map(|wait| wait.time.map(|time| time.0));
+        let times = self.timeouts.iter().map(|wait| wait.time.map(|time| time.0));
         Some(Duration(times.sum::<Option<u64>>()? * self.paths))
     }
 
@@ -176,7 +176,7 @@ impl Disk {
             return (Vec::new(), limit);
         }
         let count = self
-            .waits
+            .timeouts
             .iter()
             .map(KernelTimeout::duration_settings)
             .sum::<u64>()
@@ -187,7 +187,7 @@ impl Disk {
             wait.time
                 .is_some_and(|time| time.0 <= share * wait.duration_settings())
         };
-        let long = self.waits.iter().filter(|wait| !fits(wait));
+        let long = self.timeouts.iter().filter(|wait| !fits(wait));
         let lines = long.flat_map(|wait| &wait.settings).map(|setting| match setting {
             Setting::Time(file, unit) => format!("echo {} >{}", share / unit.0, file.display()),
             Setting::Retries(file) => format!("echo 0 >{}", file.display()),
@@ -233,7 +233,7 @@ fn descend(
         stack.disks.push(Disk {
             name: device.name(),
             volatile_cache: device.attribute_is("queue/write_cache", "write back"),
-            waits,
+            timeouts: waits,
             driver: Driver::of(device.sysfs_dir()),
             paths: 1,
             needs_long_waits: device.iscsi_session().is_some() && device.multipath_above().is_some(),

@@ -66,14 +66,14 @@ fn expand_aliases(text: &str) -> Result<Vec<(Event, usize)>, String> {
     let mut open: Vec<(usize, usize)> = Vec::new();
     let mut text_bytes: usize = 0;
     while !matches!(events.last(), Some((Event::StreamEnd, _))) {
-        let (event, place) = parser.next_token().map_err(|error| {
+        let (event, position) = parser.next_token().map_err(|error| {
             format!(
                 "line {}: expected YAML: {}",
                 error.marker().line(),
                 printable(error.info())
             )
         })?;
-        let (line, index) = (place.line(), events.len());
+        let (line, index) = (position.line(), events.len());
         match event {
             Event::MappingStart(anchor, _) | Event::SequenceStart(anchor, _) => open.push((anchor, index)),
             Event::MappingEnd | Event::SequenceEnd => {

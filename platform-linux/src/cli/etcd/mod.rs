@@ -43,7 +43,7 @@ pub(super) struct Parsed {
     /// Warnings about options that have no effect.
     pub(super) notes: Vec<String>,
     /// The variables and the file from which options were taken.
-    taken: Vec<String>,
+    origins: Vec<String>,
 }
 
 /// Parses and validates the arguments after `ostrakon etcd`, with `variables` as the environment.
@@ -51,7 +51,7 @@ pub(super) fn parse(words: &[OsString], variables: &[(OsString, OsString)]) -> R
     let sources::Joined {
         words,
         mut notes,
-        taken,
+        origins: taken,
     } = sources::join(words, variables)?;
     let command = Args::augment_args(clap::Command::new("etcd").no_binary_name(true));
     let args = command
@@ -72,7 +72,7 @@ pub(super) fn parse(words: &[OsString], variables: &[(OsString, OsString)]) -> R
         options: args.mount.options(),
         settings: args.front,
         notes,
-        taken,
+        origins: taken,
     })
 }
 
@@ -175,7 +175,7 @@ pub(super) fn run(words: &[OsString], file: &ServiceFile) -> Result<ExitCode, Ex
     let Parsed {
         options,
         notes,
-        taken,
+        origins: taken,
         ..
     } = parse(words, &Vec::from_iter(std::env::vars_os()))
         .map_err(|why| Exit::Usage.because(file.locate(&why)))?;

@@ -44,7 +44,7 @@ pub(in crate::cli) struct Joined {
     /// Warnings about options that have no effect.
     pub(in crate::cli) notes: Vec<String>,
     /// The variables and the file from which options were taken.
-    pub(in crate::cli) taken: Vec<String>,
+    pub(in crate::cli) origins: Vec<String>,
 }
 
 /// One option from any source.
@@ -262,8 +262,8 @@ impl Joiner {
                 label,
             })?;
         }
-        self.joined.taken.retain(|label| label.starts_with("ETCD_"));
-        self.joined.taken.push(path.display().to_string());
+        self.joined.origins.retain(|label| label.starts_with("ETCD_"));
+        self.joined.origins.push(path.display().to_string());
         Ok(())
     }
 
@@ -295,7 +295,7 @@ impl Joiner {
             None => {
                 validate(option, &given.value).map_err(|why| format!("{label}: {why}"))?;
                 self.push_option(&name, &given.value);
-                self.joined.taken.push(label.clone());
+                self.joined.origins.push(label.clone());
                 self.chosen.insert(name, given);
             }
         }

@@ -118,7 +118,7 @@ fn users_on_device(volume: &Volume) -> Result<(Users, bool), CommandError> {
     let volume = volume.open()?;
     let mut source = Source::open(&volume)?;
     let survey = Survey::scan(&source, Scope::Everything, &mut progress::of("pages checked"))?;
-    users_in(&Draft::of(&mut source, &survey)?, &source)
+    users_in(&Draft::build(&mut source, &survey)?, &source)
 }
 
 /// The users in a planned repair, and whether they are intact. Prints what is lost.
@@ -145,7 +145,7 @@ fn salvage(volume: &Volume, writer: &mut Out) -> Result<Option<usize>, CommandEr
     let volume = volume.open()?;
     let mut source = Source::open(&volume)?;
     let survey = Survey::scan(&source, Scope::Everything, &mut progress::of("pages checked"));
-    let (draft, survey) = match survey.and_then(|survey| Ok((Draft::of(&mut source, &survey)?, survey))) {
+    let (draft, survey) = match survey.and_then(|survey| Ok((Draft::build(&mut source, &survey)?, survey))) {
         Err(
             StoreError::Change(ChangeError::Changed) | StoreError::NoFreePages | StoreError::Unrecoverable(_),
         ) => {
@@ -153,11 +153,11 @@ fn salvage(volume: &Volume, writer: &mut Out) -> Result<Option<usize>, CommandEr
         }
         both => both?,
     };
-    let lost = Vec::from_iter(survey.flaws.iter().filter(|flaw| flaw.part.loses_data()));
+    let lost = Vec::from_iter(survey.flaws.iter().filter(|flaw| flaw.kind.loses_data()));
     lost.iter().for_each(|flaw| {
         eprintln!(
             "ostrakon: block {} is damaged, and left out: {}",
-            flaw.block, flaw.part
+            flaw.block, flaw.kind
         )
     });
     for loss in draft

@@ -83,7 +83,7 @@ struct SignalTarget(Arc<Mutex<Program>>);
 enum Program {
     #[default]
     NotStarted,
-    Runs(Pid),
+    Running(Pid),
     /// The command is releasing the lock. Signals are ignored, because exiting now would leave it held.
     Ended,
 }
@@ -103,7 +103,7 @@ impl SignalTarget {
                 std::mem::forget(slot);
                 return false;
             }
-            (Program::Runs(group), Some(signal)) => _ = rustix::process::kill_process_group(group, signal),
+            (Program::Running(group), Some(signal)) => _ = rustix::process::kill_process_group(group, signal),
             _ => {}
         }
         true
@@ -123,8 +123,8 @@ pub(in crate::cli) fn run(args: &Args) -> ExitCode {
 fn lock_and_run(args: &Args) -> Result<ExitCode, CommandError> {
     args.volume
         .check(&Request::of(&[Op::put(args.name.as_encoded_bytes(), b"")]))?;
-    let group = SignalTarget::default();
-    let receiver = group.clone();
+    let signal_target = SignalTarget::default();
+    let receiver = signal_target.clone();
     let session = args.volume.join_with(move |signal| receiver.forward(signal))?;
     // The lock lives as long as either this client's session or a lease of its own.
     let tenure = match args.with_mount {
@@ -134,8 +134,8 @@ fn lock_and_run(args: &Args) -> Result<ExitCode, CommandError> {
     let Some((lock, until)) = acquire(&session, args, tenure)? else {
         return Ok(Exit::No.into());
     };
-    let ended = run_program(&session, args, (&lock, tenure, until), &group);
-    *group.slot() = Program::Ended;
+    let ended = run_program(&session, args, (&lock, tenure, until), &signal_target);
+    *signal_target.slot() = Program::Ended;
     // Do not release a lost lock, because there may be no leader. It expires with its lease or mount.
     if !matches!(ended, Ok(Err(_)))
         && let Err(error) = lock.release(&session)
@@ -204,7 +204,7 @@ fn run_program(
     session: &Session,
     args: &Args,
     (lock, tenure, until): (&Lock, Tenure, Instant),
-    group: &SignalTarget,
+    signal_target: &SignalTarget,
 ) -> io::Result<Result<ExitStatus, String>> {
     // Ignore job control: if this process were stopped, the deadline would pass and kill the program.
     for signal in [SIGTSTP, SIGTTIN, SIGTTOU] {
@@ -216,14 +216,14 @@ fn run_program(
     let mut program = Command::new(&args.program[0]);
     program.args(&args.program[1..]).env("OSTRAKON_LOCK", &args.name);
     program.env("OSTRAKON_LOCK_TOKEN", lock.token().to_string());
-    let mut slot = group.slot();
+    let mut slot = signal_target.slot();
     let (mut holder, mut child) = match Holder::start(program, until) {
         Err(_) if clock::now() >= until => {
             return Ok(Err("its lock could have expired before its start".to_owned()));
         }
         started => started?,
     };
-    *slot = Program::Runs(holder.group);
+    *slot = Program::Running(holder.group);
     drop(slot);
     std::thread::Builder::new().spawn(move || sender.send(LockEvent::Ended(child.wait())).is_ok())?;
     // Without these privileges, a busy host can delay the kill.

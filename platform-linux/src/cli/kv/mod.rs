@@ -116,7 +116,7 @@ fn disable_auth(volume: &session::Volume) -> Result<Exit, CommandError> {
 fn control(target: &Target, control: Control) -> Result<Exit, CommandError> {
     let style = match control {
         Control::Grant(_) => print::Style::LeaseId,
-        Control::Usage => print::Style::Everything,
+        Control::Usage => print::Style::Usage,
         _ => print::Style::Nothing,
     };
     target

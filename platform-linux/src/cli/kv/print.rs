@@ -30,7 +30,7 @@ pub(super) enum Style {
     /// The id of a lease.
     LeaseId,
     /// The revision and the space usage.
-    Everything,
+    Usage,
 }
 
 /// The properties of a response that determine the exit code.
@@ -75,12 +75,12 @@ impl Output {
             Part::Done { count, .. } => self.summary.count += count,
             _ => {}
         }
-        self.write(part).map_err(|error| self.stop(&error))
+        self.write(part).map_err(|error| self.write_error(&error))
     }
 
     pub(super) fn finish(mut self) -> Result<Summary, CommandError> {
         match self.out.flush() {
-            Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(self.stop(&error)),
+            Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(self.write_error(&error)),
             // The response is complete, so it determines the exit code even after a broken pipe.
             _ => Ok(self.summary),
         }
@@ -105,7 +105,7 @@ impl Output {
         }
     }
 
-    fn stop(&self, error: &io::Error) -> CommandError {
+    fn write_error(&self, error: &io::Error) -> CommandError {
         match error.kind() {
             io::ErrorKind::BrokenPipe => CommandError::BrokenPipe(self.summary.exit()),
             _ => CommandError::failed("cannot write to standard output", error),
@@ -137,8 +137,8 @@ fn text_of(part: &Part, style: Style) -> Option<String> {
                 lease.time_ms
             )
         }
-        (Style::Everything, Part::Outcome { revision, .. }) => format!("newest revision  {revision}"),
-        (Style::Everything, Part::Usage(usage)) => usage_text(usage),
+        (Style::Usage, Part::Outcome { revision, .. }) => format!("newest revision  {revision}"),
+        (Style::Usage, Part::Usage(usage)) => usage_text(usage),
         _ => return None,
     })
 }

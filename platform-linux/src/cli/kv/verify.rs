@@ -47,7 +47,10 @@ impl Args {
     }
 
     fn report(&self, flaws: &[Flaw], losses: &[Loss]) {
-        for Flaw { block, part, .. } in flaws {
+        for Flaw {
+            block, kind: part, ..
+        } in flaws
+        {
             let mut object = json!({ "type": "damaged", "block": block.0, "loses_data": part.loses_data(), "message": part.to_string() });
             if let Some((from, below)) = part.keys() {
                 set_bytes(&mut object, "from", from);
@@ -75,7 +78,7 @@ pub(super) fn verify(args: &Args) -> Result<Exit, CommandError> {
     let mut source = Source::open(&volume)?;
     let survey = Survey::scan(&source, Scope::Everything, &mut progress::of("pages checked"))?;
     args.report(&survey.flaws, &[]);
-    let lacks_pages: bool = match Draft::of(&mut source, &survey) {
+    let lacks_pages: bool = match Draft::build(&mut source, &survey) {
         Ok(draft) => {
             args.report(&[], &draft.losses);
             draft.lacked_pages
@@ -119,7 +122,7 @@ pub(super) fn verify(args: &Args) -> Result<Exit, CommandError> {
         _ if survey
             .flaws
             .iter()
-            .all(|flaw| matches!(flaw.part, FlawKind::Head | FlawKind::LogCopy)) =>
+            .all(|flaw| matches!(flaw.kind, FlawKind::Header | FlawKind::LogCopy)) =>
         {
             (
                 Exit::Failed,

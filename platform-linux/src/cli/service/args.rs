@@ -268,7 +268,7 @@ impl Args {
     /// Configures the OCF agent. Timeouts that the operator has not set come from the agent's metadata.
     fn agent(&self, ocf: &Ocf) -> Ocf {
         let mut ocf = ocf.with(self.ocf_parameter.clone(), self.ocf_contained);
-        ocf.timeouts = self.timeouts().or(ocf.advice().unwrap_or_default());
+        ocf.timeouts = self.timeouts().or(ocf.advised_timeouts().unwrap_or_default());
         ocf
     }
 

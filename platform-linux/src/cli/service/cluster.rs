@@ -19,7 +19,7 @@ use crate::placement::roster::AdminClient;
 use crate::placement::{ClusterView, Progress, ServiceSnapshot, StandbyCommand, Subject};
 
 /// How long a command waits for a leader.
-const SERVER_TIME: Duration = Duration::from_secs(3);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 
 fn failed(why: String) -> Exit {
     Exit::Failed.because(why)
@@ -79,10 +79,10 @@ impl Cluster {
         })
     }
 
-    pub(super) fn caller(&self) -> AdminClient<'_> {
+    pub(super) fn client(&self) -> AdminClient<'_> {
         AdminClient {
             orders: self.orders.clone(),
-            wait: SERVER_TIME,
+            wait: LEADER_TIMEOUT,
             subject: if self.has_service {
                 Subject::Service
             } else {
@@ -114,7 +114,7 @@ impl Cluster {
     ) -> Result<Option<T>, Exit> {
         let decide = |view: &ClusterView<'_>| view.snapshot.map_or(Progress::Wait, &mut decide);
         Ok(self
-            .caller()
+            .client()
             .run_session(command, timeout, decide)
             .map_err(failed)?
             .1)
@@ -127,7 +127,7 @@ impl Cluster {
         holds: impl Fn(&ServiceSnapshot) -> bool,
     ) -> Result<Option<ServiceSnapshot>, Exit> {
         let reply = self
-            .caller()
+            .client()
             .await_view(timeout, |view| view.snapshot.is_some_and(&holds));
         Ok(reply.map_err(failed)?.and_then(|reply| reply.snapshot))
     }
@@ -142,11 +142,11 @@ impl Cluster {
     }
 
     pub(super) fn health(&self) -> Result<Health<'_>, Exit> {
-        self.health_through(&self.caller())
+        self.health_through(&self.client())
     }
 
-    pub(super) fn health_through(&self, caller: &AdminClient<'_>) -> Result<Health<'_>, Exit> {
-        Health::check(&self.name, &self.file, self.open(Access::Read)?, caller).map_err(failed)
+    pub(super) fn health_through(&self, client: &AdminClient<'_>) -> Result<Health<'_>, Exit> {
+        Health::check(&self.name, &self.file, self.open(Access::Read)?, client).map_err(failed)
     }
 
     pub(super) fn fail_if_interrupted(&self) -> Result<(), Exit> {

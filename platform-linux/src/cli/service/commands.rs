@@ -98,12 +98,12 @@ pub(in crate::cli) fn run(command: &Command) -> Result<Exit, Exit> {
     let wait_limit = Duration::from_millis(common.wait_ms);
     let follow = |decide: &mut dyn FnMut(&Bulletin) -> Step| {
         let mut timeout = (Exit::Down, "no server answers");
-        let result = cluster.follow_status(None, wait_limit, |edition| {
+        let result = cluster.follow_status(None, wait_limit, |snapshot| {
             timeout = (
                 Exit::Failed,
                 "the result has not come yet. The order stays in force: see `ostrakon status`",
             );
-            decide(&edition.bulletin)
+            decide(&snapshot.bulletin)
         })?;
         finish(&cluster, result.unwrap_or(Err((timeout.0, timeout.1.to_owned()))))
     };
@@ -136,7 +136,7 @@ fn finish(cluster: &Cluster, outcome: Outcome) -> Result<Exit, Exit> {
     let printed = show::print_line(&health.text());
     outcome.map(|()| printed).map_err(|(exit, why)| {
         // A service command that was accepted but timed out stays in effect, so do not report "down".
-        let is_down = !(health.answers() || cluster.has_service && exit == Exit::Failed);
+        let is_down = !(health.has_responded() || cluster.has_service && exit == Exit::Failed);
         if is_down { Exit::Down } else { exit }.because(printable(why))
     })
 }
@@ -147,7 +147,7 @@ fn switch_over(cluster: &Cluster, host: Option<&str>, timeout: Duration, is_repl
     // A rejected target is a more specific error than a failed resync, so it takes precedence.
     match (
         cluster
-            .caller()
+            .client()
             .with_long_timeout()
             .switch_over(host, ARRIVAL_TIME, timeout),
         resynced,

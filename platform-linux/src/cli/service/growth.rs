@@ -100,12 +100,12 @@ fn participants(roster: &Roster, step: GrowthStep) -> impl Iterator<Item = &Vote
         .filter(|voter| voter.role != Role::OnlyVotes)
 }
 
-fn response_to(order: GrowthCommand, voter: &Voter) -> Option<&GrowthResponse> {
+fn response_to(command: GrowthCommand, voter: &Voter) -> Option<&GrowthResponse> {
     voter
         .growth
         .as_ref()
-        .filter(|(id, _)| *id == order.id)
-        .map(|(_, answer)| answer)
+        .filter(|(id, _)| *id == command.id)
+        .map(|(_, response)| response)
 }
 
 fn require_growth_support(roster: &Roster) -> Result<(), AttemptEnd> {
@@ -133,10 +133,10 @@ fn shortfall(sizes: &[Size]) -> Option<AttemptEnd> {
 }
 
 impl Coordinator<'_> {
-    fn caller(&self) -> AdminClient<'_> {
+    fn client(&self) -> AdminClient<'_> {
         AdminClient {
             subject: Subject::Voters,
-            ..self.cluster.caller().with_long_timeout()
+            ..self.cluster.client().with_long_timeout()
         }
     }
 
@@ -193,7 +193,7 @@ impl Coordinator<'_> {
                 .all(|record| roster.voters.contains_key(&record.rid.value()))
         };
         let reply = self
-            .caller()
+            .client()
             .await_roster(REPORT_TIME, is_complete)
             .map_err(AttemptEnd::Failed)?;
         let roster: Roster = reply.and_then(|reply| reply.roster).ok_or_else(|| {
@@ -210,27 +210,28 @@ impl Coordinator<'_> {
 
     /// Sends one step, waits for the responses, and returns the sizes in them.
     fn run_step(&self, step: GrowthStep) -> Result<Vec<Size>, AttemptEnd> {
-        let order = GrowthCommand {
+        let command = GrowthCommand {
             id: entropy::rid().value(),
             step,
         };
         let is_over = |roster: &Roster| {
-            roster.growth != Some(order)
-                || participants(roster, step).all(|voter| !voter.grows || response_to(order, voter).is_some())
+            roster.growth != Some(command)
+                || participants(roster, step)
+                    .all(|voter| !voter.grows || response_to(command, voter).is_some())
         };
         let roster = self
-            .caller()
-            .request_growth(order, self.request.step_timeout, is_over);
+            .client()
+            .request_growth(command, self.request.step_timeout, is_over);
         let roster: Roster = roster
             .map_err(AttemptEnd::Failed)?
             .ok_or(AttemptEnd::LeaderLost)?;
-        if roster.growth.ok_or(AttemptEnd::LeaderLost)? != order {
+        if roster.growth.ok_or(AttemptEnd::LeaderLost)? != command {
             return Err(AttemptEnd::Refused(
                 "another `ostrakon grow` has taken over".to_owned(),
             ));
         }
         require_growth_support(&roster)?;
-        let size = |voter: &Voter| match (response_to(order, voter), roster.name_of(voter)) {
+        let size = |voter: &Voter| match (response_to(command, voter), roster.name_of(voter)) {
             (Some(&GrowthResponse::Blocks(blocks)), name) => Ok((name, blocks)),
             (Some(GrowthResponse::Reached(store)), _) => Err(AttemptEnd::Reached(Outcome {
                 has_grown: self.has_sent_commit,

@@ -32,9 +32,13 @@ fn can_resync(roster: &Roster) -> bool {
             .any(|(_, voter)| !voter.impaired.contains_key(&Part::Copy))
 }
 
-fn watch(cluster: &Cluster, timeout: Duration, until: impl Fn(&Roster) -> bool) -> Result<Roster, String> {
+fn await_roster(
+    cluster: &Cluster,
+    timeout: Duration,
+    until: impl Fn(&Roster) -> bool,
+) -> Result<Roster, String> {
     let seen = cluster
-        .caller()
+        .client()
         .with_long_timeout()
         .await_roster(timeout, until)?;
     seen.and_then(|seen| seen.roster)
@@ -53,7 +57,7 @@ fn why_degraded(roster: &Roster) -> String {
 pub(super) fn await_in_sync(cluster: &Cluster, timeout: Duration) -> Result<(), String> {
     let mut progress: Option<u8> = None;
     loop {
-        let roster = watch(cluster, timeout, is_in_sync)?;
+        let roster = await_roster(cluster, timeout, is_in_sync)?;
         let percent = replicas(&roster).and_then(|replicas| replicas.swept_percent);
         if is_in_sync(&roster) {
             return Ok(());
@@ -67,9 +71,9 @@ pub(super) fn await_in_sync(cluster: &Cluster, timeout: Duration) -> Result<(), 
 /// Like [`await_in_sync`], but fails early unless a resync is running or about to start.
 pub(super) fn await_running_resync(cluster: &Cluster, timeout: Duration) -> Result<(), String> {
     let is_decided = |roster: &Roster| is_in_sync(roster) || is_resyncing(roster) || !can_resync(roster);
-    let mut roster = watch(cluster, ARRIVAL_TIME, can_resync)?;
+    let mut roster = await_roster(cluster, ARRIVAL_TIME, can_resync)?;
     if !is_decided(&roster) {
-        roster = watch(cluster, timeout.min(RESYNC_START_TIME), is_decided)?;
+        roster = await_roster(cluster, timeout.min(RESYNC_START_TIME), is_decided)?;
     }
     if is_in_sync(&roster) {
         Ok(())

@@ -31,12 +31,15 @@ pub(super) fn set(
     if node == own {
         save_locally()?;
     }
-    let edition = cluster.await_status(ARRIVAL_TIME, |edition| find_host(&edition.bulletin, node).is_ok())?;
-    let edition = edition.unwrap_or_default();
-    let host = find_host(&edition.bulletin, node).ok().map(|(id, _)| id);
+    let snapshot =
+        cluster.await_status(ARRIVAL_TIME, |edition| find_host(&edition.bulletin, node).is_ok())?;
+    let snapshot = snapshot.unwrap_or_default();
+    let host = find_host(&snapshot.bulletin, node).ok().map(|(id, _)| id);
     match host {
         _ if node == own => {}
-        Some(host) if edition.annex.profiles.contains_key(&host) => send(cluster, (host, node), on, timeout)?,
+        Some(host) if snapshot.annex.profiles.contains_key(&host) => {
+            send(cluster, (host, node), on, timeout)?
+        }
         // The host or the leader is too old to relay commands. It may be a local node, named with --node.
         Some(_) => save_locally().and_then(|()| await_notice(cluster, node, on))?,
         None => {
@@ -56,8 +59,8 @@ fn send(cluster: &Cluster, (host, node): (MountId, &str), on: bool, timeout: Dur
         host,
         on,
     };
-    let result = cluster.follow_status(Some(command), timeout, |edition| {
-        match edition
+    let result = cluster.follow_status(Some(command), timeout, |snapshot| {
+        match snapshot
             .annex
             .profiles
             .get(&host)
@@ -65,7 +68,7 @@ fn send(cluster: &Cluster, (host, node): (MountId, &str), on: bool, timeout: Dur
         {
             Some((number, result)) if number == command.number => Progress::Done(result),
             // The host may have handed over to a leader of an old release, which relays no confirmations.
-            None if edition.annex.profiles.is_empty() && has_noticed(edition, node, on) => {
+            None if snapshot.annex.profiles.is_empty() && has_noticed(snapshot, node, on) => {
                 Progress::Done(Ok(()))
             }
             _ => Progress::Wait,
@@ -79,13 +82,14 @@ fn send(cluster: &Cluster, (host, node): (MountId, &str), on: bool, timeout: Dur
     Err(Exit::Failed.because(printable(why)))
 }
 
-fn has_noticed(edition: &ServiceSnapshot, node: &str, on: bool) -> bool {
-    find_host(&edition.bulletin, node).is_ok_and(|(_, host)| (host.obstacle == Some(Obstacle::Standby)) == on)
+fn has_noticed(snapshot: &ServiceSnapshot, node: &str, on: bool) -> bool {
+    find_host(&snapshot.bulletin, node)
+        .is_ok_and(|(_, host)| (host.obstacle == Some(Obstacle::Standby)) == on)
 }
 
 fn await_notice(cluster: &Cluster, node: &str, on: bool) -> Result<(), Exit> {
-    match cluster.await_status(NOTICE_TIME, |edition| has_noticed(edition, node, on))? {
-        Some(edition) if has_noticed(&edition, node, on) => Ok(()),
+    match cluster.await_status(NOTICE_TIME, |snapshot| has_noticed(snapshot, node, on))? {
+        Some(snapshot) if has_noticed(&snapshot, node, on) => Ok(()),
         _ => Err(Exit::Failed.because(format_args!(
             "the order has not reached {node}, because that host or the leader runs release 0.1.0. Run the command on {node}"
         ))),

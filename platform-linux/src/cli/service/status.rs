@@ -37,10 +37,10 @@ struct Status {
 }
 
 /// Prints the status of one service.
-pub(in crate::cli) fn run(service: &Path, view: StatusOptions) -> Result<Exit, Exit> {
+pub(in crate::cli) fn run(service: &Path, options: StatusOptions) -> Result<Exit, Exit> {
     let cluster = Cluster::of(service)?;
-    repeat(view, || query(&cluster, view)).inspect_err(|_| {
-        if !view.json && cluster.device != service {
+    repeat(options, || query(&cluster, options)).inspect_err(|_| {
+        if !options.json && cluster.device != service {
             let name = printable(&cluster.name);
             show::print_line(&format!(
                 "{name}: {UNKNOWN}. The cluster may still be serving: ask another host"
@@ -68,18 +68,18 @@ fn services_in(directory: &Path) -> std::io::Result<Vec<String>> {
 }
 
 /// Prints the status of each service configured on this host. An error for one does not hide the others.
-pub(in crate::cli) fn list(view: StatusOptions) -> Result<Exit, Exit> {
+pub(in crate::cli) fn list(options: StatusOptions) -> Result<Exit, Exit> {
     let names = services_in(Path::new(CONFIG_DIR));
     let names =
         names.map_err(|error| Exit::Failed.because(format_args!("{CONFIG_DIR} cannot be read: {error}")))?;
     let clusters = Vec::from_iter(names.iter().map(|name| (name, Cluster::of(Path::new(name)))));
-    repeat(view, || {
+    repeat(options, || {
         let (mut texts, mut documents, mut exit) = (Vec::new(), serde_json::Map::new(), Exit::Done);
         for (name, cluster) in &clusters {
             let status = match cluster
                 .as_ref()
                 .map_err(|&exit| exit)
-                .and_then(|cluster| query(cluster, view))
+                .and_then(|cluster| query(cluster, options))
             {
                 Ok(Some(status)) => status,
                 Ok(None) => return Ok(None),
@@ -109,36 +109,36 @@ pub(in crate::cli) fn list(view: StatusOptions) -> Result<Exit, Exit> {
 }
 
 /// Prints the status once, or repeatedly with `--watch`. `poll` returns `None` after a signal.
-fn repeat(view: StatusOptions, poll: impl Fn() -> Result<Option<Status>, Exit>) -> Result<Exit, Exit> {
+fn repeat(options: StatusOptions, poll: impl Fn() -> Result<Option<Status>, Exit>) -> Result<Exit, Exit> {
     while let Some(status) = poll()? {
-        let printed = show::print_line(&match (view.json, view.pause) {
+        let printed = show::print_line(&match (options.json, options.pause) {
             (true, _) => printable_json(&status.document.to_string()),
             (false, None) => status.text,
             (false, Some(_)) => show::redraw_screen(&status.text),
         });
-        match view.pause {
+        match options.pause {
             _ if printed != Exit::Done => return Ok(printed),
             Some(pause) if !show::reader_is_gone() => std::thread::sleep(pause),
             _ => return Ok(status.exit),
         }
     }
     // Interrupted. With --require-successor, a monitor that timed out must not see success.
-    Ok(if view.requires_successor {
+    Ok(if options.requires_successor {
         Exit::Failed
     } else {
         Exit::Done
     })
 }
 
-fn query(cluster: &Cluster, view: StatusOptions) -> Result<Option<Status>, Exit> {
+fn query(cluster: &Cluster, options: StatusOptions) -> Result<Option<Status>, Exit> {
     let mut health = cluster.health()?;
     let is_decided = |it: &ClusterView<'_>| !it.hosts.iter().any(|host| host.is_checking());
-    if view.requires_successor && !is_decided(&health.view()) {
-        let waited = cluster.caller().await_view(SELF_CHECK_TIME, is_decided);
+    if options.requires_successor && !is_decided(&health.view()) {
+        let waited = cluster.client().await_view(SELF_CHECK_TIME, is_decided);
         waited.map_err(|why| Exit::Failed.because(why))?;
         health = cluster.health()?;
     }
-    let lacks_successor = view.requires_successor && health.view().successors().is_empty();
+    let lacks_successor = options.requires_successor && health.view().successors().is_empty();
     let mut text = health.text();
     text.extend(lacks_successor.then_some("\n\nNo host is known to be able to take over"));
     Ok((!cluster.was_interrupted()).then(|| Status {

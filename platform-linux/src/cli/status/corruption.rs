@@ -15,7 +15,7 @@ pub(super) fn store_damage(volume: &Volume, head: &StoreHead) -> Vec<Value> {
         .flat_map(|survey| survey.flaws)
         .filter(|flaw| head.damaged().all(|(at, _)| at != flaw.block));
     flaws
-        .map(|flaw| json!({ "block": flaw.block.0, "reason": flaw.part.to_string() }))
+        .map(|flaw| json!({ "block": flaw.block.0, "reason": flaw.kind.to_string() }))
         .collect()
 }
 

@@ -60,13 +60,13 @@ pub(super) struct Args {
 }
 
 pub(super) fn run(args: &Args) -> Exit {
-    let view = service::status::StatusOptions {
+    let options = service::status::StatusOptions {
         json: args.json,
         pause: args.watch.then_some(Duration::from_millis(args.interval_ms)),
         requires_successor: args.require_successor,
     };
     let Some(device) = &args.device else {
-        return service::status::list(view).unwrap_or_else(|exit| exit);
+        return service::status::list(options).unwrap_or_else(|exit| exit);
     };
     let name = device.as_os_str();
     let is_device = matches!(
@@ -77,7 +77,7 @@ pub(super) fn run(args: &Args) -> Exit {
         return Exit::Usage.because("--offline needs a device, and not a name or a file in /etc/ostrakon");
     }
     if args.service || args.require_successor || !is_device {
-        return service::status::run(device, view).unwrap_or_else(|exit| exit);
+        return service::status::run(device, options).unwrap_or_else(|exit| exit);
     }
     loop {
         let begun = Instant::now();
@@ -181,7 +181,7 @@ fn gather(volume: &Volume, begun: Instant) -> Value {
             "label": store.layout().as_ref().map(show::store_label),
             "root": store.newest_root().as_ref().map(show::store_root),
         })),
-        "seats": Seats::owners(volume).ok().flatten().map(|tenants| SeatNumber::ALL.map(|seat| show::seat(seat, tenants))),
+        "seats": Seats::owners(volume).ok().flatten().map(|owners| SeatNumber::ALL.map(|seat| show::seat(seat, owners))),
         "mirror": replicas::document(volume),
         "fenced": show::mark(state.silent_up_to),
         "fences": Vec::from_iter(FenceRing::read(volume).records.iter().map(|(_, record)| show::fence_record(record))),
@@ -363,7 +363,7 @@ fn entry_line(entry: &Value, status: &Value) -> String {
     let is_server = ["rid", "term"]
         .iter()
         .all(|key| entry[key] == status["server"][key]);
-    let stand = if entry["fenced"] == json!(true) {
+    let state = if entry["fenced"] == json!(true) {
         "fenced"
     } else if is_server && items(&status["log"]).last() == Some(entry) {
         match status["leader"]["leader_answers"].as_bool() {
@@ -374,7 +374,7 @@ fn entry_line(entry: &Value, status: &Value) -> String {
         "not silenced"
     };
     format!(
-        "  {}  term {}, at {}: {stand}",
+        "  {}  term {}, at {}: {state}",
         string_of(&entry["rid"]),
         entry["term"],
         string_of(&entry["addr"])

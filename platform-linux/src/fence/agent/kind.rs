@@ -61,11 +61,11 @@ const KNOWN: [(&str, Option<&str>, AgentKind); 16] = [
 impl AgentKind {
     pub(super) fn of(name: &str, metadata: Option<&Metadata>) -> Self {
         let names = [name, metadata.map_or("", |metadata| &metadata.name)];
-        let known = KNOWN.iter().find(|(known, sign, _)| {
+        let known = KNOWN.iter().find(|(known, marker_param, _)| {
             let known = format!("fence_{known}_");
             names.iter().any(|name| format!("{name}_").starts_with(&known))
                 || metadata
-                    .zip(*sign)
+                    .zip(*marker_param)
                     .is_some_and(|(metadata, sign)| metadata.has(sign))
         });
         match (known, metadata) {

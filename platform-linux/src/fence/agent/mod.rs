@@ -240,10 +240,11 @@ impl FenceAgent {
         };
         self.input == Input::Lines
             && match self.launched() {
-                [agent] => find(agent).is_some_and(uses_library),
+                [agent] => find_executable(agent).is_some_and(uses_library),
                 _ => {
                     self.arguments.is_empty()
-                        && (self.name().starts_with(PREFIX) || find(&self.program).is_some_and(uses_library))
+                        && (self.name().starts_with(PREFIX)
+                            || find_executable(&self.program).is_some_and(uses_library))
                 }
             }
     }
@@ -287,7 +288,7 @@ impl FenceAgent {
     /// Checks that the program exists, and is not known to be unsuitable as a fence. `fence_dummy`
     /// passes. Queries the metadata of a ClusterLabs agent.
     pub fn check(&self) -> Result<(), String> {
-        if self.is_own() || find(&self.program).is_some() {
+        if self.is_ostrakon() || find_executable(&self.program).is_some() {
             return self.check_kind();
         }
         Err(format!(
@@ -303,17 +304,17 @@ impl FenceAgent {
 
     /// Whether this is `ostrakon fence-kill`, which reaches only processes of the same host.
     pub fn is_kill(&self) -> bool {
-        self.is_own() && self.arguments.iter().any(|argument| argument == "fence-kill")
+        self.is_ostrakon() && self.arguments.iter().any(|argument| argument == "fence-kill")
     }
 
-    fn is_own(&self) -> bool {
+    fn is_ostrakon(&self) -> bool {
         self.program == "ostrakon"
     }
 
     fn command(&self) -> Command {
         // The child resolves this path between fork and exec. It is this program, even if its file
         // was replaced meanwhile.
-        let program = if self.is_own() {
+        let program = if self.is_ostrakon() {
             "/proc/self/exe"
         } else {
             &self.program
@@ -362,7 +363,7 @@ fn redact_values(mut said: String, input: &str) -> String {
     Vec::from_iter(lines).join(" / ")
 }
 
-fn find(program: &str) -> Option<PathBuf> {
+fn find_executable(program: &str) -> Option<PathBuf> {
     let executable = |path: &Path| path.is_file() && rustix::fs::access(path, Access::EXEC_OK).is_ok();
     if program.contains('/') {
         return Some(PathBuf::from(program)).filter(|path| executable(path));

@@ -212,7 +212,8 @@ impl Parties<'_> {
         let is_here = || is_local_address(self.victim.addr.ip(), self.own.addr.ip());
         if let Some(target) = victim.target() {
             let own = own.and_then(|own| own.target());
-            return own.is_some_and(|own| own.overlaps(&target) || own.has_names_of(&target) && is_here());
+            return own
+                .is_some_and(|own| own.overlaps(&target) || own.has_same_machine_keys(&target) && is_here());
         }
         let claim = PublishedPlug::of(published(&self.victim.fence_param));
         if claim.text.is_empty() {

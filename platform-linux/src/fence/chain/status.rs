@@ -74,7 +74,7 @@ impl Chain<'_> {
             for &line in &everywhere {
                 if lines
                     .iter()
-                    .all(|(known, _)| known.who.is_another_host(&line.who))
+                    .all(|(known, _)| known.selector.is_another_host(&line.selector))
                 {
                     lines.push((line, self.map_params(&sections, agent, &host_of(line))));
                 }
@@ -90,7 +90,7 @@ impl Chain<'_> {
                     Err(why) => Power::Failed(why),
                 };
                 timeouts += usize::from(begun.elapsed() >= limit);
-                let (host, agent) = (line.who.to_string(), agent.to_string());
+                let (host, agent) = (line.selector.to_string(), agent.to_string());
                 all.push(HostStatus { host, agent, power });
             }
         }
@@ -121,7 +121,7 @@ impl Chain<'_> {
 /// A placeholder log entry that this map line matches.
 fn host_of(line: &Line) -> LogEntry {
     let mut host = host_at((Ipv4Addr::UNSPECIFIED, 0).into(), FenceParam::default());
-    match &line.who {
+    match &line.selector {
         HostSelector::Addresses(addresses) => {
             host.addr = (addresses[0].0, addresses[0].1.unwrap_or(0)).into()
         }

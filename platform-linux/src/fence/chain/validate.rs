@@ -39,7 +39,7 @@ impl Chain<'_> {
         let unread = sections
             .iter()
             .filter(is_unread)
-            .find(|section| section.begins.is_some());
+            .find(|section| section.first_line.is_some());
         let Some(unread) = unread.filter(|_| !self.agents.is_empty()) else {
             return Ok(());
         };
@@ -53,7 +53,7 @@ impl Chain<'_> {
             "no agent reads {lines}; expected them after {}. Move or remove them",
             names.join(" or ")
         );
-        Err(self.at_line(unread.begins, &why))
+        Err(self.at_line(unread.first_line, &why))
     }
 
     /// Refuses two hosts that differ only in parameters which this agent ignores.

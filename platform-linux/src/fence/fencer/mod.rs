@@ -252,11 +252,15 @@ impl Fencer {
             VictimState::Alive if has_agents => vec![await_exit, run_agents],
             VictimState::Alive => vec![await_exit],
             VictimState::Unknown => {
-                let bars = self.means.reservation.is_some();
-                let ways = [(bars, preempt as FenceMethod), (has_agents, run_agents)];
-                ways.into_iter()
+                let has_reservation = self.means.reservation.is_some();
+                let candidates = [
+                    (has_reservation, preempt as FenceMethod),
+                    (has_agents, run_agents),
+                ];
+                candidates
+                    .into_iter()
                     .filter(|(has, _)| *has)
-                    .map(|(_, way)| way)
+                    .map(|(_, method)| method)
                     .collect()
             }
         }

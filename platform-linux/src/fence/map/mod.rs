@@ -59,7 +59,7 @@ pub(super) struct Sections(Vec<Section>);
 pub(super) struct Section {
     name: Option<String>,
     /// The number of its first line, if it has one.
-    pub(super) begins: Option<usize>,
+    pub(super) first_line: Option<usize>,
     /// The pairs of all `*` lines, if there are any.
     common: Option<Pairs>,
     /// The number of the first `*` line.
@@ -70,7 +70,7 @@ pub(super) struct Section {
 /// The line of one victim.
 pub(super) struct Line {
     number: usize,
-    pub(super) who: HostSelector,
+    pub(super) selector: HostSelector,
     pairs: Pairs,
 }
 
@@ -166,7 +166,11 @@ impl Sections {
         match syntax::parse(text)? {
             Parsed::Nothing => Ok(()),
             Parsed::AllHosts(pairs) => section.add_common(pairs, number),
-            Parsed::Host(who, pairs) => section.add_line(Line { number, who, pairs }),
+            Parsed::Host(who, pairs) => section.add_line(Line {
+                number,
+                selector: who,
+                pairs,
+            }),
             Parsed::Section(name) if self.named(&name).is_some() => Err(format!(
                 "a second section {name:?}, expected one. For a second device of one agent, choose another name, and add \
                  ,section=NAME to that agent"
@@ -174,7 +178,7 @@ impl Sections {
             Parsed::Section(name) => {
                 self.0.push(Section {
                     name: Some(name),
-                    begins: Some(number),
+                    first_line: Some(number),
                     ..Section::default()
                 });
                 Ok(())
@@ -198,14 +202,14 @@ impl Sections {
 
 impl Section {
     fn add_common(&mut self, pairs: Pairs, number: usize) -> Result<(), String> {
-        self.begins.get_or_insert(number);
+        self.first_line.get_or_insert(number);
         self.common_line.get_or_insert(number);
         let common = self.common.get_or_insert_default();
         pairs.into_iter().try_for_each(|pair| syntax::add(common, pair))
     }
 
     fn add_line(&mut self, line: Line) -> Result<(), String> {
-        let hides = |earlier: &&Line| earlier.who.shadows(&line.who) && earlier.pairs != line.pairs;
+        let hides = |earlier: &&Line| earlier.selector.shadows(&line.selector) && earlier.pairs != line.pairs;
         if let Some(earlier) = self.lines.iter().find(hides) {
             return Err(format!(
                 "this line would not count, because line {} is for the same host. Join the two. If this one is for another \
@@ -213,7 +217,7 @@ impl Section {
                 earlier.number
             ));
         }
-        self.begins.get_or_insert(line.number);
+        self.first_line.get_or_insert(line.number);
         self.lines.push(line);
         Ok(())
     }
@@ -224,15 +228,15 @@ impl Section {
 
     /// The parameters for this victim. `None` if it needs a line.
     pub(super) fn find(&self, victim: &LogEntry) -> Option<HostParams> {
-        let matching = self.lines.iter().filter(|line| line.who.matches(victim));
-        if let Some(own) = matching.min_by_key(|line| !matches!(line.who, HostSelector::Rid(_))) {
+        let matching = self.lines.iter().filter(|line| line.selector.matches(victim));
+        if let Some(own) = matching.min_by_key(|line| !matches!(line.selector, HostSelector::Rid(_))) {
             return Some(self.params(own));
         }
         // If other hosts have lines, this host was probably forgotten. With only the `*` parameters, an
         // agent that needs no plug would power off the wrong host.
-        let guesses =
+        let may_use_common =
             self.lines.is_empty() || !PublishedPlug::of(published(&victim.fence_param)).text.is_empty();
-        (guesses && self.common.is_some()).then(|| self.common_params())
+        (may_use_common && self.common.is_some()).then(|| self.common_params())
     }
 
     pub(super) fn params(&self, line: &Line) -> HostParams {
@@ -265,13 +269,14 @@ impl Section {
         &self,
         target_of: impl Fn(&HostParams) -> Option<Target>,
     ) -> Option<(usize, usize)> {
-        let aimed = Vec::from_iter(
+        let targets = Vec::from_iter(
             (self.lines.iter()).filter_map(|line| Some((line, target_of(&self.params(line))?))),
         );
-        aimed.iter().enumerate().find_map(|(at, (line, target))| {
-            let mut earlier = aimed[..at].iter();
-            let (first, _) =
-                earlier.find(|(other, its)| its.overlaps(target) && other.who.is_another_host(&line.who))?;
+        targets.iter().enumerate().find_map(|(at, (line, target))| {
+            let mut earlier = targets[..at].iter();
+            let (first, _) = earlier.find(|(other, its)| {
+                its.overlaps(target) && other.selector.is_another_host(&line.selector)
+            })?;
             Some((first.number, line.number))
         })
     }

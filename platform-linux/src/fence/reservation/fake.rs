@@ -293,11 +293,11 @@ impl UnitPath for FakePath {
         })
     }
 
-    fn reserve_out(&self, tell: ReserveOut) -> Result<(), CommandError> {
+    fn reserve_out(&self, command: ReserveOut) -> Result<(), CommandError> {
         let (state, path) = (&mut *self.reach()?, self.1);
-        if state.holds_back(path, tell) {
+        if state.holds_back(path, command) {
             return Err(CommandError::Other("no answer in time".to_owned()));
         }
-        state.execute(path, tell)
+        state.execute(path, command)
     }
 }

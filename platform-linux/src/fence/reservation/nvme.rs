@@ -118,15 +118,15 @@ impl UnitPath for Nvme {
     fn capabilities(&self) -> Result<Capabilities, CommandError> {
         let mut answer = vec![0; IDENTITY_BYTES];
         self.execute(IDENTIFY, [0, 0], &mut answer)?;
-        let able = answer[CAPABILITIES_AT];
+        let bits = answer[CAPABILITIES_AT];
         Ok(Capabilities {
-            persists: able & 1 != 0,
-            registrants_only: Some(able & 1 << ALL_REGISTRANTS != 0),
+            persists: bits & 1 != 0,
+            registrants_only: Some(bits & 1 << ALL_REGISTRANTS != 0),
         })
     }
 
-    fn reserve_out(&self, tell: ReserveOut) -> Result<(), CommandError> {
-        match tell {
+    fn reserve_out(&self, command: ReserveOut) -> Result<(), CommandError> {
+        match command {
             ReserveOut::Unregister { key, keep } => self.register(REMOVE, [key, 0], keep),
             // A conflict means that this host has another key.
             ReserveOut::RegisterIgnoringExisting { key, keep } => match self.register(ADD, [0, key], keep) {

@@ -63,7 +63,7 @@ pub(super) trait UnitPath: fmt::Debug + Send + Sync {
     /// The reservation, if there is one.
     fn held(&self) -> Result<Option<Held>, CommandError>;
     fn capabilities(&self) -> Result<Capabilities, CommandError>;
-    fn reserve_out(&self, tell: ReserveOut) -> Result<(), CommandError>;
+    fn reserve_out(&self, command: ReserveOut) -> Result<(), CommandError>;
     /// Makes the kernel flush a write cache that it failed to detect while unregistered. Call after
     /// registering.
     fn enable_flushes(&self) -> Result<(), String> {
@@ -134,9 +134,9 @@ impl Scsi {
         }
     }
 
-    fn reserve_in<T>(&self, ask: ReserveIn, decode: fn(&[u8]) -> Option<T>) -> Result<T, CommandError> {
+    fn reserve_in<T>(&self, request: ReserveIn, decode: fn(&[u8]) -> Option<T>) -> Result<T, CommandError> {
         let mut answer = vec![0; usize::from(ANSWER_BYTES)];
-        let bytes = ask.bytes(ANSWER_BYTES);
+        let bytes = request.bytes(ANSWER_BYTES);
         retry_on_attention(|| passthrough::receive(self.running()?, &bytes, &mut answer, self.node.limit))?;
         decode(&answer).ok_or_else(|| CommandError::Other("its answer makes no sense".to_owned()))
     }
@@ -167,8 +167,8 @@ impl UnitPath for Scsi {
         self.reserve_in(ReserveIn::Capabilities, command::capabilities)
     }
 
-    fn reserve_out(&self, tell: ReserveOut) -> Result<(), CommandError> {
-        let (bytes, mut list) = tell.bytes();
+    fn reserve_out(&self, request: ReserveOut) -> Result<(), CommandError> {
+        let (bytes, mut list) = request.bytes();
         retry_on_attention(|| passthrough::send(self.running()?, &bytes, &mut list, self.node.limit))
     }
 

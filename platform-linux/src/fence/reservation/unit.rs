@@ -111,7 +111,7 @@ impl Unit {
                 self.name
             )),
         }
-        if let Some(other) = held(first)?.filter(|held| !is_ours(held)) {
+        if let Some(other) = held(first)?.filter(|held| !has_our_type(held)) {
             return Err(format!(
                 "somebody else holds a reservation of scope and type {:#04x} with the key {:016x}: if that is a leftover, clear \
                  it with `sg_persist --out --clear` or `nvme resv-release`",
@@ -119,13 +119,13 @@ impl Unit {
             ));
         }
         // A failed registration may still arrive, even after a fence, so any failure is fatal to the mount.
-        let able = paths.iter().try_for_each(|path| self.register(&**path, self.key));
-        let able = able
+        let result = paths.iter().try_for_each(|path| self.register(&**path, self.key));
+        let result = result
             .and_then(|()| self.reserve(first))
             .and_then(|()| self.probe_preempt(first))
             .and_then(|()| self.remove_earlier_keys(&paths));
         // Even a reservation that this mount has just made stays. Others may have fenced with it.
-        able.inspect_err(|_| self.leave())?;
+        result.inspect_err(|_| self.leave())?;
         // On failure the keys stay, because the operator needs them for a manual rescan.
         paths.iter().try_for_each(|path| path.enable_flushes())
     }
@@ -142,7 +142,7 @@ impl Unit {
             return Err("it does not keep a registration".to_owned());
         }
         match held(path)? {
-            Some(held) if is_ours(&held) => Ok(()),
+            Some(held) if has_our_type(&held) => Ok(()),
             held => Err(format!(
                 "it holds {held:?}, expected type {WRITE_EXCLUSIVE_REGISTRANTS_ONLY}"
             )),
@@ -218,7 +218,7 @@ impl Unit {
         let path = self.fencing_path()?;
         let barred = self.remove(&*path, victim, self.victims_commands)?;
         match held(&*path)? {
-            Some(held) if is_ours(&held) => Ok(barred),
+            Some(held) if has_our_type(&held) => Ok(barred),
             Some(held) => Err(format!("somebody else reserved the device: {held:?}")),
             // Without a reservation the victim could write until now, so do not report `Aborted`.
             None => self.reserve(&*path).map(|()| PreemptOutcome::Removed),
@@ -494,6 +494,6 @@ fn with_context(step: &str, refusal: &CommandError) -> String {
 }
 
 /// Whether the reservation has the type that ostrakon uses. Any host may be its holder.
-const fn is_ours(held: &Held) -> bool {
+const fn has_our_type(held: &Held) -> bool {
     held.scope_and_type == WRITE_EXCLUSIVE_REGISTRANTS_ONLY
 }

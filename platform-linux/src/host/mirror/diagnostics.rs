@@ -15,8 +15,8 @@ use crate::untrusted::shell_word;
 
 /// How long a fault must last to be reported. A slow witness needs longer, because a single slow request
 /// marks it as slow for 3 s.
-const LASTING_TIME: Duration = Duration::from_secs(2);
-const LASTING_SLOW_TIME: Duration = Duration::from_secs(6);
+const DEBOUNCE_TIME: Duration = Duration::from_secs(2);
+const SLOW_DEBOUNCE_TIME: Duration = Duration::from_secs(6);
 
 /// The replication status, and the failed components.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -31,7 +31,7 @@ pub(crate) struct MirrorHealth {
 pub(super) struct Diagnostics {
     started_at: Instant,
     /// Since when the replica and the witness have had trouble.
-    troubled_at: [Option<Instant>; 2],
+    faulty_since: [Option<Instant>; 2],
     /// The witness was missing at the start or has been reported, and in-sync replicas have not used it
     /// since. A failover could fail until then, so each problem is reported at once.
     is_witness_unverified: bool,
@@ -45,7 +45,7 @@ impl Diagnostics {
     pub(super) const fn new(now: Instant) -> Self {
         Self {
             started_at: now,
-            troubled_at: [None; 2],
+            faulty_since: [None; 2],
             is_witness_unverified: false,
             has_witness_worked: false,
             last: None,
@@ -67,8 +67,8 @@ impl Diagnostics {
             None => self.is_witness_unverified && report.replicas != Redundancy::Two,
         };
         let mut lasts = |index: usize, is_troubled: bool, time| {
-            self.troubled_at[index] = is_troubled.then(|| self.troubled_at[index].unwrap_or(now));
-            self.troubled_at[index].is_some_and(|at| now.since(at) >= time)
+            self.faulty_since[index] = is_troubled.then(|| self.faulty_since[index].unwrap_or(now));
+            self.faulty_since[index].is_some_and(|at| now.since(at) >= time)
         };
         let is_slow = report.witness == Some(WitnessTrouble::Slow);
         // 0: a replica fault has lasted. 1: so has a witness fault. 2: the replication status is known.
@@ -77,14 +77,18 @@ impl Diagnostics {
             lasts(
                 0,
                 report.replica.is_some() || report.corrupt.or(report.mismatched).is_some(),
-                LASTING_TIME,
+                DEBOUNCE_TIME,
             ),
             lasts(
                 1,
                 report.witness.is_some(),
-                if is_slow { LASTING_SLOW_TIME } else { LASTING_TIME },
+                if is_slow {
+                    SLOW_DEBOUNCE_TIME
+                } else {
+                    DEBOUNCE_TIME
+                },
             ) || self.is_witness_unverified,
-            now.since(self.started_at) >= LASTING_TIME || !matches!(report.replicas, Redundancy::One(_)),
+            now.since(self.started_at) >= DEBOUNCE_TIME || !matches!(report.replicas, Redundancy::One(_)),
             self.is_stopping,
             copy.extension_error.is_some(),
         ];

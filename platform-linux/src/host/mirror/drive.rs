@@ -99,7 +99,7 @@ fn watch(
     missing_extent: &AtomicU64,
 ) -> Option<()> {
     loop {
-        let mut own = match open() {
+        let mut opened_id = match open() {
             Ok(file) => {
                 let own = rustix::fs::fstat(&file).ok().as_ref().map(identity);
                 emit(DriveEvent::Opened(file));
@@ -125,10 +125,10 @@ fn watch(
                 Ok(found) => identity(&found) != *own,
                 Err(errno) => [Errno::NOENT, Errno::STALE].contains(&errno),
             };
-            if own.take_if(is_gone).is_some() {
+            if opened_id.take_if(is_gone).is_some() {
                 emit(DriveEvent::Vanished);
             }
-            if let (Some(_), blocks @ 1..) = (own, missing_extent.load(Ordering::Relaxed)) {
+            if let (Some(_), blocks @ 1..) = (opened_id, missing_extent.load(Ordering::Relaxed)) {
                 let extended = extend_replica(path, blocks).map_err(|error| error.to_string());
                 emit(DriveEvent::Extended(extended.map(|()| blocks)));
             }

@@ -67,7 +67,7 @@ impl SuperblockFinder {
         let noted = RuntimeDir::default_dir().mirror_of(path);
         let paths = noted.map_or_else(
             || vec![path.to_owned()],
-            |noted| [noted.copies, vec![noted.witness]].concat(),
+            |noted| [noted.replicas, vec![noted.witness]].concat(),
         );
         let sources = Arc::<Sources>::default();
         sources.lock().resize_with(paths.len(), Source::default);

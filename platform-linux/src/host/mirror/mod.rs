@@ -49,15 +49,12 @@ pub(crate) struct MirrorHealthChannel {
     /// The replica size in blocks that an online growth needs, and the size that both replicas have.
     pub(crate) requested_extent: AtomicU64,
     pub(crate) shared_extent: AtomicU64,
-    condition: Mutex<MirrorHealth>,
+    health: Mutex<MirrorHealth>,
 }
 
 impl MirrorHealthChannel {
-    pub(crate) fn condition(&self) -> MirrorHealth {
-        self.condition
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+    pub(crate) fn health(&self) -> MirrorHealth {
+        self.health.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 
@@ -77,7 +74,7 @@ pub(crate) struct MirrorOptions {
 
 pub(super) struct MirrorDriver {
     mirror: Mirror,
-    copy: Drive,
+    replica: Drive,
     witness: Drive,
     undo: UndoDrive,
     link: Link,
@@ -129,7 +126,7 @@ impl MirrorDriver {
                 UndoFile::of(&copy, settings.codec, settings.seat),
                 Arc::clone(wake),
             )?,
-            copy: drive(Device::Copy, copy)?,
+            replica: drive(Device::Copy, copy)?,
             witness: drive(Device::Witness, witness)?,
             mirror: Mirror::new(now, settings, &first_blocks, entropy::bytes()),
             diagnostics: Diagnostics::new(now),
@@ -163,30 +160,30 @@ impl MirrorDriver {
             self.link.use_key(view.state.key);
         }
         self.link.take_input(now, &mut self.mirror);
-        self.copy.take_input(now, &mut self.mirror);
+        self.replica.take_input(now, &mut self.mirror);
         self.witness.take_input(now, &mut self.mirror);
         if self.undo.take_input(now, &mut self.mirror) {
-            self.copy.error = Some("its undo file does not respond".to_owned());
+            self.replica.error = Some("its undo file does not respond".to_owned());
         }
         self.turn(mount);
         self.has_completions = false;
         let requested: u64 = self.health_channel.requested_extent.load(Ordering::Relaxed);
-        self.copy
+        self.replica
             .set_missing_extent(self.mirror.missing_extent(requested));
         self.health_channel
             .shared_extent
             .store(self.mirror.shared_extent(), Ordering::Relaxed);
-        let (report, drives) = (self.mirror.report(now), [&self.copy, &self.witness]);
+        let (report, drives) = (self.mirror.report(now), [&self.replica, &self.witness]);
         if let Some(condition) = self
             .diagnostics
             .update(now, report, drives, self.undo.last_error.as_deref())
         {
             *self
                 .health_channel
-                .condition
+                .health
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner) = condition;
-            self.copy.error.take_if(|_| report.replica.is_none());
+            self.replica.error.take_if(|_| report.replica.is_none());
             self.witness.error.take_if(|_| report.witness.is_none());
         }
     }
@@ -198,12 +195,12 @@ impl MirrorDriver {
             .turn(now, mount, self.health_channel.is_cut_off.load(Ordering::Relaxed));
         while let Some(output) = self.mirror.next_output() {
             match output {
-                Output::Transfer(Device::Copy, request, bytes) => self.copy.submit(now, request, &bytes),
+                Output::Transfer(Device::Copy, request, bytes) => self.replica.submit(now, request, &bytes),
                 Output::Transfer(Device::Witness, request, bytes) => {
                     self.witness.submit(now, request, &bytes)
                 }
                 Output::Transfer(Device::Undo, request, bytes) => self.undo.submit(now, request, &bytes),
-                Output::Reopen => self.copy.close(),
+                Output::Reopen => self.replica.close(),
                 Output::Connect(to) => self.link.connect(now, to),
                 Output::Disconnect => self.link.disconnect(),
                 Output::Send(message) => self.link.send(&message),
@@ -240,9 +237,12 @@ impl MirrorDriver {
     pub(super) fn begin_wait(&mut self, registry: &Registry, token: Token) -> Instant {
         let now = clock::now();
         self.link.flush();
-        self.copy.begin(now, registry, token);
+        self.replica.begin(now, registry, token);
         self.undo.begin(now, registry, token);
-        match self.has_completions || self.link.has_work() || self.copy.has_work() || self.witness.has_work()
+        match self.has_completions
+            || self.link.has_work()
+            || self.replica.has_work()
+            || self.witness.has_work()
         {
             true => now,
             false => self.mirror.next_deadline(),

@@ -13,7 +13,7 @@ use crate::offline::Volume;
 const RING_BLOCKS: usize = 32;
 
 /// The magic number, version 1 and kind 5, which follow the checksum.
-const HEADING: &[u8; 8] = b"OSTR\x01\0\x05\0";
+const BLOCK_SIGNATURE: &[u8; 8] = b"OSTR\x01\0\x05\0";
 
 /// A leader's attempt to fence a node, or otherwise ensure that it has stopped writing.
 #[derive(Clone, Debug)]
@@ -35,7 +35,7 @@ pub(crate) struct FenceRecord {
     /// Further victims, which have no record of their own.
     pub(crate) others: u32,
     pub(crate) why: Reason,
-    pub(crate) how: Way,
+    pub(crate) how: Mechanism,
     pub(crate) result: Outcome,
     /// The fence method, as up to 16 bytes of text.
     pub(crate) method: Vec<u8>,
@@ -56,7 +56,7 @@ pub(crate) enum Reason {
 /// How the victim was stopped: by a fence, by waiting for its lease to expire, or by eviction.
 #[derive(Clone, Copy, Debug, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Way {
+pub(crate) enum Mechanism {
     Fence,
     Lease,
     Evicted,
@@ -96,38 +96,45 @@ fn field<const BYTES: usize>(block: &[u8], offset: usize) -> [u8; BYTES] {
 }
 
 /// Decodes an enum whose variants are numbered from 1.
-fn choice<T: Copy>(number: u8, choices: &[T]) -> Option<T> {
+fn decode_enum<T: Copy>(number: u8, choices: &[T]) -> Option<T> {
     choices.get(usize::from(number).checked_sub(1)?).copied()
 }
 
 /// `None` for a block that is empty or damaged. docs/internals/formats.md has the offsets.
 fn decode(block: &[u8], at: BlockNo, volume: VolumeId) -> Option<FenceRecord> {
-    let long = |offset| u64::from_le_bytes(field(block, offset));
-    let short = |offset| u32::from_le_bytes(field(block, offset));
-    if !is_intact(block) || field(block, 4) != *HEADING || field(block, 16) != volume.0 || long(32) != at.0 {
+    let u64_at = |offset| u64::from_le_bytes(field(block, offset));
+    let u32_at = |offset| u32::from_le_bytes(field(block, offset));
+    if !is_intact(block)
+        || field(block, 4) != *BLOCK_SIGNATURE
+        || field(block, 16) != volume.0
+        || u64_at(32) != at.0
+    {
         return None;
     }
     let port = u16::from_le_bytes(field(block, 98));
     Some(FenceRecord {
-        seq: long(64),
-        term: Term(long(72)),
-        victim: Rid::new(long(80))?,
-        host: long(88),
+        seq: u64_at(64),
+        term: Term(u64_at(72)),
+        victim: Rid::new(u64_at(80))?,
+        host: u64_at(88),
         addr: match block[96] {
             4 => Some((field::<4>(block, 104), port).into()),
-            6 => Some(SocketAddrV6::new(field::<16>(block, 104).into(), port, 0, short(100)).into()),
+            6 => Some(SocketAddrV6::new(field::<16>(block, 104).into(), port, 0, u32_at(100)).into()),
             _ => None,
         },
         by: Ballot {
-            term: Term(long(120)),
-            rid: Rid::new(long(128))?,
+            term: Term(u64_at(120)),
+            rid: Rid::new(u64_at(128))?,
         },
-        unix_s: long(136),
-        attempts: short(144),
-        others: short(148),
-        why: choice(block[152], &[Reason::Predecessor, Reason::Place, Reason::Absent])?,
-        how: choice(block[153], &[Way::Fence, Way::Lease, Way::Evicted])?,
-        result: choice(block[154], &[Outcome::Done, Outcome::Failed])?,
+        unix_s: u64_at(136),
+        attempts: u32_at(144),
+        others: u32_at(148),
+        why: decode_enum(block[152], &[Reason::Predecessor, Reason::Place, Reason::Absent])?,
+        how: decode_enum(
+            block[153],
+            &[Mechanism::Fence, Mechanism::Lease, Mechanism::Evicted],
+        )?,
+        result: decode_enum(block[154], &[Outcome::Done, Outcome::Failed])?,
         method: field::<16>(block, 160)
             .into_iter()
             .take_while(|&byte| byte != 0)

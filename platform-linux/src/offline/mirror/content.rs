@@ -15,7 +15,7 @@ use ostrakon_core::store::SeatNumber;
 use ostrakon_mirror::blocks::{CopyLabel, Identity, Label, place};
 use ostrakon_mirror::rules::WitnessId;
 
-use super::{Location, MirrorError, Result, cannot_make, failed, identify, read};
+use super::{Location, MirrorError, Result, creation_error, device_error, identify, read};
 use crate::disk::{Access, DeviceFile, DeviceKind, Hold, IoError, OpenError};
 use crate::offline::allocation::{allocate, disable_copy_on_write};
 use crate::offline::volume::size_blocks;
@@ -30,7 +30,7 @@ pub(crate) enum Content {
     Blank,
     /// An ordinary volume.
     Volume(VolumeId),
-    Copy(Identity, CopyLabel),
+    Replica(Identity, CopyLabel),
     /// A witness. It has no id while it is being formatted or dismantled.
     Witness(Identity, Option<WitnessId>),
     /// Unrecognized data.
@@ -48,7 +48,7 @@ impl Content {
             opened => opened.map_err(OfflineError::Open)?,
         };
         match identify(&device) {
-            Some((identity, Label::Copy(label))) => return Ok(Self::Copy(identity, label)),
+            Some((identity, Label::Copy(label))) => return Ok(Self::Replica(identity, label)),
             Some((identity, Label::Witness(id))) => return Ok(Self::Witness(identity, id)),
             None => {}
         }
@@ -63,11 +63,11 @@ impl Content {
         {
             return Ok(Self::Other);
         }
-        let ends = content::ends(&device).map_err(|error| failed(&device, BlockNo(0), error))?;
+        let ends = content::ends(&device).map_err(|error| device_error(&device, BlockNo(0), error))?;
         for end in ends.into_iter().filter(|end| !end.is_empty()) {
             let first = BlockNo(end.start);
-            let bytes =
-                read(&device, first, end.end - end.start).map_err(|error| failed(&device, first, error))?;
+            let bytes = read(&device, first, end.end - end.start)
+                .map_err(|error| device_error(&device, first, error))?;
             let is_harmless = |(at, block): (u64, &[u8])| {
                 let moved = SUPER_COPIES.into_iter().find(|&copy| place(copy).0 == at);
                 block == [0; BLOCK_BYTES]
@@ -86,7 +86,7 @@ impl Content {
     }
 
     pub(crate) const fn belongs_to_volume(&self) -> bool {
-        matches!(self, Self::Volume(_) | Self::Copy(..) | Self::Witness(..))
+        matches!(self, Self::Volume(_) | Self::Replica(..) | Self::Witness(..))
     }
 
     /// Completes the sentence "PATH is ...".
@@ -95,7 +95,7 @@ impl Content {
             Self::Missing => "missing".to_owned(),
             Self::Blank => "blank".to_owned(),
             Self::Volume(id) => format!("the ordinary volume {id}"),
-            Self::Copy(identity, _) => format!("a replica of the volume {}", identity.volume),
+            Self::Replica(identity, _) => format!("a replica of the volume {}", identity.volume),
             Self::Witness(identity, _) => format!("a witness of the volume {}", identity.volume),
             Self::Other => "not empty, and not part of an ostrakon volume".to_owned(),
         }
@@ -108,14 +108,14 @@ impl Content {
         let path = path.display();
         match *self {
             Self::Missing | Self::Blank => None,
-            Self::Copy(found, label) if found == identity => label.seat.filter(|&own| own != seat).map(|own| {
+            Self::Replica(found, label) if found == identity => label.seat.filter(|&own| own != seat).map(|own| {
                 format!(
                     "{path} is the replica of seat {own}, but this voter has --seat {seat}. If the disks were swapped, use \
                      --seat {own} here and --seat {seat} on the other host. If this is a clone of the other host's \
                      replica, delete the file or zero the device"
                 )
             }),
-            Self::Copy(found, _) if found.volume == identity.volume => Some(format!(
+            Self::Replica(found, _) if found.volume == identity.volume => Some(format!(
                 "{path} is a replica from another `ostrakon mirror convert` than the witness. {REPLACE}"
             )),
             _ => Some(format!(
@@ -174,7 +174,7 @@ pub(crate) fn require_locks(path: &Path) -> Result<()> {
 
 /// Makes an empty file that only its owner can read, unless the path exists.
 pub(super) fn create_if_missing(path: &Path) -> Result<()> {
-    if fs::exists(path).map_err(cannot_make(path))? {
+    if fs::exists(path).map_err(creation_error(path))? {
         return Ok(());
     } else if path.starts_with("/dev") && !path.starts_with("/dev/shm") {
         return Err(MirrorError::Refused(format!(
@@ -189,7 +189,7 @@ pub(super) fn create_if_missing(path: &Path) -> Result<()> {
         .mode(0o600)
         .open(path);
     file.and_then(|file| durable::sync_with_name(&file, path))
-        .map_err(cannot_make(path))
+        .map_err(creation_error(path))
 }
 
 /// Fails if the block device or filesystem is too small for `blocks`.
@@ -215,7 +215,9 @@ pub(super) fn preallocate(device: &DeviceFile, blocks: u64) -> Result<()> {
     }
     let (path, found) = (
         device.path(),
-        device.size().map_err(|error| failed(device, BlockNo(0), error))?,
+        device
+            .size()
+            .map_err(|error| device_error(device, BlockNo(0), error))?,
     );
     // It will hold the volume's key.
     device.close_to_others();
@@ -227,13 +229,13 @@ pub(super) fn preallocate(device: &DeviceFile, blocks: u64) -> Result<()> {
     // A failed allocation keeps the blocks that it got, for example up to a quota.
     grown
         .inspect_err(|_| drop(resize(found)))
-        .map_err(cannot_make(path))
+        .map_err(creation_error(path))
 }
 
 /// Checks, without changing anything, that the storage is mounted and can hold a replica of `blocks`.
 pub(crate) fn require_storage(path: &Path, content: Content, volume: VolumeId, blocks: u64) -> Result<()> {
     let blocks: u64 = match content {
-        Content::Copy(_, label) => blocks.max(label.extent),
+        Content::Replica(_, label) => blocks.max(label.extent),
         _ => blocks,
     };
     let location = Location::of(path);
@@ -278,7 +280,7 @@ pub(crate) fn open_replica(
     seat: SeatNumber,
 ) -> Result<DeviceFile> {
     let blocks = state.geometry.total_blocks();
-    if !fs::exists(path).map_err(cannot_make(path))? {
+    if !fs::exists(path).map_err(creation_error(path))? {
         require_storage(path, Content::Missing, identity.volume, blocks)?;
         create_if_missing(path)?;
     }

@@ -17,7 +17,8 @@ use ostrakon_mirror::rules::WitnessId;
 
 use super::content::{create_if_missing, open_exclusive, open_locked, preallocate, record_mount};
 use super::{
-    Content, Location, MirrorError, Result, cannot_make, codec, failed, flush, read, write, write_labels,
+    Content, Location, MirrorError, Result, codec, creation_error, device_error, flush, read, write,
+    write_labels,
 };
 use crate::disk::{Access, DeviceFile, DeviceKind};
 use crate::entropy;
@@ -48,7 +49,7 @@ pub(super) fn chunks(blocks: Range<u64>) -> impl Iterator<Item = (BlockNo, u64)>
 /// Copies a store. Chunks that are already equal are skipped, so unused space costs no writes.
 pub(super) fn copy_store(from: &DeviceFile, to: &DeviceFile, geometry: &Geometry) -> Result<()> {
     chunks(blocks::store(geometry)).try_for_each(|(first, count)| {
-        let bytes = read(from, first, count).map_err(|error| failed(from, first, error))?;
+        let bytes = read(from, first, count).map_err(|error| device_error(from, first, error))?;
         match read(to, first, count).is_ok_and(|found| found == bytes) {
             true => Ok(()),
             false => write(to, first, &bytes),
@@ -81,7 +82,7 @@ pub(super) fn write_election(device: &DeviceFile, state: SuperBlock) -> Result<(
 
 /// Makes a device a plain volume by writing superblocks over its labels. The store and the election
 /// blocks must already be there.
-pub(super) fn write_supers(device: &DeviceFile, state: &SuperBlock) -> Result<()> {
+pub(super) fn write_superblocks(device: &DeviceFile, state: &SuperBlock) -> Result<()> {
     flush(device)?;
     for at in SUPER_COPIES {
         let mut block = [0; BLOCK_BYTES];
@@ -110,7 +111,7 @@ fn layout_of(volume: &Volume) -> Result<Layout> {
 }
 
 /// Turns a plain volume into the first replica, in place. Also returns the id for its witness.
-fn adopt(volume: Volume) -> Result<(Volume, WitnessId)> {
+fn convert_in_place(volume: Volume) -> Result<(Volume, WitnessId)> {
     let state = idle_superblock(volume.state(), &layout_of(&volume)?);
     assign_seats(&volume)?;
     label_first_replica(volume.into_device(), state)
@@ -139,15 +140,15 @@ fn new_id() -> WitnessId {
 }
 
 /// Opens the device for a witness. It may hold an unfinished witness of `volume`.
-fn open_witness(path: &Path, copy: &Path, volume: Option<VolumeId>, force: bool) -> Result<DeviceFile> {
+fn open_witness(path: &Path, replica: &Path, volume: Option<VolumeId>, force: bool) -> Result<DeviceFile> {
     let content = Content::of(path, volume)?;
     let is_free = match content {
         Content::Missing | Content::Blank => true,
         Content::Witness(identity, None) if Some(identity.volume) == volume => true,
-        Content::Witness(..) | Content::Volume(_) | Content::Copy(..) | Content::Other => force,
+        Content::Witness(..) | Content::Volume(_) | Content::Replica(..) | Content::Other => force,
     };
     let name = |path: &Path| path.canonicalize().or_else(|_| std::path::absolute(path)).ok();
-    if name(path) == name(copy) {
+    if name(path) == name(replica) {
         let why = "the witness and the replica are the same file. The witness belongs on a third machine";
         return Err(MirrorError::Refused(why.to_owned()));
     } else if !is_free {
@@ -163,25 +164,28 @@ fn open_witness(path: &Path, copy: &Path, volume: Option<VolumeId>, force: bool)
     create_if_missing(path)?;
     // Voters do not lock a witness. On NFS, their opening it could cost this process its own lock.
     let device = match content {
-        Content::Volume(_) | Content::Copy(..) => open_locked(path)?,
+        Content::Volume(_) | Content::Replica(..) => open_locked(path)?,
         _ => open_exclusive(path)?,
     };
     if matches!(content, Content::Other) {
-        content::erase(&device).map_err(|error| failed(&device, BlockNo(0), error))?;
+        content::erase(&device).map_err(|error| device_error(&device, BlockNo(0), error))?;
     }
     Ok(device)
 }
 
 /// Formats a device as a replica's witness, and erases any store that it held.
-fn write_witness(device: &DeviceFile, copy: &Volume, id: WitnessId) -> Result<()> {
-    let (Some((identity, _)), geometry) = (copy.mirror(), copy.state().geometry) else {
+fn write_witness(device: &DeviceFile, replica: &Volume, id: WitnessId) -> Result<()> {
+    let (Some((identity, _)), geometry) = (replica.mirror(), replica.state().geometry) else {
         return Err(StoreError::NoStore.into());
     };
-    let (source, end) = (Source::open(copy)?, witness_blocks(&geometry));
+    let (source, end) = (Source::open(replica)?, witness_blocks(&geometry));
     preallocate(device, end)?;
     let had_store = !matches!(super::identify(device), Some((_, Label::Witness(Some(_)))));
     write_labels(device, identity, Label::Witness(None))?;
-    let size = device.size().map_err(|error| failed(device, BlockNo(0), error))? / BLOCK_BYTES as u64;
+    let size = device
+        .size()
+        .map_err(|error| device_error(device, BlockNo(0), error))?
+        / BLOCK_BYTES as u64;
     for (first, count) in chunks(geometry.reserved.0..size.min(geometry.total_blocks())).filter(|_| had_store)
     {
         let zeros = vec![0; count as usize * BLOCK_BYTES];
@@ -189,7 +193,7 @@ fn write_witness(device: &DeviceFile, copy: &Volume, id: WitnessId) -> Result<()
             write(device, first, &zeros)?;
         }
     }
-    write_election(device, *copy.state())?;
+    write_election(device, *replica.state())?;
     // Clients read the limits of the store.
     for (at, block) in source
         .labels()
@@ -208,18 +212,22 @@ fn write_witness(device: &DeviceFile, copy: &Volume, id: WitnessId) -> Result<()
 }
 
 /// Creates a new store as the first replica, and its witness.
-pub(crate) fn create(witness: &Path, copy: &Path, creation: CreateOptions) -> Result<(SuperBlock, Layout)> {
+pub(crate) fn create(
+    witness: &Path,
+    replica: &Path,
+    creation: CreateOptions,
+) -> Result<(SuperBlock, Layout)> {
     witness::probe(witness)?;
-    let location = Location::of(copy);
+    let location = Location::of(replica);
     location.require_configured_mount()?;
     location.require_space(
         creation
             .size
-            .or_else(|| Some(copy.metadata().ok()?.len()))
+            .or_else(|| Some(replica.metadata().ok()?.len()))
             .unwrap_or(0),
     )?;
     let was_missing = Content::of(witness, None)? == Content::Missing;
-    let device = open_witness(witness, copy, None, creation.force)?;
+    let device = open_witness(witness, replica, None, creation.force)?;
     let options = FormatOptions {
         quorum_count: 1,
         clients_max: CLIENTS_DEFAULT,
@@ -230,60 +238,60 @@ pub(crate) fn create(witness: &Path, copy: &Path, creation: CreateOptions) -> Re
     let formatted = geometry
         .map_or(Ok(()), |geometry| preallocate(&device, witness_blocks(&geometry)))
         .and_then(|()| {
-            format_for(copy, &options, Some((creation.store, Leaders::Seats))).map_err(MirrorError::Format)
+            format_for(replica, &options, Some((creation.store, Leaders::Seats))).map_err(MirrorError::Format)
         });
     if formatted.is_err() && was_missing {
         // Only a file that was just created is removed.
         let _ = std::fs::remove_file(witness);
     }
     formatted?;
-    let (copy, id) = adopt(Volume::on(open_locked(copy)?)?)?;
-    record_mount(copy.device().path(), copy.state().volume);
-    write_witness(&device, &copy, id)?;
-    Ok((*copy.state(), layout_of(&copy)?))
+    let (replica, id) = convert_in_place(Volume::on(open_locked(replica)?)?)?;
+    record_mount(replica.device().path(), replica.state().volume);
+    write_witness(&device, &replica, id)?;
+    Ok((*replica.state(), layout_of(&replica)?))
 }
 
 /// Converts a plain volume to a replicated one. The volume is either at `replica` already, or moves there
 /// from `witness`. A rerun completes an interrupted conversion.
-pub(crate) fn convert(witness: &Path, copy: &Path, force: bool) -> Result<SuperBlock> {
-    convert_devices(witness, copy, force).inspect(|state| record_mount(copy, state.volume))
+pub(crate) fn convert(witness: &Path, replica: &Path, force: bool) -> Result<SuperBlock> {
+    convert_devices(witness, replica, force).inspect(|state| record_mount(replica, state.volume))
 }
 
 /// [`convert`], without the record in this host's state directory.
-pub(crate) fn convert_devices(witness: &Path, copy: &Path, force: bool) -> Result<SuperBlock> {
+pub(crate) fn convert_devices(witness: &Path, replica: &Path, force: bool) -> Result<SuperBlock> {
     witness::probe(witness)?;
     let on_witness = Content::of(witness, None)?;
     let own = match on_witness {
         Content::Volume(id) => Some(id),
         _ => None,
     };
-    let (copy, id, device) = match (on_witness, Content::of(copy, own)?) {
-        (Content::Witness(of, Some(_)), Content::Copy(own, _)) if of == own => {
-            let state = *Volume::open(copy, Access::Read)?.state();
+    let (replica, id, device) = match (on_witness, Content::of(replica, own)?) {
+        (Content::Witness(of, Some(_)), Content::Replica(own, _)) if of == own => {
+            let state = *Volume::open(replica, Access::Read)?.state();
             return shrink(&open_exclusive(witness)?, &state).map(|()| state);
         }
         // An earlier run may have stopped before the volume became the witness. Its replica can be
         // overwritten if no voter has used it.
-        (Content::Volume(_), Content::Missing | Content::Blank) => move_store(witness, copy)?,
-        (Content::Volume(id), Content::Copy(of, label)) if of.volume == id && label.seat.is_none() => {
-            move_store(witness, copy)?
+        (Content::Volume(_), Content::Missing | Content::Blank) => move_store(witness, replica)?,
+        (Content::Volume(id), Content::Replica(of, label)) if of.volume == id && label.seat.is_none() => {
+            move_store(witness, replica)?
         }
-        (Content::Missing | Content::Blank | Content::Witness(_, None), Content::Copy(of, label))
+        (Content::Missing | Content::Blank | Content::Witness(_, None), Content::Replica(of, label))
             if label.seat.is_none() =>
         {
             (
-                Volume::on(open_locked(copy)?)?,
+                Volume::on(open_locked(replica)?)?,
                 label.head.witness.unwrap_or_else(new_id),
-                open_witness(witness, copy, Some(of.volume), force)?,
+                open_witness(witness, replica, Some(of.volume), force)?,
             )
         }
         (_, Content::Volume(id)) if own.is_none() => {
-            let volume = Volume::on(open_locked(copy)?)?;
+            let volume = Volume::on(open_locked(replica)?)?;
             layout_of(&volume)?;
-            let device = open_witness(witness, copy, Some(id), force)?;
+            let device = open_witness(witness, replica, Some(id), force)?;
             preallocate(&device, witness_blocks(&volume.state().geometry))?;
-            let (copy, id) = adopt(volume)?;
-            (copy, id, device)
+            let (replica, id) = convert_in_place(volume)?;
+            (replica, id, device)
         }
         (one, other) => {
             return Err(MirrorError::Refused(format!(
@@ -291,22 +299,21 @@ pub(crate) fn convert_devices(witness: &Path, copy: &Path, force: bool) -> Resul
                  `ostrakon mirror witness` creates a witness for a replica",
                 witness.display(),
                 one.description(),
-                copy.display(),
+                replica.display(),
                 other.description()
             )));
         }
     };
-    write_witness(&device, &copy, id)?;
-    shrink(&device, copy.state()).map(|()| *copy.state())
+    write_witness(&device, &replica, id)?;
+    shrink(&device, replica.state()).map(|()| *replica.state())
 }
 
 /// Truncates a witness file that used to hold the entire volume.
 fn shrink(witness: &DeviceFile, state: &SuperBlock) -> Result<()> {
     let bytes = witness_blocks(&state.geometry) * BLOCK_BYTES as u64;
     match witness.kind() {
-        DeviceKind::Image => {
-            rustix::fs::ftruncate(witness, bytes).map_err(|errno| cannot_make(witness.path())(errno.into()))
-        }
+        DeviceKind::Image => rustix::fs::ftruncate(witness, bytes)
+            .map_err(|errno| creation_error(witness.path())(errno.into())),
         DeviceKind::Block => Ok(()),
     }
 }
@@ -325,17 +332,17 @@ fn move_store(from: &Path, to: &Path) -> Result<(Volume, WitnessId, DeviceFile)>
     flush(&device)?;
     copy_store(volume.device(), &device, &state.geometry)?;
     // The new device is never an ordinary volume, so no interruption leaves two of them.
-    let (copy, id) = label_first_replica(device, state)?;
-    assign_seats(&copy)?;
-    Ok((copy, id, volume.into_device()))
+    let (replica, id) = label_first_replica(device, state)?;
+    assign_seats(&replica)?;
+    Ok((replica, id, volume.into_device()))
 }
 
 /// Creates a new witness for a replica, whose voter may be running.
-pub(crate) fn renew_witness(witness: &Path, copy: &Path, force: bool) -> Result<()> {
-    let Content::Copy(identity, _) = Content::of(copy, None)? else {
-        return Err(not_a_replica(copy)?);
+pub(crate) fn renew_witness(witness: &Path, replica: &Path, force: bool) -> Result<()> {
+    let Content::Replica(identity, _) = Content::of(replica, None)? else {
+        return Err(not_a_replica(replica)?);
     };
-    let volume = Volume::on(DeviceFile::open(copy, Access::Read).map_err(OfflineError::Open)?)?;
+    let volume = Volume::on(DeviceFile::open(replica, Access::Read).map_err(OfflineError::Open)?)?;
     witness::probe(witness)?;
     let why = match Content::of(witness, None)? {
         Content::Witness(found, Some(_)) if found == identity => Some(
@@ -351,7 +358,7 @@ pub(crate) fn renew_witness(witness: &Path, copy: &Path, force: bool) -> Result<
         return Err(MirrorError::Refused(format!("{} {why}", witness.display())));
     }
     write_witness(
-        &open_witness(witness, copy, Some(identity.volume), force)?,
+        &open_witness(witness, replica, Some(identity.volume), force)?,
         &volume,
         new_id(),
     )

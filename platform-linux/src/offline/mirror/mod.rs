@@ -126,14 +126,16 @@ fn write(device: &DeviceFile, first: BlockNo, bytes: &[u8]) -> Result<()> {
     let mut buffer = AlignedBuffer::blocks(bytes.len() / BLOCK_BYTES);
     buffer.bytes_mut().copy_from_slice(bytes);
     let written = device.write_physical(first, buffer.bytes());
-    written.map_err(|error| failed(device, first, error))
+    written.map_err(|error| device_error(device, first, error))
 }
 
 fn flush(device: &DeviceFile) -> Result<()> {
-    device.flush().map_err(|error| failed(device, BlockNo(0), error))
+    device
+        .flush()
+        .map_err(|error| device_error(device, BlockNo(0), error))
 }
 
-fn failed(device: &DeviceFile, at: BlockNo, error: IoError) -> MirrorError {
+fn device_error(device: &DeviceFile, at: BlockNo, error: IoError) -> MirrorError {
     io_error(device, at.0, error).into()
 }
 
@@ -147,7 +149,7 @@ fn write_labels(device: &DeviceFile, identity: Identity, label: Label) -> Result
     Ok(())
 }
 
-fn cannot_make(path: &Path) -> impl Fn(io::Error) -> MirrorError {
+fn creation_error(path: &Path) -> impl Fn(io::Error) -> MirrorError {
     |error| {
         let path = PathBuf::from(&*path);
         MirrorError::Format(FormatError::Create { path, error })
@@ -189,7 +191,7 @@ impl Volume {
 }
 
 /// Fails if the device is a replica or a witness.
-pub(super) fn refuse(device: &DeviceFile) -> std::result::Result<(), ChangeError> {
+pub(super) fn require_plain_volume(device: &DeviceFile) -> std::result::Result<(), ChangeError> {
     match identify(device) {
         Some(_) => Err(OfflineError::of_mirror(device.path()).into()),
         None => Ok(()),

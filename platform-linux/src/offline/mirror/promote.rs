@@ -15,7 +15,7 @@ use super::rollback::saved_blocks;
 use super::undo::LockedReplica;
 use super::{MirrorError, Result};
 use crate::offline::exclusive::Write;
-use crate::offline::store::rewrite::{self, Position, Skip};
+use crate::offline::store::rewrite::{self, Skip, StorePosition};
 
 /// The abandoned replica may have issued revisions that this one has never seen. At 10,000 changes per
 /// second, it would need more than a day for this many.
@@ -43,7 +43,7 @@ struct KnownEpochs {
 impl KnownEpochs {
     /// How far to advance the store, and the new epoch. The epoch is rounded, so that two independent
     /// promotions get the same rank, and are detected as split brain (C14).
-    fn plan(self, store: Position) -> (Skip, u64) {
+    fn plan(self, store: StorePosition) -> (Skip, u64) {
         // `abandoned_max` bounds the leaps that the other replica has made. The target exceeds it, and is
         // odd for seat 1 and even for seat 2.
         let abandoned_max: u64 = self.newest_epoch / EPOCHS_PER_LEAP;
@@ -113,14 +113,14 @@ pub(crate) struct Promotion {
 /// marks it standalone. The new rank goes to the witness last, for the other replica to find.
 pub(crate) fn promote(
     witness: &Path,
-    copy: &Path,
+    replica: &Path,
     accepts_loss: bool,
     write: &mut Write<'_>,
 ) -> Result<Promotion> {
-    let mut held: LockedReplica = LockedReplica::open(witness, copy)?;
+    let mut held: LockedReplica = LockedReplica::open(witness, replica)?;
     refusal(&held, accepts_loss).map_or(Ok(()), |why| Err(MirrorError::Refused(why)))?;
     let old: Head = held.label.head;
-    let knowledge: KnownEpochs = KnownEpochs {
+    let epochs: KnownEpochs = KnownEpochs {
         seat: held.label.seat.unwrap_or(SeatNumber::One),
         own_epoch: old.epoch,
         newest_epoch: old.epoch.max(held.newest.unwrap_or_default().epoch),
@@ -134,16 +134,16 @@ pub(crate) fn promote(
         held = held.roll_back(&saved.map_err(|error| MirrorError::Refused(error.to_string()))?)?;
     }
     let mut epoch: u64 = 0;
-    let plan = |store: Position| {
+    let plan = |store: StorePosition| {
         let skip: Skip;
-        (skip, epoch) = knowledge.plan(store);
+        (skip, epoch) = epochs.plan(store);
         skip
     };
     let revisions: [u64; 2];
-    (held.volume, revisions) = rewrite::leap(held.volume, plan, write)?;
+    (held.volume, revisions) = rewrite::advance_counters(held.volume, plan, write)?;
     assert!(
-        epoch > knowledge.newest_epoch + EPOCHS_PER_LEAP
-            && revisions[1] / REVISIONS_PER_LEAP > knowledge.newest_epoch / EPOCHS_PER_LEAP,
+        epoch > epochs.newest_epoch + EPOCHS_PER_LEAP
+            && revisions[1] / REVISIONS_PER_LEAP > epochs.newest_epoch / EPOCHS_PER_LEAP,
         "C17: a promotion exceeds each rank and each leap that it knows of"
     );
     held.write_head(Head {
@@ -192,7 +192,7 @@ mod tests {
             newest_epoch: newest_epoch.max(own.epoch),
         };
         let number: u64 = own.generation;
-        let (skip, epoch) = knowledge.plan(Position {
+        let (skip, epoch) = knowledge.plan(StorePosition {
             revision: own.revision,
             root: RootName {
                 generation: Generation { number, term },

@@ -9,7 +9,7 @@ use ostrakon_core::format::ids::BlockNo;
 use ostrakon_mirror::blocks::{CopyLabel, Identity, store};
 
 use super::make::chunks;
-use super::{Result, codec, failed, write};
+use super::{Result, codec, device_error, write};
 use crate::disk::{DeviceFile, SavedBlocks, UndoFile};
 use crate::offline::Volume;
 
@@ -56,7 +56,7 @@ pub(super) fn roll_back(volume: &Volume, saved: &SavedBlocks) -> Result<()> {
     for (first, count) in chunks(blocks.start..blocks.end.max(extent)) {
         let blocks = saved
             .read(first, count as usize)
-            .map_err(|error| failed(device, first, error))?;
+            .map_err(|error| device_error(device, first, error))?;
         for (at, block) in (first.0..).zip(blocks) {
             block.map_or(Ok(()), |block| write(device, BlockNo(at), &*block))?;
         }

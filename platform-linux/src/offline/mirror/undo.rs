@@ -14,9 +14,9 @@ use ostrakon_mirror::promotion::{OFFLINE_STAMP, superseded};
 use ostrakon_mirror::rules::{Head, Rank, Reading, Rules, Slot, Standing};
 
 use super::content::{open_exclusive, open_locked, preallocate};
-use super::make::{copy_store, idle_superblock, not_a_replica, write_election, write_supers};
+use super::make::{copy_store, idle_superblock, not_a_replica, write_election, write_superblocks};
 use super::rollback::roll_back;
-use super::{Content, MirrorError, Result, codec, failed, flush, read, write, write_labels};
+use super::{Content, MirrorError, Result, codec, device_error, flush, read, write, write_labels};
 use crate::disk::{DeviceFile, SavedBlocks, UndoFile};
 use crate::offline::exclusive::write_durably;
 use crate::offline::seats::Seats;
@@ -43,13 +43,13 @@ pub(super) struct LockedReplica {
 }
 
 impl LockedReplica {
-    pub(super) fn open(witness: &Path, copy: &Path) -> Result<Self> {
-        let Content::Copy(..) = Content::of(copy, None)? else {
-            return Err(not_a_replica(copy)?);
+    pub(super) fn open(witness: &Path, replica: &Path) -> Result<Self> {
+        let Content::Replica(..) = Content::of(replica, None)? else {
+            return Err(not_a_replica(replica)?);
         };
-        let volume = Volume::on(open_locked(copy)?)?;
+        let volume = Volume::on(open_locked(replica)?)?;
         let (Some((identity, _)), Some(label)) = (volume.mirror(), volume.replica_label()) else {
-            return Err(not_a_replica(copy)?);
+            return Err(not_a_replica(replica)?);
         };
         let witness = witness::open(witness, witness::TIMEOUT).ok();
         let witness = witness.filter(|witness| witness.mirror().is_some_and(|(found, _)| found == identity));
@@ -103,7 +103,8 @@ impl LockedReplica {
         let [ours, theirs] =
             [seat, other(seat)].map(|seat| slot_block(&self.volume.state().geometry, seat, index));
         let passes = |reading: Reading| -> Result<bool> {
-            let bytes: Vec<u8> = read(&device, theirs, 1).map_err(|error| failed(&device, theirs, error))?;
+            let bytes: Vec<u8> =
+                read(&device, theirs, 1).map_err(|error| device_error(&device, theirs, error))?;
             Ok(codec
                 .read_slot(theirs, &bytes)
                 .is_some_and(|found| Rules::ALL.passes(reading, &head, found)))
@@ -219,13 +220,13 @@ impl LockedReplica {
 
 fn erase(mut device: DeviceFile) -> Result<()> {
     device.set_mirrored(None);
-    content::erase(&device).map_err(|error| failed(&device, BlockNo(0), error))
+    content::erase(&device).map_err(|error| device_error(&device, BlockNo(0), error))
 }
 
 /// Makes the replica a plain volume with free seats, and erases the witness. With `onto_witness`, the
 /// volume moves to the witness device, and the replica is erased. Returns whether the witness was found.
-pub(crate) fn undo(witness: &Path, copy: &Path, onto_witness: bool) -> Result<bool> {
-    let mut held = LockedReplica::open(witness, copy)?;
+pub(crate) fn undo(witness: &Path, replica: &Path, onto_witness: bool) -> Result<bool> {
+    let mut held = LockedReplica::open(witness, replica)?;
     held.require_standalone()?;
     let found = witness::probe(witness)
         .ok()
@@ -262,7 +263,7 @@ pub(crate) fn undo(witness: &Path, copy: &Path, onto_witness: bool) -> Result<bo
         copy_store(own, device, &state.geometry)?;
     }
     write_election(target.unwrap_or(own), state)?;
-    write_supers(target.unwrap_or(own), &state)?;
+    write_superblocks(target.unwrap_or(own), &state)?;
     drop(source);
     match witness {
         Some(_) if onto_witness => erase(held.volume.into_device())?,

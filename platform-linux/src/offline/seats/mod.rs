@@ -88,9 +88,9 @@ impl<'a> Seats<'a> {
             source,
             markers: Markers::default(),
         };
-        for turn in 0..TURNS {
-            let [first, second] = Codec::seat_marker_blocks(turn).map(|at| seats.block(at));
-            seats.markers[turn as usize] = [first?, second?];
+        for block_set in 0..TURNS {
+            let [first, second] = Codec::seat_marker_blocks(block_set).map(|at| seats.block(at));
+            seats.markers[block_set as usize] = [first?, second?];
         }
         Ok(seats)
     }
@@ -120,9 +120,9 @@ impl<'a> Seats<'a> {
     }
 
     /// The host in each valid copy of a seat's epoch records.
-    fn named(&self, seat: SeatNumber) -> impl Iterator<Item = Option<SeatHolder>> {
-        block_sets(seat).flat_map(|turn| {
-            self.markers[turn as usize]
+    fn recorded_hosts(&self, seat: SeatNumber) -> impl Iterator<Item = Option<SeatHolder>> {
+        block_sets(seat).flat_map(|block_set| {
+            self.markers[block_set as usize]
                 .into_iter()
                 .flatten()
                 .map(|copy| copy.host)
@@ -135,7 +135,7 @@ impl<'a> Seats<'a> {
     }
 
     pub(crate) fn owner(&self, seat: SeatNumber) -> Result<SeatOwner> {
-        Ok(match self.named(seat).flatten().next() {
+        Ok(match self.recorded_hosts(seat).flatten().next() {
             Some(holder) if Rules::ALL.has_seat(seat.index(), holder, &self.markers) => {
                 SeatOwner::Host(holder)
             }
@@ -230,8 +230,11 @@ impl<'a> Seats<'a> {
 
     /// Records `host` in both copies of each of the seat's epoch records.
     fn write_holder(&self, seat: SeatNumber, host: Option<SeatHolder>, write: &mut Write<'_>) -> Result<()> {
-        for turn in block_sets(seat) {
-            let (old, mut blocks) = (&self.markers[turn as usize], Codec::seat_marker_blocks(turn));
+        for block_set in block_sets(seat) {
+            let (old, mut blocks) = (
+                &self.markers[block_set as usize],
+                Codec::seat_marker_blocks(block_set),
+            );
             let marker = match host {
                 Some(holder) => Rules::ALL.handed_over(old, holder),
                 None => Rules::ALL
@@ -250,16 +253,16 @@ impl<'a> Seats<'a> {
     }
 
     /// The highest generation in any valid epoch record.
-    pub(super) fn highest(&self) -> u64 {
+    pub(super) fn highest_generation(&self) -> u64 {
         let number = |copies: &MarkerCopies<SeatHolder>| Rules::ALL.marker_number(copies);
         self.markers.iter().filter_map(number).max().unwrap_or(0)
     }
 
     /// Valid replacements for all seat blocks, with at least this generation. Each seat keeps its host.
     pub(super) fn repaired(&self, generation: u64) -> Result<Vec<Placed>> {
-        let (number, mut blocks) = (generation.max(self.highest()), Vec::new());
+        let (number, mut blocks) = (generation.max(self.highest_generation()), Vec::new());
         for seat in SeatNumber::ALL {
-            let holder = self.named(seat).flatten().next();
+            let holder = self.recorded_hosts(seat).flatten().next();
             for at in blocks_of(seat) {
                 let host = self.block(at)?.map_or(holder, |valid| valid.host);
                 blocks.push(self.source.codec.seat_marker(at, Marker { number, host }));

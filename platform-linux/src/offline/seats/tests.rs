@@ -6,7 +6,7 @@ use tempfile::NamedTempFile;
 use super::*;
 use crate::disk::Access;
 use crate::offline::exclusive::write_durably;
-use crate::offline::store::rewrite::{Growth, Voters, grow, repair, upgrade};
+use crate::offline::store::rewrite::{GrowOptions, Voters, grow, repair, upgrade};
 
 const USED: SeatNumber = SeatNumber::One;
 const FREE: SeatNumber = SeatNumber::Two;
@@ -105,6 +105,6 @@ fn no_tool_rewrites_the_store_while_a_voter_may_be_paused() {
     assert!(matches!(upgraded, Err(StoreError::MayBePaused)));
     let repaired = repair(file.path(), Voters::Unknown, &mut |_, _| {}, |_, _| {}, never);
     assert!(matches!(repaired, Err(StoreError::MayBePaused)));
-    let grown = grow(file.path(), Growth::default(), never);
+    let grown = grow(file.path(), GrowOptions::default(), never);
     assert!(matches!(grown, Err(StoreError::MayBePaused)));
 }

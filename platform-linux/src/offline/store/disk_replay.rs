@@ -28,24 +28,24 @@ pub(super) enum DamagePolicy {
 
 impl DamagePolicy {
     /// Whether an on-disk replay under this policy is possible, given the corruption that was found.
-    fn suits(self, source: &Source<'_>, survey: &Survey) -> bool {
-        let mut parts = survey.flaws.iter().map(|Flaw { part, .. }| part);
+    fn is_applicable(self, source: &Source<'_>, survey: &Survey) -> bool {
+        let mut kinds = survey.flaws.iter().map(|Flaw { kind, .. }| kind);
         match self {
             _ if source.is_closed => false,
             Self::Keep => {
                 survey.loses_data()
                     && !survey.is_under_repair()
-                    && parts.all(|part| {
+                    && kinds.all(|kind| {
                         matches!(
-                            part,
-                            FlawKind::Rows(..) | FlawKind::Inner | FlawKind::Head | FlawKind::LogCopy
+                            kind,
+                            FlawKind::Rows(..) | FlawKind::Inner | FlawKind::Header | FlawKind::LogCopy
                         )
                     })
             }
             // A step would hide that revisions were lost, and older formats cannot mark a repair.
-            Self::Drop => parts.all(|part| match part {
+            Self::Drop => kinds.all(|kind| match kind {
                 FlawKind::Rows(..) => source.codec.layout().version() >= 3,
-                part => !part.loses_data(),
+                kind => !kind.loses_data(),
             }),
         }
     }
@@ -64,9 +64,9 @@ pub(super) struct CheckpointWriter<'a> {
 }
 
 /// A table by page number, in which these pages are set.
-fn marked(codec: &Codec, places: impl Iterator<Item = u32>) -> Vec<bool> {
+fn page_flags(codec: &Codec, page_nos: impl Iterator<Item = u32>) -> Vec<bool> {
     let mut is_used: Vec<bool> = vec![false; codec.places().end as usize];
-    for place in places.filter(|place| codec.places().contains(place)) {
+    for place in page_nos.filter(|place| codec.places().contains(place)) {
         is_used[place as usize] = true;
     }
     is_used
@@ -84,10 +84,10 @@ impl CheckpointWriter<'_> {
                     .expect("a map precedes its root"),
             );
         }
-        let in_zone: Vec<bool> = marked(&codec, codec.zones(&map));
-        let places: Vec<u32> = codec
+        let in_zone: Vec<bool> = page_flags(&codec, codec.zones(&map));
+        let page_nos: Vec<u32> = codec
             .taken(&map)
-            .filter(|&place| !in_zone[place as usize])
+            .filter(|&page_no| !in_zone[page_no as usize])
             .collect();
 
         let pages: Range<u64> = codec.page_block(codec.places().start)..codec.page_block(codec.places().end);
@@ -111,10 +111,10 @@ impl CheckpointWriter<'_> {
         if self.is_under_repair {
             root.damaged = Root::UNDER_REPAIR;
         }
-        self.is_used = marked(&codec, places.iter().copied());
+        self.is_used = page_flags(&codec, page_nos.iter().copied());
         blocks.extend(codec.map(
             root.name,
-            places.into_iter(),
+            page_nos.into_iter(),
             &mut vec![0; codec.layout().map_bytes()],
         ));
         blocks.extend(codec.root(&root));
@@ -136,27 +136,27 @@ pub(super) enum Applied {
 pub(super) fn apply_log(
     source: &mut Source<'_>,
     survey: &Survey,
-    damage: DamagePolicy,
+    policy: DamagePolicy,
     write: WriteBlocks<'_>,
 ) -> Result<Applied> {
-    if !damage.suits(source, survey) {
+    if !policy.is_applicable(source, survey) {
         return Ok(Applied::Nothing);
     }
     let mut target = Target::Device(CheckpointWriter {
         name: survey.root.name,
         log: survey.root.log_from..survey.log_end,
-        is_under_repair: damage == DamagePolicy::Drop && survey.loses_data(),
-        is_used: marked(&source.codec, survey.places.iter().copied()),
+        is_under_repair: policy == DamagePolicy::Drop && survey.loses_data(),
+        is_used: page_flags(&source.codec, survey.used_pages.iter().copied()),
         write,
     });
-    let covered: Result<()> = match damage == DamagePolicy::Drop && !survey.flaws.is_empty() {
+    let masked: Result<()> = match policy == DamagePolicy::Drop && !survey.flaws.is_empty() {
         true => mask_flaws(source, survey, &target).map(drop),
         false => Ok(()),
     };
-    let replayed: Result<bool> = covered.and_then(|()| replay(source, &mut target));
+    let replayed: Result<bool> = masked.and_then(|()| replay(source, &mut target));
     let applied: Result<Applied> = match replayed {
         // Dropping the corrupt pages afterwards needs free pages.
-        Err(StoreError::Unrecoverable(_) | StoreError::NoFreePages) if damage == DamagePolicy::Keep => {
+        Err(StoreError::Unrecoverable(_) | StoreError::NoFreePages) if policy == DamagePolicy::Keep => {
             free_pages(source, &mut target).map(|_| Applied::Part)
         }
         replayed => replayed.map(|_| Applied::All),

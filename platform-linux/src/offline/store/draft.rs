@@ -15,7 +15,7 @@ use super::long_keys;
 use super::packing::is_overfull;
 use super::replay::{Target, replay};
 use super::rewrite::Skip;
-use super::row_repair::{EditedRows, adopt, repair_branches, repair_rows};
+use super::row_repair::{EditedRows, merge_orphans, repair_branches, repair_rows};
 use super::{Flaw, FlawKind, Result, Scope, Source, StoreError, Survey};
 use crate::offline::change::ChangeError;
 use crate::untrusted::printable;
@@ -67,7 +67,7 @@ impl fmt::Display for Loss {
 
 /// A leaf or inner page of the draft.
 #[derive(Clone, Debug)]
-pub(super) enum Leaf {
+pub(super) enum DraftPage {
     /// Unchanged, and still on disk.
     Stored(Link),
     /// In memory only. It gets a page number when a checkpoint is built.
@@ -75,7 +75,7 @@ pub(super) enum Leaf {
 }
 
 /// The pages of one tree level in key order, each with its lower key bound.
-pub(super) type Leaves = Vec<(Vec<u8>, Leaf)>;
+pub(super) type TreeLevel = Vec<(Vec<u8>, DraftPage)>;
 
 /// A checkpoint, ready to write. `blocks` is in write order: new pages, the allocation map, and then the
 /// checkpoint record's copies (S4).
@@ -90,7 +90,7 @@ pub(super) struct Checkpoint {
 pub(crate) struct Draft {
     /// The checkpoint record to write. `checkpoint` fills in its tree pointer and page count.
     pub(super) root: Root,
-    pub(super) leaves: Leaves,
+    pub(super) leaves: TreeLevel,
     pub(crate) losses: Vec<Loss>,
     /// A leader would run out of pages while it applies the log.
     pub(crate) lacked_pages: bool,
@@ -102,7 +102,7 @@ pub(crate) struct Draft {
 impl Draft {
     /// Builds the draft, with an empty log. It starts a new *generation* (one leader's epoch), unless it
     /// resumes an interrupted layout change. Writes nothing to disk.
-    pub(crate) fn of(source: &mut Source<'_>, survey: &Survey) -> Result<Self> {
+    pub(crate) fn build(source: &mut Source<'_>, survey: &Survey) -> Result<Self> {
         let draft = Self::replayed(source, survey);
         source.overlay.clear();
         let draft = draft.and_then(|draft| draft.repaired(source, survey));
@@ -117,18 +117,18 @@ impl Draft {
     fn replayed(source: &mut Source<'_>, survey: &Survey) -> Result<Self> {
         if source.is_closed {
             // An upgrade or growth was interrupted. It had applied the log before it locked out leaders.
-            return Ok(Self::as_found(survey));
+            return Ok(Self::from_survey(survey));
         }
         let losses: Vec<Loss> = match survey.flaws.is_empty() {
             true => Vec::new(),
             false => mask_flaws(source, survey, &Target::Memory)?,
         };
         let lacked_pages: bool = replay(source, &mut Target::Memory)?;
-        let mut draft = Self::as_found(&Survey::scan(source, Scope::Skeleton, &mut |_, _| {})?);
+        let mut draft = Self::from_survey(&Survey::scan(source, Scope::WithoutLeaves, &mut |_, _| {})?);
         for (_, leaf) in &mut draft.leaves {
-            if matches!(leaf, Leaf::Stored(link) if source.overlay.contains_key(&source.codec.page_block(link.place)))
+            if matches!(leaf, DraftPage::Stored(link) if source.overlay.contains_key(&source.codec.page_block(link.place)))
             {
-                *leaf = Leaf::New(Box::new(leaf.read(source)?));
+                *leaf = DraftPage::New(Box::new(leaf.read(source)?));
             }
         }
         Ok(Self {
@@ -139,11 +139,11 @@ impl Draft {
     }
 
     /// The surveyed tree, without applying the log.
-    pub(super) fn as_found(survey: &Survey) -> Self {
+    pub(super) fn from_survey(survey: &Survey) -> Self {
         let leaves = survey
             .leaves
             .iter()
-            .map(|(from, link)| (from.clone(), Leaf::Stored(*link)));
+            .map(|(from, link)| (from.clone(), DraftPage::Stored(*link)));
         Self {
             root: survey.root,
             leaves: leaves.collect(),
@@ -160,7 +160,7 @@ impl Draft {
         if survey
             .flaws
             .iter()
-            .any(|flaw| matches!(flaw.part, FlawKind::Log | FlawKind::Root))
+            .any(|flaw| matches!(flaw.kind, FlawKind::Log | FlawKind::Checkpoint))
         {
             // The tree of a reconstructed checkpoint may be ahead of its log.
             counters.revision = counters.revision.max(root.counters.revision);
@@ -172,7 +172,7 @@ impl Draft {
             Logs::read(source)?.skip_lost(counters);
         }
         if survey.loses_data() {
-            self.give_up_history(source, &survey.flaws)?;
+            self.discard_history(source, &survey.flaws)?;
         }
         (
             self.root.name.seq,
@@ -185,7 +185,7 @@ impl Draft {
     }
 
     /// Makes the surviving rows consistent, and marks all older revisions as compacted.
-    fn give_up_history(&mut self, source: &Source<'_>, flaws: &[Flaw]) -> Result<()> {
+    fn discard_history(&mut self, source: &Source<'_>, flaws: &[Flaw]) -> Result<()> {
         repair_rows(source, flaws, self)?;
         self.root
             .counters
@@ -196,7 +196,7 @@ impl Draft {
 
     /// For a forced promotion: advances the revision, log index, generation and checkpoint number past
     /// those that the other replica may have used, and discards the MVCC history.
-    pub(super) fn leap(&mut self, source: &Source<'_>, skip: Skip) -> Result<()> {
+    pub(super) fn advance_counters(&mut self, source: &Source<'_>, skip: Skip) -> Result<()> {
         let Root { counters, name, .. } = &mut self.root;
         counters.skip_to(
             counters.revision + skip.revisions,
@@ -204,7 +204,7 @@ impl Draft {
         );
         name.generation.number += skip.generations;
         name.seq += skip.checkpoints;
-        self.give_up_history(source, &[])
+        self.discard_history(source, &[])
     }
 
     pub(crate) const fn revision(&self) -> u64 {
@@ -236,8 +236,8 @@ impl Draft {
     /// Loads each leaf whose page number the new layout lacks, so that the next checkpoint moves it.
     pub(super) fn relocate_leaves(&mut self, source: &Source<'_>, new: &Codec) -> Result<()> {
         for (_, leaf) in &mut self.leaves {
-            if matches!(leaf, Leaf::Stored(link) if !new.places().contains(&link.place)) {
-                *leaf = Leaf::New(Box::new(leaf.read(source)?));
+            if matches!(leaf, DraftPage::Stored(link) if !new.places().contains(&link.place)) {
+                *leaf = DraftPage::New(Box::new(leaf.read(source)?));
             }
         }
         Ok(())
@@ -256,7 +256,7 @@ impl Draft {
         source: &Source<'_>,
         mut visit: impl FnMut(&Item<'_>, &[u8]) -> std::result::Result<(), E>,
     ) -> std::result::Result<(), E> {
-        let mut give = |row: &[u8], key: &[u8], value: &[u8]| match Row::decode(row, value) {
+        let mut visit_row = |row: &[u8], key: &[u8], value: &[u8]| match Row::decode(row, value) {
             Some(Row::Key(item, _, 0)) => visit(&Item { key, ..item }, item.value),
             Some(Row::Key(item, name, chunks)) => {
                 visit(&Item { key, ..item }, &self.long_value(source, name, chunks)?)
@@ -273,8 +273,8 @@ impl Draft {
                 .filter(|(row, _)| Tail::of(row).is_none())
             {
                 match Row::decode(row, value) {
-                    Some(Row::Key(item, ..)) => give(row, item.key, value)?,
-                    _ => long_keys::each_below(&mut nodes, row, &[], &mut give)?,
+                    Some(Row::Key(item, ..)) => visit_row(row, item.key, value)?,
+                    _ => long_keys::each_below(&mut nodes, row, &[], &mut visit_row)?,
                 }
             }
         }
@@ -285,9 +285,8 @@ impl Draft {
     fn long_value(&self, source: &Source<'_>, name: LongValue, chunks: u16) -> Result<Vec<u8>> {
         let (first, last, mut value) = (name.chunk(0), name.chunk(chunks - 1), Vec::new());
         for (_, leaf) in &self.leaves[self.leaf_of(&first)..=self.leaf_of(&last)] {
-            let sheet = leaf.read(source)?;
-            sheet
-                .rows()
+            let page = leaf.read(source)?;
+            page.rows()
                 .filter(|(key, _)| (&first[..]..=&last[..]).contains(key))
                 .for_each(|(_, chunk)| value.extend(chunk));
         }
@@ -308,36 +307,36 @@ impl Draft {
     /// stays valid until the new one is complete.
     pub(super) fn checkpoint(&self, source: &Source<'_>, survey: &Survey) -> Result<Checkpoint> {
         let codec: &Codec = &source.codec;
-        let (mut root, mut level, mut blocks, mut places) =
+        let (mut root, mut level, mut blocks, mut page_nos) =
             (self.root, self.leaves.clone(), Vec::new(), Vec::new());
         let mut free = survey.unused_pages(codec);
         if level.is_empty() {
-            level.push((Vec::new(), Leaf::New(Box::new(Sheet::new(0)))));
+            level.push((Vec::new(), DraftPage::New(Box::new(Sheet::new(0)))));
         }
-        for above in 1.. {
+        for parent_level in 1.. {
             let mut links = Vec::new();
             for (from, page) in level {
                 root.tree = match page {
-                    Leaf::Stored(link) => link,
-                    Leaf::New(sheet) => {
+                    DraftPage::Stored(link) => link,
+                    DraftPage::New(content) => {
                         let (block, link) =
-                            codec.page(*sheet, free.next().ok_or(StoreError::NoFreePages)?, root.name);
+                            codec.page(*content, free.next().ok_or(StoreError::NoFreePages)?, root.name);
                         blocks.push(block);
                         link
                     }
                 };
-                places.push(root.tree.place);
+                page_nos.push(root.tree.place);
                 links.push((from, root.tree));
             }
             if links.len() == 1 {
                 break;
             }
-            level = parents(source, survey, above, &links)?;
+            level = parents(source, survey, parent_level, &links)?;
         }
-        root.used = places.len() as u32;
+        root.used = page_nos.len() as u32;
         blocks.extend(codec.map(
             root.name,
-            places.into_iter(),
+            page_nos.into_iter(),
             &mut vec![0; codec.layout().map_bytes()],
         ));
         blocks.extend(codec.root(&root));
@@ -349,35 +348,40 @@ impl Draft {
     }
 }
 
-impl Leaf {
+impl DraftPage {
     /// The page's content. Fails with `Changed` if a stored page is invalid: after a full survey, that
     /// means that a running leader has reused it. After a partial one, the page may also be corrupt.
     pub(super) fn read(&self, source: &Source<'_>) -> Result<Sheet> {
         match self {
             Self::Stored(link) => source.page(*link)?.ok_or(ChangeError::Changed.into()),
-            Self::New(sheet) => Ok(Sheet::clone(sheet)),
+            Self::New(page) => Ok(Sheet::clone(page)),
         }
     }
 }
 
 /// The inner pages above `children`. Unchanged ones are kept, because a full store may lack the space to
 /// copy them all. The root page is always new, so that `rescue` can find it by its checkpoint number.
-fn parents(source: &Source<'_>, survey: &Survey, level: u8, children: &[(Vec<u8>, Link)]) -> Result<Leaves> {
-    let (mut pages, mut loose, mut rest) = (Leaves::new(), Vec::new(), children);
+fn parents(
+    source: &Source<'_>,
+    survey: &Survey,
+    level: u8,
+    children: &[(Vec<u8>, Link)],
+) -> Result<TreeLevel> {
+    let (mut pages, mut without_parent, mut rest) = (TreeLevel::new(), Vec::new(), children);
     while let [(from, first), others @ ..] = rest {
         match unchanged_parent(source, survey, rest)?.filter(|&(_, count)| count < children.len()) {
             Some((parent, count)) => {
-                pages.extend(pack(level, loose.drain(..)));
-                pages.push((from.clone(), Leaf::Stored(parent)));
+                pages.extend(pack(level, without_parent.drain(..)));
+                pages.push((from.clone(), DraftPage::Stored(parent)));
                 rest = &rest[count..];
             }
             None => {
-                loose.push((from.clone(), first.to_bytes()));
+                without_parent.push((from.clone(), first.to_bytes()));
                 rest = others;
             }
         }
     }
-    pages.extend(pack(level, loose));
+    pages.extend(pack(level, without_parent));
     Ok(pages)
 }
 
@@ -390,12 +394,12 @@ fn unchanged_parent(
     let Some(&parent) = survey.parents.get(&children[0].1) else {
         return Ok(None);
     };
-    let Some(sheet) = source.page(parent)? else {
+    let Some(page) = source.page(parent)? else {
         return Ok(None);
     };
-    let count: usize = sheet.children().count();
+    let count: usize = page.children().count();
     let expected = children.iter().take(count).map(|(from, link)| (&from[..], *link));
-    Ok(sheet
+    Ok(page
         .children()
         .skip(1)
         .eq(expected.skip(1))
@@ -403,16 +407,16 @@ fn unchanged_parent(
 }
 
 /// Fills new pages of this level with sorted rows.
-pub(super) fn pack(level: u8, rows: impl IntoIterator<Item = (Vec<u8>, impl AsRef<[u8]>)>) -> Leaves {
+pub(super) fn pack(level: u8, rows: impl IntoIterator<Item = (Vec<u8>, impl AsRef<[u8]>)>) -> TreeLevel {
     let mut pages: Vec<(Vec<u8>, Box<Sheet>)> = Vec::new();
     for (mut key, value) in rows {
         if !pages
             .last_mut()
-            .is_some_and(|(_, sheet)| sheet.push(&key, value.as_ref()))
+            .is_some_and(|(_, page)| page.push(&key, value.as_ref()))
         {
-            let mut sheet = Box::new(Sheet::new(level));
+            let mut page = Box::new(Sheet::new(level));
             assert!(
-                sheet.push(&key, value.as_ref()),
+                page.push(&key, value.as_ref()),
                 "a row of a valid page fits into an empty one"
             );
             // The shortest separator between two leaves saves space in their parent.
@@ -427,22 +431,22 @@ pub(super) fn pack(level: u8, rows: impl IntoIterator<Item = (Vec<u8>, impl AsRe
                     .count()
             });
             key.truncate(shared + 1);
-            pages.push((key, sheet));
+            pages.push((key, page));
         }
     }
     pages
         .into_iter()
-        .map(|(from, sheet)| (from, Leaf::New(sheet)))
+        .map(|(from, page)| (from, DraftPage::New(page)))
         .collect()
 }
 
 /// Patches the in-memory overlay, so that log replay meets no corrupt block. Returns the lost long keys.
 pub(super) fn mask_flaws(source: &mut Source<'_>, survey: &Survey, target: &Target<'_>) -> Result<Vec<Loss>> {
-    let (codec, mut draft) = (source.codec, Draft::as_found(survey));
+    let (codec, mut draft) = (source.codec, Draft::from_survey(survey));
     (draft.root.log_until, draft.root.damaged) = (survey.log_end, 0);
     // The next leader recounts the usage, because rows may be lost.
     draft.root.charged_bytes = 0;
-    adopt(source, &survey.orphans, &mut draft)?;
+    merge_orphans(source, &survey.orphans, &mut draft)?;
     if codec.layout().is_large() && survey.loses_data() {
         repair_branches(source, &survey.flaws, &mut draft)?;
     }
@@ -455,10 +459,10 @@ pub(super) fn mask_flaws(source: &mut Source<'_>, survey: &Survey, target: &Targ
         // In memory, every page except the surviving leaves can be reused.
         (Err(StoreError::NoFreePages), Target::Memory) => {
             let mut kept: Survey = Survey::default();
-            kept.places
+            kept.used_pages
                 .extend(draft.leaves.iter().filter_map(|(_, leaf)| match leaf {
-                    Leaf::Stored(link) => Some(link.place),
-                    Leaf::New(_) => None,
+                    DraftPage::Stored(link) => Some(link.place),
+                    DraftPage::New(_) => None,
                 }));
             draft.checkpoint(source, &kept)?
         }
@@ -466,10 +470,10 @@ pub(super) fn mask_flaws(source: &mut Source<'_>, survey: &Survey, target: &Targ
     };
     source.write_overlay(checkpoint.blocks);
     // Blank the blocks after the log's valid end, or recovery would take them as proof of lost records.
-    let behind_log =
+    let past_log_end =
         (survey.log_end..codec.log_numbers(&survey.root).end).take(codec.log_overshoot() as usize + 1);
     source.write_overlay(
-        behind_log
+        past_log_end
             .flat_map(|number| codec.log_blocks(survey.root.name, number))
             .map(|at| (at, [0; _])),
     );

@@ -14,15 +14,15 @@ use crate::untrusted::printable;
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum FlawKind {
     /// One copy of the label or of a checkpoint record, or an epoch record.
-    Head,
+    Header,
     /// The label is still closed to leaders, because an upgrade or growth was interrupted.
     ClosedLabel,
     /// All copies of the label. The layout was inferred from the other blocks.
     Label,
     /// All copies of a generation's first checkpoint record, which only repeats the previous one.
-    FirstRoot,
+    FirstCheckpoint,
     /// All copies of any other checkpoint record. A full survey tries to reconstruct it.
-    Root,
+    Checkpoint,
     /// A block of the page allocation map.
     Map,
     /// One copy of a log block. The other is intact.
@@ -41,14 +41,14 @@ pub(crate) enum FlawKind {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Flaw {
     pub(crate) block: BlockNo,
-    pub(crate) part: FlawKind,
+    pub(crate) kind: FlawKind,
     /// Distinguishes the expected content from a later use of the same block.
     pub(super) version: u64,
 }
 
 impl FlawKind {
     pub(crate) const fn loses_data(&self) -> bool {
-        matches!(self, Self::Root | Self::Log | Self::Rows(..))
+        matches!(self, Self::Checkpoint | Self::Log | Self::Rows(..))
     }
 
     /// Whether rows from `first` to `last`, inclusive, may be among the lost ones.
@@ -78,7 +78,7 @@ impl fmt::Display for FlawKind {
                     printable(below)
                 );
             }
-            (Self::Head, _) => "a marker, or a copy of the label or of a root; it costs no key",
+            (Self::Header, _) => "a marker, or a copy of the label or of a root; it costs no key",
             (Self::ClosedLabel, _) => {
                 "the label, because `ostrakon upgrade` or `grow` was interrupted; run it again"
             }
@@ -86,10 +86,10 @@ impl fmt::Display for FlawKind {
                 "the label; it costs no key, but needs `ostrakon kv repair`, after which `ostrakon kv usage` may show \
                  other limits"
             }
-            (Self::FirstRoot, _) => {
+            (Self::FirstCheckpoint, _) => {
                 "the first root of a leader; it costs no key, but needs `ostrakon kv repair`"
             }
-            (Self::Root, _) => "the newest root, with the history",
+            (Self::Checkpoint, _) => "the newest root, with the history",
             (Self::Map, _) => "the map of used pages; it costs no key, but needs `ostrakon kv repair`",
             (Self::LogCopy, _) => "one of two copies of a log block; it costs no key",
             (Self::Log, _) => "the log, with the last changes",

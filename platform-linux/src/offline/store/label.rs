@@ -14,7 +14,7 @@ use crate::disk::AlignedBuffer;
 use crate::offline::checksum;
 
 /// If none of this many first blocks belongs to a store, the volume has no store.
-const TRACE_BLOCKS: u64 = 1024;
+const PROBE_BLOCKS: u64 = 1024;
 
 /// The pages of any store begin below this block.
 const PAGES_FROM_MAX: u64 = 25_000;
@@ -25,10 +25,10 @@ const MIB_BLOCKS: u64 = (1 << 20) / BLOCK_BYTES as u64;
 const STORE_BLOCKS_MAX: u64 = 33 * 1024 * MIB_BLOCKS;
 
 /// Whether the volume has a store's maps, log blocks or pages after the header blocks.
-pub(super) fn has_traces(device: &Device<'_>) -> bool {
+pub(super) fn has_store_blocks(device: &Device<'_>) -> bool {
     const STEP: u64 = 16;
     let (state, mut buffer) = (device.volume.state(), AlignedBuffer::blocks(STEP as usize));
-    let end = TRACE_BLOCKS
+    let end = PROBE_BLOCKS
         .min(state.geometry.reserved_blocks)
         .saturating_sub(STEP);
     (HeadBlock::COUNT..end).step_by(STEP as usize).any(|first| {

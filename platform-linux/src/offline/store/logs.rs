@@ -11,23 +11,23 @@ use ostrakon_core::store::tools::{Counters, LOG_RECORDS_MAX, RecordSummary, Root
 use super::{Result, Source};
 
 /// The first and the last record that begin in a block.
-type Ends = Option<(RecordSummary, RecordSummary)>;
+type RecordBounds = Option<(RecordSummary, RecordSummary)>;
 
 #[derive(Default)]
 pub(super) struct Logs {
-    blocks: HashMap<Generation, BTreeMap<u64, Ends>>,
+    blocks: HashMap<Generation, BTreeMap<u64, RecordBounds>>,
 }
 
 /// The last gap-free run of a generation's log blocks.
 #[derive(Clone, Copy)]
-pub(super) struct Tail {
+pub(super) struct LogTail {
     /// The block in which the `first` record begins. `until` is one past the last block.
     pub(super) from: u64,
     pub(super) until: u64,
     pub(super) first: RecordSummary,
     pub(super) last: RecordSummary,
     /// The generation has no earlier block.
-    pub(super) is_all: bool,
+    pub(super) is_entire_log: bool,
 }
 
 impl Logs {
@@ -68,7 +68,7 @@ impl Logs {
         last.map_or(0, |(number, _)| number + 1)
     }
 
-    pub(super) fn tail(&self, generation: Generation) -> Option<Tail> {
+    pub(super) fn tail(&self, generation: Generation) -> Option<LogTail> {
         let (blocks, until) = (self.blocks.get(&generation)?, self.end(generation));
         let run = Vec::from_iter(
             (0..until)
@@ -78,12 +78,12 @@ impl Logs {
         let mut with_records = run.iter().filter_map(|&(number, ends)| Some((number, (*ends)?)));
         let (from, (first, _)) = with_records.clone().next_back()?;
         let (_, (_, last)) = with_records.next()?;
-        Some(Tail {
+        Some(LogTail {
             from,
             until,
             first,
             last,
-            is_all: run.len() as u64 == until,
+            is_entire_log: run.len() as u64 == until,
         })
     }
 
@@ -95,8 +95,11 @@ impl Logs {
     }
 
     /// The highest logged revision in the generations that `includes` selects.
-    pub(super) fn highest_revision(&self, counts: impl Fn(Generation) -> bool) -> u64 {
-        let blocks = self.blocks.iter().filter(|(generation, _)| counts(**generation));
+    pub(super) fn highest_revision(&self, includes: impl Fn(Generation) -> bool) -> u64 {
+        let blocks = self
+            .blocks
+            .iter()
+            .filter(|(generation, _)| includes(**generation));
         let ends = blocks.flat_map(|(_, blocks)| blocks.values()).flatten();
         ends.map(|(_, last)| last.revision).max().unwrap_or(0)
     }

@@ -91,33 +91,41 @@ pub(super) fn repair(rows: &mut EditedRows<'_>) -> Result<Vec<Vec<u8>>> {
     while let Some((copy, _)) = copies.next(rows)? {
         rows.set(&copy[COPIES.len()..], Some(&[]))?;
     }
-    let (mut walk, mut all) = (Traversal::default(), Scan::of(&[]));
+    let (mut traversal, mut all) = (Traversal::default(), Scan::of(&[]));
     while let Some((row, _)) = all.next(rows)? {
         if let (None, Some(head)) = (Tail::of(&row), branch_bytes(&row)) {
-            repair_below(rows, &row, head, &mut walk)?;
+            repair_below(rows, &row, head, &mut traversal)?;
         }
     }
     let mut tails = Scan::of(&NODES);
     while let Some((row, _)) = tails.next(rows)? {
-        if Tail::of(&row).is_some_and(|tail| !walk.reached.contains(tail.node)) {
+        if Tail::of(&row).is_some_and(|tail| !traversal.reached.contains(tail.node)) {
             remove(rows, &row)?;
         }
     }
-    Ok(walk.damaged)
+    Ok(traversal.damaged)
 }
 
 /// Repairs the subtree below a branch, and returns its number of keys.
-fn repair_below(rows: &mut EditedRows<'_>, branch: &[u8], stem: &[u8], walk: &mut Traversal) -> Result<u64> {
+fn repair_below(
+    rows: &mut EditedRows<'_>,
+    branch: &[u8],
+    stem: &[u8],
+    traversal: &mut Traversal,
+) -> Result<u64> {
     let (mut node, mut keys) = (Scan::of(&node_below(branch)), 0);
-    walk.reached.insert(node.from.clone());
-    let is_reported: bool = walk.damaged.last().is_some_and(|prefix| stem.starts_with(prefix));
+    traversal.reached.insert(node.from.clone());
+    let is_reported: bool = traversal
+        .damaged
+        .last()
+        .is_some_and(|prefix| stem.starts_with(prefix));
     let last: Vec<u8> = [&node.from[..], &[u8::MAX; KEY_BYTES_MAX]].concat();
     if !is_reported && copy_of(branch).is_some() && rows.may_be_lost(&node.from, &last) {
-        walk.damaged.push(stem.to_vec());
+        traversal.damaged.push(stem.to_vec());
     }
     while let Some((row, value)) = node.next(rows)? {
         if let Some(segment) = branch_bytes(&row) {
-            keys += repair_below(rows, &row, &[stem, segment].concat(), walk)?;
+            keys += repair_below(rows, &row, &[stem, segment].concat(), traversal)?;
             continue;
         }
         keys += 1;
@@ -125,7 +133,8 @@ fn repair_below(rows: &mut EditedRows<'_>, branch: &[u8], stem: &[u8], walk: &mu
             && item.lease != LeaseId::NONE
         {
             for attachment in attachment_rows(item.lease, &[stem, &row[node.prefix_bytes..]].concat()) {
-                walk.reached
+                traversal
+                    .reached
                     .extend(Tail::of(&attachment).map(|tail| tail.node.to_vec()));
                 rows.set(&attachment, Some(&[]))?;
             }

@@ -10,7 +10,7 @@ use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::store::Layout;
 use ostrakon_core::store::tools::{Codec, Link, Sheet};
 
-use super::draft::{Checkpoint, Leaves, pack};
+use super::draft::{Checkpoint, TreeLevel, pack};
 use super::replay::Target;
 use super::{Draft, Result, Scope, Source, StoreError, Survey};
 
@@ -34,7 +34,7 @@ pub(super) fn is_overfull(layout: &Layout, used_pages: u32) -> bool {
 /// One way to free pages.
 enum Merge {
     /// Replaces these leaves by fewer.
-    Leaves(Range<usize>, Leaves),
+    Leaves(Range<usize>, TreeLevel),
     /// Joins two parents of leaves, which are named by their first children.
     Parents([Link; 2]),
 }
@@ -48,7 +48,7 @@ pub(super) fn free_pages(source: &mut Source<'_>, target: &mut Target<'_>) -> Re
     // A strategy that finds nothing has read the entire tree, so it is retried only after all others.
     let mut strategy: usize = 0;
     let (mut has_gained, mut failures): (bool, usize) = (false, 0);
-    let mut survey: Survey = Survey::scan(source, Scope::Skeleton, &mut |_, _| {})?;
+    let mut survey: Survey = Survey::scan(source, Scope::WithoutLeaves, &mut |_, _| {})?;
     // A checkpoint would drop the damaged pages that the survey has met.
     while survey.root.used > used_max && failures <= RUN_LEAVES.len() && !survey.loses_data() {
         let run_leaves: Option<usize> = strategy.checked_sub(1).map(|index| RUN_LEAVES[index]);
@@ -59,10 +59,10 @@ pub(super) fn free_pages(source: &mut Source<'_>, target: &mut Target<'_>) -> Re
         source.write_overlay(step.blocks);
         target.handle_checkpoint(source, &step.root)?;
         (has_gained, failures) = (true, 0);
-        survey = Survey::scan(source, Scope::Skeleton, &mut |_, _| {})?;
+        survey = Survey::scan(source, Scope::WithoutLeaves, &mut |_, _| {})?;
     }
     let mut map: Vec<u8> = vec![0; codec.layout().map_bytes()];
-    source.write_overlay(codec.map(survey.root.name, survey.places.into_iter(), &mut map));
+    source.write_overlay(codec.map(survey.root.name, survey.used_pages.into_iter(), &mut map));
     Ok(has_gained)
 }
 
@@ -94,14 +94,14 @@ fn next_step(
 
 /// Applies the merges. Only a tree that stays in memory `may_overwrite` the leaves that it replaces.
 fn merged(source: &Source<'_>, survey: &Survey, merges: &[Merge], may_overwrite: bool) -> Result<Checkpoint> {
-    let (mut draft, mut stored): (Draft, Survey) = (Draft::as_found(survey), survey.clone());
+    let (mut draft, mut stored): (Draft, Survey) = (Draft::from_survey(survey), survey.clone());
     for merge in merges.iter().rev() {
         match merge {
             Merge::Parents(firsts) => firsts.iter().for_each(|first| _ = stored.parents.remove(first)),
             Merge::Leaves(old, new) => {
                 draft.leaves.splice(old.clone(), new.clone());
                 for (_, link) in survey.leaves[old.clone()].iter().filter(|_| may_overwrite) {
-                    stored.places.remove(&link.place);
+                    stored.used_pages.remove(&link.place);
                 }
             }
         }
@@ -116,11 +116,11 @@ fn sparse_parents(survey: &Survey) -> Vec<Merge> {
     let mut starts: Vec<usize> = (0..survey.leaves.len()).filter(has_parent).collect();
     starts.push(survey.leaves.len());
     let fits = |bounds: &&[usize]| {
-        let mut sheet: Sheet = Sheet::new(1);
+        let mut page: Sheet = Sheet::new(1);
         let children: &[(Vec<u8>, Link)] = &survey.leaves[bounds[0]..bounds[2]];
         children
             .iter()
-            .all(|(from, link)| sheet.push(from, &link.to_bytes()))
+            .all(|(from, link)| page.push(from, &link.to_bytes()))
     };
     let merge = |bounds: &[usize]| Merge::Parents([0, 1].map(|side| survey.leaves[bounds[side]].1));
     starts.windows(3).filter(fits).map(merge).collect()
@@ -135,11 +135,11 @@ fn sparse_runs(
 ) -> Result<Vec<Merge>> {
     let (mut runs, mut start): (Vec<Merge>, usize) = (Vec::new(), 0);
     while start < survey.leaves.len() && runs.len() < runs_max {
-        let (mut sheets, mut last, mut needed): (Vec<Sheet>, Sheet, usize) = (Vec::new(), Sheet::new(0), 1);
+        let (mut pages, mut last, mut needed): (Vec<Sheet>, Sheet, usize) = (Vec::new(), Sheet::new(0), 1);
         for (_, link) in &survey.leaves[start..] {
             // A corrupt leaf ends the run, and is not moved.
-            let Some(sheet) = source.page(*link)? else { break };
-            for (key, value) in sheet.rows() {
+            let Some(page) = source.page(*link)? else { break };
+            for (key, value) in page.rows() {
                 while !last.push(key, value) {
                     (last, needed) = (Sheet::new(0), needed + 1);
                 }
@@ -147,19 +147,19 @@ fn sparse_runs(
             if needed > leaves_max {
                 break;
             }
-            sheets.push(sheet);
+            pages.push(page);
         }
-        let rows = sheets.iter().flat_map(Sheet::rows);
-        let mut new: Leaves = pack(0, rows.map(|(key, value)| (key.to_vec(), value)));
-        if new.len() >= sheets.len() {
-            start += (sheets.len() / 2).max(1);
+        let rows = pages.iter().flat_map(Sheet::rows);
+        let mut new: TreeLevel = pack(0, rows.map(|(key, value)| (key.to_vec(), value)));
+        if new.len() >= pages.len() {
+            start += (pages.len() / 2).max(1);
             continue;
         }
         if let Some((from, _)) = new.first_mut() {
             from.clone_from(&survey.leaves[start].0);
         }
-        runs.push(Merge::Leaves(start..start + sheets.len(), new));
-        start += sheets.len();
+        runs.push(Merge::Leaves(start..start + pages.len(), new));
+        start += pages.len();
     }
     Ok(runs)
 }

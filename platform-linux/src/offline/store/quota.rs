@@ -26,25 +26,24 @@ fn check(path: &Path) -> Result<()> {
     if source.codec.layout().is_large() || !new.is_large() {
         return Ok(());
     }
-    let survey: Survey = Survey::scan(&source, Scope::Skeleton, &mut |_, _| {})?;
-    let draft: Draft = Draft::of(&mut source, &survey)?;
+    let survey: Survey = Survey::scan(&source, Scope::WithoutLeaves, &mut |_, _| {})?;
+    let draft: Draft = Draft::build(&mut source, &survey)?;
     let quota: u64 = new.capacity_bytes();
     // No row is charged twice its size, so a store under half its quota always fits.
     if u64::from(draft.root.used) * (BLOCK_BYTES as u64) < quota / 2 {
         return Ok(());
     }
     // The leader's recount skips damaged leaves too.
-    let sheets = draft
+    let pages = draft
         .leaves
         .iter()
         .filter_map(|(_, leaf)| leaf.read(&source).ok());
-    let charge = |sheet: Sheet| {
-        sheet
-            .rows()
+    let charge = |page: Sheet| {
+        page.rows()
             .map(|(key, value)| row_charge(key, value))
             .sum::<u64>()
     };
-    match sheets.map(charge).sum() {
+    match pages.map(charge).sum() {
         usage if usage < quota => Ok(()),
         usage => Err(StoreError::ExceedsQuota { usage, quota }),
     }

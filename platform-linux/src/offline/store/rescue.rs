@@ -9,7 +9,7 @@ use std::collections::{HashMap, HashSet};
 use ostrakon_core::store::rules::{Generation, RootName, Rules};
 use ostrakon_core::store::tools::{Codec, GUARD_SLOT, Link, Root, Row, Sheet, revision_of_row};
 
-use super::logs::{Logs, Tail};
+use super::logs::{LogTail, Logs};
 use super::replay::TOOLS_TERM;
 use super::{Result, Source};
 
@@ -35,7 +35,7 @@ struct Pages {
     /// The pages that a valid inner page points to.
     children: HashSet<Link>,
     /// The number of pages, including invalid ones.
-    places: usize,
+    count: usize,
     /// The highest revision in any row.
     revision: u64,
     /// A row shows that the store refuses clients of releases before 0.4.0.
@@ -54,38 +54,38 @@ impl Pages {
         }
         let zones = HashSet::<u32>::from_iter(codec.zones(&map));
         for place in codec.taken(&map).filter(|place| !zones.contains(place)) {
-            pages.places += 1;
-            let Some((sheet, link)) = source.page_at(place)? else {
-                if pages.places > 2 * pages.levels.len() + MISSES_MAX {
+            pages.count += 1;
+            let Some((page, link)) = source.page_at(place)? else {
+                if pages.count > 2 * pages.levels.len() + MISSES_MAX {
                     return Ok(None);
                 }
                 continue;
             };
-            pages.add(link, &sheet);
+            pages.add(link, &page);
         }
         Ok(Some(pages))
     }
 
     fn of_tree(source: &Source<'_>, top: Link) -> Result<Self> {
-        let (mut pages, mut due) = (Self::default(), vec![top]);
-        while let Some(link) = due.pop() {
-            pages.places += 1;
-            if let Some(sheet) = source.page(link)?.filter(|_| !pages.levels.contains_key(&link)) {
-                if sheet.level() > 0 {
-                    due.extend(sheet.children().map(|(_, child)| child));
+        let (mut pages, mut pending) = (Self::default(), vec![top]);
+        while let Some(link) = pending.pop() {
+            pages.count += 1;
+            if let Some(page) = source.page(link)?.filter(|_| !pages.levels.contains_key(&link)) {
+                if page.level() > 0 {
+                    pending.extend(page.children().map(|(_, child)| child));
                 }
-                pages.add(link, &sheet);
+                pages.add(link, &page);
             }
         }
         Ok(pages)
     }
 
-    fn add(&mut self, link: Link, sheet: &Sheet) {
-        self.levels.insert(link, sheet.level());
-        if sheet.level() > 0 {
-            return self.children.extend(sheet.children().map(|(_, child)| child));
+    fn add(&mut self, link: Link, page: &Sheet) {
+        self.levels.insert(link, page.level());
+        if page.level() > 0 {
+            return self.children.extend(page.children().map(|(_, child)| child));
         }
-        for (key, value) in sheet.rows() {
+        for (key, value) in page.rows() {
             self.revision = self.revision.max(revision_of_row(key, value).unwrap_or(0));
             self.is_guarded |= matches!(Row::decode(key, value), Some(Row::Private(GUARD_SLOT, ..)));
         }
@@ -93,7 +93,7 @@ impl Pages {
 
     /// The root page: the highest one that no other links to. If the real root page is corrupt, this is
     /// the root of a subtree only.
-    fn top(&self) -> Option<Link> {
+    fn root_page(&self) -> Option<Link> {
         let unlinked = self
             .levels
             .iter()
@@ -119,9 +119,9 @@ pub(super) fn fits_layout(source: &Source<'_>) -> Result<bool> {
         .into_iter()
         .filter(|name| name.generation.number > 0);
     for name in names.take(2) {
-        let fits = |pages: Pages| match pages.places {
+        let fits = |pages: Pages| match pages.count {
             1 => pages.levels.len() == 1,
-            places => pages.linked() + 1 > places / 2,
+            count => pages.linked() + 1 > count / 2,
         };
         if Pages::of_map(source, name)?.is_some_and(fits) {
             return Ok(true);
@@ -158,7 +158,11 @@ impl<'a> Rescue<'a> {
                 Rules::ALL.is_newer(name, newest.name) && !is_of_repair
             });
             if is_wanted && let Some(pages) = Pages::of_map(self.source, name)? {
-                found.extend(pages.top().map(|top| self.candidate(name, top, &pages, true)));
+                found.extend(
+                    pages
+                        .root_page()
+                        .map(|top| self.candidate(name, top, &pages, true)),
+                );
             }
         }
         Ok(found)
@@ -168,14 +172,14 @@ impl<'a> Rescue<'a> {
     /// a page also writes a root page. This reads all pages.
     pub(super) fn by_page_scan(&self) -> Result<Vec<Candidate>> {
         let (source, mut tops) = (self.source, HashMap::<u32, (u8, Link)>::new());
-        for place in source.codec.places() {
-            if let Some((sheet, link)) = source.page_at(place)?
+        for page_no in source.codec.places() {
+            if let Some((page, link)) = source.page_at(page_no)?
                 && self
                     .newest
                     .is_none_or(|newest| Codec::is_older(newest.tree, link))
             {
-                let top = tops.entry(link.birth).or_insert((sheet.level(), link));
-                *top = std::cmp::max_by_key(*top, (sheet.level(), link), |top| top.0);
+                let top = tops.entry(link.birth).or_insert((page.level(), link));
+                *top = std::cmp::max_by_key(*top, (page.level(), link), |top| top.0);
             }
         }
         let mut name = self.newest.map(|newest| newest.name).unwrap_or_default();
@@ -202,13 +206,14 @@ impl<'a> Rescue<'a> {
     fn candidate(&self, name: RootName, tree: Link, pages: &Pages, is_own_tree: bool) -> Candidate {
         let (mut root, logs) = (self.newest.unwrap_or_default(), &self.logs);
         let (generation, end) = (name.generation, logs.end(name.generation));
-        (root.name, root.tree, root.used, root.damaged) = (name, tree, pages.places as u32, 0);
+        (root.name, root.tree, root.used, root.damaged) = (name, tree, pages.count as u32, 0);
         (root.log_from, root.log_until) = (end, end);
         let counters = &mut root.counters;
         counters.revision = counters.revision.max(pages.revision).max(1);
-        counters.is_guarded = pages.is_guarded || counters.is_guarded && pages.levels.len() < pages.places;
-        let reaches =
-            |tail: &Tail| tail.is_all && is_own_tree || tail.first.revision <= counters.revision + 1;
+        counters.is_guarded = pages.is_guarded || counters.is_guarded && pages.levels.len() < pages.count;
+        let reaches = |tail: &LogTail| {
+            tail.is_entire_log && is_own_tree || tail.first.revision <= counters.revision + 1
+        };
         let joined = logs.tail(generation).filter(reaches);
         if let Some(tail) = joined {
             (root.log_from, root.log_until) = (tail.from, tail.until);
@@ -222,7 +227,7 @@ impl<'a> Rescue<'a> {
             .filter(|map| map.generation == generation)
             .count()
             > 1;
-        let counts =
+        let is_relevant =
             |other: Generation| other.number > generation.number || !has_served || other == generation;
         // A later generation's log may be gone, but its second map proves that it completed a checkpoint.
         let is_overtaken = self.maps.windows(2).any(|pair| {
@@ -232,7 +237,7 @@ impl<'a> Rescue<'a> {
         let has_log = (joined.is_some() || needs_no_log) && !is_overtaken;
         Candidate {
             root,
-            has_all_changes: logs.highest_revision(counts) <= reached && has_log,
+            has_all_changes: logs.highest_revision(is_relevant) <= reached && has_log,
         }
     }
 }

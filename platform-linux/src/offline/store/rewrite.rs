@@ -101,12 +101,12 @@ impl LockedVolume {
         (mut survey, mut draft): (Survey, Draft),
         write: &mut Write<'_>,
     ) -> Result<(Survey, Draft)> {
-        for damage in [DamagePolicy::Keep, DamagePolicy::Drop] {
+        for policy in [DamagePolicy::Keep, DamagePolicy::Drop] {
             if !draft.lacked_pages && draft.fits(source, &survey, EDIT_PAGES)? {
                 break;
             }
             let mut write_step = |source: &Source<'_>, blocks: Vec<Placed>| self.write(source, blocks, write);
-            let applied: Applied = apply_log(source, &survey, damage, &mut write_step)?;
+            let applied: Applied = apply_log(source, &survey, policy, &mut write_step)?;
             if applied == Applied::Nothing {
                 continue;
             }
@@ -116,10 +116,10 @@ impl LockedVolume {
                 let top = source.volume_block(source.codec.page_block(next.root.tree.place));
                 next.flaws.retain(|flaw| flaw.block != top);
                 next.flaws
-                    .extend(survey.flaws.into_iter().filter(|flaw| flaw.part.loses_data()));
+                    .extend(survey.flaws.into_iter().filter(|flaw| flaw.kind.loses_data()));
             }
             let expected: Counters = draft.root.counters;
-            (draft, survey) = (Draft::of(source, &next)?, next);
+            (draft, survey) = (Draft::build(source, &next)?, next);
             // The on-disk replay loses no record, unless the device has returned different data this time.
             if (draft.root.counters.applied, draft.revision()) != (expected.applied, expected.revision) {
                 return Err(ChangeError::Changed.into());
@@ -159,8 +159,8 @@ impl LockedVolume {
                 return Ok(());
             }
             (*source, is_committed) = (Source::open(source.volume)?, true);
-            survey = intact_skeleton(source)?;
-            draft = Draft::of(source, &survey)?;
+            survey = survey_for_rewrite(source)?;
+            draft = Draft::build(source, &survey)?;
         }
     }
 
@@ -178,7 +178,12 @@ impl LockedVolume {
         let heads = survey
             .flaws
             .iter()
-            .filter(|flaw| matches!(flaw.part, FlawKind::Head | FlawKind::FirstRoot | FlawKind::Root))
+            .filter(|flaw| {
+                matches!(
+                    flaw.kind,
+                    FlawKind::Header | FlawKind::FirstCheckpoint | FlawKind::Checkpoint
+                )
+            })
             .map(|flaw| flaw.block.0 - source.volume_block(0).0);
         let mut stale = Vec::from_iter(
             heads.filter(|at| Codec::ROOTS.contains(at) || codec.root_blocks().any(|root| root == *at)),
@@ -223,26 +228,27 @@ impl LockedVolume {
     ///
     /// If a write fails in step 2 or 3, it tries to restore the old layout.
     fn convert(&self, source: &mut Source<'_>, new: Codec, write: &mut Write<'_>) -> Result<()> {
-        let survey = intact_skeleton(source)?;
+        let survey = survey_for_rewrite(source)?;
         allocate(
             self.volume.device().path(),
             source.volume_block(new.layout().blocks()).0,
         )
         .map_err(StoreError::Allocation)?;
-        let draft = Draft::of(source, &survey)?;
-        let (mut survey, mut draft) = self.ensure_space(source, Scope::Skeleton, (survey, draft), write)?;
+        let draft = Draft::build(source, &survey)?;
+        let (mut survey, mut draft) =
+            self.ensure_space(source, Scope::WithoutLeaves, (survey, draft), write)?;
         draft.relocate_leaves(source, &new)?;
         survey
             .parents
             .retain(|_, page| new.places().contains(&page.place));
         survey
-            .places
+            .used_pages
             .extend(source.codec.places().start..new.places().start);
         self.commit(source, &survey, &draft, write)?;
         if new.layout() == source.codec.layout() {
             return Ok(());
         }
-        survey = Survey::scan(source, Scope::Skeleton, &mut |_, _| {})?;
+        survey = Survey::scan(source, Scope::WithoutLeaves, &mut |_, _| {})?;
         // All copies of the old label are valid now.
         let closed = || new.label_blocks().map(|at| new.label(at, true));
         let Err(cause) = self.write(source, closed().chain(reopen_writes(&new, &survey)), write) else {
@@ -255,10 +261,10 @@ impl LockedVolume {
         // Write a free page first, so that a device that still tears writes does not destroy another label.
         let probe = survey
             .unused_pages(&old)
-            .filter(|place| new.places().contains(place))
+            .filter(|page_no| new.places().contains(page_no))
             .take(1);
         let rollback = probe
-            .map(|place| (old.page_block(place), [0; _]))
+            .map(|page_no| (old.page_block(page_no), [0; _]))
             .chain(closed())
             .chain(added.map(|at| (at, [0; _])))
             .chain(reopen_writes(&old, &survey));
@@ -280,9 +286,10 @@ impl LockedVolume {
             Ok(_) | Err(StoreError::NoStore) => return Ok(()),
             Err(error) => return Err(error),
         };
-        let survey: Survey = intact_skeleton(&source)?;
-        let draft = Draft::of(&mut source, &survey)?;
-        let (survey, mut draft) = self.ensure_space(&mut source, Scope::Skeleton, (survey, draft), write)?;
+        let survey: Survey = survey_for_rewrite(&source)?;
+        let draft = Draft::build(&mut source, &survey)?;
+        let (survey, mut draft) =
+            self.ensure_space(&mut source, Scope::WithoutLeaves, (survey, draft), write)?;
         // An interrupted run may have left the new checkpoint record without its second copy.
         if clear_private(&source, &mut draft, tokens_slot)? || !survey.flaws.is_empty() {
             self.commit(&source, &survey, &draft, write)?;
@@ -311,7 +318,7 @@ impl LockedVolume {
 /// The writes that reopen a closed store with this layout. The checkpoint record's first copy already exists.
 fn reopen_writes(codec: &Codec, survey: &Survey) -> Vec<Placed> {
     let mut bits: Vec<u8> = vec![0; codec.layout().map_bytes()];
-    let map = codec.map(survey.root.name, survey.places.iter().copied(), &mut bits);
+    let map = codec.map(survey.root.name, survey.used_pages.iter().copied(), &mut bits);
     let labels = codec.label_blocks().map(|at| codec.label(at, false));
     map.chain(codec.root(&survey.root).skip(1))
         .chain(labels)
@@ -319,10 +326,10 @@ fn reopen_writes(codec: &Codec, survey: &Survey) -> Vec<Placed> {
 }
 
 /// Surveys all but the leaves. Fails if a rewrite would lose data, which only a repair may do.
-fn intact_skeleton(source: &Source<'_>) -> Result<Survey> {
-    let survey = Survey::scan(source, Scope::Skeleton, &mut |_, _| {})?;
+fn survey_for_rewrite(source: &Source<'_>) -> Result<Survey> {
+    let survey = Survey::scan(source, Scope::WithoutLeaves, &mut |_, _| {})?;
     let needs_repair =
-        |flaw: &&Flaw| flaw.part.loses_data() || matches!(flaw.part, FlawKind::Reported | FlawKind::Label);
+        |flaw: &&Flaw| flaw.kind.loses_data() || matches!(flaw.kind, FlawKind::Reported | FlawKind::Label);
     match survey.flaws.iter().find(needs_repair) {
         Some(flaw) => Err(StoreError::NeedsRepair(flaw.block)),
         None => Ok(survey),
@@ -389,7 +396,7 @@ pub(crate) fn repair(
     let held = LockedVolume::open(path, voters)?;
     let mut source = Source::open(&held.volume)?;
     let survey = Survey::scan(&source, Scope::Everything, progress)?;
-    let draft = Draft::of(&mut source, &survey)?;
+    let draft = Draft::build(&mut source, &survey)?;
     report(&survey.flaws, &draft.losses);
     let is_broken: bool = !survey.flaws.is_empty() || draft.lacked_pages;
     let mut garbage: Vec<Vec<u8>> = Vec::new();
@@ -411,7 +418,7 @@ pub(crate) fn repair(
 
 /// The store's counters before [`advance_counters`].
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Position {
+pub(crate) struct StorePosition {
     pub(crate) revision: u64,
     /// The newest checkpoint.
     pub(crate) root: RootName,
@@ -430,24 +437,24 @@ pub(crate) struct Skip {
 
 /// For a replica promotion: repairs the store, and advances its counters as `plan` decides. The caller
 /// has locked the volume. Returns the revision before and after.
-pub(crate) fn leap(
+pub(crate) fn advance_counters(
     volume: Volume,
-    plan: impl FnOnce(Position) -> Skip,
+    plan: impl FnOnce(StorePosition) -> Skip,
     write: &mut Write<'_>,
 ) -> Result<(Volume, [u64; 2])> {
     let region = Region::read(&volume);
     let held = LockedVolume { volume, region };
     let mut source = Source::open(&held.volume)?;
     let survey = Survey::scan(&source, Scope::Everything, &mut |_, _| {})?;
-    let draft = Draft::of(&mut source, &survey)?;
+    let draft = Draft::build(&mut source, &survey)?;
     let (survey, mut draft) = held.ensure_space(&mut source, Scope::Everything, (survey, draft), write)?;
     let last = draft.revision();
-    let position: Position = Position {
+    let position: StorePosition = StorePosition {
         revision: last,
         root: survey.root.name,
         next_generation: draft.root.name.generation.number,
     };
-    draft.leap(&source, plan(position))?;
+    draft.advance_counters(&source, plan(position))?;
     let new: u64 = draft.revision();
     held.commit_without_garbage(&mut source, (survey, draft), write)?;
     drop(source);
@@ -494,7 +501,7 @@ pub(crate) fn upgrade(path: &Path, voters: Voters, leaders: Leaders, write: &mut
 
 /// The options of [`grow`].
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Growth {
+pub(crate) struct GrowOptions {
     /// Whether a volume without a store gets one.
     pub(crate) adds_store: bool,
     /// The size to which an image file is extended.
@@ -505,7 +512,7 @@ pub(crate) struct Growth {
 }
 
 /// Grows the volume to fill its enlarged device. Returns the store's layout before and after.
-pub(crate) fn grow(path: &Path, growth: Growth, write: &mut Write<'_>) -> Result<[Option<Layout>; 2]> {
+pub(crate) fn grow(path: &Path, growth: GrowOptions, write: &mut Write<'_>) -> Result<[Option<Layout>; 2]> {
     let mut held = LockedVolume::open(path, growth.voters)?;
     let mut geometry = held.volume.state().geometry;
     let found: u64 = size_blocks(held.volume.device())?;
@@ -546,7 +553,7 @@ fn was_never_led(volume: &Volume) -> bool {
 fn add_store(
     mut held: LockedVolume,
     geometry: Geometry,
-    growth: Growth,
+    growth: GrowOptions,
     write: &mut Write<'_>,
 ) -> Result<Option<Layout>> {
     if !growth.adds_store {

@@ -11,7 +11,7 @@ use ostrakon_core::store::tools::{
     Candidate, Link, Mended, Mender, PrivatePart, Row, RowVisitor, Rows, Sheet, Tail,
 };
 
-use super::draft::{Leaf, pack};
+use super::draft::{DraftPage, pack};
 use super::long_keys;
 use super::{Draft, Flaw, Loss, Result, Source, StoreError};
 
@@ -34,7 +34,7 @@ pub(super) struct EditedRows<'a> {
     flaws: &'a [Flaw],
     edits: Edits,
     /// The leaves read so far, by their index in the draft.
-    sheets: HashMap<usize, Sheet>,
+    leaf_cache: HashMap<usize, Sheet>,
 }
 
 impl<'a> EditedRows<'a> {
@@ -44,21 +44,21 @@ impl<'a> EditedRows<'a> {
             draft,
             flaws,
             edits: Edits::new(),
-            sheets: HashMap::new(),
+            leaf_cache: HashMap::new(),
         }
     }
 
     /// The first row at or after this key, ignoring the edits.
     fn stored_from(&mut self, from: &[u8]) -> Result<Option<(Vec<u8>, Vec<u8>)>> {
         for index in self.draft.leaf_of(from)..self.draft.leaves.len() {
-            if self.sheets.len() == CACHED_LEAVES_MAX {
-                self.sheets.clear();
+            if self.leaf_cache.len() == CACHED_LEAVES_MAX {
+                self.leaf_cache.clear();
             }
-            let sheet = match self.sheets.entry(index) {
+            let page = match self.leaf_cache.entry(index) {
                 Entry::Occupied(cached) => cached.into_mut(),
                 Entry::Vacant(free) => free.insert(self.draft.leaves[index].1.read(self.source)?),
             };
-            if let Some((key, value)) = sheet.row_from(from) {
+            if let Some((key, value)) = page.row_from(from) {
                 return Ok(Some((key.to_vec(), value.to_vec())));
             }
         }
@@ -98,7 +98,7 @@ impl Rows for EditedRows<'_> {
     }
 
     fn may_be_lost(&self, first: &[u8], last: &[u8]) -> bool {
-        self.flaws.iter().any(|flaw| flaw.part.overlaps(first, last))
+        self.flaws.iter().any(|flaw| flaw.kind.overlaps(first, last))
     }
 }
 
@@ -161,7 +161,7 @@ pub(super) fn repair_branches(source: &Source<'_>, flaws: &[Flaw], draft: &mut D
     let flaws = Vec::from_iter(
         flaws
             .iter()
-            .filter(|flaw| flaw.part.keys() != Some((&[], None)))
+            .filter(|flaw| flaw.kind.keys() != Some((&[], None)))
             .cloned(),
     );
     let mut rows = EditedRows::new(source, draft, &flaws);
@@ -172,20 +172,19 @@ pub(super) fn repair_branches(source: &Source<'_>, flaws: &[Flaw], draft: &mut D
 }
 
 /// Moves the rows of these leaves into the draft.
-pub(super) fn adopt(source: &Source<'_>, orphans: &[Link], draft: &mut Draft) -> Result<()> {
+pub(super) fn merge_orphans(source: &Source<'_>, orphans: &[Link], draft: &mut Draft) -> Result<()> {
     let mut edits = Edits::new();
     for &link in orphans {
-        let sheet = Leaf::Stored(link).read(source)?;
+        let page = DraftPage::Stored(link).read(source)?;
         edits.extend(
-            sheet
-                .rows()
+            page.rows()
                 .map(|(key, value)| (key.to_vec(), Some(value.to_vec()))),
         );
     }
     if draft.leaves.is_empty() {
         draft
             .leaves
-            .push((Vec::new(), Leaf::New(Box::new(Sheet::new(0)))));
+            .push((Vec::new(), DraftPage::New(Box::new(Sheet::new(0)))));
     }
     apply(source, draft, edits)
 }
@@ -196,8 +195,8 @@ pub(super) fn clear_private(source: &Source<'_>, draft: &mut Draft, slot: u8) ->
     let [first, end] = [slot, slot + 1].map(|slot| PrivatePart::key(slot, 0));
     let mut edits = Edits::new();
     for (_, leaf) in draft.leaves.iter().take(draft.leaf_of(&end) + 1) {
-        let sheet: Sheet = leaf.read(source)?;
-        let parts = sheet
+        let page: Sheet = leaf.read(source)?;
+        let parts = page
             .rows()
             .filter(|(key, _)| (&first[..]..&end[..]).contains(key));
         edits.extend(parts.map(|(key, _)| (key.to_vec(), None)));
@@ -215,13 +214,12 @@ pub(super) fn clear_private(source: &Source<'_>, draft: &mut Draft, slot: u8) ->
 fn apply(source: &Source<'_>, draft: &mut Draft, mut edits: Edits) -> Result<()> {
     while let Some(index) = edits.keys().next_back().map(|last| draft.leaf_of(last)) {
         let (from, leaf) = &draft.leaves[index];
-        let (own, sheet) = (
+        let (own, page) = (
             edits.split_off(if index == 0 { &[][..] } else { from }),
             leaf.read(source)?,
         );
         let mut rows = Edits::from_iter(
-            sheet
-                .rows()
+            page.rows()
                 .map(|(key, value)| (key.to_vec(), Some(value.to_vec()))),
         );
         if own.iter().any(|(key, value)| rows.get(key) != Some(value)) {

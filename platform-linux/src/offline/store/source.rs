@@ -42,11 +42,11 @@ pub(crate) struct Source<'a> {
 
 impl<'a> Source<'a> {
     pub(crate) fn open(volume: &'a Volume) -> Result<Self> {
-        if volume.is_witness() || volume.stands_in() {
+        if volume.is_witness() || volume.replaces_witness() {
             return Err(StoreError::OnWitness);
         }
         let (device, is_absent) = (Device::new(volume), StoreHead::is_absent(volume));
-        if is_absent && !label::has_traces(&device) {
+        if is_absent && !label::has_store_blocks(&device) {
             return Err(StoreError::NoStore);
         }
         let mut copies = Vec::new();
@@ -120,13 +120,13 @@ impl<'a> Source<'a> {
     }
 
     /// The page with this number, if it is valid, and the link that would point to it.
-    pub(super) fn page_at(&self, place: u32) -> Result<Option<(Sheet, Link)>> {
-        if !self.codec.places().contains(&place) {
+    pub(super) fn page_at(&self, page_no: u32) -> Result<Option<(Sheet, Link)>> {
+        if !self.codec.places().contains(&page_no) {
             return Ok(None);
         }
         Ok(self
             .codec
-            .read_page(&self.read(self.codec.page_block(place))?, place))
+            .read_page(&self.read(self.codec.page_block(page_no))?, page_no))
     }
 
     /// The highest generation (one leader's epoch) in any epoch record or allocation map.
@@ -161,7 +161,7 @@ impl<'a> Source<'a> {
         Ok(self
             .page_at(link.place)?
             .filter(|&(_, found)| found == link)
-            .map(|(sheet, _)| sheet))
+            .map(|(page, _)| page))
     }
 }
 

@@ -27,7 +27,7 @@ pub(crate) enum Scope {
     /// The map, the log and the first pages. This is fast in a store of any size.
     Quick,
     /// All but the leaves.
-    Skeleton,
+    WithoutLeaves,
     Everything,
 }
 
@@ -51,7 +51,7 @@ pub(crate) struct Survey {
     /// The leaves whose rows an interrupted repair was moving into the tree. They may overlap the others.
     pub(super) orphans: Vec<Link>,
     /// The numbers of all pages visited, including corrupt ones.
-    pub(super) places: HashSet<u32>,
+    pub(super) used_pages: HashSet<u32>,
     /// One past the last readable log block.
     pub(super) log_end: u64,
     pub(crate) flaws: Vec<Flaw>,
@@ -80,7 +80,7 @@ impl Survey {
     /// have been reused. So this tries reconstructions of newer ones, and keeps the one that loses least.
     fn rescued(self, source: &Source<'_>, progress: Progress<'_>) -> Result<Self> {
         let (stored, head) = (self.stored, source.volume_block(Codec::ROOTS.start));
-        let lacks_root = self.flaws.iter().any(|flaw| flaw.part == FlawKind::Root);
+        let lacks_root = self.flaws.iter().any(|flaw| flaw.kind == FlawKind::Checkpoint);
         if self.is_under_repair() && !lacks_root {
             return Ok(self);
         }
@@ -113,7 +113,7 @@ impl Survey {
         let ranges = self
             .flaws
             .iter()
-            .filter(|flaw| matches!(flaw.part, FlawKind::Rows(..)))
+            .filter(|flaw| matches!(flaw.kind, FlawKind::Rows(..)))
             .count();
         let is_mostly_lost = ranges > self.leaves.len();
         (
@@ -125,12 +125,14 @@ impl Survey {
     }
 
     pub(super) fn loses_data(&self) -> bool {
-        self.flaws.iter().any(|flaw| flaw.part.loses_data())
+        self.flaws.iter().any(|flaw| flaw.kind.loses_data())
     }
 
     /// The pages that a new checkpoint may write. No leader runs, so they include all allocation zones.
     pub(super) fn unused_pages(&self, codec: &Codec) -> impl Iterator<Item = u32> {
-        codec.places().filter(|place| !self.places.contains(place))
+        codec
+            .places()
+            .filter(|page_no| !self.used_pages.contains(page_no))
     }
 
     /// Whether the checkpoint was written by a repair that has not finished.
@@ -139,7 +141,7 @@ impl Survey {
     }
 
     pub(crate) fn pages(&self) -> usize {
-        self.places.len()
+        self.used_pages.len()
     }
 
     /// Whether a checkpoint was written since this survey.
@@ -177,7 +179,7 @@ struct Pass<'a> {
 }
 
 /// A page that cannot be read, and that may have children.
-struct Gap {
+struct LostSubtree {
     link: Link,
     rows: FlawKind,
 }
@@ -195,18 +197,18 @@ impl<'a> Pass<'a> {
 
     fn run(mut self) -> Result<Survey> {
         let Some((root, lost)) = find_checkpoint(self.source)? else {
-            self.flaw(Codec::ROOTS.start, FlawKind::Root, 0);
+            self.add_flaw(Codec::ROOTS.start, FlawKind::Checkpoint, 0);
             return Ok(self.found);
         };
         (self.found.stored, self.found.root) = (Some(root), root);
         match lost.map(|lost| (lost.at, lost.content)) {
             Some((at, Some(content))) => {
                 self.found.root = content;
-                self.flaw(at, FlawKind::FirstRoot, content.name.seq);
+                self.add_flaw(at, FlawKind::FirstCheckpoint, content.name.seq);
             }
             Some((at, None)) => {
                 self.found.lacks_changes = true;
-                self.flaw(at, FlawKind::Root, root.name.seq);
+                self.add_flaw(at, FlawKind::Checkpoint, root.name.seq);
             }
             None => {}
         }
@@ -217,11 +219,11 @@ impl<'a> Pass<'a> {
     /// and maps. Only its log then reveals it, and a normal recovery cannot afford to scan all logs.
     fn check_later_logs(&mut self) -> Result<()> {
         let (root, flaws) = (self.found.root, &self.found.flaws);
-        let may_have_successor = flaws.iter().any(|flaw| flaw.part == FlawKind::Head)
+        let may_have_successor = flaws.iter().any(|flaw| flaw.kind == FlawKind::Header)
             || self.source.highest_generation()? > root.name.generation.number;
         if self.scope == Scope::Quick
             || !may_have_successor
-            || flaws.iter().any(|flaw| flaw.part == FlawKind::Root)
+            || flaws.iter().any(|flaw| flaw.kind == FlawKind::Checkpoint)
         {
             return Ok(());
         }
@@ -229,14 +231,14 @@ impl<'a> Pass<'a> {
             let mut lost = root;
             lost.name.generation = generation;
             self.found.lacks_changes = true;
-            self.root_flaw(&lost);
+            self.add_lost_checkpoint(&lost);
         }
         Ok(())
     }
 
-    fn root_flaw(&mut self, lost: &Root) {
+    fn add_lost_checkpoint(&mut self, lost: &Root) {
         let first = self.source.codec.root(lost).next().map_or(0, |(at, _)| at);
-        self.flaw(first, FlawKind::Root, lost.name.seq);
+        self.add_flaw(first, FlawKind::Checkpoint, lost.name.seq);
     }
 
     /// Scans from a reconstructed checkpoint record, instead of the one on disk.
@@ -248,7 +250,7 @@ impl<'a> Pass<'a> {
         }: Candidate,
     ) -> Result<Survey> {
         (self.found.root, self.found.lacks_changes) = (root, !has_all_changes);
-        self.root_flaw(&root);
+        self.add_lost_checkpoint(&root);
         self.check()
     }
 
@@ -270,13 +272,13 @@ impl<'a> Pass<'a> {
         Ok(self.found)
     }
 
-    fn flaw(&mut self, at: u64, part: FlawKind, version: u64) {
+    fn add_flaw(&mut self, at: u64, kind: FlawKind, version: u64) {
         let block = self.source.volume_block(at);
-        self.found.flaws.push(Flaw { block, part, version });
+        self.found.flaws.push(Flaw { block, kind, version });
     }
 
-    fn page_flaw(&mut self, link: Link, part: FlawKind) {
-        self.flaw(self.source.codec.page_block(link.place), part, link.birth.into());
+    fn add_page_flaw(&mut self, link: Link, kind: FlawKind) {
+        self.add_flaw(self.source.codec.page_block(link.place), kind, link.birth.into());
     }
 
     /// Checks every copy of the label, the epoch records, the checkpoint records and the seats' blocks.
@@ -307,7 +309,7 @@ impl<'a> Pass<'a> {
             );
         }
         if source.label.is_none_or(|at| !Codec::LABELS.contains(&at)) {
-            self.flaw(0, FlawKind::Label, 0);
+            self.add_flaw(0, FlawKind::Label, 0);
         }
         damaged.retain(|&at| {
             self.found
@@ -317,9 +319,9 @@ impl<'a> Pass<'a> {
         });
         damaged
             .into_iter()
-            .for_each(|at| self.flaw(at, FlawKind::Head, 0));
+            .for_each(|at| self.add_flaw(at, FlawKind::Header, 0));
         if source.is_closed || source.is_half_closed {
-            self.flaw(source.label.unwrap_or(0), FlawKind::ClosedLabel, 0);
+            self.add_flaw(source.label.unwrap_or(0), FlawKind::ClosedLabel, 0);
         }
         Ok(())
     }
@@ -331,7 +333,7 @@ impl<'a> Pass<'a> {
                 (Some(part), Some(map)) => map.extend(part),
                 (Some(_), None) => {}
                 (None, _) => {
-                    self.flaw(at, FlawKind::Map, name.seq);
+                    self.add_flaw(at, FlawKind::Map, name.seq);
                     map = None;
                 }
             }
@@ -348,12 +350,12 @@ impl<'a> Pass<'a> {
             for at in codec.log_blocks(root.name, number) {
                 let name = codec.read_log(&source.read(at)?, at).map(|(name, _)| name);
                 if !name.is_some_and(|name| Rules::ALL.continues_log(LogName { generation, number }, name)) {
-                    self.flaw(at, FlawKind::LogCopy, number);
+                    self.add_flaw(at, FlawKind::LogCopy, number);
                 }
             }
         }
         if !is_intact {
-            self.flaw(codec.log_block(root.name, end), FlawKind::Log, end);
+            self.add_flaw(codec.log_block(root.name, end), FlawKind::Log, end);
         }
         (self.found.log_end, self.found.lacks_changes) = (end, self.found.lacks_changes || !is_intact);
         Ok(())
@@ -365,38 +367,40 @@ impl<'a> Pass<'a> {
         link: Link,
         level: Option<u8>,
         (from, below): (&[u8], Option<&[u8]>),
-        gaps: &mut Vec<Gap>,
+        gaps: &mut Vec<LostSubtree>,
     ) -> Result<()> {
         if self.scope == Scope::Quick && self.found.pages() >= QUICK_PAGES {
             return Ok(());
         }
         let is_possible =
-            self.source.codec.places().contains(&link.place) && self.found.places.insert(link.place);
+            self.source.codec.places().contains(&link.place) && self.found.used_pages.insert(link.place);
         (self.progress)(self.found.pages() as u64, self.found.root.used.into());
-        if is_possible && level == Some(0) && (self.scope == Scope::Skeleton || self.verified.contains(&link))
+        if is_possible
+            && level == Some(0)
+            && (self.scope == Scope::WithoutLeaves || self.verified.contains(&link))
         {
             self.found.leaves.push((from.to_vec(), link));
             return Ok(());
         }
-        let fits = |sheet: &Sheet| {
-            is_possible && level.is_none_or(|level| level == sheet.level()) && has_valid_rows(sheet)
+        let fits = |page: &Sheet| {
+            is_possible && level.is_none_or(|level| level == page.level()) && has_valid_rows(page)
         };
         let rows = || FlawKind::Rows(from.to_vec(), below.map(<[u8]>::to_vec));
         match self.source.page(link)?.filter(fits) {
-            None if level == Some(0) || self.found.root.used == 1 => self.page_flaw(link, rows()),
-            None => gaps.push(Gap { link, rows: rows() }),
-            Some(sheet) if sheet.level() == 0 => self.found.leaves.push((from.to_vec(), link)),
-            Some(sheet) => {
+            None if level == Some(0) || self.found.root.used == 1 => self.add_page_flaw(link, rows()),
+            None => gaps.push(LostSubtree { link, rows: rows() }),
+            Some(page) if page.level() == 0 => self.found.leaves.push((from.to_vec(), link)),
+            Some(page) => {
                 self.found
                     .parents
-                    .extend(sheet.children().next().map(|(_, first)| (first, link)));
-                let bounds = || sheet.children().skip(1).map(|(key, _)| key);
+                    .extend(page.children().next().map(|(_, first)| (first, link)));
+                let bounds = || page.children().skip(1).map(|(key, _)| key);
                 let ranges = [from]
                     .into_iter()
                     .chain(bounds())
                     .zip(bounds().map(Some).chain([below]));
-                for ((_, child), range) in sheet.children().zip(ranges) {
-                    self.visit(child, Some(sheet.level() - 1), range, gaps)?;
+                for ((_, child), range) in page.children().zip(ranges) {
+                    self.visit(child, Some(page.level() - 1), range, gaps)?;
                 }
             }
         }
@@ -404,37 +408,38 @@ impl<'a> Pass<'a> {
     }
 
     /// Finds the leaves below corrupt inner pages: they are allocated in the map, but no link reaches them.
-    fn find_unlinked_leaves(&mut self, gaps: Vec<Gap>, map: Option<&[u8]>) -> Result<()> {
+    fn find_unlinked_leaves(&mut self, gaps: Vec<LostSubtree>, map: Option<&[u8]>) -> Result<()> {
         // The root page may cover only part of the tree if the checkpoint was reconstructed, or was
         // written during a leader's repair.
         let is_partial = (self.found.stored != Some(self.found.root) || self.found.is_under_repair())
             && self.found.pages() < self.found.root.used as usize;
         let has_orphans = (is_partial || !gaps.is_empty()) && self.scope != Scope::Quick;
-        gaps.into_iter()
-            .for_each(|Gap { link, rows }| self.page_flaw(link, map.map_or(rows, |_| FlawKind::Inner)));
+        gaps.into_iter().for_each(|LostSubtree { link, rows }| {
+            self.add_page_flaw(link, map.map_or(rows, |_| FlawKind::Inner))
+        });
         let (codec, Some(map)) = (&self.source.codec, map.filter(|_| has_orphans)) else {
             return Ok(());
         };
         let zones = HashSet::<u32>::from_iter(codec.zones(map));
         for place in codec.taken(map).filter(|place| !zones.contains(place)) {
-            if !self.found.places.insert(place) {
+            if !self.found.used_pages.insert(place) {
                 continue;
             }
             (self.progress)(self.found.pages() as u64, self.found.root.used.into());
             match self
                 .source
                 .page_at(place)?
-                .filter(|(sheet, _)| has_valid_rows(sheet))
+                .filter(|(page, _)| has_valid_rows(page))
             {
-                Some((sheet, link)) if sheet.level() == 0 && self.found.is_under_repair() => {
+                Some((page, link)) if page.level() == 0 && self.found.is_under_repair() => {
                     self.found.orphans.push(link)
                 }
-                Some((sheet, link)) if sheet.level() == 0 => self
+                Some((page, link)) if page.level() == 0 => self
                     .found
                     .leaves
-                    .extend(sheet.rows().next().map(|(key, _)| (key.to_vec(), link))),
+                    .extend(page.rows().next().map(|(key, _)| (key.to_vec(), link))),
                 Some(_) => {}
-                None => self.flaw(codec.page_block(place), FlawKind::Rows(Vec::new(), None), 0),
+                None => self.add_flaw(codec.page_block(place), FlawKind::Rows(Vec::new(), None), 0),
             }
         }
         self.found.leaves.sort_by(|one, other| one.0.cmp(&other.0));
@@ -446,8 +451,8 @@ impl<'a> Pass<'a> {
     fn drop_overlaps(&mut self) -> Result<()> {
         let mut kept: Vec<(Vec<u8>, Link, Vec<u8>)> = Vec::new();
         for (from, link) in std::mem::take(&mut self.found.leaves) {
-            let sheet = self.source.page(link)?.ok_or(ChangeError::Changed)?;
-            let last = sheet.rows().last().map_or(from.clone(), |(key, _)| key.to_vec());
+            let page = self.source.page(link)?.ok_or(ChangeError::Changed)?;
+            let last = page.rows().last().map_or(from.clone(), |(key, _)| key.to_vec());
             match kept.pop_if(|(_, _, before)| *before >= from) {
                 None => kept.push((from, link, last)),
                 Some(other) => {
@@ -455,7 +460,7 @@ impl<'a> Pass<'a> {
                         true => [(from, link, last), other],
                         false => [other, (from, link, last)],
                     };
-                    self.page_flaw(older.1, FlawKind::Rows(Vec::new(), None));
+                    self.add_page_flaw(older.1, FlawKind::Rows(Vec::new(), None));
                     kept.push(newer);
                 }
             }
@@ -466,19 +471,19 @@ impl<'a> Pass<'a> {
 
     /// Adds the corruption that the checkpoint record itself reports, unless this pass has checked that page.
     fn add_reported(&mut self) {
-        let place = self.found.root.damaged;
+        let page_no = self.found.root.damaged;
         if self.found.is_under_repair() {
             // There is no record of which rows a leader's interrupted repair has dropped.
-            return self.page_flaw(self.found.root.tree, FlawKind::Rows(Vec::new(), None));
+            return self.add_page_flaw(self.found.root.tree, FlawKind::Rows(Vec::new(), None));
         }
         let was_read = self.scope == Scope::Everything
-            || (self.scope == Scope::Quick && self.found.places.contains(&place));
-        if place != 0 && !was_read {
-            self.flaw(self.source.codec.page_block(place), FlawKind::Reported, 0);
+            || (self.scope == Scope::Quick && self.found.used_pages.contains(&page_no));
+        if page_no != 0 && !was_read {
+            self.add_flaw(self.source.codec.page_block(page_no), FlawKind::Reported, 0);
         }
     }
 }
 
-fn has_valid_rows(sheet: &Sheet) -> bool {
-    sheet.level() > 0 || sheet.rows().all(|(key, value)| is_valid_row(key, value))
+fn has_valid_rows(page: &Sheet) -> bool {
+    page.level() > 0 || page.rows().all(|(key, value)| is_valid_row(key, value))
 }

@@ -7,7 +7,7 @@ use ostrakon_core::format::ids::BlockNo;
 use ostrakon_harness::released;
 use tempfile::NamedTempFile;
 
-use super::rewrite::{Growth, Voters, grow, rekey, repair};
+use super::rewrite::{GrowOptions, Voters, grow, rekey, repair};
 use super::*;
 use crate::disk::{Access, IoError};
 use crate::offline::exclusive::{Write, write_durably};
@@ -43,7 +43,7 @@ pub(super) fn read(path: &Path) -> (Content, Vec<Flaw>, Draft) {
     let volume = Volume::open(path, Access::Read).unwrap();
     let mut source = Source::open(&volume).unwrap();
     let survey = Survey::scan(&source, Scope::Everything, &mut |_, _| {}).unwrap();
-    let (draft, mut content) = (Draft::of(&mut source, &survey).unwrap(), Content::new());
+    let (draft, mut content) = (Draft::build(&mut source, &survey).unwrap(), Content::new());
     let keep = |item: &ostrakon_core::store::Item<'_>, value: &[u8]| -> Result<()> {
         content.insert(
             item.key.to_vec(),
@@ -173,7 +173,7 @@ fn a_growth_survives_a_power_cut_at_any_write() {
     for mib in [12, 14] {
         let before = open_layouts(file.path())[0];
         file.as_file().set_len(mib << 20).unwrap();
-        survives_power_cuts(&file, |path, write| grow(path, Growth::default(), write));
+        survives_power_cuts(&file, |path, write| grow(path, GrowOptions::default(), write));
         assert!(open_layouts(file.path())[0].capacity_bytes() > before.capacity_bytes());
         assert!(read(file.path()).0 == content);
     }
@@ -186,9 +186,9 @@ fn a_new_store_survives_a_power_cut_at_any_write() {
     survives_power_cuts(&file, |path, write| {
         grow(
             path,
-            Growth {
+            GrowOptions {
                 adds_store: true,
-                ..Growth::default()
+                ..GrowOptions::default()
             },
             write,
         )
@@ -307,7 +307,7 @@ fn flip_each_block(before: &[u8]) -> Vec<FlawKind> {
         );
         assert!(after.revision() >= whole.revision(), "{at}");
         let is_named = |key: &[u8]| {
-            let mut ranges = flaws.iter().filter_map(|flaw| flaw.part.keys());
+            let mut ranges = flaws.iter().filter_map(|flaw| flaw.kind.keys());
             ranges.any(|(from, below)| key >= from && below.is_none_or(|below| key < below))
                 || losses.contains(&Loss::Value(key.to_vec()))
         };
@@ -322,7 +322,7 @@ fn flip_each_block(before: &[u8]) -> Vec<FlawKind> {
             changed.len() < 80 && changed.iter().all(|key| is_named(key)),
             "{at}: {flaws:?}"
         );
-        parts.extend(flaws.into_iter().map(|flaw| flaw.part));
+        parts.extend(flaws.into_iter().map(|flaw| flaw.kind));
     }
     parts
 }
@@ -333,7 +333,7 @@ fn one_wrong_bit_costs_at_most_the_named_keys_of_one_leaf() {
     for (bytes, has_log) in [(clean, false), (killed, true)] {
         let parts = flip_each_block(&bytes);
         assert!(
-            [FlawKind::Head, FlawKind::Map, FlawKind::Inner]
+            [FlawKind::Header, FlawKind::Map, FlawKind::Inner]
                 .iter()
                 .all(|part| parts.contains(part))
         );
@@ -358,14 +358,14 @@ fn a_closed_label_does_not_hide_the_log_of_a_leader() {
 fn a_store_for_firmware_stays_one_when_it_grows() {
     let file = stored("c2783ba9/clean");
     file.as_file().set_len(4 << 20).unwrap();
-    let for_firmware = Growth {
+    let for_firmware = GrowOptions {
         adds_store: true,
         leaders: crate::offline::format::Leaders::Firmware,
-        ..Growth::default()
+        ..GrowOptions::default()
     };
     grow(file.path(), for_firmware, &mut write_durably).unwrap();
     file.as_file().set_len(16 << 20).unwrap();
-    let [old, new] = grow(file.path(), Growth::default(), &mut write_durably)
+    let [old, new] = grow(file.path(), GrowOptions::default(), &mut write_durably)
         .unwrap()
         .map(Option::unwrap);
     assert!(
@@ -403,7 +403,7 @@ fn a_store_of_format_2_grows_and_keeps_its_format() {
     let file = stored("0.2.0/store");
     let content = read(file.path()).0;
     file.as_file().set_len(16 << 20).unwrap();
-    let [old, new] = grow(file.path(), Growth::default(), &mut write_durably)
+    let [old, new] = grow(file.path(), GrowOptions::default(), &mut write_durably)
         .unwrap()
         .map(Option::unwrap);
     assert!(new.version() == 2 && new.blocks() > old.blocks() && read(file.path()).0 == content);
@@ -432,7 +432,7 @@ fn cost_of(before: &[u8], (content, revision): (&Content, u64), blocks: &[usize]
         "{blocks:?}: {flaws:?} {left:?}"
     );
     let is_named = |key: &[u8]| {
-        let mut ranges = flaws.iter().filter_map(|flaw| flaw.part.keys());
+        let mut ranges = flaws.iter().filter_map(|flaw| flaw.kind.keys());
         let is_it = |loss: &Loss| matches!(loss, Loss::ChangesAfter(_)) || *loss == Loss::Value(key.to_vec());
         ranges.any(|(from, below)| key >= from && below.is_none_or(|below| key < below))
             || losses.iter().any(is_it)
@@ -506,10 +506,10 @@ fn no_key_needs_a_root_or_a_map() {
 /// Release 0.6.0 has logged a transaction of 355 puts into this sparse store, and found no pages for it.
 #[test]
 fn each_tool_recovers_a_store_that_is_stuck_in_its_replay() {
-    let growth = Growth {
+    let growth = GrowOptions {
         device_blocks: Some(4096),
         voters: Voters::Stopped,
-        ..Growth::default()
+        ..GrowOptions::default()
     };
     type Tool<'a> = &'a dyn Fn(&Path) -> Result<()>;
     let tools: [Tool<'_>; 2] = [
@@ -542,9 +542,9 @@ fn each_tool_recovers_a_store_that_is_stuck_in_its_replay() {
 #[test]
 fn a_failed_write_leaves_the_store_open_with_its_old_layout() {
     let upgrade = |path: &Path, write: &mut Write<'_>| upgrade(path, Voters::Stopped, write).map(drop);
-    let growth = Growth {
+    let growth = GrowOptions {
         device_blocks: Some(4096),
-        ..Growth::default()
+        ..GrowOptions::default()
     };
     let grow = |path: &Path, write: &mut Write<'_>| grow(path, growth, write).map(drop);
     type Command<'a> = &'a dyn Fn(&Path, &mut Write<'_>) -> Result<()>;
@@ -567,7 +567,7 @@ fn a_failed_write_leaves_the_store_open_with_its_old_layout() {
             });
             assert!(matches!(outcome, Err(StoreError::Change(_))), "{failing}");
             let (found, flaws, _) = read(file.path());
-            let is_closed: bool = flaws.iter().any(|flaw| flaw.part == FlawKind::ClosedLabel);
+            let is_closed: bool = flaws.iter().any(|flaw| flaw.kind == FlawKind::ClosedLabel);
             assert!(
                 found == content && !is_closed && open_layouts(file.path()) == layouts,
                 "{failing}"

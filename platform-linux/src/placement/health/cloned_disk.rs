@@ -11,20 +11,20 @@ use crate::placement::background::Background;
 use crate::stderr_log::log_error;
 
 #[derive(Debug)]
-pub(super) struct CopiedDisk {
+pub(super) struct ClonedDisk {
     state: StateDir,
-    is_copy: bool,
+    is_clone: bool,
     /// The value that was last saved.
     saved: bool,
     saving: Background<()>,
 }
 
-impl CopiedDisk {
+impl ClonedDisk {
     pub(super) fn load(state: StateDir, orders: Orders) -> Self {
-        let saved = state.has_copied_disk();
+        let saved = state.has_cloned_disk();
         Self {
             state,
-            is_copy: saved,
+            is_clone: saved,
             saved,
             saving: Background::new(orders),
         }
@@ -32,29 +32,29 @@ impl CopiedDisk {
 
     /// Treats the disk as a clone until it shows a write of another leader.
     pub(super) const fn distrust(&mut self) {
-        self.is_copy = true;
+        self.is_clone = true;
     }
 
     /// Returns whether the disk is a clone. A new mount learns this in its first loop iteration, long
     /// before it could become a candidate.
     pub(super) fn poll<S: Service>(&mut self, mount: &mut Mount<HeapMemory, S>) -> bool {
         match mount.shares_disk() {
-            Some(shares) => self.is_copy = !shares,
-            None if self.is_copy => mount.distrust_disk(),
+            Some(shares) => self.is_clone = !shares,
+            None if self.is_clone => mount.distrust_disk(),
             None => {}
         }
         self.saving.take();
-        if self.saved != self.is_copy && !self.saving.is_busy() {
-            let (state, is_copy) = (self.state.clone(), self.is_copy);
-            self.saved = is_copy;
+        if self.saved != self.is_clone && !self.saving.is_busy() {
+            let (state, is_clone) = (self.state.clone(), self.is_clone);
+            self.saved = is_clone;
             self.saving.begin(move || {
-                if let Err(error) = state.set_copied_disk(is_copy) {
+                if let Err(error) = state.set_cloned_disk(is_clone) {
                     log_error(format_args!(
                         "this host cannot note whether its disk is a copy: {error}"
                     ));
                 }
             });
         }
-        self.is_copy
+        self.is_clone
     }
 }

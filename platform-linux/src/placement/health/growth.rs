@@ -30,7 +30,7 @@ pub(crate) struct Grower {
     replica: Option<PathBuf>,
     job: Background<(u64, GrowthResponse)>,
     /// The id of the current command, and the response to it.
-    pub(super) answer: Option<(u64, GrowthResponse)>,
+    pub(super) response: Option<(u64, GrowthResponse)>,
     /// The command's id, and the layout to which the store was last asked to grow for it.
     begun: Option<(u64, Layout)>,
     /// The layout that the witness shows.
@@ -49,7 +49,7 @@ impl Grower {
             device,
             replica,
             job: Background::new(orders.clone()),
-            answer: None,
+            response: None,
             begun: None,
             published: None,
             publishing: Background::new(orders.clone()),
@@ -64,15 +64,15 @@ impl Grower {
         command: Option<GrowthCommand>,
         mirror: Option<&MirrorHealthChannel>,
     ) {
-        let is_current = |(id, _): &(u64, GrowthResponse)| command.is_some_and(|order| order.id == *id);
-        self.answer = self
+        let is_current = |(id, _): &(u64, GrowthResponse)| command.is_some_and(|it| it.id == *id);
+        self.response = self
             .job
             .take()
             .filter(is_current)
-            .or(self.answer.take().filter(is_current));
+            .or(self.response.take().filter(is_current));
         mirror.inspect(|mirror| mirror.requested_extent.store(0, Ordering::Relaxed));
         self.update_witness(now, mount);
-        let Some(GrowthCommand { id, step }) = command.filter(|_| self.answer.is_none()) else {
+        let Some(GrowthCommand { id, step }) = command.filter(|_| self.response.is_none()) else {
             return;
         };
         let answer: Option<GrowthResponse> = match step {
@@ -83,7 +83,7 @@ impl Grower {
                 .map(|plan| plan.map_or_else(|end| end, |(_, blocks)| GrowthResponse::Blocks(blocks))),
             GrowthStep::Commit(goal) => self.commit(mount, id, goal, mirror),
         };
-        self.answer = answer.map(|answer| (id, answer));
+        self.response = answer.map(|answer| (id, answer));
     }
 
     /// Runs `work` on this host's storage in the background. The response is its size in blocks.

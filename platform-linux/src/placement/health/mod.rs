@@ -30,7 +30,7 @@ use ostrakon_core::server::stream::Backend;
 
 pub(crate) use self::growth::Grower;
 
-use self::cloned_disk::CopiedDisk;
+use self::cloned_disk::ClonedDisk;
 use self::space::{HistoryDrops, SpaceMonitor};
 use super::exchange::Exchange;
 use super::network::{Network, NetworkState, lost_link};
@@ -58,7 +58,7 @@ pub(crate) struct HealthMonitor {
     space: SpaceMonitor,
     grower: Grower,
     history_drops: HistoryDrops,
-    copied_disk: CopiedDisk,
+    cloned_disk: ClonedDisk,
     /// `None` on a volume with one disk.
     mirror: Option<Arc<MirrorHealthChannel>>,
     self_check: SelfCheck,
@@ -78,7 +78,7 @@ pub(crate) struct HealthMonitor {
     /// Whether no other voter could run the service, as of the last contact with any.
     others_only_vote: bool,
     /// Whether all voters had lost the route. The ping target itself is then down, so the loss is ignored.
-    is_route_excused: bool,
+    is_route_ignored: bool,
     /// The self-check failures that were last reported.
     reasons: Vec<String>,
     successors: SuccessorWatch,
@@ -99,7 +99,7 @@ impl HealthMonitor {
             space: SpaceMonitor::default(),
             grower,
             history_drops: HistoryDrops::default(),
-            copied_disk: CopiedDisk::load(StateDir::of(volume, &own.addr.to_string()), orders.clone()),
+            cloned_disk: ClonedDisk::load(StateDir::of(volume, &own.addr.to_string()), orders.clone()),
             mirror: None,
             exchange: Exchange::of(COMMANDS, POLL_INTERVAL),
             posted: None,
@@ -110,7 +110,7 @@ impl HealthMonitor {
             write_fault: None,
             ready_at: Instant(0),
             others_only_vote: false,
-            is_route_excused: false,
+            is_route_ignored: false,
             reasons: Vec::new(),
             successors: SuccessorWatch::default(),
             own,
@@ -123,7 +123,7 @@ impl HealthMonitor {
 
     /// Marks the disk as a clone, because a leader was found that it does not show.
     pub(crate) const fn distrust_disk(&mut self) {
-        self.copied_disk.distrust();
+        self.cloned_disk.distrust();
     }
 
     /// Records that this voter will not lead before this time.
@@ -192,13 +192,13 @@ impl HealthMonitor {
             true => Some(NO_STORE_MEMORY),
             false => store.is_retrying().then_some(STORE_UNREADABLE),
         };
-        let is_copy = self.copied_disk.poll(mount);
+        let is_clone = self.cloned_disk.poll(mount);
         let more = [
             (
                 Part::Disk,
                 mount.disk_trouble().map(describe_disk_trouble).or(write_fault),
             ),
-            (Part::SharedDisk, is_copy.then(|| Part::COPIED_DISK.to_owned())),
+            (Part::SharedDisk, is_clone.then(|| Part::COPIED_DISK.to_owned())),
             (Part::Room, self.space.warning()),
             (Part::Store, store_fault.map(str::to_owned)),
         ];
@@ -206,7 +206,7 @@ impl HealthMonitor {
         let mirror = self
             .mirror
             .as_ref()
-            .map(|mirror| mirror.condition())
+            .map(|mirror| mirror.health())
             .unwrap_or_default();
         found.extend(mirror.impaired);
         let changed = Part::WATCHED
@@ -266,19 +266,19 @@ impl HealthMonitor {
             None if self.roster.as_ref().is_some_and(Roster::has_service) => Eagerness::Reluctant,
             None => Eagerness::Usual,
         });
-        let heir = mount.service().service.roster_server().take_target()?;
+        let target = mount.service().service.roster_server().take_target()?;
         mount.resign(now);
-        Some(Notice::HandOver(heir))
+        Some(Notice::HandOver(target))
     }
 
     /// Caches what the roster says about the other voters, for use once they are unreachable.
     fn compare_with_others(&mut self, network: &NetworkState) {
-        self.is_route_excused &= network.lost.contains_key(&Part::Route);
+        self.is_route_ignored &= network.lost.contains_key(&Part::Route);
         let Some(roster) = self.roster.as_ref().filter(|roster| roster.voters.len() > 1) else {
             return;
         };
         if network.lost.contains_key(&Part::Route) {
-            self.is_route_excused = roster
+            self.is_route_ignored = roster
                 .voters
                 .values()
                 .all(|voter| voter.impaired.contains_key(&Part::Route));
@@ -297,13 +297,13 @@ impl HealthMonitor {
                 || network
                     .lost
                     .keys()
-                    .all(|&part| part == Part::Route && self.is_route_excused);
+                    .all(|&part| part == Part::Route && self.is_route_ignored);
         }
         self.has_network(network) && !self.own.cannot_lead && member.is_none_or(Member::may_run)
     }
 
     const fn has_network(&self, network: &NetworkState) -> bool {
-        !network.is_unstable && (!network.is_route_unstable || self.is_route_excused)
+        !network.is_unstable && (!network.is_route_unstable || self.is_route_ignored)
     }
 
     fn turn(
@@ -311,7 +311,7 @@ impl HealthMonitor {
         now: Instant,
         mount: &mut VoterMount,
         mut member: Option<&mut Member>,
-        acts: bool,
+        is_active: bool,
     ) -> Steering {
         let network = self.network.state();
         self.compare_with_others(&network);
@@ -324,7 +324,9 @@ impl HealthMonitor {
         mount.set_reachable(now, self.is_reachable(&network, leads, member.as_deref()));
         let leader = mount.connected_to().map(|(server, _)| server.rid.value());
         let leader = leader.filter(|&leader| leader != mount.rid().value());
-        let is_eligible = member.as_ref().is_none_or(|member| !acts && member.is_eligible());
+        let is_eligible = member
+            .as_ref()
+            .is_none_or(|member| !is_active && member.is_eligible());
         let is_standby = leader.is_some() && is_eligible && self.own.role != Role::OnlyVotes;
         let fitness = self.run_self_check(now, mount, leader, is_standby);
         let mut notices = self.poll_components(now, mount, network);
@@ -333,7 +335,7 @@ impl HealthMonitor {
         if let Some(roster) = self.roster.as_ref().filter(|_| self.own.role != Role::OnlyVotes) {
             self.grower
                 .turn(now, mount, roster.growth, self.mirror.as_deref());
-            self.own.growth.clone_from(&self.grower.answer);
+            self.own.growth.clone_from(&self.grower.response);
         }
         match &mut member {
             Some(member) => member.reporter.copy_health(&self.own, is_standby),

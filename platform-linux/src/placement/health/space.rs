@@ -31,11 +31,12 @@ impl SpaceMonitor {
             return *self = Self::default();
         };
         let before = self.warning_level();
-        let relief = fill.used_bytes_max / 100 * HYSTERESIS_PERCENT;
+        let hysteresis_bytes = fill.used_bytes_max / 100 * HYSTERESIS_PERCENT;
         if std::mem::replace(&mut self.refusals, refusals) < refusals {
             self.full_at = Some(fill.used_bytes);
         }
-        self.full_at.take_if(|&mut at| fill.used_bytes + relief < at);
+        self.full_at
+            .take_if(|&mut at| fill.used_bytes + hysteresis_bytes < at);
         let slack = if self.is_low { HYSTERESIS_PERCENT } else { 0 };
         self.is_low = fill.percent() + slack >= Fill::WARNING_PERCENT;
         fill.is_full = self.full_at.is_some();

@@ -115,7 +115,7 @@ impl<'a> AdminClient<'a> {
         decide: impl FnMut(&ClusterView<'_>) -> Progress<T>,
     ) -> Result<(Option<LeaderReply>, Option<T>), String> {
         self.run_session_with(
-            |poller| command.into_iter().for_each(|order| poller.begin_with(order)),
+            |poller| command.into_iter().for_each(|it| poller.begin_with(it)),
             timeout,
             decide,
         )

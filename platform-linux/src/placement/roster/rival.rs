@@ -22,7 +22,7 @@ const CONNECT_TIME: Duration = Duration::from_millis(300);
 const CHALLENGE_TIME: Duration = Duration::from_millis(700);
 
 /// Within this time, a leader that shares our disk updates the superblock, or stops.
-const SHOW_TIME: Duration = Duration::from_millis(1_500);
+const SUPERBLOCK_UPDATE_TIME: Duration = Duration::from_millis(1_500);
 
 /// Whether a handshake challenge arrives from `addr`. Only a leader listens, and a frozen one sends none.
 pub(crate) fn sends_challenge(addr: SocketAddr) -> bool {
@@ -34,13 +34,13 @@ pub(crate) fn sends_challenge(addr: SocketAddr) -> bool {
 }
 
 /// The addresses of the hosts that may lead (the *seat* holders), or else that of the last leader.
-fn suspects(volume: &Volume) -> Vec<SocketAddr> {
-    let Ok(Some(tenants)) = Seats::owners(volume) else {
+fn possible_leaders(volume: &Volume) -> Vec<SocketAddr> {
+    let Ok(Some(owners)) = Seats::owners(volume) else {
         let log = || Region::read(volume).live_entries(Mark::NONE);
         let last = || Some(log().get(&volume.state().server?)?.addr);
         return Vec::from_iter(volume.state().server_addr.or_else(last));
     };
-    let holders = tenants.into_iter().filter_map(|tenant| match tenant {
+    let holders = owners.into_iter().filter_map(|owner| match owner {
         SeatOwner::Host(holder) => Some(holder.addr),
         _ => None,
     });
@@ -55,17 +55,17 @@ pub(crate) fn rival(device: &Path, own: Option<SocketAddr>) -> Option<SocketAddr
         volume.state().seq,
         volume.view().live_server().and(volume.state().server_addr),
     );
-    let addr = suspects(&volume)
+    let addr = possible_leaders(&volume)
         .into_iter()
         .find(|&addr| Some(addr) != own && sends_challenge(addr))?;
     if Some(addr) == named {
-        let caller = AdminClient::of(device);
-        let seen = caller.await_roster(time::Duration::ZERO, |_| true).ok()?;
-        if seen.is_some() || caller.no_reply.get() != NoReplyReason::Unproven {
+        let client = AdminClient::of(device);
+        let seen = client.await_roster(time::Duration::ZERO, |_| true).ok()?;
+        if seen.is_some() || client.no_reply.get() != NoReplyReason::Unproven {
             return None;
         }
     } else {
-        std::thread::sleep(SHOW_TIME);
+        std::thread::sleep(SUPERBLOCK_UPDATE_TIME);
     }
     volume.reread().ok()?;
     (volume.state().seq == seq && sends_challenge(addr)).then_some(addr)

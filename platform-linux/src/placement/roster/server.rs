@@ -30,7 +30,7 @@ pub(in crate::placement) struct RosterServer {
     /// The target for which the leader has resigned.
     resigned_for: Option<MountId>,
     /// The client that sent the current growth command, which is withdrawn when that client leaves.
-    grower: Option<MountId>,
+    growth_client: Option<MountId>,
 }
 
 impl RosterServer {
@@ -48,8 +48,8 @@ impl RosterServer {
     pub(in crate::placement) fn take_target(&mut self) -> Option<String> {
         let target = self.roster.target?;
         let knows = self.last_polls.get(&target)?.1 == Some(self.published.version);
-        let heir = self.roster.voters.get(&target).filter(|_| knows)?;
-        (self.resigned_for.replace(target) != Some(target)).then(|| self.roster.name_of(heir))
+        let voter = self.roster.voters.get(&target).filter(|_| knows)?;
+        (self.resigned_for.replace(target) != Some(target)).then(|| self.roster.name_of(voter))
     }
 
     /// Receives a chunk of a message. `None` if either is invalid.
@@ -71,7 +71,7 @@ impl RosterServer {
                 self.last_polls.insert(from, (now, None));
             }
             Message::Voter(_) => {}
-            Message::Grow(order) => (self.roster.growth, self.grower) = (Some(order), Some(from)),
+            Message::Grow(command) => (self.roster.growth, self.growth_client) = (Some(command), Some(from)),
             Message::HandOver(to) => self.roster.target = Some(to),
         }
         self.publish();
@@ -82,20 +82,20 @@ impl RosterServer {
         if let Some((at, version)) = self.last_polls.get_mut(&from) {
             (*at, *version) = (now, self.published.confirmed_by(&request).or(*version));
         }
-        self.keep(|_, at| now.since(at) < ABSENT_TIME);
+        self.retain_voters(|_, at| now.since(at) < ABSENT_TIME);
         self.published.answer(&request)
     }
 
     pub(in crate::placement) fn client_gone(&mut self, client: MountId) {
         self.inbox.0.remove(&client);
-        if self.grower == Some(client) {
+        if self.growth_client == Some(client) {
             self.roster.growth = None;
             self.publish();
         }
-        self.keep(|id, _| id != client);
+        self.retain_voters(|id, _| id != client);
     }
 
-    fn keep(&mut self, keeps: impl Fn(MountId, Instant) -> bool) {
+    fn retain_voters(&mut self, keeps: impl Fn(MountId, Instant) -> bool) {
         let before = self.last_polls.len();
         self.last_polls.retain(|&id, &mut (at, _)| keeps(id, at));
         if self.last_polls.len() < before {

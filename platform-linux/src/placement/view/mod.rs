@@ -33,7 +33,7 @@ impl<'a> ClusterView<'a> {
         roster: Option<&'a Roster>,
         snapshot: Option<&'a ServiceSnapshot>,
     ) -> Self {
-        let bulletin = snapshot.map(|edition| &edition.bulletin);
+        let bulletin = snapshot.map(|it| &it.bulletin);
         let leader = bulletin.map(|it| it.leader).or(roster.map(|it| it.leader));
         let voters = || roster.into_iter().flat_map(|roster| &roster.voters);
         // After a host restarts, the bulletin lists its previous id for a few more seconds.
@@ -46,7 +46,7 @@ impl<'a> ClusterView<'a> {
             leads: Some(id) == leader,
             voter: roster.and_then(|roster| roster.voters.get(&id)),
             report: bulletin.and_then(|bulletin| bulletin.hosts.get(&id)),
-            profile: snapshot.and_then(|edition| edition.annex.profiles.get(&id)),
+            profile: snapshot.and_then(|it| it.annex.profiles.get(&id)),
         }));
         hosts.sort_by_key(|host| {
             (
@@ -113,7 +113,7 @@ impl<'a> ClusterView<'a> {
         // This count says nothing about the voters' health, so it only replaces a missing roster.
         let unlisted = self.snapshot.filter(|_| self.roster.is_none());
         let listed = self.followers().filter(|host| host.can_vote()).count();
-        listed.saturating_add(unlisted.map_or(0, |edition| edition.annex.mere_voters))
+        listed.saturating_add(unlisted.map_or(0, |it| it.annex.mere_voters))
     }
 
     fn role_blocker(&self, host: HostView<'_>) -> Option<Blocker<'a>> {

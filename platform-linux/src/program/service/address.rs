@@ -64,10 +64,10 @@ impl Address {
     fn refuse_address_of_host(&self) -> io::Result<()> {
         // Behind a load balancer, each host has the address on its loopback, with the scope "host".
         let interface = Link::named(&self.nic)?.index;
-        let mut rivals = self
+        let mut existing = self
             .on_this_host()?
             .filter(|found| found.is_global() || found.interface == interface);
-        let how = match rivals.find(belongs_to_host) {
+        let how = match existing.find(belongs_to_host) {
             None => return Ok(()),
             Some(found) if found.is_permanent() => "permanently",
             Some(_) => "from DHCP or a router",

@@ -43,17 +43,17 @@ pub(super) fn watch(addresses: &[Address]) -> io::Result<()> {
     let search = move || loop {
         for (address, before) in &mut known {
             // Fails while the interface is down.
-            let Ok(rival) = address.conflicting_mac() else {
+            let Ok(conflict) = address.conflicting_mac() else {
                 continue;
             };
-            match &rival {
-                _ if rival.is_some() == *before => {}
+            match &conflict {
+                _ if conflict.is_some() == *before => {}
                 Some(mac) => log_error(format_args!(
                     "another machine ({mac}) answers for {address}, so clients may reach the wrong one. Remove the address there"
                 )),
                 None => log_error(format_args!("no other machine answers for {address} any more")),
             }
-            *before = rival.is_some();
+            *before = conflict.is_some();
         }
         thread::sleep(pause);
         pause = PAUSE_MAX.min(pause * 2);

@@ -76,13 +76,13 @@ impl Filesystem {
         let directory = &self.directory;
         let above = fs::metadata(Path::new(directory).join("..")).map(|above| above.dev());
         // The mount table names only one disk of a btrfs.
-        if !claims::is_busy(Path::new(&self.device)) || above.ok() == self.number_at_directory() {
-            return Err(self.lost());
+        if !claims::is_busy(Path::new(&self.device)) || above.ok() == self.device_at_mount_point() {
+            return Err(self.lost_message());
         }
         File::open(directory).map_err(|error| format!("{directory}: {error}"))
     }
 
-    fn lost(&self) -> String {
+    fn lost_message(&self) -> String {
         format!(
             "{} is no longer mounted at {}, or has shut down",
             self.device, self.directory
@@ -90,24 +90,24 @@ impl Filesystem {
     }
 
     fn mount(&self) -> Result<(), String> {
-        let before = self.number_at_directory();
+        let before = self.device_at_mount_point();
         let failed = |why: &str| format!("{} cannot be mounted: {why}", self.device);
         let argv = self.mount_command();
         // The steward limits the time of the whole preparation.
         let mount = helper_command(&argv[0]).args(&argv[1..]).output();
         let mount = mount.map_err(|error| format!("{} cannot be run: {error}", argv[0]))?;
         if !mount.status.success() {
-            let said = String::from_utf8_lossy(&mount.stderr);
-            return Err(failed(said.lines().next().unwrap_or(&mount.status.to_string())));
+            let stderr = String::from_utf8_lossy(&mount.stderr);
+            return Err(failed(stderr.lines().next().unwrap_or(&mount.status.to_string())));
         }
-        match self.number_at_directory() == before {
+        match self.device_at_mount_point() == before {
             true => Err(failed("mount did nothing")),
             false => Ok(()),
         }
     }
 
     /// The device number of the filesystem that is at the directory now.
-    fn number_at_directory(&self) -> Option<u64> {
+    fn device_at_mount_point(&self) -> Option<u64> {
         fs::metadata(&self.directory).ok().map(|found| found.dev())
     }
 
@@ -155,7 +155,7 @@ pub(super) fn watch(
     let mounted = Vec::from_iter(
         filesystems
             .iter()
-            .map(|each| (each.clone(), each.number_at_directory())),
+            .map(|each| (each.clone(), each.device_at_mount_point())),
     );
     let body = move || {
         loop {
@@ -163,9 +163,9 @@ pub(super) fn watch(
             let _ = rustix::event::poll(&mut [table.changes()], Some(&POLL_INTERVAL));
             let gone = mounted
                 .iter()
-                .find(|(each, number)| each.number_at_directory() != *number);
+                .find(|(each, number)| each.device_at_mount_point() != *number);
             if let Some((gone, _)) = gone {
-                return lost(gone.lost());
+                return lost(gone.lost_message());
             }
         }
     };

@@ -26,7 +26,7 @@ pub(super) struct Foreground {
     signals: Signals,
     /// The program gets this signal in place of SIGTERM.
     stop_signal: Signal,
-    stops: bool,
+    stop_requested: bool,
 }
 
 impl Foreground {
@@ -34,7 +34,7 @@ impl Foreground {
         Self {
             signals,
             stop_signal,
-            stops: false,
+            stop_requested: false,
         }
     }
 
@@ -63,7 +63,7 @@ impl Foreground {
                 return Ok(ending.unwrap_or(FAILURE));
             }
             for signal in self.signals.wait().filter(|&signal| signal != SIGCHLD) {
-                self.stops |= signal == SIGTERM;
+                self.stop_requested |= signal == SIGTERM;
                 let _ = match Signal::from_named_raw(signal) {
                     Some(other) if signal != SIGTERM => kill_process(pid, other),
                     _ => kill_process_group(pid, self.stop_signal),
@@ -78,7 +78,7 @@ impl Foreground {
         let process = pidfd_open(main, PidfdFlags::empty())
             .ok()
             .filter(|_| is_of_service(main))?;
-        let mut earlier_stop = self.stops.then_some(SIGTERM);
+        let mut earlier_stop = self.stop_requested.then_some(SIGTERM);
         while !wait_for_end(&process, SIGNAL_INTERVAL).ok()? {
             for signal in self
                 .signals
@@ -86,7 +86,7 @@ impl Foreground {
                 .chain(earlier_stop.take())
                 .filter(|&signal| signal != SIGCHLD)
             {
-                self.stops |= signal == SIGTERM;
+                self.stop_requested |= signal == SIGTERM;
                 let other = Signal::from_named_raw(signal).filter(|_| signal != SIGTERM);
                 let _ = pidfd_send_signal(&process, other.unwrap_or(self.stop_signal));
             }

@@ -77,7 +77,7 @@ impl Ocf {
     }
 
     /// Asks the agent for the time limits that it advises. The error says why there is no advice.
-    pub(crate) fn advice(&self) -> Result<Timeouts, String> {
+    pub(crate) fn advised_timeouts(&self) -> Result<Timeouts, String> {
         let command = outside_service(&self.call("meta-data", META_DATA_TIME, "meta-data"));
         let output =
             child::run(command, "", META_DATA_TIME).map_err(|error| format!("cannot be run: {error}"))?;

@@ -165,26 +165,32 @@ fn run_in_foreground(
 /// Starts the program through an OCF agent or systemd, and stops it on SIGTERM. The stop also runs after
 /// a failed start, because that may have started something.
 fn run_by_agent(service: &Service, mut signals: Signals) -> Result<u8, String> {
-    let (mut stops, is_open) = (false, service.launch.is_open_agent());
+    let (mut stop_requested, may_escape) = (false, service.launch.is_open_agent());
     let start = run_action(service, Action::Start, || {
-        stops |= signals.pending().any(|signal| signal == SIGTERM);
-        stops && !is_open
+        stop_requested |= signals.pending().any(|signal| signal == SIGTERM);
+        stop_requested && !may_escape
     });
     let is_start_over = start.as_ref().is_ok_and(|status| status.code().is_some());
     let started = check_action(service, Action::Start, start).and_then(|()| {
         report(&Report::Condition(Condition::Launched));
         watch_health(service, None)
     });
-    if started.is_ok() && !stops {
+    if started.is_ok() && !stop_requested {
         signals.forever().find(|&signal| signal == SIGTERM);
     }
     let stopped = check_action(service, Action::Stop, run_action(service, Action::Stop, || false));
     report(&match stopped {
-        Err(why) => Report::Left(why),
-        Ok(()) if is_start_over || !is_open => Report::Stopped,
-        Ok(()) => Report::Left("the start of the program was killed, and may still take effect".to_owned()),
+        Err(why) => Report::NotStopped(why),
+        Ok(()) if is_start_over || !may_escape => Report::Stopped,
+        Ok(()) => {
+            Report::NotStopped("the start of the program was killed, and may still take effect".to_owned())
+        }
     });
-    if stops { Ok(0) } else { started.map(|()| 0) }
+    if stop_requested {
+        Ok(0)
+    } else {
+        started.map(|()| 0)
+    }
 }
 
 fn check_action(service: &Service, action: Action, ended: Result<ExitStatus, String>) -> Result<(), String> {

@@ -128,7 +128,7 @@ pub(super) fn health(options: &Options, findings: &mut Findings) {
     let Launch::Ocf(ocf) = &service.parts.launch else {
         return;
     };
-    let advised = match ocf.advice() {
+    let advised = match ocf.advised_timeouts() {
         Ok(advised) => advised,
         Err(_) if !ocf.path().exists() => return,
         Err(why) => {

@@ -31,7 +31,7 @@ fn devices(options: &Options) -> BTreeSet<PathBuf> {
 }
 
 /// The physical disks below the volume and the data disks.
-fn lowest(options: &Options) -> BTreeSet<BlockDevice> {
+fn bottom_disks(options: &Options) -> BTreeSet<BlockDevice> {
     below(options, devices(options))
 }
 
@@ -45,11 +45,13 @@ pub(super) fn below(options: &Options, devices: impl IntoIterator<Item = PathBuf
 }
 
 pub(in crate::setup) fn has_iscsi(options: &Options) -> bool {
-    lowest(options).iter().any(|disk| disk.iscsi_session().is_some())
+    bottom_disks(options)
+        .iter()
+        .any(|disk| disk.iscsi_session().is_some())
 }
 
 /// The I/O timeout, rounded up to seconds.
-fn seconds(options: &Options) -> u64 {
+fn timeout_secs(options: &Options) -> u64 {
     options.io_timeout.as_millis_ceil().div_ceil(1000)
 }
 
@@ -79,7 +81,7 @@ pub(super) fn names(options: &Options, findings: &mut Findings) {
 }
 
 pub(super) fn connections(options: &Options, findings: &mut Findings) {
-    let (disks, mut about) = (lowest(options), findings.about(Topic::Paths));
+    let (disks, mut about) = (bottom_disks(options), findings.about(Topic::Paths));
     for disk in &disks {
         let (name, state) = (disk.name(), disk.text("device/state").unwrap_or_default());
         if !["", "running", "live"].contains(&&*state) {
@@ -112,7 +114,7 @@ pub(super) fn connections(options: &Options, findings: &mut Findings) {
 }
 
 fn iscsi(options: &Options, disk: &BlockDevice, session: &Path, about: &mut TopicFindings<'_>) {
-    let (root, name, limit) = (&options.root, disk.name(), seconds(options));
+    let (root, name, limit) = (&options.root, disk.name(), timeout_secs(options));
     let vendor = disk.text("device/vendor").unwrap_or_default();
     let is_scst = vendor.starts_with("SCST");
     let drop_time = if is_scst || vendor == "LIO-ORG" {
@@ -175,8 +177,8 @@ fn iscsi(options: &Options, disk: &BlockDevice, session: &Path, about: &mut Topi
 
 /// Checks that an iSCSI re-login waits out the old session's writes. Only iscsid knows that delay.
 pub(super) fn logins(options: &Options, findings: &mut Findings) {
-    let (root, limit, mut about) = (&options.root, seconds(options), findings.about(Topic::Paths));
-    let sessions = lowest(options)
+    let (root, limit, mut about) = (&options.root, timeout_secs(options), findings.about(Topic::Paths));
+    let sessions = bottom_disks(options)
         .into_iter()
         .filter_map(|disk| disk.iscsi_session());
     for target in BTreeSet::from_iter(sessions.map(|session| root.text(session.join("targetname")))) {
@@ -212,7 +214,7 @@ pub(super) fn foreign_keys(options: &Options, findings: &mut Findings) {
     };
     if options.is_scsi()
         && !keys().is_empty()
-        && lowest(options)
+        && bottom_disks(options)
             .iter()
             .any(|disk| disk.multipath_above().is_some())
     {

@@ -151,7 +151,7 @@ impl OwnUnit {
         let find_problems = || {
             let mut obstacles: Vec<UnitProblem> = needs
                 .iter()
-                .filter_map(|need| self.obstacle(need, &mounts, &reassigned))
+                .filter_map(|need| self.file_problem(need, &mounts, &reassigned))
                 .collect();
             let awaits_owner = |need: &NeededFile| {
                 reassigned
@@ -183,7 +183,12 @@ impl OwnUnit {
 
     /// Why the unit cannot use a file, with the remedy. Must run with the unit's credentials. Permissions
     /// below `reassigned` are ignored, because systemd will chown those directories.
-    fn obstacle(&self, need: &NeededFile, mounts: &Mounts, reassigned: &[PathBuf]) -> Option<UnitProblem> {
+    fn file_problem(
+        &self,
+        need: &NeededFile,
+        mounts: &Mounts,
+        reassigned: &[PathBuf],
+    ) -> Option<UnitProblem> {
         let problem = |why: &str, is_fatal: bool| {
             let (fact, remedy) = why.split_once(". ").unwrap_or((why, ""));
             let loss: String = need.loss.map(|loss| format!(", so {loss}")).unwrap_or_default();
@@ -237,11 +242,11 @@ impl OwnUnit {
                 false,
             );
         }
-        problem(&self.misplacement(need, &real, mounts)?, self.is_installed)
+        problem(&self.path_problem(need, &real, mounts)?, self.is_installed)
     }
 
     /// Why the sandbox hides this path or makes it read-only. `real` is the path without symlinks.
-    fn misplacement(&self, need: &NeededFile, real: &Path, mounts: &Mounts) -> Option<String> {
+    fn path_problem(&self, need: &NeededFile, real: &Path, mounts: &Mounts) -> Option<String> {
         if need.path.is_relative() && !self.properties.is_on("WorkingDirectory") {
             return Some("resolves a relative path from /. Give an absolute path".to_owned());
         }
@@ -324,7 +329,7 @@ mod tests {
         ] {
             let judge = |drop_in: &str| {
                 let unit: OwnUnit = unit(drop_in);
-                unit.misplacement(
+                unit.path_problem(
                     &NeededFile::new("", path.as_ref(), usage),
                     path.as_ref(),
                     &Mounts::of(&unit.properties),

@@ -9,7 +9,7 @@ use ::ostrakon_kit::kv::{Change, KEY_BYTES_MAX};
 use ostrakon_core::Duration;
 
 use super::{engine, run_call};
-use crate::convert::{Outcome, bytes, check_pointer, flag, write_out};
+use crate::convert::{Outcome, bytes, check_pointer, read_bool, write_out};
 use crate::kit::error::{KitOutcome, code};
 use crate::kit::{KitBody, enter};
 use crate::{ostrakon_error, ostrakon_kit, ostrakon_kv_error};
@@ -363,7 +363,7 @@ pub unsafe extern "C" fn ostrakon_kv_set_reachable(kit: *mut ostrakon_kit, is_re
     code(unsafe {
         enter(kit, |body| {
             engine(body)?;
-            body.controller.set_reachable(flag(is_reachable)?);
+            body.controller.set_reachable(read_bool(is_reachable)?);
             Ok(())
         })
     })

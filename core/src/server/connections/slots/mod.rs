@@ -61,9 +61,9 @@ pub(crate) const fn conn_id(slot: u32, slots: usize) -> ConnId {
 }
 
 /// The slot of a connection id.
-pub(crate) fn slot(name: ConnId, slots: usize) -> Option<u32> {
+pub(crate) fn slot(conn: ConnId, slots: usize) -> Option<u32> {
     let last = u32::try_from(slots).ok()?.checked_sub(1)?;
-    match name {
+    match conn {
         ConnId::LOCAL => Some(last),
         ConnId(slot) => (slot < last).then_some(slot),
     }
@@ -382,8 +382,8 @@ impl Conns {
 }
 
 /// Chooses the head of the preferred queue, or of the other one if that is empty.
-const fn pick_head(one: u32, other: u32, others_turn: bool) -> u32 {
-    if one == NONE || (others_turn && other != NONE) {
+const fn pick_head(one: u32, other: u32, prefer_other: bool) -> u32 {
+    if one == NONE || (prefer_other && other != NONE) {
         other
     } else {
         one

@@ -199,7 +199,7 @@ fn a_crowd_at_the_door_holds_up_nobody_inside_and_those_inside_do_not_close_the_
     }
     conns.mark(&mut slots, 0, |due| due.welcome = true);
     conns.mark(&mut slots, 1, |due| due.pong = true);
-    conns.mark(&mut slots, 2, |due| due.answers = true);
+    conns.mark(&mut slots, 2, |due| due.responses = true);
     let mut turns = heapless::Vec::<u32, 12>::new();
     while let Some(slot) = conns.first_ready() {
         turns.push(slot).unwrap();

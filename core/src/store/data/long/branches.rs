@@ -13,12 +13,12 @@ use crate::store::tree::{Flow, RowKey, Scanned, Stall, ZoneEnd, set_key};
 impl Data<'_, '_> {
     /// Reads the leaves that [`link`](Self::link) needs for a new key, so that `decide` finds corruption
     /// before the request is logged.
-    pub(in crate::store::data) fn visit_branch(&mut self, key: &[u8], level: u8) -> Result<(), Stall> {
+    pub(in crate::store::data) fn verify_branch(&mut self, key: &[u8], level: u8) -> Result<(), Stall> {
         self.missing_row(branch_of(Table::KEYS, key, level)).map(drop)
     }
 
     /// Reads the leaf that will hold the next revision's history nodes, for the same reason.
-    pub(in crate::store::data) fn visit_next_history_node(&mut self) -> Result<(), Stall> {
+    pub(in crate::store::data) fn verify_next_history_node(&mut self) -> Result<(), Stall> {
         let mut row = RowKey::new();
         set_key(
             &mut row,

@@ -104,12 +104,12 @@ impl<'a> Data<'a, '_> {
             let Some(segment) = row.strip_prefix(node.node) else {
                 return Some(Flow::Stop);
             };
-            let whole: &[u8] = full_key(buffer, &node, segment);
-            if !within(whole) || branch_bytes(row).is_some() {
+            let key: &[u8] = full_key(buffer, &node, segment);
+            if !within(key) || branch_bytes(row).is_some() {
                 return Some(Flow::Stop);
             }
             Tail { segment, ..node }.key_bytes()?;
-            visit(whole, value)
+            visit(key, value)
         })?;
         let segment: Option<&[u8]> = cursor.strip_prefix(node.node).filter(|_| scanned != Scanned::End);
         // All keys after the node sort above this position, so a lookup need not climb out of the trie.
@@ -139,12 +139,12 @@ impl<'a> Data<'a, '_> {
 
     /// Moves the cursor past the corrupt page at which a scan just stalled, or past its node.
     #[inline]
-    pub(in crate::store::data) fn skip_damage(&mut self, cursor: &mut RowKey) -> Scanned {
+    pub(in crate::store::data) fn skip_corrupt(&mut self, cursor: &mut RowKey) -> Scanned {
         if !self.follows_branches() {
-            return self.tree.skip_damage(cursor);
+            return self.tree.skip_corrupt(cursor);
         }
         let start: RowKey = cursor.clone();
-        let scanned: Scanned = self.tree.skip_damage(cursor);
+        let scanned: Scanned = self.tree.skip_corrupt(cursor);
         match Tail::of(&start) {
             Some(node) if scanned == Scanned::End || !cursor.starts_with(node.node) => {
                 self.leave_node(&node, cursor)

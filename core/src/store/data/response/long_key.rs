@@ -76,12 +76,12 @@ impl ResponseCursor {
             lease,
             ..Version::default()
         };
-        let is_given: bool = data.with_row(&self.cursor, |_, row| {
+        let is_emitted: bool = data.with_row(&self.cursor, |_, row| {
             let (_, key) = Table::Attached.number(row).unwrap_or_default();
             self.emitter
                 .emit(out, &Piece::Item(version.item(Role::Found, key, false)))
         });
-        match is_given && self.emitter.emit(out, &Piece::Done { count: 1, more: true }) {
+        match is_emitted && self.emitter.emit(out, &Piece::Done { count: 1, more: true }) {
             true => Progress::Ended,
             false => Progress::Full,
         }

@@ -353,11 +353,11 @@ impl ResponseCursor {
             (ResponseStage::Done { .. }, _) | (_, None) => {
                 let count = if let Op::Put { .. } = op { 1 } else { self.count };
                 let more = self.stage == ResponseStage::Done { more: true };
-                let read = self.emit(out, &Piece::Done { count, more }, ResponseStage::Begin);
-                if read == Progress::More {
+                let progress = self.emit(out, &Piece::Done { count, more }, ResponseStage::Begin);
+                if progress == Progress::More {
                     (self.offset, self.op, self.count) = (next, self.op + 1, 0);
                 }
-                return Ok(read);
+                return Ok(progress);
             }
             (_, Some(query)) => query,
         };
@@ -388,28 +388,28 @@ impl ResponseCursor {
             }
         };
         match read {
-            Err(Stall::Damaged(place)) if query.range.salvage && self.emitter.skip == 0 => {
-                Ok(self.skip_damage(data, place, out))
+            Err(Stall::Corrupt(page_no)) if query.range.salvage && self.emitter.skip == 0 => {
+                Ok(self.skip_corrupt(data, page_no, out))
             }
             read => Ok(read?),
         }
     }
 
     /// Reports a corrupt page to a salvaging range, and continues after the keys that it affects.
-    fn skip_damage(&mut self, data: &mut Data<'_, '_>, place: u32, out: &mut Output<'_>) -> Progress {
+    fn skip_corrupt(&mut self, data: &mut Data<'_, '_>, page_no: u32, out: &mut Output<'_>) -> Progress {
         let was_scanning = self.stage == ResponseStage::Scan;
-        let read = self.emit(
+        let progress = self.emit(
             out,
-            &Piece::Lost(data.context.page_block(place)),
+            &Piece::Lost(data.context.page_block(page_no)),
             ResponseStage::Scan,
         );
-        if read == Progress::More {
+        if progress == Progress::More {
             (self.items, self.emitter.key_parts) = (u8::from(!was_scanning), 0);
-            if was_scanning && data.skip_damage(&mut self.cursor) == Scanned::End {
+            if was_scanning && data.skip_corrupt(&mut self.cursor) == Scanned::End {
                 self.stage = ResponseStage::Done { more: false };
             }
         }
-        read
+        progress
     }
 
     fn scan(

@@ -131,7 +131,7 @@ pub(super) fn check_empty_store(
     }
     index
         .by_key()
-        .try_for_each(|spooled| spooled.map(|slip| estimate.add(slip)))?;
+        .try_for_each(|spooled| spooled.map(|key| estimate.add(key)))?;
     let (needed, quota): (u64, u64) = (estimate.usage_bytes(layout), layout.capacity_bytes());
     if needed > quota
         && origin.revision.is_some()

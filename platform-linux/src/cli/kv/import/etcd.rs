@@ -29,8 +29,8 @@ pub(super) enum ChildInput {
     Stream(Vec<u8>, File),
 }
 
-pub(super) fn read(feed: ChildInput, input: &mut Input) -> Result<Origin, CommandError> {
-    let stdin = match feed {
+pub(super) fn read(child_input: ChildInput, input: &mut Input) -> Result<Origin, CommandError> {
+    let stdin = match child_input {
         ChildInput::None => Stdio::null(),
         ChildInput::File(file) => file.into(),
         ChildInput::Stream(head, rest) => {

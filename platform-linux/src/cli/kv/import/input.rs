@@ -43,7 +43,7 @@ const COMPRESSED: [(&[u8], &str); 5] = [
 pub(super) struct Input {
     layout: Layout,
     spool: Spool,
-    so_far: Packing,
+    size_estimate: Packing,
     /// `None` if the input is certain to end.
     repeats: Option<Repeats>,
     left_out: u64,
@@ -73,12 +73,12 @@ impl Input {
         lease: LeaseId,
         attachment: Option<LeaseAttachment>,
     ) -> Result<(), CommandError> {
-        self.so_far.add(key.len(), 0, value.len() as u32);
+        self.size_estimate.add(key.len(), 0, value.len() as u32);
         if let Some(repeats) = &mut self.repeats {
             repeats.admit(key, value).map_err(refused)?;
         }
-        if self.so_far.bytes() > INPUT_PER_CAPACITY_MAX * self.layout.capacity_bytes() {
-            return capacity::check_capacity(self.so_far.bytes(), self.layout.capacity_bytes());
+        if self.size_estimate.bytes() > INPUT_PER_CAPACITY_MAX * self.layout.capacity_bytes() {
+            return capacity::check_capacity(self.size_estimate.bytes(), self.layout.capacity_bytes());
         } else if lease != LeaseId::NONE && attachment.is_none() {
             self.left_out += 1;
             return Ok(());
@@ -92,7 +92,7 @@ pub(super) fn read(args: &Args, layout: Layout) -> Result<Content, CommandError>
     let mut input = Input {
         layout,
         spool: Spool::new().map_err(spool::failed)?,
-        so_far: Packing::default(),
+        size_estimate: Packing::default(),
         repeats: None,
         left_out: 0,
         leases: BTreeMap::new(),

@@ -52,7 +52,7 @@ struct Loader<'a> {
     /// The leases not yet granted, with their TTLs in milliseconds.
     leases: BTreeMap<LeaseId, u64>,
     /// The number of keys skipped because their lease had expired.
-    ended: u64,
+    expired_keys: u64,
 }
 
 /// Puts all keys except the first `done`. Returns the number skipped because their lease had expired.
@@ -79,7 +79,7 @@ pub(super) fn put_all(
         may_use_reserve: may_use_reserve && layout.is_large(),
         in_flight: Vec::new(),
         leases,
-        ended: 0,
+        expired_keys: 0,
     };
     let (mut group, mut value_of) = (Group::default(), values.reader()?);
     for (spooled, number) in index.in_order_of_puts().zip(0..) {
@@ -115,7 +115,7 @@ pub(super) fn put_all(
     for some in Vec::from_iter(std::mem::take(&mut loader.leases)).chunks(GRANTS_AT_ONCE) {
         loader.retry_if_full(|| grant(store, some))?;
     }
-    Ok(loader.ended)
+    Ok(loader.expired_keys)
 }
 
 impl Batch {
@@ -173,7 +173,7 @@ impl Loader<'_> {
         let store: &Connection = self.store;
         match (result, pairs.split_at(pairs.len() / 2)) {
             (Err(Error::Store(Failure::NoSuchLease)), _) => {
-                self.ended += pairs.len() as u64;
+                self.expired_keys += pairs.len() as u64;
                 Ok(())
             }
             // The store reserves space for the worst case of each put, so half the batch may still fit.

@@ -72,10 +72,10 @@ pub(super) fn run(args: &Args) -> Result<Exit, CommandError> {
     let store = args.target.volume.join()?;
     let done = prepare(&store, &mut content, args.force, layout)?;
     let (keys, left_out, has_leases) = (content.index.count(), content.left_out, content.origin.has_leases);
-    let ended = loader::put_all(&store, content, done, layout).inspect_err(|_| {
+    let expired = loader::put_all(&store, content, done, layout).inspect_err(|_| {
         log_error("the import is not complete: remove the cause, and repeat it with --force");
     })?;
-    let (keys, leased) = (keys - ended, left_out + ended);
+    let (keys, leased) = (keys - expired, left_out + expired);
     Ok(print_line(&match args.target.json {
         true => json!({ "type": "imported", "keys": keys, "left_out": leased }).to_string(),
         false if has_leases => {

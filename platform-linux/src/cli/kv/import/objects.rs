@@ -40,7 +40,7 @@ pub(super) fn each_object(input: impl BufRead, take: OnObject<'_>) -> serde_json
         Objects {
             take,
             allowance: &allowance,
-            is_of_etcd: false,
+            in_kvs: false,
         }
         .deserialize(&mut json)?;
     }
@@ -73,15 +73,15 @@ impl<R: Read> Read for Limited<'_, R> {
 struct Objects<'a> {
     take: OnObject<'a>,
     allowance: &'a Cell<usize>,
-    is_of_etcd: bool,
+    in_kvs: bool,
 }
 
 impl Objects<'_> {
-    fn within(&mut self, is_of_etcd: bool) -> Objects<'_> {
+    fn within(&mut self, in_kvs: bool) -> Objects<'_> {
         Objects {
             take: self.take,
             allowance: self.allowance,
-            is_of_etcd,
+            in_kvs,
         }
     }
 }
@@ -102,7 +102,7 @@ impl<'de> Visitor<'de> for Objects<'_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(mut self, mut items: A) -> Result<(), A::Error> {
-        while items.next_element_seed(self.within(self.is_of_etcd))?.is_some() {}
+        while items.next_element_seed(self.within(self.in_kvs))?.is_some() {}
         Ok(())
     }
 
@@ -123,7 +123,7 @@ impl<'de> Visitor<'de> for Objects<'_> {
         if object.contains_key("key") || object.contains_key("key_hex") {
             self.allowance.set(OBJECT_BYTES_MAX);
         }
-        (self.take)(object.into(), self.is_of_etcd).map_err(A::Error::custom)
+        (self.take)(object.into(), self.in_kvs).map_err(A::Error::custom)
     }
 }
 

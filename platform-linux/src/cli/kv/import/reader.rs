@@ -61,8 +61,8 @@ pub(super) fn read(
     mut take: impl FnMut(Record) -> Result<(), String>,
 ) -> Result<Origin, String> {
     let (mut stage, mut origin) = (Stage::Start, Origin::default());
-    let read = each_object(input, &mut |object, is_of_etcd| {
-        step(&mut stage, &mut origin, &object, is_of_etcd)?.map_or(Ok(()), &mut take)
+    let read = each_object(input, &mut |object, in_kvs| {
+        step(&mut stage, &mut origin, &object, in_kvs)?.map_or(Ok(()), &mut take)
     });
     read.map_err(|error| match (error.classify(), &stage) {
         (Category::Eof, _) => format!("line {}: the input ends too early: it was cut", error.line()),
@@ -84,7 +84,7 @@ fn step(
     stage: &mut Stage,
     origin: &mut Origin,
     object: &Value,
-    is_of_etcd: bool,
+    in_kvs: bool,
 ) -> Result<Option<Record>, String> {
     let has = |name| object.get(name).is_some();
     match stage {
@@ -108,7 +108,7 @@ fn step(
         }
         Stage::Start => {
             *stage = Stage::Plain(0);
-            return step(stage, origin, object, is_of_etcd);
+            return step(stage, origin, object, in_kvs);
         }
         Stage::Export(writer) if has("crc32c") => {
             origin.is_changed = object["crc32c"] != writer.checksum();
@@ -144,7 +144,7 @@ fn step(
         Stage::Plain(keys) => {
             *keys += 1;
             origin.revision = origin.revision.max(object["mod_revision"].as_u64());
-            return if is_of_etcd || has("mod_revision") {
+            return if in_kvs || has("mod_revision") {
                 etcd_record(object)
             } else {
                 plain_record(object)

@@ -69,7 +69,7 @@ impl Spool {
         value: &[u8],
         attachment: Option<LeaseAttachment>,
     ) -> io::Result<()> {
-        let lease = attachment.map_or(LeaseId::NONE, |tenancy| tenancy.lease);
+        let lease = attachment.map_or(LeaseId::NONE, |attachment| attachment.lease);
         let location = [self.length, value.len() as u64, lease.0].map(u64::to_be_bytes);
         self.keys.insert(key, location.as_flattened())?;
         if let Some(LeaseAttachment { created, .. }) = attachment {
@@ -112,7 +112,7 @@ impl KeyIndex {
     /// Keys with a lease come last, in the order of their creation, which decides who holds a lock.
     pub(super) fn in_order_of_puts(&mut self) -> impl Iterator<Item = Result<SpooledKey, CommandError>> {
         let plain = self.keys.iter().map(|read| read.map(SpooledKey::decode));
-        let plain = plain.filter(|spooled| !spooled.as_ref().is_ok_and(|slip| slip.lease != LeaseId::NONE));
+        let plain = plain.filter(|spooled| !spooled.as_ref().is_ok_and(|key| key.lease != LeaseId::NONE));
         let leased = |(mut key, location): (Vec<u8>, _)| {
             SpooledKey::decode((key.split_off(size_of::<u64>()), location))
         };

@@ -52,8 +52,8 @@ impl<'a> Target<'a> {
                 "{node} is this host. Run the drill on another one"
             )));
         }
-        let reaches = Vec::from_iter(options.agents().iter().map(|agent| agent.effect()));
-        if reaches.is_empty() || reaches.contains(&FenceEffect::Storage) {
+        let effects = Vec::from_iter(options.agents().iter().map(|agent| agent.effect()));
+        if effects.is_empty() || effects.contains(&FenceEffect::Storage) {
             return Err(refused(
                 "the fence of this service leaves its victim running; expected agents that switch a host off"
                     .to_owned(),
@@ -81,29 +81,29 @@ impl<'a> Target<'a> {
     pub(super) fn fence(
         &self,
         drill: &Drill,
-        edition: &ServiceSnapshot,
+        snapshot: &ServiceSnapshot,
         view: &ClusterView<'_>,
     ) -> Result<(), Exit> {
         let (node, volume) = (self.node, drill.cluster.open(Access::Read)?);
-        let (id, _) = find_host(&edition.bulletin, node).map_err(refused)?;
-        let victim = entry(&volume, edition, id).ok_or_else(|| {
+        let (id, _) = find_host(&snapshot.bulletin, node).map_err(refused)?;
+        let victim = entry(&volume, snapshot, id).ok_or_else(|| {
             refused(format!(
                 "the plug of {node} is not known, because that host or the leader runs release 0.1.0"
             ))
         })?;
-        let means = self.setup.fence_config(volume.state().volume, entropy::rid());
-        let means = means.ok_or_else(|| refused("this host has no server-addr".to_owned()))?;
+        let config = self.setup.fence_config(volume.state().volume, entropy::rid());
+        let config = config.ok_or_else(|| refused("this host has no server-addr".to_owned()))?;
         // A move interrupts the service, so check as much as possible first.
-        means.chain().can_fence(&means.own, &victim).map_err(refused)?;
-        check_stable(&edition.bulletin).map_err(refused)?;
-        if id == edition.bulletin.leader {
+        config.chain().can_fence(&config.own, &victim).map_err(refused)?;
+        check_stable(&snapshot.bulletin).map_err(refused)?;
+        if id == snapshot.bulletin.leader {
             let successor = view.move_target(None).map_err(refused)?;
             let moved = drill.move_to(&view.name_of(successor), None);
             drill.cluster.fail_if_interrupted()?;
             moved.map_err(refused)?;
         }
         let is_ready = |now: &ServiceSnapshot| {
-            now.bulletin.leader != id && now.bulletin.hosts.keys().eq(edition.bulletin.hosts.keys())
+            now.bulletin.leader != id && now.bulletin.hosts.keys().eq(snapshot.bulletin.hosts.keys())
         };
         let before = drill
             .cluster
@@ -112,7 +112,7 @@ impl<'a> Target<'a> {
         drill.cluster.fail_if_interrupted()?;
         let before = before.ok_or_else(|| refused("a host has come or gone during the drill".to_owned()))?;
         check_stable(&before.bulletin).map_err(refused)?;
-        let is_confirmed = switch_off(&means, victim, node);
+        let is_confirmed = switch_off(&config, victim, node);
         let has_answered = drill.cluster.await_status(SILENCE_TIME, |_| false)?.is_some();
         // Query again: if the leader died during the wait, the wait returned its stale last status.
         let after = drill
@@ -148,24 +148,24 @@ fn check_stable(bulletin: &Bulletin) -> Result<(), String> {
 }
 
 /// The election log entry that node `id` would have as a leader, which is what a fence agent needs.
-fn entry(volume: &Volume, edition: &ServiceSnapshot, id: MountId) -> Option<LogEntry> {
+fn entry(volume: &Volume, snapshot: &ServiceSnapshot, id: MountId) -> Option<LogEntry> {
     let table = Table::read(volume);
     let record = table
         .records(volume.state().unmount_barrier)
         .find(|record| record.rid.value() == id)?;
     let mut entry = host_at(
         record.addr?,
-        fence_param(&edition.annex.profiles.get(&id)?.plug).ok()?,
+        fence_param(&snapshot.annex.profiles.get(&id)?.plug).ok()?,
     );
     entry.ballot.rid = record.rid;
     Some(entry)
 }
 
 /// Fences as a successor would, and prints the result. Returns whether the fence was confirmed.
-fn switch_off(means: &Means, victim: LogEntry, node: &str) -> bool {
+fn switch_off(config: &Means, victim: LogEntry, node: &str) -> bool {
     let begun = Instant::now();
     let mut failures = Vec::new();
-    let agent = means.fence_for_drill(&victim, &mut failures);
+    let agent = config.fence_for_drill(&victim, &mut failures);
     failures
         .iter()
         .for_each(|why| print_progress(format!("fence {node}: {why}")));

@@ -68,14 +68,14 @@ pub(in crate::cli) fn run(args: &Args) -> Result<(), Exit> {
     };
     let health = drill
         .cluster
-        .health_through(&drill.cluster.caller().with_long_timeout())?;
+        .health_through(&drill.cluster.client().with_long_timeout())?;
     drill.cluster.fail_if_interrupted()?;
     show::print_line(&(health.text() + "\n"));
     match (target, health.view().snapshot) {
         _ if !health.works() => {
             Err(Exit::Down.because("the cluster is not serving. Repair that before a drill"))
         }
-        (Some(target), Some(edition)) => target.fence(&drill, edition, &health.view()),
+        (Some(target), Some(snapshot)) => target.fence(&drill, snapshot, &health.view()),
         (Some(_), None) => Err(Exit::Usage.because("--fence needs a service, and this cluster runs none")),
         (None, _) => drill.move_to_each_standby(health.has_store && !drill.cluster.has_service),
     }
@@ -95,7 +95,7 @@ impl Drill {
         let (cluster, refused) = (&self.cluster, |why: String| Exit::Refused.because(printable(why)));
         self.await_replicas().map_err(refused)?;
         let reply = cluster
-            .caller()
+            .client()
             .with_long_timeout()
             .await_target(None, ARRIVAL_TIME)
             .map_err(|why| refused(why.into()))?;
@@ -145,17 +145,17 @@ impl Drill {
 
     /// Moves to one host, and prints the times.
     fn move_to(&self, name: &str, key: Option<&TrialKey>) -> Result<(), String> {
-        let (caller, value) = (
-            self.cluster.caller().with_long_timeout(),
+        let (client, value) = (
+            self.cluster.client().with_long_timeout(),
             key.map(TrialKey::write).transpose()?,
         );
         let times = match (
-            caller.switch_over(Some(name), RETURN_TIME, self.timeout)?,
+            client.switch_over(Some(name), RETURN_TIME, self.timeout)?,
             key.zip(value),
         ) {
             (None, _) => {
                 let works = |view: &ClusterView<'_>| view.service_works() || !view.has_service();
-                let reply = caller
+                let reply = client
                     .await_view(self.timeout, works)?
                     .filter(|it| works(&it.view()));
                 reply.ok_or("the service was not ready there within --wait-ms")?;

@@ -84,19 +84,19 @@ impl ServiceFile {
             origin: path.display().to_string(),
             is_off: false,
         };
-        let own = path.with_extension("host.toml");
+        let host_file = path.with_extension("host.toml");
         let mut file = Self {
             settings: vec![default],
             hash: None,
             path,
         };
         file.overlay(read(&file.path)?);
-        let meanings = file.settings.iter().map(|each| (&each.option, &each.value));
+        let pairs = file.settings.iter().map(|each| (&each.option, &each.value));
         file.hash = Some(crate::machine::fnv1a(
-            json!(Vec::from_iter(meanings)).to_string().as_bytes(),
+            json!(Vec::from_iter(pairs)).to_string().as_bytes(),
         ));
-        if entry_exists(&own) {
-            file.overlay(read(&own)?);
+        if entry_exists(&host_file) {
+            file.overlay(read(&host_file)?);
         }
         // Resolve device tags only after hashing, because the paths may differ between hosts.
         for Setting {
@@ -114,13 +114,13 @@ impl ServiceFile {
     }
 
     /// Recovers `device` and `node` from an invalid file, so that a running service stays manageable.
-    fn load_despite_error(mistake: String, argument: &OsStr) -> Result<Self, String> {
+    fn load_despite_error(error: String, argument: &OsStr) -> Result<Self, String> {
         let file = path_of(argument).and_then(|path| Self::load(path, parser::salvage).ok());
         let Some(file) = file.filter(|file| file.device().is_ok()) else {
-            return Err(mistake);
+            return Err(error);
         };
         log_error(format_args!(
-            "{mistake}. Fix this before ostrakon starts again on this host"
+            "{error}. Fix this before ostrakon starts again on this host"
         ));
         Ok(Self { hash: None, ..file })
     }
@@ -129,7 +129,7 @@ impl ServiceFile {
     pub(in crate::cli) fn with_device(argument: &Path) -> Result<(Option<Self>, PathBuf), String> {
         let name = argument.as_os_str();
         Self::missing(name).into_iter().for_each(log_error);
-        let file = Self::find(name).or_else(|mistake| Self::load_despite_error(mistake, name).map(Some))?;
+        let file = Self::find(name).or_else(|error| Self::load_despite_error(error, name).map(Some))?;
         let device = file.as_ref().map(Self::device).transpose()?;
         let device = device.map_or(argument, Path::new).to_owned();
         Ok((file, device))
@@ -255,13 +255,13 @@ impl ServiceFile {
             false => "",
         };
         let message: String = [message, hint].concat();
-        let own = self.path.with_extension("host.toml");
-        let state = if entry_exists(&own) {
+        let host_file = self.path.with_extension("host.toml");
+        let state = if entry_exists(&host_file) {
             ""
         } else {
             ", which does not exist"
         };
-        message.replace("NAME.host.toml", &format!("{}{state}", own.display()))
+        message.replace("NAME.host.toml", &format!("{}{state}", host_file.display()))
     }
 
     /// Prefixes a message with the file and line of the option or value that it mentions.

@@ -28,7 +28,7 @@ impl Health<'_> {
             "advice": self.advice(),
             "summary": self.leader_summary(),
             "works": self.works(),
-            "leader_answers": self.answers(),
+            "leader_answers": self.has_responded(),
             "node": view.leader().map(|leader| leader.node()),
             "hosts": Vec::from_iter(hosts),
             "not_heard": self.absent,

@@ -53,8 +53,8 @@ pub(in crate::cli) struct Health<'a> {
 
 /// The voters recorded on the volume: the holders of its seats (leader slots), and those in its client table.
 fn known_voters(volume: &Volume) -> Vec<(SocketAddr, Option<MountId>)> {
-    let tenants = Seats::owners(volume).ok().flatten().into_iter().flatten();
-    let seats = tenants.filter_map(|tenant| match tenant {
+    let owners = Seats::owners(volume).ok().flatten().into_iter().flatten();
+    let seats = owners.filter_map(|owner| match owner {
         SeatOwner::Host(holder) => Some((holder.addr, None)),
         _ => None,
     });
@@ -72,7 +72,7 @@ impl<'a> Health<'a> {
         name: &'a str,
         file: &'a ServiceFile,
         mut volume: Volume,
-        caller: &AdminClient<'_>,
+        client: &AdminClient<'_>,
     ) -> Result<Self, String> {
         let (known, has_store) = (known_voters(&volume), StoreHead::read(&volume).is_some());
         let absent_from = |view: &ClusterView<'_>| -> BTreeSet<SocketAddr> {
@@ -97,23 +97,23 @@ impl<'a> Health<'a> {
             let server: Ballot = volume.view().live_server()?;
             Some((server, Region::read(volume).voters().get(&server.rid)?.write_nr))
         };
-        let named = |volume: &Volume| volume.view().live_server().and(volume.state().server_addr);
+        let leader_addr = |volume: &Volume| volume.view().live_server().and(volume.state().server_addr);
         let before = last_write(&volume);
         // For a service, query even without a leader, to wait out an election in progress.
-        let reply = match named(&volume).is_some() || caller.subject == Subject::Service {
-            true => caller.await_view(ARRIVAL_TIME, is_settled)?,
+        let reply = match leader_addr(&volume).is_some() || client.subject == Subject::Service {
+            true => client.await_view(ARRIVAL_TIME, is_settled)?,
             false => None,
         };
-        let asked = named(&volume);
+        let asked = leader_addr(&volume);
         volume.reread().map_err(|error| error.to_string())?;
         let absent = reply
             .as_ref()
             .map(|reply| absent_from(&reply.view()))
             .unwrap_or_default();
-        let leader = match (named(&volume).or(asked.filter(|_| reply.is_some())), reply) {
+        let leader = match (leader_addr(&volume).or(asked.filter(|_| reply.is_some())), reply) {
             (None, _) => LeaderStatus::None,
             (Some(addr), Some(reply)) => LeaderStatus::Answers(addr, Box::new(reply)),
-            (Some(addr), _) if caller.no_reply.get() == NoReplyReason::TableFull => {
+            (Some(addr), _) if client.no_reply.get() == NoReplyReason::TableFull => {
                 LeaderStatus::TableFull(addr)
             }
             (Some(addr), _) if last_write(&volume) > before => LeaderStatus::Unreachable(addr),
@@ -129,7 +129,7 @@ impl<'a> Health<'a> {
                 .copied()
                 .filter(|&addr| sends_challenge(addr))
                 .collect(),
-            subject: caller.subject,
+            subject: client.subject,
             name,
             file,
             volume,
@@ -151,7 +151,7 @@ impl<'a> Health<'a> {
     }
 
     /// Whether the leader responded, and for a service, whether it published the service's status.
-    pub(super) fn answers(&self) -> bool {
+    pub(super) fn has_responded(&self) -> bool {
         match self.subject {
             Subject::Voters => matches!(
                 self.leader,

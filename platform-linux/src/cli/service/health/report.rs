@@ -142,7 +142,7 @@ impl Health<'_> {
                 .map(|it| it.to_string()),
         );
         advice.extend(view.replicas().and_then(|replicas| replicas.resync_risk.clone()));
-        for (key, hosts) in view.snapshot.iter().flat_map(|edition| edition.disagreements()) {
+        for (key, hosts) in view.snapshot.iter().flat_map(|snapshot| snapshot.disagreements()) {
             let values = Vec::from_iter(hosts.iter().map(|(node, value)| format!("{node} has {value}")));
             advice.push(format!(
                 "the hosts need the same {key}, but {}",

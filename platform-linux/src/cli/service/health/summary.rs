@@ -58,8 +58,8 @@ impl Health<'_> {
     /// failures.
     fn why_no_answer(&self) -> String {
         let state = self.volume.state();
-        let unsilenced = Region::read(&self.volume).live_entries(self.volume.view().silent_up_to());
-        let mut victims = unsilenced.values().filter(|entry| !entry.fence_confirmed);
+        let live_entries = Region::read(&self.volume).live_entries(self.volume.view().silent_up_to());
+        let mut victims = live_entries.values().filter(|entry| !entry.fence_confirmed);
         let failure =
             victims.find_map(|it| Some((it, RuntimeDir::default_dir().unfenced(state.volume, it.ballot)?)));
         match (failure, &self.leader) {
@@ -70,7 +70,7 @@ impl Health<'_> {
                 shell_word(self.name),
                 victim.ballot
             ),
-            (None, LeaderStatus::Unresponsive(addr)) if unsilenced.len() > 1 => {
+            (None, LeaderStatus::Unresponsive(addr)) if live_entries.len() > 1 => {
                 format!("the leader at {addr} does not answer, and a failover has begun but not finished")
             }
             (None, LeaderStatus::Unresponsive(addr)) => format!(
@@ -99,14 +99,14 @@ impl Health<'_> {
                 _ => self.leader_summary(),
             };
         };
-        let heir = bulletin.heir().and_then(|heir| bulletin.hosts.get(&heir));
-        let by_hand = bulletin.mounted_by_hand();
+        let target = bulletin.heir().and_then(|heir| bulletin.hosts.get(&heir));
+        let manual_mount = bulletin.mounted_by_hand();
         let age = Duration::from_secs(clock::unix_ms().saturating_sub(host.since_ms) / 1000);
         let mut text = match (&host.activity, &host.obstacle) {
-            (Activity::Idle, _) if bulletin.directives.maintenance || by_hand.is_some() => {
+            (Activity::Idle, _) if bulletin.directives.maintenance || manual_mount.is_some() => {
                 "stopped".to_owned()
             }
-            (Activity::Idle, Some(_)) if heir.is_none() => "stopped, because no host may run it".to_owned(),
+            (Activity::Idle, Some(_)) if target.is_none() => "stopped, because no host may run it".to_owned(),
             (Activity::Idle, _) => "about to start".to_owned(),
             (Activity::Settling, _) => format!("about to start on {}, which {}", host.node, host.activity),
             (activity, _) => format!(
@@ -116,9 +116,9 @@ impl Health<'_> {
             ),
         };
         text.extend((host.activity != Activity::Idle).then(|| successors(&view)));
-        text.extend(heir.map(|heir| format!("; moves to {}", heir.node)));
+        text.extend(target.map(|heir| format!("; moves to {}", heir.node)));
         text.extend(bulletin.directives.maintenance.then_some("; in maintenance"));
-        text.extend(by_hand.map(|host| format!("; {}", Blocker::ManualMount(&host.node))));
+        text.extend(manual_mount.map(|host| format!("; {}", Blocker::ManualMount(&host.node))));
         printable(text)
     }
 }

@@ -42,7 +42,7 @@ fn revision(path: &Path) -> u64 {
     let mut source = Source::open(&volume).unwrap();
     let survey = Survey::scan(&source, Scope::Everything, &mut |_, _| {}).unwrap();
     assert!(survey.flaws.is_empty(), "{:?}", survey.flaws);
-    Draft::of(&mut source, &survey).unwrap().revision()
+    Draft::build(&mut source, &survey).unwrap().revision()
 }
 
 #[test]

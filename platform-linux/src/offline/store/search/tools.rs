@@ -18,8 +18,8 @@ use super::{Map, pick};
 use crate::disk::{Access, DeviceFile, IoError};
 use crate::offline::exclusive::{Write, write_durably};
 use crate::offline::format::{Leaders, StoreOptions};
-use crate::offline::store::draft::{Checkpoint, Leaf, pack};
-use crate::offline::store::rewrite::{Growth, Skip, Voters, grow, leap, repair, upgrade};
+use crate::offline::store::draft::{Checkpoint, DraftPage, pack};
+use crate::offline::store::rewrite::{GrowOptions, Skip, Voters, advance_counters, grow, repair, upgrade};
 use crate::offline::store::tests::{flip, image, read};
 use crate::offline::store::{Draft, Flaw, Loss, Result, Scope, Source, StoreError, Survey};
 use crate::offline::{Volume, checksum};
@@ -28,9 +28,9 @@ use crate::offline::{Volume, checksum};
 enum Tool {
     Repair,
     Upgrade,
-    Grow(Growth),
+    Grow(GrowOptions),
     /// What a promotion does to the store.
-    Leap,
+    Promote,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -52,7 +52,7 @@ struct Report {
 impl Report {
     /// Whether a repair has reported that this key may be lost.
     fn names(&self, key: &[u8]) -> bool {
-        let mut ranges = self.flaws.iter().filter_map(|flaw| flaw.part.keys());
+        let mut ranges = self.flaws.iter().filter_map(|flaw| flaw.kind.keys());
         ranges.any(|(from, below)| key >= from && below.is_none_or(|below| key < below))
             || self.losses.iter().any(|loss| match loss {
                 Loss::Value(lost) => lost == key,
@@ -77,13 +77,13 @@ impl Tool {
                 Err(StoreError::GrownTooLittle(_)) => Ok(()),
                 grown => grown.map(drop),
             },
-            Self::Leap => {
+            Self::Promote => {
                 let skip = Skip {
                     revisions: 1 << 20,
                     generations: 1 << 20,
                     checkpoints: 1 << 20,
                 };
-                leap(Volume::open(path, Access::ReadWrite)?, |_| skip, write).map(drop)
+                advance_counters(Volume::open(path, Access::ReadWrite)?, |_| skip, write).map(drop)
             }
         }
     }
@@ -149,7 +149,7 @@ impl Image {
             &[(1, false), (4, false), (17, false), (400, true), (400, true)],
         );
         let leaves: Vec<u64> = self.with_source(|source| {
-            let survey: Survey = Survey::scan(source, Scope::Skeleton, &mut |_, _| {}).unwrap();
+            let survey: Survey = Survey::scan(source, Scope::WithoutLeaves, &mut |_, _| {}).unwrap();
             let is_history = |link: Link| {
                 let sheet: Sheet = source.page(link).unwrap().unwrap();
                 sheet
@@ -181,10 +181,10 @@ impl Image {
     /// Splits leaves until hardly a page is free, as releases up to 0.6.0 could. The log stays.
     pub(super) fn exhaust(&self, rng: &mut Rng) {
         let blocks: Vec<Placed> = self.with_source(|source| {
-            let survey: Survey = Survey::scan(source, Scope::Skeleton, &mut |_, _| {}).unwrap();
-            let mut draft: Draft = Draft::as_found(&survey);
+            let survey: Survey = Survey::scan(source, Scope::WithoutLeaves, &mut |_, _| {}).unwrap();
+            let mut draft: Draft = Draft::from_survey(&survey);
             for (_, leaf) in &mut draft.leaves {
-                *leaf = Leaf::New(Box::new(leaf.read(source).unwrap()));
+                *leaf = DraftPage::New(Box::new(leaf.read(source).unwrap()));
             }
             let used_max: usize = source.codec.places().len() - rng.usize(16..40);
             loop {
@@ -221,7 +221,7 @@ impl Image {
 
     fn draw_tool(&self, rng: &mut Rng) -> Tool {
         let blocks: u64 = self.layout().blocks() + rng.u64(256..500);
-        let growth = Growth {
+        let growth = GrowOptions {
             device_blocks: Some(self.first + blocks),
             options: StoreOptions {
                 bytes: Some(blocks * BLOCK_BYTES as u64),
@@ -229,11 +229,11 @@ impl Image {
                 history_bytes: pick(rng, &[None, None, None, Some(100_000)]),
             },
             voters: Voters::Stopped,
-            ..Growth::default()
+            ..GrowOptions::default()
         };
         pick(
             rng,
-            &[Tool::Repair, Tool::Upgrade, Tool::Grow(growth), Tool::Leap],
+            &[Tool::Repair, Tool::Upgrade, Tool::Grow(growth), Tool::Promote],
         )
     }
 
@@ -244,7 +244,7 @@ impl Image {
         let fault: Option<Fault> = self.interrupt(rng, tool, report);
         let is_closed: bool = self.with_source(|source| source.open_layout().is_err());
         assert!(!is_closed || fault != Some(Fault::FailedWrite), "{tool:?}");
-        if fault.is_none() || is_closed || matches!(tool, Tool::Leap) {
+        if fault.is_none() || is_closed || matches!(tool, Tool::Promote) {
             tool.run(self.file.path(), report, &mut write_durably)
                 .unwrap_or_else(|error| panic!("{tool:?}: {error}"));
         }
