@@ -32,7 +32,7 @@ pub(crate) struct Node {
     pub(crate) resync_failures: ResyncFailures,
     /// This host is shutting down, and no longer waits for a resync.
     pub(crate) is_leaving: bool,
-    /// The highest replica rank that this host has seen. A replica below it is out of date (C10).
+    /// The highest replica rank that this host has seen. A replica below it is out of date (C10, C18).
     pub(crate) highest_rank: Rank,
     /// The platform reports that this host has lost its network.
     pub(crate) is_cut_off: bool,
@@ -80,6 +80,12 @@ impl Node {
     /// C18: a protected replica knows of a higher rank, so it neither begins to lead nor invites.
     pub(crate) fn is_contested(&self, head: &Head) -> bool {
         self.is_protected(head) && head.rank() < Some(self.highest_rank)
+    }
+
+    /// Whether to report split brain: by C14, or because the witness does not order two promotions (C18).
+    fn needs_operator_choice(&self) -> bool {
+        let is_contested: bool = self.replica.head().is_some_and(|head| self.is_contested(&head));
+        self.is_split() || is_contested && self.witness.id().is_some()
     }
 
     /// Whether the resync target, local or remote, could be promoted.
@@ -154,7 +160,7 @@ impl Node {
         };
         match head.standing {
             _ if !self.io.rules().may_lead(&head) => Some(Obstacle::Behind),
-            _ if self.is_split() => Some(Obstacle::Split),
+            _ if self.needs_operator_choice() => Some(Obstacle::Split),
             _ if self.is_contested(&head) => Some(Obstacle::Unconfirmed),
             Standing::Alone => (!self.witness.was_probed(now)).then_some(Obstacle::Unconfirmed),
             _ if self.could_consent(&head) => None,
@@ -171,7 +177,7 @@ impl Node {
         let replicas = match (peer, resync_percent.or(peer.and_then(|peer| peer.resync_percent))) {
             _ if self.is_in_sync() => Redundancy::Two,
             _ if head.is_none() => Redundancy::One(Degraded::OwnReplica),
-            _ if self.is_split() => Redundancy::One(Degraded::Split),
+            _ if self.needs_operator_choice() => Redundancy::One(Degraded::Split),
             (None, _) => Redundancy::One(stall.unwrap_or(Degraded::Peer)),
             _ if self.is_peer_leaving() => Redundancy::One(Degraded::Peer),
             (_, Some(percent)) => stall.map_or(Redundancy::Resyncing(percent), Redundancy::One),

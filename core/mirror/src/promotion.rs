@@ -5,6 +5,8 @@
 //! witness. So a promoted replica yields to a higher rank only on proof of that, and otherwise reports
 //! split brain.
 
+use core::cmp::Ordering;
+
 use crate::blocks::Card;
 use crate::rules::{Head, Rank, Rule, Rules, Standing, WitnessId};
 
@@ -37,18 +39,18 @@ pub fn is_protected(rules: Rules, head: &Head, own_card: Option<Card>) -> bool {
 }
 
 /// The next header of a protected replica. `peer` is the rank that the connected host reports for itself.
-pub(crate) fn contest(head: Head, newest: Rank, peer: Option<Rank>) -> Option<Head> {
-    if head.rank() < Some(newest) {
-        // Equal ranks make both hosts report split brain (C14). The epoch of a paired rank would outrank it.
-        newest.is_alone.then_some(Head {
-            epoch: newest.epoch,
-            ..head
-        })
-    } else {
-        // The hosts have met with equal ranks, so any higher one comes from the operator's next choice.
-        (head.rank() == peer).then_some(Head {
+/// Only an unreadable witness could still hold the proof that this replica was abandoned.
+pub(crate) fn contest(head: Head, peer: Option<Rank>, is_witness_readable: bool) -> Option<Head> {
+    // Adopting a rank that the peer does not hold as a standalone replica could outrank its newer data.
+    let epoch: u64 = peer.filter(|peer| peer.is_alone)?.epoch;
+    match epoch.cmp(&head.epoch) {
+        // Equal ranks make both hosts report split brain (C14).
+        Ordering::Greater => is_witness_readable.then_some(Head { epoch, ..head }),
+        // The hosts have met, so any higher rank comes from the operator's next choice.
+        Ordering::Equal => Some(Head {
             witness: None,
             ..head
-        })
+        }),
+        Ordering::Less => None,
     }
 }

@@ -44,11 +44,12 @@ pub struct Head {
     pub epoch: u64,
     /// The id of the last pairing or accepted invitation.
     pub pair: Option<PairId>,
-    /// The witness at which this replica may claim.
+    /// The witness at which this replica may claim, or `promotion::PROMOTED`.
     pub witness: Option<WitnessId>,
 }
 
-/// Orders replica headers by recency. A replica that sees a higher rank than its own is out of date (C10).
+/// Orders replica headers by recency. A replica that sees a higher rank than its own is out of date (C10),
+/// unless its promotion protects it (C18).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct Rank {
     /// The header's epoch.

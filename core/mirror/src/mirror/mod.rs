@@ -337,7 +337,7 @@ impl Mirror {
         self.poll_components(now);
     }
 
-    /// Marks the replica out of date if a newer one is known (C10), and closes it if its file was deleted.
+    /// Marks the replica out of date if a newer one is known (C10, C18), and closes a deleted one.
     fn retire_stale_replica(&mut self, now: Instant) {
         self.node.update_highest_rank();
         let Some(head) = self.node.replica.settled_head() else {
@@ -345,9 +345,7 @@ impl Mirror {
         };
         if self.node.is_protected(&head) {
             let peer: Option<Rank> = self.node.peer_head().and_then(|peer| peer.rank());
-            if let Some(next) = promotion::contest(head, self.node.highest_rank, peer)
-                && (next.rank() == head.rank() || self.node.witness.was_consulted(now))
-            {
+            if let Some(next) = promotion::contest(head, peer, self.node.witness.id().is_some()) {
                 self.node.replica.set_diverged(&mut self.node.io, next, true);
             }
         } else if let Some(behind) = self.node.io.rules().outranked(&head, self.node.highest_rank) {

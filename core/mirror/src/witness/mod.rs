@@ -38,9 +38,6 @@ const FIRST_PROBE_TIME: Duration = Duration::from_secs(1);
 /// A card with a stamp that is up to this much higher was written later by the same process.
 const STAMPS_MAX: u64 = 1 << 32;
 
-/// How long an outranked, promoted replica waits for the witness before it reports split brain (C18).
-const CONSULT_TIMEOUT: Duration = Duration::from_secs(10);
-
 /// The id of a witness, and the stamp of a card on it.
 type CardStamp = (WitnessId, u64);
 
@@ -99,8 +96,6 @@ pub(crate) struct Witness {
     mean_latency: Duration,
     /// The end of the wait for the first probe. Zero once a probe has finished.
     probed_by: Instant,
-    /// When [`CONSULT_TIMEOUT`] expires.
-    consulted_by: Instant,
 }
 
 impl Witness {
@@ -119,7 +114,6 @@ impl Witness {
             slow_until: now,
             mean_latency: Duration::ZERO,
             probed_by: now + FIRST_PROBE_TIME,
-            consulted_by: now + CONSULT_TIMEOUT,
         }
     }
 
@@ -127,7 +121,6 @@ impl Witness {
         *self = Self {
             is_open,
             probed_by: self.probed_by,
-            consulted_by: self.consulted_by,
             ..Self::new(now, self.stamp)
         };
     }
@@ -144,11 +137,6 @@ impl Witness {
     /// Whether the first probe has finished, or the wait for it has timed out.
     pub(crate) fn was_probed(&self, now: Instant) -> bool {
         now >= self.probed_by
-    }
-
-    /// Whether the status records have been read, or the witness has had enough time for that.
-    pub(crate) fn was_consulted(&self, now: Instant) -> bool {
-        self.state.is_ok() || now >= self.consulted_by
     }
 
     pub(crate) fn trouble(&self, now: Instant) -> Option<WitnessTrouble> {

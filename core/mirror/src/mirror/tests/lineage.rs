@@ -7,9 +7,9 @@ use ostrakon_core::store::{Block, Notice};
 
 use super::rig::{Rig, map, map_of, place, root};
 use super::{EPOCH, OTHER_PAIR, head, reads_store, resync};
-use crate::promotion;
 use crate::rules::Standing::{self, Alone, Behind, Paired};
-use crate::rules::{GENERATIONS_PER_LEAP, Head, Rule, Rules};
+use crate::rules::{GENERATIONS_PER_LEAP, Head, Rank, Rule, Rules};
+use crate::{Device, Obstacle, promotion};
 
 const BLANK: Block = [0; _];
 const CORRUPT: Block = [0xAA; _];
@@ -129,13 +129,17 @@ fn a_resumed_resync_keeps_the_lineage_of_the_first_attempt() {
     }
 }
 
-/// The state and the split brain flag of each replica, after a later promotion has met a higher one.
-fn after_missed_promotion(rules: Rules) -> [(Standing, bool); 2] {
-    let heads: [Head; 2] = [2_048, 4_096].map(|epoch| Head {
+const fn protected(epoch: u64) -> Head {
+    Head {
         epoch,
         witness: Some(promotion::PROMOTED),
         ..PROMOTED
-    });
+    }
+}
+
+/// The state and the split brain flag of each replica, after a later promotion has met a higher one.
+fn after_missed_promotion(rules: Rules) -> [(Standing, bool); 2] {
+    let heads: [Head; 2] = [2_048, 4_096].map(protected);
     let mut rig: Rig = Rig::new(rules, heads);
     rig.link();
     rig.pass(Duration::from_secs(3));
@@ -146,4 +150,32 @@ fn after_missed_promotion(rules: Rules) -> [(Standing, bool); 2] {
 fn a_promoted_replica_does_not_yield_to_a_promotion_that_never_saw_it() {
     assert_eq!(after_missed_promotion(Rules::ALL), [(Alone, true); 2]);
     assert_eq!(after_missed_promotion(OLD), [(Behind, false), (Alone, false)]);
+}
+
+#[test]
+fn a_restored_promoted_replica_does_not_adopt_its_lost_rank() {
+    let epoch: u64 = 2_049;
+    let mut rig: Rig = Rig::new(Rules::ALL, [protected(2_048), Head { epoch, ..OUTRANKED }]);
+    rig.hosts[1].mirror.node.highest_rank = Rank {
+        epoch,
+        is_alone: true,
+    };
+    rig.link();
+    rig.pass(Duration::from_secs(3));
+    assert_eq!(
+        (rig.head(0), rig.report(0).obstacle),
+        (protected(2_048), Some(Obstacle::Split))
+    );
+}
+
+#[test]
+fn an_outranked_promoted_replica_waits_for_the_witness() {
+    let mut rig: Rig = Rig::new(Rules::ALL, [2_048, 4_096].map(protected));
+    rig.hosts[0].mirror.handle_vanished(rig.now, Device::Witness);
+    rig.link();
+    rig.pass(Duration::from_secs(15));
+    assert_eq!(
+        [0, 1].map(|host| rig.report(host).obstacle),
+        [Some(Obstacle::Unconfirmed), None]
+    );
 }

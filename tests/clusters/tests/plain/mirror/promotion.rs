@@ -3,8 +3,10 @@
 use std::fs;
 use std::path::PathBuf;
 
-use ostrakon_harness::failure::Result;
+use ostrakon_harness::failure::{Result, ensure};
 use ostrakon_harness::mirrored::{Device, Mirrored};
+use ostrakon_harness::wait::retry;
+use serde_json::Value;
 
 use super::{has_town, paired, says, will_say};
 
@@ -14,6 +16,15 @@ fn serve(hosts: &mut Mirrored, host: usize, town: &str) -> Result<()> {
     hosts.boot(host)?;
     hosts.run(host, &format!("kv put WITNESS town {town}"))?;
     hosts.stop(host)
+}
+
+/// The next promotion reads both ranks from the witness, so a report of one host is not enough.
+fn wait_for_split_brain(hosts: &Mirrored) -> Result<()> {
+    retry("split brain on the witness", || {
+        let status: Value = hosts.status(0)?;
+        ensure(status["mirror"]["split_brain"] == true, || status.to_string())
+    })?;
+    will_say(hosts, 0, 0, "status WITNESS", "split brain")
 }
 
 #[test]
@@ -33,7 +44,7 @@ fn a_promotion_that_misses_another_is_reported_and_the_last_one_survives_a_failo
     says(&hosts, 0, 3, PROMOTE, "the only up-to-date replica already")?;
     serve(&mut hosts, 0, "Thebes")?;
     (0..2).try_for_each(|host| hosts.start(host))?;
-    will_say(&hosts, 0, 0, "status WITNESS", "split brain")?;
+    wait_for_split_brain(&hosts)?;
     (0..2).try_for_each(|host| hosts.kill(host))?;
 
     hosts.run(0, PROMOTE)?;
@@ -56,7 +67,7 @@ fn promotions_that_no_witness_recorded_do_not_overwrite_a_later_one() -> Result<
     }
     hosts.boot(1)?;
     hosts.start(0)?;
-    will_say(&hosts, 1, 0, "status WITNESS", "split brain")?;
+    wait_for_split_brain(&hosts)?;
     (0..2).try_for_each(|host| hosts.kill(host))?;
 
     hosts.run(1, PROMOTE)?;
