@@ -25,7 +25,7 @@ fn is_specified(section: &str, offset: usize, name: &str) -> bool {
 fn the_specification_lists_the_golden_fields_where_they_are() {
     let header_bytes = 64;
     for (heading, fields, starts_with_header) in [
-        ("\n## Super block\n", SUPER, true),
+        ("\n## Superblock\n", SUPER, true),
         ("\n## Quorum block\n", QUORUM, true),
         ("\n## Quorum block\n", EMPTY, true),
         ("\n## Doorbell\n", DOORBELL, true),

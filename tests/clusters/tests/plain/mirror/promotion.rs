@@ -71,7 +71,7 @@ fn promotions_that_no_witness_recorded_do_not_overwrite_a_later_one() -> Result<
     (0..2).try_for_each(|host| hosts.kill(host))?;
 
     hosts.run(1, PROMOTE)?;
-    (0..2).try_for_each(|host| hosts.boot(host))?;
+    (0..2).rev().try_for_each(|host| hosts.boot(host))?;
     let leader: usize = hosts.wait_for_two_copies()?;
     hosts.kill(leader)?;
     has_town(&hosts, 1 - leader, "Thebes")
