@@ -25,8 +25,8 @@ cargo xtask test ARGUMENTS OF cargo test
 Builds the tests, and runs them side by side. Prints one line per suite, why tests were skipped, and
 each failure with the command that repeats it. The whole output is in target/test-logs.
 
-  --all   also the slow classes: tests that need root, tests that build the C library, and tests
-          with short timeouts, which need the machine alone
+  --all   also long searches and waits (modules named `slow`), tests that need root, tests that
+          build the C library, and tests with short timeouts, which need an idle machine
 
 Other arguments go to `cargo test --workspace`, which runs one suite after the other.
 ";
@@ -98,11 +98,12 @@ pub(crate) fn run(extent: Extent) -> Result<Report> {
 
 /// Runs a suite, and prints its line.
 fn run_suite(suite: &Suite, extent: Extent, binary: &Path, totals: &Mutex<Totals>) -> Result<()> {
-    if extent == Extent::Quick && suite.class.is_slow() {
-        let count = suite.count()?;
-        totals.lock().expect("no lane panics").left_out += count;
+    let selected: Option<Suite> = suite.select(extent);
+    let left_out: usize = suite.count_left_out(selected.as_ref())?;
+    totals.lock().expect("no lane panics").left_out += left_out;
+    let Some(suite): Option<Suite> = selected else {
         return Ok(());
-    }
+    };
     let started = Instant::now();
     let reasons = new_reasons()?;
     let (status, text) = suite.run(binary, reasons.path())?;

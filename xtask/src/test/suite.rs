@@ -4,11 +4,13 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 
-use ostrakon_harness::cargo::{BINARY_VARIABLE, cargo, target_folder, workspace};
-use ostrakon_harness::failure::{During, Failure, Result, ensure};
+use ostrakon_harness::cargo::{BINARY_VARIABLE, build_with_front, cargo, target_folder, workspace};
+use ostrakon_harness::failure::{During, Result, ensure};
 use ostrakon_harness::processes::{Wrapper, output, run};
 use ostrakon_harness::skipped;
 use serde_json::Value;
+
+use super::Extent;
 
 /// What a suite needs. The suites of one class run one after the other.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -48,6 +50,9 @@ const CLASSES: [(&str, Class); 14] = [
 /// In any suite, the tests in a module of this name belong to [`Class::Timed`].
 const TIMED_MODULE: &str = "timed::";
 
+/// In any suite, the tests in a module of this name run only with `--all`. They keep their class.
+const SLOW_MODULE: &str = "slow::";
+
 impl Class {
     fn of(name: &str) -> Self {
         let found = CLASSES.iter().find(|(start, _)| name.starts_with(start));
@@ -55,7 +60,7 @@ impl Class {
     }
 
     /// Whether only `--all` runs it.
-    pub(super) fn is_slow(self) -> bool {
+    fn needs_all(self) -> bool {
         matches!(self, Self::Compiling | Self::Root | Self::Timed)
     }
 
@@ -89,7 +94,7 @@ pub(super) struct Suite {
 /// Builds all tests. Returns the program `ostrakon` and the suites.
 pub(super) fn build() -> Result<(PathBuf, Vec<Suite>)> {
     let mut command = cargo("test --workspace --no-run --message-format=json-render-diagnostics");
-    let (mut binary, mut suites) = (None, Vec::new());
+    let mut suites: Vec<Suite> = Vec::new();
     for line in output(command.stderr(Stdio::inherit()))?.lines() {
         let message: Value = serde_json::from_str(line).during("reading cargo's messages")?;
         let path = |field: &str| message[field].as_str().map(PathBuf::from);
@@ -112,8 +117,6 @@ pub(super) fn build() -> Result<(PathBuf, Vec<Suite>)> {
             ensure(in_parts == whole, || {
                 format!("the classes of {target} have {in_parts} tests, expected {whole}")
             })?;
-        } else if target == "ostrakon" {
-            binary = Some(program);
         }
     }
     suites.sort_by(|one, other| one.name.cmp(&other.name));
@@ -123,8 +126,8 @@ pub(super) fn build() -> Result<(PathBuf, Vec<Suite>)> {
         "--doc",
         None,
     ));
-    let binary = binary.ok_or_else(|| Failure::new("cargo built no program ostrakon"))?;
-    Ok((binary, suites))
+    // `cargo test` builds a package's programs only if it has integration tests, and theirs has none.
+    Ok((build_with_front(false)?, suites))
 }
 
 impl Suite {
@@ -156,6 +159,28 @@ impl Suite {
         [Self { filter, ..self }, timed]
     }
 
+    /// The part of this suite that `extent` runs, if any.
+    pub(super) fn select(&self, extent: Extent) -> Option<Self> {
+        match extent {
+            Extent::Quick if self.class.needs_all() => None,
+            Extent::Quick if self.program.is_some() => Some(Self {
+                filter: &["--skip", TIMED_MODULE, "--skip", SLOW_MODULE],
+                ..self.clone()
+            }),
+            Extent::Quick | Extent::All => Some(self.clone()),
+        }
+    }
+
+    /// The number of its tests that `selected`, a result of [`Self::select`], does not run.
+    pub(super) fn count_left_out(&self, selected: Option<&Self>) -> Result<usize> {
+        match selected {
+            None => self.count(),
+            // Listing the doctests would run rustdoc on every crate.
+            Some(part) if part.filter == self.filter => Ok(0),
+            Some(part) => Ok(self.count()? - part.count()?),
+        }
+    }
+
     fn command(&self) -> Command {
         let mut command = match &self.program {
             Some(program) => Command::new(program),
@@ -166,7 +191,7 @@ impl Suite {
     }
 
     /// The number of its tests.
-    pub(super) fn count(&self) -> Result<usize> {
+    fn count(&self) -> Result<usize> {
         let list = output(self.command().arg("--list"))?;
         Ok(list.lines().filter(|line| line.ends_with(": test")).count())
     }
@@ -241,5 +266,20 @@ mod tests {
             (others.count().unwrap(), timed.count().unwrap()),
             (whole.count().unwrap(), 0)
         );
+    }
+
+    mod slow {
+        use super::*;
+
+        /// This test is its own fixture: the only one of this program in a `slow` module.
+        #[test]
+        fn a_slow_test_counts_as_left_out_unless_all_run() {
+            let manifest: PathBuf = workspace().join("Cargo.toml");
+            let suite: Suite = Suite::new(&manifest, "own", "--lib", std::env::current_exe().ok());
+            for (extent, expected) in [(Extent::Quick, 1), (Extent::All, 0)] {
+                let selected: Option<Suite> = suite.select(extent);
+                assert_eq!(suite.count_left_out(selected.as_ref()).unwrap(), expected);
+            }
+        }
     }
 }

@@ -11,7 +11,7 @@ pub(crate) struct Totals {
     passed: usize,
     failed: usize,
     skipped: usize,
-    /// Tests of the classes that did not run.
+    /// Tests that did not run because they need `--all`.
     pub(super) left_out: usize,
     /// Why tests were skipped.
     pub(crate) reasons: BTreeSet<String>,
