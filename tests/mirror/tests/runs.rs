@@ -6,22 +6,23 @@ use clap::ValueEnum;
 use ostrakon_mirror::rules::{Rule, Rules};
 use ostrakon_mirror_tests::{Episode, Plan, Tally, run};
 
-/// Rules that a run of this episode soon misses.
-const RULES: [(Rule, Episode); 14] = [
-    (Rule::NamedWitness, Episode::Ruin),
-    (Rule::Consent, Episode::LostWitness),
-    (Rule::ConsentDurable, Episode::Storm),
-    (Rule::ForwardInResync, Episode::LostHost),
-    (Rule::RangeLock, Episode::LostHost),
-    (Rule::FlushSyncPoint, Episode::InterruptedResync),
-    (Rule::HealReads, Episode::Damage),
-    (Rule::KeepIntact, Episode::Damage),
-    (Rule::BothBitmaps, Episode::Cut),
-    (Rule::SharedPoint, Episode::LostHost),
-    (Rule::SaveFirst, Episode::InterruptedResync),
-    (Rule::NewerWins, Episode::LostWrite),
-    (Rule::HaltOnSplit, Episode::SplitBrain),
-    (Rule::OwnHistory, Episode::Promotion),
+/// Each rule with an episode and a seed that fail without it. The search starts at that seed and
+/// wraps around, so an outdated seed only costs time.
+const RULES: [(Rule, Episode, u64); 14] = [
+    (Rule::NamedWitness, Episode::Ruin, 1),
+    (Rule::Consent, Episode::LostWitness, 0),
+    (Rule::ConsentDurable, Episode::Storm, 16),
+    (Rule::ForwardInResync, Episode::LostHost, 4),
+    (Rule::RangeLock, Episode::LostHost, 12),
+    (Rule::FlushSyncPoint, Episode::InterruptedResync, 8),
+    (Rule::HealReads, Episode::Damage, 1),
+    (Rule::KeepIntact, Episode::Damage, 1),
+    (Rule::BothBitmaps, Episode::Cut, 2),
+    (Rule::SharedPoint, Episode::LostHost, 0),
+    (Rule::SaveFirst, Episode::InterruptedResync, 0),
+    (Rule::NewerWins, Episode::LostWrite, 17),
+    (Rule::HaltOnSplit, Episode::SplitBrain, 0),
+    (Rule::OwnHistory, Episode::Promotion, 1),
 ];
 
 const SEEDS_MAX: u64 = 400;
@@ -35,11 +36,10 @@ const fn plan(seed: u64, episode: Episode, rules: Rules) -> Plan {
     }
 }
 
-#[test]
-fn each_kind_of_episode_keeps_its_promises() {
+fn run_each_episode(seed_count: u64) -> Tally {
     let mut tally = Tally::default();
     for &episode in Episode::value_variants() {
-        for seed in 0..8 {
+        for seed in 0..seed_count {
             tally += run(&plan(seed, episode, Rules::ALL)).unwrap_or_else(|wrong| {
                 let name = episode.to_possible_value().unwrap();
                 let options = format!("--seed {seed} --episode {} --trace", name.get_name());
@@ -47,19 +47,12 @@ fn each_kind_of_episode_keeps_its_promises() {
             });
         }
     }
-    assert!(
-        tally.leaders > 80
-            && tally.answers > 5_000
-            && tally.healed > 0
-            && tally.lost_writes > 0
-            && tally.interrupted_resyncs > 0
-            && tally.promotions > 0
-            && tally.upgrades > 0
-            && tally.repairs > 0
-            && tally.growths > 0
-            && tally.interrupted_commands > 0,
-        "{tally:?}"
-    );
+    tally
+}
+
+#[test]
+fn one_seed_of_each_episode_keeps_its_promises() {
+    run_each_episode(1);
 }
 
 /// The offline tools draw random ids, which must not steer a run.
@@ -74,9 +67,9 @@ fn a_seed_decides_a_run_with_the_offline_tools() {
 /// The model shows this for each rule. These runs show that the code obeys the decisions.
 #[test]
 fn the_store_fails_without_a_rule() {
-    for (rule, episode) in RULES {
+    for (rule, episode, first) in RULES {
         let fails = |seed| run(&plan(seed, episode, Rules::ALL.without(rule))).is_err();
-        assert!((0..SEEDS_MAX).any(fails), "{rule:?}");
+        assert!((first..SEEDS_MAX).chain(0..first).any(fails), "{rule:?}");
     }
 }
 
@@ -88,4 +81,26 @@ fn the_store_fails_without_the_flush_that_ends_a_resync() {
     assert!(
         (0..SEEDS_MAX).any(|seed| !passes(seed, rules.without(Rule::FlushResync)) && passes(seed, rules))
     );
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn each_kind_of_episode_keeps_its_promises() {
+        let tally: Tally = run_each_episode(8);
+        assert!(
+            tally.leaders > 80
+                && tally.answers > 5_000
+                && tally.healed > 0
+                && tally.lost_writes > 0
+                && tally.interrupted_resyncs > 0
+                && tally.promotions > 0
+                && tally.upgrades > 0
+                && tally.repairs > 0
+                && tally.growths > 0
+                && tally.interrupted_commands > 0,
+            "{tally:?}"
+        );
+    }
 }
