@@ -128,14 +128,18 @@ fn main() -> ExitCode {
 mod tests {
     use super::*;
 
-    #[test]
-    fn the_page_has_the_measured_table() {
-        let page = include_str!("../../../docs/benchmarks.md");
-        for row in setups().into_iter().map(row) {
-            assert!(
-                page.contains(&row),
-                "docs/benchmarks.md lacks {row}; paste the output of cargo xtask failover"
-            );
+    mod slow {
+        use super::*;
+
+        #[test]
+        fn the_page_has_the_measured_table() {
+            let page = include_str!("../../../docs/benchmarks.md");
+            for row in setups().into_iter().map(row) {
+                assert!(
+                    page.contains(&row),
+                    "docs/benchmarks.md lacks {row}; paste the output of cargo xtask failover"
+                );
+            }
         }
     }
 }

@@ -27,15 +27,22 @@ fn rule_off(name: &str) {
 }
 
 macro_rules! rules_off {
-    ($($test:ident $name:literal)*) => {
+    ($($test:ident $name:literal)* @slow { $($slow_test:ident $slow_name:literal)* }) => {
         $(#[test]
         fn $test() {
             rule_off($name);
         })*
 
+        mod slow {
+            $(#[test]
+            fn $slow_test() {
+                super::rule_off($slow_name);
+            })*
+        }
+
         #[test]
         fn every_row_has_a_test() {
-            let tested = [$($name),*];
+            let tested = [$($name,)* $($slow_name,)*];
             let missed: Vec<_> = rows().iter().map(|row| row.name).filter(|name| !tested.contains(name)).collect();
             assert!(missed.is_empty(), "{missed:?}");
         }
@@ -43,7 +50,6 @@ macro_rules! rules_off {
 }
 
 rules_off! {
-    rule_off_r4_second_collect "r4-second-collect"
     rule_off_r4_n_one_too_small_for_two "r4-n-one-too-small-for-two"
     rule_off_r4_n_one_too_small_for_three "r4-n-one-too-small-for-three"
     rule_off_r2_probe_target "r2-probe-target"
@@ -51,11 +57,8 @@ rules_off! {
     rule_off_r5_abort_for_fenced "r5-abort-for-fenced"
     rule_off_r7_silence_named "r7-silence-named"
     rule_off_r8_ballot_before_number "r8-ballot-before-number"
-    rule_off_r6_r8_check_silent "r6-check-silent"
     rule_off_r8_read_again "r8-read-again"
     rule_off_r7_fence_stops_writes "r7-fence-stops-writes"
-    rule_off_r7_fence_all "r7-silence-all"
-    rule_off_r7_fence_confirmed "r7-fence-confirmed"
     rule_off_r10_invalid_is_not_empty "r10-invalid-is-not-empty"
     rule_off_r11_purge_waits "r11-purge-waits"
     rule_off_r12_overflow_recovery "r12-overflow-recovery"
@@ -64,7 +67,6 @@ rules_off! {
     rule_off_r4_left_out_without_k "r4-left-out-without-k"
     rule_off_r4_torn_without_t "r4-torn-without-t"
     rule_off_r4_late_without_d "r4-late-without-d"
-    rule_off_r3_one_ballot "r3-one-ballot"
     rule_off_r3_wait_for_failed_claim "r3-wait-for-failed-claim"
     rule_off_r3_no_void_after_claim "r3-no-void-after-claim"
     rule_off_r8_copy_order "r8-copy-order"
@@ -74,6 +76,14 @@ rules_off! {
     rule_off_lease_stop_within_right "lease-stop-within-right"
     rule_off_r1_merge_all_terms "r1-merge-all-terms"
     rule_off_2019 "rules-2019"
+
+    @slow {
+        rule_off_r4_second_collect "r4-second-collect"
+        rule_off_r6_r8_check_silent "r6-check-silent"
+        rule_off_r7_fence_all "r7-silence-all"
+        rule_off_r7_fence_confirmed "r7-fence-confirmed"
+        rule_off_r3_one_ballot "r3-one-ballot"
+    }
 }
 
 /// The order of merging (R1) makes no difference while R3 holds. A rid has at most one live ballot,

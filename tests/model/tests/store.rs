@@ -10,26 +10,30 @@ fn assert_safe(world: &World) {
 }
 
 #[test]
-fn each_rule_and_each_assumption_is_needed() {
-    for case in cases().iter().filter(|case| case.expected.is_some()) {
-        let found = case.world.search(usize::MAX).violation;
-        assert_eq!(found.map(|found| found.0), case.expected, "{}", case.name);
-    }
-}
-
-#[test]
 fn the_world_of_each_rule_is_safe_with_that_rule() {
     for rule in rules() {
         assert_safe(&needing(rule).0);
     }
 }
 
-#[test]
-fn the_small_worlds_are_safe() {
-    let mut small = cases();
-    small.retain(|case| case.name.starts_with("safe: small"));
-    assert!(!small.is_empty());
-    for case in small {
-        assert_safe(&case.world);
+mod slow {
+    use super::*;
+
+    #[test]
+    fn the_small_worlds_are_safe() {
+        let mut small = cases();
+        small.retain(|case| case.name.starts_with("safe: small"));
+        assert!(!small.is_empty());
+        for case in small {
+            assert_safe(&case.world);
+        }
+    }
+
+    #[test]
+    fn each_rule_and_each_assumption_is_needed() {
+        for case in cases().iter().filter(|case| case.expected.is_some()) {
+            let found = case.world.search(usize::MAX).violation;
+            assert_eq!(found.map(|found| found.0), case.expected, "{}", case.name);
+        }
     }
 }

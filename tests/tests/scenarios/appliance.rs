@@ -105,40 +105,6 @@ fn either_board_or_both_reset_the_store_and_the_leader_stays() {
 }
 
 #[test]
-fn a_factory_reset_is_all_or_nothing_through_faults() {
-    let mut resumed = 0;
-    for seed in 0..120 {
-        let (mut rig, asker) = (pair(seed), seed as usize % 2);
-        fill(&mut rig, 20);
-        let reset: CallId = rig.chassis().begin(asker, Call::FactoryReset);
-        let mut writes = seed / 3;
-        for _ in 0..=seed % 3 {
-            let next: u64 = rig.chassis().disk.writes + writes;
-            let end: Instant = rig.chassis().now + SECOND.times(20);
-            rig.until(|chassis| {
-                chassis.disk.writes >= next && chassis.writer().is_some() || chassis.now > end
-            });
-            strike(&mut rig.chassis());
-            writes = rig.chassis().dice.between(30, 120);
-        }
-        rig.run(SECOND.times(30));
-        rig.until(Chassis::is_pair);
-        let was_acknowledged = rig.finish(reset).succeeded();
-        match keys(&mut rig, 0).len() {
-            0 => resumed += u32::from(!was_acknowledged),
-            count => assert!(count == 20 && !was_acknowledged),
-        }
-        let is_empty: bool = keys(&mut rig, 1).is_empty();
-        assert_eq!(is_empty, rig.chassis().disk.blocks_with(SECRET).is_empty());
-        put(&mut rig, 1, b"a", b"");
-        rig.chassis().power_cycle();
-        rig.until(Chassis::is_pair);
-        assert_eq!(keys(&mut rig, 0)[0], b"a");
-    }
-    assert!(resumed > 30, "{resumed}");
-}
-
-#[test]
 fn either_board_repairs_a_flipped_bit_and_writes_its_default_again() {
     for board in 0..2 {
         let mut rig = pair(1);
@@ -230,5 +196,43 @@ fn acknowledged_puts_survive_faults_with_the_smallest_cache() {
         }
         acknowledged.sort();
         assert_eq!(keys(&mut rig, 0), acknowledged);
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_factory_reset_is_all_or_nothing_through_faults() {
+        let mut resumed = 0;
+        for seed in 0..120 {
+            let (mut rig, asker) = (pair(seed), seed as usize % 2);
+            fill(&mut rig, 20);
+            let reset: CallId = rig.chassis().begin(asker, Call::FactoryReset);
+            let mut writes = seed / 3;
+            for _ in 0..=seed % 3 {
+                let next: u64 = rig.chassis().disk.writes + writes;
+                let end: Instant = rig.chassis().now + SECOND.times(20);
+                rig.until(|chassis| {
+                    chassis.disk.writes >= next && chassis.writer().is_some() || chassis.now > end
+                });
+                strike(&mut rig.chassis());
+                writes = rig.chassis().dice.between(30, 120);
+            }
+            rig.run(SECOND.times(30));
+            rig.until(Chassis::is_pair);
+            let was_acknowledged = rig.finish(reset).succeeded();
+            match keys(&mut rig, 0).len() {
+                0 => resumed += u32::from(!was_acknowledged),
+                count => assert!(count == 20 && !was_acknowledged),
+            }
+            let is_empty: bool = keys(&mut rig, 1).is_empty();
+            assert_eq!(is_empty, rig.chassis().disk.blocks_with(SECRET).is_empty());
+            put(&mut rig, 1, b"a", b"");
+            rig.chassis().power_cycle();
+            rig.until(Chassis::is_pair);
+            assert_eq!(keys(&mut rig, 0)[0], b"a");
+        }
+        assert!(resumed > 30, "{resumed}");
     }
 }

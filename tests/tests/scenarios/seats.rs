@@ -21,21 +21,17 @@ fn ask(world: &mut World, host: usize, ask: Ask) {
 }
 
 #[test]
-fn random_runs_without_a_fence_end_well() {
-    let (mut answered, mut overdue, mut served) = (0, 0, 0);
-    // The later seeds end with a voter that leaves late, or that pauses beside a slow seal.
-    for seed in (0..150).chain([16_534, 26_279, 37_695]) {
-        let outcome = random_run_under(Rules::WithSeats, seed, Listen::Nobody);
-        let replay = replay_line(Rules::WithSeats, None, seed);
-        assert_eq!(outcome.verdict.failure(), None, "{replay}");
-        answered += outcome.counts.answered;
-        overdue += outcome.counts.overdue;
-        served += outcome.counts.served;
+fn a_few_random_runs_without_a_fence_end_well() {
+    for seed in 0..10 {
+        assert_eq!(
+            random_run_under(Rules::WithSeats, seed, Listen::Nobody)
+                .verdict
+                .failure(),
+            None,
+            "{}",
+            replay_line(Rules::WithSeats, None, seed)
+        );
     }
-    assert!(
-        answered > 5_000 && overdue > 300 && served > 250,
-        "{answered}, {overdue}, {served}"
-    );
 }
 
 #[test]
@@ -115,4 +111,26 @@ fn late_writes_that_name_a_stopped_leader_do_not_keep_it_from_voting() {
         let leader = settled(world);
         ask(world, leader, Ask::Put(0));
     });
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn random_runs_without_a_fence_end_well() {
+        let (mut answered, mut overdue, mut served) = (0, 0, 0);
+        // The later seeds end with a voter that leaves late, or that pauses beside a slow seal.
+        for seed in (0..150).chain([16_534, 26_279, 37_695]) {
+            let outcome = random_run_under(Rules::WithSeats, seed, Listen::Nobody);
+            let replay = replay_line(Rules::WithSeats, None, seed);
+            assert_eq!(outcome.verdict.failure(), None, "{replay}");
+            answered += outcome.counts.answered;
+            overdue += outcome.counts.overdue;
+            served += outcome.counts.served;
+        }
+        assert!(
+            answered > 5_000 && overdue > 300 && served > 250,
+            "{answered}, {overdue}, {served}"
+        );
+    }
 }

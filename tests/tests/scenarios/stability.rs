@@ -54,17 +54,6 @@ fn stall(world: &mut World, host: usize, ms: u64) {
 }
 
 #[test]
-fn a_dead_switch_causes_few_elections() {
-    for (count, quorum, elections_max) in [(3, 1, 6), (3, 2, 6), (5, 1, 12), (5, 3, 12)] {
-        play(&cluster(count).quorum(quorum), elections_max, |world, _| {
-            settle(world);
-            (0..count).for_each(|host| _ = world.isolate(host));
-            world.run_for(120_000);
-        });
-    }
-}
-
-#[test]
 fn two_voters_that_refuse_connections_cause_few_elections() {
     play(&cluster(2), 12, |world, _| {
         world.hosts.iter_mut().for_each(|host| host.unreachable = true);
@@ -196,4 +185,19 @@ fn the_simulator_notices_a_needless_fence_and_too_many_elections() {
     };
     assert!(failure(World::pause).contains("although all hosts are healthy"));
     assert!(failure(World::unmount).contains("5 elections among healthy hosts"));
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_dead_switch_causes_few_elections() {
+        for (count, quorum, elections_max) in [(3, 1, 6), (3, 2, 6), (5, 1, 12), (5, 3, 12)] {
+            play(&cluster(count).quorum(quorum), elections_max, |world, _| {
+                settle(world);
+                (0..count).for_each(|host| _ = world.isolate(host));
+                world.run_for(120_000);
+            });
+        }
+    }
 }

@@ -134,52 +134,6 @@ fn survives_power_cuts<T: std::fmt::Debug>(
 }
 
 #[test]
-fn an_upgrade_survives_a_power_cut_at_any_write() {
-    let file = stored("c2783ba9/store");
-    let (content, _, draft) = read(file.path());
-    assert_eq!(content[&b"k/1/1"[..]].0, b"three", "this put is only in the log");
-    survives_power_cuts(&file, |path, write| upgrade(path, Voters::Unknown, write));
-    let (found, _, after) = read(file.path());
-    assert!(found == content && after.root.counters == draft.root.counters);
-    assert_eq!(open_layouts(file.path())[0].version(), 4);
-}
-
-#[test]
-fn a_rekey_survives_a_power_cut_at_any_write_and_changes_only_the_secrets() {
-    const TOKENS_SLOT: u8 = 2;
-    let secrets = |path: &Path| {
-        let volume = Volume::open(path, Access::Read).unwrap();
-        let values = read(path).2.private_values(&Source::open(&volume).unwrap());
-        (volume.state().key, BTreeMap::from_iter(values.unwrap()))
-    };
-    let file: NamedTempFile = stored("e92dfa57/fenced");
-    let ((content, _, before), (old_key, mut private)) = (read(file.path()), secrets(file.path()));
-    assert!(private.remove(&TOKENS_SLOT).is_some());
-    survives_power_cuts(&file, |path, write| {
-        rekey(path, Voters::Unknown, TOKENS_SLOT, write)
-    });
-    let ((found, _, after), (new_key, kept)) = (read(file.path()), secrets(file.path()));
-    assert!(found == content && kept == private && new_key != old_key);
-    let mut expected = before.root.counters;
-    (expected.applied, expected.private_version) = (expected.applied + 1, expected.applied + 1);
-    assert_eq!(after.root.counters, expected);
-}
-
-#[test]
-fn a_growth_survives_a_power_cut_at_any_write() {
-    let file = upgraded();
-    let content = read(file.path()).0;
-    // The second growth writes its map into the rings of the first.
-    for mib in [12, 14] {
-        let before = open_layouts(file.path())[0];
-        file.as_file().set_len(mib << 20).unwrap();
-        survives_power_cuts(&file, |path, write| grow(path, Growth::default(), write));
-        assert!(open_layouts(file.path())[0].capacity_bytes() > before.capacity_bytes());
-        assert!(read(file.path()).0 == content);
-    }
-}
-
-#[test]
 fn a_new_store_survives_a_power_cut_at_any_write() {
     let file = stored("c2783ba9/clean");
     file.as_file().set_len(4 << 20).unwrap();
@@ -328,21 +282,6 @@ fn flip_each_block(before: &[u8]) -> Vec<FlawKind> {
 }
 
 #[test]
-fn one_wrong_bit_costs_at_most_the_named_keys_of_one_leaf() {
-    let (clean, (killed, _)) = (released::stored("0.2.0/store.img").unwrap(), killed("0.2.0"));
-    for (bytes, has_log) in [(clean, false), (killed, true)] {
-        let parts = flip_each_block(&bytes);
-        assert!(
-            [FlawKind::Head, FlawKind::Map, FlawKind::Inner]
-                .iter()
-                .all(|part| parts.contains(part))
-        );
-        assert!(parts.iter().any(|part| part.keys().is_some()) && !parts.contains(&FlawKind::Log));
-        assert_eq!(parts.contains(&FlawKind::LogCopy), has_log);
-    }
-}
-
-#[test]
 fn a_closed_label_does_not_hide_the_log_of_a_leader() {
     let file = stored("0.2.0/store-killed");
     let volume = Volume::open(file.path(), Access::ReadWrite).unwrap();
@@ -384,18 +323,6 @@ fn killed(release: &str) -> (Vec<u8>, usize) {
     let first = volume.state().geometry.reserved.0 as usize;
     killed[..first * BLOCK_BYTES].copy_from_slice(&clean[..first * BLOCK_BYTES]);
     (killed, first)
-}
-
-#[test]
-fn an_upgrade_of_format_2_or_3_survives_a_power_cut_at_any_write() {
-    for release in ["0.2.0", "0.3.0", "0.4.0"] {
-        let file = image(&killed(release).0);
-        let (content, _, draft) = read(file.path());
-        survives_power_cuts(&file, |path, write| upgrade(path, Voters::Stopped, write));
-        let (found, _, after) = read(file.path());
-        assert!(found == content && after.root.counters == draft.root.counters);
-        assert_eq!(open_layouts(file.path())[0].version(), 4);
-    }
 }
 
 #[test]
@@ -446,28 +373,6 @@ fn cost_of(before: &[u8], (content, revision): (&Content, u64), blocks: &[usize]
         "{blocks:?}: {flaws:?} {losses:?}"
     );
     (changed.len(), losses)
-}
-
-#[test]
-fn damage_of_64_kib_costs_only_the_keys_that_it_hits() {
-    let file = stored("0.3.0/store");
-    assert!(upgrade(file.path(), Voters::Stopped, &mut write_durably).unwrap());
-    let (upgraded, first) = (fs::read(&file).unwrap(), killed("0.3.0").1);
-    std::thread::scope(|scope| {
-        for before in [upgraded, released::stored("0.2.0/store.img").unwrap()] {
-            scope.spawn(move || {
-                let (content, _, whole) = read(image(&before).path());
-                let block = |at: usize| &before[at * BLOCK_BYTES..][..BLOCK_BYTES];
-                for from in (first..before.len() / BLOCK_BYTES - 17).step_by(5) {
-                    let run = Vec::from_iter((from..from + 17).filter(|&at| block(at)[4] != 0));
-                    if !run.is_empty() {
-                        let (lost, _) = cost_of(&before, (&content, whole.revision()), &run);
-                        assert!(lost == 0 || run.iter().any(|&at| block(at)[10] == 10), "{run:?}");
-                    }
-                }
-            });
-        }
-    });
 }
 
 #[test]
@@ -573,5 +478,104 @@ fn a_failed_write_leaves_the_store_open_with_its_old_layout() {
                 "{failing}"
             );
         }
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn an_upgrade_of_format_2_or_3_survives_a_power_cut_at_any_write() {
+        for release in ["0.2.0", "0.3.0", "0.4.0"] {
+            let file = image(&killed(release).0);
+            let (content, _, draft) = read(file.path());
+            survives_power_cuts(&file, |path, write| upgrade(path, Voters::Stopped, write));
+            let (found, _, after) = read(file.path());
+            assert!(found == content && after.root.counters == draft.root.counters);
+            assert_eq!(open_layouts(file.path())[0].version(), 4);
+        }
+    }
+
+    #[test]
+    fn one_wrong_bit_costs_at_most_the_named_keys_of_one_leaf() {
+        let (clean, (killed, _)) = (released::stored("0.2.0/store.img").unwrap(), killed("0.2.0"));
+        for (bytes, has_log) in [(clean, false), (killed, true)] {
+            let parts = flip_each_block(&bytes);
+            assert!(
+                [FlawKind::Head, FlawKind::Map, FlawKind::Inner]
+                    .iter()
+                    .all(|part| parts.contains(part))
+            );
+            assert!(parts.iter().any(|part| part.keys().is_some()) && !parts.contains(&FlawKind::Log));
+            assert_eq!(parts.contains(&FlawKind::LogCopy), has_log);
+        }
+    }
+
+    #[test]
+    fn a_growth_survives_a_power_cut_at_any_write() {
+        let file = upgraded();
+        let content = read(file.path()).0;
+        // The second growth writes its map into the rings of the first.
+        for mib in [12, 14] {
+            let before = open_layouts(file.path())[0];
+            file.as_file().set_len(mib << 20).unwrap();
+            survives_power_cuts(&file, |path, write| grow(path, Growth::default(), write));
+            assert!(open_layouts(file.path())[0].capacity_bytes() > before.capacity_bytes());
+            assert!(read(file.path()).0 == content);
+        }
+    }
+
+    #[test]
+    fn damage_of_64_kib_costs_only_the_keys_that_it_hits() {
+        let file = stored("0.3.0/store");
+        assert!(upgrade(file.path(), Voters::Stopped, &mut write_durably).unwrap());
+        let (upgraded, first) = (fs::read(&file).unwrap(), killed("0.3.0").1);
+        std::thread::scope(|scope| {
+            for before in [upgraded, released::stored("0.2.0/store.img").unwrap()] {
+                scope.spawn(move || {
+                    let (content, _, whole) = read(image(&before).path());
+                    let block = |at: usize| &before[at * BLOCK_BYTES..][..BLOCK_BYTES];
+                    for from in (first..before.len() / BLOCK_BYTES - 17).step_by(5) {
+                        let run = Vec::from_iter((from..from + 17).filter(|&at| block(at)[4] != 0));
+                        if !run.is_empty() {
+                            let (lost, _) = cost_of(&before, (&content, whole.revision()), &run);
+                            assert!(lost == 0 || run.iter().any(|&at| block(at)[10] == 10), "{run:?}");
+                        }
+                    }
+                });
+            }
+        });
+    }
+
+    #[test]
+    fn a_rekey_survives_a_power_cut_at_any_write_and_changes_only_the_secrets() {
+        const TOKENS_SLOT: u8 = 2;
+        let secrets = |path: &Path| {
+            let volume = Volume::open(path, Access::Read).unwrap();
+            let values = read(path).2.private_values(&Source::open(&volume).unwrap());
+            (volume.state().key, BTreeMap::from_iter(values.unwrap()))
+        };
+        let file: NamedTempFile = stored("e92dfa57/fenced");
+        let ((content, _, before), (old_key, mut private)) = (read(file.path()), secrets(file.path()));
+        assert!(private.remove(&TOKENS_SLOT).is_some());
+        survives_power_cuts(&file, |path, write| {
+            rekey(path, Voters::Unknown, TOKENS_SLOT, write)
+        });
+        let ((found, _, after), (new_key, kept)) = (read(file.path()), secrets(file.path()));
+        assert!(found == content && kept == private && new_key != old_key);
+        let mut expected = before.root.counters;
+        (expected.applied, expected.private_version) = (expected.applied + 1, expected.applied + 1);
+        assert_eq!(after.root.counters, expected);
+    }
+
+    #[test]
+    fn an_upgrade_survives_a_power_cut_at_any_write() {
+        let file = stored("c2783ba9/store");
+        let (content, _, draft) = read(file.path());
+        assert_eq!(content[&b"k/1/1"[..]].0, b"three", "this put is only in the log");
+        survives_power_cuts(&file, |path, write| upgrade(path, Voters::Unknown, write));
+        let (found, _, after) = read(file.path());
+        assert!(found == content && after.root.counters == draft.root.counters);
+        assert_eq!(open_layouts(file.path())[0].version(), 4);
     }
 }

@@ -123,20 +123,6 @@ fn check_all(leader: Role, kinds: &[(Role, usize)], followers: &[(Role, usize)])
 }
 
 #[test]
-fn every_combination_of_role_fault_host_count_and_quorum_agrees_with_core() {
-    assert!(
-        Part::WATCHED
-            .iter()
-            .all(|&part| FAULTS.iter().any(|it| it.0 == Fault::Failed(part)))
-    );
-    // A service needs a fence, so it never meets a voter without a seat.
-    for roles in [[Role::Service, Role::Server], [Role::Server, Role::OnlyVotes]] {
-        let kinds = (0..FAULTS.len()).flat_map(|fault| roles.map(|role| (role, fault)));
-        assert_eq!(check_all(roles[0], &Vec::from_iter(kinds), &[]), 35_960);
-    }
-}
-
-#[test]
 fn the_state_of_a_service_blocks_failover_and_switchover() {
     let changes: [fn(&mut Reports); 5] = [
         |it| it.report(1).obstacle = Some(Obstacle::Standby),
@@ -217,4 +203,22 @@ fn an_older_release_is_no_successor_for_a_store_of_format_4() {
     assert_eq!(reports.view(1).successors(), ["h1", "h2"]);
     reports.voter(0).has_large_store = true;
     assert_eq!(reports.view(1).successors(), ["h2"]);
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn every_combination_of_role_fault_host_count_and_quorum_agrees_with_core() {
+        assert!(
+            Part::WATCHED
+                .iter()
+                .all(|&part| FAULTS.iter().any(|it| it.0 == Fault::Failed(part)))
+        );
+        // A service needs a fence, so it never meets a voter without a seat.
+        for roles in [[Role::Service, Role::Server], [Role::Server, Role::OnlyVotes]] {
+            let kinds = (0..FAULTS.len()).flat_map(|fault| roles.map(|role| (role, fault)));
+            assert_eq!(check_all(roles[0], &Vec::from_iter(kinds), &[]), 35_960);
+        }
+    }
 }

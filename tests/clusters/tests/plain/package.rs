@@ -78,74 +78,6 @@ fn package(folder: &Path) -> PathBuf {
     packages.remove(0)
 }
 
-#[test]
-fn the_debian_package_holds_the_program_and_all_that_belongs_beside_it() {
-    for tool in ["dpkg-deb", "strip", "objdump", "gzip"] {
-        if Command::new(tool).arg("--version").output().is_err() {
-            return skipped::note("the Debian package", &format!("{tool} is not there"));
-        }
-    }
-    let bench = Bench::empty();
-    let folder = bench.image().with_file_name("debian");
-    let package = package(&folder);
-    let listed = said_by(Command::new("dpkg-deb").arg("--contents").arg(&package));
-    let mut found: Vec<String> = listed
-        .lines()
-        .map(|line| {
-            let words: Vec<_> = line.split_whitespace().collect();
-            assert_eq!(words[1], "root/root", "{line}");
-            format!("{} {}", words[0], words[words.len() - 1])
-        })
-        .filter(|entry| !entry.starts_with("drwxr-xr-x "))
-        .collect();
-    let pages = subcommands(&bench, &[]);
-    assert!(pages.len() > 5, "{pages:?}");
-    let pages = pages
-        .iter()
-        .map(|name| format!("-rw-r--r-- ./usr/share/man/man1/ostrakon-{name}.1.gz"));
-    let mut expected: Vec<String> = FILES.map(str::to_owned).into_iter().chain(pages).collect();
-    let mut manual = Command::new("find");
-    manual.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
-    let manual = said_by(manual.args(["docs", "-name", "*.md", "-o", "-name", "*.svg"]));
-    assert!(manual.contains("docs/firmware/porting.md"), "{manual}");
-    let installed_as = |page| format!("-rw-r--r-- ./usr/share/doc/ostrakon/{page}");
-    expected.extend(manual.lines().map(installed_as));
-    found.sort();
-    expected.sort();
-    assert_eq!(found, expected);
-
-    let installed = folder.join("installed");
-    said_by(
-        Command::new("dpkg-deb")
-            .arg("--extract")
-            .arg(&package)
-            .arg(&installed),
-    );
-    let notices = installed.join("usr/share/doc/ostrakon/THIRD-PARTY.gz");
-    let notices = said_by(
-        Command::new("gzip")
-            .args(["--decompress", "--stdout"])
-            .arg(notices),
-    );
-    for words in [
-        "== clap-",
-        "== curve25519-dalek-",
-        "Redistributions in binary form must reproduce",
-    ] {
-        assert!(notices.contains(words), "{words}");
-    }
-    let version = said_by(Command::new(installed.join("usr/bin/ostrakon")).arg("--version"));
-    let field = |name: &str| said_by(Command::new("dpkg-deb").arg("--field").arg(&package).arg(name));
-    assert_eq!(version, format!("ostrakon {}", field("Version")));
-    let needs = field("Depends");
-    assert!(needs.starts_with("libc6 (>= 2."), "{needs}");
-    let script = said_by(Command::new("dpkg-deb").arg("--info").arg(&package).arg("prerm"));
-    assert!(
-        script.contains("systemctl stop 'ostrakon@*.service' 'ostrakon-run@*.service'"),
-        "{script}"
-    );
-}
-
 /// The units in the package, and the subcommands that they run.
 const UNITS: [(&str, &str); 3] = [
     (
@@ -267,6 +199,78 @@ fn a_host_can_mount_a_share_of_its_own_cluster_after_each_unit() {
         assert!(
             output.status.success() && !report.contains("cycle"),
             "{unit}: {report}"
+        );
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn the_debian_package_holds_the_program_and_all_that_belongs_beside_it() {
+        for tool in ["dpkg-deb", "strip", "objdump", "gzip"] {
+            if Command::new(tool).arg("--version").output().is_err() {
+                return skipped::note("the Debian package", &format!("{tool} is not there"));
+            }
+        }
+        let bench = Bench::empty();
+        let folder = bench.image().with_file_name("debian");
+        let package = package(&folder);
+        let listed = said_by(Command::new("dpkg-deb").arg("--contents").arg(&package));
+        let mut found: Vec<String> = listed
+            .lines()
+            .map(|line| {
+                let words: Vec<_> = line.split_whitespace().collect();
+                assert_eq!(words[1], "root/root", "{line}");
+                format!("{} {}", words[0], words[words.len() - 1])
+            })
+            .filter(|entry| !entry.starts_with("drwxr-xr-x "))
+            .collect();
+        let pages = subcommands(&bench, &[]);
+        assert!(pages.len() > 5, "{pages:?}");
+        let pages = pages
+            .iter()
+            .map(|name| format!("-rw-r--r-- ./usr/share/man/man1/ostrakon-{name}.1.gz"));
+        let mut expected: Vec<String> = FILES.map(str::to_owned).into_iter().chain(pages).collect();
+        let mut manual = Command::new("find");
+        manual.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
+        let manual = said_by(manual.args(["docs", "-name", "*.md", "-o", "-name", "*.svg"]));
+        assert!(manual.contains("docs/firmware/porting.md"), "{manual}");
+        let installed_as = |page| format!("-rw-r--r-- ./usr/share/doc/ostrakon/{page}");
+        expected.extend(manual.lines().map(installed_as));
+        found.sort();
+        expected.sort();
+        assert_eq!(found, expected);
+
+        let installed = folder.join("installed");
+        said_by(
+            Command::new("dpkg-deb")
+                .arg("--extract")
+                .arg(&package)
+                .arg(&installed),
+        );
+        let notices = installed.join("usr/share/doc/ostrakon/THIRD-PARTY.gz");
+        let notices = said_by(
+            Command::new("gzip")
+                .args(["--decompress", "--stdout"])
+                .arg(notices),
+        );
+        for words in [
+            "== clap-",
+            "== curve25519-dalek-",
+            "Redistributions in binary form must reproduce",
+        ] {
+            assert!(notices.contains(words), "{words}");
+        }
+        let version = said_by(Command::new(installed.join("usr/bin/ostrakon")).arg("--version"));
+        let field = |name: &str| said_by(Command::new("dpkg-deb").arg("--field").arg(&package).arg(name));
+        assert_eq!(version, format!("ostrakon {}", field("Version")));
+        let needs = field("Depends");
+        assert!(needs.starts_with("libc6 (>= 2."), "{needs}");
+        let script = said_by(Command::new("dpkg-deb").arg("--info").arg(&package).arg("prerm"));
+        assert!(
+            script.contains("systemctl stop 'ostrakon@*.service' 'ostrakon-run@*.service'"),
+            "{script}"
         );
     }
 }

@@ -295,31 +295,35 @@ fn a_full_stderr_does_not_spoil_a_stop() {
     assert_eq!(a.wait("stopped_serving")["clean"], true);
 }
 
-#[test]
-fn the_alert_rules_use_real_metrics_and_pass_their_tests() {
-    let packaging = concat!(env!("CARGO_MANIFEST_DIR"), "/../../platform-linux/packaging");
-    let pair = Pair::new(["", ""]);
-    let _a = Mount::start(pair.command("a", "run"));
-    pair.await_gauge("ostrakon_service_ready", " 1");
-    let rules = fs::read_to_string(format!("{packaging}/alerts.yml")).unwrap();
-    let words = rules.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
-    let is_ours = |word: &&str| word.starts_with("ostrakon_") && !crate::mirror::GAUGES.contains(word);
-    for metric in words.filter(is_ours) {
-        assert!(
-            pair.read("a.prom").contains(&format!("# TYPE {metric} ")),
-            "{metric}"
-        );
-    }
-    for arguments in [&["check", "metrics"][..], &["test", "rules", "alerts.test.yml"]] {
-        let metrics = fs::File::open(pair.path("a.prom")).unwrap();
-        match Command::new("promtool")
-            .args(arguments)
-            .current_dir(packaging)
-            .stdin(metrics)
-            .output()
-        {
-            Ok(output) => assert!(output.status.success(), "{output:?}"),
-            Err(error) => return skipped::note("alert rules", &format!("promtool: {error}")),
+mod slow {
+    use super::*;
+
+    #[test]
+    fn the_alert_rules_use_real_metrics_and_pass_their_tests() {
+        let packaging = concat!(env!("CARGO_MANIFEST_DIR"), "/../../platform-linux/packaging");
+        let pair = Pair::new(["", ""]);
+        let _a = Mount::start(pair.command("a", "run"));
+        pair.await_gauge("ostrakon_service_ready", " 1");
+        let rules = fs::read_to_string(format!("{packaging}/alerts.yml")).unwrap();
+        let words = rules.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
+        let is_ours = |word: &&str| word.starts_with("ostrakon_") && !crate::mirror::GAUGES.contains(word);
+        for metric in words.filter(is_ours) {
+            assert!(
+                pair.read("a.prom").contains(&format!("# TYPE {metric} ")),
+                "{metric}"
+            );
+        }
+        for arguments in [&["check", "metrics"][..], &["test", "rules", "alerts.test.yml"]] {
+            let metrics = fs::File::open(pair.path("a.prom")).unwrap();
+            match Command::new("promtool")
+                .args(arguments)
+                .current_dir(packaging)
+                .stdin(metrics)
+                .output()
+            {
+                Ok(output) => assert!(output.status.success(), "{output:?}"),
+                Err(error) => return skipped::note("alert rules", &format!("promtool: {error}")),
+            }
         }
     }
 }

@@ -44,20 +44,6 @@ fn random_requests_and_watches_get_the_answers_of_etcd() -> Result<()> {
 }
 
 #[test]
-fn long_keys_and_large_transactions_get_the_answers_of_etcd() -> Result<()> {
-    if let Some(tally) = compare_with_etcd(Mix::Large)? {
-        let too_many = tally
-            .refusals
-            .get("etcdserver: too many operations in txn request");
-        assert!(
-            tally.answers > 250 && tally.events > 1_000 && too_many.is_some(),
-            "{tally:?}"
-        );
-    }
-    Ok(())
-}
-
-#[test]
 fn users_get_the_answers_and_the_refusals_of_etcd_from_either_front() -> Result<()> {
     if let Some(tally) = compare_with_etcd(Mix::Users)? {
         let denied = tally.refusals.get("etcdserver: permission denied");
@@ -124,6 +110,24 @@ mod timed {
         };
         let tally = history::run(binary(), &scratch::folder(), &plan)?;
         assert!(tally.answered > 400 && tally.events > 100, "{tally}");
+        Ok(())
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn long_keys_and_large_transactions_get_the_answers_of_etcd() -> Result<()> {
+        if let Some(tally) = compare_with_etcd(Mix::Large)? {
+            let too_many = tally
+                .refusals
+                .get("etcdserver: too many operations in txn request");
+            assert!(
+                tally.answers > 250 && tally.events > 1_000 && too_many.is_some(),
+                "{tally:?}"
+            );
+        }
         Ok(())
     }
 }

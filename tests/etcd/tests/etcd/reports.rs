@@ -113,20 +113,6 @@ fn a_quiet_watch_reports_the_revision_of_other_keys() -> Result<()> {
     })
 }
 
-/// <https://github.com/xline-kv/Xline/issues/677>
-#[test]
-fn watches_from_old_revisions_lose_no_event_during_writes_and_fail_overs() -> Result<()> {
-    let plan = Plan {
-        seed: 2,
-        faults: history::Faults::Fenced(vec![Fault::Kill; 3]),
-        workers: 1,
-        late_watchers: 3,
-    };
-    let tally = history::run(binary(), &scratch::folder(), &plan)?;
-    assert!(tally.watches > 12 && tally.events > 100, "{tally}");
-    Ok(())
-}
-
 /// <https://github.com/xline-kv/Xline/issues/471> and <https://github.com/xline-kv/Xline/issues/410>
 #[test]
 fn nested_transactions_get_the_answers_of_etcd() -> Result<()> {
@@ -267,5 +253,23 @@ mod timed {
             assert_eq!(patient.events()?[0].kv.mod_revision, revision);
             Ok(())
         })
+    }
+}
+
+mod slow {
+    use super::*;
+
+    /// <https://github.com/xline-kv/Xline/issues/677>
+    #[test]
+    fn watches_from_old_revisions_lose_no_event_during_writes_and_fail_overs() -> Result<()> {
+        let plan = Plan {
+            seed: 2,
+            faults: history::Faults::Fenced(vec![Fault::Kill; 3]),
+            workers: 1,
+            late_watchers: 3,
+        };
+        let tally = history::run(binary(), &scratch::folder(), &plan)?;
+        assert!(tally.watches > 12 && tally.events > 100, "{tally}");
+        Ok(())
     }
 }

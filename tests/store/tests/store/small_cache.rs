@@ -71,76 +71,87 @@ fn a_deletion_that_outgrows_its_own_history_succeeds() {
     }
 }
 
+/// `blocks` is the size of the largest store that a cache of `pages` serves.
+fn run_concurrent_work(blocks: u64, pages: usize) {
+    let layout = Layout::plan_for(blocks, 2000).unwrap();
+    assert_eq!(layout.cache_pages_min(), pages);
+    let (mut world, mut refusals) = (
+        World::new(
+            blocks,
+            layout,
+            Machine {
+                calls: 8,
+                ..Machine::SMALLEST
+            },
+            2,
+        ),
+        0,
+    );
+    world.begin(
+        1,
+        &Request::Watch(Watch {
+            keys: Keys::From(&[]),
+            from: 0,
+            previous: true,
+        }),
+    );
+    for round in 0..2 * blocks {
+        let calls = [0, 0, 0, 1, 1].map(|user| {
+            let key = [vec![b'x'; KEY_BYTES_MAX - 9], key(world.rng.u64(..10_000))].concat();
+            let (value, near) = (
+                vec![1; [0, 320, 1200][world.rng.usize(..3)]],
+                Keys::Prefix(&key[..KEY_BYTES_MAX - 2]),
+            );
+            let op = match world.rng.u32(..2000) {
+                0 => Op::Delete {
+                    keys: Keys::From(&key),
+                    previous: false,
+                },
+                1..40 => Op::Delete {
+                    keys: near,
+                    previous: true,
+                },
+                40..300 => Op::Range(Range::of(near)),
+                300..700 => Op::Put {
+                    key: &key,
+                    value: &value,
+                    lease: LeaseId::of_mount(rid(user)),
+                    previous: true,
+                },
+                _ => Op::put(&key, &value),
+            };
+            (user, world.begin(user, &Request::of(&[op])))
+        });
+        if round % 300 == 0 {
+            world.fail_over();
+        }
+        for (user, call) in calls {
+            let mut steps = 0..3_000_000;
+            while world.call(user, call).result.is_none() {
+                steps.next().expect("no livelock");
+                world.step();
+            }
+            refusals += u32::from(world.call(user, call).result == Some(Err(Failure::Full)));
+        }
+    }
+    assert!(refusals > 100, "{refusals}");
+    world.evict(1);
+    assert_eq!(world.ask(0, &Request::of(&[ALL])).result, Some(Ok(())));
+    put(&mut world, b"k", b"");
+}
+
 /// Requests, answers, a watch, the sweep and the packing compete for the cache of a store that is
 /// often full. None may keep evicting the pages of another.
 #[test]
 fn concurrent_work_on_the_longest_keys_makes_progress() {
-    // The largest stores for 14 and for 17 pages.
-    for (blocks, pages) in [(535, 14), (1110, 17)] {
-        let layout = Layout::plan_for(blocks, 2000).unwrap();
-        assert_eq!(layout.cache_pages_min(), pages);
-        let (mut world, mut refusals) = (
-            World::new(
-                blocks,
-                layout,
-                Machine {
-                    calls: 8,
-                    ..Machine::SMALLEST
-                },
-                2,
-            ),
-            0,
-        );
-        world.begin(
-            1,
-            &Request::Watch(Watch {
-                keys: Keys::From(&[]),
-                from: 0,
-                previous: true,
-            }),
-        );
-        for round in 0..2 * blocks {
-            let calls = [0, 0, 0, 1, 1].map(|user| {
-                let key = [vec![b'x'; KEY_BYTES_MAX - 9], key(world.rng.u64(..10_000))].concat();
-                let (value, near) = (
-                    vec![1; [0, 320, 1200][world.rng.usize(..3)]],
-                    Keys::Prefix(&key[..KEY_BYTES_MAX - 2]),
-                );
-                let op = match world.rng.u32(..2000) {
-                    0 => Op::Delete {
-                        keys: Keys::From(&key),
-                        previous: false,
-                    },
-                    1..40 => Op::Delete {
-                        keys: near,
-                        previous: true,
-                    },
-                    40..300 => Op::Range(Range::of(near)),
-                    300..700 => Op::Put {
-                        key: &key,
-                        value: &value,
-                        lease: LeaseId::of_mount(rid(user)),
-                        previous: true,
-                    },
-                    _ => Op::put(&key, &value),
-                };
-                (user, world.begin(user, &Request::of(&[op])))
-            });
-            if round % 300 == 0 {
-                world.fail_over();
-            }
-            for (user, call) in calls {
-                let mut steps = 0..3_000_000;
-                while world.call(user, call).result.is_none() {
-                    steps.next().expect("no livelock");
-                    world.step();
-                }
-                refusals += u32::from(world.call(user, call).result == Some(Err(Failure::Full)));
-            }
-        }
-        assert!(refusals > 100, "{refusals}");
-        world.evict(1);
-        assert_eq!(world.ask(0, &Request::of(&[ALL])).result, Some(Ok(())));
-        put(&mut world, b"k", b"");
+    run_concurrent_work(535, 14);
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn concurrent_work_makes_progress_in_a_larger_store() {
+        run_concurrent_work(1110, 17);
     }
 }

@@ -311,10 +311,14 @@ mod tests {
         );
     }
 
-    #[test]
-    fn endless_input_is_refused() {
-        for (start, byte) in [("", 0), ("", b'y'), ("", b'['), ("{\"key\":\"", b'a')] {
-            assert!(all(io::BufReader::new(start.as_bytes().chain(io::repeat(byte)))).is_err());
+    mod slow {
+        use super::*;
+
+        #[test]
+        fn endless_input_is_refused() {
+            for (start, byte) in [("", 0), ("", b'y'), ("", b'['), ("{\"key\":\"", b'a')] {
+                assert!(all(io::BufReader::new(start.as_bytes().chain(io::repeat(byte)))).is_err());
+            }
         }
     }
 }

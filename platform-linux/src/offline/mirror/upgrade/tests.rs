@@ -46,37 +46,6 @@ fn revision(path: &Path) -> u64 {
 }
 
 #[test]
-fn an_upgrade_of_replicas_survives_a_power_cut_at_any_write() {
-    let images = images();
-    let expected: u64 = revision(&unpack(&images).1[1]);
-    let completes = |&cut: &usize| {
-        let ((_folder, [witness, ours, theirs]), mut left) = (unpack(&images), 0..cut);
-        let outcome = upgrade(
-            &witness,
-            &ours,
-            Voters::Stopped,
-            &mut |device, at, block| match left.next() {
-                Some(_) => write_durably(device, at, block),
-                None => write_durably(device, at, &[0x5a; BLOCK_BYTES]).and(Err(IoError::Medium)),
-            },
-        );
-        assert!(!matches!(run(&witness, &theirs), Ok(true)), "{cut}");
-        assert_eq!(run(&witness, &ours).unwrap(), outcome.is_err(), "{cut}");
-        assert_eq!(
-            (version(&witness), version(&ours), revision(&ours)),
-            (4, 4, expected),
-            "{cut}"
-        );
-        assert!(
-            !run(&witness, &theirs).unwrap() && fs::read(theirs).unwrap() == images[2],
-            "{cut}"
-        );
-        outcome.is_ok()
-    };
-    assert!((0..200).find(completes) > Some(10));
-}
-
-#[test]
 fn a_replica_whose_peer_has_claimed_the_witness_is_not_converted() {
     let images = images();
     let (_folder, [witness, ours, theirs]) = unpack(&images);
@@ -87,4 +56,39 @@ fn a_replica_whose_peer_has_claimed_the_witness_is_not_converted() {
         .unwrap();
     assert!(run(&witness, &ours).is_err() && fs::read(ours).unwrap() == images[1]);
     assert!(run(&witness, &theirs).unwrap());
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn an_upgrade_of_replicas_survives_a_power_cut_at_any_write() {
+        let images = images();
+        let expected: u64 = revision(&unpack(&images).1[1]);
+        let completes = |&cut: &usize| {
+            let ((_folder, [witness, ours, theirs]), mut left) = (unpack(&images), 0..cut);
+            let outcome = upgrade(
+                &witness,
+                &ours,
+                Voters::Stopped,
+                &mut |device, at, block| match left.next() {
+                    Some(_) => write_durably(device, at, block),
+                    None => write_durably(device, at, &[0x5a; BLOCK_BYTES]).and(Err(IoError::Medium)),
+                },
+            );
+            assert!(!matches!(run(&witness, &theirs), Ok(true)), "{cut}");
+            assert_eq!(run(&witness, &ours).unwrap(), outcome.is_err(), "{cut}");
+            assert_eq!(
+                (version(&witness), version(&ours), revision(&ours)),
+                (4, 4, expected),
+                "{cut}"
+            );
+            assert!(
+                !run(&witness, &theirs).unwrap() && fs::read(theirs).unwrap() == images[2],
+                "{cut}"
+            );
+            outcome.is_ok()
+        };
+        assert!((0..200).find(completes) > Some(10));
+    }
 }

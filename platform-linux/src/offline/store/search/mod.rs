@@ -106,9 +106,8 @@ fn seeds(default: Range<u64>) -> Range<u64> {
     first.parse().unwrap()..end.parse().unwrap()
 }
 
-#[test]
-fn the_tools_rewrite_any_store_that_a_leader_leaves() {
-    let failed: Vec<String> = seeds(0..4)
+fn search(seeds: Range<u64>) {
+    let failed: Vec<String> = seeds
         .filter(|&seed| catch_unwind(|| run(seed)).is_err())
         .map(|seed| {
             format!(
@@ -119,4 +118,18 @@ fn the_tools_rewrite_any_store_that_a_leader_leaves() {
         .inspect(|command| eprintln!("replay: {command}"))
         .collect();
     assert!(failed.is_empty(), "replay with:\n{}", failed.join("\n"));
+}
+
+#[test]
+fn the_tools_rewrite_any_store_that_a_leader_leaves() {
+    search(seeds(0..1));
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn the_tools_rewrite_the_stores_of_further_seeds() {
+        search(1..4);
+    }
 }

@@ -66,31 +66,6 @@ fn region(cluster: &Cluster) -> Result<Vec<u64>> {
 }
 
 #[test]
-fn random_bytes_in_any_block_are_answered_in_words() -> Result<()> {
-    let mut dice = Dice::new()?;
-    let (mut cluster, ids) = voters("random-bytes", 2, 2)?;
-    for &id in &ids {
-        cluster.kill(id)?;
-    }
-    let region = region(&cluster)?;
-    // The doorbell and the first records are after the region.
-    let last = region.last().copied().unwrap_or_default() + 8;
-    let supers = SUPER_COPIES.map(|block| block.0);
-    for block in supers.into_iter().chain(region[0]..=last) {
-        let before = read_block(&cluster, block)?;
-        write_block(&cluster, block, &dice.bytes(BLOCK_BYTES))?;
-        status_and_dump_answer(&cluster, &format!("block {block} overwritten"))?;
-        // A single damaged block must not make a volume unreadable, or hide its last leader.
-        let status = cluster.status()?;
-        ensure(status.quorum_count == 2, || {
-            format!("with block {block} overwritten: {status:?}")
-        })?;
-        write_block(&cluster, block, &before)?;
-    }
-    Ok(())
-}
-
-#[test]
 fn without_both_super_blocks_there_is_an_error_and_no_mount() -> Result<()> {
     let mut dice = Dice::new()?;
     let mut cluster = volume("no-super", 1)?;
@@ -241,4 +216,33 @@ fn fences_frozen_leader(
             .to_string()
     })?;
     ensure(!cluster.get(old).is_running(), || "fenced, and alive".to_owned())
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn random_bytes_in_any_block_are_answered_in_words() -> Result<()> {
+        let mut dice = Dice::new()?;
+        let (mut cluster, ids) = voters("random-bytes", 2, 2)?;
+        for &id in &ids {
+            cluster.kill(id)?;
+        }
+        let region = region(&cluster)?;
+        // The doorbell and the first records are after the region.
+        let last = region.last().copied().unwrap_or_default() + 8;
+        let supers = SUPER_COPIES.map(|block| block.0);
+        for block in supers.into_iter().chain(region[0]..=last) {
+            let before = read_block(&cluster, block)?;
+            write_block(&cluster, block, &dice.bytes(BLOCK_BYTES))?;
+            status_and_dump_answer(&cluster, &format!("block {block} overwritten"))?;
+            // A single damaged block must not make a volume unreadable, or hide its last leader.
+            let status = cluster.status()?;
+            ensure(status.quorum_count == 2, || {
+                format!("with block {block} overwritten: {status:?}")
+            })?;
+            write_block(&cluster, block, &before)?;
+        }
+        Ok(())
+    }
 }

@@ -115,53 +115,6 @@ fn a_volume_becomes_a_copy_and_back_and_grows_meanwhile() -> Result<()> {
 }
 
 #[test]
-fn a_conversion_that_is_killed_at_any_sync_ends_in_the_next_run() -> Result<()> {
-    if !is_there("strace") {
-        skipped::note("system calls", "strace is missing");
-        return Ok(());
-    }
-    let mut hosts = bare()?;
-    hosts.run(
-        0,
-        "format first --size 8M --clients-max 40 --quorum-count 1 --store --no-fence",
-    )?;
-    with_leader(&mut hosts, "first", "kv put first town Athens")?;
-    let [copy, witness] = [Device::Copy, Device::Witness].map(|device| hosts.path(0, device));
-    let convert = format!("mirror convert {STOPPED}");
-    for volume in [&witness, &copy] {
-        for sync in 1.. {
-            for path in [&copy, &witness].into_iter().filter(|path| path.exists()) {
-                fs::remove_file(path).unwrap();
-            }
-            fs::copy(hosts.cluster.folder().join("first"), volume).unwrap();
-            let kill = format!("inject=fdatasync:signal=KILL:when={sync}");
-            let strace = [
-                "strace",
-                "-f",
-                "-o",
-                "/dev/null",
-                "-e",
-                "trace=fdatasync",
-                "-e",
-                &kill,
-            ];
-            if within(&strace, &hosts.command(0, &convert))
-                .status()
-                .unwrap()
-                .success()
-            {
-                assert!(sync > 6, "{sync}");
-                break;
-            }
-            hosts.run(0, &convert)?;
-            says(&hosts, 0, 0, "status WITNESS --offline", "this is a witness")?;
-            says(&hosts, 0, 0, "kv export COPY --salvage", "Athens")?;
-        }
-    }
-    Ok(())
-}
-
-#[test]
 fn no_command_changes_one_device_alone() -> Result<()> {
     let hosts = bare()?;
     hosts.run(0, "mirror create WITNESS --copy COPY --size 16M")?;
@@ -232,4 +185,55 @@ fn a_voter_refuses_a_foreign_file_and_the_copy_of_the_other_seat() -> Result<()>
     assert_eq!(fs::read(&second).unwrap(), b"a letter");
     fs::copy(first, second).unwrap();
     says(&hosts, 1, 3, "mount WITNESS VOTER", "is the replica of seat 1")
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_conversion_that_is_killed_at_any_sync_ends_in_the_next_run() -> Result<()> {
+        if !is_there("strace") {
+            skipped::note("system calls", "strace is missing");
+            return Ok(());
+        }
+        let mut hosts = bare()?;
+        hosts.run(
+            0,
+            "format first --size 8M --clients-max 40 --quorum-count 1 --store --no-fence",
+        )?;
+        with_leader(&mut hosts, "first", "kv put first town Athens")?;
+        let [copy, witness] = [Device::Copy, Device::Witness].map(|device| hosts.path(0, device));
+        let convert = format!("mirror convert {STOPPED}");
+        for volume in [&witness, &copy] {
+            for sync in 1.. {
+                for path in [&copy, &witness].into_iter().filter(|path| path.exists()) {
+                    fs::remove_file(path).unwrap();
+                }
+                fs::copy(hosts.cluster.folder().join("first"), volume).unwrap();
+                let kill = format!("inject=fdatasync:signal=KILL:when={sync}");
+                let strace = [
+                    "strace",
+                    "-f",
+                    "-o",
+                    "/dev/null",
+                    "-e",
+                    "trace=fdatasync",
+                    "-e",
+                    &kill,
+                ];
+                if within(&strace, &hosts.command(0, &convert))
+                    .status()
+                    .unwrap()
+                    .success()
+                {
+                    assert!(sync > 6, "{sync}");
+                    break;
+                }
+                hosts.run(0, &convert)?;
+                says(&hosts, 0, 0, "status WITNESS --offline", "this is a witness")?;
+                says(&hosts, 0, 0, "kv export COPY --salvage", "Athens")?;
+            }
+        }
+        Ok(())
+    }
 }

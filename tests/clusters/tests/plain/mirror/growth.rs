@@ -17,40 +17,6 @@ fn replica_mib(hosts: &Mirrored) -> [u64; 2] {
 }
 
 #[test]
-fn both_replicas_grow_and_so_does_the_replacement_of_a_lost_one() -> Result<()> {
-    let (mut hosts, leader) = paired()?;
-    let config = format!("device = {:?}\n", hosts.path(0, Device::Witness));
-    fs::write(hosts.cluster.folder().join("db.toml"), config).unwrap();
-    says(
-        &hosts,
-        1 - leader,
-        0,
-        "grow WITNESS --size 32M",
-        "store with room",
-    )?;
-    says(
-        &hosts,
-        0,
-        0,
-        "grow ./db.toml --size 56M --store-request-max 1200K",
-        "up to 1228800 bytes",
-    )?;
-    assert_eq!(replica_mib(&hosts), [56; 2]);
-    says(&hosts, 0, 0, "status WITNESS --json", "1228800")?;
-    hosts.run(0, "kv put WITNESS town Delphi")?;
-    let leader: usize = hosts.wait_for_two_copies()?;
-    hosts.kill(leader)?;
-    has_town(&hosts, 1 - leader, "Delphi")?;
-    hosts.delete(leader, Device::Copy)?;
-    hosts.start(leader)?;
-    hosts.wait_for_two_copies()?;
-    assert_eq!(replica_mib(&hosts), [56; 2]);
-    hosts.kill(1 - leader)?;
-    has_town(&hosts, leader, "Delphi")?;
-    says(&hosts, leader, 0, "kv verify COPY", "the store is whole")
-}
-
-#[test]
 fn nothing_grows_unless_both_replicas_can() -> Result<()> {
     let (mut hosts, leader) = paired()?;
     let replica = fs::File::options()
@@ -80,4 +46,42 @@ fn the_replicas_grow_without_their_witness() -> Result<()> {
     says(&hosts, leader, 0, "grow WITNESS --size 32M", "store with room")?;
     assert_eq!(replica_mib(&hosts), [32; 2]);
     has_town(&hosts, leader, "Athens")
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn both_replicas_grow_and_so_does_the_replacement_of_a_lost_one() -> Result<()> {
+        let (mut hosts, leader) = paired()?;
+        let config = format!("device = {:?}\n", hosts.path(0, Device::Witness));
+        fs::write(hosts.cluster.folder().join("db.toml"), config).unwrap();
+        says(
+            &hosts,
+            1 - leader,
+            0,
+            "grow WITNESS --size 32M",
+            "store with room",
+        )?;
+        says(
+            &hosts,
+            0,
+            0,
+            "grow ./db.toml --size 56M --store-request-max 1200K",
+            "up to 1228800 bytes",
+        )?;
+        assert_eq!(replica_mib(&hosts), [56; 2]);
+        says(&hosts, 0, 0, "status WITNESS --json", "1228800")?;
+        hosts.run(0, "kv put WITNESS town Delphi")?;
+        let leader: usize = hosts.wait_for_two_copies()?;
+        hosts.kill(leader)?;
+        has_town(&hosts, 1 - leader, "Delphi")?;
+        hosts.delete(leader, Device::Copy)?;
+        hosts.start(leader)?;
+        hosts.wait_for_two_copies()?;
+        assert_eq!(replica_mib(&hosts), [56; 2]);
+        hosts.kill(1 - leader)?;
+        has_town(&hosts, leader, "Delphi")?;
+        says(&hosts, leader, 0, "kv verify COPY", "the store is whole")
+    }
 }

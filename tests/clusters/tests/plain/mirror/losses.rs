@@ -44,75 +44,6 @@ fn start_in_vain(hosts: &mut Mirrored, host: usize) -> Result<()> {
 }
 
 #[test]
-fn an_older_copy_serves_only_after_its_promotion_and_with_higher_revisions() -> Result<()> {
-    let (mut hosts, current) = paired()?;
-    let old = 1 - current;
-    hosts.kill(old)?;
-    hosts.run(current, "kv put WITNESS town Delphi")?;
-    will_say(
-        &hosts,
-        current,
-        0,
-        "status WITNESS",
-        "the only up-to-date replica",
-    )?;
-    let lost = revision(&hosts, current)?;
-    hosts.kill(current)?;
-    let mistyped = format!(
-        "mount WITNESS --copy typo --seat {} --server-addr 127.0.0.1:1",
-        current + 1
-    );
-    says(
-        &hosts,
-        current,
-        3,
-        &mistyped,
-        "has the only up-to-date replica, but typo is missing",
-    )?;
-    start_in_vain(&mut hosts, old)?;
-    says(
-        &hosts,
-        old,
-        0,
-        "status WITNESS",
-        &format!("Only seat {}", current + 1),
-    )?;
-    let promote = "mirror promote WITNESS --copy COPY";
-    says(
-        &hosts,
-        old,
-        3,
-        &format!("{promote} --accept-loss"),
-        "in use on this host",
-    )?;
-    hosts.kill(old)?;
-    says(&hosts, old, 3, promote, "give --accept-loss")?;
-    hosts.run(old, &format!("{promote} --accept-loss"))?;
-    // The lost copy returns first, and still says that it is the only one.
-    start_in_vain(&mut hosts, current)?;
-    hosts.kill(current)?;
-    hosts.boot(old)?;
-    has_town(&hosts, old, "Athens")?;
-    hosts.run(old, "kv put WITNESS town Sparta")?;
-    assert!(revision(&hosts, old)? > lost + 1_000_000);
-    // The operator prefers the other copy after all.
-    let given = revision(&hosts, old)?;
-    hosts.kill(old)?;
-    hosts.run(current, &format!("{promote} --accept-loss"))?;
-    [current, old].into_iter().try_for_each(|host| hosts.boot(host))?;
-    hosts.wait_for_two_copies()?;
-    let healed = hosts.cluster.log().find(Mark::START, |record| {
-        record.event.object["healed_blocks"]
-            .as_u64()
-            .filter(|&count| count > 0)
-    });
-    assert_eq!(healed, None, "no block was damaged");
-    hosts.kill(current)?;
-    assert!(revision(&hosts, old)? > given + 1_000_000);
-    has_town(&hosts, old, "Delphi")
-}
-
-#[test]
 fn a_restored_copy_waits_for_the_current_one() -> Result<()> {
     let (mut hosts, restored) = paired()?;
     let (current, path) = (1 - restored, hosts.path(restored, Device::Copy));
@@ -236,20 +167,6 @@ fn damage_long_value(hosts: &Mirrored, host: usize) {
     file.sync_all().unwrap();
 }
 
-#[test]
-fn damage_is_told_while_the_other_copy_is_away_and_heals_at_its_return() -> Result<()> {
-    let (mut hosts, leader, long) = with_long_value()?;
-    hosts.kill(1 - leader)?;
-    damage_long_value(&hosts, leader);
-    assert!(hosts.run(leader, "kv get WITNESS long").is_err());
-    will_say(&hosts, leader, 0, "status WITNESS", "start it before any repair")?;
-    says(&hosts, leader, 1, "check WITNESS", "of the store is corrupt")?;
-    says(&hosts, leader, 1, "kv verify COPY", "Let both hosts run")?;
-    hosts.start(1 - leader)?;
-    hosts.wait_for_two_copies()?;
-    will_say(&hosts, leader, 0, "kv get WITNESS long", &long)
-}
-
 /// The damage must be in place before the scrub, which reads a page every 10 s, has cached one.
 mod timed {
     use super::*;
@@ -265,5 +182,92 @@ mod timed {
         hosts.stop(1 - leader)?;
         hosts.stop(leader)?;
         says(&hosts, leader, 0, "kv verify COPY", "the store is whole")
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn an_older_copy_serves_only_after_its_promotion_and_with_higher_revisions() -> Result<()> {
+        let (mut hosts, current) = paired()?;
+        let old = 1 - current;
+        hosts.kill(old)?;
+        hosts.run(current, "kv put WITNESS town Delphi")?;
+        will_say(
+            &hosts,
+            current,
+            0,
+            "status WITNESS",
+            "the only up-to-date replica",
+        )?;
+        let lost = revision(&hosts, current)?;
+        hosts.kill(current)?;
+        let mistyped = format!(
+            "mount WITNESS --copy typo --seat {} --server-addr 127.0.0.1:1",
+            current + 1
+        );
+        says(
+            &hosts,
+            current,
+            3,
+            &mistyped,
+            "has the only up-to-date replica, but typo is missing",
+        )?;
+        start_in_vain(&mut hosts, old)?;
+        says(
+            &hosts,
+            old,
+            0,
+            "status WITNESS",
+            &format!("Only seat {}", current + 1),
+        )?;
+        let promote = "mirror promote WITNESS --copy COPY";
+        says(
+            &hosts,
+            old,
+            3,
+            &format!("{promote} --accept-loss"),
+            "in use on this host",
+        )?;
+        hosts.kill(old)?;
+        says(&hosts, old, 3, promote, "give --accept-loss")?;
+        hosts.run(old, &format!("{promote} --accept-loss"))?;
+        // The lost copy returns first, and still says that it is the only one.
+        start_in_vain(&mut hosts, current)?;
+        hosts.kill(current)?;
+        hosts.boot(old)?;
+        has_town(&hosts, old, "Athens")?;
+        hosts.run(old, "kv put WITNESS town Sparta")?;
+        assert!(revision(&hosts, old)? > lost + 1_000_000);
+        // The operator prefers the other copy after all.
+        let given = revision(&hosts, old)?;
+        hosts.kill(old)?;
+        hosts.run(current, &format!("{promote} --accept-loss"))?;
+        [current, old].into_iter().try_for_each(|host| hosts.boot(host))?;
+        hosts.wait_for_two_copies()?;
+        let healed = hosts.cluster.log().find(Mark::START, |record| {
+            record.event.object["healed_blocks"]
+                .as_u64()
+                .filter(|&count| count > 0)
+        });
+        assert_eq!(healed, None, "no block was damaged");
+        hosts.kill(current)?;
+        assert!(revision(&hosts, old)? > given + 1_000_000);
+        has_town(&hosts, old, "Delphi")
+    }
+
+    #[test]
+    fn damage_is_told_while_the_other_copy_is_away_and_heals_at_its_return() -> Result<()> {
+        let (mut hosts, leader, long) = with_long_value()?;
+        hosts.kill(1 - leader)?;
+        damage_long_value(&hosts, leader);
+        assert!(hosts.run(leader, "kv get WITNESS long").is_err());
+        will_say(&hosts, leader, 0, "status WITNESS", "start it before any repair")?;
+        says(&hosts, leader, 1, "check WITNESS", "of the store is corrupt")?;
+        says(&hosts, leader, 1, "kv verify COPY", "Let both hosts run")?;
+        hosts.start(1 - leader)?;
+        hosts.wait_for_two_copies()?;
+        will_say(&hosts, leader, 0, "kv get WITNESS long", &long)
     }
 }

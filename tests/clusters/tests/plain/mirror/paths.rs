@@ -79,55 +79,59 @@ fn a_replica_that_cannot_be_locked_is_refused() -> Result<()> {
     Ok(())
 }
 
-#[test]
-fn swapped_disks_serve_with_swapped_seats_whichever_host_starts_first() -> Result<()> {
-    for first in 0..2 {
-        let (mut hosts, _) = paired()?;
-        (0..2).try_for_each(|host| hosts.kill(host))?;
-        let [one, two] = [0, 1].map(|host| hosts.path(host, Device::Copy));
-        let spare = one.with_extension("spare");
-        for (from, to) in [(&one, &spare), (&two, &one), (&spare, &two)] {
-            fs::rename(from, to).unwrap();
-        }
-        says(
-            &hosts,
-            0,
-            3,
-            "mount WITNESS VOTER",
-            "use --seat 2 here and --seat 1 on the other",
-        )?;
-        hosts.seats.reverse();
-        hosts.start(first)?;
-        hosts.wait_for(first, Mark::START, "copies", |_| true)?;
-        // Both cards now name the running host, which still excludes a second voter from its seat.
-        let duplicate = format!(
-            "check WITNESS --copy new --seat {} --server-addr {}",
-            hosts.seats[first],
-            hosts.cluster.free_addr()?
-        );
-        says(&hosts, 1 - first, 3, &duplicate, "already has this seat")?;
-        hosts.boot(1 - first)?;
-        hosts.wait_for_two_copies()?;
-        has_town(&hosts, first, "Athens")?;
-    }
-    Ok(())
-}
+mod slow {
+    use super::*;
 
-#[test]
-fn a_move_waits_for_the_resync_and_the_new_leader_may_then_be_lost() -> Result<()> {
-    let mut hosts = bare()?;
-    hosts.run(0, "mirror create WITNESS --copy COPY --size 128M")?;
-    hosts.boot(0)?;
-    hosts.run(0, "kv put WITNESS town Athens")?;
-    says(&hosts, 0, 3, "move WITNESS", "no other host")?;
-    let status = hosts.status(0)?;
-    let stay = format!("move WITNESS {}", status["server_addr"].as_str().unwrap());
-    says(&hosts, 0, 1, &stay, "already leads, but")?;
-    hosts.start(1)?;
-    hosts.wait_for(0, Mark::START, "copies", |copies| {
-        copies["swept_percent"].is_u64() || copies["count"] == 2
-    })?;
-    says(&hosts, 0, 0, "move WITNESS", "replicas in sync")?;
-    hosts.kill(1)?;
-    has_town(&hosts, 0, "Athens")
+    #[test]
+    fn a_move_waits_for_the_resync_and_the_new_leader_may_then_be_lost() -> Result<()> {
+        let mut hosts = bare()?;
+        hosts.run(0, "mirror create WITNESS --copy COPY --size 128M")?;
+        hosts.boot(0)?;
+        hosts.run(0, "kv put WITNESS town Athens")?;
+        says(&hosts, 0, 3, "move WITNESS", "no other host")?;
+        let status = hosts.status(0)?;
+        let stay = format!("move WITNESS {}", status["server_addr"].as_str().unwrap());
+        says(&hosts, 0, 1, &stay, "already leads, but")?;
+        hosts.start(1)?;
+        hosts.wait_for(0, Mark::START, "copies", |copies| {
+            copies["swept_percent"].is_u64() || copies["count"] == 2
+        })?;
+        says(&hosts, 0, 0, "move WITNESS", "replicas in sync")?;
+        hosts.kill(1)?;
+        has_town(&hosts, 0, "Athens")
+    }
+
+    #[test]
+    fn swapped_disks_serve_with_swapped_seats_whichever_host_starts_first() -> Result<()> {
+        for first in 0..2 {
+            let (mut hosts, _) = paired()?;
+            (0..2).try_for_each(|host| hosts.kill(host))?;
+            let [one, two] = [0, 1].map(|host| hosts.path(host, Device::Copy));
+            let spare = one.with_extension("spare");
+            for (from, to) in [(&one, &spare), (&two, &one), (&spare, &two)] {
+                fs::rename(from, to).unwrap();
+            }
+            says(
+                &hosts,
+                0,
+                3,
+                "mount WITNESS VOTER",
+                "use --seat 2 here and --seat 1 on the other",
+            )?;
+            hosts.seats.reverse();
+            hosts.start(first)?;
+            hosts.wait_for(first, Mark::START, "copies", |_| true)?;
+            // Both cards now name the running host, which still excludes a second voter from its seat.
+            let duplicate = format!(
+                "check WITNESS --copy new --seat {} --server-addr {}",
+                hosts.seats[first],
+                hosts.cluster.free_addr()?
+            );
+            says(&hosts, 1 - first, 3, &duplicate, "already has this seat")?;
+            hosts.boot(1 - first)?;
+            hosts.wait_for_two_copies()?;
+            has_town(&hosts, first, "Athens")?;
+        }
+        Ok(())
+    }
 }

@@ -16,52 +16,56 @@ fn serve(hosts: &mut Mirrored, host: usize, town: &str) -> Result<()> {
     hosts.stop(host)
 }
 
-#[test]
-fn a_promotion_that_misses_another_is_reported_and_the_last_one_survives_a_failover() -> Result<()> {
-    let (mut hosts, _) = paired()?;
-    (0..2).try_for_each(|host| hosts.process(host).freeze())?;
-    (0..2).try_for_each(|host| hosts.kill(host))?;
-    for (host, town) in [(0, "Delphi"), (1, "Sparta")] {
-        hosts.run(host, PROMOTE)?;
-        serve(&mut hosts, host, town)?;
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_promotion_that_misses_another_is_reported_and_the_last_one_survives_a_failover() -> Result<()> {
+        let (mut hosts, _) = paired()?;
+        (0..2).try_for_each(|host| hosts.process(host).freeze())?;
+        (0..2).try_for_each(|host| hosts.kill(host))?;
+        for (host, town) in [(0, "Delphi"), (1, "Sparta")] {
+            hosts.run(host, PROMOTE)?;
+            serve(&mut hosts, host, town)?;
+        }
+        // Replica 0 still looks standalone, and the new witness knows nothing of replica 1.
+        let witness: PathBuf = hosts.path(0, Device::Witness);
+        fs::remove_file(witness).unwrap();
+        hosts.run(0, "mirror witness WITNESS --copy COPY")?;
+        says(&hosts, 0, 0, PROMOTE, "was promoted earlier")?;
+        says(&hosts, 0, 3, PROMOTE, "the only up-to-date replica already")?;
+        serve(&mut hosts, 0, "Thebes")?;
+        (0..2).try_for_each(|host| hosts.start(host))?;
+        will_say(&hosts, 0, 0, "status WITNESS", "split brain")?;
+        (0..2).try_for_each(|host| hosts.kill(host))?;
+
+        hosts.run(0, PROMOTE)?;
+        (0..2).try_for_each(|host| hosts.boot(host))?;
+        let leader: usize = hosts.wait_for_two_copies()?;
+        hosts.kill(leader)?;
+        has_town(&hosts, 1 - leader, "Thebes")
     }
-    // Replica 0 still looks standalone, and the new witness knows nothing of replica 1.
-    let witness: PathBuf = hosts.path(0, Device::Witness);
-    fs::remove_file(witness).unwrap();
-    hosts.run(0, "mirror witness WITNESS --copy COPY")?;
-    says(&hosts, 0, 0, PROMOTE, "was promoted earlier")?;
-    says(&hosts, 0, 3, PROMOTE, "the only up-to-date replica already")?;
-    serve(&mut hosts, 0, "Thebes")?;
-    (0..2).try_for_each(|host| hosts.start(host))?;
-    will_say(&hosts, 0, 0, "status WITNESS", "split brain")?;
-    (0..2).try_for_each(|host| hosts.kill(host))?;
 
-    hosts.run(0, PROMOTE)?;
-    (0..2).try_for_each(|host| hosts.boot(host))?;
-    let leader: usize = hosts.wait_for_two_copies()?;
-    hosts.kill(leader)?;
-    has_town(&hosts, 1 - leader, "Thebes")
-}
+    #[test]
+    fn promotions_that_no_witness_recorded_do_not_overwrite_a_later_one() -> Result<()> {
+        let (mut hosts, _) = paired()?;
+        (0..2).try_for_each(|host| hosts.process(host).freeze())?;
+        (0..2).try_for_each(|host| hosts.kill(host))?;
+        for (host, town) in [(0, "Delphi"), (0, "Sparta"), (1, "Thebes")] {
+            hosts.delete(host, Device::Witness)?;
+            hosts.run(host, PROMOTE)?;
+            hosts.run(host, "mirror witness WITNESS --copy COPY")?;
+            serve(&mut hosts, host, town)?;
+        }
+        hosts.boot(1)?;
+        hosts.start(0)?;
+        will_say(&hosts, 1, 0, "status WITNESS", "split brain")?;
+        (0..2).try_for_each(|host| hosts.kill(host))?;
 
-#[test]
-fn promotions_that_no_witness_recorded_do_not_overwrite_a_later_one() -> Result<()> {
-    let (mut hosts, _) = paired()?;
-    (0..2).try_for_each(|host| hosts.process(host).freeze())?;
-    (0..2).try_for_each(|host| hosts.kill(host))?;
-    for (host, town) in [(0, "Delphi"), (0, "Sparta"), (1, "Thebes")] {
-        hosts.delete(host, Device::Witness)?;
-        hosts.run(host, PROMOTE)?;
-        hosts.run(host, "mirror witness WITNESS --copy COPY")?;
-        serve(&mut hosts, host, town)?;
+        hosts.run(1, PROMOTE)?;
+        (0..2).try_for_each(|host| hosts.boot(host))?;
+        let leader: usize = hosts.wait_for_two_copies()?;
+        hosts.kill(leader)?;
+        has_town(&hosts, 1 - leader, "Thebes")
     }
-    hosts.boot(1)?;
-    hosts.start(0)?;
-    will_say(&hosts, 1, 0, "status WITNESS", "split brain")?;
-    (0..2).try_for_each(|host| hosts.kill(host))?;
-
-    hosts.run(1, PROMOTE)?;
-    (0..2).try_for_each(|host| hosts.boot(host))?;
-    let leader: usize = hosts.wait_for_two_copies()?;
-    hosts.kill(leader)?;
-    has_town(&hosts, 1 - leader, "Thebes")
 }

@@ -49,44 +49,6 @@ fn a_failed_export_leaves_the_older_backup() {
 }
 
 #[test]
-fn an_import_that_fills_the_store_is_finished_after_a_kill() {
-    for (value_bytes, has_other_key) in [(200, false), (2000, false), (200, true)] {
-        let site = Site::of_size("4M");
-        let (store, file) = (site.connect(), site.bench.image().with_file_name("keys"));
-        let share = if has_other_key { 90 } else { 98 };
-        let (room, mut packing) = (
-            store.usage().unwrap().used_bytes_max * share / 100,
-            Packing::default(),
-        );
-        let still_fits = |_: &usize| {
-            packing.add(7, 6, value_bytes as u32);
-            packing.bytes() <= room
-        };
-        let keys = (0..).take_while(still_fits).count();
-        fs::write(&file, lines(keys, value_bytes)).unwrap();
-        let import = format!("kv import IMAGE {}", file.display());
-        let first = Running::start(&mut site.bench.command(&words(&import)));
-        let halfway = format!("k{:06}", keys / 2);
-        until("half of the keys", || {
-            store.get(halfway.as_bytes()).unwrap().is_some()
-        });
-        drop(first);
-        // On a busy machine, the kill may have come too late.
-        let late = format!("k{:06}", keys * 9 / 10);
-        store.delete(Keys::From(late.as_bytes())).unwrap();
-        if has_other_key {
-            store.put(b"other", b"").unwrap();
-        }
-        site.complains(3, &import, "finishes an import");
-        site.says(0, &format!("{import} --force"));
-        let export = site.says(0, "kv export IMAGE");
-        let imported = export.lines().filter(|line| line.starts_with("{\"key\":\"k"));
-        assert!(imported.eq(lines(keys, value_bytes).lines().rev()));
-        assert_eq!(store.get(b"k000000").unwrap().unwrap().version, 1);
-    }
-}
-
-#[test]
 fn force_overwrites_a_key_that_differs_behind_equal_ones() {
     let site = Site::of_size("4M");
     assert!(
@@ -235,4 +197,46 @@ fn an_import_beside_other_keys_neither_exceeds_the_quota_nor_compacts() {
         "{imported:?}"
     );
     assert!(usage.used_bytes <= usage.used_bytes_max);
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn an_import_that_fills_the_store_is_finished_after_a_kill() {
+        for (value_bytes, has_other_key) in [(200, false), (2000, false), (200, true)] {
+            let site = Site::of_size("4M");
+            let (store, file) = (site.connect(), site.bench.image().with_file_name("keys"));
+            let share = if has_other_key { 90 } else { 98 };
+            let (room, mut packing) = (
+                store.usage().unwrap().used_bytes_max * share / 100,
+                Packing::default(),
+            );
+            let still_fits = |_: &usize| {
+                packing.add(7, 6, value_bytes as u32);
+                packing.bytes() <= room
+            };
+            let keys = (0..).take_while(still_fits).count();
+            fs::write(&file, lines(keys, value_bytes)).unwrap();
+            let import = format!("kv import IMAGE {}", file.display());
+            let first = Running::start(&mut site.bench.command(&words(&import)));
+            let halfway = format!("k{:06}", keys / 2);
+            until("half of the keys", || {
+                store.get(halfway.as_bytes()).unwrap().is_some()
+            });
+            drop(first);
+            // On a busy machine, the kill may have come too late.
+            let late = format!("k{:06}", keys * 9 / 10);
+            store.delete(Keys::From(late.as_bytes())).unwrap();
+            if has_other_key {
+                store.put(b"other", b"").unwrap();
+            }
+            site.complains(3, &import, "finishes an import");
+            site.says(0, &format!("{import} --force"));
+            let export = site.says(0, "kv export IMAGE");
+            let imported = export.lines().filter(|line| line.starts_with("{\"key\":\"k"));
+            assert!(imported.eq(lines(keys, value_bytes).lines().rev()));
+            assert_eq!(store.get(b"k000000").unwrap().unwrap().version, 1);
+        }
+    }
 }

@@ -89,31 +89,6 @@ fn a_connection_after_the_last_one_is_closed() {
 }
 
 #[tokio::test]
-async fn a_watch_after_the_last_one_is_refused_and_its_stream_goes_on() {
-    let bench = store("8M");
-    let front = Front::with_voter(&bench, &[]);
-    let (greedy, other) = (front.client().await, front.client().await);
-    let create = json!({ "create_request": { "key": encoded("a") } }).to_string();
-    let fill = async || {
-        let mut lines = greedy.stream("watch", create.repeat(200)).await;
-        for _ in 0..200 {
-            assert!(lines.next().await["result"]["canceled"].is_null());
-        }
-        lines
-    };
-    let mut streams = join_all((0..100).map(|_| fill())).await;
-    let mut refused = greedy.stream("watch", create.repeat(2)).await;
-    for _ in 0..2 {
-        assert_eq!(refused.next().await["result"]["cancel_reason"], TOO_MANY);
-    }
-    let mut watch = other.watch(json!({ "key": encoded("a") })).await;
-    streams.truncate(1);
-    let revision = other.put("a", "1").await;
-    assert_eq!(revisions(&watch.next().await), [revision]);
-    assert_eq!(revisions(&streams[0].next().await), [revision]);
-}
-
-#[tokio::test]
 async fn the_bytes_of_waiting_requests_are_bounded() {
     let bench = store("64M");
     let front = Front::alone(&bench, &["--no-leader-timeout", "1h"]);
@@ -150,32 +125,6 @@ fn revisions(line: &Value) -> Vec<i64> {
 }
 
 #[tokio::test]
-async fn a_watcher_that_reads_nothing_costs_little_and_misses_nothing() {
-    const PUTS: i64 = 60;
-    let bench = store("256M");
-    let front = Front::with_voter(&bench, &[]);
-    let (slow, other) = (front.client().await, front.client().await);
-    let create = json!({ "key": encoded("big"), "range_end": encoded("bih"), "prev_kv": true });
-    // More than the lanes for watches that are behind.
-    let mut stalled = join_all((0..10).map(|_| slow.watch(create.clone()))).await;
-    let mut live = other.watch(json!({ "key": encoded("small") })).await;
-    for round in 0..PUTS {
-        other.put(&format!("big{round}"), vec![b'v'; 100_000]).await;
-    }
-    let held = other.metric("ostrakon_etcd_answer_bytes").await;
-    assert!((1..20 << 20).contains(&held), "{held}");
-    let newest = other.put("small", "1").await;
-    assert_eq!(revisions(&live.next().await), [newest]);
-    let mut late = other
-        .watch(json!({ "key": encoded("big0"), "start_revision": 1 }))
-        .await;
-    assert_eq!(revisions(&late.next().await), [2]);
-    for revision in 2..2 + PUTS {
-        assert_eq!(revisions(&stalled[0].next().await), [revision]);
-    }
-}
-
-#[tokio::test]
 async fn an_answer_counts_until_it_is_read() {
     let bench = store("64M");
     let front = Front::with_voter(&bench, &[]);
@@ -187,4 +136,59 @@ async fn an_answer_counts_until_it_is_read() {
     other
         .wait_for_metric("ostrakon_etcd_answer_bytes", |held| held == 0)
         .await;
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_watch_after_the_last_one_is_refused_and_its_stream_goes_on() {
+        let bench = store("8M");
+        let front = Front::with_voter(&bench, &[]);
+        let (greedy, other) = (front.client().await, front.client().await);
+        let create = json!({ "create_request": { "key": encoded("a") } }).to_string();
+        let fill = async || {
+            let mut lines = greedy.stream("watch", create.repeat(200)).await;
+            for _ in 0..200 {
+                assert!(lines.next().await["result"]["canceled"].is_null());
+            }
+            lines
+        };
+        let mut streams = join_all((0..100).map(|_| fill())).await;
+        let mut refused = greedy.stream("watch", create.repeat(2)).await;
+        for _ in 0..2 {
+            assert_eq!(refused.next().await["result"]["cancel_reason"], TOO_MANY);
+        }
+        let mut watch = other.watch(json!({ "key": encoded("a") })).await;
+        streams.truncate(1);
+        let revision = other.put("a", "1").await;
+        assert_eq!(revisions(&watch.next().await), [revision]);
+        assert_eq!(revisions(&streams[0].next().await), [revision]);
+    }
+
+    #[tokio::test]
+    async fn a_watcher_that_reads_nothing_costs_little_and_misses_nothing() {
+        const PUTS: i64 = 60;
+        let bench = store("256M");
+        let front = Front::with_voter(&bench, &[]);
+        let (slow, other) = (front.client().await, front.client().await);
+        let create = json!({ "key": encoded("big"), "range_end": encoded("bih"), "prev_kv": true });
+        // More than the lanes for watches that are behind.
+        let mut stalled = join_all((0..10).map(|_| slow.watch(create.clone()))).await;
+        let mut live = other.watch(json!({ "key": encoded("small") })).await;
+        for round in 0..PUTS {
+            other.put(&format!("big{round}"), vec![b'v'; 100_000]).await;
+        }
+        let held = other.metric("ostrakon_etcd_answer_bytes").await;
+        assert!((1..20 << 20).contains(&held), "{held}");
+        let newest = other.put("small", "1").await;
+        assert_eq!(revisions(&live.next().await), [newest]);
+        let mut late = other
+            .watch(json!({ "key": encoded("big0"), "start_revision": 1 }))
+            .await;
+        assert_eq!(revisions(&late.next().await), [2]);
+        for revision in 2..2 + PUTS {
+            assert_eq!(revisions(&stalled[0].next().await), [revision]);
+        }
+    }
 }

@@ -157,41 +157,6 @@ async fn a_new_watch_waits_its_turn_and_a_keep_alive_does_not() {
 }
 
 #[tokio::test]
-async fn a_deletion_that_is_larger_than_the_history_reaches_the_watches_that_are_up_to_date() {
-    let bench = Bench::empty();
-    let format = "format IMAGE --size 32M --quorum-count 1 --store --store-history 4M";
-    bench.expect(0, &Vec::from_iter(format.split(' ')));
-    let front = Front::with_voter(&bench, &[]);
-    let client = front.client().await;
-    for key in 0..20 {
-        client.put(&format!("d/{key}"), vec![b'v'; 400_000]).await;
-    }
-    let all = |prev_kv: bool| json!({ "key": encoded("d/"), "range_end": encoded("d0"), "prev_kv": prev_kv });
-    let (mut plain, mut with_values) = (client.watch(all(false)).await, client.watch(all(true)).await);
-    // This event keeps the second watch busy until the store has dropped the deletion.
-    client.put("d/0", vec![b'w'; 400_000]).await;
-    client.put("d/0", vec![b'x'; 400_000]).await;
-    let deleted = client.call("kv/deleterange", all(false)).await;
-    let before = json!({ "key": encoded("d/1"), "revision": number(&deleted["header"]["revision"]) - 1, "keys_only": true });
-    while client.try_call("kv/range", &before).await.0 == 200 {
-        client.put("other", "").await;
-    }
-    for (watch, value_length) in [(&mut plain, None), (&mut with_values, Some(533_336))] {
-        let (_, _, line) = (watch.next().await, watch.next().await, watch.next().await);
-        let events = line["result"]["events"]
-            .as_array()
-            .unwrap_or_else(|| panic!("{line}"));
-        assert_eq!(
-            (
-                events.len(),
-                events[19]["prev_kv"]["value"].as_str().map(str::len)
-            ),
-            (20, value_length)
-        );
-    }
-}
-
-#[tokio::test]
 async fn only_the_compaction_revision_lacks_its_previous_value() {
     let bench = store("8M");
     let front = Front::with_voter(&bench, &[]);
@@ -206,4 +171,44 @@ async fn only_the_compaction_revision_lacks_its_previous_value() {
     assert_eq!(events[0]["kv"]["value"], encoded("3"));
     assert!(events[0]["prev_kv"].is_null(), "{line}");
     assert_eq!(events[1]["prev_kv"]["value"], encoded("3"));
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_deletion_that_is_larger_than_the_history_reaches_the_watches_that_are_up_to_date() {
+        let bench = Bench::empty();
+        let format = "format IMAGE --size 32M --quorum-count 1 --store --store-history 4M";
+        bench.expect(0, &Vec::from_iter(format.split(' ')));
+        let front = Front::with_voter(&bench, &[]);
+        let client = front.client().await;
+        for key in 0..20 {
+            client.put(&format!("d/{key}"), vec![b'v'; 400_000]).await;
+        }
+        let all =
+            |prev_kv: bool| json!({ "key": encoded("d/"), "range_end": encoded("d0"), "prev_kv": prev_kv });
+        let (mut plain, mut with_values) = (client.watch(all(false)).await, client.watch(all(true)).await);
+        // This event keeps the second watch busy until the store has dropped the deletion.
+        client.put("d/0", vec![b'w'; 400_000]).await;
+        client.put("d/0", vec![b'x'; 400_000]).await;
+        let deleted = client.call("kv/deleterange", all(false)).await;
+        let before = json!({ "key": encoded("d/1"), "revision": number(&deleted["header"]["revision"]) - 1, "keys_only": true });
+        while client.try_call("kv/range", &before).await.0 == 200 {
+            client.put("other", "").await;
+        }
+        for (watch, value_length) in [(&mut plain, None), (&mut with_values, Some(533_336))] {
+            let (_, _, line) = (watch.next().await, watch.next().await, watch.next().await);
+            let events = line["result"]["events"]
+                .as_array()
+                .unwrap_or_else(|| panic!("{line}"));
+            assert_eq!(
+                (
+                    events.len(),
+                    events[19]["prev_kv"]["value"].as_str().map(str::len)
+                ),
+                (20, value_length)
+            );
+        }
+    }
 }
