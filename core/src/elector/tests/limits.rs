@@ -127,22 +127,6 @@ fn entries_in_blocks(world: &World) -> impl Iterator<Item = usize> {
 }
 
 #[test]
-fn r11_fenced_leaders_leave_a_full_log_but_only_when_their_writes_cannot_land() {
-    for count in [1, 3] {
-        let mut world = World::electors(count as u16, count, |_| {});
-        let log = leftovers(ENTRIES);
-        (0..REGION_BLOCKS).for_each(|index| world.write_region(index, 1, &log));
-        let has_fenced = |world: &World| world.hosts.iter().any(|host| !host.fenced.is_empty());
-        assert!(world.run_until(SECOND.times(3), has_fenced));
-        let is_shorter = |world: &World| entries_in_blocks(world).any(|entries| entries < ENTRIES);
-        assert!(!world.run_until(Config::client(rid(0)).write_time_max, is_shorter));
-        let leader = world.expect_lead(SECOND.times(10));
-        assert_eq!(world.hosts[leader].fenced.len(), ENTRIES, "one fence each");
-        assert!(entries_in_blocks(&world).all(|entries| entries <= count));
-    }
-}
-
-#[test]
 fn r11_a_leader_whose_fence_is_not_confirmed_stays_in_the_log() {
     let mut world = World::electors(1, 1, |_| {});
     world.fence = None;
@@ -200,4 +184,24 @@ fn an_elector_pauses_when_more_than_p_others_with_lower_rids_join_the_election()
         event,
         Event::Fault(Fault::TooManyVoters { .. })
     )));
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn r11_fenced_leaders_leave_a_full_log_but_only_when_their_writes_cannot_land() {
+        for count in [1, 3] {
+            let mut world = World::electors(count as u16, count, |_| {});
+            let log = leftovers(ENTRIES);
+            (0..REGION_BLOCKS).for_each(|index| world.write_region(index, 1, &log));
+            let has_fenced = |world: &World| world.hosts.iter().any(|host| !host.fenced.is_empty());
+            assert!(world.run_until(SECOND.times(3), has_fenced));
+            let is_shorter = |world: &World| entries_in_blocks(world).any(|entries| entries < ENTRIES);
+            assert!(!world.run_until(Config::client(rid(0)).write_time_max, is_shorter));
+            let leader = world.expect_lead(SECOND.times(10));
+            assert_eq!(world.hosts[leader].fenced.len(), ENTRIES, "one fence each");
+            assert!(entries_in_blocks(&world).all(|entries| entries <= count));
+        }
+    }
 }

@@ -91,33 +91,6 @@ fn two_restores_of_one_export_repeat_no_number() {
 }
 
 #[test]
-fn a_stream_that_repeats_one_key_is_refused_and_a_file_is_not() {
-    let (site, line) = (
-        Site::new(),
-        format!("{{\"key\":\"a\",\"value\":\"{}\"}}\n", "v".repeat(200)),
-    );
-    let mut import = site.bench.command(&words("kv import IMAGE"));
-    let mut import = import
-        .stdin(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let mut input = import.stdin.take().unwrap();
-    let taken = (0..200_000)
-        .take_while(|_| input.write_all(line.as_bytes()).is_ok())
-        .count();
-    drop(input);
-    let said = String::from_utf8(import.wait_with_output().unwrap().stderr).unwrap();
-    assert!(
-        taken < 70_000 && said.contains("may be endless"),
-        "{taken}: {said}"
-    );
-    let file = site.bench.image().with_file_name("keys");
-    fs::write(&file, line.repeat(taken)).unwrap();
-    site.says(0, &format!("kv import IMAGE {}", file.display()));
-}
-
-#[test]
 fn a_compressed_file_is_named() {
     let said = Site::of_size("4M")
         .feed("kv import IMAGE", b"\x1f\x8b\x08\0")
@@ -238,5 +211,32 @@ mod slow {
             assert!(imported.eq(lines(keys, value_bytes).lines().rev()));
             assert_eq!(store.get(b"k000000").unwrap().unwrap().version, 1);
         }
+    }
+
+    #[test]
+    fn a_stream_that_repeats_one_key_is_refused_and_a_file_is_not() {
+        let (site, line) = (
+            Site::new(),
+            format!("{{\"key\":\"a\",\"value\":\"{}\"}}\n", "v".repeat(200)),
+        );
+        let mut import = site.bench.command(&words("kv import IMAGE"));
+        let mut import = import
+            .stdin(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let mut input = import.stdin.take().unwrap();
+        let taken = (0..200_000)
+            .take_while(|_| input.write_all(line.as_bytes()).is_ok())
+            .count();
+        drop(input);
+        let said = String::from_utf8(import.wait_with_output().unwrap().stderr).unwrap();
+        assert!(
+            taken < 70_000 && said.contains("may be endless"),
+            "{taken}: {said}"
+        );
+        let file = site.bench.image().with_file_name("keys");
+        fs::write(&file, line.repeat(taken)).unwrap();
+        site.says(0, &format!("kv import IMAGE {}", file.display()));
     }
 }

@@ -70,33 +70,6 @@ fn a_damaged_leaf_is_shown_and_repaired() {
 }
 
 #[test]
-fn an_import_is_refused_beforehand_or_fits() {
-    for value_bytes in [250, 1000, 20_000] {
-        let site = Site::of_size("4M");
-        let room = site.connect().usage().unwrap().used_bytes_max;
-        let mut keys = room as usize / value_bytes;
-        while site
-            .feed("kv import IMAGE", lines(keys, value_bytes).as_bytes())
-            .status
-            .code()
-            == Some(3)
-        {
-            assert_eq!(
-                site.says(0, "kv get IMAGE k --prefix --count"),
-                "0\n",
-                "{keys} of {value_bytes}"
-            );
-            keys -= keys.div_ceil(40);
-        }
-        assert_eq!(
-            site.says(0, "kv get IMAGE k --prefix --count"),
-            format!("{keys}\n")
-        );
-        assert!(site.connect().usage().unwrap().used_bytes > room * 8 / 10);
-    }
-}
-
-#[test]
 fn a_restored_store_repeats_no_number_of_its_original() {
     let mut old = Site::of_size("4M");
     for _ in 0..2 {
@@ -199,4 +172,35 @@ fn dropping_young_history_is_an_event() {
     }
     let revisions: u64 = site.leader.wait("history_dropped")["revisions"].as_u64().unwrap();
     assert!((1..=store.status().unwrap().young_revisions_dropped).contains(&revisions));
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn an_import_is_refused_beforehand_or_fits() {
+        for value_bytes in [250, 1000, 20_000] {
+            let site = Site::of_size("4M");
+            let room = site.connect().usage().unwrap().used_bytes_max;
+            let mut keys = room as usize / value_bytes;
+            while site
+                .feed("kv import IMAGE", lines(keys, value_bytes).as_bytes())
+                .status
+                .code()
+                == Some(3)
+            {
+                assert_eq!(
+                    site.says(0, "kv get IMAGE k --prefix --count"),
+                    "0\n",
+                    "{keys} of {value_bytes}"
+                );
+                keys -= keys.div_ceil(40);
+            }
+            assert_eq!(
+                site.says(0, "kv get IMAGE k --prefix --count"),
+                format!("{keys}\n")
+            );
+            assert!(site.connect().usage().unwrap().used_bytes > room * 8 / 10);
+        }
+    }
 }
