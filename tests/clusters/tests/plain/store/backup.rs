@@ -49,44 +49,6 @@ fn a_failed_export_leaves_the_older_backup() {
 }
 
 #[test]
-fn an_import_that_fills_the_store_is_finished_after_a_kill() {
-    for (value_bytes, has_other_key) in [(200, false), (2000, false), (200, true)] {
-        let site = Site::of_size("4M");
-        let (store, file) = (site.connect(), site.bench.image().with_file_name("keys"));
-        let share = if has_other_key { 90 } else { 98 };
-        let (room, mut packing) = (
-            store.usage().unwrap().used_bytes_max * share / 100,
-            Packing::default(),
-        );
-        let still_fits = |_: &usize| {
-            packing.add(7, 6, value_bytes as u32);
-            packing.bytes() <= room
-        };
-        let keys = (0..).take_while(still_fits).count();
-        fs::write(&file, lines(keys, value_bytes)).unwrap();
-        let import = format!("kv import IMAGE {}", file.display());
-        let first = Running::start(&mut site.bench.command(&words(&import)));
-        let halfway = format!("k{:06}", keys / 2);
-        until("half of the keys", || {
-            store.get(halfway.as_bytes()).unwrap().is_some()
-        });
-        drop(first);
-        // On a busy machine, the kill may have come too late.
-        let late = format!("k{:06}", keys * 9 / 10);
-        store.delete(Keys::From(late.as_bytes())).unwrap();
-        if has_other_key {
-            store.put(b"other", b"").unwrap();
-        }
-        site.complains(3, &import, "finishes an import");
-        site.says(0, &format!("{import} --force"));
-        let export = site.says(0, "kv export IMAGE");
-        let imported = export.lines().filter(|line| line.starts_with("{\"key\":\"k"));
-        assert!(imported.eq(lines(keys, value_bytes).lines().rev()));
-        assert_eq!(store.get(b"k000000").unwrap().unwrap().version, 1);
-    }
-}
-
-#[test]
 fn force_overwrites_a_key_that_differs_behind_equal_ones() {
     let site = Site::of_size("4M");
     assert!(
@@ -126,33 +88,6 @@ fn two_restores_of_one_export_repeat_no_number() {
             .zip(last_of_first)
             .all(|(&now, before)| now > before)
     );
-}
-
-#[test]
-fn a_stream_that_repeats_one_key_is_refused_and_a_file_is_not() {
-    let (site, line) = (
-        Site::new(),
-        format!("{{\"key\":\"a\",\"value\":\"{}\"}}\n", "v".repeat(200)),
-    );
-    let mut import = site.bench.command(&words("kv import IMAGE"));
-    let mut import = import
-        .stdin(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let mut input = import.stdin.take().unwrap();
-    let taken = (0..200_000)
-        .take_while(|_| input.write_all(line.as_bytes()).is_ok())
-        .count();
-    drop(input);
-    let said = String::from_utf8(import.wait_with_output().unwrap().stderr).unwrap();
-    assert!(
-        taken < 70_000 && said.contains("may be endless"),
-        "{taken}: {said}"
-    );
-    let file = site.bench.image().with_file_name("keys");
-    fs::write(&file, line.repeat(taken)).unwrap();
-    site.says(0, &format!("kv import IMAGE {}", file.display()));
 }
 
 #[test]
@@ -235,4 +170,73 @@ fn an_import_beside_other_keys_neither_exceeds_the_quota_nor_compacts() {
         "{imported:?}"
     );
     assert!(usage.used_bytes <= usage.used_bytes_max);
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn an_import_that_fills_the_store_is_finished_after_a_kill() {
+        for (value_bytes, has_other_key) in [(200, false), (2000, false), (200, true)] {
+            let site = Site::of_size("4M");
+            let (store, file) = (site.connect(), site.bench.image().with_file_name("keys"));
+            let share = if has_other_key { 90 } else { 98 };
+            let (room, mut packing) = (
+                store.usage().unwrap().used_bytes_max * share / 100,
+                Packing::default(),
+            );
+            let still_fits = |_: &usize| {
+                packing.add(7, 6, value_bytes as u32);
+                packing.bytes() <= room
+            };
+            let keys = (0..).take_while(still_fits).count();
+            fs::write(&file, lines(keys, value_bytes)).unwrap();
+            let import = format!("kv import IMAGE {}", file.display());
+            let first = Running::start(&mut site.bench.command(&words(&import)));
+            let halfway = format!("k{:06}", keys / 2);
+            until("half of the keys", || {
+                store.get(halfway.as_bytes()).unwrap().is_some()
+            });
+            drop(first);
+            // On a busy machine, the kill may have come too late.
+            let late = format!("k{:06}", keys * 9 / 10);
+            store.delete(Keys::From(late.as_bytes())).unwrap();
+            if has_other_key {
+                store.put(b"other", b"").unwrap();
+            }
+            site.complains(3, &import, "finishes an import");
+            site.says(0, &format!("{import} --force"));
+            let export = site.says(0, "kv export IMAGE");
+            let imported = export.lines().filter(|line| line.starts_with("{\"key\":\"k"));
+            assert!(imported.eq(lines(keys, value_bytes).lines().rev()));
+            assert_eq!(store.get(b"k000000").unwrap().unwrap().version, 1);
+        }
+    }
+
+    #[test]
+    fn a_stream_that_repeats_one_key_is_refused_and_a_file_is_not() {
+        let (site, line) = (
+            Site::new(),
+            format!("{{\"key\":\"a\",\"value\":\"{}\"}}\n", "v".repeat(200)),
+        );
+        let mut import = site.bench.command(&words("kv import IMAGE"));
+        let mut import = import
+            .stdin(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let mut input = import.stdin.take().unwrap();
+        let taken = (0..200_000)
+            .take_while(|_| input.write_all(line.as_bytes()).is_ok())
+            .count();
+        drop(input);
+        let said = String::from_utf8(import.wait_with_output().unwrap().stderr).unwrap();
+        assert!(
+            taken < 70_000 && said.contains("may be endless"),
+            "{taken}: {said}"
+        );
+        let file = site.bench.image().with_file_name("keys");
+        fs::write(&file, line.repeat(taken)).unwrap();
+        site.says(0, &format!("kv import IMAGE {}", file.display()));
+    }
 }
