@@ -1,25 +1,47 @@
-/* ostrakon: leader election of hosts through one shared block device.
+/* ostrakon: leader election and a key-value store on a shared block device.
  *
- * Generated from the Rust sources of ostrakon-c and compared with them in a test; do not edit.
- * How to use it: docs/firmware/c.md. Times are microseconds of one monotonic clock that goes on during
- * suspend.
+ * Recommended calls. Use the first group that fits.
  *
- * Firmware with a blocking disk driver starts with the kit: ostrakon_board and the calls
- * ostrakon_kit_... They need the library's feature `kit`, and OSTRAKON_KIT defined.
+ * 1. A controller pair with a key-value store (library features `kit` and `store`):
+ *      OSTRAKON_KV_MEMORY, ostrakon_board                declare the memory and your drivers
+ *      ostrakon_kv_start_serial, ostrakon_kv_start_tcp   start the node; it formats a blank disk
+ *      ostrakon_kv_get, ostrakon_kv_put                  read and write, on either controller
+ *      ostrakon_kv_watch, ostrakon_kv_next_change        receive changes
+ *      ostrakon_kv_wait                                  keep the node running between calls
  *
- * A pair with a key-value store starts with OSTRAKON_KV_MEMORY and the calls ostrakon_kv_... They need
- * both `kit` and `store`: see docs/firmware/store.md.
+ * 2. Leader election only, with a blocking disk driver (feature `kit`):
+ *      ostrakon_format                                   once, from one controller; clients_max = 0 for electors
+ *      ostrakon_kit_init_elector                         with a serial link: ostrakon_kit_init_mount
+ *      ostrakon_elector_config_default                   with a serial link: ostrakon_config_default
+ *      ostrakon_kit_start                                start the elector or the mount
+ *      ostrakon_kit_run                                  or ostrakon_kit_turn in your own loop
  *
- * Any other port fills an ostrakon_platform with its functions. Then it calls
- * ostrakon_config_default, ostrakon_start, ostrakon_run and ostrakon_release.
+ * 3. Your own asynchronous I/O: fill in an ostrakon_platform, and call ostrakon_config_default,
+ *    ostrakon_start, ostrakon_run and ostrakon_release. Without a network, use
+ *    ostrakon_elector_platform and the ostrakon_elector_... calls.
  *
- * Calls return an ostrakon_error: 0 (OSTRAKON_ERROR_NONE) for success, OSTRAKON_ERROR_NOTHING if
- * there is nothing to return. Only one thread at a time may use a mount. The library allocates
- * nothing and has no global state.
+ * In groups 2 and 3, ostrakon_config_default configures a plain client. For a voter, set voter = 1,
+ * server_addr, and can_fence = 1 or a lease_us. Its `clients` must be at least the volume's clients_max.
  *
- * A port without a network uses ostrakon_elector_platform and the calls ostrakon_elector_...
+ * Define OSTRAKON_KIT and OSTRAKON_STORE before including this file, to match the library's features.
  *
- * Define OSTRAKON_STORE before you include this file if the library has the feature `store`.
+ * Calls that can fail return an error code: 0 (OSTRAKON_ERROR_NONE) on success, and
+ * OSTRAKON_ERROR_NOTHING if there is nothing to return. ostrakon_error_text describes any code. Only
+ * one thread at a time may use a handle. The library never allocates and has no global state. Times
+ * named ..._us are in microseconds, on a monotonic clock that keeps running during suspend.
+ *
+ * Terms:
+ *      mount     a node with a network: a voter, or a plain client that does not vote
+ *      elector   a voter without a network
+ *      server    the leader
+ *      rid       a node's random ID, new at every start
+ *      ballot    an election term, and the rid of its candidate
+ *      victim    a former leader that is being fenced
+ *      turn      one event loop iteration
+ *      W         write_time_max_us: the longest that a disk write may stay in flight
+ *
+ * Guides: docs/firmware/store.md and docs/firmware/c.md in the repository.
+ * Generated from the Rust sources of ostrakon-c; do not edit.
  */
 
 #ifndef OSTRAKON_H
@@ -34,7 +56,7 @@
 /* Bytes of memory, aligned to OSTRAKON_MOUNT_ALIGN, for a mount with this many clients. */
 #define OSTRAKON_MOUNT_BYTES(clients) \
     ((size_t)OSTRAKON_MOUNT_BASE_BYTES + (size_t)(clients) * (size_t)OSTRAKON_MOUNT_CLIENT_BYTES)
-/* Connections of a server for this many clients, numbered from 0. See OSTRAKON_CONN_CLIENT. */
+/* A leader's incoming connections for this many clients, numbered from 0. See OSTRAKON_CONN_CLIENT. */
 #define OSTRAKON_CONNS(clients) ((clients) + OSTRAKON_SPARE_CONNS)
 #if defined(OSTRAKON_KIT)
 /* Bytes of memory, aligned to OSTRAKON_MOUNT_ALIGN, for a kit with its link and its mount. */
@@ -43,7 +65,7 @@
 #endif
 #if defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE)
 /* Defines `name`, the ostrakon_kv_memory of one controller, with its bytes in .bss. That structure
- * explains the parameters. Sizes that cannot work do not compile. */
+ * explains the parameters. Invalid sizes are a compile error. */
 #define OSTRAKON_KV_MEMORY(name, volume_bytes, value_bytes, watches, network) \
     struct name##_limits { \
         char volume_bytes_must_be_2_MiB_to_1_GiB[ \
@@ -77,8 +99,8 @@
 #ifdef __cplusplus
 extern "C" {
 #endif
-/* Define this if the library was built with the feature `panic-handler`. It reports a bug of
- * ostrakon at this line of this file. The file name has `length` bytes and no zero at its end. The
+/* Define this if the library was built with the feature `panic-handler`. It reports a bug in
+ * ostrakon at this file and line. The file name has `length` bytes and is not NUL-terminated. The
  * function must not return: reset the machine. */
 void ostrakon_platform_panic(const uint8_t *file, size_t length, uint32_t line);
 /* Define this for the feature `platform-checksum`. It returns the CRC-32C of these bytes. */
@@ -88,7 +110,8 @@ uint32_t ostrakon_platform_crc32c(const uint8_t *bytes, size_t length);
 #endif
 
 
-// Version of this interface. The configuration's `size` detects a mismatch with the library.
+// Version of this header. Link the library of the same version: it checks only the configuration's
+// `size`, which does not change with every version.
 #define OSTRAKON_VERSION_MAJOR 0
 
 // See `OSTRAKON_VERSION_MAJOR`.
@@ -97,82 +120,82 @@ uint32_t ostrakon_platform_crc32c(const uint8_t *bytes, size_t length);
 // See `OSTRAKON_VERSION_MAJOR`.
 #define OSTRAKON_VERSION_PATCH 0
 
-// Bytes of a block: the unit of every read and write.
+// Block size in bytes: the unit of all disk I/O.
 #define OSTRAKON_BLOCK_BYTES 4096
 
-// Bytes of the longest message.
+// Maximum size of a network message.
 #define OSTRAKON_MESSAGE_BYTES 1024
 
 // Length of the proof that `entrust` receives.
 #define OSTRAKON_PROOF_BYTES 24
 
-// Bytes of the parameter by which others fence a voter.
+// Size of the fence parameter, which identifies a voter to those that fence it.
 #define OSTRAKON_FENCE_PARAM_BYTES 40
 
-// Name of the client's connection. Those of the server are named from 0 to below `OSTRAKON_CONNS`.
-// A name is used again after its connection was closed.
+// ID of this node's outgoing connection to the leader. Incoming connections have IDs from 0 to
+// `OSTRAKON_CONNS(clients) - 1`. An ID is reused after its connection closes.
 #define OSTRAKON_CONN_CLIENT 4294967294
 
-// First command that belongs to services.
+// Lowest command number available to an `ostrakon_service`.
 #define OSTRAKON_COMMAND_SERVICE 256
 
-// Longest body of a request.
+// Maximum size of a service request's body.
 #define OSTRAKON_REQUEST_BYTES 48
 
 // Bytes of memory for an elector, aligned to `OSTRAKON_MOUNT_ALIGN`.
 #define OSTRAKON_ELECTOR_BYTES 11584
 
-// The `count` of SUPER_DAMAGED: a read has failed, so the disk may well hold a good volume.
+// The `count` of SUPER_DAMAGED: a read failed, so the volume may still be intact.
 #define OSTRAKON_SUPER_UNREADABLE 1
 
 // The `count` of SUPER_DAMAGED: the disk is readable, and is blank, foreign or corrupt.
 #define OSTRAKON_SUPER_INVALID 2
 
-// The `count` of OTHER_FAULT: the platform's clock has gone back, perhaps because a 32-bit counter
-// has wrapped. The mount or elector steps down and ends.
+// The `count` of OTHER_FAULT: the clock went backwards, perhaps because a 32-bit counter wrapped. The
+// mount or elector steps down and ends.
 #define OSTRAKON_FAULT_CLOCK_WENT_BACK 1
 
 // The `count` of OTHER_FAULT: another machine or an earlier start has written under this rid. The
 // mount or elector steps down and ends.
 #define OSTRAKON_FAULT_RID_IN_USE 2
 
-// The `count` of OTHER_FAULT: reads of the disk take more than a second. `OSTRAKON_NEWS_DISK_RETURNED`
-// ends this fault and the next two.
+// The `count` of OTHER_FAULT: disk reads take more than a second. `OSTRAKON_NEWS_DISK_RETURNED` clears
+// this fault and the next two.
 #define OSTRAKON_FAULT_DISK_SLOW 3
 
-// The `count` of OTHER_FAULT: reads of the disk get no answer in time.
+// The `count` of OTHER_FAULT: disk reads time out.
 #define OSTRAKON_FAULT_DISK_HANGS 4
 
-// The `count` of OTHER_FAULT: reads of the disk fail, or find no super block.
+// The `count` of OTHER_FAULT: disk reads fail, or find no superblock.
 #define OSTRAKON_FAULT_DISK_FAILS 5
 
-// The `count` of OTHER_FAULT: the disk lacks what the server `ballot` has written, so it is a
-// copy. This voter does not lead until `OSTRAKON_NEWS_DISK_SHARED`.
+// The `count` of OTHER_FAULT: writes of the leader `ballot` are not visible, so this disk is a clone and
+// not shared. This voter does not lead until `OSTRAKON_NEWS_DISK_SHARED`.
 #define OSTRAKON_FAULT_DISK_NOT_SHARED 6
 
-// The `count` of OTHER_FAULT: this library cannot lead the store, whose format is `needed`. The store
-// stays off, and the mount hands over to any voter that is ready.
+// The `count` of OTHER_FAULT: this library cannot serve store format `needed`. The store stays offline,
+// and the mount hands over to any voter that is ready.
 #define OSTRAKON_FAULT_STORE_FORMAT 7
 
-// The `count` of OTHER: the disk works again.
+// The `count` of OTHER: the disk has recovered.
 #define OSTRAKON_NEWS_DISK_RETURNED 1
 
 // The `count` of OTHER: this voter has now seen a write of the leader.
 #define OSTRAKON_NEWS_DISK_SHARED 2
 
-// The `count` of OTHER: this leader is not reachable, and resigns for a voter that is.
+// The `count` of OTHER: this leader is unreachable, and resigns in favour of a reachable voter.
 #define OSTRAKON_NEWS_HANDING_OVER 3
 
-// The `count` of OTHER: the other voters could replace this leader. `length` of them could lead,
-// and `needed` votes elect.
+// The `count` of OTHER: failover is possible. `length` standbys could lead, and the quorum is `needed`
+// votes.
 #define OSTRAKON_NEWS_SPARES_SUFFICE 4
 
-// The `count` of OTHER: the voters that this leader knows of could not replace it. The fields are
-// those of `OSTRAKON_NEWS_SPARES_SUFFICE`.
+// The `count` of OTHER: the known standbys could not replace this leader. The fields are as for
+// `OSTRAKON_NEWS_SPARES_SUFFICE`.
 #define OSTRAKON_NEWS_SPARES_LACK 5
 
 #if defined(OSTRAKON_KIT)
-// Bytes of a kit, without its elector, its mount and its link.
+// Size of a kit, excluding its elector, mount and link.
 #define OSTRAKON_KIT_BASE_BYTES 512
 #endif
 
@@ -182,27 +205,27 @@ uint32_t ostrakon_platform_crc32c(const uint8_t *bytes, size_t length);
 #endif
 
 #if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
-// The longest key or prefix, without its terminating zero.
+// Maximum length of a key or prefix, excluding the terminating NUL.
 #define OSTRAKON_KV_KEY_BYTES 128
 #endif
 
 #if ((defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE)) && defined(OSTRAKON_POINTERS_OF_64_BITS))
-// A part of `OSTRAKON_KV_BYTES`: the kit and the mount, where pointers have 64 bits.
+// Part of `OSTRAKON_KV_BYTES`: the kit and the mount, on 64-bit targets.
 #define OSTRAKON_KV_BASE_BYTES 35328
 #endif
 
 #if ((defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE)) && !defined(OSTRAKON_POINTERS_OF_64_BITS))
-// A part of `OSTRAKON_KV_BYTES`: the kit and the mount, where pointers are shorter.
+// Part of `OSTRAKON_KV_BYTES`: the kit and the mount, on smaller targets.
 #define OSTRAKON_KV_BASE_BYTES 33792
 #endif
 
 #if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
-// A part of `OSTRAKON_KV_BYTES`: one page of the cache.
+// Part of `OSTRAKON_KV_BYTES`: one cache page.
 #define OSTRAKON_KV_PAGE_BYTES 4128
 #endif
 
 #if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
-// A part of `OSTRAKON_KV_BYTES`: one request at the server.
+// Part of `OSTRAKON_KV_BYTES`: one request slot on the leader.
 #define OSTRAKON_KV_CALL_BYTES 2112
 #endif
 
@@ -212,7 +235,7 @@ uint32_t ostrakon_platform_crc32c(const uint8_t *bytes, size_t length);
 #endif
 
 #if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
-// Bytes that each connection takes. See `OSTRAKON_KV_TCP`.
+// Memory per connection. See `OSTRAKON_KV_TCP`.
 #define OSTRAKON_TCP_CONNECTION_BYTES 5184
 #endif
 
@@ -221,29 +244,29 @@ uint32_t ostrakon_platform_crc32c(const uint8_t *bytes, size_t length);
 #define OSTRAKON_KIT_LINK_BYTES 12288
 #endif
 
-// Connections of a server beyond one for each client. See `OSTRAKON_CONNS`.
+// Connections that a leader has in addition to one per client. See `OSTRAKON_CONNS`.
 #define OSTRAKON_SPARE_CONNS 3
 
 // Alignment of a mount's memory.
 #define OSTRAKON_MOUNT_ALIGN 8
 
 #if defined(OSTRAKON_STORE)
-// Bytes that the client of the store adds to a mount.
+// Bytes that the store client adds to a mount.
 #define OSTRAKON_MOUNT_STORE_BYTES 768
 #endif
 
 #if !defined(OSTRAKON_STORE)
-// A library without the feature `store` has no client of the store.
+// Without the `store` feature there is no store client.
 #define OSTRAKON_MOUNT_STORE_BYTES 0
 #endif
 
 #if defined(OSTRAKON_POINTERS_OF_64_BITS)
-// Bytes of a mount without clients where pointers have 64 bits. See `OSTRAKON_MOUNT_BYTES`.
+// Size of a mount without clients, on 64-bit targets. See `OSTRAKON_MOUNT_BYTES`.
 #define OSTRAKON_MOUNT_BASE_BYTES (16448 + OSTRAKON_MOUNT_STORE_BYTES)
 #endif
 
 #if !defined(OSTRAKON_POINTERS_OF_64_BITS)
-// Bytes of a mount without clients where pointers are shorter. See `OSTRAKON_MOUNT_BYTES`.
+// Size of a mount without clients, on smaller targets. See `OSTRAKON_MOUNT_BYTES`.
 #define OSTRAKON_MOUNT_BASE_BYTES (16192 + OSTRAKON_MOUNT_STORE_BYTES)
 #endif
 
@@ -251,23 +274,24 @@ uint32_t ostrakon_platform_crc32c(const uint8_t *bytes, size_t length);
 #define OSTRAKON_MOUNT_CLIENT_BYTES 512
 
 #if defined(OSTRAKON_STORE)
-// Requests to the store that a mount can have under way. Each takes a lane, counted from 0.
+// Maximum number of outstanding store requests per mount. Each occupies a lane (request slot), numbered
+// from 0.
 #define OSTRAKON_STORE_LANES 8
 #endif
 
 #if defined(OSTRAKON_STORE)
-// The most compares of a transaction, and the most operations in each of its two lists.
+// Maximum number of compares in a transaction, and of operations in each of its two branches.
 #define OSTRAKON_STORE_LIST_LENGTH 8
 #endif
 
-// Outcome of a call. All values except NONE, NOTHING, NOT_NOW and DISK_... report a mistake of the
-// caller. The call has then changed nothing.
+// The result of a call. All values except NONE, NOTHING, NOT_NOW and DISK_... indicate a caller error.
+// The call then had no effect, unless the error is about an output pointer.
 enum ostrakon_error
 #if defined(__cplusplus) || __STDC_VERSION__ >= 202311L
   : int32_t
 #endif // defined(__cplusplus) || __STDC_VERSION__ >= 202311L
  {
-    // Done.
+    // Success.
     OSTRAKON_ERROR_NONE = 0,
     // The call has nothing to return. This is not an error.
     OSTRAKON_ERROR_NOTHING = 1,
@@ -279,13 +303,13 @@ enum ostrakon_error
     OSTRAKON_ERROR_MEMORY_TOO_SMALL = 4,
     // No mount was started in this memory, or it was moved or released.
     OSTRAKON_ERROR_NOT_A_MOUNT = 5,
-    // A mount lives in this memory: release it first.
+    // This memory already holds a mount: release it first.
     OSTRAKON_ERROR_ALREADY_STARTED = 6,
     // The mount was called from one of its own callbacks.
     OSTRAKON_ERROR_REENTERED = 7,
     // The mount has not ended: unmount or force it, and wait for its last event.
     OSTRAKON_ERROR_NOT_ENDED = 8,
-    // The configuration has the wrong `size`: header and library have different versions.
+    // The configuration's `size` differs from the size of the library's `ostrakon_config`.
     OSTRAKON_ERROR_CONFIG_SIZE = 9,
     // The rid is 0.
     OSTRAKON_ERROR_CONFIG_RID = 10,
@@ -300,7 +324,7 @@ enum ostrakon_error
     OSTRAKON_ERROR_CONFIG_FENCE = 14,
     // `clients` must be at least 1 for a voter, and 0 for a plain client.
     OSTRAKON_ERROR_CONFIG_CLIENTS = 15,
-    // A buffer is smaller than the call asks for.
+    // A buffer is too small.
     OSTRAKON_ERROR_BUFFER_TOO_SMALL = 16,
     // A value is out of range, such as an unknown enumerator.
     OSTRAKON_ERROR_UNKNOWN_VALUE = 17,
@@ -308,7 +332,7 @@ enum ostrakon_error
     OSTRAKON_ERROR_RESERVED_COMMAND = 18,
     // The body is longer than `OSTRAKON_REQUEST_BYTES`.
     OSTRAKON_ERROR_BODY_TOO_LONG = 19,
-    // Too many requests are under way, or the mount is leaving.
+    // Too many requests are in flight, or the mount is shutting down.
     OSTRAKON_ERROR_NOT_NOW = 20,
     // The device is too small for the volume, or `quorum_count` or `clients_max` is out of range.
     OSTRAKON_ERROR_VOLUME_GEOMETRY = 21,
@@ -323,7 +347,7 @@ enum ostrakon_error
     OSTRAKON_ERROR_PLATFORM_FUNCTION = 25,
     // `ostrakon_test_disk` and `ostrakon_format`: a request failed.
     OSTRAKON_ERROR_DISK_FAILED = 26,
-    // `ostrakon_test_disk`: a request was answered after its limit.
+    // `ostrakon_test_disk`: a request completed after its deadline.
     OSTRAKON_ERROR_DISK_LATE = 27,
     // `ostrakon_test_disk`: a read did not return what was written last.
     OSTRAKON_ERROR_DISK_STALE = 28,
@@ -363,13 +387,12 @@ enum ostrakon_leadership_kind
   : uint32_t
 #endif // defined(__cplusplus) || __STDC_VERSION__ >= 202311L
  {
-    // This machine does not lead. Something of an earlier leadership may be left only if the mount
-    // has ended as FORCED or NOT_STEPPED_DOWN. Then reset the machine.
+    // This machine is not the leader. Earlier leader work can still be running only if the mount ended
+    // as FORCED or NOT_STEPPED_DOWN. In that case, reset the machine.
     OSTRAKON_LEADERSHIP_KIND_NONE = 0,
     // Act as leader under `ballot`.
     OSTRAKON_LEADERSHIP_KIND_LEAD = 1,
-    // Stop everything that runs because this machine leads, and say by `by_us` that nothing is
-    // left.
+    // Stop all leader work, and return NOTHING from `follow` by `by_us`.
     OSTRAKON_LEADERSHIP_KIND_STEP_DOWN = 2,
 };
 #ifndef __cplusplus
@@ -380,63 +403,63 @@ typedef uint32_t ostrakon_leadership_kind;
 #endif // __STDC_VERSION__ >= 202311L
 #endif // __cplusplus
 
-// The kind of an event. The names in the text are fields of `ostrakon_event`.
+// The kind of an event. Names in backticks are fields of `ostrakon_event`.
 enum ostrakon_event_kind
 #if defined(__cplusplus) || __STDC_VERSION__ >= 202311L
   : uint32_t
 #endif // defined(__cplusplus) || __STDC_VERSION__ >= 202311L
  {
-    // The super block was read; the mount knows its volume.
+    // The mount has read the volume's superblock.
     OSTRAKON_EVENT_KIND_STARTED = 0,
-    // A server answered: `ballot` at `address` (family 0: this mount's own server). The mount is
-    // in the table, durably.
+    // Connected to the leader `ballot` at `address` (family 0 if this mount leads). The mount is durably
+    // recorded in the client table.
     OSTRAKON_EVENT_KIND_CONNECTED = 1,
-    // The connection to the server `ballot` is gone.
+    // The connection to the leader `ballot` was lost.
     OSTRAKON_EVENT_KIND_DISCONNECTED = 2,
-    // The server has enough voters already: this mount stays a plain client.
+    // The volume already has enough voters, so this mount stays a plain client.
     OSTRAKON_EVENT_KIND_PLAIN_CLIENT = 3,
-    // No server can be reached. This mount has `count` of the `needed` votes.
+    // No leader is reachable. This mount has `count` of the `needed` votes.
     OSTRAKON_EVENT_KIND_ASKING = 4,
     // This mount won the votes for `ballot`.
     OSTRAKON_EVENT_KIND_ELECTED = 5,
-    // `ballot` is sealed: every reading of the region shows it from now on.
+    // `ballot` is sealed: every later read of the quorum region will see it.
     OSTRAKON_EVENT_KIND_SEALED = 6,
-    // This mount gave up `ballot` before it served. `detail` says why, and may refer to `other`.
+    // This mount abandoned `ballot` before serving. `detail` gives the reason, and may refer to `other`.
     OSTRAKON_EVENT_KIND_GAVE_UP = 7,
     // The predecessor `ballot` is being fenced, for the `count`th time.
     OSTRAKON_EVENT_KIND_FENCING = 8,
-    // The predecessor `ballot` is silent; `detail` says how that is known.
+    // The predecessor `ballot` will issue no more writes. `detail` says how that is known.
     OSTRAKON_EVENT_KIND_SILENCED = 9,
     // The fence of the predecessor `ballot` was refused or not confirmed, `count` times so far.
     OSTRAKON_EVENT_KIND_FENCE_FAILED = 10,
-    // The server of `ballot` listens at `address`, which is published.
+    // This mount serves as leader under `ballot`, and has published its `address`.
     OSTRAKON_EVENT_KIND_SERVING = 11,
-    // Every client known from before has returned or was evicted; `count` are mounted.
+    // All previously known clients have reconnected or been evicted. `count` are mounted.
     OSTRAKON_EVENT_KIND_RECOVERED = 12,
     // `other` takes over from this mount's `ballot`.
     OSTRAKON_EVENT_KIND_SUPERSEDED = 13,
-    // The server of `ballot` stopped; `count` is 1 if that is recorded and nobody needs to fence
-    // it.
+    // This mount stopped serving under `ballot`. `count` is 1 if it recorded a clean stop, so that it
+    // need not be fenced.
     OSTRAKON_EVENT_KIND_STOPPED_SERVING = 14,
-    // The client `rid` did not return in time.
+    // The client `rid` was evicted because it did not reconnect in time.
     OSTRAKON_EVENT_KIND_CLIENT_EVICTED = 15,
     // This mount was evicted and ends; a new one needs a new rid.
     OSTRAKON_EVENT_KIND_EVICTED = 16,
-    // This mount begins to leave.
+    // This mount has started to shut down.
     OSTRAKON_EVENT_KIND_UNMOUNTING = 17,
-    // Leaving needs a server, but there are only `count` of the `needed` votes to elect one.
+    // A clean shutdown needs a leader, but only `count` of the `needed` votes are available.
     OSTRAKON_EVENT_KIND_WAITING_FOR_QUORUM = 18,
     // This mount has ended; `detail` says how. The last event.
     OSTRAKON_EVENT_KIND_UNMOUNTED = 19,
-    // `request` was answered. `count` is its status, 0 for success. `length` bytes of the answer
-    // were kept.
+    // The response to `request` has arrived. `count` is its status, 0 for success. `ostrakon_answer`
+    // returns its `length` bytes.
     OSTRAKON_EVENT_KIND_ANSWERED = 20,
     // A fault that may need an operator: see `detail`.
     OSTRAKON_EVENT_KIND_FAULT = 21,
     // `count` is one of `OSTRAKON_NEWS_*`, or 0 if this version of the header has no name for the
     // event.
     OSTRAKON_EVENT_KIND_OTHER = 22,
-    // A voter's place has become free, and this mount has changed from plain client to voter.
+    // A voter slot became free, and this mount was promoted from plain client to voter.
     OSTRAKON_EVENT_KIND_VOTER_AFTER_ALL = 23,
 };
 #ifndef __cplusplus
@@ -447,93 +470,92 @@ typedef uint32_t ostrakon_event_kind;
 #endif // __STDC_VERSION__ >= 202311L
 #endif // __cplusplus
 
-// The detail of an event. Each text begins with the kind of event that it belongs to.
+// The detail of an event. Each description starts with the event kind that it applies to.
 enum ostrakon_detail
 #if defined(__cplusplus) || __STDC_VERSION__ >= 202311L
   : uint32_t
 #endif // defined(__cplusplus) || __STDC_VERSION__ >= 202311L
  {
-    // Nothing to add.
+    // No detail.
     OSTRAKON_DETAIL_NONE = 0,
     // GAVE_UP: not enough votes in time.
     OSTRAKON_DETAIL_TOO_FEW_VOTES = 1,
     // GAVE_UP: the ballot `other` is higher, or is already taking over.
     OSTRAKON_DETAIL_HIGHER = 2,
-    // GAVE_UP: a successor has already silenced the ballot.
+    // GAVE_UP: a successor has already recorded this ballot as unable to write.
     OSTRAKON_DETAIL_OVERTAKEN = 3,
-    // GAVE_UP: the predecessor `other` could not be silenced.
+    // GAVE_UP: the predecessor `other` could not be fenced.
     OSTRAKON_DETAIL_FENCE_REFUSED = 4,
-    // GAVE_UP: the predecessor `other` promises no lease and this host cannot fence.
+    // GAVE_UP: the predecessor `other` has no lease, and this host cannot fence.
     OSTRAKON_DETAIL_CANNOT_FENCE = 5,
-    // GAVE_UP: a server was reached.
+    // GAVE_UP: a leader became reachable.
     OSTRAKON_DETAIL_SERVER_REACHED = 6,
-    // GAVE_UP: told to leave.
+    // GAVE_UP: an unmount was requested.
     OSTRAKON_DETAIL_TOLD_TO_LEAVE = 7,
     // GAVE_UP: the server could not start.
     OSTRAKON_DETAIL_SERVER_FAILED = 8,
-    // SILENCED: the predecessor's own block says that it gave the ballot up.
+    // SILENCED: the predecessor recorded on disk that it abandoned its ballot.
     OSTRAKON_DETAIL_VOID = 9,
     // SILENCED: the predecessor stopped cleanly.
     OSTRAKON_DETAIL_STOPPED = 10,
     // SILENCED: the predecessor's fence was confirmed.
     OSTRAKON_DETAIL_FENCED = 11,
-    // SILENCED: the predecessor's lease ran out. FAULT: this mount's right to act ran out.
+    // SILENCED: the predecessor's lease expired. FAULT: this mount's own lease expired.
     OSTRAKON_DETAIL_LEASE_RAN_OUT = 12,
-    // UNMOUNTED: the server answered the farewell.
+    // UNMOUNTED: clean shutdown, acknowledged by the leader.
     OSTRAKON_DETAIL_FAREWELL = 13,
-    // UNMOUNTED: the unmount barrier in the super block released the mount.
+    // UNMOUNTED: clean shutdown, confirmed by the unmount barrier in the superblock.
     OSTRAKON_DETAIL_BARRIER = 14,
-    // UNMOUNTED: no server ever admitted the mount.
+    // UNMOUNTED: no leader ever admitted the mount.
     OSTRAKON_DETAIL_NEVER_MOUNTED = 15,
-    // UNMOUNTED: the mount gave up waiting. The next server evicts its record, or silences its
-    // ballot.
+    // UNMOUNTED: the shutdown timed out. The next leader evicts the mount's client record, or ensures
+    // that its ballot can no longer write.
     OSTRAKON_DETAIL_LEFT_RECORD = 16,
-    // UNMOUNTED: the mount was told to end at once.
+    // UNMOUNTED: the mount was stopped by force.
     OSTRAKON_DETAIL_FORCED = 17,
     // UNMOUNTED: the mount was evicted.
     OSTRAKON_DETAIL_WAS_EVICTED = 18,
-    // FAULT: the super block cannot be read or is invalid in both copies. `count` is one of
-    // `OSTRAKON_SUPER_*`.
+    // FAULT: both superblock copies are unreadable or invalid. `count` is one of `OSTRAKON_SUPER_*`.
     OSTRAKON_DETAIL_SUPER_DAMAGED = 19,
     // FAULT: a disk request failed; `block` says where, `count` is 1 for a write.
     OSTRAKON_DETAIL_DISK = 20,
-    // FAULT: `block` of the quorum region is damaged. Later writes repair it.
+    // FAULT: `block` of the quorum region is corrupt. Later writes repair it.
     OSTRAKON_DETAIL_DAMAGED_BLOCK = 21,
     // FAULT: a log entry in `block` has an impossibly high term, and is ignored.
     OSTRAKON_DETAIL_ABSURD_TERM = 22,
-    // FAULT: the election log has no room; fences must be confirmed first.
+    // FAULT: the election log is full until pending fences are confirmed.
     OSTRAKON_DETAIL_LOG_FULL = 23,
-    // FAULT: too many leftover entries to begin another candidacy.
+    // FAULT: the election log has too many leftover entries for another candidacy.
     OSTRAKON_DETAIL_LOG_ALMOST_FULL = 24,
     // FAULT: `count` voters are active, more than the volume admits: this one abstains.
     OSTRAKON_DETAIL_TOO_MANY_VOTERS = 25,
     // FAULT: both copies of `block` of the client table are invalid.
     OSTRAKON_DETAIL_TABLE_DAMAGED = 26,
-    // FAULT: the volume has room for `needed` clients, but this mount has memory only for `count`.
+    // FAULT: the volume is formatted for `needed` clients, but this mount has memory for only `count`.
     OSTRAKON_DETAIL_TABLE_TOO_LARGE = 27,
     // FAULT: the server cannot listen at `address`.
     OSTRAKON_DETAIL_CANNOT_LISTEN = 28,
-    // FAULT: the server refused the greeting; `count` says why.
+    // FAULT: the leader rejected the handshake. `count` is the status code.
     OSTRAKON_DETAIL_REFUSED = 29,
     // FAULT: `count` is one of `OSTRAKON_FAULT_*`, or 0 if this version of the header has no name
     // for the fault.
     OSTRAKON_DETAIL_OTHER_FAULT = 30,
-    // UNMOUNTED: the mount led, and could neither stop cleanly nor declare its ballot void. Mount
-    // anew with a new rid.
+    // UNMOUNTED: the mount was leader, and could neither stop cleanly nor void its ballot. Start a new
+    // mount with a new rid.
     OSTRAKON_DETAIL_WAS_SUPERSEDED = 31,
-    // FAULT: the server knows the volume's key, but its versions or features do not match this
-    // build's. `count` is its oldest wire version, and `needed` its newest.
+    // FAULT: the leader is authenticated, but its protocol versions or features are incompatible.
+    // `count` is its oldest wire version, and `needed` its newest.
     OSTRAKON_DETAIL_SERVER_SPEAKS = 32,
     // FAULT: like SERVER_SPEAKS, for a client of this server.
     OSTRAKON_DETAIL_PEER_SPEAKS = 33,
-    // FAULT: the peer at `address` has not shown that it knows the volume's key.
+    // FAULT: the peer at `address` failed to authenticate with the volume key.
     OSTRAKON_DETAIL_UNPROVEN = 34,
     // SILENCED: the log says that an earlier candidate has fenced the predecessor.
     OSTRAKON_DETAIL_FENCED_BEFORE = 35,
-    // UNMOUNTED: `follow` answered SOMETHING, or did not answer in time. The next leader has this
-    // machine fenced, or waits for the end of its lease.
+    // UNMOUNTED: `follow` returned SOMETHING, or did not confirm the step-down in time. The next leader
+    // fences this machine, or waits for its lease to expire.
     OSTRAKON_DETAIL_NOT_STEPPED_DOWN = 36,
-    // FAULT: a peer that knows the volume's key claimed to be the client `rid`, and was refused.
+    // FAULT: an authenticated peer claimed to be the client `rid`, and was rejected.
     OSTRAKON_DETAIL_IMPOSTOR = 37,
     // FAULT: the volume was formatted for 0 clients, so only electors can use it. This mount ends.
     OSTRAKON_DETAIL_VOLUME_FOR_ELECTORS = 38,
@@ -549,13 +571,13 @@ typedef uint32_t ostrakon_detail;
 #endif // __cplusplus
 
 #if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
-// What a watch reports. Applying each change in order keeps a copy of the watched keys.
+// A watch event. Apply the events in order to maintain a local copy of the watched keys.
 enum ostrakon_kv_change
 #if defined(__cplusplus) || __STDC_VERSION__ >= 202311L
   : uint32_t
 #endif // defined(__cplusplus) || __STDC_VERSION__ >= 202311L
  {
-    // No change waits.
+    // No change is pending.
     OSTRAKON_KV_CHANGE_NONE = 0,
     // Discard the copy: a PUT for each existing key follows, and then SYNCED. This comes first, and
     // again whenever the watch cannot resume, as after a factory reset.
@@ -585,11 +607,11 @@ enum ostrakon_kv_damage_kind
  {
     // `block` is corrupt or unreadable.
     OSTRAKON_KV_DAMAGE_KIND_BLOCK = 0,
-    // The keys from `key` on, and below `below`, are lost.
+    // The keys from `key` (inclusive) to `below` (exclusive) are lost.
     OSTRAKON_KV_DAMAGE_KIND_KEYS = 1,
     // `key` is lost.
     OSTRAKON_KV_DAMAGE_KIND_KEY = 2,
-    // There is more damage than was listed: findings came too fast, or concern data other than keys.
+    // The list is incomplete: some findings overflowed the buffer, or concern data other than keys.
     OSTRAKON_KV_DAMAGE_KIND_UNLISTED = 3,
 };
 #ifndef __cplusplus
@@ -608,11 +630,11 @@ enum ostrakon_link_state
   : uint32_t
 #endif // defined(__cplusplus) || __STDC_VERSION__ >= 202311L
  {
-    // The other controller answers.
+    // The other controller responds.
     OSTRAKON_LINK_STATE_UP = 0,
-    // The other controller does not answer.
+    // The other controller does not respond.
     OSTRAKON_LINK_STATE_DOWN = 1,
-    // The line returns this controller's own bytes.
+    // The line loops this controller's own bytes back.
     OSTRAKON_LINK_STATE_ECHOES = 2,
 };
 #ifndef __cplusplus
@@ -634,11 +656,10 @@ enum ostrakon_net_kind
     OSTRAKON_NET_KIND_LISTEN = 0,
     // Close the listener.
     OSTRAKON_NET_KIND_UNLISTEN = 1,
-    // Open connection `conn` to `address`. Answered by `ostrakon_handle_connected` or
+    // Open connection `conn` to `address`. Report the result with `ostrakon_handle_connected` or
     // `ostrakon_handle_closed`.
     OSTRAKON_NET_KIND_CONNECT = 2,
-    // Close connection `conn` at once, without an answer. Bytes already passed to `send` should
-    // still go out.
+    // Close connection `conn` now, and report nothing. Bytes already passed to `send` should still be sent.
     OSTRAKON_NET_KIND_CLOSE = 3,
 };
 #ifndef __cplusplus
@@ -650,14 +671,15 @@ typedef uint32_t ostrakon_net_kind;
 #endif // __cplusplus
 
 #if defined(OSTRAKON_STORE)
-// The kind of a piece. A transaction gets OUTCOME, and then for each operation its items and DONE.
-// A watch gets items, and THROUGH. A request about a lease gets OUTCOME, and LEASE if it lives.
+// The kind of a response piece. A transaction yields OUTCOME, and then each operation's items and DONE.
+// A watch yields items and THROUGH. A lease request yields OUTCOME, and LEASE if the lease is still
+// live.
 enum ostrakon_store_piece_kind
 #if defined(__cplusplus) || __STDC_VERSION__ >= 202311L
   : uint32_t
 #endif // defined(__cplusplus) || __STDC_VERSION__ >= 202311L
  {
-    // The request was carried out. The store is at `revision`. `flag` is 1 if all compares held.
+    // The request was executed, and the store is at `revision`. `flag` is 1 if all compares succeeded.
     OSTRAKON_STORE_PIECE_KIND_OUTCOME = 0,
     // An item that a get has found.
     OSTRAKON_STORE_PIECE_KIND_FOUND = 1,
@@ -667,13 +689,13 @@ enum ostrakon_store_piece_kind
     OSTRAKON_STORE_PIECE_KIND_PUT = 3,
     // An item that a watch reports as deleted.
     OSTRAKON_STORE_PIECE_KIND_DELETED = 4,
-    // `value` has the next bytes of the last item's value.
+    // `value` continues the previous item's value.
     OSTRAKON_STORE_PIECE_KIND_VALUE = 5,
-    // The end of an operation on `number` keys. `flag` is 1 if a limit has cut it short.
+    // The end of an operation on `number` keys. `flag` is 1 if a limit truncated the result.
     OSTRAKON_STORE_PIECE_KIND_DONE = 6,
     // A watch has reported every change up to `revision`.
     OSTRAKON_STORE_PIECE_KIND_THROUGH = 7,
-    // `lease` ends in `number` milliseconds.
+    // `lease` expires in `number` milliseconds.
     OSTRAKON_STORE_PIECE_KIND_LEASE = 8,
 };
 #ifndef __cplusplus
@@ -686,36 +708,35 @@ typedef uint32_t ostrakon_store_piece_kind;
 #endif
 
 #if defined(OSTRAKON_STORE)
-// How a request has ended. If the piece OUTCOME came before a failure, the request was carried
-// out. Otherwise a failed request has changed nothing, unless the value says so.
+// A request's completion status. If OUTCOME preceded a failure, the request was executed. Otherwise a
+// failed request had no effect, unless noted below.
 enum ostrakon_store_end
 #if defined(__cplusplus) || __STDC_VERSION__ >= 202311L
   : uint32_t
 #endif // defined(__cplusplus) || __STDC_VERSION__ >= 202311L
  {
-    // The answer is complete.
+    // The response is complete.
     OSTRAKON_STORE_END_COMPLETE = 0,
-    // The volume has no store, or the leader cannot run it. The request may still have been
-    // carried out.
+    // The volume has no store, or the leader cannot serve it. The request may still have been executed.
     OSTRAKON_STORE_END_NO_STORE = 1,
-    // The request breaks a fixed limit, or is invalid.
+    // The request is invalid or exceeds a fixed limit.
     OSTRAKON_STORE_END_MALFORMED = 2,
     // The request is longer than `number` bytes.
     OSTRAKON_STORE_END_TOO_LONG = 3,
-    // The store has no room for more data.
+    // The store is out of space.
     OSTRAKON_STORE_END_FULL = 4,
     // The revision was compacted. `number` is the oldest one that is left.
     OSTRAKON_STORE_END_COMPACTED = 5,
     // The revision does not exist yet. `number` is the newest one.
     OSTRAKON_STORE_END_FUTURE = 6,
-    // The lease has ended, never existed, or belongs to another mount.
+    // The lease has expired or been revoked, never existed, or belongs to another mount.
     OSTRAKON_STORE_END_NO_SUCH_LEASE = 7,
-    // The server has no room for another watch.
+    // The leader has reached its limit on watches.
     OSTRAKON_STORE_END_TOO_MANY_WATCHES = 8,
-    // The request needs block `number`, which is damaged.
+    // The request needs block `number`, which is corrupt.
     OSTRAKON_STORE_END_DAMAGED = 9,
-    // The store needs the damaged block `number` to go on. The request may still be carried out if
-    // the block becomes readable.
+    // The store is stalled on the corrupt block `number`. The request may still be executed if the block
+    // becomes readable.
     OSTRAKON_STORE_END_STUCK = 10,
 };
 #ifndef __cplusplus
@@ -735,12 +756,11 @@ enum ostrakon_disk_outcome
  {
     // The request succeeded.
     OSTRAKON_DISK_OUTCOME_DONE = 0,
-    // The device itself says that the medium is bad there.
+    // The device reported a medium error.
     OSTRAKON_DISK_OUTCOME_MEDIUM = 1,
-    // No answer within the limit. A write may still land, up to `write_time_max_us` after it was
-    // given out.
+    // The request timed out. A write may still take effect, up to `write_time_max_us` after submission.
     OSTRAKON_DISK_OUTCOME_TIMED_OUT = 2,
-    // Anything else.
+    // Any other error.
     OSTRAKON_DISK_OUTCOME_FAILED = 3,
 };
 #ifndef __cplusplus
@@ -751,16 +771,17 @@ typedef uint32_t ostrakon_disk_outcome;
 #endif // __STDC_VERSION__ >= 202311L
 #endif // __cplusplus
 
-// How soon a voter becomes a candidate when there is no leader. A voter always votes for others.
+// Election priority: how soon a voter becomes a candidate when there is no leader. It still votes for
+// others.
 enum ostrakon_eagerness
 #if defined(__cplusplus) || __STDC_VERSION__ >= 202311L
   : uint32_t
 #endif // defined(__cplusplus) || __STDC_VERSION__ >= 202311L
  {
-    // After the usual time.
+    // After the default delay.
     OSTRAKON_EAGERNESS_USUAL = 0,
-    // At once, if the leader has stopped cleanly. For the host to which a leader hands over. This
-    // also ends the pause of a voter that has resigned.
+    // Immediately, if the leader stopped cleanly. Use it on a switchover target. It also cancels the
+    // hold-off after a resignation.
     OSTRAKON_EAGERNESS_INVITED = 1,
     // Only if no other voter has become a candidate for 2 s.
     OSTRAKON_EAGERNESS_RELUCTANT = 2,
@@ -781,14 +802,13 @@ enum ostrakon_fence_outcome
   : uint32_t
 #endif // defined(__cplusplus) || __STDC_VERSION__ >= 202311L
  {
-    // Not known yet: `ostrakon_handle_fence` takes the outcome.
+    // In progress. Report the outcome later with `ostrakon_handle_fence`.
     OSTRAKON_FENCE_OUTCOME_PENDING = 0,
-    // The victim is silent for good. The storage may still carry out its last write, within W.
+    // The victim can never write again. The storage may still apply an in-flight write within W.
     OSTRAKON_FENCE_OUTCOME_DONE = 1,
     // The fence was refused or not confirmed, so the victim may still write.
     OSTRAKON_FENCE_OUTCOME_FAILED = 2,
-    // Like DONE, and no write of the victim is under way any more. The same must hold for the
-    // leaders that the victim had fenced.
+    // Like DONE, and no write is in flight from the victim or from any leader that it fenced.
     OSTRAKON_FENCE_OUTCOME_DRAINED = 3,
 };
 #ifndef __cplusplus
@@ -799,20 +819,19 @@ typedef uint32_t ostrakon_fence_outcome;
 #endif // __STDC_VERSION__ >= 202311L
 #endif // __cplusplus
 
-// The answer to STEP_DOWN: what is left of the leadership on this machine.
+// The result of `follow` for STEP_DOWN: whether any leader work is left on this machine.
 enum ostrakon_remains
 #if defined(__cplusplus) || __STDC_VERSION__ >= 202311L
   : uint32_t
 #endif // defined(__cplusplus) || __STDC_VERSION__ >= 202311L
  {
-    // Not known yet: `follow` is asked again in the next turn.
+    // Still stopping. `follow` is called again in the next turn.
     OSTRAKON_REMAINS_UNKNOWN = 0,
-    // No process, no mounted file system, no address, and no write that is still to reach the
-    // device.
+    // Everything has stopped: no process, mounted file system, address or pending write is left.
     OSTRAKON_REMAINS_NOTHING = 1,
-    // Something that cannot be stopped. The mount ends: UNMOUNTED with NOT_STEPPED_DOWN. The same
-    // happens if there is no answer two seconds after `by_us`. The next leader has this machine
-    // fenced, or waits for the end of its lease.
+    // Something cannot be stopped. The mount ends with NOT_STEPPED_DOWN, as it does if the result is
+    // still UNKNOWN two seconds after `by_us`. The next leader fences this machine, or waits for its
+    // lease to expire.
     OSTRAKON_REMAINS_SOMETHING = 2,
 };
 #ifndef __cplusplus
@@ -843,8 +862,8 @@ typedef uint32_t ostrakon_side;
 #endif // __cplusplus
 
 #if defined(OSTRAKON_KIT)
-// The calls `ostrakon_kit_...` return an `ostrakon_error`, or one of these. `ostrakon_error_text`
-// has the texts of both.
+// The `ostrakon_kit_...` calls return an `ostrakon_error` or one of these. `ostrakon_error_text`
+// describes both.
 enum ostrakon_kit_error
 #if defined(__cplusplus) || __STDC_VERSION__ >= 202311L
   : int32_t
@@ -852,7 +871,7 @@ enum ostrakon_kit_error
  {
     // An error that this version of the header has no name for.
     OSTRAKON_KIT_ERROR_OTHER = 100,
-    // A required function of the board or of the link is null.
+    // A required board or link callback is null.
     OSTRAKON_KIT_ERROR_FUNCTION = 101,
     // `counter_bits` is not from 16 to 64.
     OSTRAKON_KIT_ERROR_COUNTER_BITS = 102,
@@ -866,25 +885,25 @@ enum ostrakon_kit_error
     OSTRAKON_KIT_ERROR_SMALL_DISK = 106,
     // `bits_per_second` is below 9600.
     OSTRAKON_KIT_ERROR_LINE_SPEED = 107,
-    // The fence parameter is all 0, or the configuration has another one than the board.
+    // The fence parameter is all 0, or differs between the configuration and the board.
     OSTRAKON_KIT_ERROR_FENCE_PARAM = 108,
-    // The board's `random` has failed, or has given constant bytes.
+    // The board's `random` failed or returned constant bytes.
     OSTRAKON_KIT_ERROR_ENTROPY = 109,
     // The board has not stepped down from an earlier leadership.
     OSTRAKON_KIT_ERROR_STILL_LEADS = 110,
     // `ostrakon_kit_start` has not succeeded yet.
     OSTRAKON_KIT_ERROR_NOT_STARTED = 111,
-    // The call is for another kind of kit: that of an elector, of a mount, or of `ostrakon_kv_start_...`.
+    // The call does not apply to this kind of kit (elector, mount or key-value node).
     OSTRAKON_KIT_ERROR_WRONG_KIND = 112,
-    // The counter went back, or was not read for half of its period.
+    // The counter went backwards, or was not read for half of its period.
     OSTRAKON_KIT_ERROR_CLOCK_LOST = 113,
-    // All disk requests have failed for longer than a write may take.
+    // All disk requests have failed for `write_time_max_us`.
     OSTRAKON_KIT_ERROR_DISK_LOST = 114,
     // A warning: another controller has this board's fence parameter.
     OSTRAKON_KIT_ERROR_TWIN = 115,
-    // A warning: the other controller does not answer on the link.
+    // A warning: the other controller does not respond on the link.
     OSTRAKON_KIT_ERROR_LINK_DOWN = 116,
-    // A warning: the link returns this controller's own bytes.
+    // A warning: the link loops this controller's own bytes back.
     OSTRAKON_KIT_ERROR_LINK_ECHOES = 117,
     // The memory is smaller than `OSTRAKON_KIT_ELECTOR_BYTES` or `OSTRAKON_KIT_MOUNT_BYTES`.
     OSTRAKON_KIT_ERROR_MEMORY_TOO_SMALL = 118,
@@ -903,8 +922,9 @@ typedef int32_t ostrakon_kit_error;
 #endif
 
 #if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
-// The calls `ostrakon_kv_...` return 0, an error of the kit, or one of these. `ostrakon_error_text`
-// has all texts. A failed write has changed nothing, unless its error says otherwise.
+// The `ostrakon_kv_...` calls return an `ostrakon_error`, an `ostrakon_kit_error` or one of these.
+// `ostrakon_error_text` describes them all. A failed write has no effect, unless its error says
+// otherwise.
 enum ostrakon_kv_error
 #if defined(__cplusplus) || __STDC_VERSION__ >= 202311L
   : int32_t
@@ -912,7 +932,7 @@ enum ostrakon_kv_error
  {
     // The key does not exist.
     OSTRAKON_KV_ERROR_NOT_FOUND = 200,
-    // `ostrakon_kv_compare_and_swap`: the key has another value.
+    // `ostrakon_kv_compare_and_swap`: the key does not have the expected value.
     OSTRAKON_KV_ERROR_MISMATCH = 201,
     // The key is empty, or the key or prefix exceeds `OSTRAKON_KV_KEY_BYTES`.
     OSTRAKON_KV_ERROR_KEY_LENGTH = 202,
@@ -922,23 +942,23 @@ enum ostrakon_kv_error
     OSTRAKON_KV_ERROR_BUFFER_TOO_SMALL = 204,
     // All declared watches are in use.
     OSTRAKON_KV_ERROR_TOO_MANY_WATCHES = 205,
-    // The number is not that of a watch.
+    // The watch ID is invalid.
     OSTRAKON_KV_ERROR_NO_SUCH_WATCH = 206,
-    // The call comes from the board's `sleep`, during another call.
+    // The call was made from the board's `sleep` while another call was in progress.
     OSTRAKON_KV_ERROR_BUSY = 207,
     // No leader has served the call within the timeout.
     OSTRAKON_KV_ERROR_UNAVAILABLE = 208,
     // The write was sent, but not acknowledged. It may or may not be applied.
     OSTRAKON_KV_ERROR_OUTCOME_UNKNOWN = 209,
-    // A listing or a verification could not go on where it was.
+    // A listing or verification was interrupted and cannot resume. Start it again.
     OSTRAKON_KV_ERROR_INTERRUPTED = 210,
-    // The store has no room, even without its history.
+    // The store is out of space, even after compacting its history.
     OSTRAKON_KV_ERROR_FULL = 211,
-    // The call needs a damaged block. A write may still be applied. Also a warning.
+    // The call needs a corrupt block. A write may still be applied. Also passed to `warn`.
     OSTRAKON_KV_ERROR_DAMAGED = 212,
     // This controller or the leader has not enabled maintenance.
     OSTRAKON_KV_ERROR_NO_MAINTENANCE = 213,
-    // The node has unmounted.
+    // The node has shut down.
     OSTRAKON_KV_ERROR_STOPPED = 214,
     // The memory does not come from `OSTRAKON_KV_MEMORY`, or is for another network.
     OSTRAKON_KV_ERROR_MEMORY = 215,
@@ -948,19 +968,19 @@ enum ostrakon_kv_error
     OSTRAKON_KV_ERROR_TCP_FUNCTION = 217,
     // The disk is smaller than the declared `volume_bytes`.
     OSTRAKON_KV_ERROR_DISK_TOO_SMALL = 218,
-    // The volume was formatted with limits that do not fit the memory. Also a warning.
+    // The volume was formatted with limits that do not fit the memory. Also passed to `warn`.
     OSTRAKON_KV_ERROR_VOLUME_MISMATCH = 219,
-    // A warning: the volume does not open, and calls say why. The node tries again each second.
+    // A warning: the volume cannot be opened. Calls return the cause, and the node retries every second.
     OSTRAKON_KV_ERROR_NO_VOLUME = 220,
     // The disk has data that is not a volume.
     OSTRAKON_KV_ERROR_DISK_FOREIGN = 221,
-    // Both copies of the volume's super block are damaged.
+    // Both superblock copies are corrupt.
     OSTRAKON_KV_ERROR_DISK_CORRUPT = 222,
-    // A read has failed or has not filled its buffer, so the content of the disk is unknown.
+    // A read failed or was short, so the disk's contents are unknown.
     OSTRAKON_KV_ERROR_DISK_UNREADABLE = 223,
-    // A write of the format has failed, or was not read back.
+    // During formatting, a write failed or could not be read back.
     OSTRAKON_KV_ERROR_DISK_UNWRITABLE = 224,
-    // The format has to fence the other controller, and cannot.
+    // Formatting requires fencing the other controller, and that failed.
     OSTRAKON_KV_ERROR_FENCE_FAILED = 225,
     // The `peer` of a reformat is all zeros, or this controller itself.
     OSTRAKON_KV_ERROR_PEER_PARAM = 226,
@@ -968,7 +988,7 @@ enum ostrakon_kv_error
     OSTRAKON_KV_ERROR_DISK_VERSION = 227,
     // The disk is blank or its format is unfinished, and `ostrakon_kv_forbid_formatting` was called.
     OSTRAKON_KV_ERROR_DISK_BLANK = 228,
-    // The store has format 4, which firmware cannot lead. Also a warning.
+    // The store has format 4, which firmware cannot serve. Also passed to `warn`.
     OSTRAKON_KV_ERROR_STORE_FORMAT = 229,
 };
 #ifndef __cplusplus
@@ -980,7 +1000,7 @@ typedef int32_t ostrakon_kv_error;
 #endif // __cplusplus
 #endif
 
-// What a power-good pin or a heartbeat wire says about the other board. See docs/firmware/failover.md.
+// The peer's state according to a power-good pin or heartbeat wire. Safety never depends on it.
 enum ostrakon_peer_signal
 #if defined(__cplusplus) || __STDC_VERSION__ >= 202311L
   : uint32_t
@@ -988,7 +1008,7 @@ enum ostrakon_peer_signal
  {
     // There is no signal. This is the default.
     OSTRAKON_PEER_SIGNAL_UNKNOWN = 0,
-    // The peer runs.
+    // The peer is running.
     OSTRAKON_PEER_SIGNAL_ALIVE = 1,
     // The peer has failed. After ALIVE, this starts a failover at once. A leader that still responds
     // on the disk is not fenced.
@@ -1003,21 +1023,21 @@ typedef uint32_t ostrakon_peer_signal;
 #endif // __cplusplus
 
 #if defined(OSTRAKON_STORE)
-// A request about a lease, or about the whole store. Each takes one number.
+// A lease or compaction request. Each takes one numeric argument.
 enum ostrakon_store_control
 #if defined(__cplusplus) || __STDC_VERSION__ >= 202311L
   : uint32_t
 #endif // defined(__cplusplus) || __STDC_VERSION__ >= 202311L
  {
-    // Makes a lease that ends this many milliseconds after the last KEEP_ALIVE.
+    // Grants a lease with this TTL in milliseconds.
     OSTRAKON_STORE_CONTROL_GRANT = 0,
-    // Begins the time of this lease anew.
+    // Renews this lease.
     OSTRAKON_STORE_CONTROL_KEEP_ALIVE = 1,
-    // Ends this lease, and deletes its keys.
+    // Revokes this lease and deletes its keys.
     OSTRAKON_STORE_CONTROL_REVOKE = 2,
-    // Gives up the revisions below this one.
+    // Discards the history before this revision.
     OSTRAKON_STORE_CONTROL_COMPACT = 3,
-    // Lists some of the leases above this id. The piece DONE says whether there are more.
+    // Lists one page of the leases above this ID. The DONE piece says whether there are more.
     OSTRAKON_STORE_CONTROL_LEASES = 4,
 };
 #ifndef __cplusplus
@@ -1030,7 +1050,7 @@ typedef uint32_t ostrakon_store_control;
 #endif
 
 #if defined(OSTRAKON_STORE)
-// The field of a key that a compare looks at. Each number of a missing key counts as 0.
+// The field that a compare tests. For a missing key, all numeric fields are 0.
 enum ostrakon_store_field
 #if defined(__cplusplus) || __STDC_VERSION__ >= 202311L
   : uint32_t
@@ -1044,7 +1064,7 @@ enum ostrakon_store_field
     OSTRAKON_STORE_FIELD_MODIFIED = 2,
     // The lease.
     OSTRAKON_STORE_FIELD_LEASE = 3,
-    // The value. The compare does not hold for a missing key.
+    // The value. The compare fails for a missing key.
     OSTRAKON_STORE_FIELD_VALUE = 4,
 };
 #ifndef __cplusplus
@@ -1057,7 +1077,7 @@ typedef uint32_t ostrakon_store_field;
 #endif
 
 #if defined(OSTRAKON_STORE)
-// Which keys a set has. Keys are ordered by their bytes.
+// How `key` selects a set of keys. Keys sort in byte order.
 enum ostrakon_store_keys_kind
 #if defined(__cplusplus) || __STDC_VERSION__ >= 202311L
   : uint32_t
@@ -1067,7 +1087,7 @@ enum ostrakon_store_keys_kind
     OSTRAKON_STORE_KEYS_KIND_ONE = 0,
     // The keys that begin with `key`.
     OSTRAKON_STORE_KEYS_KIND_PREFIX = 1,
-    // The keys from `key` on.
+    // All keys greater than or equal to `key`.
     OSTRAKON_STORE_KEYS_KIND_FROM = 2,
 };
 #ifndef __cplusplus
@@ -1086,7 +1106,7 @@ enum ostrakon_store_op_kind
   : uint32_t
 #endif // defined(__cplusplus) || __STDC_VERSION__ >= 202311L
  {
-    // Reads keys, in their order.
+    // Reads keys in ascending order.
     OSTRAKON_STORE_OP_KIND_GET = 0,
     // Sets the value and the lease of one key.
     OSTRAKON_STORE_OP_KIND_PUT = 1,
@@ -1094,7 +1114,7 @@ enum ostrakon_store_op_kind
     OSTRAKON_STORE_OP_KIND_DELETE = 2,
     // Like GET, without the values.
     OSTRAKON_STORE_OP_KIND_KEYS = 3,
-    // Like GET, without the items. The piece DONE has their number.
+    // Like GET, but returns only the count, in the DONE piece.
     OSTRAKON_STORE_OP_KIND_COUNT = 4,
 };
 #ifndef __cplusplus
@@ -1141,18 +1161,18 @@ typedef struct ostrakon_elector ostrakon_elector;
 typedef struct ostrakon_kit ostrakon_kit;
 #endif
 
-// A mount in the caller's memory. The type is opaque.
+// An opaque handle to a mount: one node on a volume. Unrelated to file system mounts.
 typedef struct ostrakon_mount ostrakon_mount;
 
-// A disk request. It must be answered by `ostrakon_handle_disk` within `limit_us`.
+// A disk request. Complete it with `ostrakon_handle_disk` within `limit_us`.
 typedef struct ostrakon_disk_request {
     // The kind of the request.
     ostrakon_disk_kind kind;
-    // Names the request until it is answered.
+    // Identifies the request until it completes.
     uint32_t id;
     // First block.
     uint64_t first_block;
-    // Microseconds within which it must be answered.
+    // The timeout.
     uint64_t limit_us;
     // Blocks, 1 to `transfer_blocks`.
     uint32_t count;
@@ -1160,14 +1180,14 @@ typedef struct ostrakon_disk_request {
     uint32_t durable;
 } ostrakon_disk_request;
 
-// A test of a disk.
+// Parameters of `ostrakon_test_disk`.
 typedef struct ostrakon_disk_test {
-    // Handed to both functions; may be null.
+    // Passed to both callbacks; may be null.
     void *context;
     // The clock, as in `ostrakon_platform`.
     uint64_t (*now)(void *context);
-    // Carries out a request on this `ostrakon_side`, waits until it ends, and returns an
-    // `ostrakon_disk_outcome`. `buffer` holds the bytes of a write, and receives those of a read.
+    // Executes a request synchronously on this `ostrakon_side`, and returns an `ostrakon_disk_outcome`.
+    // `buffer` holds the data to write, or receives the data read.
     uint32_t (*carry_out)(void *context,
                           uint32_t side,
                           const struct ostrakon_disk_request *request,
@@ -1176,11 +1196,11 @@ typedef struct ostrakon_disk_test {
     uint8_t *buffer;
     // The first block of `transfer_blocks` blocks that the test overwrites.
     uint64_t first_block;
-    // The longest time that a request may take.
+    // Timeout of each request.
     uint64_t limit_us;
     // Use a new number for each test, so that blocks left by an earlier test cannot pass this one.
     uint64_t seed;
-    // Blocks that one request may span, 1 to 128.
+    // Maximum blocks per request, 1 to 128.
     uint32_t transfer_blocks;
     // 0.
     uint32_t reserved;
@@ -1190,12 +1210,11 @@ typedef struct ostrakon_disk_test {
 typedef struct ostrakon_disk_violation {
     // Which side saw it: an `ostrakon_side`.
     uint32_t side;
-    // DISK_STALE: 1 if the other side had written. This points to a cache that two hosts do not
-    // share.
+    // DISK_STALE: 1 if the other side wrote the block, which suggests a cache that the hosts do not share.
     uint32_t written_by_other;
     // DISK_STALE: the block.
     uint64_t block;
-    // DISK_LATE: how long it took.
+    // DISK_LATE: the request's latency.
     uint64_t took_us;
 } ostrakon_disk_violation;
 
@@ -1213,105 +1232,104 @@ typedef struct ostrakon_address {
     uint8_t reserved;
 } ostrakon_address;
 
-// One candidacy: ordered by term, then rid. Both 0 where there is none. The term is the fencing
-// token.
+// Identifies one candidacy or leadership. Ordered by term, then rid. All 0 means none. The term is the
+// fencing token.
 typedef struct ostrakon_ballot {
-    // Number of the election.
+    // The election number.
     uint64_t term;
-    // The mount that was elected.
+    // The candidate's node ID.
     uint64_t rid;
 } ostrakon_ballot;
 
-// A request that reached the server.
+// A service request, as received by the leader.
 typedef struct ostrakon_request {
-    // The client that asks.
+    // The client's node ID (rid).
     uint64_t client;
-    // Number of the request in its session.
+    // The request's ID within its session.
     uint64_t id;
-    // The ballot under which this server acts: its term is the fencing token.
+    // This leader's ballot. Its term is the fencing token.
     struct ostrakon_ballot server;
     // The body of the request. It is valid only during the callback.
     const uint8_t *body;
-    // Bytes of the body.
+    // Length of `body`.
     size_t length;
-    // The command, from `OSTRAKON_COMMAND_SERVICE`.
+    // The command number, at least `OSTRAKON_COMMAND_SERVICE`.
     uint16_t command;
     // 0.
     uint8_t reserved[6];
 } ostrakon_request;
 
-// A service. All callbacks must be there; none may call the mount back (REENTERED).
+// A request handler that runs on the leader. All callbacks are required, and none may call into the
+// mount (REENTERED).
 typedef struct ostrakon_service {
-    // Handed to every callback.
+    // Passed to every callback.
     void *context;
-    // This mount leads and has recovered its table; the service may begin.
+    // This mount leads and has recovered the client table, so the service may start.
     void (*started)(void *context, struct ostrakon_ballot server);
     // This mount has stopped leading. The service must stop all its work.
     void (*stopped)(void *context);
-    // Executes a request: writes up to `room` bytes of the answer and says how many in `*length`.
-    // Returns 0 for done, 1 for an error of the service (in the body), 2 for an unknown command.
+    // Executes a request. Writes a response of at most `room` bytes to `answer`, and its size to
+    // `*length`. Returns 0 for success, 1 for a service error (described in the response), or 2 for an
+    // unknown command.
     uint32_t (*handle)(void *context,
                        const struct ostrakon_request *request,
                        uint8_t *answer,
                        size_t room,
                        size_t *length);
-    // A client left or was evicted: what it held is free.
+    // A client has unmounted or been evicted. Release its resources.
     void (*client_gone)(void *context, uint64_t client);
 } ostrakon_service;
 
-// The choices of a platform for one mount. Fill it with `ostrakon_config_default` first. Times are
-// microseconds.
+// The configuration of one mount. Initialize it with `ostrakon_config_default`. Times are in microseconds.
 typedef struct ostrakon_config {
-    // `sizeof(ostrakon_config)`.
+    // `sizeof(ostrakon_config)`. `ostrakon_config_default` stores the library's value. A start rejects
+    // any other, but does not compare versions.
     uint32_t size;
-    // Blocks that one disk request may span, 1 to 128. A disk buffer has room for as many.
+    // Maximum blocks per disk request, 1 to 128. Each disk buffer must hold this many.
     uint32_t transfer_blocks;
-    // Identity of this mount: random, not 0, never used before.
+    // This mount's node ID: random, nonzero and never reused.
     uint64_t rid;
-    // 32 bytes of the platform's entropy, not all 0, never used before: the keys of every
-    // connection come from them.
+    // 32 random bytes, not all 0 and never reused. All session keys are derived from them.
     uint8_t seed[32];
-    // This machine; 0 if it has no identity.
+    // This machine's ID, or 0 if it has none.
     uint64_t host;
-    // This boot of the machine; all 0 if it has no identity.
+    // The ID of this boot, or all 0 if it has none.
     uint8_t boot[16];
-    // W: the longest time that a write of a living process may take.
+    // W: the longest that a write from a live process may stay in flight.
     uint64_t write_time_max_us;
-    // The failure-detection time, which the heartbeat and the doorbell follow. See
-    // docs/firmware/failover.md.
+    // The failure-detection time, which also sets the heartbeat and disk polling intervals. A leader
+    // that stalls for half of it may be fenced.
     uint64_t silence_max_us;
-    // A client that is known and does not return within this time is evicted.
+    // A known client is evicted if it does not reconnect within this time.
     uint64_t recovery_time_us;
-    // After this time without an answer, a mount that leaves ends, and its record stays. If it
-    // cannot stop leading within the same time plus W, its ballot stays, too. 0 waits for ever.
+    // Timeout of a clean shutdown, or 0 for none. After it the mount ends, and its client record stays.
+    // If it cannot stop leading within this time plus W, its ballot stays too.
     uint64_t unmount_time_max_us;
-    // How long the platform of a leader that resigns or leaves has to step down. A deposed leader
-    // has 2 s plus W.
+    // Time allowed for stepping down after a resignation or unmount. A deposed leader has 2 s plus W.
     uint64_t step_down_time_us;
-    // A voter: how long one look gives the right to act; 0 promises no lease.
+    // Voters: the leader's lease duration, counted from each renewing disk read. 0 for no lease.
     uint64_t lease_us;
-    // A voter under a lease: the longest time until the watchdog resets a frozen leader. 0 if
-    // there is none.
+    // Voters with a lease: the watchdog's worst-case time to reset a frozen leader. 0 without one.
     uint64_t linger_us;
-    // A voter: how long a predecessor's fence may take. After that, another voter may try.
+    // Voters: the timeout for fencing a predecessor, after which another voter may try.
     uint64_t fence_time_max_us;
-    // A voter: largest rate error of a host's clock, in parts per million.
+    // Voters: the maximum clock drift of any host, in parts per million.
     uint32_t clock_error_ppm;
-    // 1 for a voter, 0 for a plain client.
+    // 1 for a voter, 0 for a plain client. A voter also needs `server_addr`, and `can_fence` or `lease_us`.
     uint8_t voter;
-    // A voter: 1 if this platform can fence others.
+    // Voters: 1 if this platform can fence others.
     uint8_t can_fence;
     // 0.
     uint8_t reserved[2];
-    // A voter: where it listens when it serves.
+    // Voters: the address to listen on as leader.
     struct ostrakon_address server_addr;
-    // A voter: what others need to fence it.
+    // Voters: the value that others use to fence this machine.
     uint8_t fence_param[OSTRAKON_FENCE_PARAM_BYTES];
-    // A service of the server beyond electing, or null. The struct is copied, its context is not.
+    // The request handler to run as leader, or null. The struct is copied, but its context is not.
     const struct ostrakon_service *service;
 } ostrakon_config;
 
-// Tells this machine whether to lead. Start and stop services by this state, never by an event.
+// The leadership state. Start and stop services based on this state, never on events.
 typedef struct ostrakon_leadership {
     // Lead, step down, or neither.
     ostrakon_leadership_kind kind;
@@ -1319,22 +1337,22 @@ typedef struct ostrakon_leadership {
     uint32_t reserved;
     // The leader's ballot. Its term only grows, so it can serve as a fencing token.
     struct ostrakon_ballot ballot;
-    // The end of the right to act, unless a later turn extends it. Everything that runs because
-    // this machine leads must stop by itself by then. Without a lease this is `UINT64_MAX`.
+    // Lease expiry, which later calls may extend. All leader work must stop on its own by then.
+    // `UINT64_MAX` without a lease.
     uint64_t until_us;
-    // STEP_DOWN: when the answer is due.
+    // STEP_DOWN: the deadline for completing it.
     uint64_t by_us;
 } ostrakon_leadership;
 
-// The newest reading of the super block. All fields are 0 before the event STARTED.
+// The most recently read superblock. All fields are 0 before the STARTED event.
 typedef struct ostrakon_volume {
     // Identity of the volume.
     uint8_t id[16];
-    // The leader that the volume names. It may have died since.
+    // The leader recorded on disk. It may have failed since.
     struct ostrakon_ballot leader;
-    // Clients that the volume has room for.
+    // Capacity of the client table.
     uint32_t clients_max;
-    // Votes that elect a leader.
+    // Votes needed to elect a leader.
     uint32_t quorum_count;
 } ostrakon_volume;
 
@@ -1344,17 +1362,17 @@ typedef struct ostrakon_status {
     struct ostrakon_leadership leadership;
     // The value that `guard` would receive now.
     uint64_t writes_until_us;
-    // The server that this mount is connected to, or the leader that this elector hears, or none.
+    // The leader that this mount is connected to, or whose heartbeat this elector sees. All 0 if none.
     struct ostrakon_ballot follows;
     // The volume.
     struct ostrakon_volume volume;
-    // Clients that are mounted at this mount's server; 0 without a server.
+    // Number of mounted clients if this mount is the leader, and otherwise 0.
     uint32_t clients_mounted;
     // 1 once the mount has ended.
     uint32_t ended;
 } ostrakon_status;
 
-// An event of a mount. Fields that a kind does not name are 0.
+// An event from a mount or elector. Fields that its kind does not use are 0.
 typedef struct ostrakon_event {
     // The kind of the event.
     ostrakon_event_kind kind;
@@ -1370,28 +1388,28 @@ typedef struct ostrakon_event {
     uint64_t rid;
     // A block of the device.
     uint64_t block;
-    // The number of a request.
+    // A request ID from `ostrakon_submit`.
     uint64_t request;
     // A number, whose meaning depends on `kind` and `detail`.
     uint32_t count;
     // A second number, usually the value that `count` must reach.
     uint32_t needed;
-    // Bytes of an answer, or the number of spares.
+    // The length of a response, or the number of standbys.
     uint32_t length;
     // 0.
     uint32_t reserved;
 } ostrakon_event;
 
-// A mount to be fenced: it must issue no write any more. `ostrakon_fence_outcome` says what may
-// still be under way.
+// A request to fence a node, the victim, so that it can issue no more writes. The
+// `ostrakon_fence_outcome` says whether earlier writes may still be in flight.
 typedef struct ostrakon_fence_request {
     // The victim's ballot.
     struct ostrakon_ballot victim;
-    // The machine it runs on.
+    // The victim's machine ID.
     uint64_t host;
-    // The boot of that machine.
+    // The victim's boot ID.
     uint8_t boot[16];
-    // Where it listens, or would.
+    // The victim's `server_addr`.
     struct ostrakon_address address;
     // The fencing parameter that the victim published.
     uint8_t fence_param[OSTRAKON_FENCE_PARAM_BYTES];
@@ -1401,14 +1419,14 @@ typedef struct ostrakon_fence_request {
     uint32_t reserved;
 } ostrakon_fence_request;
 
-// The functions that a port without a network provides. Each has the contract of the function with
-// its name in `ostrakon_platform`. Answers go to `ostrakon_elector_handle_...`.
+// The callbacks of a port without a network. Each has the same contract as in `ostrakon_platform`.
+// Deliver completions with `ostrakon_elector_handle_...`.
 typedef struct ostrakon_elector_platform {
-    // Handed to every function; may be null.
+    // Passed to every callback; may be null.
     void *context;
     // Reads the clock.
     uint64_t (*now)(void *context);
-    // Waits for answers, and hands them over. Null is allowed for `ostrakon_elector_turn`.
+    // Waits for completions and delivers them. May be null with `ostrakon_elector_turn`.
     void (*wait)(void *context, struct ostrakon_elector *elector, uint64_t deadline_us);
     // Starts or stops acting as leader.
     uint32_t (*follow)(void *context, const struct ostrakon_leadership *leadership);
@@ -1416,40 +1434,40 @@ typedef struct ostrakon_elector_platform {
     void (*guard)(void *context, uint64_t until_us);
     // Receives an event.
     void (*tell)(void *context, const struct ostrakon_event *event);
-    // Begins to fence a victim.
+    // Starts fencing a former leader.
     uint32_t (*fence)(void *context, const struct ostrakon_fence_request *request);
-    // The buffer of the next disk request.
+    // Returns the buffer for the next disk request.
     uint8_t *(*disk_buffer)(void *context);
-    // Begins a disk request.
+    // Submits a disk request.
     void (*disk)(void *context, const struct ostrakon_disk_request *request);
 } ostrakon_elector_platform;
 
 #if defined(OSTRAKON_KIT)
-// The drivers and the functions that a kit needs. The kit copies this structure.
+// The drivers and callbacks that a kit needs. The kit copies this structure.
 //
-// Only `sleep` and the disk's functions may wait. Only `sleep` may call the kit, its elector or its
-// mount. No function may leave by `longjmp` or an exception.
+// Only `sleep` and the disk callbacks may block. Only `sleep` may call into the kit, its elector or its
+// mount. No callback may exit by `longjmp` or an exception.
 typedef struct ostrakon_board {
-    // Handed to every function; may be null.
+    // Passed to every callback; may be null.
     void *context;
-    // Reads a counter that counts up, wraps to 0, and goes on in sleep. Invert the bits of a counter
-    // that counts down.
+    // Reads a counter that counts up, wraps to 0 and keeps running during sleep. For a down-counter,
+    // invert the bits.
     uint64_t (*counter)(void *context);
-    // The counter's bits, from 16 to 64.
+    // Counter width, from 16 to 64.
     uint32_t counter_bits;
-    // The counter's ticks in a second, at least 100.
+    // Counter frequency, at least 100.
     uint32_t counter_hz;
-    // Reads whole sectors, from `sector` on. Returns an `ostrakon_disk_outcome` within `limit_us`.
-    // Any other value counts as FAILED. No cache of this controller may answer. The kit has just
-    // written to `bytes`, to detect a part that stays unfilled. So with a data cache, invalidate the
-    // buffer before the DMA as well as after it.
+    // Reads whole sectors, starting at `sector`, bypassing this controller's caches. Must return an
+    // `ostrakon_disk_outcome` within `limit_us`. Any other value counts as FAILED. The kit pre-fills
+    // `bytes` to detect short reads, so with a data cache, invalidate the buffer both before and after
+    // the DMA.
     uint32_t (*disk_read)(void *context,
                           uint64_t sector,
                           uint8_t *bytes,
                           size_t length,
                           uint64_t limit_us);
-    // Writes whole sectors, and returns as `disk_read` does. The device must be done with the bytes
-    // by then. Do not repeat a write whose answer was lost.
+    // Writes whole sectors, and returns like `disk_read`. The device must have released the buffer by
+    // then. Never retry a write whose completion was lost.
     uint32_t (*disk_write)(void *context,
                            uint64_t sector,
                            const uint8_t *bytes,
@@ -1457,46 +1475,45 @@ typedef struct ostrakon_board {
                            uint64_t limit_us);
     // Makes all earlier writes durable, and returns as `disk_read` does.
     uint32_t (*disk_flush)(void *context, uint64_t limit_us);
-    // The number of the disk's sectors.
+    // Disk size in sectors.
     uint64_t sectors;
     // The size of a sector: 512 or 4096.
     uint32_t sector_bytes;
     // 0.
     uint32_t reserved;
-    // The memory of all disk requests, which belongs to the kit from now on. Each request begins at
-    // its start, so align it as your DMA needs it.
+    // The buffer for all disk I/O, owned by the kit from now on. Every transfer starts at its beginning,
+    // so align it for your DMA.
     uint8_t *disk_buffer;
-    // The buffer needs at least `OSTRAKON_BLOCK_BYTES`. 64 blocks make the fastest elections.
+    // At least `OSTRAKON_BLOCK_BYTES`. 64 blocks give the fastest elections.
     size_t disk_buffer_bytes;
-    // Fills `bytes` from a hardware source of random bytes. Returns 0, or 1 if the source fails.
+    // Fills `bytes` from a hardware random number generator. Returns 0, or 1 on failure.
     uint32_t (*random)(void *context, uint8_t *bytes, size_t length);
-    // Tells the other controllers how to fence this one. No two machines may have the same.
+    // The value that other controllers use to fence this one. It must be unique per machine.
     uint8_t fence_param[OSTRAKON_FENCE_PARAM_BYTES];
-    // Begins to fence another controller, and returns an `ostrakon_fence_outcome`. After PENDING,
-    // you must call `ostrakon_kit_handle_fence`, with FAILED if the fence takes too long.
+    // Starts fencing another controller, and returns an `ostrakon_fence_outcome`. After PENDING you must
+    // call `ostrakon_kit_handle_fence`, with FAILED on a timeout.
     uint32_t (*fence)(void *context, uint64_t now_us, const struct ostrakon_fence_request *request);
-    // Starts or stops the work as leader, and returns an `ostrakon_remains`. Called in each turn.
+    // Starts or stops the leader's work, and returns an `ostrakon_remains`. Called in every turn.
     uint32_t (*follow)(void *context, uint64_t now_us, const struct ostrakon_leadership *leadership);
-    // For `ostrakon_kit_run`: sleeps until there is input, but for at most `time_max_us`, which may
-    // be 0. May be null: the kit then polls.
+    // Sleeps until there is input, for at most `time_max_us`, which may be 0. Used by `ostrakon_kit_run`
+    // and `ostrakon_kv_...`. If null, the kit busy-polls.
     void (*sleep)(void *context, uint64_t time_max_us);
-    // Sets the watchdog of a lease, as `guard` of `ostrakon_platform` does. May be null.
+    // Arms the lease watchdog, like `guard` in `ostrakon_platform`. May be null.
     void (*guard)(void *context, uint64_t now_us, uint64_t until_us);
     // Receives an event. May be null.
     void (*tell)(void *context, const struct ostrakon_event *event);
-    // Receives an `ostrakon_kit_error` that does not end the run. May be null.
+    // Receives a non-fatal `ostrakon_kit_error`. May be null.
     void (*warn)(void *context, int32_t error);
-    // Says in each turn of an elector which other leader's heartbeat it hears. The ballot is all 0
-    // if there is none. May be null.
+    // Electors: receives, in every turn, the other leader whose disk heartbeat is visible. The ballot is
+    // all 0 if there is none. May be null.
     void (*hear)(void *context, struct ostrakon_ballot leader);
 } ostrakon_board;
 #endif
 
 #if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
-// A key and its value. A zero byte follows each, so text can be used as a C string. The value is not
-// aligned.
+// A key and its value. Both are NUL-terminated, so text can be used as a C string. The value is not aligned.
 typedef struct ostrakon_kv_entry {
-    // The whole key, with the prefix.
+    // The full key, including the prefix.
     const char *key;
     // Its length. A key that was not written from C may contain zero bytes.
     size_t key_length;
@@ -1508,9 +1525,9 @@ typedef struct ostrakon_kv_entry {
 #endif
 
 #if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
-// A finding of a verification or a repair. Fields that its kind does not name are 0.
+// Corruption found by a verification or repair. Fields that its kind does not use are 0.
 typedef struct ostrakon_kv_damage {
-    // What is damaged.
+    // What is corrupt.
     ostrakon_kv_damage_kind kind;
     // A disk block of 4096 bytes.
     uint64_t block;
@@ -1533,11 +1550,11 @@ typedef struct ostrakon_kv_memory {
     void *start;
     // At least `OSTRAKON_KV_BYTES` of the fields below.
     size_t bytes;
-    // The volume takes this much from the start of the disk: 2 MiB to 1 GiB.
+    // Volume size, from the start of the disk: 2 MiB to 1 GiB.
     uint64_t volume_bytes;
-    // The longest value: up to 16 KiB, and a 512th of the volume.
+    // Maximum value size: up to 16 KiB, and at most 1/512 of the volume.
     size_t value_bytes;
-    // The watches that each controller can have at once, up to 4.
+    // Concurrent watches per controller, up to 4.
     size_t watches;
     // `OSTRAKON_KV_SERIAL`, or `OSTRAKON_KV_TCP(connections)`.
     size_t network;
@@ -1545,18 +1562,17 @@ typedef struct ostrakon_kv_memory {
 #endif
 
 #if defined(OSTRAKON_KIT)
-// The serial port that leads to the other controller. The kit copies this structure. No function
-// may call the kit.
+// The serial port to the other controller. The kit copies this structure. No callback may call into the kit.
 typedef struct ostrakon_link {
-    // Handed to every function; may be null.
+    // Passed to every callback; may be null.
     void *context;
-    // Takes at most `length` bytes that have arrived, without waiting. Returns their number, which
-    // may be 0. A negative number reports an error, such as an overrun.
+    // Reads up to `length` bytes without blocking. Returns the count, which may be 0, or a negative
+    // number on an error such as an overrun.
     int32_t (*read)(void *context, uint8_t *bytes, size_t length);
-    // Sends or queues at most `length` bytes, without waiting. Returns as `read` does.
+    // Sends or queues up to `length` bytes without blocking. Returns like `read`.
     int32_t (*write)(void *context, const uint8_t *bytes, size_t length);
-    // Begins to send what `write` has queued, without waiting until it is sent. Returns 0, or a
-    // negative number after an error. May be null if the port sends by itself.
+    // Starts transmitting what `write` has queued, without blocking. Returns 0, or a negative number on
+    // an error. May be null if the port needs no flush.
     int32_t (*flush)(void *context);
     // Receives each change of the link's state. May be null.
     void (*changed)(void *context, ostrakon_link_state state);
@@ -1568,45 +1584,44 @@ typedef struct ostrakon_link {
 #endif
 
 #if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
-// The sockets of your TCP stack, such as lwIP. The kit copies this structure, and does all
-// buffering and flow control. No function may wait, or call the kit.
+// Socket callbacks for your TCP stack, such as lwIP. The kit copies this structure, and does all
+// buffering and flow control. No callback may block or call into the kit.
 //
-// A socket is any number from 0 on. Turn Nagle's algorithm off on each. Incoming bytes and
-// connections must end the board's `sleep`.
+// A socket is any non-negative number. Disable Nagle's algorithm on each. Incoming data and connections
+// must wake the board's `sleep`.
 typedef struct ostrakon_tcp {
-    // Handed to every function; may be null.
+    // Passed to every callback; may be null.
     void *context;
-    // Returns a socket that listens at `address`, or -1. Allow the reuse of the address.
+    // Returns a socket that listens on `address`, or -1. Enable address reuse (SO_REUSEADDR).
     int32_t (*listen)(void *context, const struct ostrakon_address *address);
-    // Returns the socket of a connection that waits at `listener`, or -1 if there is none.
+    // Accepts a pending connection and returns its socket, or -1 if there is none.
     int32_t (*accept)(void *context, int32_t listener);
     // Begins to connect. Returns the socket, or -1.
     int32_t (*connect)(void *context, const struct ostrakon_address *address);
-    // Returns 1 if a socket of `connect` is connected, 0 while it tries, and -1 if it has failed.
+    // Polls a socket from `connect`. Returns 1 if connected, 0 while in progress, or -1 on failure.
     int32_t (*is_connected)(void *context, int32_t socket);
-    // Takes at most `length` received bytes. Returns their number, 0 if there are none yet, or -1 if
-    // the connection has ended.
+    // Reads up to `length` bytes. Returns the count, 0 if none are available, or -1 if the connection
+    // has closed.
     int32_t (*read)(void *context, int32_t socket, uint8_t *bytes, size_t length);
     // Sends or queues at most `length` bytes. Returns as `read` does.
     int32_t (*write)(void *context, int32_t socket, const uint8_t *bytes, size_t length);
-    // Frees a socket, and still sends what it has queued. Called once for each socket.
+    // Closes a socket. Queued data must still be sent. Called once per socket.
     void (*close)(void *context, int32_t socket);
 } ostrakon_tcp;
 #endif
 
 #if defined(OSTRAKON_KIT)
-// The counters of a link. Each number wraps. Many damaged frames and no good ones mean that the two
-// speeds differ.
+// Link statistics. All counters wrap. Many corrupt frames and no good ones indicate a baud rate mismatch.
 typedef struct ostrakon_link_counters {
-    // The frames that arrived whole.
+    // Intact frames received.
     uint32_t good_frames;
-    // The frames that had wrong or missing bytes.
+    // Corrupt or truncated frames.
     uint32_t damaged_frames;
-    // The frames of this controller that came back.
+    // This controller's own frames that the line looped back.
     uint32_t echoed_frames;
-    // How often frames were sent again.
+    // Retransmissions.
     uint32_t repeats;
-    // The errors that the port has reported.
+    // Errors reported by the port.
     uint32_t port_errors;
 } ostrakon_link_counters;
 #endif
@@ -1621,60 +1636,58 @@ typedef struct ostrakon_net_request {
     struct ostrakon_address address;
 } ostrakon_net_request;
 
-// The functions that a port provides. Only `wait` may block or call the mount. A call from any
-// other function returns REENTERED. No function may leave by `longjmp` or an exception.
+// The callbacks that a port provides. Only `wait` may block or call into the mount: from any other
+// callback, calls return REENTERED. No callback may exit by `longjmp` or an exception.
 typedef struct ostrakon_platform {
-    // Handed to every function; may be null.
+    // Passed to every callback; may be null.
     void *context;
-    // Microseconds of one monotonic clock that goes on while the machine is suspended.
+    // Returns monotonic microseconds. The clock must keep running during suspend.
     uint64_t (*now)(void *context);
-    // Waits until something comes in, or until `deadline_us`; `UINT64_MAX` is for ever. Then hands
-    // the mount everything that has come in, by `ostrakon_handle_...`. Limit the amount if a peer
-    // can flood you. Null is allowed for `ostrakon_turn`.
+    // Blocks until input arrives or until `deadline_us` (`UINT64_MAX` for none). Then delivers all input
+    // with `ostrakon_handle_...`. Limit the amount if a peer can flood you. May be null with
+    // `ostrakon_turn`.
     void (*wait)(void *context, struct ostrakon_mount *mount, uint64_t deadline_us);
-    // Starts or stops acting as leader. Returns an `ostrakon_remains`, which says what is left of
-    // the leadership. Called in each turn.
+    // Applies the leadership state, by starting or stopping the leader's work. Returns an
+    // `ostrakon_remains`. Called in every turn.
     uint32_t (*follow)(void *context, const struct ostrakon_leadership *leadership);
-    // Receives the time until which this mount may write as leader: 0 while it may not,
-    // `UINT64_MAX` without a lease. Use it for a watchdog that resets a frozen machine. After
-    // 0, keep the last time for as long as anything of the leadership still runs. May be null.
+    // Arms a watchdog that resets a frozen leader. Receives the time until which this mount may write as
+    // leader: 0 if it may not, `UINT64_MAX` without a lease. After 0, keep the previous deadline until
+    // all leader work has stopped. May be null.
     void (*guard)(void *context, uint64_t until_us);
     // Receives an event. UNMOUNTED is the last one.
     void (*tell)(void *context, const struct ostrakon_event *event);
-    // Listens, begins to connect, or closes. Returns 0, or 1 if listening or connecting failed at
-    // once.
+    // Executes a network request. Returns 0, or 1 if listening or connecting failed immediately.
     uint32_t (*net)(void *context, const struct ostrakon_net_request *request);
-    // Sends a message of at most `OSTRAKON_MESSAGE_BYTES` bytes, or copies it to be sent. Returns
-    // 0, or 1 if the connection is gone.
+    // Sends or queues a copy of a message of at most `OSTRAKON_MESSAGE_BYTES`. Returns 0, or 1 if the
+    // connection is closed.
     uint32_t (*send)(void *context, uint32_t conn, const uint8_t *message, size_t length);
-    // Entrusts the `OSTRAKON_PROOF_BYTES` bytes of `proof` to a helper that outlives this program.
-    // The helper sends them on `conn` when the program has died for any reason, and never before.
-    // May be null: other voters then notice the death some seconds later.
+    // Passes a death notice of `OSTRAKON_PROOF_BYTES` to a helper that outlives this program. The helper
+    // must send it on `conn` once the program has died for any reason, and never before. May be null:
+    // other voters then detect the failure a few seconds later.
     void (*entrust)(void *context, uint32_t conn, const uint8_t *proof);
-    // Begins to fence a victim, and returns an `ostrakon_fence_outcome`. After PENDING, you must
-    // call `ostrakon_handle_fence`, with FAILED if the fence takes too long. Otherwise the
-    // candidate waits for ever.
+    // Starts fencing a former leader, and returns an `ostrakon_fence_outcome`. After PENDING you must
+    // call `ostrakon_handle_fence`, with FAILED on a timeout, or the candidate waits forever.
     uint32_t (*fence)(void *context, const struct ostrakon_fence_request *request);
-    // The buffer of the next disk request: `transfer_blocks` blocks that were initialized once, as
-    // static memory is. Null while every buffer is in use. Called in each turn, even if no request
-    // follows.
+    // Returns the buffer for the next disk request, or null if all are in use. It holds
+    // `transfer_blocks` blocks and must be initialized, as static memory is. Called in every turn, even
+    // if no request follows.
     uint8_t *(*disk_buffer)(void *context);
-    // Begins a disk request with the buffer that `disk_buffer` gave out last. The buffer holds the
-    // bytes of a write. It is free again when `ostrakon_handle_disk` has taken the outcome. After
-    // TIMED_OUT it is free only when the device has returned it.
+    // Submits a disk request on the buffer that `disk_buffer` returned last, which holds a write's data.
+    // The buffer is free again after `ostrakon_handle_disk`, or after TIMED_OUT only once the device has
+    // released it.
     void (*disk)(void *context, const struct ostrakon_disk_request *request);
 } ostrakon_platform;
 
 #if defined(OSTRAKON_STORE)
-// A part of an answer. Fields that its kind does not use are 0.
+// One piece of a streamed response. Fields that its kind does not use are 0.
 typedef struct ostrakon_store_piece {
     // The kind of the piece.
     ostrakon_store_piece_kind kind;
     // See the kind.
     uint32_t flag;
-    // For an item, the revision that made this version. Otherwise see the kind.
+    // For an item, its modification revision. Otherwise see the kind.
     uint64_t revision;
-    // For an item, the length of its whole value. Otherwise see the kind.
+    // For an item, the total length of its value. Otherwise see the kind.
     uint64_t number;
     // The revision that created the key. For a lock, this is the fencing token.
     uint64_t created;
@@ -1684,28 +1697,28 @@ typedef struct ostrakon_store_piece {
     uint64_t lease;
     // The key.
     const uint8_t *key;
-    // Bytes of `key`.
+    // Length of `key`.
     size_t key_length;
-    // The beginning of an item's value. Pieces of the kind VALUE bring the rest.
+    // The start of an item's value. VALUE pieces carry the rest.
     const uint8_t *value;
-    // Bytes of `value`.
+    // Length of `value`.
     size_t value_length;
 } ostrakon_store_piece;
 #endif
 
 #if defined(OSTRAKON_STORE)
-// The functions that a user of the store provides. All are required. None may call the mount: note
-// what to do, and do it in `wait`.
+// The application's store callbacks. All are required. None may call into the mount: defer such work to
+// `wait`.
 typedef struct ostrakon_store_user {
-    // Handed to every function; may be null.
+    // Passed to every callback; may be null.
     void *context;
-    // Takes the next piece of an answer. The piece and its bytes are valid only during the call.
+    // Receives the next piece of a response. The piece and its data are valid only during the call.
     void (*piece)(void *context, uint32_t lane, const struct ostrakon_store_piece *piece);
-    // The answer is complete, or the request has failed. The lane is free again. `end` says what
-    // `number` means.
+    // Reports that a request has completed or failed, which frees its lane. The meaning of `number`
+    // depends on `end`.
     void (*ended)(void *context, uint32_t lane, ostrakon_store_end end, uint64_t number);
-    // Returns 1 if `send` can take a long message on `conn` now, and a few short ones after it.
-    // Otherwise returns 0. Then a turn is due when there is room again.
+    // Flow control: returns 1 if `send` can accept one large message and a few short ones on `conn`.
+    // Otherwise returns 0, and you must run a turn once space is available.
     uint32_t (*has_room)(void *context, uint32_t conn);
 } ostrakon_store_user;
 #endif
@@ -1715,7 +1728,7 @@ typedef struct ostrakon_store_user {
 typedef struct ostrakon_store_keys {
     // At most 512 bytes.
     const uint8_t *key;
-    // Bytes of `key`.
+    // Length of `key`.
     size_t length;
     // An `ostrakon_store_keys_kind`.
     uint32_t kind;
@@ -1735,7 +1748,7 @@ typedef struct ostrakon_store_compare {
     uint64_t number;
     // The operand of VALUE.
     const uint8_t *value;
-    // Bytes of `value`.
+    // Length of `value`.
     size_t value_length;
 } ostrakon_store_compare;
 #endif
@@ -1747,23 +1760,23 @@ typedef struct ostrakon_store_op {
     struct ostrakon_store_keys keys;
     // An `ostrakon_store_op_kind`.
     uint32_t kind;
-    // PUT and DELETE: 1 if the answer shall have the earlier versions.
+    // PUT and DELETE: 1 to return the previous versions.
     uint32_t previous;
     // GET: the revision to read, or 0 for the newest.
     uint64_t revision;
-    // GET: the most keys to read, or 0 for all.
+    // GET: the maximum number of keys, or 0 for all.
     uint64_t limit;
     // PUT: the lease, or 0.
     uint64_t lease;
     // PUT: the value.
     const uint8_t *value;
-    // Bytes of `value`.
+    // Length of `value`.
     size_t value_length;
 } ostrakon_store_op;
 #endif
 
 #if defined(OSTRAKON_STORE)
-// A transaction. It carries out `then` if all compares hold, and `otherwise` if one does not.
+// A transaction. It executes `then` if all compares succeed, and `otherwise` if any fails.
 typedef struct ostrakon_store_txn {
     // The conditions.
     const struct ostrakon_store_compare *compares;
@@ -1780,17 +1793,17 @@ typedef struct ostrakon_store_txn {
 } ostrakon_store_txn;
 #endif
 
-// A volume to be laid out.
+// Parameters of `ostrakon_format`.
 typedef struct ostrakon_new_volume {
-    // Identity of the volume: random bytes.
+    // The volume ID: random bytes.
     uint8_t id[16];
-    // Secret of the volume: random bytes.
+    // The secret key that authenticates nodes: random bytes.
     uint8_t key[32];
-    // Blocks of the device.
+    // Device size in blocks.
     uint64_t device_blocks;
-    // Clients to make room for. With 0, the volume is for electors.
+    // Capacity of the client table. With 0, the volume is for electors.
     uint32_t clients_max;
-    // Votes that elect a leader, from 1 to 16.
+    // Votes needed to elect a leader, from 1 to 16.
     uint16_t quorum_count;
     // 0.
     uint16_t reserved;
@@ -1800,39 +1813,18 @@ typedef struct ostrakon_new_volume {
 extern "C" {
 #endif // __cplusplus
 
-// Tests whether a disk meets the assumptions of the election. Returns NONE if it does. Else it
-// returns DISK_FAILED, DISK_LATE or DISK_STALE, and says more in `*found`, which may be null.
-// docs/firmware/porting.md says what no test can find.
+// Tests whether a disk meets the election's assumptions. Returns NONE if it does. Otherwise returns
+// DISK_FAILED, DISK_LATE or DISK_STALE, with details in `*found`, which may be null.
+//
+// The test cannot verify durability across a power failure, or that no write takes effect after
+// `write_time_max_us`.
 //
 // `test` is null or points to an `ostrakon_disk_test`, whose functions take its context; `found`
 // is null or points to an `ostrakon_disk_violation`.
 ostrakon_error ostrakon_test_disk(const struct ostrakon_disk_test *test,
                                   struct ostrakon_disk_violation *found);
 
-// Sets the `ostrakon_peer_signal` of a voter. With a kit, use `ostrakon_kit_set_peer_signal`.
-//
-// `mount` is null or comes from `ostrakon_start`.
-ostrakon_error ostrakon_set_peer_signal(struct ostrakon_mount *mount,
-                                        uint64_t now_us,
-                                        uint32_t level);
-
-// Like `ostrakon_set_peer_signal`.
-//
-// `elector` is null or comes from `ostrakon_elector_start`.
-ostrakon_error ostrakon_elector_set_peer_signal(struct ostrakon_elector *elector,
-                                                uint64_t now_us,
-                                                uint32_t level);
-
-// With 1, a leader writes its heartbeat only every 5 s while its peer signal is ALIVE. A failure that
-// the standby's signal misses then takes 12 s to detect. Each start resets this to 0.
-//
-// Allow this only if all electors have release 0.6.0 or later. An older one may fence such a leader.
-//
-// `elector` is null or comes from `ostrakon_elector_start`.
-ostrakon_error ostrakon_elector_allow_slow_heartbeat(struct ostrakon_elector *elector,
-                                                     uint8_t allowed);
-
-// Fills `config` with the default times of an elector that can fence, without a rid and a seed.
+// Fills `config` with the defaults for an elector that can fence. The rid and the seed are left unset.
 //
 // `config` is null or points to an `ostrakon_config`.
 ostrakon_error ostrakon_elector_config_default(struct ostrakon_config *config);
@@ -1916,27 +1908,27 @@ ostrakon_error ostrakon_elector_turn(struct ostrakon_elector *elector,
                                      const struct ostrakon_elector_platform *platform,
                                      uint64_t *deadline_us);
 
-// The text of an `ostrakon_error`, as a static C string. Any value is allowed.
+// Returns the message for an error code, as a static C string. Accepts any value.
 const char *ostrakon_error_text(int32_t error);
 
-// The texts of an event's kind and detail, as static C strings. Any values are allowed. Some
-// events differ only in their `count`, so prefer `ostrakon_event_describe`.
+// Returns descriptions of an event kind and detail, as static C strings. Accepts any values. Some events
+// differ only in `count`, so prefer `ostrakon_event_describe`.
 //
-// `kind_text` and `detail_text` are null or lead to a `const char *`.
+// `kind_text` and `detail_text` are null or point to a `const char *`.
 void ostrakon_event_text(uint32_t kind,
                          uint32_t detail,
                          const char **kind_text,
                          const char **detail_text);
 
-// The texts of an event, as static C strings. `*detail_text` is empty if there is nothing to add.
+// Describes an event with two static C strings. `*detail_text` is empty if there is no detail.
 //
-// `event` is null or valid; `kind_text` and `detail_text` are null or lead to a `const char *`.
+// `event` is null or valid; `kind_text` and `detail_text` are null or point to a `const char *`.
 void ostrakon_event_describe(const struct ostrakon_event *event,
                              const char **kind_text,
                              const char **detail_text);
 
-// A disk request ended with `outcome`, an `ostrakon_disk_outcome`. After a successful read,
-// `bytes` holds the whole range. Otherwise it is null.
+// Completes a disk request with an `ostrakon_disk_outcome`. After a successful read, `bytes` holds all
+// requested blocks. Otherwise it is null.
 //
 // `mount` is null or comes from `ostrakon_start`; `bytes` is null or points to `length` bytes.
 ostrakon_error ostrakon_handle_disk(struct ostrakon_mount *mount,
@@ -1946,35 +1938,37 @@ ostrakon_error ostrakon_handle_disk(struct ostrakon_mount *mount,
                                     const uint8_t *bytes,
                                     size_t length);
 
-// Whether a connection that waits to be accepted may come in now. NOTHING: leave it in the
-// system's queue, and ask again after any input, and after some milliseconds.
+// Checks whether the mount can accept a connection now. On NOTHING, leave it in the listen backlog, and
+// check again after any input or a few milliseconds.
 //
 // `mount` is null or comes from `ostrakon_start`.
-ostrakon_error ostrakon_may_accept(struct ostrakon_mount *mount, uint64_t now_us);
+ostrakon_error ostrakon_may_accept(struct ostrakon_mount *mount,
+                                   uint64_t now_us);
 
-// A connection came in; its name is put into `*conn`. NOTHING: no room, close it.
+// Reports an accepted connection, and stores its ID in `*conn`. On NOTHING no slot is free: close it.
 //
 // `mount` is null or comes from `ostrakon_start`; `conn` is null or points to a `uint32_t`.
 ostrakon_error ostrakon_handle_accept(struct ostrakon_mount *mount,
                                       uint64_t now_us,
                                       uint32_t *conn);
 
-// A requested connection is established.
+// Reports that a requested connection is established.
 //
 // `mount` is null or comes from `ostrakon_start`.
 ostrakon_error ostrakon_handle_connected(struct ostrakon_mount *mount,
                                          uint64_t now_us,
                                          uint32_t conn);
 
-// A connection is gone, or could not be made; its name is free again.
+// Reports that a connection has closed or failed to connect. Its ID may then be reused.
 //
 // `mount` is null or comes from `ostrakon_start`.
 ostrakon_error ostrakon_handle_closed(struct ostrakon_mount *mount, uint64_t now_us, uint32_t conn);
 
-// Bytes that came in on a connection, from the first one not yet consumed. The mount consumes
-// `*consumed` of them, and may change those. Offer at least `OSTRAKON_MESSAGE_BYTES` if that much
-// has come in. Offer nothing while more than `OSTRAKON_MESSAGE_BYTES` wait to be sent on this
-// connection.
+// Delivers received bytes, starting at the first unconsumed one. The mount consumes `*consumed` bytes,
+// and may modify them. Pass at least `OSTRAKON_MESSAGE_BYTES` if that much is available.
+//
+// For backpressure, withhold input while more than `OSTRAKON_MESSAGE_BYTES` of output is queued on this
+// connection, except on `OSTRAKON_CONN_CLIENT`.
 //
 // `mount` is null or comes from `ostrakon_start`; `bytes` is null or points to `length` bytes;
 // `consumed` is null or points to a `size_t`.
@@ -1985,8 +1979,7 @@ ostrakon_error ostrakon_handle_bytes(struct ostrakon_mount *mount,
                                      size_t length,
                                      size_t *consumed);
 
-// Takes the outcome of a fence for which `fence` returned PENDING. `outcome` is any other
-// `ostrakon_fence_outcome`.
+// Completes a fence for which `fence` returned PENDING. `outcome` is any other `ostrakon_fence_outcome`.
 //
 // `mount` is null or comes from `ostrakon_start`.
 ostrakon_error ostrakon_handle_fence(struct ostrakon_mount *mount,
@@ -1994,9 +1987,9 @@ ostrakon_error ostrakon_handle_fence(struct ostrakon_mount *mount,
                                      struct ostrakon_ballot victim,
                                      uint32_t outcome);
 
-// Sends a request to the server's service; the event ANSWERED with `*request` follows, across any
-// number of fail-overs. Returns NOT_NOW while too many requests are under way or when the mount is
-// leaving.
+// Sends a request to the leader's service, and stores its ID in `*request`. An ANSWERED event follows,
+// even across failovers. Returns NOT_NOW if too many requests are in flight or the mount is shutting
+// down.
 //
 // `mount` is null or comes from `ostrakon_start`; `body` is null or points to `length` bytes;
 // `request` is null or points to a `uint64_t`.
@@ -2006,8 +1999,7 @@ ostrakon_error ostrakon_submit(struct ostrakon_mount *mount,
                                size_t length,
                                uint64_t *request);
 
-// Copies the body of the answer that the event ANSWERED announced, and puts its length into
-// `*copied`.
+// Copies the response body after an ANSWERED event, and stores its length in `*copied`.
 //
 // `mount` is null or comes from `ostrakon_start`; `body` is null or points to `length` bytes;
 // `copied` is null or points to a `size_t`.
@@ -2021,27 +2013,29 @@ ostrakon_error ostrakon_answer(struct ostrakon_mount *mount,
 // Starts the kit's elector or mount, with a new rid. Call it again after a run has ended as
 // WAS_EVICTED or WAS_SUPERSEDED. Returns IN_USE during a run.
 //
-// The kit ignores `rid`, `seed` and `transfer_blocks` of `config`. Leave `fence_param` all 0,
-// because the board has it.
+// The kit ignores `rid`, `seed` and `transfer_blocks` in `config`. Leave `fence_param` all 0: it is
+// taken from the board.
 //
 // `kit` is null or comes from `ostrakon_kit_init_...`; `config` is null or valid.
 int32_t ostrakon_kit_start(struct ostrakon_kit *kit, const struct ostrakon_config *config);
 #endif
 
 #if defined(OSTRAKON_KIT)
-// Runs one turn, for firmware that has its own loop or task. The turn never sleeps, but waits for
-// at most one disk request. The next turn is due after `*sleep_us`, when the link receives a byte,
-// or after any other call to the kit, its elector or its mount.
+// Runs one event loop iteration, for firmware with its own loop or task. It never sleeps, but may block
+// for one disk request. Call it again after `*sleep_us`, when the link receives a byte, or after any
+// other call to the kit, its elector or its mount.
 //
-// NOTHING: the run has ended. Unless `how` is null, it then receives the `detail` of the event
-// UNMOUNTED. After DISK_LOST or CLOCK_LOST, reset the machine. Each later turn returns the same.
+// Returns NOTHING once the run has ended. `*how`, if not null, then receives the UNMOUNTED event's
+// `detail`. After DISK_LOST or CLOCK_LOST, reset the machine. Later turns return the same result.
 //
 // `kit` is null or comes from `ostrakon_kit_init_...`; the other pointers are null or valid.
-int32_t ostrakon_kit_turn(struct ostrakon_kit *kit, uint64_t *sleep_us, ostrakon_detail *how);
+int32_t ostrakon_kit_turn(struct ostrakon_kit *kit,
+                          uint64_t *sleep_us,
+                          ostrakon_detail *how);
 #endif
 
 #if defined(OSTRAKON_KIT)
-// Runs turns until the run has ended, and calls the board's `sleep` between them. Returns 0 where
+// Runs the event loop until the run ends, and idles in the board's `sleep`. Returns 0 where
 // `ostrakon_kit_turn` returns NOTHING.
 //
 // `kit` is null or comes from `ostrakon_kit_init_...`; `how` is null or valid.
@@ -2049,7 +2043,7 @@ int32_t ostrakon_kit_run(struct ostrakon_kit *kit, ostrakon_detail *how);
 #endif
 
 #if defined(OSTRAKON_KIT)
-// Takes the outcome of a fence for which the board's `fence` has returned PENDING.
+// Completes a fence for which the board's `fence` returned PENDING.
 //
 // `kit` is null or comes from `ostrakon_kit_init_...`.
 int32_t ostrakon_kit_handle_fence(struct ostrakon_kit *kit,
@@ -2058,7 +2052,7 @@ int32_t ostrakon_kit_handle_fence(struct ostrakon_kit *kit,
 #endif
 
 #if defined(OSTRAKON_KIT)
-// Leaves cleanly, so that the others need no fence. Go on with the turns until the run has ended.
+// Starts a clean shutdown, so that no fencing is needed. Keep running turns until the run ends.
 //
 // `kit` is null or comes from `ostrakon_kit_init_...`.
 int32_t ostrakon_kit_unmount(struct ostrakon_kit *kit);
@@ -2081,15 +2075,15 @@ int32_t ostrakon_kit_set_peer_signal(struct ostrakon_kit *kit,
 #endif
 
 #if defined(OSTRAKON_KIT)
-// The scheduler ticks to block for a sleep of `time_max_us`, at most 65,534. Do not block for 0, and do
-// not add a tick, which would delay every disk request. Returns 0 if `tick_hz` is 0.
+// Converts a sleep time to scheduler ticks, rounded up and capped at 65,534. Do not block for a result
+// of 0, and do not add a tick, which would delay every disk request. Returns 0 if `tick_hz` is 0.
 uint32_t ostrakon_kit_ticks(uint64_t time_max_us,
                             uint32_t tick_hz);
 #endif
 
 #if defined(OSTRAKON_KIT)
-// Makes the kit of an elector in `bytes` bytes of `memory`, and sets `*kit` to the same address.
-// The memory has `OSTRAKON_KIT_ELECTOR_BYTES` bytes, and must not move.
+// Initializes a kit for an elector in `memory`, and sets `*kit` to the same address. The memory needs
+// `OSTRAKON_KIT_ELECTOR_BYTES`, and must not move. Call `ostrakon_kit_start` next.
 //
 // `memory` is null or points to `bytes` bytes; `board` and `kit` are null or valid pointers.
 int32_t ostrakon_kit_init_elector(void *memory,
@@ -2099,19 +2093,20 @@ int32_t ostrakon_kit_init_elector(void *memory,
 #endif
 
 #if defined(OSTRAKON_KIT)
-// The kit's elector, for calls such as `ostrakon_elector_resign`. Its address stays the same at
-// each start. Leave its turns and its disk to the kit.
+// Returns the kit's elector, for calls such as `ostrakon_elector_resign`. Its address is stable across
+// restarts. Only the kit may run its turns and complete its disk requests.
 //
 // `kit` is null or comes from `ostrakon_kit_init_...`; `elector` is null or valid.
-int32_t ostrakon_kit_elector(struct ostrakon_kit *kit, struct ostrakon_elector **elector);
+int32_t ostrakon_kit_elector(struct ostrakon_kit *kit,
+                             struct ostrakon_elector **elector);
 #endif
 
 #if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
-// Reads the value of a key into `capacity` bytes at `value`, or returns NOT_FOUND. `*length` receives
-// its length, also with BUFFER_TOO_SMALL.
+// Reads a key's value into the `capacity` bytes at `value`, or returns NOT_FOUND. `*length` receives the
+// value's length, even on BUFFER_TOO_SMALL.
 //
-// Like each read and write, this makes turns until the answer is there, also across a failover, and
-// waits in the board's `sleep`.
+// Like all reads and writes, this runs the event loop until the response arrives, even across a
+// failover, and idles in the board's `sleep`.
 //
 // `kit` is null or comes from `ostrakon_kv_start_...`; the other pointers are null or valid.
 int32_t ostrakon_kv_get(struct ostrakon_kit *kit,
@@ -2170,16 +2165,18 @@ int32_t ostrakon_kv_list(struct ostrakon_kit *kit,
 #endif
 
 #if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
-// Begins to watch the keys that begin with `prefix`, without waiting, and sets `*watch`. The watch
-// reports the existing keys, and then each change.
+// Starts watching the keys with this prefix, without blocking, and sets `*watch`. The watch reports the
+// existing keys, and then each change.
 //
 // `kit` is null or comes from `ostrakon_kv_start_...`; the other pointers are null or valid.
-int32_t ostrakon_kv_watch(struct ostrakon_kit *kit, const char *prefix, uint32_t *watch);
+int32_t ostrakon_kv_watch(struct ostrakon_kit *kit,
+                          const char *prefix,
+                          uint32_t *watch);
 #endif
 
 #if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
-// Takes the next change that has arrived, without waiting. The pointers in `*entry` are valid until
-// the next call to the kit. After an error `*change` is NONE, and the watch starts over with RESET.
+// Returns the next queued change, without blocking. The pointers in `*entry` are valid until the next
+// call to the kit. After an error `*change` is NONE, and the watch restarts with RESET.
 //
 // `kit` is null or comes from `ostrakon_kv_start_...`; the other pointers are null or valid.
 int32_t ostrakon_kv_next_change(struct ostrakon_kit *kit,
@@ -2196,16 +2193,16 @@ int32_t ostrakon_kv_unwatch(struct ostrakon_kit *kit, uint32_t watch);
 #endif
 
 #if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
-// Keeps the node running between calls: makes one turn, and then calls the board's `sleep` for at most
-// `time_max_us`, or for 0 while a watch has changes. Each error of the node is final: reset the machine.
+// Keeps the node running between calls. Runs one event loop iteration, and then calls the board's
+// `sleep` for at most `time_max_us`, or for 0 while a watch has changes. Node errors are permanent:
+// reset the machine.
 //
 // `kit` is null or comes from `ostrakon_kv_start_...`.
-int32_t ostrakon_kv_wait(struct ostrakon_kit *kit,
-                         uint64_t time_max_us);
+int32_t ostrakon_kv_wait(struct ostrakon_kit *kit, uint64_t time_max_us);
 #endif
 
 #if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
-// Sets how long later calls wait for an answer. The default is 60 s.
+// Sets the timeout of later calls. The default is 60 s.
 //
 // `kit` is null or comes from `ostrakon_kv_start_...`.
 int32_t ostrakon_kv_set_timeout(struct ostrakon_kit *kit, uint64_t timeout_us);
@@ -2219,8 +2216,8 @@ int32_t ostrakon_kv_resign(struct ostrakon_kit *kit);
 #endif
 
 #if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
-// Says with 1 or 0 whether this controller has its carrier and its address. A leader without them hands
-// over to a controller that has them.
+// Sets whether this controller has a carrier and an address (1 or 0). A leader without them hands over
+// to a controller that has them.
 //
 // `kit` is null or comes from `ostrakon_kv_start_...`.
 int32_t ostrakon_kv_set_reachable(struct ostrakon_kit *kit,
@@ -2228,8 +2225,9 @@ int32_t ostrakon_kv_set_reachable(struct ostrakon_kit *kit,
 #endif
 
 #if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
-// Links the code for verification, repair and factory reset. The leader carries these out, so call
-// this on both controllers, right after the start. Once the volume is open, it returns NO_MAINTENANCE.
+// Enables verification, repair and factory reset, and links in their code. The leader executes them, so
+// call this on both controllers, right after starting. Once the volume is open it is too late, and the
+// call returns NO_MAINTENANCE.
 //
 // `kit` is null or comes from `ostrakon_kv_start_...`.
 int32_t ostrakon_kv_enable_maintenance(struct ostrakon_kit *kit);
@@ -2244,46 +2242,50 @@ int32_t ostrakon_kv_forbid_formatting(struct ostrakon_kit *kit);
 #endif
 
 #if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
-// Reads the whole store from the disk. Returns 0 if it is intact, and DAMAGED after it has reported
-// the damage.
+// Reads the entire store from disk. Returns 0 if it is intact. Otherwise passes the corruption to
+// `report` and returns DAMAGED.
 //
 // `kit` is null or comes from `ostrakon_kv_start_...`; the other pointers are null or valid.
 int32_t ostrakon_kv_verify(struct ostrakon_kit *kit, ostrakon_kv_report report, void *context);
 #endif
 
 #if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
-// Drops the damaged keys, which it reports, and keeps the others. Returns DAMAGED if the store is
-// beyond this repair.
+// Drops the corrupt keys, passes them to `report`, and keeps all others. Returns DAMAGED if the store
+// cannot be repaired this way.
 //
 // `kit` is null or comes from `ostrakon_kv_start_...`; the other pointers are null or valid.
-int32_t ostrakon_kv_repair(struct ostrakon_kit *kit, ostrakon_kv_report report, void *context);
+int32_t ostrakon_kv_repair(struct ostrakon_kit *kit,
+                           ostrakon_kv_report report,
+                           void *context);
 #endif
 
 #if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
-// Deletes all keys, and overwrites their blocks. Both controllers keep running, and a reset that a
-// power cut interrupts resumes by itself. Returns DAMAGED if a block could not be overwritten.
+// Deletes all keys and overwrites their blocks. Both controllers keep running. A reset interrupted by a
+// power failure resumes automatically. Returns DAMAGED if a block could not be overwritten.
 //
 // `kit` is null or comes from `ostrakon_kv_start_...`.
 int32_t ostrakon_kv_factory_reset(struct ostrakon_kit *kit);
 #endif
 
 #if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
-// After DISK_FOREIGN or DISK_CORRUPT: fences the other controller, erases the disk, and formats it.
-// After DISK_BLANK it only formats. A volume that opens is left as it is.
-// `peer` has the first `length` bytes of the other `fence_param`.
+// Recovers from DISK_FOREIGN or DISK_CORRUPT: fences the other controller, erases the disk and formats
+// it. After DISK_BLANK it only formats. A volume that opens successfully is left untouched. `peer` is
+// the other controller's `fence_param`, zero-padded after `length` bytes.
 //
 // `kit` is null or comes from `ostrakon_kv_start_...`; the other pointers are null or valid.
-int32_t ostrakon_kv_reformat(struct ostrakon_kit *kit, const uint8_t *peer, size_t length);
+int32_t ostrakon_kv_reformat(struct ostrakon_kit *kit,
+                             const uint8_t *peer,
+                             size_t length);
 #endif
 
 #if (defined(OSTRAKON_KIT) && defined(OSTRAKON_STORE))
 // Starts one controller of a pair with a serial link, and sets `*kit`. This does no I/O: the node
-// opens the volume, or formats a blank disk, once it runs. It remounts by itself after an eviction.
+// opens the volume, or formats a blank disk, once it runs. It rejoins automatically after an eviction.
 //
-// `slot` is 1 on one controller and 2 on the other. `config` is null for the default times, or comes
-// from `ostrakon_config_default`. Its `voter` and `service` are ignored.
+// `slot` is 1 on one controller and 2 on the other. `config` is null for the default timeouts, or is
+// initialized by `ostrakon_config_default`. Its `voter` and `service` are ignored.
 //
-// The kit takes the calls `ostrakon_kv_...`, and `ostrakon_kit_turn`, `_run`, `_handle_fence`,
+// This kit supports all `ostrakon_kv_...` calls, and `ostrakon_kit_turn`, `_run`, `_handle_fence`,
 // `_unmount`, `_now`, `_set_peer_signal` and `_link_counters`.
 //
 // The pointers are null or valid.
@@ -2309,11 +2311,11 @@ int32_t ostrakon_kv_start_tcp(const struct ostrakon_kv_memory *memory,
 #endif
 
 #if defined(OSTRAKON_KIT)
-// Makes the kit of a mount in `bytes` bytes of `memory`, and sets `*kit` to the same address. The
-// memory has `OSTRAKON_KIT_MOUNT_BYTES(clients)` bytes, and must not move. `clients` is as for
-// `ostrakon_start`.
+// Initializes a kit for a mount in `memory`, and sets `*kit` to the same address. The memory needs
+// `OSTRAKON_KIT_MOUNT_BYTES(clients)`, and must not move. `clients` is as for `ostrakon_start`. Call
+// `ostrakon_kit_start` next.
 //
-// The link joins exactly two controllers, so format their volume with a `quorum_count` of 1.
+// The link connects exactly two controllers, so format their volume with a `quorum_count` of 1.
 //
 // `memory` is null or points to `bytes` bytes; `board`, `link` and `kit` are null or valid pointers.
 int32_t ostrakon_kit_init_mount(void *memory,
@@ -2325,8 +2327,8 @@ int32_t ostrakon_kit_init_mount(void *memory,
 #endif
 
 #if defined(OSTRAKON_KIT)
-// The kit's mount, for calls such as `ostrakon_resign` and those of the store. Its address stays the
-// same at each start. Leave its turns, its disk and its connections to the kit.
+// Returns the kit's mount, for calls such as `ostrakon_resign` and `ostrakon_store_...`. Its address is
+// stable across restarts. Only the kit may run its turns and deliver its disk and network input.
 //
 // `kit` is null or comes from `ostrakon_kit_init_...`; `mount` is null or valid.
 int32_t ostrakon_kit_mount(struct ostrakon_kit *kit,
@@ -2334,14 +2336,14 @@ int32_t ostrakon_kit_mount(struct ostrakon_kit *kit,
 #endif
 
 #if defined(OSTRAKON_KIT)
-// Reads the counters of the link of a mount's kit.
+// Reads the serial link's statistics. Returns WRONG_KIND if the kit has no serial link.
 //
 // `kit` is null or comes from `ostrakon_kit_init_...`; `counters` is null or valid.
 int32_t ostrakon_kit_link_counters(struct ostrakon_kit *kit,
                                    struct ostrakon_link_counters *counters);
 #endif
 
-// Stops leading, cleanly, and leaves the next election to others for a while; the mount goes on.
+// Gives up leadership cleanly, and refrains from candidacy for a while. The mount keeps running.
 // STEP_DOWN follows if this machine leads.
 //
 // `mount` is null or comes from `ostrakon_start`.
@@ -2358,16 +2360,16 @@ ostrakon_error ostrakon_set_eagerness(struct ostrakon_mount *mount, uint32_t eag
 // `mount` is null or comes from `ostrakon_start`.
 ostrakon_error ostrakon_set_useful_alone(struct ostrakon_mount *mount, uint8_t useful);
 
-// Sets whether this voter has its link and its address. The default is 1. With 0, a leader resigns
-// as soon as a reachable voter can take over, and stays otherwise. Another voter leads only if no
-// reachable one does.
+// Sets whether this voter's link is up and it has its address. The default is 1. With 0, a leader
+// resigns as soon as a reachable voter can take over, and a standby leads only if no reachable voter
+// does.
 //
 // `mount` is null or comes from `ostrakon_start`.
 ostrakon_error ostrakon_set_reachable(struct ostrakon_mount *mount,
                                       uint64_t now_us,
                                       uint8_t reachable);
 
-// Fills `config` with default times, as a plain client without a rid.
+// Fills `config` with the defaults for a plain client. The rid and the seed are left unset.
 //
 // `config` is null or points to an `ostrakon_config`.
 ostrakon_error ostrakon_config_default(struct ostrakon_config *config);
@@ -2386,26 +2388,25 @@ ostrakon_error ostrakon_start(void *memory,
                               const struct ostrakon_config *config,
                               struct ostrakon_mount **mount);
 
-// Leaves cleanly: the event UNMOUNTED ends the mount. Can be called at any time. A leader is told
-// to step down first, and serves until that was answered.
+// Starts a clean shutdown, which ends with the UNMOUNTED event. May be called at any time. A leader
+// first receives STEP_DOWN, and keeps serving until `follow` confirms it.
 //
 // `mount` is null or comes from `ostrakon_start`.
 ostrakon_error ostrakon_unmount(struct ostrakon_mount *mount, uint64_t now_us);
 
-// Leaves at once: every connection is closed and the device dropped. A leader is fenced by the
-// next one. No STEP_DOWN follows. Before you start another mount, stop everything that runs
-// because this machine led, or reset the machine.
+// Stops immediately: closes all connections and stops using the device. A leader receives no STEP_DOWN,
+// and its successor fences it. Before starting another mount, stop all leader work or reset the machine.
 //
 // As for `ostrakon_unmount`.
 ostrakon_error ostrakon_force(struct ostrakon_mount *mount);
 
-// Wipes the memory of a mount, and gives it back. Returns NOT_ENDED if the mount has not ended.
+// Zeroes a mount's memory, which you may then reuse. Returns NOT_ENDED if it is still running.
 //
 // As for `ostrakon_unmount`.
 ostrakon_error ostrakon_release(struct ostrakon_mount *mount);
 
-// The server that this mount is connected to. Returns NOTHING if there is none. The address has
-// family 0 for the mount's own server.
+// Returns the leader that this mount is connected to, or NOTHING. The address has family 0 if this mount
+// is the leader.
 //
 // As for `ostrakon_unmount`; `server` is null or points to an `ostrakon_ballot`, and `address` to
 // an `ostrakon_address`.
@@ -2413,8 +2414,31 @@ ostrakon_error ostrakon_connected_to(struct ostrakon_mount *mount,
                                      struct ostrakon_ballot *server,
                                      struct ostrakon_address *address);
 
-// Runs a mount until it has ended. Unless `how` is null, it receives the `detail` of the event
-// UNMOUNTED. Call `ostrakon_release` afterwards.
+// Sets the `ostrakon_peer_signal` of a voter. With a kit, use `ostrakon_kit_set_peer_signal`.
+//
+// `mount` is null or comes from `ostrakon_start`.
+ostrakon_error ostrakon_set_peer_signal(struct ostrakon_mount *mount,
+                                        uint64_t now_us,
+                                        uint32_t level);
+
+// Like `ostrakon_set_peer_signal`.
+//
+// `elector` is null or comes from `ostrakon_elector_start`.
+ostrakon_error ostrakon_elector_set_peer_signal(struct ostrakon_elector *elector,
+                                                uint64_t now_us,
+                                                uint32_t level);
+
+// With 1, a leader writes its heartbeat only every 5 s while its peer signal is ALIVE. A failure that
+// the standby's signal misses then takes 12 s to detect. Each start resets this to 0.
+//
+// Allow this only if all electors have release 0.6.0 or later. An older one may fence such a leader.
+//
+// `elector` is null or comes from `ostrakon_elector_start`.
+ostrakon_error ostrakon_elector_allow_slow_heartbeat(struct ostrakon_elector *elector,
+                                                     uint8_t allowed);
+
+// Runs a mount until it ends. `*how`, if not null, receives the UNMOUNTED event's `detail`. Call
+// `ostrakon_release` afterwards.
 //
 // `mount` is null or comes from `ostrakon_start`; `platform` is null or points to an
 // `ostrakon_platform`, and `how` is null or points to an `ostrakon_detail`.
@@ -2422,10 +2446,11 @@ ostrakon_error ostrakon_run(struct ostrakon_mount *mount,
                             const struct ostrakon_platform *platform,
                             ostrakon_detail *how);
 
-// Runs one turn, for a platform that has its own main loop. Pass all input to the mount first. The
-// turn handles time-outs, and calls the platform's functions for all work that is due. The next
-// turn is due at `*deadline_us`, or when something comes in; `UINT64_MAX` is never. NOTHING: the
-// mount has ended.
+// Runs one event loop iteration, for a platform with its own main loop. Deliver all input first. This
+// handles timeouts, and invokes the callbacks for all pending work.
+//
+// Call it again at `*deadline_us` (`UINT64_MAX` for none), or when input arrives. Returns NOTHING once
+// the mount has ended.
 //
 // `mount` is null or comes from `ostrakon_start`; `platform` is null or points to an
 // `ostrakon_platform`, and `deadline_us` is null or points to a `uint64_t`.
@@ -2433,7 +2458,7 @@ ostrakon_error ostrakon_turn(struct ostrakon_mount *mount,
                              const struct ostrakon_platform *platform,
                              uint64_t *deadline_us);
 
-// Fills `*status`. Changes nothing, so no turn is due afterwards.
+// Fills `*status`. Has no side effects, so no turn is needed afterwards.
 //
 // `mount` is null or comes from `ostrakon_start`; `status` is null or points to an
 // `ostrakon_status`.
@@ -2442,8 +2467,8 @@ ostrakon_error ostrakon_read_status(struct ostrakon_mount *mount,
                                     struct ostrakon_status *status);
 
 #if defined(OSTRAKON_STORE)
-// Copies the functions of `user` into the mount. Call it before the first request. Returns
-// PLATFORM_FUNCTION if a function is null.
+// Registers a copy of the store callbacks. Call it before the first request. Returns PLATFORM_FUNCTION
+// if a callback is null.
 //
 // `mount` is null or comes from `ostrakon_start`; `user` is null or points to an
 // `ostrakon_store_user`.
@@ -2452,11 +2477,11 @@ ostrakon_error ostrakon_store_attach(struct ostrakon_mount *mount,
 #endif
 
 #if defined(OSTRAKON_STORE)
-// Sends an encoded request on a free lane. The store carries it out once, across any number of
-// fail-overs. A turn is due at once. Returns NOT_NOW if the lane is busy, and PLATFORM_FUNCTION
-// without `ostrakon_store_attach`.
+// Sends an encoded request on a free lane. The store executes it exactly once, even across failovers.
+// Run a turn right afterwards. Returns NOT_NOW if the lane is busy, and PLATFORM_FUNCTION before
+// `ostrakon_store_attach`.
 //
-// If the mount ends first, `ended` is not called, and the request may have been carried out.
+// If the mount ends first, `ended` is not called, and the request may or may not have been executed.
 //
 // `mount` is null or comes from `ostrakon_start`; `request` is null or points to `length` bytes.
 // These bytes are not copied. They must stay unchanged until `ended`, `ostrakon_store_cancel` or
@@ -2468,23 +2493,26 @@ ostrakon_error ostrakon_store_begin(struct ostrakon_mount *mount,
 #endif
 
 #if defined(OSTRAKON_STORE)
-// Frees a lane at once, without a call of `ended`. This is how a watch ends. Any other request may
-// still be carried out. A turn is due at once.
+// Frees a lane immediately, without calling `ended`. Use it to end a watch. Any other request may still
+// be executed. Run a turn right afterwards.
 //
 // `mount` is null or comes from `ostrakon_start`.
-ostrakon_error ostrakon_store_cancel(struct ostrakon_mount *mount, uint32_t lane);
+ostrakon_error ostrakon_store_cancel(struct ostrakon_mount *mount,
+                                     uint32_t lane);
 #endif
 
 #if defined(OSTRAKON_STORE)
-// The lease that ends when this mount leaves or is evicted. A lock is a key with this lease.
+// Returns the lease that expires when this mount shuts down or is evicted. A key with this lease can
+// serve as a lock.
 //
 // `mount` is null or comes from `ostrakon_start`; `lease` is null or points to a `uint64_t`.
-ostrakon_error ostrakon_store_mount_lease(struct ostrakon_mount *mount, uint64_t *lease);
+ostrakon_error ostrakon_store_mount_lease(struct ostrakon_mount *mount,
+                                          uint64_t *lease);
 #endif
 
 #if defined(OSTRAKON_STORE)
-// Writes the request for an `ostrakon_store_control` into `buffer`, and sets `*length`. After
-// BUFFER_TOO_SMALL, `*length` is the room that is needed.
+// Encodes an `ostrakon_store_control` request into `buffer`, whose capacity is `room`, and sets
+// `*length`. On BUFFER_TOO_SMALL, `*length` is the required size.
 //
 // `buffer` is null or points to `room` bytes; `length` is null or points to a `size_t`.
 ostrakon_error ostrakon_store_encode_control(uint32_t control,
@@ -2495,9 +2523,9 @@ ostrakon_error ostrakon_store_encode_control(uint32_t control,
 #endif
 
 #if defined(OSTRAKON_STORE)
-// Like `ostrakon_store_encode_control`, for a watch. The watch reports each change of `keys` from
-// revision `from` on; 0 means the next one. With `previous` 1, the earlier version of a key comes
-// before each change.
+// Like `ostrakon_store_encode_control`, for a watch. It reports each change to `keys`, starting at
+// revision `from`, or at the next one for 0. If `previous` is 1, the key's previous version precedes
+// each change.
 //
 // `keys` is null or points to valid keys, whose bytes lie outside `buffer`.
 ostrakon_error ostrakon_store_encode_watch(const struct ostrakon_store_keys *keys,
