@@ -36,6 +36,9 @@ use super::world::{Happening, World, Wrong};
 /// Default number of seeds of a scenario.
 const SEEDS: u64 = 12;
 
+/// Environment variable that overrides [`SEEDS`].
+const SEEDS_VARIABLE: &str = "OSTRAKON_SCENARIO_SEEDS";
+
 /// A scenario before it is played.
 #[derive(Clone, Debug)]
 pub struct Scenario {
@@ -171,6 +174,15 @@ impl Scenario {
         world
     }
 
+    /// A scenario with its own number of seeds may need them all, so only the default can be overridden.
+    fn seeds_to_play(&self) -> u64 {
+        match std::env::var(SEEDS_VARIABLE) {
+            Ok(text) if self.seeds == SEEDS => (text.parse().ok().filter(|&count: &u64| count > 0))
+                .unwrap_or_else(|| panic!("{SEEDS_VARIABLE} is {text}, expected a positive number")),
+            _ => self.seeds,
+        }
+    }
+
     /// Plays the scenario with each seed, and then with power cuts at some of its writes.
     /// `OSTRAKON_SEED` selects a single seed, and prints every event. `OSTRAKON_CUT` selects a
     /// single cut.
@@ -183,7 +195,7 @@ impl Scenario {
             .and_then(|seed| seed.parse::<u64>().ok());
         let (seeds, listen) = match chosen {
             Some(seed) => (seed..seed + 1, Listen::Print),
-            None => (0..self.seeds, Listen::Nobody),
+            None => (0..self.seeds_to_play(), Listen::Nobody),
         };
         let mut writes = 0;
         for seed in seeds {

@@ -106,7 +106,7 @@ fn run_suite(suite: &Suite, extent: Extent, binary: &Path, totals: &Mutex<Totals
     };
     let started = Instant::now();
     let reasons = new_reasons()?;
-    let (status, text) = suite.run(binary, reasons.path())?;
+    let (status, text) = suite.run(extent, binary, reasons.path())?;
     let mut own = Totals::default();
     text.lines().for_each(|line| own.add(line));
     own.add_skips(&read(reasons.path())?);

@@ -53,6 +53,9 @@ const TIMED_MODULE: &str = "timed::";
 /// In any suite, the tests in a module of this name run only with `--all`. They keep their class.
 const SLOW_MODULE: &str = "slow::";
 
+/// Without `--all`, each simulator scenario runs with fewer seeds and power cuts, unless the user sets these.
+const QUICK_SAMPLES: [(&str, &str); 2] = [("OSTRAKON_SCENARIO_SEEDS", "3"), ("OSTRAKON_CUTS", "2")];
+
 impl Class {
     fn of(name: &str) -> Self {
         let found = CLASSES.iter().find(|(start, _)| name.starts_with(start));
@@ -203,8 +206,15 @@ impl Suite {
     }
 
     /// Runs the tests. Returns stdout and stderr as one text.
-    pub(super) fn run(&self, binary: &Path, reasons: &Path) -> Result<(ExitStatus, String)> {
+    pub(super) fn run(&self, extent: Extent, binary: &Path, reasons: &Path) -> Result<(ExitStatus, String)> {
         let mut command = self.command();
+        if extent == Extent::Quick {
+            command.envs(
+                QUICK_SAMPLES
+                    .into_iter()
+                    .filter(|(name, _)| std::env::var_os(name).is_none()),
+            );
+        }
         command.args(
             self.class
                 .threads()
