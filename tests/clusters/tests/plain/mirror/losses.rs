@@ -6,8 +6,9 @@ use std::path::PathBuf;
 
 use ostrakon_harness::cluster::event::Kind;
 use ostrakon_harness::cluster::log::Mark;
-use ostrakon_harness::failure::Result;
+use ostrakon_harness::failure::{Result, ensure};
 use ostrakon_harness::mirrored::{Device, Mirrored};
+use ostrakon_harness::wait::retry;
 use serde_json::Value;
 
 use super::{has_town, paired, says, will_say};
@@ -97,6 +98,17 @@ fn a_witness_that_is_mounted_after_the_start_allows_a_failover() -> Result<()> {
     hosts.start(0)?;
     hosts.boot(1)?;
     hosts.run(0, "kv put WITNESS town Delphi")?;
+    // The first status that shows both replicas as paired must already report the missing witness.
+    let paired: Vec<Value> = retry("two paired replicas", || {
+        let status: Value = hosts.status(0)?;
+        let mut paired: Vec<Value> = status["leader"]["hosts"].as_array().cloned().unwrap_or_default();
+        paired.retain(|host| host["copy"] == "paired");
+        ensure(paired.len() == 2, || status.to_string()).map(|()| paired)
+    })?;
+    assert!(
+        paired.iter().any(|host| !host["impaired"]["witness"].is_null()),
+        "{paired:?}"
+    );
     fs::rename(&unmounted, &witness).unwrap();
     let leader: usize = hosts.wait_for_two_copies()?;
     hosts.kill(leader)?;
