@@ -199,10 +199,13 @@ impl World {
         }
         let in_store = |first| self.device.area(first, 1) == Area::Store;
         let is_own = |flight: &Flight| self.procs[flight.proc].host == host && in_store(flight.first);
+        // A label belongs to no block set, and a delayed write may undo its update (G3).
+        let is_label =
+            |flight: &Flight| flight.count == 1 && super::losses::is_of_kind(&flight.data, Kind::StoreLabel);
         let is_early = self
             .flights
             .iter()
-            .any(|flight| flight.may_land() && is_own(flight));
+            .any(|flight| flight.may_land() && is_own(flight) && !is_label(flight));
         let own = self
             .seats
             .overdue

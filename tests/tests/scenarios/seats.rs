@@ -120,7 +120,8 @@ mod slow {
     fn random_runs_without_a_fence_end_well() {
         let (mut answered, mut overdue, mut served) = (0, 0, 0);
         // The later seeds end with a voter that leaves late, or that pauses beside a slow seal.
-        for seed in (0..150).chain([16_534, 26_279, 37_695]) {
+        // Seed 647 grows the store again while a failed label write may still land.
+        for seed in (0..150).chain([647, 16_534, 26_279, 37_695]) {
             let outcome = random_run_under(Rules::WithSeats, seed, Listen::Nobody);
             let replay = replay_line(Rules::WithSeats, None, seed);
             assert_eq!(outcome.verdict.failure(), None, "{replay}");
