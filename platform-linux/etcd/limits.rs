@@ -23,6 +23,9 @@ const MIB: usize = 1 << 20;
 /// A single revision's events may exceed the quota, up to this size.
 pub(crate) const REVISION_BYTES_MAX: usize = 512 * MIB;
 
+/// The quota for `Resource::StreamBytes`.
+pub(crate) const STREAM_BYTES_PER_CONNECTION: usize = 64 * MIB;
+
 /// How often a waiting claim retries. A notification would wake all waiters for every message sent.
 const RESERVE_POLL_INTERVAL: Duration = Duration::from_millis(25);
 
@@ -32,9 +35,18 @@ pub(crate) enum Resource {
     Streams,
     Watches,
     RequestBytes,
+    /// Requests that wait in streams. They have their own budget, so that large puts cannot end keep-alives.
+    StreamBytes,
     /// Watch events. They can wait, so a small budget is enough.
     EventBytes,
     ResponseBytes,
+}
+
+/// A direction of a client connection.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Direction {
+    FromClient,
+    ToClient,
 }
 
 struct Limit {
@@ -53,6 +65,7 @@ impl Resource {
             Self::Streams => (2, 2_000, 10_000),
             Self::Watches => (8, 20_000, 100_000),
             Self::RequestBytes => (MIB / 16, 256 * MIB, 512 * MIB),
+            Self::StreamBytes => (MIB / 16, STREAM_BYTES_PER_CONNECTION, 128 * MIB),
             Self::EventBytes => (MIB / 16, 64 * MIB, 128 * MIB),
             Self::ResponseBytes => (MIB / 16, 512 * MIB, 1024 * MIB),
         };
@@ -81,7 +94,7 @@ impl Amounts {
 pub(crate) struct Ledger {
     used: Amounts,
     /// Notified when a claim fails on a global memory limit.
-    pub(crate) shortage: Notify,
+    shortage: Notify,
 }
 
 impl Ledger {
@@ -94,8 +107,10 @@ impl Ledger {
 pub(crate) struct Account {
     ledger: Arc<Ledger>,
     used: Amounts,
-    /// Cumulative bytes sent or released. It shows whether the connection makes progress.
-    turnover: AtomicUsize,
+    /// The part of the claims that waits only for the client to read it.
+    unsent_bytes: AtomicUsize,
+    /// Cumulative bytes on the socket, by `Direction`.
+    moved_bytes: [AtomicUsize; 2],
     /// Limits how many store request slots this connection may hold or wait for.
     pub(crate) lanes: Semaphore,
 }
@@ -105,7 +120,8 @@ impl Account {
         Arc::new(Self {
             ledger,
             used: Amounts::default(),
-            turnover: AtomicUsize::new(0),
+            unsent_bytes: AtomicUsize::new(0),
+            moved_bytes: Default::default(),
             lanes: Semaphore::new(ORDINARY_LANES),
         })
     }
@@ -139,29 +155,33 @@ impl Account {
         claim
     }
 
-    pub(crate) fn held_bytes(&self) -> usize {
-        [
-            Resource::RequestBytes,
-            Resource::EventBytes,
-            Resource::ResponseBytes,
-        ]
-        .map(|resource| self.used.get(resource))
-        .iter()
-        .sum()
+    pub(crate) fn used(&self, resource: Resource) -> usize {
+        self.used.get(resource)
     }
 
-    /// Whether this connection holds enough memory to keep others waiting.
-    pub(crate) fn holds_much(&self) -> bool {
-        self.held_bytes() >= MIB
-            || self.used.get(Resource::EventBytes) > Resource::EventBytes.limit().guaranteed
+    /// Resolves when any connection's claim fails on a global memory limit.
+    pub(crate) async fn shortage(&self) {
+        self.ledger.shortage.notified().await;
     }
 
-    pub(crate) fn note_sent(&self, bytes: usize) {
-        self.turnover.fetch_add(bytes, Ordering::Relaxed);
+    /// Whether enough memory to keep others waiting depends on this client's progress in `direction`.
+    /// Responses that the gateway is still collecting do not count.
+    pub(crate) fn holds_much(&self, direction: Direction) -> bool {
+        let exceeds_reserve =
+            |resource: Resource| -> bool { self.used(resource) > resource.limit().guaranteed };
+        match (direction, self.unsent_bytes.load(Ordering::Relaxed)) {
+            (Direction::FromClient, _) => self.used(Resource::RequestBytes) >= MIB,
+            (Direction::ToClient, 0) => false,
+            (Direction::ToClient, unsent) => unsent >= MIB || exceeds_reserve(Resource::EventBytes),
+        }
     }
 
-    pub(crate) fn turnover_bytes(&self) -> usize {
-        self.turnover.load(Ordering::Relaxed)
+    pub(crate) fn note_moved(&self, direction: Direction, bytes: usize) {
+        self.moved_bytes[direction as usize].fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    pub(crate) fn moved_bytes(&self, direction: Direction) -> usize {
+        self.moved_bytes[direction as usize].load(Ordering::Relaxed)
     }
 }
 
@@ -201,10 +221,18 @@ impl Claim {
         }
     }
 
+    /// Marks the claim as that of a response which is ready for the client.
+    pub(crate) fn into_unsent(self) -> Unsent {
+        self.account
+            .unsent_bytes
+            .fetch_add(self.amount, Ordering::Relaxed);
+        Unsent(self)
+    }
+
     const fn is_memory(&self) -> bool {
         matches!(
             self.resource,
-            Resource::RequestBytes | Resource::EventBytes | Resource::ResponseBytes
+            Resource::RequestBytes | Resource::StreamBytes | Resource::EventBytes | Resource::ResponseBytes
         )
     }
 }
@@ -216,9 +244,19 @@ impl Drop for Claim {
                 .of(self.resource)
                 .fetch_sub(self.amount, Ordering::Relaxed);
         }
-        if self.is_memory() {
-            self.account.turnover.fetch_add(self.amount, Ordering::Relaxed);
-        }
+    }
+}
+
+/// The claim of a response that the client has not read yet.
+#[derive(Debug)]
+pub(crate) struct Unsent(Claim);
+
+impl Drop for Unsent {
+    fn drop(&mut self) {
+        self.0
+            .account
+            .unsent_bytes
+            .fetch_sub(self.0.amount, Ordering::Relaxed);
     }
 }
 
@@ -233,6 +271,7 @@ mod tests {
             Resource::Streams,
             Resource::Watches,
             Resource::RequestBytes,
+            Resource::StreamBytes,
             Resource::EventBytes,
             Resource::ResponseBytes,
         ] {
@@ -250,5 +289,22 @@ mod tests {
             drop(modest);
             assert_eq!(ledger.used(resource), 0);
         }
+    }
+
+    #[test]
+    fn only_a_response_that_is_ready_counts_against_a_slow_reader() {
+        let account: Arc<Account> = Account::new(Arc::default());
+        let claims: [Claim; 3] = [
+            Resource::RequestBytes,
+            Resource::EventBytes,
+            Resource::ResponseBytes,
+        ]
+        .map(|resource| account.claim(resource, 40 * MIB).unwrap());
+        assert!(!account.holds_much(Direction::ToClient));
+        let [_, _, response]: [Claim; 3] = claims;
+        let unsent: Unsent = response.into_unsent();
+        assert!(account.holds_much(Direction::ToClient));
+        drop(unsent);
+        assert!(!account.holds_much(Direction::ToClient));
     }
 }

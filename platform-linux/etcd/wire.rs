@@ -173,7 +173,7 @@ impl Outbox {
         };
         claim.overdraw((bytes.len() + OVERHEAD_BYTES).saturating_sub(claim.amount()));
         self.queue
-            .send(Ok(with_guard(bytes, (claim, permit))))
+            .send(Ok(with_guard(bytes, (claim.into_unsent(), permit))))
             .map_err(|_| Error::Stopped)
     }
 }

@@ -3,11 +3,14 @@
 //! Renewing or revoking a lease requires write permission on all its keys. Keep-alives have reserved
 //! request slots (`Lanes::Urgent`), so that they do not queue behind other requests.
 
+use std::collections::{HashMap, HashSet};
 use std::sync::atomic::Ordering;
+use std::time::Instant;
 
 use bytes::Bytes;
-use futures_util::StreamExt;
 use futures_util::future::try_join_all;
+use futures_util::stream::TryReadyChunksError;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use ostrakon_linux::entropy;
 use ostrakon_linux::kv::{self, Control, Extension, Lease, LeaseId};
 
@@ -22,13 +25,20 @@ use crate::proto::{
     TimeToLiveResponse,
 };
 use crate::store::{Lanes, Reply, lease_id};
-use crate::wire::{Inbound, Incoming, Outbox};
+use crate::wire::{Inbound, Outbox};
 
 const TTL_MIN_SECONDS: i64 = 1;
 const TTL_MAX_SECONDS: i64 = 9_000_000_000;
 
 /// How many keep-alives of one stream are sent concurrently, so that they can share a log write.
-const RENEWALS_AT_ONCE: usize = 16;
+const RENEWALS_AT_ONCE: usize = 64;
+
+/// How many waiting keep-alives of one stream are read together. Those of the same lease share a renewal,
+/// because etcd's Go client repeats them twice a second during a failover.
+const BACKLOG_MAX: usize = 16_384;
+
+/// A backlog is renewed and answered in parts of this many keep-alives.
+const RESPONSES_AT_ONCE: usize = 1024;
 
 /// How many leases have their permissions checked concurrently when listing.
 const CHECKS_AT_ONCE: usize = 16;
@@ -133,18 +143,64 @@ pub(crate) async fn revoke(caller: &Caller, request: LeaseName) -> Result<Done> 
 }
 
 pub(crate) async fn keep_alive(caller: &Caller, requests: Inbound, outbox: &Outbox) -> Result<()> {
-    let mut requests = requests.ready_chunks(RENEWALS_AT_ONCE);
-    while let Some(batch) = requests.next().await {
-        // Complete all renewals first, so that a slow reader holds no request slot.
-        for response in try_join_all(batch.into_iter().map(|request| renew(caller, request))).await? {
-            outbox.send(response).await?;
+    let ids = requests.map(|request| Ok(request?.decode::<LeaseName>()?.id));
+    let mut backlogs = ids.try_ready_chunks(BACKLOG_MAX);
+    while let Some(backlog) = backlogs.next().await {
+        match backlog {
+            Ok(ids) => renew_all(caller, &ids, outbox).await?,
+            Err(TryReadyChunksError(ids, error)) => {
+                return renew_all(caller, &ids, outbox).await.and(Err(error));
+            }
         }
     }
     Ok(())
 }
 
-async fn renew(caller: &Caller, request: Result<Incoming>) -> Result<LeaseResponse> {
-    let LeaseName { id } = request?.decode()?;
+/// Renews each lease once, and responds to each keep-alive in order. All of them have arrived already, so
+/// one renewal serves them all.
+async fn renew_all(caller: &Caller, ids: &[i64], outbox: &Outbox) -> Result<()> {
+    let mut renewals: HashMap<i64, Renewal> = HashMap::new();
+    for part in ids.chunks(RESPONSES_AT_ONCE) {
+        let due: HashSet<i64> = part
+            .iter()
+            .copied()
+            .filter(|id| !renewals.contains_key(id))
+            .collect();
+        // Complete these renewals first, so that a slow reader holds no request slot.
+        let mut renewing = stream::iter(due)
+            .map(|id| renew(caller, id))
+            .buffer_unordered(RENEWALS_AT_ONCE);
+        while let Some(renewal) = renewing.try_next().await? {
+            renewals.insert(renewal.id, renewal);
+        }
+        for id in part {
+            outbox.send(renewals[id].response(caller)).await?;
+        }
+    }
+    Ok(())
+}
+
+struct Renewal {
+    id: i64,
+    revision: u64,
+    /// 0 if the lease does not exist.
+    ttl: i64,
+    renewed_at: Instant,
+}
+
+impl Renewal {
+    /// Clients count the TTL from the response, so a late one reports only what is left.
+    fn response(&self, caller: &Caller) -> LeaseResponse {
+        let left: i64 = self.ttl - self.renewed_at.elapsed().as_secs() as i64;
+        LeaseResponse {
+            header: caller.header(self.revision),
+            id: self.id,
+            ttl: left.max(self.ttl.min(TTL_MIN_SECONDS)),
+        }
+    }
+}
+
+async fn renew(caller: &Caller, id: i64) -> Result<Renewal> {
     let (revision, ttl) = match as_writer(caller, Lanes::Urgent, id, Control::KeepAlive).await {
         Ok(reply) => (
             reply.revision,
@@ -157,10 +213,11 @@ async fn renew(caller: &Caller, request: Result<Incoming>) -> Result<LeaseRespon
         }
         Err(error) => return Err(error),
     };
-    Ok(LeaseResponse {
-        header: caller.header(revision),
+    Ok(Renewal {
         id,
+        revision,
         ttl,
+        renewed_at: Instant::now(),
     })
 }
 

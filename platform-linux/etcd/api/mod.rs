@@ -66,7 +66,7 @@ pub(crate) struct Caller {
     pub(crate) gateway: Arc<Gateway>,
     pub(crate) account: Arc<Account>,
     pub(crate) credentials: Credentials,
-    origin: Origin,
+    pub(crate) origin: Origin,
     /// If set, store requests fail unless this version of the users and other metadata is still current.
     stamp: Option<MetadataStamp>,
 }

@@ -5,7 +5,9 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::{Stream, StreamExt};
+use futures_util::stream::BoxStream;
+use futures_util::{Stream, StreamExt, TryStreamExt};
+use h2::RecvStream;
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::StatusCode;
@@ -13,10 +15,14 @@ use hyper::body::{Frame, Incoming};
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use tonic::Status;
 
+use super::connection::log_disconnect;
+use super::http2::{self, BufferedBody};
+use super::stall::stalled;
+use crate::api::Caller;
 use crate::error::{Error, Result};
-use crate::limits::{Account, Claim, Resource};
+use crate::limits::{Account, Claim, Direction, Resource};
 
-pub(super) type Request = hyper::Request<Incoming>;
+pub(super) type Request = hyper::Request<RequestBody>;
 pub(super) type Response = hyper::Response<UnsyncBoxBody<Bytes, Infallible>>;
 
 pub(super) const JSON: &str = "application/json";
@@ -42,28 +48,98 @@ pub(super) fn streamed(
     response
 }
 
-pub(super) fn transport_error(error: hyper::Error) -> Error {
+fn http1_error(error: hyper::Error) -> Error {
     Error::Transport(Status::from_error(error.into()))
 }
 
-/// Reads a whole body, charging its bytes to the connection's quota as they arrive.
-pub(super) async fn read(
-    mut body: Incoming,
-    bytes_max: usize,
-    account: &Arc<Account>,
-) -> Result<(Bytes, Claim)> {
-    let (mut bytes, mut claim) = (Vec::new(), account.open(Resource::RequestBytes));
-    while let Some(frame) = body.frame().await {
-        if let Some(data) = frame.map_err(transport_error)?.data_ref() {
-            if bytes.len() + data.len() > bytes_max {
+/// The body of a request that has not been read yet.
+pub(super) enum RequestBody {
+    Http1(Incoming),
+    Http2(RecvStream),
+}
+
+impl RequestBody {
+    /// The body of a streaming RPC. The client is throttled while the chunks are not read.
+    pub(super) fn into_chunks(self, account: &Arc<Account>) -> BoxStream<'static, Result<Bytes>> {
+        match self {
+            Self::Http1(body) => body.into_data_stream().map_err(http1_error).boxed(),
+            Self::Http2(body) => BufferedBody::new(body, Arc::clone(account)).boxed(),
+        }
+    }
+
+    async fn next_chunk(&mut self) -> Result<Option<Bytes>> {
+        match self {
+            Self::Http1(body) => {
+                let frame: Option<Frame<Bytes>> = body.frame().await.transpose().map_err(http1_error)?;
+                Ok(frame.and_then(|frame| frame.into_data().ok()))
+            }
+            Self::Http2(body) => {
+                let chunk: Option<Bytes> = body.data().await.transpose().map_err(http2::transport_error)?;
+                // This fails only if the stream has ended.
+                let _ = body
+                    .flow_control()
+                    .release_capacity(chunk.as_ref().map_or(0, Bytes::len));
+                Ok(chunk)
+            }
+        }
+    }
+
+    /// Reads a whole body, and charges it to the connection's quota. `announced` derives its length from
+    /// its first bytes, so that a request is refused before it is transferred.
+    pub(super) async fn read(
+        mut self,
+        caller: &Caller,
+        bytes_max: usize,
+        announced: impl Fn(&[u8]) -> Result<usize>,
+    ) -> Result<(Bytes, Claim)> {
+        let too_slow =
+            || Error::Unavailable("memory is short, and the request arrives too slowly".to_owned());
+        let read: Result<(Bytes, Claim)> = tokio::select! {
+            biased;
+            read = self.collect(&caller.account, bytes_max, announced) => read,
+            // Boxed, to keep every call's future small.
+            () = async { Box::pin(stalled(&caller.account, Direction::FromClient)).await } => Err(too_slow()),
+        };
+        match (&self, &read) {
+            // An HTTP/1 client reads the response only after it has sent the whole request.
+            (Self::Http1(_), Err(Error::TooManyRequests)) => self.discard(bytes_max).await,
+            (Self::Http1(_), Err(error @ (Error::MessageTooLarge { .. } | Error::Unavailable(_)))) => {
+                log_disconnect(caller.origin, error.status().message());
+            }
+            _ => {}
+        }
+        read
+    }
+
+    async fn collect(
+        &mut self,
+        account: &Arc<Account>,
+        bytes_max: usize,
+        announced: impl Fn(&[u8]) -> Result<usize>,
+    ) -> Result<(Bytes, Claim)> {
+        let (mut bytes, mut claim): (Vec<u8>, Claim) = (Vec::new(), account.open(Resource::RequestBytes));
+        while let Some(chunk) = self.next_chunk().await? {
+            let found: usize = bytes.len() + chunk.len();
+            let expected: usize = announced(if bytes.is_empty() { &chunk } else { &bytes })?;
+            if found > bytes_max {
                 return Err(Error::MessageTooLarge {
-                    found: bytes.len() + data.len(),
+                    found,
                     allowed: bytes_max,
                 });
             }
-            claim.grow(data.len())?;
-            bytes.extend_from_slice(data);
+            let length: usize = expected.clamp(found, bytes_max);
+            claim.grow(length.saturating_sub(claim.amount()))?;
+            bytes.reserve(length - bytes.len());
+            bytes.extend_from_slice(&chunk);
+        }
+        Ok((bytes.into(), claim))
+    }
+
+    async fn discard(&mut self, mut bytes_max: usize) {
+        while let Ok(Some(chunk)) = self.next_chunk().await
+            && let Some(left) = bytes_max.checked_sub(chunk.len())
+        {
+            bytes_max = left;
         }
     }
-    Ok((bytes.into(), claim))
 }

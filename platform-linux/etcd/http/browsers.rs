@@ -12,7 +12,7 @@ fn allows(list: &[String], name: &str) -> bool {
         .any(|item| item == "*" || item.eq_ignore_ascii_case(name))
 }
 
-/// HTTP/2's `:authority` has been overwritten, so a request without `Host` fails a restrictive whitelist.
+/// HTTP/2's `:authority` has been removed, so a request without `Host` fails a restrictive whitelist.
 pub(super) fn has_allowed_host(request: &Request, hosts: &[String]) -> bool {
     let named = request
         .headers()

@@ -117,7 +117,7 @@ impl Call {
             let mut memory = self.caller.account.open(Resource::ResponseBytes);
             memory.overdraw(bytes.len());
             self.recorder.traffic().sent_bytes.add(bytes.len());
-            Ok(with_guard(bytes, (claim, memory)))
+            Ok(with_guard(bytes, (claim, memory.into_unsent())))
         };
         let result = respond.await;
         self.recorder.end(result.as_ref().err());

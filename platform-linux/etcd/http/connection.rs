@@ -1,22 +1,29 @@
-//! Serves one accepted client connection: the TLS handshake, then HTTP/1 or HTTP/2 with hyper. When
-//! memory is short, it disconnects a client that holds buffers without making progress.
+//! Serves one accepted client connection: the TLS handshake, then HTTP/1 or HTTP/2. If the gateway closes
+//! it, the log says why.
 
 use std::convert::Infallible;
+use std::error::Error;
+use std::fmt::{self, Display};
+use std::io::{self, ErrorKind};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use hyper_util::server::conn::auto::Builder;
+use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::Server;
-use super::authority::AnyAuthority;
+use super::body::{Request, RequestBody, Response};
 use super::corked::Corked;
-use super::metered::Metered;
 use super::port::PortConfig;
+use super::stall::stalled;
+use super::{HEADER_BYTES_MAX, Server, http2};
 use crate::api::{Caller, Origin};
+use crate::limits::Direction;
 use crate::log::RateLimitedLog;
 
 const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -24,102 +31,138 @@ const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// An HTTP/1 connection is closed after this long without a request.
 const IDLE_TIME: Duration = Duration::from_secs(3600);
 
-/// Above the per-connection quotas, so that a client gets an error instead of queueing silently.
-const HTTP2_STREAMS_MAX: u32 = 8192;
-const HEADER_BYTES_MAX: usize = 64 << 10;
-
-/// When memory is short, a connection that holds much of it is closed if it transfers less than this over
-/// `STALL_CHECKS` checks. Counting checks instead of time tolerates a pause of this host.
-const MOVED_BYTES_MIN: usize = 64 << 10;
-const STALL_CHECKS: u32 = 5;
-
-/// Also limits how often shortage notifications wake each connection.
-const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-
-static HOARDS: RateLimitedLog = RateLimitedLog::new();
-
-pub(super) async fn serve(
-    server: Arc<Server>,
-    socket: Box<dyn Transport>,
-    peer: Origin,
-    config: PortConfig,
-) -> Option<()> {
-    let (stream, common_name): (Box<dyn Transport>, _) = match &config.tls {
-        None => (socket, None),
-        Some(tls) => {
-            let (stream, name) = tokio::time::timeout(TLS_HANDSHAKE_TIMEOUT, tls.accept(socket, peer))
-                .await
-                .ok()??;
-            (Box::new(stream), name)
-        }
-    };
-    let caller = Caller::new(Arc::clone(&server.gateway), peer, common_name);
-    let asked_streams = server
-        .gateway
-        .settings
-        .max_concurrent_streams
-        .filter(|&streams| streams > 0);
-    let stream = Metered(stream, Arc::clone(&caller.account));
-    let cork = Corked::new(Box::new(stream), Arc::clone(&caller.account));
-    let mut builder = Builder::new(TokioExecutor::new());
-    builder
-        .http1()
-        .timer(TokioTimer::new())
-        .header_read_timeout(IDLE_TIME)
-        .max_buf_size(HEADER_BYTES_MAX);
-    builder
-        .http2()
-        .max_concurrent_streams(asked_streams.unwrap_or(u32::MAX).min(HTTP2_STREAMS_MAX))
-        .max_header_list_size(HEADER_BYTES_MAX as u32);
-    // Do not mistake a client that cancels all its calls for a rapid reset attack.
-    builder
-        .http2()
-        .max_pending_accept_reset_streams(HTTP2_STREAMS_MAX as usize)
-        .auto_date_header(false);
-    let service = service_fn(|request| {
-        Arc::clone(&server)
-            .handle(caller.clone(), config.apis, config.tls.is_some(), request)
-            .map(Ok::<_, Infallible>)
-    });
-    let mut connection =
-        std::pin::pin!(builder.serve_connection(TokioIo::new(AnyAuthority::new(cork.clone())), service));
-    tokio::select! {
-        biased;
-        ended = cork.drive(connection.as_mut()) => return ended,
-        () = hoards_memory(&caller) => {
-            HOARDS.log(format_args!("{peer} was disconnected: memory is short, and this client reads or sends nothing"));
-            return None;
-        }
-        () = server.gateway.stopping() => connection.as_mut().graceful_shutdown(),
-    }
-    cork.drive(connection).await
-}
-
 /// Any client socket, with or without TLS. As a trait object, it avoids compiling the HTTP stack twice.
 pub(crate) trait Transport: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Transport for T {}
 
-/// Resolves when this connection is stalled while holding memory that others need.
-async fn hoards_memory(caller: &Caller) {
-    let account = &caller.account;
-    loop {
-        caller.gateway.ledger.shortage.notified().await;
-        let (held, turnover) = (account.held_bytes(), account.turnover_bytes());
-        let is_stuck = || {
-            account.holds_much()
-                && account.held_bytes() >= held
-                && account.turnover_bytes().wrapping_sub(turnover) < MOVED_BYTES_MIN
-                // Without a leader, the requests of a client wait through no fault of its own.
-                && caller.store().link.has_leader()
+/// Why a connection has ended abnormally.
+enum Failure {
+    TlsTimeout,
+    DoesNotRead,
+    Socket(io::Error),
+    Http1(hyper::Error),
+    Http2(h2::Error),
+}
+
+impl From<io::Error> for Failure {
+    fn from(error: io::Error) -> Self {
+        Self::Socket(error)
+    }
+}
+
+impl Failure {
+    fn is_closed_by_client(&self) -> bool {
+        let is_hangup = |error: &io::Error| -> bool {
+            use ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, NotConnected, UnexpectedEof};
+            matches!(
+                error.kind(),
+                BrokenPipe | ConnectionAborted | ConnectionReset | NotConnected | UnexpectedEof
+            )
         };
-        for check in 1.. {
-            tokio::time::sleep(STALL_CHECK_INTERVAL).await;
-            if !is_stuck() {
-                break;
-            } else if check >= STALL_CHECKS {
-                return;
+        match self {
+            Self::TlsTimeout | Self::DoesNotRead => false,
+            Self::Socket(error) => is_hangup(error),
+            Self::Http1(error) => {
+                error.is_incomplete_message()
+                    || error
+                        .source()
+                        .and_then(<dyn Error>::downcast_ref)
+                        .is_some_and(is_hangup)
             }
+            Self::Http2(error) => error.is_remote() || error.get_io().is_some_and(is_hangup),
         }
     }
+}
+
+impl Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::TlsTimeout => write!(f, "its TLS handshake took more than {TLS_HANDSHAKE_TIMEOUT:?}"),
+            Self::DoesNotRead => f.write_str("memory is short, and this client does not read its responses"),
+            Self::Socket(error) => write!(f, "{error}"),
+            Self::Http1(error) if error.is_timeout() => write!(f, "it sent no request for {IDLE_TIME:?}"),
+            Self::Http1(error) => match error.source() {
+                Some(cause) => write!(f, "HTTP/1: {error}: {cause}"),
+                None => write!(f, "HTTP/1: {error}"),
+            },
+            Self::Http2(error) => write!(f, "HTTP/2: {error}"),
+        }
+    }
+}
+
+pub(super) fn log_disconnect(peer: Origin, reason: impl Display) {
+    static DISCONNECTS: RateLimitedLog = RateLimitedLog::for_connections();
+    DISCONNECTS.log(format_args!("the client at {peer} was disconnected: {reason}"));
+}
+
+pub(super) async fn serve(server: Arc<Server>, socket: Box<dyn Transport>, peer: Origin, config: PortConfig) {
+    match run(&server, socket, peer, &config).await {
+        Err(failure) if !failure.is_closed_by_client() => log_disconnect(peer, failure),
+        _ => {}
+    }
+}
+
+async fn run(
+    server: &Arc<Server>,
+    socket: Box<dyn Transport>,
+    peer: Origin,
+    config: &PortConfig,
+) -> Result<(), Failure> {
+    let (stream, common_name): (Box<dyn Transport>, Option<String>) = match &config.tls {
+        None => (socket, None),
+        Some(tls) => match tokio::time::timeout(TLS_HANDSHAKE_TIMEOUT, tls.accept(socket, peer)).await {
+            Ok(Some((stream, name))) => (Box::new(stream), name),
+            // The acceptor logs its own refusals.
+            Ok(None) => return Ok(()),
+            Err(_) => return Err(Failure::TlsTimeout),
+        },
+    };
+    let caller: Caller = Caller::new(Arc::clone(&server.gateway), peer, common_name);
+    let cork: Corked = Corked::new(stream, Arc::clone(&caller.account));
+    let handle = |request: Request| -> BoxFuture<'static, Response> {
+        Arc::clone(server).handle(caller.clone(), config.apis, config.tls.is_some(), request)
+    };
+    let stopping = || server.gateway.stopping();
+    let is_http2: bool = tokio::select! {
+        matches = cork.starts_with(http2::PREFACE) => matches?,
+        () = stopping() => return Ok(()),
+    };
+    let connection: BoxFuture<'_, Result<(), Failure>> = if is_http2 {
+        let asked_streams: Option<u32> = server.gateway.settings.max_concurrent_streams;
+        let streams_max: u32 = asked_streams.filter(|&streams| streams > 0).unwrap_or(u32::MAX);
+        Box::pin(
+            http2::serve(cork.clone(), streams_max, handle, stopping())
+                .map(|end| end.map_err(Failure::Http2)),
+        )
+    } else {
+        Box::pin(serve_http1(cork.clone(), handle, stopping()).map(|end| end.map_err(Failure::Http1)))
+    };
+    tokio::select! {
+        biased;
+        ended = cork.drive(connection) => ended,
+        () = stalled(&caller.account, Direction::ToClient) => Err(Failure::DoesNotRead),
+    }
+}
+
+async fn serve_http1(
+    stream: Corked,
+    handle: impl Fn(Request) -> BoxFuture<'static, Response>,
+    stopping: impl Future<Output = ()>,
+) -> hyper::Result<()> {
+    let service = service_fn(move |request: hyper::Request<Incoming>| {
+        handle(request.map(RequestBody::Http1)).map(Ok::<Response, Infallible>)
+    });
+    let mut builder: http1::Builder = http1::Builder::new();
+    builder
+        .timer(TokioTimer::new())
+        .header_read_timeout(IDLE_TIME)
+        .max_buf_size(HEADER_BYTES_MAX);
+    let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
+    tokio::select! {
+        biased;
+        ended = connection.as_mut() => return ended,
+        () = stopping => connection.as_mut().graceful_shutdown(),
+    }
+    connection.await
 }

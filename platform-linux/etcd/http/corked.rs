@@ -1,20 +1,20 @@
-//! Write coalescing, like `TCP_CORK`: buffers what hyper writes during one poll of a connection, and
-//! sends it in one system call. h2 would make one per response.
+//! A client's socket, with write coalescing like `TCP_CORK`: it buffers what is written during one poll of
+//! the connection, and sends it in one system call. h2 would make one per response.
+//!
+//! It also counts the bytes in both directions, for `stall`.
 
+use std::future::poll_fn;
 use std::io::{self, IoSlice};
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::Transport;
-use crate::limits::{Account, Claim, Resource};
+use crate::limits::{Account, Claim, Direction, Resource};
 
 const UNSENT_BYTES_MAX: usize = 64 << 10;
-
-/// The result of hyper's connection future.
-type Ended = Result<(), Box<dyn std::error::Error + Send + Sync>>;
 
 /// A stream that ignores flushes. `Corked::drive`, called on a clone, sends the bytes.
 #[derive(Clone)]
@@ -22,6 +22,8 @@ pub(super) struct Corked(Arc<Mutex<Inner>>);
 
 struct Inner {
     stream: Box<dyn Transport>,
+    /// Input that `starts_with` has read ahead.
+    peeked: Vec<u8>,
     unsent: Vec<u8>,
     account: Arc<Account>,
     /// Charges `unsent` to the connection's quota while the socket is blocked.
@@ -34,6 +36,7 @@ impl Corked {
     pub(super) fn new(stream: Box<dyn Transport>, account: Arc<Account>) -> Self {
         Self(Arc::new(Mutex::new(Inner {
             stream,
+            peeked: Vec::new(),
             unsent: Vec::new(),
             account,
             claim: None,
@@ -45,21 +48,36 @@ impl Corked {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Polls the future that writes to this stream, and flushes after each poll. `None` if either fails.
+    /// Whether the input starts with `prefix`. Consumes nothing.
+    pub(super) async fn starts_with(&self, prefix: &[u8]) -> io::Result<bool> {
+        let mut bytes: Vec<u8> = vec![0; prefix.len()];
+        let mut buffer: ReadBuf<'_> = ReadBuf::new(&mut bytes);
+        while buffer.remaining() > 0 && prefix.starts_with(buffer.filled()) {
+            let before: usize = buffer.remaining();
+            poll_fn(|context| Pin::new(&mut self.inner().stream).poll_read(context, &mut buffer)).await?;
+            if buffer.remaining() == before {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+        }
+        self.inner().peeked = buffer.filled().to_vec();
+        Ok(buffer.filled() == prefix)
+    }
+
+    /// Polls the future that writes to this stream, and flushes after each poll.
     ///
     /// There is no final wait for the client. On success the writer has already shut the stream down, and
     /// on failure it may still hold a store request slot.
-    pub(super) async fn drive(
+    pub(super) async fn drive<E: From<io::Error>>(
         &self,
-        mut writer: Pin<&mut (dyn Future<Output = Ended> + Send)>,
-    ) -> Option<()> {
-        std::future::poll_fn(|context| {
-            let ended = writer.as_mut().poll(context);
-            match self.inner().flush(context) {
-                Poll::Ready(Err(_)) => Poll::Ready(None),
-                _ => ended.map(Result::ok),
-            }
-        })
+        writer: impl Future<Output = Result<(), E>>,
+    ) -> Result<(), E> {
+        let mut writer = pin!(writer);
+        poll_fn(
+            |context| match (writer.as_mut().poll(context), self.inner().flush(context)) {
+                (Poll::Pending, Poll::Ready(Err(error))) => Poll::Ready(Err(error.into())),
+                (ended, _) => ended,
+            },
+        )
         .await
     }
 }
@@ -69,7 +87,10 @@ impl Inner {
         while !self.unsent.is_empty() {
             match ready!(Pin::new(&mut self.stream).poll_write(context, &self.unsent))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                sent => drop(self.unsent.drain(..sent)),
+                sent => {
+                    self.account.note_moved(Direction::ToClient, sent);
+                    self.unsent.drain(..sent);
+                }
             }
             self.needs_flush = true;
         }
@@ -100,7 +121,17 @@ impl AsyncRead for Corked {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.inner().stream).poll_read(context, buffer)
+        let (mut inner, before): (MutexGuard<'_, Inner>, usize) = (self.inner(), buffer.remaining());
+        if inner.peeked.is_empty() {
+            ready!(Pin::new(&mut inner.stream).poll_read(context, buffer))?;
+        } else {
+            let length: usize = inner.peeked.len().min(before);
+            buffer.put_slice(inner.peeked.drain(..length).as_slice());
+        }
+        inner
+            .account
+            .note_moved(Direction::FromClient, before - buffer.remaining());
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -143,7 +174,6 @@ impl AsyncWrite for Corked {
 
 #[cfg(test)]
 mod tests {
-    use std::pin::pin;
     use std::task::Waker;
 
     use super::*;
@@ -193,15 +223,18 @@ mod tests {
                 }
                 std::future::poll_fn(|context| Pin::new(&mut stream).poll_flush(context)).await?;
             }
-            Ok(std::future::poll_fn(|context| Pin::new(&mut stream).poll_shutdown(context)).await?)
+            std::future::poll_fn(|context| Pin::new(&mut stream).poll_shutdown(context)).await
         });
         let mut sent = pin!(cork.drive(writer));
         let is_sent = (0..1000).any(|_| {
             socket.0.lock().unwrap().0 = room;
             let polled = sent.as_mut().poll(&mut Context::from_waker(Waker::noop()));
             assert!(cork.inner().unsent.len() <= UNSENT_BYTES_MAX);
-            assert_eq!(account.held_bytes(), cork.inner().unsent.capacity());
-            polled == Poll::Ready(Some(()))
+            assert_eq!(
+                account.used(Resource::ResponseBytes),
+                cork.inner().unsent.capacity()
+            );
+            matches!(polled, Poll::Ready(Ok(())))
         });
         assert!(is_sent && cork.inner().unsent.capacity() == 0);
         std::mem::take(&mut socket.0.lock().unwrap().1)
@@ -217,9 +250,9 @@ mod tests {
     fn a_writer_that_fails_does_not_wait_for_its_client() {
         let cork = Corked::new(Box::new(Socket::default()), Account::new(Arc::default()));
         cork.inner().unsent.push(1);
-        let writer = pin!(async { Err("broken".into()) });
+        let writer = pin!(async { Err(io::Error::other("broken")) });
         let ended = pin!(cork.drive(writer)).poll(&mut Context::from_waker(Waker::noop()));
-        assert_eq!(ended, Poll::Ready(None));
+        assert!(matches!(ended, Poll::Ready(Err(_))));
     }
 
     #[test]

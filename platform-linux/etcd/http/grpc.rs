@@ -6,16 +6,16 @@ use std::pin::pin;
 
 use bytes::{Buf, Bytes};
 use futures_util::future::BoxFuture;
-use futures_util::{StreamExt, stream};
-use http_body_util::Full;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use http_body_util::{Full, StreamBody};
 use hyper::HeaderMap;
-use hyper::body::{Frame, Incoming as Body};
+use hyper::body::Frame;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use ostrakon_linux::cli::front::{Limit, REQUEST_BYTES_MAX};
 use tonic::codec::{BufferSettings, CompressionEncoding, DecodeBuf, Decoder};
 use tonic::{Code, Status, Streaming};
 
-use super::body::{self, Request, Response};
+use super::body::{self, Request, RequestBody, Response};
 use super::call::Call;
 use super::routes::{self, Handler};
 use crate::api::Caller;
@@ -71,6 +71,7 @@ fn finish(result: Result<Response>) -> Response {
 /// Remaps tonic's code for an oversized message, which etcd clients would take for a compaction.
 fn unreadable(status: Status, bytes_max: usize) -> Error {
     match status.code() {
+        _ if status.message() == Error::TooManyRequests.status().message() => Error::TooManyRequests,
         Code::OutOfRange | Code::ResourceExhausted => {
             // Only tonic's text has the length. It stops decompressing at the first byte beyond the limit.
             let mut numbers = status
@@ -132,12 +133,24 @@ pub(super) fn handle(call: Result<Call>, request: Request) -> BoxFuture<'static,
 
 /// Reads a unary call's request. Also returns the quota claim for its bytes.
 async fn only_message(
-    body: Body,
+    body: RequestBody,
     compression: Option<CompressionEncoding>,
     caller: &Caller,
 ) -> Result<(Incoming, Claim)> {
     let bytes_max: usize = message_bytes_max(caller);
-    let (mut bytes, mut claim) = body::read(body, GRPC_PREFIX_BYTES + bytes_max, &caller.account).await?;
+    let announced = |start: &[u8]| -> Result<usize> {
+        let length = |&[_, ref length @ ..]: &[u8; GRPC_PREFIX_BYTES]| u32::from_be_bytes(*length) as usize;
+        match start.first_chunk().map_or(0, length) {
+            found if found > bytes_max => Err(Error::MessageTooLarge {
+                found,
+                allowed: bytes_max,
+            }),
+            length => Ok(GRPC_PREFIX_BYTES + length),
+        }
+    };
+    let (mut bytes, mut claim) = body
+        .read(caller, GRPC_PREFIX_BYTES + bytes_max, announced)
+        .await?;
     match bytes.split_first_chunk() {
         // Fast path: exactly one uncompressed message.
         Some((&[0, a, b, c, d], message)) if u32::from_be_bytes([a, b, c, d]) as usize == message.len() => {
@@ -162,9 +175,11 @@ async fn unpack(body: Bytes, compression: Option<CompressionEncoding>, bytes_max
 fn begin_stream(
     call: Call,
     handler: routes::Streaming,
-    body: Body,
+    body: RequestBody,
     compression: Option<CompressionEncoding>,
 ) -> Result<Response> {
+    let frames = body.into_chunks(&call.caller.account).map_ok(Frame::data);
+    let body = StreamBody::new(frames.map_err(|error| error.status()));
     let requests = Streaming::new_request(Undecoded, body, compression, Some(STREAMED_BYTES_MAX));
     let requests = requests.map(|message| {
         message
@@ -172,7 +187,7 @@ fn begin_stream(
             .map_err(|status| unreadable(status, STREAMED_BYTES_MAX))
     });
     let responses = call.stream(handler, requests.boxed())?;
-    // hyper ends the stream at its first trailers.
+    // The stream ends at its first trailers.
     let frames =
         responses.map(|response| response.map_or_else(|error| trailers(&error.status()), Frame::data));
     Ok(body::streamed(

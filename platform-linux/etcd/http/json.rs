@@ -1,11 +1,12 @@
 //! The JSON transport, compatible with etcd's grpc-gateway under `/v3/`. Streams are sequences of JSON
 //! objects, and gRPC codes map to HTTP statuses.
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes, BytesMut};
+use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt, stream};
-use http_body_util::BodyExt;
 use hyper::StatusCode;
 use hyper::body::Frame;
+use hyper::header::CONTENT_LENGTH;
 use serde_json::{Value, json};
 use tonic::Code;
 
@@ -62,13 +63,26 @@ fn strip_bom(bytes: &[u8]) -> &[u8] {
     bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(bytes)
 }
 
+/// 0 if the client has not announced a length.
+fn content_length(request: &Request) -> usize {
+    let text: Option<&str> = request
+        .headers()
+        .get(CONTENT_LENGTH)
+        .and_then(|value| value.to_str().ok());
+    text.and_then(|text| text.parse().ok()).unwrap_or(0)
+}
+
 pub(super) async fn handle(call: Call, request: Request) -> Result<Response> {
     match call.route.handler {
         Handler::Unary(handler) => {
             let read = async {
                 // The gRPC size limit, with a margin for base64.
                 let bytes_max: usize = message_bytes_max(&call.caller) / 2 * 3;
-                let (bytes, claim) = body::read(request.into_body(), bytes_max, &call.caller.account).await?;
+                let length: usize = content_length(&request);
+                let (bytes, claim) = request
+                    .into_body()
+                    .read(&call.caller, bytes_max, |_| Ok(length))
+                    .await?;
                 let object = match strip_bom(&bytes).trim_ascii() {
                     [] => json!({}),
                     text => serde_json::from_slice(text).map_err(invalid_json)?,
@@ -78,7 +92,9 @@ pub(super) async fn handle(call: Call, request: Request) -> Result<Response> {
             Ok(body::full(StatusCode::OK, JSON, call.unary(handler, read).await?))
         }
         Handler::Streaming(handler) => {
-            let mut responses = call.stream(handler, objects(request.into_body()).boxed())?;
+            let chunks: BoxStream<'static, Result<Bytes>> =
+                request.into_body().into_chunks(&call.caller.account);
+            let mut responses = call.stream(handler, objects(chunks).boxed())?;
             // Wait for the first response, so that an early error can still set the HTTP status.
             let first = responses.next().await.transpose()?;
             let lines = stream::iter(first)
@@ -89,14 +105,15 @@ pub(super) async fn handle(call: Call, request: Request) -> Result<Response> {
 }
 
 /// Parses a body incrementally, and yields each JSON object as soon as it is complete.
-fn objects(body: hyper::body::Incoming) -> impl Stream<Item = Result<Incoming>> {
-    stream::try_unfold((body, Vec::new()), |(mut body, mut text)| async move {
+fn objects(body: BoxStream<'static, Result<Bytes>>) -> impl Stream<Item = Result<Incoming>> {
+    stream::try_unfold((body, BytesMut::new()), |(mut body, mut text)| async move {
         loop {
             let mut values = serde_json::Deserializer::from_slice(strip_bom(&text)).into_iter::<Value>();
             let incomplete = match values.next() {
                 Some(Ok(object)) => {
-                    let rest = strip_bom(&text)[values.byte_offset()..].to_vec();
-                    return Ok(Some((Incoming::Json(object), (body, rest))));
+                    let rest_bytes: usize = strip_bom(&text).len() - values.byte_offset();
+                    text.advance(text.len() - rest_bytes);
+                    return Ok(Some((Incoming::Json(object), (body, text))));
                 }
                 Some(Err(error)) if !error.is_eof() => return Err(invalid_json(error)),
                 _ if text.len() > 2 * STREAMED_BYTES_MAX => {
@@ -111,8 +128,8 @@ fn objects(body: hyper::body::Incoming) -> impl Stream<Item = Result<Incoming>> 
             if incomplete.is_none() {
                 text.clear();
             }
-            match body.frame().await.transpose().map_err(body::transport_error)? {
-                Some(frame) => text.extend(frame.data_ref().into_iter().flatten()),
+            match body.next().await.transpose()? {
+                Some(chunk) => text.extend_from_slice(&chunk),
                 None => return incomplete.map_or(Ok(None), |error| Err(invalid_json(error))),
             }
         }

@@ -134,7 +134,7 @@ fn leader_metrics(page: &mut Page, store: &Store) {
     page.counter(
         "etcd_network_peer_sent_bytes_total",
         TO_LEADER,
-        "Bytes of transactions",
+        "Bytes of requests",
         meters.traffic.sent_bytes.get(),
     );
     page.counter(
@@ -246,7 +246,7 @@ fn quota_metrics(page: &mut Page, ledger: &Ledger) {
     page.gauge(
         "ostrakon_etcd_request_bytes",
         "Bytes of open requests",
-        used(Resource::RequestBytes),
+        used(Resource::RequestBytes) + used(Resource::StreamBytes),
     );
     let unread = used(Resource::ResponseBytes) + used(Resource::EventBytes);
     page.gauge(

@@ -4,7 +4,6 @@
 //! finds its handler in `api`, `grpc` or `json` does the framing, and `call` enforces quotas and
 //! deadlines. Other paths go to `probes`.
 
-mod authority;
 mod body;
 mod browsers;
 mod call;
@@ -12,12 +11,13 @@ mod call_stats;
 mod connection;
 mod corked;
 mod grpc;
+mod http2;
 mod json;
-mod metered;
 mod metrics;
 mod port;
 mod probes;
 mod routes;
+mod stall;
 
 use std::future::ready;
 use std::sync::Arc;
@@ -27,6 +27,7 @@ pub(crate) use connection::Transport;
 use futures_util::future::BoxFuture;
 pub(crate) use grpc::Undecoded;
 use hyper::{Method, StatusCode};
+use ostrakon_linux::cli::front::log;
 pub(crate) use port::Port;
 use tokio::sync::Semaphore;
 
@@ -38,6 +39,9 @@ use body::{Request, Response, TEXT};
 use call::Call;
 use call_stats::CallStats;
 use routes::Unrouted;
+
+/// The limit on the headers of a request.
+const HEADER_BYTES_MAX: usize = 64 << 10;
 
 /// How long requests in flight may take to finish at shutdown.
 const DRAIN_TIME: Duration = Duration::from_secs(3);
@@ -69,6 +73,12 @@ impl Server {
 
     /// Graceful shutdown: closes the listeners, ends streams and lock waits, and drains requests in flight.
     pub(crate) async fn stop(&self) {
+        match CONNECTIONS_MAX - self.connections.available_permits() {
+            0 => {}
+            open => log(format_args!(
+                "closing all client connections ({open}), because the gateway is stopping"
+            )),
+        }
         self.gateway.begin_stop();
         let drained = async {
             // The last pause lets the connections send their last bytes.

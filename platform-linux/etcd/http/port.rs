@@ -29,7 +29,7 @@ const BACKLOG: u32 = 4096;
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
-static TOO_MANY: RateLimitedLog = RateLimitedLog::new();
+static TOO_MANY: RateLimitedLog = RateLimitedLog::for_connections();
 static CANNOT_ACCEPT: RateLimitedLog = RateLimitedLog::new();
 
 pub(crate) struct Port {
@@ -136,10 +136,10 @@ impl Port {
             match (accepted, Arc::clone(&server.connections).try_acquire_owned()) {
                 (Ok((socket, origin)), Ok(permit)) => {
                     let served = connection::serve(Arc::clone(&server), socket, origin, self.config.clone());
-                    tokio::spawn(served.map(|_| drop(permit)));
+                    tokio::spawn(served.map(|()| drop(permit)));
                 }
-                (Ok(_), Err(_)) => TOO_MANY.log(format_args!(
-                    "a connection was refused, because {CONNECTIONS_MAX} are open"
+                (Ok((_, origin)), Err(_)) => TOO_MANY.log(format_args!(
+                    "a connection was refused, because {CONNECTIONS_MAX} are open. It came from {origin}"
                 )),
                 (Err(error), _) => {
                     CANNOT_ACCEPT.log(format_args!("cannot accept a connection: {error}"));

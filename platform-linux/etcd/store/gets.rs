@@ -13,7 +13,7 @@ use bytes::Bytes;
 use ostrakon_linux::kv::{Entry, Op, Request};
 use tokio::sync::oneshot;
 
-use super::{MetadataStamp, Reply, Requester, Store, StoreRequest};
+use super::{MetadataStamp, Reply, Requester, Store, StoreRequest, encoded_bytes};
 use crate::error::Result;
 use crate::limits::Resource;
 
@@ -129,7 +129,7 @@ impl Store {
         let followers = unsent.as_mut().map(Unsent::close).unwrap_or_default();
         let get = [Op::get(key)];
         let request = Request::of(&get);
-        self.count_sent(&request);
+        self.meters.traffic.sent_bytes.add(encoded_bytes(&request));
         let in_flight = self
             .send(requester, lanes, StoreRequest::Request(&request))
             .await?;

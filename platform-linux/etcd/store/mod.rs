@@ -6,6 +6,7 @@
 
 mod alarms;
 mod bookmarks;
+mod bulk;
 mod driver;
 mod gets;
 pub(crate) mod lease_id;
@@ -20,6 +21,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bookmarks::Bookmarks;
+use bulk::{BulkQueues, LARGE_RESPONSE_BYTES};
 use gets::Gets;
 pub(crate) use link::Link;
 use meters::{Meters, Proposal, Stopwatch};
@@ -62,6 +64,7 @@ pub(crate) struct Store {
     ordinary: Semaphore,
     urgent: Semaphore,
     catch_up: Semaphore,
+    bulk: BulkQueues,
     gets: Gets,
     bookmarks: Mutex<Bookmarks>,
     revision: AtomicU64,
@@ -131,6 +134,12 @@ pub(crate) fn key_value(entry: Entry) -> KeyValue {
     }
 }
 
+/// The length of a request in the store's encoding.
+pub(crate) fn encoded_bytes(request: &Request<'_>) -> usize {
+    let (Ok(bytes) | Err(bytes)) = request.encode(&mut []);
+    bytes
+}
+
 impl InFlight<'_> {
     pub(crate) async fn next(&mut self) -> Option<Result<Part, kv::Error>> {
         // Yield to other tasks during a long response.
@@ -163,6 +172,7 @@ impl Store {
             ordinary: Semaphore::new(ORDINARY_LANES),
             urgent: Semaphore::new(URGENT_LANES),
             catch_up: Semaphore::new(CATCH_UP_LANES),
+            bulk: BulkQueues::new(),
             gets: Gets::default(),
             bookmarks: Mutex::default(),
             revision: AtomicU64::new(0),
@@ -186,16 +196,20 @@ impl Store {
     }
 
     /// Waits for a slot. An ordinary request needs a per-connection permit and a global one. An urgent
-    /// one borrows an ordinary slot if one is free.
+    /// one waits in both pools, so that many keep-alives are not confined to the few reserved slots.
     async fn take_lane<'a>(&'a self, account: &'a Account, lanes: Lanes) -> [Option<SemaphorePermit<'a>>; 2] {
-        match lanes {
-            Lanes::Ordinary => [
+        let ordinary = async {
+            [
                 account.lanes.acquire().await.ok(),
                 self.ordinary.acquire().await.ok(),
-            ],
-            Lanes::Urgent => match self.ordinary.try_acquire() {
-                Ok(spare) => [Some(spare), None],
-                Err(_) => [self.urgent.acquire().await.ok(), None],
+            ]
+        };
+        match lanes {
+            Lanes::Ordinary => ordinary.await,
+            Lanes::Urgent => tokio::select! {
+                biased;
+                permits = ordinary => permits,
+                reserved = self.urgent.acquire() => [reserved.ok(), None],
             },
             Lanes::CatchUp => [self.catch_up.acquire().await.ok(), None],
             Lanes::Feed => [None, None],
@@ -273,12 +287,14 @@ impl Store {
                 .any(|op| !matches!(op, Op::Range(_)))
         };
         let proposal = (changes(true) || changes(false)).then(|| Proposal::begin(&self.meters));
+        let bytes: usize = encoded_bytes(&request);
+        let _copy: Option<SemaphorePermit<'_>> = self.bulk.admit_request(bytes).await;
         let (account, in_flight) = (
             requester.account,
             self.begin_stamped(requester, Lanes::Ordinary, StoreRequest::Request(&request))
                 .await?,
         );
-        let bytes = self.count_sent(&request);
+        self.meters.traffic.sent_bytes.add(bytes);
         let reply = self.collect(account, in_flight, changes).await;
         if let Some(mut proposal) = proposal {
             proposal.is_answered = !matches!(
@@ -295,13 +311,6 @@ impl Store {
             self.link.alarms.note_put(bytes);
         }
         self.handle_rejection(account, reply, bytes).await
-    }
-
-    /// Adds a request to the traffic metric, and returns its encoded length.
-    fn count_sent(&self, request: &Request<'_>) -> usize {
-        let (Ok(bytes) | Err(bytes)) = request.encode(&mut []);
-        self.meters.traffic.sent_bytes.add(bytes);
-        bytes
     }
 
     /// Logs an oversized request, and raises the NOSPACE alarm if the store is full.
@@ -333,13 +342,11 @@ impl Store {
         lanes: Lanes,
         control: Control,
     ) -> Result<Reply> {
+        let request: Request<'_> = Request::Control(control);
         let in_flight = self
-            .begin_stamped(
-                requester,
-                lanes,
-                StoreRequest::Request(&Request::Control(control)),
-            )
+            .begin_stamped(requester, lanes, StoreRequest::Request(&request))
             .await?;
+        self.meters.traffic.sent_bytes.add(encoded_bytes(&request));
         self.collect(requester.account, in_flight, |_| false).await
     }
 
@@ -411,7 +418,16 @@ impl Store {
             usage: None,
             claim: account.open(Resource::ResponseBytes),
         };
+        let (mut is_large, mut _turn): (bool, Option<SemaphorePermit<'_>>) = (false, None);
         while let Some(part) = in_flight.next().await {
+            if is_large {
+                self.bulk.note_progress();
+            } else if reply.claim.amount() > LARGE_RESPONSE_BYTES && matches!(part, Ok(Part::Entry(..))) {
+                (is_large, _turn) = (
+                    true,
+                    Box::pin(self.bulk.admit_response(|| self.link.has_leader())).await,
+                );
+            }
             if matches!(part, Ok(Part::Outcome { succeeded, .. }) if changes(succeeded)) {
                 in_flight.stopwatch.stop(&self.link, &self.meters.changes);
             }

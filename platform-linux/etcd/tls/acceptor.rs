@@ -24,8 +24,8 @@ use crate::log::RateLimitedLog;
 
 const HTTP1: &[u8] = b"http/1.1";
 
-static BAD_CERTIFICATE: RateLimitedLog = RateLimitedLog::new();
-static NO_HANDSHAKE: RateLimitedLog = RateLimitedLog::new();
+static BAD_CERTIFICATE: RateLimitedLog = RateLimitedLog::for_connections();
+static NO_HANDSHAKE: RateLimitedLog = RateLimitedLog::for_connections();
 
 /// Whether `name` is Go's name for the suite.
 fn is_named(suite: &SupportedCipherSuite, name: &str) -> bool {
