@@ -9,16 +9,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
+use ostrakon_linux::kv::Usage;
 use prost::Message;
 use tokio::time::{Instant, MissedTickBehavior};
 
-use super::{Caller, access};
+use super::Caller;
+use super::access::{self, AuthContext};
 use crate::auth::Right;
-use crate::error::{Error, Result};
-use crate::proto::{Event, Filter, WatchCreate, WatchRequest, WatchResponse};
+use crate::error::{AuthError, Error, Result};
+use crate::proto::{Filter, WatchCreate, WatchRequest, WatchResponse};
 use crate::store::{NO_END, Span};
-use crate::watch::{BatchSize, Subscription, WatchId};
-use crate::wire::{Inbound, Outbox};
+use crate::watch::{BatchSize, Pacer, Selection, Subscription, WatchId};
+use crate::wire::{Inbound, Incoming, Outbox};
 
 /// The watch id in a rejection, and in a progress notification for the whole stream.
 const NO_ID: WatchId = -1;
@@ -35,13 +37,24 @@ const KEY_LIMIT_INTERVAL: Duration = Duration::from_secs(1);
 /// Only a fragment with a single event may exceed this.
 const FRAGMENT_BYTES_MAX: usize = 1 << 20;
 
+/// How many pipelined requests are read together. The watches that they create share one store request.
+const REQUESTS_AT_ONCE: usize = 512;
+
+/// The store's state and the client's permissions, as of some time after a batch of requests arrived.
+struct Baseline {
+    context: AuthContext,
+    revision: u64,
+    /// The compaction revision.
+    oldest: u64,
+}
+
 struct Watch {
     from: u64,
     /// The compaction revision when the watch was created. Events at it have no `prev_kv`.
     oldest: u64,
     /// The store's revision when the watch was created. `None` once the watch has caught up to it.
     backlog_through: Option<u64>,
-    filters: Vec<Filter>,
+    selection: Selection,
     fragments: bool,
     wants_progress: bool,
     /// No event was sent in the current progress interval.
@@ -58,10 +71,11 @@ struct Stream<'a> {
     owes_progress: bool,
     /// The key length limit, if a watch's range bound was truncated to it.
     shortened_to: Option<usize>,
+    pacer: Pacer,
 }
 
 /// Keeps delivering after the client half-closes, until the stream is dropped.
-pub(crate) async fn watch(caller: &Caller, mut requests: Inbound, outbox: &Outbox) -> Result<()> {
+pub(crate) async fn watch(caller: &Caller, requests: Inbound, outbox: &Outbox) -> Result<()> {
     let interval = caller.gateway.settings.watch_progress_notify_interval;
     let mut ticks = tokio::time::interval_at(Instant::now() + interval, interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -73,12 +87,13 @@ pub(crate) async fn watch(caller: &Caller, mut requests: Inbound, outbox: &Outbo
         next_id: 0,
         owes_progress: false,
         shortened_to: None,
+        pacer: Pacer::default(),
     };
-    let mut has_requests = true;
+    let (mut requests, mut has_requests) = (requests.ready_chunks(REQUESTS_AT_ONCE), true);
     loop {
         tokio::select! {
-            request = requests.next(), if has_requests => match request {
-                Some(request) => stream.handle_request(request?.decode()?).await?,
+            batch = requests.next(), if has_requests => match batch {
+                Some(batch) => stream.handle_requests(batch).await?,
                 None => has_requests = false,
             },
             () = stream.subscription.wait_for_events() => {}
@@ -98,9 +113,43 @@ impl Stream<'_> {
         }
     }
 
-    async fn handle_request(&mut self, request: WatchRequest) -> Result<()> {
+    async fn handle_requests(&mut self, requests: Vec<Result<Incoming>>) -> Result<()> {
+        let mut baseline: Option<Result<Baseline, AuthError>> = None;
+        for request in requests {
+            self.handle_request(request?.decode()?, &mut baseline).await?;
+            self.deliver().await?;
+        }
+        Ok(())
+    }
+
+    /// The inner error refuses the watch, and the outer one ends the stream.
+    async fn read_baseline(&self) -> Result<Result<Baseline, AuthError>> {
+        let read = access::permitted(self.caller, |context| async move {
+            let (revision, usage): (u64, Usage) =
+                context.caller.store().usage(context.caller.requester()).await?;
+            Ok(Baseline {
+                context,
+                revision,
+                oldest: usage.oldest,
+            })
+        });
+        match read.await {
+            Err(Error::Auth(refusal)) => Ok(Err(refusal)),
+            read => read.map(Ok),
+        }
+    }
+
+    async fn handle_request(
+        &mut self,
+        request: WatchRequest,
+        baseline: &mut Option<Result<Baseline, AuthError>>,
+    ) -> Result<()> {
         if let Some(create) = request.create_request {
-            self.create(create).await?;
+            let baseline: &Result<Baseline, AuthError> = match baseline {
+                Some(known) => known,
+                unknown => unknown.insert(self.read_baseline().await?),
+            };
+            self.create(create, baseline).await?;
         } else if let Some(cancel) = request.cancel_request {
             self.cancel(cancel.watch_id, 0).await?;
         } else if request.progress_request.is_some() && !self.watches.is_empty() {
@@ -125,19 +174,23 @@ impl Stream<'_> {
     }
 
     /// As in etcd, permission is checked only when the watch is created.
-    async fn create(&mut self, mut request: WatchCreate) -> Result<()> {
+    async fn create(
+        &mut self,
+        mut request: WatchCreate,
+        baseline: &Result<Baseline, AuthError>,
+    ) -> Result<()> {
         if request.key.is_empty() {
             request.key = Bytes::from_static(&[0]);
         }
         let need = &Right::Read.on(&request.key, &request.range_end);
-        let begun = access::permitted(self.caller, move |context| async move {
-            context.rights().demand(need)?;
-            context.caller.store().usage(context.caller.requester()).await
-        });
-        let (revision, usage) = match begun.await {
+        let permitted: Result<&Baseline, AuthError> = match baseline {
+            Ok(baseline) => baseline.context.rights().demand(need).map(|()| baseline),
+            Err(refusal) => Err(*refusal),
+        };
+        let &Baseline { revision, oldest, .. } = match permitted {
             // The Go client matches this exact text to decide to log in again.
-            Err(refusal @ Error::Auth(_)) => {
-                let status = refusal.status();
+            Err(refusal) => {
+                let status = Error::Auth(refusal).status();
                 return self
                     .refuse(format!(
                         "rpc error: code = {:?} desc = {}",
@@ -146,9 +199,9 @@ impl Stream<'_> {
                     ))
                     .await;
             }
-            begun => begun?,
+            Ok(baseline) => baseline,
         };
-        let (id, from) = match self.add(request, revision, usage.oldest) {
+        let (id, from) = match self.add(request, revision, oldest) {
             Ok(added) => added,
             Err(reason) => return self.refuse(reason).await,
         };
@@ -159,8 +212,8 @@ impl Stream<'_> {
             })
             .await?;
         // Check compaction here, because the event cache may still hold compacted revisions.
-        if from < usage.oldest {
-            return self.cancel(id, usage.oldest).await;
+        if from < oldest {
+            return self.cancel(id, oldest).await;
         } else if from <= revision || self.owes_progress {
             // A pending progress notification must not report a revision from before this watch was created.
             self.subscription.reach(revision).await;
@@ -192,18 +245,20 @@ impl Stream<'_> {
             self.shortened_to.get_or_insert(key_bytes);
         }
         let span = Span::new(key, request.range_end, key_bytes);
+        let lacks = |filter: Filter| -> bool { !request.filters.contains(&filter.into()) };
+        let selection: Selection = Selection {
+            puts: lacks(Filter::NoPut),
+            deletions: lacks(Filter::NoDelete),
+            previous: request.prev_kv,
+        };
         self.subscription
-            .add(id, &span, from, request.prev_kv, revision)
+            .add(id, &span, from, selection, revision)
             .map_err(reason)?;
-        let is_asked = |&filter: &Filter| request.filters.contains(&filter.into());
         let watch = Watch {
             from,
             oldest,
             backlog_through: (from <= revision).then_some(revision),
-            filters: [Filter::NoPut, Filter::NoDelete]
-                .into_iter()
-                .filter(is_asked)
-                .collect(),
+            selection,
             fragments: request.fragment,
             wants_progress: request.progress_notify,
             is_quiet: true,
@@ -280,16 +335,8 @@ impl Stream<'_> {
         let Some(mut batch) = self.subscription.read(id, horizon, size)? else {
             return Ok(());
         };
-        let filter_of = |event: &Event| {
-            if event.is_deletion() {
-                Filter::NoDelete
-            } else {
-                Filter::NoPut
-            }
-        };
-        batch
-            .events
-            .retain(|event| !watch.filters.contains(&filter_of(event)));
+        self.pacer.count(1 + batch.events.len()).await;
+        batch.events.retain(|event| watch.selection.includes(event));
         watch
             .backlog_through
             .take_if(|&mut revision| revision <= batch.through);

@@ -59,22 +59,6 @@ impl Span {
     pub(crate) const fn is_one(&self) -> bool {
         matches!(self, Self::One(_))
     }
-
-    /// A prefix that all keys in the span share.
-    pub(crate) fn common_prefix(&self) -> &[u8] {
-        match self {
-            Self::One(key) => key,
-            Self::Between(start, end) if above_prefix(start).is_some_and(|above| above == end) => start,
-            Self::Between(start, end) => {
-                &start[..start
-                    .iter()
-                    .zip(end)
-                    .take_while(|(one, other)| one == other)
-                    .count()]
-            }
-            Self::From(_) => &[],
-        }
-    }
 }
 
 /// A bound of at most `key_bytes` that divides all storable keys in the same way. `None` is above all keys.
@@ -99,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_span_has_the_keys_that_etcd_means_and_each_begins_with_its_stem() {
+    fn a_span_has_the_keys_that_etcd_means() {
         let mut random = fastrand::Rng::with_seed(1);
         let mut word = |extra: usize| {
             let (filler, long) = (random.choice([b'a', u8::MAX]).unwrap(), random.bool());
@@ -117,7 +101,6 @@ mod tests {
                 span.keys().contains(&key),
                 key >= start && (end == NO_END || key < end)
             );
-            assert!(!span.keys().contains(&key) || key.starts_with(span.common_prefix()));
             assert_eq!(
                 Span::new(start.clone(), Bytes::new(), KEY_BYTES_MAX)
                     .keys()

@@ -16,7 +16,10 @@ use super::WatchId;
 use super::changes::{Change, Changes};
 use super::history::History;
 use super::index::{Index, Serial};
+use super::matches::Matches;
+use super::pacing::Pacer;
 use super::ring::{HOLD_CHECK_INTERVAL, Ring, Wanted};
+use super::selection::Selection;
 use crate::limits::Account;
 use crate::proto::Event;
 use crate::store::{Span, Store};
@@ -52,14 +55,23 @@ impl Inbox {
 }
 
 /// A watch's registration with the feed.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Interest {
     pub(super) inbox: Arc<Inbox>,
     pub(super) id: WatchId,
     /// The watch's start revision.
     pub(super) from: u64,
-    /// Whether the watch wants `prev_kv`.
-    pub(super) previous: bool,
+    pub(super) selection: Selection,
+    pub(super) matches: Matches,
+}
+
+/// The handle by which a watch leaves the feed.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Registration {
+    puts: Option<Serial>,
+    deletions: Option<Serial>,
+    /// The first revision for which the ring takes this watch into account.
+    pub(super) joined: u64,
 }
 
 #[derive(Debug)]
@@ -79,7 +91,10 @@ pub(super) struct FeedState {
     pub(super) through: u64,
     /// The revision of the last event. It is above `through` while that revision is not complete.
     newest: u64,
-    index: Index<Interest>,
+    /// The watches by kind of event, so that a filtered event costs nothing.
+    puts: Index<Interest>,
+    deletions: Index<Interest>,
+    watches: usize,
     /// The streams to wake when `through` advances.
     waiting: Vec<Arc<Inbox>>,
     /// The task that runs the store watch. `None` while no client is watching.
@@ -102,9 +117,8 @@ impl Feed {
     }
 
     /// Registers a watch, and starts the feed after `revision` if it is not running. The store must have
-    /// reached that revision. Also returns the first revision for which the ring takes this watch into
-    /// account.
-    pub(super) fn add(self: &Arc<Self>, span: &Span, interest: Interest, revision: u64) -> (Serial, u64) {
+    /// reached that revision.
+    pub(super) fn add(self: &Arc<Self>, span: &Span, interest: Interest, revision: u64) -> Registration {
         let mut state = self.state();
         if state.filler.is_none() {
             state.skip_to(revision);
@@ -112,14 +126,13 @@ impl Feed {
             let filler = tokio::spawn(async move { tokio::join!(feed.fill(), feed.shrink_ring()) });
             state.filler = Some(filler.abort_handle());
         }
-        state.set_position(&interest.inbox, interest.id, interest.from);
-        (state.index.add(span, interest), state.newest + 1)
+        state.add(span, interest)
     }
 
-    pub(super) fn remove(&self, span: &Span, serial: Serial) {
+    pub(super) fn remove(&self, span: &Span, registration: Registration) {
         let mut state = self.state();
-        state.index.remove(span, serial);
-        if state.index.is_empty() {
+        state.remove(span, registration);
+        if state.watches == 0 {
             state.filler.iter().for_each(AbortHandle::abort);
             state.wake_streams();
             *state = FeedState::default();
@@ -135,22 +148,24 @@ impl Feed {
         }
     }
 
-    fn push(&self, event: Event) {
+    fn push(&self, event: Event) -> usize {
         let mut state = self.state();
-        state.push(event);
+        let steps: usize = state.push(event);
         if state.ring.is_holding() {
             self.holding.notify_one();
         }
+        steps
     }
 
     /// Runs the store watch, and restarts it after each error.
     async fn fill(&self) {
+        let mut pacer: Pacer = Pacer::default();
         loop {
             let from = self.state().drop_incomplete();
             let mut changes = Changes::of_all_keys(&self.store, &self.account, from).await;
             let error = loop {
                 match changes.next().await {
-                    Ok(Change::Event(event)) => self.push(event),
+                    Ok(Change::Event(event)) => pacer.count(self.push(event)).await,
                     Ok(Change::Through(revision)) => {
                         self.store.note_revision(revision);
                         self.state().advance(revision);
@@ -172,31 +187,60 @@ impl Feed {
 }
 
 impl FeedState {
-    fn push(&mut self, event: Event) {
-        let revision = event.revision();
+    fn add(&mut self, span: &Span, interest: Interest) -> Registration {
+        let (selection, joined): (Selection, u64) = (interest.selection, self.newest + 1);
+        self.set_position(&interest, joined, interest.from);
+        self.watches += 1;
+        Registration {
+            puts: selection.puts.then(|| self.puts.add(span, interest.clone())),
+            deletions: selection.deletions.then(|| self.deletions.add(span, interest)),
+            joined,
+        }
+    }
+
+    fn remove(&mut self, span: &Span, registration: Registration) {
+        self.watches -= 1;
+        registration
+            .puts
+            .inspect(|&serial| self.puts.remove(span, serial));
+        registration
+            .deletions
+            .inspect(|&serial| self.deletions.remove(span, serial));
+    }
+
+    /// Returns the work done, in steps of the index.
+    fn push(&mut self, event: Event) -> usize {
+        let (revision, position): (u64, u64) = (event.revision(), self.ring.end());
         self.advance(revision - 1);
         self.newest = revision;
         let mut wanted = Wanted::Nothing;
-        for interest in self
-            .index
-            .matching(&event.kv.key)
-            .filter(|interest| interest.from <= revision)
-        {
+        let index: &Index<Interest> = if event.is_deletion() {
+            &self.deletions
+        } else {
+            &self.puts
+        };
+        let steps: usize = index.for_each_match(&event.kv.key, |interest| {
+            if interest.from > revision {
+                return;
+            }
+            interest.matches.add(position);
             interest.inbox.due().entry(interest.id).or_insert(revision);
             add_waiter(&mut self.waiting, &interest.inbox);
-            wanted = wanted.max(if interest.previous {
+            wanted = wanted.max(if interest.selection.previous {
                 Wanted::WithPrevious
             } else {
                 Wanted::Event
             });
-        }
+        });
         self.ring.push(event, wanted);
+        steps
     }
 
     /// Evicts what all watches have read. Returns whether the ring must still retain a large revision.
     fn shrink_ring(&mut self) -> bool {
         let due = |interest: &Interest| interest.inbox.first_unread(interest.id);
-        let unread = self.index.all().filter_map(due).fold(self.through + 1, u64::min);
+        let all = self.puts.all().chain(self.deletions.all());
+        let unread = all.filter_map(due).fold(self.through + 1, u64::min);
         self.ring.shrink(unread);
         self.ring.is_holding()
     }
@@ -223,7 +267,8 @@ impl FeedState {
 
     /// Restarts the ring after `revision`. Watches become due, to read the skipped events from the history.
     fn skip_to(&mut self, revision: u64) {
-        for interest in self.index.all().filter(|interest| interest.from <= revision) {
+        let all = self.puts.all().chain(self.deletions.all());
+        for interest in all.filter(|interest| interest.from <= revision) {
             interest
                 .inbox
                 .due()
@@ -231,16 +276,17 @@ impl FeedState {
                 .or_insert(interest.from.max(self.through + 1));
             add_waiter(&mut self.waiting, &interest.inbox);
         }
-        self.ring = Ring::from_revision(revision + 1);
+        self.ring.restart(revision + 1);
         self.advance(revision);
     }
 
     /// Records that a watch has read all revisions below `next`.
-    pub(super) fn set_position(&self, inbox: &Inbox, id: WatchId, next: u64) {
+    pub(super) fn set_position(&self, interest: &Interest, joined: u64, next: u64) {
         debug_assert!(self.through <= self.newest);
-        match next > self.newest {
-            true => inbox.due().remove(&id),
-            false => inbox.due().insert(id, next),
+        let unread: Option<u64> = self.ring.next_unread(next, joined, &interest.matches);
+        match unread.filter(|&revision| revision <= self.newest) {
+            None => interest.inbox.due().remove(&interest.id),
+            Some(revision) => interest.inbox.due().insert(interest.id, revision),
         };
     }
 
@@ -263,62 +309,4 @@ fn add_waiter(waiting: &mut Vec<Arc<Inbox>>, inbox: &Arc<Inbox>) {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::proto::KeyValue;
-
-    fn put(key: &'static str, revision: i64) -> Event {
-        let kv = KeyValue {
-            key: key.into(),
-            mod_revision: revision,
-            ..KeyValue::default()
-        };
-        Event {
-            kind: 0,
-            kv,
-            prev_kv: None,
-        }
-    }
-
-    /// A feed at revision 1, with a watch of the key `a` from each of these revisions.
-    fn feed(starts: &[u64]) -> (FeedState, Arc<Inbox>) {
-        let (mut state, inbox) = (FeedState::default(), Arc::<Inbox>::default());
-        state.skip_to(1);
-        for (&from, id) in starts.iter().zip(0..) {
-            state.index.add(
-                &Span::One("a".into()),
-                Interest {
-                    inbox: Arc::clone(&inbox),
-                    id,
-                    from,
-                    previous: true,
-                },
-            );
-        }
-        (state, inbox)
-    }
-
-    #[test]
-    fn a_revision_counts_only_when_it_is_complete_and_comes_once_after_a_new_mount() {
-        let (mut state, inbox) = feed(&[2, 3]);
-        state.push(put("a", 2));
-        assert_eq!((state.through, &*inbox.due()), (1, &BTreeMap::from([(0, 2)])));
-        assert_eq!(state.drop_incomplete(), 2);
-        [put("a", 2), put("b", 2), put("b", 3)]
-            .into_iter()
-            .for_each(|event| state.push(event));
-        assert_eq!(
-            (state.through, state.ring.events_from(2, 2).unwrap().count()),
-            (2, 3)
-        );
-        assert!(!inbox.due().contains_key(&1));
-    }
-
-    #[test]
-    fn a_gap_sends_each_watch_that_it_may_concern_to_the_store() {
-        let (mut state, inbox) = feed(&[2, 5, 10]);
-        state.skip_to(9);
-        assert_eq!(*inbox.due(), BTreeMap::from([(0, 2), (1, 5)]));
-        assert!(state.ring.events_from(9, 2).is_none());
-    }
-}
+mod tests;

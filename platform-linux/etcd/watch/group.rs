@@ -80,6 +80,8 @@ pub(super) struct Group {
     gaps: Vec<(Bytes, u64)>,
     /// A lower bound for the changes that the leader has scanned.
     scanned: u64,
+    /// The work since the scan last took this count, in steps of the index.
+    pub(super) steps: usize,
 }
 
 fn bounds(span: Span) -> (Bytes, Option<Bytes>) {
@@ -141,6 +143,7 @@ impl Group {
             largest_waste: (0, Bytes::new()),
             gaps,
             scanned: 0,
+            steps: 0,
             members: members.into_iter().map(Some).collect(),
         })
     }
@@ -160,10 +163,10 @@ impl Group {
             }
         }
         let mut wasted_bytes = event.bytes();
-        for &number in self.index.matching(&event.kv.key) {
+        self.steps += self.index.for_each_match(&event.kv.key, |&number| {
             let slot = &mut self.members[number];
             let Some(member) = slot.as_mut().filter(|member| member.from <= revision) else {
-                continue;
+                return;
             };
             wasted_bytes = 0;
             let added = member.batch.add(event, member.previous);
@@ -171,7 +174,7 @@ impl Group {
                 member.finish(added.map(drop));
                 self.unfinished -= 1;
             }
-        }
+        });
         if wasted_bytes > 0 && self.is_in_busy_gap(&event.kv.key) {
             self.largest_waste.1 = event.kv.key.clone();
             return ControlFlow::Break(Resume::AroundWaste);

@@ -17,6 +17,7 @@ use super::batch::Batch;
 use super::changes::{Change, Changes};
 use super::feed::RETRY_PAUSE;
 use super::group::{Group, Member, Resume};
+use super::pacing::Pacer;
 use super::reader::Reader;
 use crate::error::{Error, Result};
 use crate::limits::Account;
@@ -66,8 +67,9 @@ impl History {
     /// Fills a batch, starting at revision `from`. Waits through failovers.
     pub(super) async fn fill(self: &Arc<Self>, watch: &Reader, from: u64, batch: Batch) -> Result<Batch> {
         let (done, filled) = oneshot::channel();
-        let (span, previous) = (watch.span.clone(), watch.previous);
-        self.is_urgent.fetch_or(from > watch.start, Ordering::Relaxed);
+        let (span, previous) = (watch.span.clone(), watch.interest.selection.previous);
+        self.is_urgent
+            .fetch_or(from > watch.interest.from, Ordering::Relaxed);
         self.enqueue(Member {
             span,
             previous,
@@ -127,7 +129,9 @@ impl History {
         let mut changes = Changes::begin(&self.store, &self.account, Lanes::CatchUp, watch).await;
         self.store.meters.history_scans.add(1);
         let mut checks = interval(CANCEL_INTERVAL);
+        let mut pacer: Pacer = Pacer::default();
         loop {
+            pacer.count(std::mem::take(&mut group.steps)).await;
             let flow = tokio::select! {
                 biased;
                 change = changes.next() => match change {

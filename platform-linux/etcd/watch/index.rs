@@ -1,30 +1,142 @@
 //! Finds the watches that match a key, for the change feed and for history scans.
 //!
-//! Watches are bucketed by their key range's common prefix. A lookup probes one bucket per prefix length
-//! in use, instead of visiting every watch.
+//! This is an interval tree: a treap that is ordered by start key, in which each node also knows the
+//! highest end key below it. A lookup costs about one path from the root per match.
 
-use std::collections::{BTreeMap, HashMap};
+use std::cmp::Ordering;
+use std::hash::{BuildHasher, RandomState};
+
+use bytes::Bytes;
 
 use crate::store::Span;
 
 /// The handle by which a watch is removed from the index.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(super) struct Serial(u64);
 
-type Bucket<T> = HashMap<Serial, (Span, T)>;
+/// The exclusive end of a key range.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum End {
+    Before(Bytes),
+    Unbounded,
+}
 
-/// Watches by prefix length, and then by prefix.
+impl End {
+    fn of(span: &Span) -> Self {
+        match span {
+            Span::One(key) => Self::Before([key, &[0][..]].concat().into()),
+            Span::Between(_, end) => Self::Before(end.clone()),
+            Span::From(_) => Self::Unbounded,
+        }
+    }
+
+    fn is_above(&self, key: &[u8]) -> bool {
+        match self {
+            Self::Before(end) => key < end,
+            Self::Unbounded => true,
+        }
+    }
+}
+
+type Tree<T> = Option<Box<Node<T>>>;
+
+/// The sort key of a node.
+type Position<'a> = (&'a [u8], Serial);
+
+#[derive(Debug)]
+struct Node<T> {
+    span: Span,
+    serial: Serial,
+    end: End,
+    watch: T,
+    /// Random, and at least that of the children. This balances the tree.
+    priority: u64,
+    /// The highest `end` in this subtree.
+    end_max: End,
+    lower: Tree<T>,
+    upper: Tree<T>,
+}
+
+impl<T> Node<T> {
+    fn position(&self) -> Position<'_> {
+        (self.span.keys().start(), self.serial)
+    }
+
+    /// Recomputes `end_max` after a child has changed.
+    fn updated(mut self: Box<Self>) -> Tree<T> {
+        let ends = self.lower.iter().chain(&self.upper).map(|child| &child.end_max);
+        self.end_max = ends.fold(&self.end, Ord::max).clone();
+        Some(self)
+    }
+}
+
+/// The nodes below `position`, and the others.
+fn split<T>(tree: Tree<T>, position: Position<'_>) -> (Tree<T>, Tree<T>) {
+    let Some(mut node) = tree else { return (None, None) };
+    if node.position() < position {
+        let upper: Tree<T>;
+        (node.upper, upper) = split(node.upper.take(), position);
+        (node.updated(), upper)
+    } else {
+        let lower: Tree<T>;
+        (lower, node.lower) = split(node.lower.take(), position);
+        (lower, node.updated())
+    }
+}
+
+/// All of `lower` must be below all of `upper`.
+fn join<T>(lower: Tree<T>, upper: Tree<T>) -> Tree<T> {
+    match (lower, upper) {
+        (None, only) | (only, None) => only,
+        (Some(mut lower), Some(upper)) if lower.priority >= upper.priority => {
+            lower.upper = join(lower.upper.take(), Some(upper));
+            lower.updated()
+        }
+        (lower, Some(mut upper)) => {
+            upper.lower = join(lower, upper.lower.take());
+            upper.updated()
+        }
+    }
+}
+
+fn without<T>(tree: Tree<T>, position: Position<'_>) -> Tree<T> {
+    let mut node: Box<Node<T>> = tree?;
+    match position.cmp(&node.position()) {
+        Ordering::Equal => return join(node.lower, node.upper),
+        Ordering::Less => node.lower = without(node.lower.take(), position),
+        Ordering::Greater => node.upper = without(node.upper.take(), position),
+    }
+    node.updated()
+}
+
+/// Returns the number of nodes visited.
+fn search<T>(tree: &Tree<T>, key: &[u8], found: &mut impl FnMut(&T)) -> usize {
+    let Some(node) = tree.as_ref().filter(|node| node.end_max.is_above(key)) else {
+        return 0;
+    };
+    let visited: usize = 1 + search(&node.lower, key, found);
+    if node.position().0 > key {
+        return visited;
+    } else if node.end.is_above(key) {
+        found(&node.watch);
+    }
+    visited + search(&node.upper, key, found)
+}
+
 #[derive(Debug)]
 pub(super) struct Index<T> {
-    by_length: BTreeMap<usize, HashMap<Box<[u8]>, Bucket<T>>>,
+    root: Tree<T>,
     added: u64,
+    /// Clients cannot predict its priorities, so no order of watches unbalances the tree.
+    random: RandomState,
 }
 
 impl<T> Default for Index<T> {
     fn default() -> Self {
         Self {
-            by_length: BTreeMap::new(),
+            root: None,
             added: 0,
+            random: RandomState::new(),
         }
     }
 }
@@ -32,48 +144,38 @@ impl<T> Default for Index<T> {
 impl<T> Index<T> {
     pub(super) fn add(&mut self, span: &Span, watch: T) -> Serial {
         self.added += 1;
-        let buckets = self.by_length.entry(span.common_prefix().len()).or_default();
-        buckets
-            .entry(span.common_prefix().into())
-            .or_default()
-            .insert(Serial(self.added), (span.clone(), watch));
-        Serial(self.added)
+        let (serial, end): (Serial, End) = (Serial(self.added), End::of(span));
+        let node: Box<Node<T>> = Box::new(Node {
+            span: span.clone(),
+            serial,
+            end: end.clone(),
+            watch,
+            priority: self.random.hash_one(serial),
+            end_max: end,
+            lower: None,
+            upper: None,
+        });
+        let (lower, upper): (Tree<T>, Tree<T>) = split(self.root.take(), node.position());
+        self.root = join(join(lower, Some(node)), upper);
+        serial
     }
 
     pub(super) fn remove(&mut self, span: &Span, serial: Serial) {
-        let prefix = span.common_prefix();
-        let Some(buckets) = self.by_length.get_mut(&prefix.len()) else {
-            return;
-        };
-        if buckets
-            .get_mut(prefix)
-            .is_some_and(|bucket| bucket.remove(&serial).is_some() && bucket.is_empty())
-        {
-            buckets.remove(prefix);
-        }
-        if buckets.is_empty() {
-            self.by_length.remove(&prefix.len());
-        }
+        self.root = without(self.root.take(), (span.keys().start(), serial));
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.by_length.is_empty()
-    }
-
-    pub(super) fn matching<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = &'a T> {
-        let buckets = self
-            .by_length
-            .range(..=key.len())
-            .filter_map(|(&length, buckets)| buckets.get(&key[..length]));
-        let watches = buckets.flat_map(HashMap::values);
-        watches
-            .filter(|(span, _)| span.keys().contains(key))
-            .map(|(_, watch)| watch)
+    /// Calls `found` for each watch of this key. Returns the work done, as the number of nodes visited.
+    pub(super) fn for_each_match(&self, key: &[u8], mut found: impl FnMut(&T)) -> usize {
+        search(&self.root, key, &mut found)
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = &T> {
-        let buckets = self.by_length.values().flat_map(HashMap::values);
-        buckets.flat_map(HashMap::values).map(|(_, watch)| watch)
+        let mut unvisited: Vec<&Node<T>> = Vec::from_iter(self.root.as_deref());
+        std::iter::from_fn(move || {
+            let node: &Node<T> = unvisited.pop()?;
+            unvisited.extend(node.lower.as_deref().into_iter().chain(node.upper.as_deref()));
+            Some(&node.watch)
+        })
     }
 }
 
@@ -83,30 +185,44 @@ mod tests {
 
     #[test]
     fn a_key_finds_exactly_its_watches() {
-        let spans = [("ab", ""), ("a", "b"), ("ab", "ad"), ("ac", "\0"), ("ab", "")];
-        let spans = spans.map(|(key, end)| Span::new(key.into(), end.into(), usize::MAX));
-        let mut index = Index::default();
-        let serials = Vec::from_iter(
-            spans
-                .iter()
-                .zip(0..)
-                .map(|(span, number)| index.add(span, number)),
-        );
-        for (key, expected) in [
-            ("ab", &[0, 1, 2, 4][..]),
-            ("abc", &[1, 2]),
-            ("ad", &[1, 3]),
-            ("b", &[3]),
-            ("A", &[]),
-        ] {
-            let mut found = Vec::from_iter(index.matching(key.as_bytes()).copied());
+        let mut random: fastrand::Rng = fastrand::Rng::with_seed(1);
+        let mut word = |length_min: usize| -> Bytes {
+            let length: usize = random.usize(length_min..4);
+            (0..length)
+                .map(|_| random.choice([0, b'a', b'b', u8::MAX]).unwrap())
+                .collect()
+        };
+        let (mut index, mut watches): (Index<usize>, Vec<(usize, Span, Serial)>) = Default::default();
+        for number in 0..3_000 {
+            let span: Span = Span::new(word(1), word(0), usize::MAX);
+            watches.push((number, span.clone(), index.add(&span, number)));
+            if watches.len() > 100 {
+                let (_, span, serial): (usize, Span, Serial) = watches.remove(number * 7 % 100);
+                index.remove(&span, serial);
+            }
+            let (key, mut found): (Bytes, Vec<usize>) = (word(1), Vec::new());
+            index.for_each_match(&key, |&watch| found.push(watch));
             found.sort_unstable();
-            assert_eq!(found, expected, "{key}");
+            let expected = watches.iter().filter(|(_, span, _)| span.keys().contains(&key));
+            assert_eq!(found, Vec::from_iter(expected.map(|watch| watch.0)), "{key:?}");
+            assert_eq!(index.all().count(), watches.len());
         }
-        for (span, serial) in spans.iter().zip(serials) {
-            assert!(!index.is_empty());
-            index.remove(span, serial);
+    }
+
+    #[test]
+    fn a_lookup_skips_the_watches_that_do_not_match() {
+        let mut index: Index<()> = Index::default();
+        for number in 0..5_000 {
+            for (start, end) in [("a", "c"), ("x", "\0"), ("m", "")] {
+                let span: Span = Span::new(format!("{start}{number:04}").into(), end.into(), usize::MAX);
+                index.add(&span, ());
+            }
         }
-        assert!(index.is_empty());
+        let mut matches: usize = 0;
+        let visited: usize = index.for_each_match(b"m2500", |()| matches += 1);
+        assert!(
+            matches == 1 && visited < 200,
+            "{matches} matches, {visited} nodes"
+        );
     }
 }

@@ -10,12 +10,17 @@ mod feed;
 mod group;
 mod history;
 mod index;
+mod matches;
+mod pacing;
 mod reader;
 mod ring;
+mod selection;
 mod subscription;
 
 pub(crate) use batch::BatchSize;
 pub(crate) use feed::Feed;
+pub(crate) use pacing::Pacer;
+pub(crate) use selection::Selection;
 pub(crate) use subscription::Subscription;
 
 /// A watch's id, unique within its stream.

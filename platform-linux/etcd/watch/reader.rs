@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use super::batch::{Backlog, Batch, BatchSize};
-use super::feed::Feed;
+use super::feed::{Feed, Interest, Registration};
 use crate::error::Result;
 use crate::limits::{Account, Resource};
 use crate::store::Span;
@@ -14,11 +14,8 @@ pub(super) struct Reader {
     pub(super) feed: Arc<Feed>,
     pub(super) account: Arc<Account>,
     pub(super) span: Span,
-    pub(super) previous: bool,
-    /// The revision from which the client watches.
-    pub(super) start: u64,
-    /// The first revision for which the ring took this watch into account.
-    pub(super) joined: u64,
+    pub(super) interest: Interest,
+    pub(super) registration: Registration,
 }
 
 impl Reader {
@@ -60,11 +57,14 @@ impl Reader {
     /// Returns whether the ring has the events.
     fn read_ring(&self, from: u64, batch: &mut Batch) -> Result<bool> {
         let feed = self.feed.state();
-        let Some(events) = feed.ring.events_from(from, self.joined) else {
+        let Some(events) = feed
+            .ring
+            .events_from(from, self.registration.joined, &self.interest.matches)
+        else {
             return Ok(false);
         };
         for event in events.filter(|event| self.span.keys().contains(&event.kv.key)) {
-            if !batch.add(event, self.previous)? {
+            if !batch.add(event, self.interest.selection.previous)? {
                 break;
             }
         }

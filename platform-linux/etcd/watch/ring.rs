@@ -7,6 +7,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use super::matches::Matches;
 use crate::limits::REVISION_BYTES_MAX;
 use crate::proto::Event;
 
@@ -19,6 +20,10 @@ const LARGE_BYTES: usize = RING_BYTES_MAX / 2;
 const HOLD_CHECKS: u32 = 120;
 pub(super) const HOLD_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
+/// A watch that starts in the past scans at most this many events that arrived before it. Otherwise it
+/// reads the history, whose scans are shared among watches.
+const SCANNED_EVENTS_MAX: u64 = 1024;
+
 /// How much of an event the registered watches need.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Wanted {
@@ -30,6 +35,8 @@ pub(super) enum Wanted {
 #[derive(Debug, Default)]
 pub(super) struct Ring {
     events: VecDeque<Event>,
+    /// The position of the first event. Positions count all events that the ring has stored.
+    start: u64,
     bytes: usize,
     /// From this revision on, the ring has every event that the watches of that time wanted.
     first: u64,
@@ -41,11 +48,27 @@ pub(super) struct Ring {
 }
 
 impl Ring {
-    pub(super) fn from_revision(first: u64) -> Self {
-        Self {
+    /// Drops all events, and continues at revision `first`.
+    pub(super) fn restart(&mut self, first: u64) {
+        *self = Self {
             first,
+            start: self.end(),
             ..Self::default()
-        }
+        };
+    }
+
+    /// The position of the next event.
+    pub(super) fn end(&self) -> u64 {
+        self.start + self.events.len() as u64
+    }
+
+    /// The position of the first event from `revision` on.
+    fn position_of(&self, revision: u64) -> u64 {
+        self.start + self.events.partition_point(|event| event.revision() < revision) as u64
+    }
+
+    fn at(&self, position: u64) -> Option<&Event> {
+        self.events.get((position - self.start) as usize)
     }
 
     pub(super) const fn is_holding(&self) -> bool {
@@ -101,6 +124,7 @@ impl Ring {
             && let Some(oldest) = self.events.pop_front()
         {
             self.bytes -= oldest.bytes();
+            self.start += 1;
             self.first = self.first.max(oldest.revision() + 1);
         }
     }
@@ -112,11 +136,35 @@ impl Ring {
         self.last = (revision, 0);
     }
 
-    /// The events from `revision` on, or `None` if any may be missing. Filtering has taken the reader's
-    /// watch into account since revision `joined`.
-    pub(super) fn events_from(&self, revision: u64, joined: u64) -> Option<impl Iterator<Item = &Event>> {
-        let start = self.events.partition_point(|event| event.revision() < revision);
-        (revision >= self.first.max(self.first_unfiltered.min(joined))).then(|| self.events.range(start..))
+    /// Whether the ring has a watch's events from `revision` on. Filtering has taken that watch into
+    /// account since revision `joined`.
+    fn covers(&self, revision: u64, joined: u64) -> bool {
+        revision >= self.first.max(self.first_unfiltered.min(joined))
+    }
+
+    /// The events from `revision` on that may concern a watch, whose `matches` begin at revision `joined`.
+    /// `None` if any may be missing, or the history is cheaper to read.
+    pub(super) fn events_from(
+        &self,
+        revision: u64,
+        joined: u64,
+        matches: &Matches,
+    ) -> Option<impl Iterator<Item = &Event>> {
+        let (first, matched_from): (u64, u64) =
+            (self.position_of(revision), self.position_of(joined.max(revision)));
+        (self.covers(revision, joined) && matched_from - first <= SCANNED_EVENTS_MAX).then(|| {
+            let positions = (first..matched_from).chain(matches.within(matched_from..self.end()));
+            positions.filter_map(|position| self.at(position))
+        })
+    }
+
+    /// Drops a watch's matches below `revision`. Returns the first revision that it may still need to read.
+    pub(super) fn next_unread(&self, revision: u64, joined: u64, matches: &Matches) -> Option<u64> {
+        let next: Option<u64> = matches.advance(self.position_of(revision));
+        match revision >= joined && self.covers(revision, joined) {
+            true => self.at(next?).map(Event::revision),
+            false => Some(revision),
+        }
     }
 }
 
@@ -127,7 +175,8 @@ mod tests {
 
     /// Each event has 0.4 of the ring's size in its previous value.
     fn ring(revisions: &[i64], wanted: Wanted) -> Ring {
-        let mut ring = Ring::from_revision(2);
+        let mut ring = Ring::default();
+        ring.restart(2);
         for &mod_revision in revisions {
             let value = vec![0; RING_BYTES_MAX * 2 / 5].into();
             let event = Event {
@@ -147,7 +196,9 @@ mod tests {
     }
 
     fn count(ring: &Ring, revision: u64, joined: u64) -> Option<usize> {
-        ring.events_from(revision, joined).map(Iterator::count)
+        let all: Matches = Matches::default();
+        (0..ring.end()).for_each(|position| all.add(position));
+        ring.events_from(revision, joined, &all).map(Iterator::count)
     }
 
     #[test]

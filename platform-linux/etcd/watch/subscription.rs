@@ -10,9 +10,10 @@ use tokio::sync::oneshot;
 
 use super::WatchId;
 use super::batch::{Backlog, Batch, BatchSize};
-use super::feed::{Feed, Inbox, Interest};
-use super::index::Serial;
+use super::feed::{Feed, Inbox, Interest, Registration};
+use super::matches::Matches;
 use super::reader::Reader;
+use super::selection::Selection;
 use crate::error::{Error, Result};
 use crate::limits::{Account, Claim, Resource};
 use crate::proto::Event;
@@ -20,7 +21,6 @@ use crate::store::Span;
 
 struct Watched {
     reader: Reader,
-    serial: Serial,
     /// The batch that is being read in the background. Dropping this cancels the read.
     pending: Option<oneshot::Receiver<Result<Batch>>>,
     _claim: Claim,
@@ -51,22 +51,20 @@ impl Subscription {
         id: WatchId,
         span: &Span,
         from: u64,
-        previous: bool,
+        selection: Selection,
         revision: u64,
     ) -> Result<()> {
         let claim = self.account.claim(Resource::Watches, 1)?;
         // Copy the span, which would otherwise keep its whole request buffer alive.
         let span = span.copied();
-        let (serial, joined) = self.feed.add(
-            &span,
-            Interest {
-                inbox: Arc::clone(&self.inbox),
-                id,
-                from,
-                previous,
-            },
-            revision,
-        );
+        let interest: Interest = Interest {
+            inbox: Arc::clone(&self.inbox),
+            id,
+            from,
+            selection,
+            matches: Matches::default(),
+        };
+        let registration: Registration = self.feed.add(&span, interest.clone(), revision);
         self.watches.insert(
             id,
             Watched {
@@ -74,11 +72,9 @@ impl Subscription {
                     feed: Arc::clone(&self.feed),
                     account: Arc::clone(&self.account),
                     span,
-                    previous,
-                    start: from,
-                    joined,
+                    interest,
+                    registration,
                 },
-                serial,
                 pending: None,
                 _claim: claim,
             },
@@ -88,7 +84,7 @@ impl Subscription {
 
     pub(crate) fn remove(&mut self, id: WatchId) {
         if let Some(watch) = self.watches.remove(&id) {
-            self.feed.remove(&watch.reader.span, watch.serial);
+            self.feed.remove(&watch.reader.span, watch.reader.registration);
             self.inbox.due().remove(&id);
             self.inbox.pending().remove(&id);
         }
@@ -160,7 +156,14 @@ impl Subscription {
             None => watch.reader.try_read(from, horizon, size)?,
         };
         if let Some(batch) = batch {
-            self.feed.state().set_position(&self.inbox, id, batch.through + 1);
+            let Reader {
+                interest,
+                registration,
+                ..
+            } = &watch.reader;
+            self.feed
+                .state()
+                .set_position(interest, registration.joined, batch.through + 1);
             return Ok(Some(batch));
         }
         let (mut done, pending) = oneshot::channel();
@@ -194,7 +197,7 @@ impl Subscription {
         revision: u64,
         find: impl Fn(Event) -> Option<T>,
     ) -> Result<T> {
-        self.add(0, span, revision + 1, false, revision)?;
+        self.add(0, span, revision + 1, Selection::ALL, revision)?;
         loop {
             self.wait_for_events().await;
             let batch = self.read(0, self.horizon(), BatchSize::DEFAULT)?;
@@ -209,7 +212,7 @@ impl Drop for Subscription {
     fn drop(&mut self) {
         self.watches
             .values()
-            .for_each(|watch| self.feed.remove(&watch.reader.span, watch.serial));
+            .for_each(|watch| self.feed.remove(&watch.reader.span, watch.reader.registration));
         self.feed.state().remove_waiter(&self.inbox);
     }
 }
