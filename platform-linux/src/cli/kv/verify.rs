@@ -16,7 +16,8 @@ use crate::disk::Access;
 use crate::offline::Volume;
 use crate::offline::change::ChangeError;
 use crate::offline::exclusive::write_durably;
-use crate::offline::store::{Draft, Flaw, FlawKind, Loss, Scope, Source, StoreError, Survey, rewrite};
+use crate::offline::store::online::{self, Verified};
+use crate::offline::store::{Draft, Flaw, FlawKind, Loss, Source, StoreError, Survey, rewrite};
 use crate::untrusted::printable_json;
 
 // The arguments of the commands that need no leader.
@@ -70,24 +71,38 @@ impl Args {
     }
 }
 
+/// Prints what a repair would lose. Returns whether a leader would run out of pages while it replays the log.
+fn try_repair(args: &Args, source: &mut Source<'_>, survey: &Survey) -> Result<bool, StoreError> {
+    match Draft::build(source, survey) {
+        Ok(draft) => {
+            args.report(&[], &draft.losses);
+            Ok(draft.lacked_pages)
+        }
+        // A leader wrote a checkpoint meanwhile, which proves that it could replay the log.
+        Err(StoreError::Change(ChangeError::Changed)) => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
 pub(super) fn verify(args: &Args) -> Result<Exit, CommandError> {
     let volume = Volume::open(&args.device, Access::Read).map_err(StoreError::from)?;
     if let Some(why) = volume.inconsistency() {
         return Ok(Exit::Failed.because(why));
     }
     let mut source = Source::open(&volume)?;
-    let survey = Survey::scan(&source, Scope::Everything, &mut progress::of("pages checked"))?;
-    args.report(&survey.flaws, &[]);
-    let lacks_pages: bool = match Draft::build(&mut source, &survey) {
-        Ok(draft) => {
-            args.report(&[], &draft.losses);
-            draft.lacked_pages
-        }
-        // A leader wrote a checkpoint meanwhile, which proves that it could replay the log.
-        Err(StoreError::Change(ChangeError::Changed)) => false,
-        Err(error) => return Err(error.into()),
-    };
-    let (pages, damaged) = (survey.pages(), survey.flaws.len());
+    let (pages, flaws, lacks_pages): (usize, Vec<Flaw>, bool) =
+        match online::verify(&source, &mut progress::of("pages checked"))? {
+            Verified::Consistent(survey) => {
+                args.report(&survey.flaws, &[]);
+                let lacks_pages: bool = try_repair(args, &mut source, &survey)?;
+                (survey.pages(), survey.flaws, lacks_pages)
+            }
+            Verified::Changing { pages, flaws } => {
+                args.report(&flaws, &[]);
+                (pages, flaws, false)
+            }
+        };
+    let damaged: usize = flaws.len();
     let (exit, verdict) = match damaged {
         0 if lacks_pages => (
             Exit::Failed,
@@ -111,8 +126,7 @@ pub(super) fn verify(args: &Args) -> Result<Exit, CommandError> {
                  `ostrakon mirror convert`"
             ),
         ),
-        _ if survey
-            .flaws
+        _ if flaws
             .iter()
             .all(|flaw| matches!(flaw.kind, FlawKind::Header | FlawKind::LogCopy)) =>
         {

@@ -11,6 +11,7 @@
 //! - `logs`: indexes all log blocks.
 //! - `rescue`: reconstructs a lost checkpoint record.
 //! - `survey`, `flaw`, `draft`: as above.
+//! - `online`: verifies a store while its leader keeps writing.
 //! - `replay`, `row_repair`: the two steps that build a draft.
 //! - `packing`: frees pages if a replay runs out of them.
 //! - `disk_replay`: applies the log on disk, if a draft is too large for the free pages.
@@ -29,6 +30,7 @@ mod label;
 pub(crate) mod limit;
 mod logs;
 mod long_keys;
+pub(crate) mod online;
 mod packing;
 pub(crate) mod quota;
 mod replay;
@@ -131,4 +133,4 @@ impl From<OfflineError> for StoreError {
     }
 }
 
-type Result<T> = std::result::Result<T, StoreError>;
+type Result<T, E = StoreError> = std::result::Result<T, E>;

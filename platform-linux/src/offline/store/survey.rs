@@ -19,7 +19,7 @@ use crate::offline::change::ChangeError;
 const QUICK_PAGES: usize = 64;
 
 /// The limit on passes, in case a running leader keeps overwriting the blocks being scanned.
-const PASSES_MAX: usize = 8;
+pub(super) const PASSES_MAX: usize = 8;
 
 /// How much of a store is read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -62,18 +62,45 @@ impl Survey {
     /// pass, from the then newest checkpoint, finds it too. Later passes skip the leaves already found
     /// intact.
     pub(crate) fn scan(source: &Source<'_>, scope: Scope, progress: Progress<'_>) -> Result<Self> {
+        Self::scan_while(source, scope, progress, |_| Ok(true))?.map_err(|_| ChangeError::Changed.into())
+    }
+
+    /// Like a full `scan`, but makes no further pass once a leader has written a checkpoint. The inner
+    /// error is the last pass, whose flaws are not confirmed.
+    pub(super) fn scan_until_outdated(
+        source: &Source<'_>,
+        progress: Progress<'_>,
+    ) -> Result<Result<Self, Self>> {
+        Self::scan_while(source, Scope::Everything, progress, |pass| {
+            Ok(!pass.is_outdated(source)?)
+        })
+    }
+
+    fn scan_while(
+        source: &Source<'_>,
+        scope: Scope,
+        progress: Progress<'_>,
+        is_usable: impl Fn(&Self) -> Result<bool>,
+    ) -> Result<Result<Self, Self>> {
         let mut last = Self::default();
         for _ in 0..PASSES_MAX {
             let suspects = HashSet::<Flaw>::from_iter(std::mem::take(&mut last.flaws));
             last = Pass::after(&last, source, scope, progress).run()?;
-            if last.flaws.iter().all(|flaw| suspects.contains(flaw)) {
+            if !last.flaws.is_empty() && !is_usable(&last)? {
+                break;
+            } else if last.flaws.iter().all(|flaw| suspects.contains(flaw)) {
                 return match scope == Scope::Everything && last.loses_data() {
-                    true => last.rescued(source, progress),
-                    false => Ok(last),
+                    true => last.rescued(source, progress).map(Ok),
+                    false => Ok(Ok(last)),
                 };
             }
         }
-        Err(ChangeError::Changed.into())
+        Ok(Err(last))
+    }
+
+    /// One pass, whose flaws are not confirmed.
+    pub(super) fn single_pass(source: &Source<'_>, scope: Scope) -> Result<Self> {
+        Pass::after(&Self::default(), source, scope, &mut |_, _| {}).run()
     }
 
     /// If the newest checkpoint record is lost, the scan has used an older one, whose log and pages may
@@ -151,7 +178,7 @@ impl Survey {
 }
 
 /// The newest valid checkpoint record, and any lost one, as the next leader would find them.
-fn find_checkpoint(source: &Source<'_>) -> Result<Option<(Root, Option<LostRoot>)>> {
+pub(super) fn find_checkpoint(source: &Source<'_>) -> Result<Option<(Root, Option<LostRoot>)>> {
     let next = source.highest_generation()? + 1;
     if source.codec.following_roots(|at| source.read(at))?.layout() != source.codec.layout() {
         // The store has grown meanwhile.
@@ -295,7 +322,15 @@ impl<'a> Pass<'a> {
             .map(|at| source.codec.label(at, source.is_closed))
             .chain(source.codec.root(&root))
         {
-            if source.read(at)? != block && !damaged.contains(&at) {
+            let found: Vec<u8> = source.read(at)?;
+            let age = |root: Root| -> (u64, u64) { (root.name.generation.number, root.name.seq) };
+            // A running leader may have reused the slot since this pass began.
+            let is_reused: bool = self.found.stored == Some(root)
+                && source
+                    .codec
+                    .read_root(&found, at)
+                    .is_some_and(|other| age(other) > age(root));
+            if found != block && !is_reused && !damaged.contains(&at) {
                 damaged.push(at);
             }
         }
@@ -394,12 +429,7 @@ impl<'a> Pass<'a> {
                 self.found
                     .parents
                     .extend(page.children().next().map(|(_, first)| (first, link)));
-                let bounds = || page.children().skip(1).map(|(key, _)| key);
-                let ranges = [from]
-                    .into_iter()
-                    .chain(bounds())
-                    .zip(bounds().map(Some).chain([below]));
-                for ((_, child), range) in page.children().zip(ranges) {
+                for (child, range) in child_ranges(&page, (from, below)) {
                     self.visit(child, Some(page.level() - 1), range, gaps)?;
                 }
             }
@@ -451,7 +481,15 @@ impl<'a> Pass<'a> {
     fn drop_overlaps(&mut self) -> Result<()> {
         let mut kept: Vec<(Vec<u8>, Link, Vec<u8>)> = Vec::new();
         for (from, link) in std::mem::take(&mut self.found.leaves) {
-            let page = self.source.page(link)?.ok_or(ChangeError::Changed)?;
+            let page: Sheet = match self.source.page(link)? {
+                Some(page) => page,
+                // A running leader has reused it, so no later pass confirms this flaw.
+                None if self.found.is_outdated(self.source)? => {
+                    self.add_page_flaw(link, FlawKind::Rows(Vec::new(), None));
+                    continue;
+                }
+                None => return Err(ChangeError::Changed.into()),
+            };
             let last = page.rows().last().map_or(from.clone(), |(key, _)| key.to_vec());
             match kept.pop_if(|(_, _, before)| *before >= from) {
                 None => kept.push((from, link, last)),
@@ -484,6 +522,22 @@ impl<'a> Pass<'a> {
     }
 }
 
-fn has_valid_rows(page: &Sheet) -> bool {
+/// A key range: its first key, and its exclusive end if it has one.
+type KeyRange<'a> = (&'a [u8], Option<&'a [u8]>);
+
+/// The children of an inner page that holds the keys `from..below`, each with its own range.
+pub(super) fn child_ranges<'a>(
+    page: &'a Sheet,
+    (from, below): KeyRange<'a>,
+) -> impl Iterator<Item = (Link, KeyRange<'a>)> {
+    let bounds = || page.children().skip(1).map(|(key, _)| key);
+    let ranges = [from]
+        .into_iter()
+        .chain(bounds())
+        .zip(bounds().map(Some).chain([below]));
+    page.children().map(|(_, child)| child).zip(ranges)
+}
+
+pub(super) fn has_valid_rows(page: &Sheet) -> bool {
     page.level() > 0 || page.rows().all(|(key, value)| is_valid_row(key, value))
 }

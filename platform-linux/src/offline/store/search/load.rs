@@ -239,6 +239,25 @@ impl Leader {
         }
     }
 
+    /// Overwrites runs of keys, until the leader has written enough to reuse pages.
+    pub(super) fn overwrite_some(&mut self, rng: &mut Rng) {
+        let until: u64 = self.world.writes + 200;
+        for _ in 0..200 {
+            let from: usize = rng.usize(..=self.keys.len());
+            let keys = self
+                .keys
+                .keys()
+                .skip(from)
+                .take(self.puts_per_request(self.shape.value_bytes));
+            let change: Change = self.puts(rng, keys.map(|key| self.shape.number(key)), LeaseId::NONE);
+            if !self.change(change) {
+                self.delete_last(self.keys.len() / 12);
+            } else if self.world.writes >= until {
+                return;
+            }
+        }
+    }
+
     fn delete_last(&mut self, count: usize) {
         if let Some(from) = self.keys.keys().nth_back(count) {
             self.change(Change::Delete(from.clone(), self.shape.key(u32::MAX)));

@@ -3,6 +3,7 @@
 //!
 //! `OSTRAKON_OFFLINE_SEEDS=1000..9000` chooses other seeds.
 
+mod busy;
 mod load;
 mod tools;
 
@@ -74,6 +75,9 @@ fn run(seed: u64) {
     let image: Image = Image::format(&leader.world);
     for _ in 0..rng.usize(1..=3) {
         leader.load(rng);
+        if rng.u8(..4) == 0 {
+            busy::verify_under_load(rng, &mut leader, &image);
+        }
         let outcomes: Vec<Map> = leader.end(rng);
         image.save(&leader.world);
         let is_exhausted: bool = rng.u8(..3) == 0;
@@ -123,6 +127,20 @@ fn search(seeds: Range<u64>) {
 #[test]
 fn the_tools_rewrite_any_store_that_a_leader_leaves() {
     search(seeds(0..1));
+}
+
+#[test]
+fn a_verification_that_the_leader_overtakes_reports_exactly_the_corrupt_pages() {
+    let is_overtaken = |&seed: &u64| -> bool {
+        let rng: &mut Rng = &mut Rng::with_seed(seed);
+        let layout: Layout = draw_layout(rng);
+        let shape: Shape = Shape::draw(rng, &layout, false);
+        let mut leader: Leader = Leader::first(rng, layout, shape);
+        let image: Image = Image::format(&leader.world);
+        leader.load(rng);
+        busy::verify_under_load(rng, &mut leader, &image)
+    };
+    assert!(seeds(0..4).filter(is_overtaken).count() >= 2);
 }
 
 mod slow {

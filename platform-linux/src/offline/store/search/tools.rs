@@ -126,7 +126,11 @@ impl Image {
         world.device.blocks = (0..world.layout.blocks()).zip(blocks.map(Vec::from)).collect();
     }
 
-    fn with_source<T>(&self, inspect: impl FnOnce(&Source<'_>) -> T) -> T {
+    pub(super) fn flip(&self, at: BlockNo) {
+        flip(self.file.path(), at.0 as usize);
+    }
+
+    pub(super) fn with_source<T>(&self, inspect: impl FnOnce(&Source<'_>) -> T) -> T {
         inspect(&Source::open(&Volume::open(self.file.path(), Access::Read).unwrap()).unwrap())
     }
 

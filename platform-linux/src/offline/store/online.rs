@@ -1,0 +1,150 @@
+//! Finishes the verification of a store whose leader keeps writing checkpoints.
+//!
+//! That leader reuses freed blocks faster than a [`Survey`] can read one checkpoint's tree. So this scan
+//! continues from the newest checkpoint whenever a page is invalid. A page is corrupt only if that
+//! checkpoint still links to it, because the leader cannot have reused it then. Leaves that were written
+//! after this scan began are skipped, so that it ends under any load.
+
+use std::collections::HashSet;
+
+use ostrakon_core::store::tools::{Codec, Link, Root, Sheet};
+
+use super::survey::{PASSES_MAX, Progress, child_ranges, find_checkpoint, has_valid_rows};
+use super::{Flaw, FlawKind, Result, Scope, Source, Survey};
+use crate::offline::change::ChangeError;
+
+/// The scan gives up if it must restart this often at the same key.
+const RESTARTS_MAX: usize = 100;
+
+/// The result of a verification.
+pub(crate) enum Verified {
+    /// All pages belong to one checkpoint, so a repair can be planned.
+    Consistent(Box<Survey>),
+    /// The pages belong to several checkpoints.
+    Changing { pages: usize, flaws: Vec<Flaw> },
+}
+
+/// Checks every block of a store, whether or not a leader is running.
+pub(crate) fn verify(source: &Source<'_>, progress: Progress<'_>) -> Result<Verified> {
+    let survey: Survey = match Survey::scan_until_outdated(source, progress)? {
+        Ok(survey) => return Ok(Verified::Consistent(Box::new(survey))),
+        Err(outdated) => outdated,
+    };
+    let is_in_tree = |flaw: &Flaw| -> bool { matches!(flaw.kind, FlawKind::Rows(..) | FlawKind::Inner) };
+    let mut flaws: Vec<Flaw> = survey
+        .flaws
+        .iter()
+        .filter(|flaw| !is_in_tree(flaw))
+        .cloned()
+        .collect();
+    // A block outside the tree may look wrong while it is being written, but not every time.
+    for _ in 0..PASSES_MAX {
+        if !flaws.is_empty() {
+            let again: Survey = Survey::single_pass(source, Scope::Quick)?;
+            flaws.retain(|flaw| again.flaws.contains(flaw));
+        }
+    }
+    let mut scan: TreeScan<'_> = TreeScan {
+        source,
+        progress,
+        first_seq: newest_checkpoint(source)?.name.seq,
+        settled: survey.leaves.iter().map(|&(_, link)| link).collect(),
+        suspects: HashSet::new(),
+        resume_at: Vec::new(),
+        pages: survey.used_pages,
+        flaws,
+    };
+    scan.run()?;
+    Ok(Verified::Changing {
+        pages: scan.pages.len(),
+        flaws: scan.flaws,
+    })
+}
+
+fn newest_checkpoint(source: &Source<'_>) -> Result<Root> {
+    Ok(find_checkpoint(source)?.ok_or(ChangeError::Changed)?.0)
+}
+
+/// Whether a walk has found a page that the leader may have reused.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Walk {
+    Complete,
+    Interrupted,
+}
+
+struct TreeScan<'a> {
+    source: &'a Source<'a>,
+    progress: Progress<'a>,
+    /// The newest checkpoint when this scan began.
+    first_seq: u64,
+    /// The leaves that the survey has verified, and the pages that are known to be corrupt.
+    settled: HashSet<Link>,
+    /// The pages that were invalid in an earlier walk.
+    suspects: HashSet<Link>,
+    /// All keys below this one are verified.
+    resume_at: Vec<u8>,
+    /// The numbers of all pages visited.
+    pages: HashSet<u32>,
+    flaws: Vec<Flaw>,
+}
+
+impl TreeScan<'_> {
+    fn run(&mut self) -> Result<()> {
+        let mut restarts: usize = 0;
+        while restarts < RESTARTS_MAX {
+            let root: Root = newest_checkpoint(self.source)?;
+            let before: Vec<u8> = self.resume_at.clone();
+            if self.visit(&root, root.tree, None, (&[], None))? == Walk::Complete {
+                return Ok(());
+            }
+            restarts = if self.resume_at == before { restarts + 1 } else { 0 };
+        }
+        Err(ChangeError::Changed.into())
+    }
+
+    /// Checks the subtree that holds the keys `from..below`. `level` is `None` for the root page.
+    fn visit(
+        &mut self,
+        root: &Root,
+        link: Link,
+        level: Option<u8>,
+        (from, below): (&[u8], Option<&[u8]>),
+    ) -> Result<Walk> {
+        let is_new: bool = Codec::seq_of(link, self.first_seq + 1) <= root.name.seq;
+        let is_done: bool = below.is_some_and(|below| below <= &self.resume_at[..]);
+        if is_done || self.settled.contains(&link) || level == Some(0) && is_new {
+            return Ok(Walk::Complete);
+        }
+        self.pages.insert(link.place);
+        (self.progress)(self.pages.len().min(root.used as usize) as u64, root.used.into());
+        let fits = |page: &Sheet| -> bool {
+            level.is_none_or(|level| level == page.level()) && has_valid_rows(page)
+        };
+        match self.source.page(link)?.filter(fits) {
+            Some(page) if page.level() == 0 => {}
+            Some(page) => {
+                for (child, range) in child_ranges(&page, (from, below)) {
+                    if self.visit(root, child, Some(page.level() - 1), range)? == Walk::Interrupted {
+                        return Ok(Walk::Interrupted);
+                    }
+                }
+            }
+            None if self.suspects.insert(link) => {
+                self.resume_at = from.max(&self.resume_at).to_vec();
+                return Ok(Walk::Interrupted);
+            }
+            None => {
+                self.settled.insert(link);
+                self.flaws.push(Flaw {
+                    block: self.source.volume_block(self.source.codec.page_block(link.place)),
+                    kind: match level == Some(0) || root.used == 1 {
+                        true => FlawKind::Rows(from.to_vec(), below.map(<[u8]>::to_vec)),
+                        false => FlawKind::Inner,
+                    },
+                    version: link.birth.into(),
+                });
+            }
+        }
+        Ok(Walk::Complete)
+    }
+}
