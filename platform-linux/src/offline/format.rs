@@ -77,6 +77,20 @@ impl StoreOptions {
             .min(geometry.reserved_blocks)
     }
 
+    pub(super) fn with_encoding_margin(self) -> Self {
+        Self {
+            request_bytes: self.request_bytes.map(super::store::limit::with_encoding_margin),
+            ..self
+        }
+    }
+
+    /// Like `plan`, with the encoding margin if there is space for it.
+    pub(super) fn plan_new(&self, geometry: &Geometry, leaders: Leaders) -> Result<Layout, FormatError> {
+        self.with_encoding_margin()
+            .plan(geometry, leaders)
+            .or_else(|_| self.plan(geometry, leaders))
+    }
+
     /// Chooses the store's layout: format 3 if firmware may have to lead it, and otherwise the newest.
     pub(super) fn plan(&self, geometry: &Geometry, leaders: Leaders) -> Result<Layout, FormatError> {
         let seats = if geometry.has_seats() {
@@ -348,7 +362,7 @@ fn format_existing(
         _ => geometry,
     };
     let store = store
-        .map(|(store, leaders)| store.plan(&geometry, leaders))
+        .map(|(store, leaders)| store.plan_new(&geometry, leaders))
         .transpose()?;
     let found = inspect(&device).map_err(|error| io_error(&device, error))?;
     if !found.is_empty() && !options.force {

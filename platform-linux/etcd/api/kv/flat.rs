@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use ostrakon_core::store::Layout;
 use ostrakon_linux::cli::front::Limit;
-use ostrakon_linux::kv::{self, LeaseId, Op};
+use ostrakon_linux::kv::{self, LeaseId, Op, Request};
 
 use super::condition::Condition;
 use super::read::{Counting, Read};
@@ -12,7 +12,10 @@ use super::request::{Delete, Put, TxnOp};
 use crate::api::Caller;
 use crate::error::{Error, Result};
 use crate::proto::{DeleteResponse, Header, PutResponse, ResponseOp, TxnResponse};
-use crate::store::{OpResult, key_value};
+use crate::store::{OpResult, encoded_bytes, key_value};
+
+/// The length of the stamp in a request.
+const PRECONDITION_BYTES: usize = 9;
 
 /// An operation with its value, lease or branch resolved.
 pub(super) enum Action<'a> {
@@ -57,39 +60,70 @@ impl<'a> Plan<'a> {
         })
     }
 
-    /// The store operations. Omits the separate count operations if the list would otherwise be too long.
-    fn ops(&self, layout: &Layout) -> Result<(Vec<Op<'_>>, Counting)> {
-        let mut length: usize = 0;
-        for counting in [Counting::Separate, Counting::ByReading] {
-            let mut ops = Vec::with_capacity(self.0.len());
-            for action in &self.0 {
-                match action {
-                    Action::Read(read) => ops.extend(read.ops(counting)),
-                    Action::Put { put, value, lease } => ops.push(Op::Put {
-                        key: &put.key,
-                        value,
-                        lease: *lease,
-                        previous: put.previous,
-                    }),
-                    Action::Delete(delete) => ops.push(Op::Delete {
-                        keys: delete.span.keys(),
-                        previous: delete.previous,
-                    }),
-                    Action::Nested { .. } => {}
-                }
-            }
-            length = ops.len();
-            if length <= layout.list_length() {
-                return Ok((ops, counting));
+    fn ops(&self, counting: Counting) -> Vec<Op<'_>> {
+        let mut ops: Vec<Op<'_>> = Vec::with_capacity(self.0.len());
+        for action in &self.0 {
+            match action {
+                Action::Read(read) => ops.extend(read.ops(counting)),
+                Action::Put { put, value, lease } => ops.push(Op::Put {
+                    key: &put.key,
+                    value,
+                    lease: *lease,
+                    previous: put.previous,
+                }),
+                Action::Delete(delete) => ops.push(Op::Delete {
+                    keys: delete.span.keys(),
+                    previous: delete.previous,
+                }),
+                Action::Nested { .. } => {}
             }
         }
-        Err(Error::over_limit(
-            Limit::List,
-            length,
-            layout.list_length(),
-            layout,
-        ))
+        ops
     }
+}
+
+/// A transaction in the store's terms.
+struct StoreTxn<'a> {
+    compares: Vec<kv::Compare<'a>>,
+    lists: [Vec<Op<'a>>; 2],
+    counting: Counting,
+}
+
+impl<'a> StoreTxn<'a> {
+    /// Omits the separate count operations if the transaction would otherwise exceed a limit.
+    fn new(layout: &Layout, conditions: &'a [Condition], plans: [&'a Plan<'_>; 2]) -> Self {
+        let with = |counting: Counting| Self {
+            compares: conditions.iter().map(Condition::to_store_compare).collect(),
+            lists: plans.map(|plan| plan.ops(counting)),
+            counting,
+        };
+        Some(with(Counting::Separate))
+            .filter(|txn| txn.fits(layout))
+            .unwrap_or_else(|| with(Counting::ByReading))
+    }
+
+    fn longest_list(&self) -> usize {
+        self.lists
+            .iter()
+            .map(Vec::len)
+            .fold(self.compares.len(), usize::max)
+    }
+
+    fn fits(&self, layout: &Layout) -> bool {
+        let request: Request<'_> = Request::Txn {
+            compares: &self.compares,
+            then: &self.lists[0],
+            otherwise: &self.lists[1],
+        };
+        self.longest_list() <= layout.list_length()
+            && encoded_bytes(&request) + PRECONDITION_BYTES <= layout.request_bytes()
+    }
+}
+
+/// Whether `run` stays within the store's limits. The request limit may have grown since `layout` was
+/// read, so this only selects among equivalent requests.
+pub(super) fn fits(layout: &Layout, conditions: &[Condition], plans: [&Plan<'_>; 2]) -> bool {
+    StoreTxn::new(layout, conditions, plans).fits(layout)
 }
 
 /// Executes `plans[0]` if all conditions hold, and otherwise `plans[1]`.
@@ -99,28 +133,27 @@ pub(super) async fn run(
     plans: [&Plan<'_>; 2],
 ) -> Result<TxnResponse> {
     let layout: Layout = caller.store().link.layout();
-    Error::check_limit(Limit::List, conditions.len(), &layout)?;
-    let compares = Vec::from_iter(conditions.iter().map(Condition::to_store_compare));
-    let lists = [plans[0].ops(&layout)?, plans[1].ops(&layout)?];
+    let txn: StoreTxn<'_> = StoreTxn::new(&layout, conditions, plans);
+    Error::check_limit(Limit::List, txn.longest_list(), &layout)?;
+    let StoreTxn {
+        compares,
+        lists,
+        counting,
+    } = txn;
     let (store, requester) = (caller.store(), caller.requester());
-    let reply = match (conditions, &plans[0].0[..], &lists[0].0[..]) {
+    let reply = match (conditions, &plans[0].0[..], &lists[0][..]) {
         ([], [Action::Read(_)], &[Op::Range(page), _count]) => Box::pin(store.page(requester, page)).await?,
-        _ => {
-            store
-                .txn(requester, &compares, [&lists[0].0, &lists[1].0])
-                .await?
-        }
+        _ => store.txn(requester, &compares, [&lists[0], &lists[1]]).await?,
     };
     let chosen = usize::from(!reply.succeeded);
-    let (ops, counting) = &lists[chosen];
-    let has_changed = ops
+    let has_changed = lists[chosen]
         .iter()
         .zip(&reply.results)
         .any(|(op, found)| !matches!(op, Op::Range(_)) && found.count > 0);
     let mut responder = Responder {
         actions: plans[chosen].0.iter(),
         results: reply.results.into_iter(),
-        counting: *counting,
+        counting,
         revision: reply.revision - u64::from(has_changed),
         last_revision: reply.revision,
     };

@@ -10,14 +10,12 @@ use crate::proto::{RangeRequest, RangeResponse};
 use crate::store::key_value;
 
 /// Whether a range qualifies: one short key, and no options.
-pub(super) fn is_get(caller: &Caller, request: &RangeRequest) -> bool {
+pub(super) fn is_get(request: &RangeRequest) -> bool {
     let get = RangeRequest {
         key: request.key.clone(),
         ..RangeRequest::default()
     };
-    // Only the transaction path checks size limits, so leave it anything that could exceed one.
-    let is_short = 2 * KEY_BYTES_MAX <= caller.gateway.settings.max_request_bytes;
-    is_short && (1..=KEY_BYTES_MAX).contains(&request.key.len()) && *request == get
+    (1..=KEY_BYTES_MAX).contains(&request.key.len()) && *request == get
 }
 
 pub(super) async fn get(caller: &Caller, request: &RangeRequest) -> Result<RangeResponse> {

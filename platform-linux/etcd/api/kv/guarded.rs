@@ -8,7 +8,7 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
-use ostrakon_core::store::LIST_LENGTH_MAX;
+use ostrakon_core::store::{LIST_LENGTH_MAX, Layout};
 use ostrakon_linux::kv::{Detail, Entry, LeaseId, Op, Range, Relation};
 
 use super::condition::{Condition, Operand};
@@ -25,14 +25,12 @@ pub(super) async fn run(caller: &Caller, txn: &Txn) -> Result<TxnResponse> {
     collect_dependencies(txn, &mut needed);
     loop {
         let (seen, _memory) = read(caller, &needed).await?;
-        let mut path = Path {
-            seen: &seen,
-            guards: Vec::new(),
-            plan: Plan::default(),
-        };
-        let followed = path.follow(txn);
+        let (nothing, layout): (Plan<'_>, Layout) = (Plan::default(), caller.store().link.layout());
+        let (mut path, mut followed): (Path<'_>, Result<()>) = Path::choose(txn, &seen, Guards::Weak);
+        if !flat::fits(&layout, &path.guards, [&path.plan, &nothing]) {
+            (path, followed) = Path::choose(txn, &seen, Guards::OnePerKey);
+        }
         let Path { guards, plan, .. } = path;
-        let nothing = Plan::default();
         let then = if followed.is_ok() { &plan } else { &nothing };
         let refusal = match (flat::run(caller, &guards, [then, &nothing]).await, followed) {
             (Ok(response), _) if !response.succeeded => continue,
@@ -99,19 +97,49 @@ async fn read<'a>(caller: &Caller, needed: &'a HashMap<Span, bool>) -> Result<(S
     Ok((seen, memory))
 }
 
+/// How a path asserts what it has relied on.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Guards {
+    /// Only the facts that matter, so that concurrent writes rarely force a retry.
+    Weak,
+    /// That each key is unchanged. This needs fewer and shorter compares.
+    OnePerKey,
+}
+
 /// The branches chosen so far. As in etcd, every compare sees the state before the whole transaction.
 struct Path<'a> {
     seen: &'a Seen<'a>,
+    kind: Guards,
     guards: Vec<Condition>,
     plan: Plan<'a>,
 }
 
 impl<'a> Path<'a> {
+    fn choose(txn: &'a Txn, seen: &'a Seen<'a>, kind: Guards) -> (Self, Result<()>) {
+        let mut path: Self = Self {
+            seen,
+            kind,
+            guards: Vec::new(),
+            plan: Plan::default(),
+        };
+        let followed: Result<()> = path.follow(txn);
+        (path, followed)
+    }
+
     fn entries(&self, span: &Span) -> &'a [Entry] {
         self.seen.get(span).map_or(&[], Vec::as_slice)
     }
 
-    fn guard(&mut self, conditions: impl IntoIterator<Item = Condition>) {
+    /// Asserts `conditions`, which hold for the entries that were read for `span`.
+    fn guard(&mut self, span: &Span, conditions: impl IntoIterator<Item = Condition>) {
+        let conditions: Vec<Condition> = match self.kind == Guards::OnePerKey && span.is_one() {
+            true => vec![Condition {
+                span: span.clone(),
+                relation: Relation::Equal,
+                operand: Operand::Modified(self.entries(span).first().map_or(0, |entry| entry.modified)),
+            }],
+            false => conditions.into_iter().collect(),
+        };
         for condition in conditions {
             if !self.guards.contains(&condition) {
                 self.guards.push(condition);
@@ -121,12 +149,20 @@ impl<'a> Path<'a> {
 
     /// Appends the chosen branch and its guards. An error is valid only once the store confirms the guards.
     fn follow(&mut self, txn: &'a Txn) -> Result<()> {
-        let refutation = txn
-            .conditions
-            .iter()
-            .find_map(|condition| condition.refutation(self.entries(&condition.span)));
+        let refutation = txn.conditions.iter().find_map(|condition| {
+            Some((
+                &condition.span,
+                condition.refutation(self.entries(&condition.span))?,
+            ))
+        });
         let succeeded = refutation.is_none();
-        self.guard(refutation.unwrap_or_else(|| txn.conditions.clone()));
+        match refutation {
+            Some((span, guards)) => self.guard(span, guards),
+            None => txn
+                .conditions
+                .iter()
+                .for_each(|condition| self.guard(&condition.span, [condition.clone()])),
+        }
         let steps = if succeeded { &txn.success } else { &txn.failure };
         self.plan.0.push(Action::Nested {
             succeeded,
@@ -153,17 +189,17 @@ impl<'a> Path<'a> {
         let (value, lease) = match (&put.value, put.lease, self.entries(&span).first()) {
             (Some(value), Some(lease), _) => (value.clone(), lease),
             (_, _, None) => {
-                self.guard([Condition::is_empty(span)]);
+                self.guard(&span, [Condition::is_empty(span.clone())]);
                 return Err(Error::KeyNotFound);
             }
             (Some(value), None, Some(old)) => {
                 let has_lease = equals(Operand::Lease(old.lease));
                 let exists = (old.lease == LeaseId::NONE).then(|| Condition::exists(put.key.clone()));
-                self.guard([has_lease].into_iter().chain(exists));
+                self.guard(&span, [has_lease].into_iter().chain(exists));
                 (value.clone(), old.lease)
             }
             (None, lease, Some(old)) => {
-                self.guard([equals(Operand::Modified(old.modified))]);
+                self.guard(&span, [equals(Operand::Modified(old.modified))]);
                 (Bytes::copy_from_slice(&old.value), lease.unwrap_or(old.lease))
             }
         };

@@ -34,7 +34,7 @@ use request::Txn;
 pub(crate) use stream::range_stream;
 
 pub(crate) async fn range(caller: &Caller, request: RangeRequest) -> Result<RangeResponse> {
-    if get::is_get(caller, &request) {
+    if get::is_get(&request) {
         return get::get(caller, &request).await;
     }
     let (revision, response) = Box::pin(run_single(caller, request.into())).await?;
@@ -89,7 +89,13 @@ pub(crate) async fn txn(caller: &Caller, request: TxnRequest) -> Result<TxnRespo
         .link
         .layout_for(request::longest_key(&request))
         .await;
-    let is_too_large = request.encoded_len() > settings.max_request_bytes;
+    // etcd applies this limit only to what it logs.
+    let only_reads: bool = request
+        .success
+        .iter()
+        .chain(&request.failure)
+        .all(|op| op.request_range.is_some());
+    let is_too_large = !only_reads && request.encoded_len() > settings.max_request_bytes;
     let needs = &TxnPermissions::of(&request);
     let txn = &Txn::check(request, settings.max_txn_ops.max(1), &layout).inspect_err(|error| {
         if matches!(error, Error::TooManyOps) {
@@ -131,6 +137,16 @@ async fn run(caller: &Caller, txn: &Txn) -> Result<TxnResponse> {
     let (Some(success), Some(failure)) = (Plan::of_plain(&txn.success), Plan::of_plain(&txn.failure)) else {
         return Box::pin(guarded::run(caller, txn)).await;
     };
+    // Resolving the compares here leaves out their values, and the branch that is not executed.
+    if !txn.conditions.is_empty()
+        && !flat::fits(
+            &caller.store().link.layout(),
+            &txn.conditions,
+            [&success, &failure],
+        )
+    {
+        return Box::pin(guarded::run(caller, txn)).await;
+    }
     match flat::run(caller, &txn.conditions, [&success, &failure]).await {
         // etcd reports a missing lease before a bad revision. The guarded path checks in that order.
         Err(Error::Compacted(_) | Error::FutureRevision)

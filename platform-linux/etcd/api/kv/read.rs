@@ -28,7 +28,7 @@ pub(super) struct Read {
 pub(super) enum Counting {
     /// With a second, count-only operation.
     Separate,
-    /// By reading all keys, if more operations would exceed the transaction limit.
+    /// By reading all keys, if more operations would exceed a limit of the store.
     ByReading,
 }
 

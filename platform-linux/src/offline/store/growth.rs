@@ -48,6 +48,26 @@ pub(super) fn plan_growth(
     (options, leaders): (StoreOptions, Leaders),
     mode: Mode,
 ) -> Result<Layout, StoreError> {
+    let plan = |options: StoreOptions| plan_with_exact_limit(present, geometry, (options, leaders), mode);
+    let padded: StoreOptions = options.with_encoding_margin();
+    // Without space for the whole margin, keep what the store has of it.
+    let kept =
+        |(chosen, padded): (usize, usize)| -> usize { present.request_bytes().min(padded).max(chosen) };
+    plan(padded).or_else(|error| match options.request_bytes.zip(padded.request_bytes) {
+        Some(both) if both.0 < both.1 => plan(StoreOptions {
+            request_bytes: Some(kept(both)),
+            ..options
+        }),
+        _ => Err(error),
+    })
+}
+
+fn plan_with_exact_limit(
+    present: &Layout,
+    geometry: &Geometry,
+    (options, leaders): (StoreOptions, Leaders),
+    mode: Mode,
+) -> Result<Layout, StoreError> {
     let leaders: Leaders = if present.is_for_small_caches() || leaders == Leaders::Firmware {
         Leaders::Firmware
     } else {
@@ -219,6 +239,7 @@ pub(crate) fn plan_online(
             None => format!("the volume has {mib} MiB already, and cannot shrink"),
         })
     } else if options
+        .with_encoding_margin()
         .request_bytes
         .is_some_and(|bytes| bytes < base.request_bytes())
     {

@@ -7,8 +7,27 @@ use ostrakon_core::store::{
     Layout, REQUEST_BYTES_LIMIT,
 };
 
+use super::growth_yield::as_chosen;
+
 /// The remedy for what the formats before 3 cannot do.
 pub(crate) const UPGRADE: &str = "stop all mounts, and run `ostrakon upgrade`";
+
+/// The store's encoding of a transaction exceeds etcd's by at most 9 bytes per compare and 16 per
+/// operation in each branch, and by its header.
+const ENCODING_BYTES_PER_INDEX: usize = 9 + 2 * 16;
+const ENCODING_HEADER_BYTES: usize = 32;
+
+/// What `format` and `grow` add to a large request limit, so that the same `--max-request-bytes` fits.
+const ENCODING_MARGIN_BYTES: usize = 64 << 10;
+
+/// The request limit to store for a chosen one. Limits that firmware could have stay exact, because its
+/// buffers must match them.
+pub(crate) fn with_encoding_margin(request_bytes: usize) -> usize {
+    match request_bytes > REQUEST_BYTES_LIMIT {
+        true => as_chosen(request_bytes.saturating_add(ENCODING_MARGIN_BYTES)).min(LARGE_REQUEST_BYTES_LIMIT),
+        false => request_bytes,
+    }
+}
 
 /// The command that converts this store to format 4.
 pub(crate) const fn upgrade_to_format_4(layout: &Layout) -> &'static str {
@@ -46,6 +65,16 @@ impl Limit {
             Self::Key => LARGE_KEY_BYTES_MAX,
             Self::List => LARGE_LIST_LENGTH_MAX,
             Self::Request => LARGE_REQUEST_BYTES_LIMIT,
+        }
+    }
+
+    /// The value that this store needs for all that etcd accepts under a limit of `asked`.
+    pub fn needed_for(self, asked: usize, layout: &Layout) -> usize {
+        let lists_bytes: usize =
+            (ENCODING_BYTES_PER_INDEX * layout.list_length()).min(asked.saturating_mul(3));
+        match self {
+            Self::Request => asked.saturating_add(ENCODING_HEADER_BYTES + lists_bytes),
+            Self::Key | Self::List => asked,
         }
     }
 
@@ -90,16 +119,21 @@ impl Limit {
 
     /// The warning for an option that asks for more than this store allows.
     pub(crate) fn warning(self, option: &str, asked: usize, layout: &Layout) -> Option<String> {
-        let allowed: usize = self.of(layout);
-        (asked > allowed).then(|| {
-            let needed: usize = if allowed < self.ceiling() {
-                asked.min(self.ceiling())
+        let (allowed, needed): (usize, usize) = (self.of(layout), self.needed_for(asked, layout));
+        (needed > allowed).then(|| {
+            let reachable: usize = if allowed < self.ceiling() {
+                needed.min(self.ceiling())
             } else {
-                asked
+                needed
+            };
+            let detail: &str = if asked > allowed {
+                ""
+            } else {
+                ", including its longer encoding"
             };
             format!(
-                "{option} is {asked}, but this store allows only {allowed}. {}",
-                self.remedy(layout, needed)
+                "{option} is {asked}, but this store allows only {allowed}{detail}. {}",
+                self.remedy(layout, reachable)
             )
         })
     }
@@ -108,6 +142,22 @@ impl Limit {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_request_limit_needs_room_for_the_encoding() {
+        let warning = |stored: usize, asked: usize| -> Option<String> {
+            Limit::Request.warning(
+                "--max",
+                asked,
+                &Layout::plan_large(1 << 18, Some(stored)).unwrap(),
+            )
+        };
+        for asked in [2 << 20, 10 << 20] {
+            assert!(warning(asked, asked).unwrap().contains("longer encoding"));
+            assert_eq!(warning(with_encoding_margin(asked), asked), None);
+        }
+        assert_eq!(warning(REQUEST_BYTES_LIMIT, 1536 << 10), None);
+    }
 
     #[test]
     fn the_remedy_fits_the_store() {

@@ -563,7 +563,7 @@ fn add_store(
     }
     let layout = growth
         .options
-        .plan(&geometry, growth.leaders)
+        .plan_new(&geometry, growth.leaders)
         .map_err(StoreError::Plan)?;
     allocate(held.volume.device().path(), geometry.reserved.0 + layout.blocks())
         .map_err(StoreError::Allocation)?;

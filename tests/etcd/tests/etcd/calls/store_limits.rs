@@ -3,8 +3,10 @@
 use std::net::SocketAddr;
 
 use ostrakon_etcd_tests::client::Client as Grpc;
+use ostrakon_etcd_tests::messages::{Op, Operand, Put, Range, Relation, Txn, TxnAnswer};
 use ostrakon_etcd_tests::requests;
 use ostrakon_harness::bench::Bench;
+use prost::Message;
 use serde_json::{Value, json};
 
 use super::client::{Client, encoded, number};
@@ -66,6 +68,61 @@ async fn the_options_raise_the_limits_of_their_gateway() {
     );
     plain.wait_for_log("exceeded --max-request-bytes 1572864");
     plain.wait_for_log("exceeded --max-txn-ops 128");
+}
+
+#[test]
+fn what_etcd_accepts_under_a_limit_is_accepted_under_the_same_limit() {
+    const LIMIT: usize = 2 << 20;
+    let bench: Bench = store_with("--size 64M --store-request-max 2M");
+    let front: Front = Front::with_voter(&bench, &["--max-request-bytes=2097152", "--max-txn-ops=1024"]);
+    let client: Grpc = Grpc::connect(front.addr.parse().unwrap()).unwrap();
+    let keys = || (0..1024).map(|number: u32| format!("{number:04}"));
+    let full: Txn = requests::put_together(keys().map(|key| requests::put(&key, &"v".repeat(2032))));
+    assert_eq!(full.encoded_len(), LIMIT - 1024);
+    let revision: i64 = client.call(&full).unwrap().header.revision;
+
+    // Each key has a compare, and a put that keeps its lease.
+    let keep = |key: String| -> Put {
+        Put {
+            ignore_lease: true,
+            ..requests::put(&key, "new")
+        }
+    };
+    let update: Txn = Txn {
+        compare: keys()
+            .map(|key| requests::compare(&key, Relation::Less, Operand::Mod(revision + 1)))
+            .collect(),
+        ..requests::put_together(keys().map(keep))
+    };
+    assert!(client.call(&update).unwrap().succeeded);
+    assert!(!client.call(&update).unwrap().succeeded);
+
+    // The store would need a second operation to count each of these ranges.
+    let page = |_| {
+        Op::Range(Range {
+            range_end: vec![b'z'; 4000].into(),
+            limit: 1,
+            ..requests::get("1020")
+        })
+    };
+    let pages: Txn = Txn {
+        success: requests::steps((0..500).map(page)),
+        ..Txn::default()
+    };
+    assert_eq!(client.call(&pages).unwrap().steps.len(), 500);
+
+    // etcd limits a read only by the size of a gRPC message.
+    let long_value: Operand = Operand::Value(vec![b'a'; LIMIT + 400_000].into());
+    let read: Txn = Txn {
+        compare: vec![requests::compare("0000", Relation::Greater, long_value)],
+        ..Txn::default()
+    };
+    let answer: TxnAnswer = client.call(&read).unwrap();
+    assert!(
+        answer.succeeded && !front.log().contains("allows only"),
+        "{}",
+        front.log()
+    );
 }
 
 #[tokio::test]
