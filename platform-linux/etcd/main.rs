@@ -10,6 +10,7 @@
 //! | `http` | listeners, gRPC, JSON and health probes |
 //! | `api` | the semantics of each RPC |
 //! | `watch` | the shared change feed, and each watch's position in it |
+//! | `compaction` | automatic compaction |
 //! | `auth` | users, roles, passwords and tokens |
 //! | `snapshot` | etcd's snapshot file format |
 //! | `store`, `wire` | the store connection and its request slots; message encoding |
@@ -19,6 +20,7 @@
 
 mod api;
 mod auth;
+mod compaction;
 mod copy;
 mod error;
 mod http;

@@ -14,6 +14,7 @@ use tokio::net::UnixStream;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::api::{Caller, Gateway, Origin, auth, cluster};
+use crate::compaction;
 use crate::http::{Port, ServedApis, Server};
 use crate::store::Link;
 use crate::tls::Acceptor;
@@ -53,6 +54,7 @@ pub(crate) async fn run(mut settings: Settings, target: Target) -> Result<(), St
         () = cluster::keep_registered(&itself) => {}
         () = auth::publish_token_uses(&itself) => {}
         () = gateway.store.link.supervise(gateway.settings.no_leader_timeout) => {}
+        () = compaction::run(&gateway.store, &itself.account, gateway.settings.retention()) => {}
         () = stop.wait() => {}
     }
     server.stop().await;
@@ -87,10 +89,11 @@ fn log_startup(settings: &Settings, target: &Target) {
         log(format_args!("serving clients at {url}{warning}"));
     }
     let allowed = target.layout.request_bytes();
-    if settings.max_request_bytes == REQUEST_BYTES_MAX && allowed < REQUEST_BYTES_MAX {
+    let needed: usize = Limit::Request.needed_for(REQUEST_BYTES_MAX, &target.layout);
+    if settings.max_request_bytes == REQUEST_BYTES_MAX && allowed < needed {
         log(format_args!(
             "this store takes requests of {allowed} bytes, and etcd takes 1.5 MiB. {}",
-            Limit::Request.remedy(&target.layout, REQUEST_BYTES_MAX)
+            Limit::Request.remedy(&target.layout, needed)
         ));
     }
 }

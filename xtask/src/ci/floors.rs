@@ -51,7 +51,7 @@ const HOUSES: [House; 5] = [
             &["error", "limits", "log", "meters", "proto", "tls"],
             &["store", "wire"],
             &["snapshot"],
-            &["auth", "watch"],
+            &["auth", "compaction", "watch"],
             &["api"],
             &["http"],
             &["copy", "serve"],

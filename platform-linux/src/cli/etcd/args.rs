@@ -8,6 +8,7 @@ use std::time::Duration;
 use clap::{ArgAction, Command};
 use ostrakon_core::store::LIST_LENGTH_MAX;
 
+use super::auto_compaction::Retention;
 use super::url::{Scheme, Url};
 use crate::cli::{help, mount_args, time};
 use crate::offline::store::limit::Limit;
@@ -137,6 +138,23 @@ pub struct Settings {
     pub auth_token_ttl: u32,
     #[arg(long, hide = true, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(4..=31))]
     pub bcrypt_cost: u32,
+    // Plain text, because 0.6.0 accepted any value. An invalid one gets a warning, and does not stop a host.
+    #[arg(
+        long,
+        hide = true,
+        value_name = "MODE",
+        default_value = "periodic",
+        alias = "experimental-auto-compaction-mode"
+    )]
+    auto_compaction_mode: String,
+    #[arg(
+        long,
+        hide = true,
+        value_name = "RETENTION",
+        default_value = "0",
+        alias = "experimental-auto-compaction-retention"
+    )]
+    auto_compaction_retention: String,
 }
 
 #[derive(clap::ValueEnum, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -234,6 +252,18 @@ impl Settings {
     /// Whether the name in a client's certificate counts as a user.
     pub fn has_certificate_users(&self) -> bool {
         self.client_cert_auth
+    }
+
+    /// How much history automatic compaction keeps. `None` if it is off.
+    pub fn retention(&self) -> Option<Retention> {
+        self.parse_retention().ok().flatten()
+    }
+
+    fn parse_retention(&self) -> Result<Option<Retention>, String> {
+        Retention::parse(
+            self.auto_compaction_mode.trim(),
+            self.auto_compaction_retention.trim(),
+        )
     }
 
     /// Each URL to listen at, with its option.
@@ -350,6 +380,11 @@ impl Settings {
     /// Warnings about options that will not have the expected effect.
     pub(super) fn notes(&self) -> Vec<String> {
         let mut notes: Vec<String> = Vec::new();
+        if let Err(why) = self.parse_retention() {
+            notes.push(format!(
+                "{why}, so automatic compaction is off. Correct that option"
+            ));
+        }
         let restricts_tls = !self.cipher_suites.is_empty() || self.tls_min_version > TlsVersion::V12;
         if restricts_tls && self.cert_file.is_none() {
             notes

@@ -16,6 +16,12 @@ fn compared(settings: &Settings) -> roster::Settings {
             text(settings.watch_progress_notify_interval),
         ),
         ("auth-token-ttl", settings.auth_token_ttl.to_string()),
+        (
+            "auto-compaction-retention",
+            settings
+                .retention()
+                .map_or_else(|| "0".to_owned(), |kept| kept.to_string()),
+        ),
         ("max-txn-ops", settings.max_txn_ops.to_string()),
         ("max-request-bytes", settings.max_request_bytes.to_string()),
         (

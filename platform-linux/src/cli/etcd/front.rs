@@ -14,6 +14,7 @@ use clap::FromArgMatches;
 use ostrakon_core::store::{Layout, SeatNumber};
 
 pub use super::args::{REQUEST_BYTES_MAX, Settings, Source, TlsVersion};
+pub use super::auto_compaction::Retention;
 pub use super::copied::Copied;
 pub use super::url::{Scheme, Url};
 pub use crate::cli::kv::sorted::{Sorted, Sorter};

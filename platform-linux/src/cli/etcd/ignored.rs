@@ -3,7 +3,7 @@
 
 /// Options that take a value. Any name may have the prefix `experimental-`.
 const WITH_VALUE: &str = "\
-    auth-token auto-compaction-mode auto-compaction-retention backend-batch-interval backend-batch-limit \
+    auth-token backend-batch-interval backend-batch-limit \
     backend-bbolt-freelist-type bootstrap-defrag-threshold-megabytes client-cert-file client-key-file \
     compact-hash-check-time compaction-batch-limit compaction-sleep-interval corrupt-check-time data-dir \
     discovery discovery-cacert discovery-cert discovery-dial-timeout discovery-endpoints discovery-fallback \
@@ -31,14 +31,13 @@ const SWITCHES: &str = "\
     unsafe-no-fsync";
 
 /// Option name prefixes, each with the reason why those options do not apply.
-const REASONS: [(&str, &str); 5] = [
+const REASONS: [(&str, &str); 4] = [
     (
         "data-dir",
         "the keys are on the device, and `kv import` brings those of etcd",
     ),
     ("peer-", "the hosts know one another by the key on the device"),
     ("quota-", "the size of the store is its quota"),
-    ("auto-compaction-", "the history ends by size"),
     ("enable-v2", "there is no API v2"),
 ];
 

@@ -7,6 +7,7 @@
 //! - `copied`: the records that the gateway program sends to `kv import`.
 
 mod args;
+mod auto_compaction;
 mod compared;
 mod config_file;
 mod copied;
