@@ -111,8 +111,10 @@ impl Client {
     ) -> Result<A, Error> {
         let mut stream = self.open(method)?;
         stream.send(request, true)?;
-        let answer = stream.next()?.ok_or_else(|| broken("a call without an answer"))?;
-        match stream.next::<A>()? {
+        let answer = stream
+            .receive()?
+            .ok_or_else(|| broken("a call without an answer"))?;
+        match stream.receive::<A>()? {
             None => Ok(answer),
             Some(_) => Err(broken("a call with two answers")),
         }
@@ -126,7 +128,8 @@ impl Client {
         Ok((watcher, first))
     }
 
-    fn open(&self, method: &str) -> Result<Stream, Error> {
+    /// Opens a streaming call, such as `Lease/LeaseKeepAlive`.
+    pub fn open(&self, method: &str) -> Result<Stream, Error> {
         let mut request = http::Request::post(format!("http://{}/etcdserverpb.{method}", self.addr))
             .header("content-type", "application/grpc")
             .header("te", "trailers");
@@ -159,7 +162,7 @@ impl Watcher {
     /// Waits for the next answer.
     pub fn answer(&mut self) -> Result<WatchAnswer, Error> {
         self.0
-            .next()?
+            .receive()?
             .ok_or_else(|| broken("the stream of a watch has ended"))
     }
 
@@ -186,7 +189,8 @@ impl Watcher {
     }
 }
 
-struct Stream {
+/// A streaming call.
+pub struct Stream {
     runtime: Rc<Runtime>,
     timeout: Duration,
     requests: SendStream<Bytes>,
@@ -197,19 +201,20 @@ struct Stream {
 }
 
 impl Stream {
-    fn send(&mut self, message: &impl Message, is_last: bool) -> Result<(), Error> {
+    /// Queues a message as its own frame, without waiting for the server.
+    pub fn send(&mut self, message: &impl Message, is_last: bool) -> Result<(), Error> {
         let length = u32::try_from(message.encoded_len()).map_err(broken)?;
         let frame = [&[0][..], &length.to_be_bytes(), &message.encode_to_vec()].concat();
         self.requests.send_data(frame.into(), is_last).map_err(broken)
     }
 
     /// The next message, or `None` after the status OK.
-    fn next<M: Message + Default>(&mut self) -> Result<Option<M>, Error> {
-        let message = wait(&Rc::clone(&self.runtime), self.timeout, self.receive())?;
+    pub fn receive<M: Message + Default>(&mut self) -> Result<Option<M>, Error> {
+        let message = wait(&Rc::clone(&self.runtime), self.timeout, self.receive_bytes())?;
         message.map(M::decode).transpose().map_err(broken)
     }
 
-    async fn receive(&mut self) -> Result<Option<Bytes>, Error> {
+    async fn receive_bytes(&mut self) -> Result<Option<Bytes>, Error> {
         let body = match &mut self.body {
             Some(body) => body,
             empty => {

@@ -1,5 +1,6 @@
 //! The part of the etcd front's tests that CI runs. `cargo xtask etcd` has the long runs.
 
+mod backlogs;
 mod calls;
 mod clients;
 mod gets;

@@ -1,6 +1,9 @@
 //! Single calls of one front, with their answers, limits and errors.
 
+mod budgets;
 mod client;
+mod compaction;
+mod connections;
 mod damage;
 mod front;
 mod grpc;

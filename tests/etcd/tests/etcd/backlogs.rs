@@ -1,0 +1,92 @@
+//! Streams whose requests pile up during a failover.
+
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+
+use ostrakon_etcd_tests::client::{Client, Stream};
+use ostrakon_etcd_tests::messages::{Grant, KeepAlive, LeaseAnswer, WatchAnswer, WatchOp, WatchRequest};
+use ostrakon_etcd_tests::requests::{put, watch};
+use ostrakon_harness::failure::{During, Result};
+use ostrakon_harness::fronts::{Fault, Role};
+
+use crate::reports::on;
+
+const HOSTS: [Role; 3] = [Role::Voter, Role::Voter, Role::Front];
+
+/// The encoded length of a keep-alive or a status request between gateway and leader.
+const CONTROL_BYTES: u64 = 9;
+
+/// How many such requests the gateway has sent, if it has sent nothing else.
+fn store_requests(addr: SocketAddr) -> Result<u64> {
+    let (mut socket, mut text): (TcpStream, String) =
+        (TcpStream::connect(addr).during("connecting")?, String::new());
+    socket
+        .write_all(b"GET /metrics HTTP/1.0\r\n\r\n")
+        .during("asking for metrics")?;
+    socket.read_to_string(&mut text).during("reading metrics")?;
+    let line: &str = text
+        .lines()
+        .find(|line| line.starts_with("etcd_network_peer_sent_bytes_total"))
+        .unwrap();
+    Ok(line.rsplit(' ').next().unwrap().parse::<u64>().unwrap() / CONTROL_BYTES)
+}
+
+#[test]
+fn a_backlog_of_keep_alives_survives_a_failover_and_repeats_share_a_renewal() -> Result<()> {
+    const LEASES: i64 = 100;
+    // More than a stream's window holds.
+    const KEEP_ALIVES: i64 = 30_000;
+    on(&HOSTS, |fronts| {
+        let client: Client = Client::connect(fronts.addr(2))?;
+        for id in 1..=LEASES {
+            client.call(&Grant { id, ttl: 600 })?;
+        }
+        let (mut stream, before): (Stream, u64) = (
+            client.open("Lease/LeaseKeepAlive")?,
+            store_requests(fronts.addr(2))?,
+        );
+        fronts.strike(fronts.leader()?, Fault::Freeze)?;
+        // Lease 0 does not exist.
+        let ids = || (0..KEEP_ALIVES).map(|number| number % (LEASES + 1));
+        ids().try_for_each(|id| stream.send(&KeepAlive { id }, false))?;
+        client.call(&put("shares", "the connection"))?;
+        for id in ids() {
+            let answer: LeaseAnswer = stream.receive()?.unwrap();
+            assert_eq!((answer.id, answer.ttl > 0), (id, id > 0));
+        }
+        let renewals: u64 = store_requests(fronts.addr(2))? - before;
+        assert!(
+            (LEASES..KEEP_ALIVES / 3).contains(&(renewals as i64)),
+            "{renewals}"
+        );
+        Ok(())
+    })
+}
+
+#[test]
+fn pipelined_watch_creations_survive_a_failover_and_share_store_requests() -> Result<()> {
+    const WATCHES: i64 = 20_000;
+    on(&HOSTS, |fronts| {
+        let client: Client = Client::connect(fronts.addr(2))?;
+        let (mut stream, before): (Stream, u64) =
+            (client.open("Watch/Watch")?, store_requests(fronts.addr(2))?);
+        fronts.strike(fronts.leader()?, Fault::Freeze)?;
+        for id in 0..WATCHES {
+            let op: Option<WatchOp> = Some(WatchOp::Create(watch(&id.to_string(), 0)));
+            stream.send(&WatchRequest { op }, false)?;
+        }
+        for id in 0..WATCHES {
+            let answer: WatchAnswer = stream.receive()?.unwrap();
+            assert_eq!(
+                (answer.watch_id, answer.created, answer.canceled),
+                (id, true, false)
+            );
+        }
+        let requests: u64 = store_requests(fronts.addr(2))? - before;
+        assert!((1..WATCHES / 10).contains(&(requests as i64)), "{requests}");
+        client.call(&put("12345", ""))?;
+        let answer: WatchAnswer = stream.receive()?.unwrap();
+        assert_eq!((answer.watch_id, answer.events.len()), (12_345, 1));
+        Ok(())
+    })
+}

@@ -1,0 +1,113 @@
+//! The memory budget for large requests.
+
+use bytes::Bytes;
+use futures_util::future::{join_all, select_all};
+use h2::SendStream;
+use h2::client::{ResponseFuture, SendRequest};
+use hyper::Request;
+use ostrakon_etcd_tests::requests::put;
+use ostrakon_harness::bench::{Bench, Mount};
+use prost::Message;
+use rustix::process::Signal;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use super::client::Client;
+use super::front::{Front, PATIENCE, store};
+
+const MIB: u64 = 1 << 20;
+
+fn put_request() -> hyper::http::request::Builder {
+    Request::post("http://front/etcdserverpb.KV/Put").header("content-type", "application/grpc")
+}
+
+fn prefix(length: usize) -> Vec<u8> {
+    [&[0][..], &(length as u32).to_be_bytes()].concat()
+}
+
+/// A connection whose requests announce 8 MiB each, and then send nothing.
+struct Announcer(SendRequest<Bytes>, Vec<SendStream<Bytes>>);
+
+impl Announcer {
+    async fn connect(front: &Front) -> Self {
+        let (calls, connection) = h2::client::handshake(TcpStream::connect(&front.addr).await.unwrap())
+            .await
+            .unwrap();
+        tokio::spawn(connection);
+        Self(calls, Vec::new())
+    }
+
+    async fn announce(&mut self) -> ResponseFuture {
+        let mut calls: SendRequest<Bytes> = self.0.clone().ready().await.unwrap();
+        let (response, mut body): (ResponseFuture, SendStream<Bytes>) = calls
+            .send_request(put_request().body(()).unwrap(), false)
+            .unwrap();
+        body.send_data(prefix(8 * MIB as usize - 5).into(), false)
+            .unwrap();
+        self.1.push(body);
+        response
+    }
+}
+
+async fn error_message(response: ResponseFuture) -> String {
+    let response = timeout(PATIENCE, response).await.unwrap().unwrap();
+    response.headers()["grpc-message"]
+        .to_str()
+        .unwrap()
+        .replace("%20", " ")
+}
+
+#[tokio::test]
+async fn an_excess_request_is_refused_before_its_transfer_and_a_stalled_one_yields() {
+    let bench: Bench = store("8M");
+    let front: Front = Front::alone(
+        &bench,
+        &["--no-leader-timeout=1h", "--max-request-bytes=10485760"],
+    );
+    let (mut announcers, mut stalled): (Vec<Announcer>, Vec<ResponseFuture>) = (Vec::new(), Vec::new());
+    for _ in 0..3 {
+        announcers.push(Announcer::connect(&front).await);
+    }
+    for number in 0..64 {
+        stalled.push(announcers[number % 2].announce().await);
+    }
+    let observer: Client = front.client().await;
+    observer
+        .wait_for_metric("ostrakon_etcd_request_bytes", |held| held == 512 * MIB)
+        .await;
+    let refusal: String = error_message(announcers[2].announce().await).await;
+    assert_eq!(refusal, "etcdserver: too many requests");
+    let (failure, _, _) = select_all(
+        stalled
+            .into_iter()
+            .map(|response| Box::pin(error_message(response))),
+    )
+    .await;
+    assert!(failure.contains("arrives too slowly"), "{failure}");
+    assert!(!front.log().contains("was disconnected"), "{}", front.log());
+}
+
+#[tokio::test]
+async fn only_a_few_large_requests_are_copied_for_the_leader_at_once() {
+    const PUTS: u64 = 30;
+    const SENT: &str = "etcd_network_peer_sent_bytes_total{To=\"leader\"}";
+    let bench: Bench = store("64M");
+    let voter: Mount = bench.voter(&[]);
+    let front: Front = Front::alone(&bench, &["--no-leader-timeout=1h"]);
+    let client: Client = front.client().await;
+    client.put("a", "").await;
+    voter.signal(Signal::KILL);
+    let message: Vec<u8> = put("a", &"v".repeat(MIB as usize)).encode_to_vec();
+    let body: Bytes = [prefix(message.len()), message].concat().into();
+    let sent_bytes = async {
+        client
+            .wait_for_metric("etcd_server_proposals_pending", |pending| pending == PUTS)
+            .await;
+        client.metric(SENT).await
+    };
+    let copied: u64 = tokio::select! {
+        _ = join_all((0..PUTS).map(|_| client.send(put_request(), body.clone()))) => panic!("there is no leader"),
+        bytes = sent_bytes => bytes,
+    };
+    assert!((20 * MIB..25 * MIB).contains(&copied), "{copied}");
+}

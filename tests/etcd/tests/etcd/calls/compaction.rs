@@ -1,0 +1,58 @@
+//! `--auto-compaction-*`. The gateway's own tests cover the schedule.
+
+use std::time::{Duration, Instant};
+
+use ostrakon_etcd_tests::client::{Client, Error, OUT_OF_RANGE};
+use ostrakon_etcd_tests::messages::Range;
+use ostrakon_etcd_tests::requests::{get, put};
+use ostrakon_harness::bench::Bench;
+use ostrakon_harness::failure::{Result, ensure};
+use ostrakon_harness::fronts::{Fault, Role};
+use ostrakon_harness::wait::retry;
+
+use super::front::{Front, store};
+use crate::reports::on;
+
+#[test]
+fn the_history_is_compacted_after_its_retention_and_through_a_failover() -> Result<()> {
+    const RETENTION: Duration = Duration::from_millis(500);
+    on(&[], |fronts| {
+        for _ in 0..2 {
+            fronts.add(Role::Both, &["--auto-compaction-retention=500ms"])?;
+        }
+        let leader: usize = fronts.leader()?;
+        let client: Client = Client::connect(fronts.addr(1 - leader))?;
+        let expect_compaction = || -> Result<()> {
+            let revision: i64 = client.call(&put("key", "old"))?.header.revision;
+            let replaced_after: Instant = Instant::now();
+            client.call(&put("key", "new"))?;
+            retry("a compaction", || {
+                let read = client.call(&Range {
+                    revision,
+                    ..get("key")
+                });
+                ensure(matches!(read, Err(Error::Status(OUT_OF_RANGE, _))), || {
+                    format!("{read:?}")
+                })
+            })?;
+            assert!(replaced_after.elapsed() >= RETENTION);
+            assert_eq!(client.call(&get("key"))?.kvs[0].value, "new");
+            Ok(())
+        };
+        expect_compaction()?;
+        fronts.strike(leader, Fault::Kill)?;
+        expect_compaction()
+    })
+}
+
+#[test]
+fn the_log_names_the_retention_or_why_there_is_none() {
+    let bench: Bench = store("8M");
+    let variables: [(&str, &str); 2] = [
+        ("ETCD_AUTO_COMPACTION_MODE", "revision"),
+        ("ETCD_AUTO_COMPACTION_RETENTION", "1000"),
+    ];
+    Front::with_variables(&bench, &[], &variables).wait_for_log("keeps 1000 revisions of history");
+    Front::alone(&bench, &["--auto-compaction-retention", "soon"])
+        .wait_for_log("found \"soon\", expected a number of hours");
+}

@@ -1,0 +1,87 @@
+//! Clients with other HTTP/2 stacks, and the log lines for closed connections.
+
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpStream};
+use std::path::PathBuf;
+
+use ostrakon_harness::bench::Bench;
+use ostrakon_harness::{processes, skipped};
+
+use super::front::{Front, PATIENCE, store};
+
+/// Debian's package installs grpcio for this interpreter only.
+const PYTHON: &str = "/usr/bin/python3";
+
+/// Puts and gets a key through each target. Later calls refer to the header table of the first.
+const C_CORE_CLIENT: &str = r#"
+import grpc, sys
+for target in sys.argv[1:]:
+    channel = grpc.insecure_channel(target, options=[("grpc.enable_http_proxy", 0)])
+    for value in (b"1", b"2", b"3"):
+        channel.unary_unary("/etcdserverpb.KV/Put")(b"\n\x01k\x12\x01" + value, timeout=60)
+        print(channel.unary_unary("/etcdserverpb.KV/Range")(b"\n\x01k", timeout=60)[-3:-2].decode(), end="")
+"#;
+
+#[test]
+fn a_client_on_the_c_core_works_with_two_endpoints_and_with_a_unix_socket() {
+    if processes::run(PYTHON, &["-c", "import grpc"]).is_err() {
+        return skipped::note(
+            "gRPC's C core",
+            "grpcio is not there; the package python3-grpcio brings it",
+        );
+    }
+    let bench: Bench = store("8M");
+    let socket: PathBuf = bench.image().with_file_name("etcd.sock");
+    let socket_url: String = format!("unix://{}", socket.display());
+    let first: Front = Front::with_voter(&bench, &["--listen-client-urls", &socket_url]);
+    let second: Front = Front::alone(&bench, &[]);
+    let both: String = format!("ipv4:{},{}", first.addr, second.addr);
+    let values: String = processes::run(PYTHON, &["-c", C_CORE_CLIENT, &both, &socket_url]).unwrap();
+    assert_eq!(values, "123123");
+}
+
+#[test]
+fn each_connection_that_the_gateway_closes_is_logged_with_the_reason() {
+    const HTTP2: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+    let bench: Bench = store("8M");
+    let front: Front = Front::alone(&bench, &[]);
+    let send = |bytes: &[u8]| -> TcpStream {
+        let mut socket: TcpStream = TcpStream::connect(&front.addr).unwrap();
+        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket.write_all(bytes).unwrap();
+        socket
+    };
+    for hangup in [&b""[..], b"GET /vers", b"GET /version HTTP/1.1\r\n\r\n", HTTP2] {
+        let mut socket: TcpStream = send(hangup);
+        socket.shutdown(Shutdown::Write).unwrap();
+        socket.read_to_end(&mut Vec::new()).unwrap();
+    }
+    let violations: [(Vec<u8>, &str); 3] = [
+        (
+            b"\x16\x03\x01 no HTTP\r\n\r\n".to_vec(),
+            "HTTP/1: invalid HTTP method",
+        ),
+        (
+            [HTTP2, b"\0\0\x02\x01\x04\0\0\0\x01\x41\x05"].concat(),
+            "HTTP/2: it sent a header block that is not valid HPACK",
+        ),
+        // A DATA frame without a stream.
+        (
+            [HTTP2, b"\0\0\x01\0\0\0\0\0\x01x"].concat(),
+            "HTTP/2: connection error detected",
+        ),
+    ];
+    for (bytes, reason) in &violations {
+        let socket: TcpStream = send(bytes);
+        front.wait_for_log(&format!(
+            "{} was disconnected: {reason}",
+            socket.local_addr().unwrap()
+        ));
+    }
+    assert_eq!(
+        front.log().matches("was disconnected").count(),
+        violations.len(),
+        "{}",
+        front.log()
+    );
+}
