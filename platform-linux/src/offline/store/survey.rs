@@ -450,6 +450,10 @@ impl<'a> Pass<'a> {
         let (codec, Some(map)) = (&self.source.codec, map.filter(|_| has_orphans)) else {
             return Ok(());
         };
+        // The map of an outdated checkpoint says nothing about the pages that a leader has written since.
+        if !self.found.flaws.is_empty() && self.found.is_outdated(self.source)? {
+            return Ok(());
+        }
         let zones = HashSet::<u32>::from_iter(codec.zones(map));
         for place in codec.taken(map).filter(|place| !zones.contains(place)) {
             if !self.found.used_pages.insert(place) {
@@ -486,7 +490,7 @@ impl<'a> Pass<'a> {
                 // A running leader has reused it, so no later pass confirms this flaw.
                 None if self.found.is_outdated(self.source)? => {
                     self.add_page_flaw(link, FlawKind::Rows(Vec::new(), None));
-                    continue;
+                    break;
                 }
                 None => return Err(ChangeError::Changed.into()),
             };
