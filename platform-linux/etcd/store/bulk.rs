@@ -1,11 +1,7 @@
-//! Queues large requests and large responses, so that only a few are in transfer at once.
+//! Queues large requests and large reads, so that only a few are in transfer at once.
 //!
 //! They share one connection to the leader, so more at once would only finish later, and hold their
 //! memory for longer.
-
-use std::pin::pin;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 
@@ -13,28 +9,22 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 const COPY_BYTES_MAX: usize = 24 << 20;
 const LARGE_REQUEST_BYTES: usize = 64 << 10;
 
-/// Only `LARGE_RESPONSES_MAX` responses grow beyond this size at once. The leader pauses the others.
-pub(super) const LARGE_RESPONSE_BYTES: usize = 2 << 20;
-const LARGE_RESPONSES_MAX: usize = 4;
-
-/// A paused response holds memory of the leader, which those ahead of it may need after a failover. So
-/// it continues if they make no progress for this long.
-const STANDSTILL_TIME: Duration = Duration::from_secs(2);
+/// Only `LARGE_READS_MAX` reads grow beyond this size at once. The others are cancelled, and sent again in
+/// their turn, so that they hold no request slot meanwhile.
+const LARGE_READ_BYTES: usize = 2 << 20;
+const LARGE_READS_MAX: usize = 4;
 
 #[derive(Debug)]
 pub(super) struct BulkQueues {
     copy_bytes: Semaphore,
-    responses: Semaphore,
-    /// Counts the parts of large responses.
-    progress: AtomicU64,
+    reads: Semaphore,
 }
 
 impl BulkQueues {
     pub(super) const fn new() -> Self {
         Self {
             copy_bytes: Semaphore::const_new(COPY_BYTES_MAX),
-            responses: Semaphore::const_new(LARGE_RESPONSES_MAX),
-            progress: AtomicU64::new(0),
+            reads: Semaphore::const_new(LARGE_READS_MAX),
         }
     }
 
@@ -49,21 +39,32 @@ impl BulkQueues {
             .ok()
     }
 
-    /// Waits until a response may grow beyond `LARGE_RESPONSE_BYTES`.
-    pub(super) async fn admit_response(&self, has_leader: impl Fn() -> bool) -> Option<SemaphorePermit<'_>> {
-        let mut turn = pin!(self.responses.acquire());
-        loop {
-            let before: u64 = self.progress.load(Ordering::Relaxed);
-            match tokio::time::timeout(STANDSTILL_TIME, &mut turn).await {
-                Ok(permit) => return permit.ok(),
-                Err(_) if has_leader() && self.progress.load(Ordering::Relaxed) == before => return None,
-                Err(_) => {}
-            }
+    pub(super) const fn read_turn(&self) -> ReadTurn<'_> {
+        ReadTurn {
+            queue: &self.reads,
+            permit: None,
         }
     }
+}
 
-    pub(super) fn note_progress(&self) {
-        self.progress.fetch_add(1, Ordering::Relaxed);
+/// One read's place in the queue of large reads.
+pub(super) struct ReadTurn<'a> {
+    queue: &'a Semaphore,
+    permit: Option<SemaphorePermit<'a>>,
+}
+
+impl ReadTurn<'_> {
+    /// Whether a read may continue beyond this many bytes now.
+    pub(super) fn allows(&mut self, bytes: usize) -> bool {
+        if bytes > LARGE_READ_BYTES && self.permit.is_none() {
+            self.permit = self.queue.try_acquire().ok();
+        }
+        bytes <= LARGE_READ_BYTES || self.permit.is_some()
+    }
+
+    /// Waits until the read may have any size.
+    pub(super) async fn wait(&mut self) {
+        self.permit = self.queue.acquire().await.ok();
     }
 }
 
@@ -73,17 +74,15 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
-    async fn a_large_response_waits_for_its_turn_unless_the_others_stand_still() {
+    #[test]
+    fn only_a_few_reads_are_large_at_once() {
         let queues: BulkQueues = BulkQueues::new();
-        let admit = || Box::pin(queues.admit_response(|| true));
-        let mut turns: Vec<SemaphorePermit<'_>> = (0..LARGE_RESPONSES_MAX)
-            .map(|_| admit().now_or_never().flatten().unwrap())
-            .collect();
-        let mut next = admit();
-        assert!((&mut next).now_or_never().is_none());
-        turns.pop();
-        turns.push(next.await.unwrap());
-        assert!(admit().await.is_none());
+        let mut running: Vec<ReadTurn<'_>> = (0..LARGE_READS_MAX).map(|_| queues.read_turn()).collect();
+        assert!(running.iter_mut().all(|turn| turn.allows(usize::MAX)));
+        let mut next: ReadTurn<'_> = queues.read_turn();
+        assert!(next.allows(LARGE_READ_BYTES) && !next.allows(LARGE_READ_BYTES + 1));
+        assert!(next.wait().now_or_never().is_none());
+        running.pop();
+        assert!(next.wait().now_or_never().is_some() && next.allows(usize::MAX));
     }
 }

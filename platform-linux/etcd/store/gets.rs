@@ -137,7 +137,7 @@ impl Store {
             revision,
             mut results,
             ..
-        } = self.collect(requester.account, in_flight, |_| false).await?;
+        } = self.collect(requester.account, in_flight).await?;
         let found = (revision, results.pop().and_then(|mut found| found.entries.pop()));
         if followers.is_empty() {
             return Ok(found);

@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bookmarks::Bookmarks;
-use bulk::{BulkQueues, LARGE_RESPONSE_BYTES};
+use bulk::{BulkQueues, ReadTurn};
 use gets::Gets;
 pub(crate) use link::Link;
 use meters::{Meters, Proposal, Stopwatch};
@@ -288,14 +288,25 @@ impl Store {
         };
         let proposal = (changes(true) || changes(false)).then(|| Proposal::begin(&self.meters));
         let bytes: usize = encoded_bytes(&request);
-        let _copy: Option<SemaphorePermit<'_>> = self.bulk.admit_request(bytes).await;
-        let (account, in_flight) = (
-            requester.account,
-            self.begin_stamped(requester, Lanes::Ordinary, StoreRequest::Request(&request))
-                .await?,
-        );
-        self.meters.traffic.sent_bytes.add(bytes);
-        let reply = self.collect(account, in_flight, changes).await;
+        let (account, mut turn): (&Arc<Account>, ReadTurn<'_>) = (requester.account, self.bulk.read_turn());
+        let reply: Result<Reply> = loop {
+            let copy: Option<SemaphorePermit<'_>> = self.bulk.admit_request(bytes).await;
+            let in_flight: InFlight<'_> = self
+                .begin_stamped(requester, Lanes::Ordinary, StoreRequest::Request(&request))
+                .await?;
+            self.meters.traffic.sent_bytes.add(bytes);
+            // A write must not be sent twice.
+            let may_grow = |collected: usize| -> bool { proposal.is_some() || turn.allows(collected) };
+            if let Some(reply) = self
+                .collect_while(account, in_flight, changes, may_grow)
+                .await
+                .transpose()
+            {
+                break reply;
+            }
+            drop(copy);
+            turn.wait().await;
+        };
         if let Some(mut proposal) = proposal {
             proposal.is_answered = !matches!(
                 reply,
@@ -347,7 +358,7 @@ impl Store {
             .begin_stamped(requester, lanes, StoreRequest::Request(&request))
             .await?;
         self.meters.traffic.sent_bytes.add(encoded_bytes(&request));
-        self.collect(requester.account, in_flight, |_| false).await
+        self.collect(requester.account, in_flight).await
     }
 
     pub(crate) async fn extension(
@@ -359,7 +370,7 @@ impl Store {
         let in_flight = self
             .begin_stamped(requester, lanes, StoreRequest::Extension(&extension))
             .await?;
-        let reply = self.collect(requester.account, in_flight, |_| false).await;
+        let reply = self.collect(requester.account, in_flight).await;
         self.handle_rejection(requester.account, reply, 0).await
     }
 
@@ -397,18 +408,28 @@ impl Store {
         let read = async {
             let one = [Op::Range(Range::of(Keys::One(b"\0health")))];
             let in_flight = self.begin(account, Lanes::Urgent, |store| store.send(&Request::of(&one)));
-            self.collect(account, in_flight.await, |_| false).await
+            self.collect(account, in_flight.await).await
         };
         tokio::try_join!(read, self.status(account.into())).map(drop)
     }
 
-    /// Reads a response to its end. `changes(succeeded)` says whether that branch of the request writes.
-    async fn collect(
+    /// Reads the response to a request other than a write transaction.
+    async fn collect(&self, account: &Arc<Account>, in_flight: InFlight<'_>) -> Result<Reply> {
+        let reply: Option<Reply> = self
+            .collect_while(account, in_flight, |_| false, |_| true)
+            .await?;
+        Ok(reply.ok_or(kv::Error::BadAnswer)?)
+    }
+
+    /// Reads a response to its end, or returns `None` once `may_grow` refuses its size so far.
+    /// `changes(succeeded)` says whether that branch of the request writes.
+    async fn collect_while(
         &self,
         account: &Arc<Account>,
         mut in_flight: InFlight<'_>,
         changes: impl Fn(bool) -> bool,
-    ) -> Result<Reply> {
+        mut may_grow: impl FnMut(usize) -> bool,
+    ) -> Result<Option<Reply>> {
         let mut reply = Reply {
             revision: 0,
             succeeded: false,
@@ -418,15 +439,9 @@ impl Store {
             usage: None,
             claim: account.open(Resource::ResponseBytes),
         };
-        let (mut is_large, mut _turn): (bool, Option<SemaphorePermit<'_>>) = (false, None);
         while let Some(part) = in_flight.next().await {
-            if is_large {
-                self.bulk.note_progress();
-            } else if reply.claim.amount() > LARGE_RESPONSE_BYTES && matches!(part, Ok(Part::Entry(..))) {
-                (is_large, _turn) = (
-                    true,
-                    Box::pin(self.bulk.admit_response(|| self.link.has_leader())).await,
-                );
+            if matches!(part, Ok(Part::Entry(..))) && !may_grow(reply.claim.amount()) {
+                return Ok(None);
             }
             if matches!(part, Ok(Part::Outcome { succeeded, .. }) if changes(succeeded)) {
                 in_flight.stopwatch.stop(&self.link, &self.meters.changes);
@@ -443,7 +458,7 @@ impl Store {
             }
         }
         self.note_revision(reply.revision);
-        Ok(reply)
+        Ok(Some(reply))
     }
 }
 

@@ -1,11 +1,13 @@
-//! The memory budget for large requests.
+//! The memory budgets for large requests and large reads.
 
 use bytes::Bytes;
 use futures_util::future::{join_all, select_all};
 use h2::SendStream;
 use h2::client::{ResponseFuture, SendRequest};
+use http_body_util::BodyExt;
 use hyper::Request;
-use ostrakon_etcd_tests::requests::put;
+use ostrakon_etcd_tests::messages::RangeAnswer;
+use ostrakon_etcd_tests::requests::{get_all, put};
 use ostrakon_harness::bench::{Bench, Mount};
 use prost::Message;
 use rustix::process::Signal;
@@ -17,8 +19,14 @@ use super::front::{Front, PATIENCE, store};
 
 const MIB: u64 = 1 << 20;
 
-fn put_request() -> hyper::http::request::Builder {
-    Request::post("http://front/etcdserverpb.KV/Put").header("content-type", "application/grpc")
+fn kv_request(method: &str) -> hyper::http::request::Builder {
+    Request::post(format!("http://front/etcdserverpb.KV/{method}")).header("content-type", "application/grpc")
+}
+
+fn framed(message: &impl Message) -> Bytes {
+    [prefix(message.encoded_len()), message.encode_to_vec()]
+        .concat()
+        .into()
 }
 
 fn prefix(length: usize) -> Vec<u8> {
@@ -40,7 +48,7 @@ impl Announcer {
     async fn announce(&mut self) -> ResponseFuture {
         let mut calls: SendRequest<Bytes> = self.0.clone().ready().await.unwrap();
         let (response, mut body): (ResponseFuture, SendStream<Bytes>) = calls
-            .send_request(put_request().body(()).unwrap(), false)
+            .send_request(kv_request("Put").body(()).unwrap(), false)
             .unwrap();
         body.send_data(prefix(8 * MIB as usize - 5).into(), false)
             .unwrap();
@@ -97,8 +105,7 @@ async fn only_a_few_large_requests_are_copied_for_the_leader_at_once() {
     let client: Client = front.client().await;
     client.put("a", "").await;
     voter.signal(Signal::KILL);
-    let message: Vec<u8> = put("a", &"v".repeat(MIB as usize)).encode_to_vec();
-    let body: Bytes = [prefix(message.len()), message].concat().into();
+    let body: Bytes = framed(&put("a", &"v".repeat(MIB as usize)));
     let sent_bytes = async {
         client
             .wait_for_metric("etcd_server_proposals_pending", |pending| pending == PUTS)
@@ -106,8 +113,29 @@ async fn only_a_few_large_requests_are_copied_for_the_leader_at_once() {
         client.metric(SENT).await
     };
     let copied: u64 = tokio::select! {
-        _ = join_all((0..PUTS).map(|_| client.send(put_request(), body.clone()))) => panic!("there is no leader"),
+        _ = join_all((0..PUTS).map(|_| client.send(kv_request("Put"), body.clone()))) => panic!("there is no leader"),
         bytes = sent_bytes => bytes,
     };
     assert!((20 * MIB..25 * MIB).contains(&copied), "{copied}");
+}
+
+#[tokio::test]
+async fn large_reads_that_wait_for_their_turn_are_complete() {
+    const KEYS: usize = 8;
+    let bench: Bench = store("64M");
+    let front: Front = Front::with_voter(&bench, &[]);
+    let client: Client = front.client().await;
+    let value: String = "v".repeat(MIB as usize / 2);
+    for key in 0..KEYS {
+        client
+            .send(kv_request("Put"), framed(&put(&key.to_string(), &value)))
+            .await;
+    }
+    let read = async |_| -> RangeAnswer {
+        let response = client.send(kv_request("Range"), framed(&get_all())).await;
+        RangeAnswer::decode(&response.collect().await.unwrap().to_bytes()[5..]).unwrap()
+    };
+    for answer in join_all((0..12).map(read)).await {
+        assert!(answer.kvs.len() == KEYS && answer.kvs.iter().all(|kv| kv.value == value));
+    }
 }
