@@ -172,7 +172,11 @@ impl Account {
         match (direction, self.unsent_bytes.load(Ordering::Relaxed)) {
             (Direction::FromClient, _) => self.used(Resource::RequestBytes) >= MIB,
             (Direction::ToClient, 0) => false,
-            (Direction::ToClient, unsent) => unsent >= MIB || exceeds_reserve(Resource::EventBytes),
+            (Direction::ToClient, unsent) => {
+                unsent >= MIB
+                    || exceeds_reserve(Resource::EventBytes)
+                    || exceeds_reserve(Resource::StreamBytes)
+            }
         }
     }
 
@@ -306,5 +310,14 @@ mod tests {
         assert!(account.holds_much(Direction::ToClient));
         drop(unsent);
         assert!(!account.holds_much(Direction::ToClient));
+    }
+
+    #[test]
+    fn requests_that_queue_behind_an_unread_response_count_against_its_client() {
+        let account: Arc<Account> = Account::new(Arc::default());
+        let _queued: Claim = account.claim(Resource::StreamBytes, MIB).unwrap();
+        assert!(!account.holds_much(Direction::ToClient));
+        let _unsent: Unsent = account.claim(Resource::ResponseBytes, 1).unwrap().into_unsent();
+        assert!(account.holds_much(Direction::ToClient));
     }
 }

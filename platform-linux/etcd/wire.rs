@@ -99,6 +99,8 @@ impl Wire {
             Self::Json => {
                 let mut text = String::new();
                 message.write(&mut text, &[]);
+                // The quota is charged by length, so keep no spare capacity.
+                text.shrink_to_fit();
                 Encoded::Heap(text.into_bytes())
             }
         }

@@ -18,7 +18,7 @@ use super::Caller;
 use super::access::{self, AuthContext};
 use crate::auth::Right;
 use crate::error::{AuthError, Error, Result};
-use crate::limits::Resource;
+use crate::limits::{Claim, Resource};
 use crate::log::RateLimitedLog;
 use crate::proto::{
     Done, Empty, GrantRequest, LeaseName, LeaseResponse, LeasesResponse, TimeToLiveRequest,
@@ -35,7 +35,7 @@ const RENEWALS_AT_ONCE: usize = 64;
 
 /// How many waiting keep-alives of one stream are read together. Those of the same lease share a renewal,
 /// because etcd's Go client repeats them twice a second during a failover.
-const BACKLOG_MAX: usize = 16_384;
+const BACKLOG_MAX: usize = 65_536;
 
 /// A backlog is renewed and answered in parts of this many keep-alives.
 const RESPONSES_AT_ONCE: usize = 1024;
@@ -159,12 +159,14 @@ pub(crate) async fn keep_alive(caller: &Caller, requests: Inbound, outbox: &Outb
 /// Renews each lease once, and responds to each keep-alive in order. All of them have arrived already, so
 /// one renewal serves them all.
 async fn renew_all(caller: &Caller, ids: &[i64], outbox: &Outbox) -> Result<()> {
+    let mut memory: Claim = caller.account.open(Resource::StreamBytes);
+    memory.overdraw(size_of_val(ids));
     let mut renewals: HashMap<i64, Renewal> = HashMap::new();
     for part in ids.chunks(RESPONSES_AT_ONCE) {
         let due: HashSet<i64> = part
             .iter()
             .copied()
-            .filter(|id| !renewals.contains_key(id))
+            .filter(|id| renewals.get(id).is_none_or(Renewal::is_outdated))
             .collect();
         // Complete these renewals first, so that a slow reader holds no request slot.
         let mut renewing = stream::iter(due)
@@ -189,13 +191,21 @@ struct Renewal {
 }
 
 impl Renewal {
+    fn seconds_left(&self) -> i64 {
+        self.ttl - self.renewed_at.elapsed().as_secs() as i64
+    }
+
+    /// Whether the lease may have expired since, while the client did not read.
+    fn is_outdated(&self) -> bool {
+        self.ttl > 0 && self.seconds_left() <= 0
+    }
+
     /// Clients count the TTL from the response, so a late one reports only what is left.
     fn response(&self, caller: &Caller) -> LeaseResponse {
-        let left: i64 = self.ttl - self.renewed_at.elapsed().as_secs() as i64;
         LeaseResponse {
             header: caller.header(self.revision),
             id: self.id,
-            ttl: left.max(self.ttl.min(TTL_MIN_SECONDS)),
+            ttl: self.seconds_left().max(self.ttl.min(TTL_MIN_SECONDS)),
         }
     }
 }

@@ -103,9 +103,10 @@ impl RequestBody {
         match (&self, &read) {
             // An HTTP/1 client reads the response only after it has sent the whole request.
             (Self::Http1(_), Err(Error::TooManyRequests)) => self.discard(bytes_max).await,
-            (Self::Http1(_), Err(error @ (Error::MessageTooLarge { .. } | Error::Unavailable(_)))) => {
-                log_disconnect(caller.origin, error.status().message());
+            (Self::Http1(_), Err(Error::MessageTooLarge { .. })) => {
+                log_disconnect(caller.origin, "its request is far above --max-request-bytes");
             }
+            (Self::Http1(_), Err(Error::Unavailable(reason))) => log_disconnect(caller.origin, reason),
             _ => {}
         }
         read

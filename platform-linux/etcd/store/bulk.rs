@@ -11,7 +11,7 @@ const LARGE_REQUEST_BYTES: usize = 64 << 10;
 
 /// Only `LARGE_READS_MAX` reads grow beyond this size at once. The others are cancelled, and sent again in
 /// their turn, so that they hold no request slot meanwhile.
-const LARGE_READ_BYTES: usize = 2 << 20;
+pub(super) const LARGE_READ_BYTES: usize = 2 << 20;
 const LARGE_READS_MAX: usize = 4;
 
 #[derive(Debug)]

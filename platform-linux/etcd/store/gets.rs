@@ -13,6 +13,7 @@ use bytes::Bytes;
 use ostrakon_linux::kv::{Entry, Op, Request};
 use tokio::sync::oneshot;
 
+use super::bulk::LARGE_READ_BYTES;
 use super::{MetadataStamp, Reply, Requester, Store, StoreRequest, encoded_bytes};
 use crate::error::Result;
 use crate::limits::Resource;
@@ -133,11 +134,19 @@ impl Store {
         let in_flight = self
             .send(requester, lanes, StoreRequest::Request(&request))
             .await?;
+        let is_small = |bytes: usize| -> bool { bytes <= LARGE_READ_BYTES };
         let Reply {
             revision,
             mut results,
             ..
-        } = self.collect(requester.account, in_flight).await?;
+        } = match self
+            .collect_while(requester.account, in_flight, |_| false, is_small)
+            .await?
+        {
+            Some(reply) => reply,
+            // A large value queues with the other large reads.
+            None => Box::pin(self.txn(requester, &[], [&get, &[]])).await?,
+        };
         let found = (revision, results.pop().and_then(|mut found| found.entries.pop()));
         if followers.is_empty() {
             return Ok(found);

@@ -17,8 +17,11 @@ mod pages;
 mod private;
 mod span;
 
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::task::Poll;
 
 use bookmarks::Bookmarks;
 use bulk::{BulkQueues, ReadTurn};
@@ -161,6 +164,21 @@ impl InFlight<'_> {
             _ => {}
         }
         part
+    }
+
+    /// Like `next`, but returns `None` as soon as a value begins to arrive that `is_too_long`.
+    async fn next_unless(
+        &mut self,
+        mut is_too_long: impl FnMut(usize) -> bool,
+    ) -> Option<Option<Result<Part, kv::Error>>> {
+        poll_fn(|context| {
+            let polled: Poll<Option<Result<Part, kv::Error>>> = pin!(self.next()).poll(context);
+            match polled {
+                Poll::Pending if is_too_long(self.answer.longest_value_bytes()) => Poll::Ready(None),
+                polled => polled.map(Some),
+            }
+        })
+        .await
     }
 }
 
@@ -439,10 +457,17 @@ impl Store {
             usage: None,
             claim: account.open(Resource::ResponseBytes),
         };
-        while let Some(part) = in_flight.next().await {
-            if matches!(part, Ok(Part::Entry(..))) && !may_grow(reply.claim.amount()) {
-                return Ok(None);
-            }
+        loop {
+            let part: Result<Part, kv::Error> =
+                match in_flight.next_unless(|value_bytes| !may_grow(value_bytes)).await {
+                    Some(None) => break,
+                    Some(Some(part))
+                        if !matches!(part, Ok(Part::Entry(..))) || may_grow(reply.claim.amount()) =>
+                    {
+                        part
+                    }
+                    _ => return Ok(None),
+                };
             if matches!(part, Ok(Part::Outcome { succeeded, .. }) if changes(succeeded)) {
                 in_flight.stopwatch.stop(&self.link, &self.meters.changes);
             }

@@ -106,6 +106,15 @@ impl Answer {
         std::future::poll_fn(|context| self.poll_part(context)).await
     }
 
+    /// For the gateway's memory budget: the longest value of 1 MiB or more that has begun to arrive, or 0.
+    /// The task that waits in `poll_part` is woken when this grows.
+    #[doc(hidden)]
+    pub fn longest_value_bytes(&self) -> usize {
+        self.mailbox
+            .as_ref()
+            .map_or(0, |mailbox| mailbox.longest_value_bytes())
+    }
+
     /// Takes the next part, or registers the task of `context` to be woken when it arrives.
     pub fn poll_part(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Part, Error>>> {
         let Some(mailbox) = &self.mailbox else {

@@ -80,6 +80,7 @@ impl Call {
         self.idle_since = None;
         Some(match piece {
             Piece::Item(item) => {
+                self.mailbox.announce_value(item.value_bytes as usize);
                 self.partial_entry = Some((
                     item.role,
                     entry(&item, std::mem::take(&mut self.long_key)),

@@ -36,6 +36,7 @@ pub(super) enum Delivery {
 pub(super) struct Mailbox {
     content: Mutex<Content>,
     unread_bytes: AtomicUsize,
+    longest_value_bytes: AtomicUsize,
     is_cancelled: AtomicBool,
 }
 
@@ -61,6 +62,19 @@ impl Mailbox {
         let reader = content.reader.take();
         drop(content);
         reader.into_iter().for_each(Waker::wake);
+    }
+
+    /// Notes that a value of this length has begun to arrive. A long one wakes the reader.
+    pub(super) fn announce_value(&self, bytes: usize) {
+        if bytes >= PAUSE_BYTES {
+            self.longest_value_bytes.fetch_max(bytes, Ordering::SeqCst);
+            let reader: Option<Waker> = self.content().reader.take();
+            reader.into_iter().for_each(Waker::wake);
+        }
+    }
+
+    pub(super) fn longest_value_bytes(&self) -> usize {
+        self.longest_value_bytes.load(Ordering::SeqCst)
     }
 
     pub(super) fn take(&self, reader: &Waker) -> Poll<Delivery> {

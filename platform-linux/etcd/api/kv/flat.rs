@@ -14,8 +14,8 @@ use crate::error::{Error, Result};
 use crate::proto::{DeleteResponse, Header, PutResponse, ResponseOp, TxnResponse};
 use crate::store::{OpResult, encoded_bytes, key_value};
 
-/// The length of the stamp in a request.
-const PRECONDITION_BYTES: usize = 9;
+/// The encoded length of a `MetadataStamp`.
+const STAMP_BYTES: usize = 9;
 
 /// An operation with its value, lease or branch resolved.
 pub(super) enum Action<'a> {
@@ -116,7 +116,7 @@ impl<'a> StoreTxn<'a> {
             otherwise: &self.lists[1],
         };
         self.longest_list() <= layout.list_length()
-            && encoded_bytes(&request) + PRECONDITION_BYTES <= layout.request_bytes()
+            && encoded_bytes(&request) + STAMP_BYTES <= layout.request_bytes()
     }
 }
 

@@ -89,7 +89,7 @@ pub(crate) async fn txn(caller: &Caller, request: TxnRequest) -> Result<TxnRespo
         .link
         .layout_for(request::longest_key(&request))
         .await;
-    // etcd applies this limit only to what it logs.
+    // etcd applies this limit only to writes.
     let only_reads: bool = request
         .success
         .iter()

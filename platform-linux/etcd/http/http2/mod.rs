@@ -1,6 +1,6 @@
 //! Serves an HTTP/2 connection with h2, and runs each request in its own task.
 //!
-//! hyper's HTTP/2 server would not do: it reopens a stream's window as soon as a frame is read, so the
+//! hyper's HTTP/2 server is unsuitable: it reopens a stream's window as soon as a frame is read, so the
 //! gateway could either buffer small frames or throttle their sender, but not both (see `inbound`).
 
 mod authority;
@@ -34,9 +34,8 @@ pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// Above the per-connection quotas, so that a client gets an error instead of queueing silently.
 const STREAMS_MAX: u32 = 8192;
 
-/// How far a client may send ahead on one stream. etcd's Go client repeats unanswered keep-alives, so a
-/// larger window would only fill with duplicates.
-const STREAM_WINDOW_BYTES: u32 = 256 << 10;
+/// How far a client may send ahead on one stream.
+const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 
 /// The quota ends a stream before this window closes, so busy streams never block other calls.
 const CONNECTION_WINDOW_BYTES: u32 = 4 * STREAM_BYTES_PER_CONNECTION as u32;

@@ -34,11 +34,12 @@ fn store_requests(addr: SocketAddr) -> Result<u64> {
 #[test]
 fn a_backlog_of_keep_alives_survives_a_failover_and_repeats_share_a_renewal() -> Result<()> {
     const LEASES: i64 = 100;
-    // More than a stream's window holds.
-    const KEEP_ALIVES: i64 = 30_000;
+    // These ids take 15 bytes per keep-alive, so the backlog exceeds a stream's window of 1 MiB.
+    const UNKNOWN_ID: i64 = 1 << 60;
+    const KEEP_ALIVES: i64 = 72_000;
     on(&HOSTS, |fronts| {
         let client: Client = Client::connect(fronts.addr(2))?;
-        for id in 1..=LEASES {
+        for id in UNKNOWN_ID + 1..=UNKNOWN_ID + LEASES {
             client.call(&Grant { id, ttl: 600 })?;
         }
         let (mut stream, before): (Stream, u64) = (
@@ -46,13 +47,12 @@ fn a_backlog_of_keep_alives_survives_a_failover_and_repeats_share_a_renewal() ->
             store_requests(fronts.addr(2))?,
         );
         fronts.strike(fronts.leader()?, Fault::Freeze)?;
-        // Lease 0 does not exist.
-        let ids = || (0..KEEP_ALIVES).map(|number| number % (LEASES + 1));
+        let ids = || (0..KEEP_ALIVES).map(|number| UNKNOWN_ID + number % (LEASES + 1));
         ids().try_for_each(|id| stream.send(&KeepAlive { id }, false))?;
         client.call(&put("shares", "the connection"))?;
         for id in ids() {
             let answer: LeaseAnswer = stream.receive()?.unwrap();
-            assert_eq!((answer.id, answer.ttl > 0), (id, id > 0));
+            assert_eq!((answer.id, answer.ttl > 0), (id, id != UNKNOWN_ID));
         }
         let renewals: u64 = store_requests(fronts.addr(2))? - before;
         assert!(

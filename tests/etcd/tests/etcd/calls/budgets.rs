@@ -6,8 +6,8 @@ use h2::SendStream;
 use h2::client::{ResponseFuture, SendRequest};
 use http_body_util::BodyExt;
 use hyper::Request;
-use ostrakon_etcd_tests::messages::RangeAnswer;
-use ostrakon_etcd_tests::requests::{get_all, put};
+use ostrakon_etcd_tests::messages::{Range, RangeAnswer};
+use ostrakon_etcd_tests::requests::{get, put};
 use ostrakon_harness::bench::{Bench, Mount};
 use prost::Message;
 use rustix::process::Signal;
@@ -18,6 +18,7 @@ use super::client::Client;
 use super::front::{Front, PATIENCE, store};
 
 const MIB: u64 = 1 << 20;
+const SENT: &str = "etcd_network_peer_sent_bytes_total{To=\"leader\"}";
 
 fn kv_request(method: &str) -> hyper::http::request::Builder {
     Request::post(format!("http://front/etcdserverpb.KV/{method}")).header("content-type", "application/grpc")
@@ -98,7 +99,6 @@ async fn an_excess_request_is_refused_before_its_transfer_and_a_stalled_one_yiel
 #[tokio::test]
 async fn only_a_few_large_requests_are_copied_for_the_leader_at_once() {
     const PUTS: u64 = 30;
-    const SENT: &str = "etcd_network_peer_sent_bytes_total{To=\"leader\"}";
     let bench: Bench = store("64M");
     let voter: Mount = bench.voter(&[]);
     let front: Front = Front::alone(&bench, &["--no-leader-timeout=1h"]);
@@ -120,22 +120,47 @@ async fn only_a_few_large_requests_are_copied_for_the_leader_at_once() {
 }
 
 #[tokio::test]
-async fn large_reads_that_wait_for_their_turn_are_complete() {
-    const KEYS: usize = 8;
-    let bench: Bench = store("64M");
-    let front: Front = Front::with_voter(&bench, &[]);
+async fn large_reads_wait_for_their_turn_and_are_complete() {
+    const READS: u64 = 8;
+    let bench: Bench = Bench::empty();
+    bench.expect(
+        0,
+        &Vec::from_iter("format IMAGE --size 64M --quorum-count 1 --store --store-request-max 4M".split(' ')),
+    );
+    let front: Front = Front::with_voter(&bench, &["--max-request-bytes=4000000"]);
     let client: Client = front.client().await;
-    let value: String = "v".repeat(MIB as usize / 2);
-    for key in 0..KEYS {
-        client
-            .send(kv_request("Put"), framed(&put(&key.to_string(), &value)))
-            .await;
+    let value: String = "v".repeat(3 * MIB as usize);
+    for (key, part) in ["a1", "a2", "a3", "a4", "a5", "a6"]
+        .map(|key| (key, &value[..MIB as usize / 2]))
+        .into_iter()
+        .chain([("b", &*value)])
+    {
+        client.send(kv_request("Put"), framed(&put(key, part))).await;
     }
-    let read = async |_| -> RangeAnswer {
-        let response = client.send(kv_request("Range"), framed(&get_all())).await;
-        RangeAnswer::decode(&response.collect().await.unwrap().to_bytes()[5..]).unwrap()
-    };
-    for answer in join_all((0..12).map(read)).await {
-        assert!(answer.kvs.len() == KEYS && answer.kvs.iter().all(|kv| kv.value == value));
+    // Many values, and a single one that is known to be large before it has arrived.
+    for range in [
+        Range {
+            range_end: "b".into(),
+            ..get("a")
+        },
+        Range {
+            range_end: "c".into(),
+            ..get("b")
+        },
+    ] {
+        let read = async |_| {
+            let response = client.send(kv_request("Range"), framed(&range)).await;
+            let answer: RangeAnswer =
+                RangeAnswer::decode(&response.collect().await.unwrap().to_bytes()[5..]).unwrap();
+            assert!(answer.kvs.iter().flat_map(|kv| &kv.value).eq(value.as_bytes()));
+        };
+        let before: u64 = client.metric(SENT).await;
+        read(0).await;
+        let after_one: u64 = client.metric(SENT).await;
+        join_all((0..READS).map(read)).await;
+        let requests: u64 = (client.metric(SENT).await - after_one) / (after_one - before);
+        assert!((READS + 1..2 * READS).contains(&requests), "{requests}");
     }
+    let response = client.send(kv_request("Range"), framed(&get("b"))).await;
+    assert!(response.collect().await.unwrap().to_bytes().len() > value.len());
 }
