@@ -50,6 +50,9 @@ impl Retention {
 impl fmt::Display for Retention {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
+            Self::Time(time) if time.as_nanos().is_multiple_of(HOUR.as_nanos()) => {
+                write!(f, "{}h", time.as_secs() / HOUR.as_secs())
+            }
             Self::Time(time) => humantime::format_duration(time).fmt(f),
             Self::Revisions(count) => write!(f, "{count} revisions"),
         }

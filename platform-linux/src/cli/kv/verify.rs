@@ -90,6 +90,7 @@ pub(super) fn verify(args: &Args) -> Result<Exit, CommandError> {
         return Ok(Exit::Failed.because(why));
     }
     let mut source = Source::open(&volume)?;
+    let mut skipped: &str = "";
     let (pages, flaws, lacks_pages): (usize, Vec<Flaw>, bool) =
         match online::verify(&source, &mut progress::of("pages checked"))? {
             Verified::Consistent(survey) => {
@@ -99,6 +100,7 @@ pub(super) fn verify(args: &Args) -> Result<Exit, CommandError> {
             }
             Verified::Changing { pages, flaws } => {
                 args.report(&flaws, &[]);
+                skipped = ", without those that clients wrote meanwhile";
                 (pages, flaws, false)
             }
         };
@@ -142,7 +144,7 @@ pub(super) fn verify(args: &Args) -> Result<Exit, CommandError> {
     };
     args.print(
         &json!({ "type": "verified", "pages": pages, "damaged": damaged }),
-        &advice::complete(&format!("pages checked: {pages}; {verdict}")),
+        &advice::complete(&format!("pages checked: {pages}{skipped}; {verdict}")),
     );
     Ok(exit)
 }

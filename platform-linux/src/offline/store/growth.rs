@@ -51,11 +51,9 @@ pub(super) fn plan_growth(
     let plan = |options: StoreOptions| plan_with_exact_limit(present, geometry, (options, leaders), mode);
     let padded: StoreOptions = options.with_encoding_margin();
     // Without space for the whole margin, keep what the store has of it.
-    let kept =
-        |(chosen, padded): (usize, usize)| -> usize { present.request_bytes().min(padded).max(chosen) };
     plan(padded).or_else(|error| match options.request_bytes.zip(padded.request_bytes) {
-        Some(both) if both.0 < both.1 => plan(StoreOptions {
-            request_bytes: Some(kept(both)),
+        Some((chosen, with_margin)) if chosen < with_margin => plan(StoreOptions {
+            request_bytes: Some(present.request_bytes().clamp(chosen, with_margin)),
             ..options
         }),
         _ => Err(error),

@@ -14,7 +14,7 @@ pub(crate) const UPGRADE: &str = "stop all mounts, and run `ostrakon upgrade`";
 
 /// The store's encoding of a transaction exceeds etcd's by at most 9 bytes per compare and 16 per
 /// operation in each branch, and by its header.
-const ENCODING_BYTES_PER_INDEX: usize = 9 + 2 * 16;
+const ENCODING_BYTES_PER_LIST_ENTRY: usize = 9 + 2 * 16;
 const ENCODING_HEADER_BYTES: usize = 32;
 
 /// What `format` and `grow` add to a large request limit, so that the same `--max-request-bytes` fits.
@@ -70,8 +70,9 @@ impl Limit {
 
     /// The value that this store needs for all that etcd accepts under a limit of `asked`.
     pub fn needed_for(self, asked: usize, layout: &Layout) -> usize {
+        // The shortest operation has 7 bytes in etcd, so the excess is below three times the request.
         let lists_bytes: usize =
-            (ENCODING_BYTES_PER_INDEX * layout.list_length()).min(asked.saturating_mul(3));
+            (ENCODING_BYTES_PER_LIST_ENTRY * layout.list_length()).min(asked.saturating_mul(3));
         match self {
             Self::Request => asked.saturating_add(ENCODING_HEADER_BYTES + lists_bytes),
             Self::Key | Self::List => asked,
@@ -126,15 +127,16 @@ impl Limit {
             } else {
                 needed
             };
-            let detail: &str = if asked > allowed {
-                ""
-            } else {
-                ", including its longer encoding"
-            };
-            format!(
-                "{option} is {asked}, but this store allows only {allowed}{detail}. {}",
-                self.remedy(layout, reachable)
-            )
+            let remedy: String = self.remedy(layout, reachable);
+            match asked > allowed {
+                true => format!("{option} is {asked}, but this store allows only {allowed}. {remedy}"),
+                false => format!(
+                    "{option} is {asked}, which needs up to {needed} bytes in the store's encoding, but this store \
+                     allows only {allowed}. A value of {} would fit. {remedy}",
+                    // A fifth always fits, because the encoding at most quadruples a request.
+                    allowed.saturating_sub(needed - asked).max(allowed / 5)
+                ),
+            }
         })
     }
 }
@@ -153,7 +155,7 @@ mod tests {
             )
         };
         for asked in [2 << 20, 10 << 20] {
-            assert!(warning(asked, asked).unwrap().contains("longer encoding"));
+            assert!(warning(asked, asked).unwrap().contains("store's encoding"));
             assert_eq!(warning(with_encoding_margin(asked), asked), None);
         }
         assert_eq!(warning(REQUEST_BYTES_LIMIT, 1536 << 10), None);

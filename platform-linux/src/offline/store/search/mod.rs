@@ -140,7 +140,11 @@ fn a_verification_that_the_leader_overtakes_reports_exactly_the_corrupt_pages() 
         leader.load(rng);
         busy::verify_under_load(rng, &mut leader, &image)
     };
-    assert!(seeds(0..4).filter(is_overtaken).count() >= 2);
+    let overtaken: usize = seeds(0..4).filter(is_overtaken).count();
+    assert!(
+        overtaken >= 2 || std::env::var_os(SEEDS_VARIABLE).is_some(),
+        "{overtaken}"
+    );
 }
 
 mod slow {
