@@ -44,7 +44,7 @@ pub(super) fn verify_under_load(rng: &mut Rng, leader: &mut Leader, image: &Imag
             Verified::Consistent(survey) => (survey.flaws, false),
             Verified::Changing { flaws, .. } => (flaws, true),
         };
-        // The simulated leader stands still between bursts, possibly between two copies of a block.
+        // The simulated leader stalls between bursts, possibly between two copies of a block.
         let pages = flaws
             .iter()
             .filter(|flaw| !matches!(flaw.kind, FlawKind::Header | FlawKind::LogCopy));
