@@ -474,4 +474,20 @@ mod tests {
         ));
         assert!(online_obstacle(&old).unwrap().contains("ostrakon upgrade"));
     }
+
+    #[test]
+    fn a_chosen_request_limit_gets_its_margin_once_and_only_if_there_is_space() {
+        const CHOSEN: usize = 10 << 20;
+        let old: Layout = Layout::plan_large(GIB_BLOCKS / 4, Some(CHOSEN)).unwrap();
+        assert_eq!(
+            plan_in(Mode::Online, &old, old.blocks(), Some(CHOSEN)).unwrap(),
+            old
+        );
+        let new: Layout = plan_in(Mode::Online, &old, GIB_BLOCKS, Some(CHOSEN)).unwrap();
+        assert_eq!(new.request_bytes(), CHOSEN + (64 << 10));
+        assert_eq!(
+            plan_in(Mode::Online, &new, GIB_BLOCKS, Some(CHOSEN)).unwrap(),
+            new
+        );
+    }
 }
