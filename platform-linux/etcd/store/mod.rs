@@ -15,13 +15,11 @@ mod link;
 mod meters;
 mod pages;
 mod private;
+mod reply;
 mod span;
 
-use std::future::poll_fn;
-use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::task::Poll;
 
 use bookmarks::Bookmarks;
 use bulk::{BulkQueues, ReadTurn};
@@ -31,15 +29,16 @@ use meters::{Meters, Proposal, Stopwatch};
 use ostrakon_core::store::LANES_MAX;
 use ostrakon_linux::cli::front::Limit;
 use ostrakon_linux::kv::{
-    self, Answer, Connection, Control, Entry, Extension, Failure, Keys, Lease, Op, Part, Range, Request,
+    self, Answer, Connection, Control, Entry, Extension, Failure, Keys, Op, Part, Range, Request,
     StoreStatus, Usage,
 };
 pub(crate) use private::{MetadataStamp, PrivateValues, Slot};
+pub(crate) use reply::{OpResult, Reply};
 pub(crate) use span::{NO_END, Span, above_prefix};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::error::{Error, Result};
-use crate::limits::{Account, Claim, ORDINARY_LANES, Resource};
+use crate::limits::{Account, ORDINARY_LANES};
 use crate::proto::KeyValue;
 
 const URGENT_LANES: usize = 7;
@@ -105,27 +104,6 @@ pub(crate) struct InFlight<'a> {
     _lanes: [Option<SemaphorePermit<'a>>; 2],
 }
 
-/// A complete response.
-pub(crate) struct Reply {
-    pub(crate) revision: u64,
-    pub(crate) succeeded: bool,
-    /// One per operation, or one for a listing.
-    pub(crate) results: Vec<OpResult>,
-    pub(crate) leases: Vec<Lease>,
-    /// Entries that no `Part::Done` has assigned to a result yet.
-    pending_entries: Vec<Entry>,
-    usage: Option<Usage>,
-    /// The quota claim for `results`.
-    pub(crate) claim: Claim,
-}
-
-#[derive(Default)]
-pub(crate) struct OpResult {
-    pub(crate) entries: Vec<Entry>,
-    pub(crate) count: u64,
-    pub(crate) more: bool,
-}
-
 pub(crate) fn key_value(entry: Entry) -> KeyValue {
     KeyValue {
         key: entry.key.into(),
@@ -164,21 +142,6 @@ impl InFlight<'_> {
             _ => {}
         }
         part
-    }
-
-    /// Like `next`, but returns `None` as soon as a value begins to arrive that `is_too_long`.
-    async fn next_unless(
-        &mut self,
-        mut is_too_long: impl FnMut(usize) -> bool,
-    ) -> Option<Option<Result<Part, kv::Error>>> {
-        poll_fn(|context| {
-            let polled: Poll<Option<Result<Part, kv::Error>>> = pin!(self.next()).poll(context);
-            match polled {
-                Poll::Pending if is_too_long(self.answer.longest_value_bytes()) => Poll::Ready(None),
-                polled => polled.map(Some),
-            }
-        })
-        .await
     }
 }
 
@@ -429,87 +392,5 @@ impl Store {
             self.collect(account, in_flight.await).await
         };
         tokio::try_join!(read, self.status(account.into())).map(drop)
-    }
-
-    /// Reads the response to a request other than a write transaction.
-    async fn collect(&self, account: &Arc<Account>, in_flight: InFlight<'_>) -> Result<Reply> {
-        let reply: Option<Reply> = self
-            .collect_while(account, in_flight, |_| false, |_| true)
-            .await?;
-        Ok(reply.ok_or(kv::Error::BadAnswer)?)
-    }
-
-    /// Reads a response to its end, or returns `None` once `may_grow` refuses its size so far.
-    /// `changes(succeeded)` says whether that branch of the request writes.
-    async fn collect_while(
-        &self,
-        account: &Arc<Account>,
-        mut in_flight: InFlight<'_>,
-        changes: impl Fn(bool) -> bool,
-        mut may_grow: impl FnMut(usize) -> bool,
-    ) -> Result<Option<Reply>> {
-        let mut reply = Reply {
-            revision: 0,
-            succeeded: false,
-            results: Vec::new(),
-            leases: Vec::new(),
-            pending_entries: Vec::new(),
-            usage: None,
-            claim: account.open(Resource::ResponseBytes),
-        };
-        loop {
-            let part: Result<Part, kv::Error> =
-                match in_flight.next_unless(|value_bytes| !may_grow(value_bytes)).await {
-                    Some(None) => break,
-                    Some(Some(part))
-                        if !matches!(part, Ok(Part::Entry(..))) || may_grow(reply.claim.amount()) =>
-                    {
-                        part
-                    }
-                    _ => return Ok(None),
-                };
-            if matches!(part, Ok(Part::Outcome { succeeded, .. }) if changes(succeeded)) {
-                in_flight.stopwatch.stop(&self.link, &self.meters.changes);
-            }
-            let taken = part.map_err(Error::from).and_then(|part| reply.add_part(part));
-            match taken {
-                // The write was applied, but clients take these errors to mean that it was not.
-                Err(Error::TooManyRequests | Error::Compacted(_) | Error::Outdated)
-                    if reply.revision > 0 && changes(reply.succeeded) =>
-                {
-                    return Err(Error::ResponseLost);
-                }
-                taken => taken?,
-            }
-        }
-        self.note_revision(reply.revision);
-        Ok(Some(reply))
-    }
-}
-
-impl Reply {
-    fn add_part(&mut self, part: Part) -> Result<()> {
-        match part {
-            Part::Outcome { revision, succeeded } => (self.revision, self.succeeded) = (revision, succeeded),
-            Part::Entry(_, entry) => {
-                self.claim
-                    .grow(size_of::<Entry>() + entry.key.len() + entry.value.len())?;
-                self.pending_entries.push(entry);
-            }
-            Part::Done { count, more } => self.results.push(OpResult {
-                entries: std::mem::take(&mut self.pending_entries),
-                count,
-                more,
-            }),
-            Part::Lease(lease) => self.leases.push(lease),
-            Part::Usage(usage) => self.usage = Some(usage),
-            Part::Lost { .. } | Part::Through(_) => return Err(kv::Error::BadAnswer.into()),
-        }
-        Ok(())
-    }
-
-    /// Whether a listing has more items.
-    pub(crate) fn has_more(&self) -> bool {
-        self.results.last().is_some_and(|found| found.more)
     }
 }
