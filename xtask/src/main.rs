@@ -93,7 +93,7 @@ fn program(name: &str, arguments: &[&str]) -> Result<Command> {
         "sim" => search("--package ostrakon-tests"),
         // It runs the offline tools of platform-linux, which refuses the flags of `search`.
         "sim-copies" => Command::new(build("sim-copies", !wants_help)?),
-        "sim-memory" => Command::new(build("sim-memory", false)?),
+        "sim-memory" => search("--package ostrakon-boards --bin sim-memory"),
         "model" => search("--package ostrakon-model"),
         "bench" => Command::new(build("ostrakon-bench", !wants_help)?),
         // In the build of the tests: what has grown there has grown in every build.
