@@ -363,7 +363,9 @@ impl Voter {
             self.published.void_to_erase = Some((ballot, VOID_WRITES_MAX));
         }
         self.drop_own_from_log();
-        let stage = if why == GaveUp::TooFewVotes {
+        // A board that has met a live leader is that leader's only successor, so it must not stand back.
+        let is_standby: bool = matches!(why, GaveUp::ServerReached) && self.is_board_elector();
+        let stage = if why == GaveUp::TooFewVotes || is_standby {
             self.become_follower(now)
         } else {
             self.stand_back(now)
