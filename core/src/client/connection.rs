@@ -359,7 +359,11 @@ impl Client {
             return self.frame(Command::PING, true, RequestId(0), &[]).encode(buffer);
         }
         if core::mem::take(&mut self.connection.ping_due) {
-            let body = &[self.readiness as u8][..self.config.voter.is_some().into()];
+            let body: &[u8] = if self.config.voter.is_some() {
+                self.readiness.encode()
+            } else {
+                &[]
+            };
             return self
                 .frame(Command::PING, false, RequestId(0), body)
                 .encode(buffer);

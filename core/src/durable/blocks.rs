@@ -10,7 +10,7 @@ use crate::bounds::BLOCK_BYTES;
 use crate::format::ids::{BlockNo, VolumeId};
 use crate::format::intact_header;
 use crate::platform::checksum::Checksum;
-use crate::server::stream::Site;
+use crate::server::stream::{Site, Transfer};
 
 /// Not the magic of ostrakon's own blocks, so that tools treat the area as an application's data.
 const MAGIC: [u8; 4] = *b"OSAP";
@@ -19,8 +19,11 @@ const FORMAT: u16 = 1;
 /// The copies alternate in stripes, so that they lie apart, and no position depends on a limit.
 const STRIPE_BLOCKS: usize = 32;
 
-/// The label block and the first image block of each copy, relative to the reserved area. All have the label.
-pub const LABEL_BLOCKS: [u64; 4] = [position(0, 0), position(1, 0), position(0, 1), position(1, 1)];
+/// The blocks that hold only the label, as values of `Transfer::first`. The last survives an erased area.
+pub(super) const LABELS: [u64; 3] = [position(0, 0), position(1, 0), Transfer::OWNER];
+
+/// Those, and the first image block of each copy. All have the label.
+pub const LABEL_BLOCKS: [u64; 5] = [LABELS[0], LABELS[1], LABELS[2], position(0, 1), position(1, 1)];
 
 /// The very first write goes here. A power cut may tear it, so it need not be blank.
 pub const FIRST_WRITE: u64 = position(1, 1);
@@ -83,7 +86,7 @@ pub(super) fn encode(
         format: FORMAT.into(),
         reserved: [0; _],
         volume: site.volume.0,
-        block: (site.first.0 + at).into(),
+        block: Transfer::locate(site.first, at).0.into(),
         label,
         commit,
     };

@@ -262,6 +262,10 @@ impl<A: Application, M: AsMut<[u8]>> Backend for Server<A, M> {
         self.problem.is_some_and(Problem::makes_unfit)
     }
 
+    fn is_required(&self) -> bool {
+        true
+    }
+
     fn stop(&mut self) {
         (self.storage, self.problem) = (None, self.problem.filter(|problem| problem.makes_unfit()));
     }

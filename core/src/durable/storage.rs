@@ -5,7 +5,7 @@
 //! - A load ends with a commit, because it may have found an image that only one copy has.
 //! - The labels are written after the first commit. From then on, the area never counts as blank.
 
-use super::blocks::{self, Commit, Content, FIRST_WRITE, PAYLOAD_BYTES, position};
+use super::blocks::{self, Commit, Content, FIRST_WRITE, LABELS, PAYLOAD_BYTES, position};
 use super::image::Image;
 use super::{Problem, Spec};
 use crate::bounds::BLOCK_BYTES;
@@ -17,10 +17,12 @@ use crate::server::stream::{Action, Site, Transfer};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Step {
-    /// Reads the label and the first image block of both copies.
+    ReadLabel {
+        copy: usize,
+    },
+    /// Reads the first image block of a copy.
     Probe {
         copy: usize,
-        index: usize,
     },
     Load {
         index: usize,
@@ -48,7 +50,7 @@ pub(super) struct Storage {
     pub(super) fault: Option<Fault>,
     step: Step,
     is_outstanding: bool,
-    has_label: [bool; 2],
+    has_label: [bool; LABELS.len()],
     /// Some block of this application was found.
     was_used: bool,
     /// The copies that have not been tried yet.
@@ -64,9 +66,9 @@ impl Storage {
             site,
             starts_at: Some(starts_at),
             fault: None,
-            step: Step::Probe { copy: 0, index: 0 },
+            step: Step::ReadLabel { copy: 0 },
             is_outstanding: false,
-            has_label: [false; 2],
+            has_label: [false; _],
             was_used: false,
             candidates: [None; 2],
             source: 0,
@@ -100,11 +102,12 @@ impl Storage {
 
     const fn transfer(&self) -> Option<Transfer> {
         let (action, first): (Action, u64) = match self.step {
-            Step::Probe { copy, index } => (Action::Read, position(copy, index)),
+            Step::ReadLabel { copy } => (Action::Read, LABELS[copy]),
+            Step::Probe { copy } => (Action::Read, position(copy, 1)),
             Step::Load { index } => (Action::Read, position(self.source, index)),
             Step::Scan(at) => (Action::Read, at),
             Step::Write { copy, index } => (Action::WriteDurably, position(copy, index)),
-            Step::WriteLabel { copy } => (Action::WriteDurably, position(copy, 0)),
+            Step::WriteLabel { copy } => (Action::WriteDurably, LABELS[copy]),
             Step::Idle => return None,
         };
         Some(Transfer {
@@ -158,7 +161,7 @@ impl Storage {
             return Ok(());
         };
         let (first, write): (BlockNo, bool) = (
-            BlockNo(self.site.first.0 + transfer.first),
+            Transfer::locate(self.site.first, transfer.first),
             transfer.action != Action::Read,
         );
         match (outcome, write) {
@@ -195,7 +198,7 @@ impl Storage {
                 copy: self.source,
                 index: 1,
             },
-            _ => (0..2)
+            _ => (0..LABELS.len())
                 .find(|&copy| !self.has_label[copy])
                 .map_or(Step::Idle, |copy| Step::WriteLabel { copy }),
         };
@@ -215,14 +218,18 @@ impl Storage {
         };
         self.was_used |= intact.is_some();
         match (self.step, intact) {
-            (Step::Probe { copy, index: 0 }, _) => {
+            (Step::ReadLabel { copy }, _) => {
                 self.has_label[copy] = intact.is_some();
-                self.step = Step::Probe { copy, index: 1 };
+                self.step = if copy + 1 < LABELS.len() {
+                    Step::ReadLabel { copy: copy + 1 }
+                } else {
+                    Step::Probe { copy: 0 }
+                };
             }
-            (Step::Probe { copy, .. }, _) => {
+            (Step::Probe { copy }, _) => {
                 self.candidates[copy] = intact.map(|(commit, _)| commit);
                 match copy {
-                    0 => self.step = Step::Probe { copy: 1, index: 0 },
+                    0 => self.step = Step::Probe { copy: 1 },
                     _ => self.load_newest(image)?,
                 }
             }

@@ -10,12 +10,14 @@ use super::*;
 use crate::bounds::BLOCK_BYTES;
 use crate::format::ids::Term;
 use crate::platform::checksum::portable;
-use crate::server::stream::{Action, Backend, Caller, FrameBuffer, Phase, Seat, Site};
+use crate::server::stream::{Action, Backend, Caller, FrameBuffer, Phase, Seat, Site, Transfer};
 use crate::testing::rid;
 use crate::{BlockNo, DiskError, DiskOutcome, Duration, Instant, VolumeId};
 
 const SPEC: Spec = Spec::new("log", 3, 9_000, 16);
 const CLIENTS: usize = 200;
+/// The rig keeps the owner block after the area.
+const OWNER: usize = 40;
 
 /// Appends to the state, and responds with its length and its first and last byte.
 #[derive(Clone)]
@@ -73,7 +75,7 @@ impl Rig {
         let mut rig: Self = Self {
             now: Instant(0),
             site,
-            disk: vec![[0; _]; 40],
+            disk: vec![[0; _]; OWNER + 1],
             server: Server::new(SPEC, Log, Vec::new()),
             clients: vec![Client::new(SPEC); CLIENTS],
             gone: None,
@@ -112,7 +114,11 @@ impl Rig {
                 self.clients[seat.0 as usize].take(&frame[..length]).unwrap();
             }
             let transfer = self.server.poll_disk(self.now, &mut block)?;
-            let at: usize = transfer.first as usize;
+            let at: usize = if transfer.first == Transfer::OWNER {
+                OWNER
+            } else {
+                transfer.first as usize
+            };
             if transfer.action == Action::Read {
                 self.server
                     .handle_disk(self.now, 0, DiskOutcome::Read(&self.disk[at]));
@@ -152,10 +158,10 @@ fn request_is_applied_once_across_two_power_cuts_at_any_write() {
     let mut large: Rig = Rig::new();
     large.call(0, "*a").unwrap();
     for (base, expected) in [(Rig::new(), "1bb"), (large, "8501ab")] {
-        for case in 0..7 * 13 * 2 {
+        for case in 0..9 * 13 * 2 {
             let mut rig: Rig = base.clone();
             rig.clients[0].send(b"b").unwrap();
-            rig.cut_power(case % 7, case % 2 == 0);
+            rig.cut_power(case % 9, case % 2 == 0);
             rig.cut_power(case % 13, case % 2 == 0);
             assert_eq!(rig.response(0).unwrap().unwrap(), expected, "{case}");
             assert_eq!(rig.call(1, "").unwrap(), expected, "{case}");
@@ -199,7 +205,9 @@ fn corrupt_state_is_reported_and_never_replaced() {
     for (blocks, byte, problem) in [
         (&[1, 33][..], 0, Problem::Corrupt),
         (&[0, 1, 33], 0, Problem::Corrupt),
-        (&[0, 1, 32, 33], 9, Problem::Occupied),
+        (&[0, 1, 32, 33], 0, Problem::Corrupt),
+        (&[0, 1, 32, 33], 0xff, Problem::Corrupt),
+        (&[0, 1, 32, 33, OWNER], 9, Problem::Occupied),
     ] {
         let mut rig: Rig = Rig::new();
         rig.call(0, "a").unwrap();
@@ -254,7 +262,7 @@ fn load_waits_for_late_writes() {
 fn failed_write_ends_the_leadership_without_a_response() {
     let mut rig: Rig = Rig::new();
     rig.clients[0].send(b"a").unwrap();
-    rig.run(5).unwrap();
+    rig.run(6).unwrap();
     rig.server
         .handle_disk(rig.now, 0, DiskOutcome::Failed(DiskError::Failed));
     assert!(matches!(rig.server.poll(rig.now, None), Phase::Failed(Some(_))));
@@ -390,6 +398,7 @@ fn golden_bytes_of_format_1() {
         (1, "07298f73", "84", image),
         (32, "c7b03c68", "a3", ""),
         (33, "eb851209", "a4", image),
+        (OWNER, "cd6841f5", "1c", ""),
     ] {
         let fields: String = format!(
             "{crc} 4f534150 0100 000000000000 {} {number:0<16} {label} {rest}",

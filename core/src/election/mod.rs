@@ -244,6 +244,12 @@ impl Election {
         self.voter.inputs.disk_is_clone = disk_is_clone;
     }
 
+    /// Lets other voters go first, so that two that cannot serve do not hand over to each other forever.
+    #[cfg_attr(not(feature = "voter"), allow(dead_code))]
+    pub(crate) const fn set_cannot_serve(&mut self, cannot_serve: bool) {
+        self.voter.inputs.cannot_serve = cannot_serve;
+    }
+
     /// Whether this voter would become a candidate if there were no leader, and is not cut off.
     pub(crate) fn is_willing(&self, now: Instant) -> bool {
         let voter = &self.voter;

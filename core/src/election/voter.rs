@@ -56,6 +56,8 @@ pub(super) struct Inputs {
     pub(super) is_cut_off: bool,
     /// This voter's disk is a clone of the leader's, not the same device.
     pub(super) disk_is_clone: bool,
+    /// This voter would hand over at once, because its backend is missing or unfit.
+    pub(super) cannot_serve: bool,
     /// The peer signal has said "alive" since it last said "down".
     pub(super) peer_was_alive: bool,
     /// The end of the last alarm that the peer signal has raised; zero before the first.
@@ -188,6 +190,7 @@ impl Voter {
                 eagerness: Eagerness::Usual,
                 is_cut_off: false,
                 disk_is_clone: false,
+                cannot_serve: false,
                 peer_was_alive: false,
                 alarm_until: Instant(0),
                 holds_back: false,
@@ -289,7 +292,7 @@ impl Voter {
     pub(super) const fn eagerness(&self) -> Eagerness {
         match self.inputs.eagerness {
             _ if self.inputs.disk_is_clone => Eagerness::Unwilling,
-            Eagerness::Usual if self.inputs.is_cut_off => Eagerness::Reluctant,
+            Eagerness::Usual if self.inputs.is_cut_off || self.inputs.cannot_serve => Eagerness::Reluctant,
             requested => requested,
         }
     }

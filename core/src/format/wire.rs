@@ -478,7 +478,7 @@ pub fn decode_pong(body: &[u8]) -> Result<u16, WireError> {
         .ok_or(WireError::Field(Field::PingMs))
 }
 
-/// What a voter could do if its leader died. Sent as the one-byte body of its pings.
+/// What a voter could do if its leader died. Sent as the body of its pings.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 #[repr(u8)]
 pub(crate) enum Readiness {
@@ -491,13 +491,26 @@ pub(crate) enum Readiness {
     Leads = 2,
     /// The ping has another body, as that of a release before 0.4.
     Unknown = 3,
+    /// The voter could take over, and has a backend that the cluster needs. `Leads` to releases before 0.8.
+    Serves = 4,
 }
 
 impl Readiness {
+    pub(crate) const fn encode(self) -> &'static [u8] {
+        match self {
+            Self::Unfit => &[0],
+            Self::Votes => &[1],
+            Self::Leads => &[2],
+            Self::Unknown => &[],
+            Self::Serves => &[2, 1],
+        }
+    }
+
     pub(crate) const fn decode(body: &[u8]) -> Self {
         match body {
             [0, ..] => Self::Unfit,
             [1, ..] => Self::Votes,
+            [2, 1, ..] => Self::Serves,
             [2, ..] => Self::Leads,
             _ => Self::Unknown,
         }

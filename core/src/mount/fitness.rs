@@ -35,6 +35,12 @@ pub(super) struct Fitness {
     hand_overs: u8,
     /// The backend cannot serve this volume.
     is_backend_unfit: bool,
+    /// The cluster needs this node's backend.
+    is_backend_required: bool,
+    /// As leader, this node has found that it lacks such a backend.
+    lacks_backend: bool,
+    /// The platform has a job for this leader that needs no backend.
+    has_other_job: bool,
     #[cfg(feature = "store")]
     recheck_at: Instant,
     standbys: StandbyCount,
@@ -47,6 +53,9 @@ impl Fitness {
         hand_over_at: Instant(0),
         hand_overs: 0,
         is_backend_unfit: false,
+        is_backend_required: false,
+        lacks_backend: false,
+        has_other_job: false,
         #[cfg(feature = "store")]
         recheck_at: Instant(0),
         standbys: StandbyCount::NEW,
@@ -55,6 +64,10 @@ impl Fitness {
 
     const fn is_backend_unfit(&self) -> bool {
         cfg!(feature = "store") && self.is_backend_unfit
+    }
+
+    const fn is_backend_required(&self) -> bool {
+        cfg!(feature = "store") && self.is_backend_required
     }
 }
 
@@ -112,9 +125,15 @@ impl<M: Memory, S: Service> Mount<M, S> {
         self.fitness.shared_disk.is_shared = Some(true);
     }
 
+    /// Keeps this node from handing over merely because a standby has a backend and it has none.
+    #[doc(hidden)]
+    pub const fn set_other_job(&mut self, has_other_job: bool) {
+        self.fitness.has_other_job = has_other_job;
+    }
+
     /// Whether this voter could take over from its leader, according to its checks so far.
     pub fn could_lead(&self, now: Instant) -> bool {
-        self.readiness(now) == Readiness::Leads
+        matches!(self.readiness(now), Readiness::Leads | Readiness::Serves)
     }
 
     /// The standby count from this leadership's last [`Event::Spares`].
@@ -134,7 +153,11 @@ impl<M: Memory, S: Service> Mount<M, S> {
             && !self.fitness.is_backend_unfit()
             && (!self.has_seats() || election.may_use_seat())
         {
-            Readiness::Leads
+            if self.fitness.is_backend_required() {
+                Readiness::Serves
+            } else {
+                Readiness::Leads
+            }
         } else {
             Readiness::Votes
         }
@@ -161,6 +184,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             if backend.is_unfit() {
                 backend.recheck_fitness();
             }
+            self.fitness.is_backend_required = backend.is_required();
             (self.fitness.is_backend_unfit, self.fitness.recheck_at) =
                 (backend.is_unfit(), now + RECHECK_INTERVAL);
         }
@@ -176,6 +200,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         // can fake that, so the suspicion lasts only as long as the symptom.
         let is_suspect = self.client.meets_unknown_server();
         election.set_disk_is_clone(!sharing.is_shared.unwrap_or(!is_suspect));
+        election.set_cannot_serve(self.fitness.lacks_backend || self.fitness.is_backend_unfit());
         self.client.readiness = self.readiness(now);
         if self.other_server().is_some() {
             (self.fitness.hand_over_at, self.fitness.hand_overs) = (Instant(0), 0);
@@ -191,6 +216,9 @@ impl<M: Memory, S: Service> Mount<M, S> {
             return self.fitness.standbys.restart(now);
         };
         let (fitness, needed) = (&mut self.fitness, view.state.quorum_count);
+        let lacks_backend: bool =
+            self.server.take_backend_offer() && !fitness.has_other_job && !fitness.is_backend_required();
+        fitness.lacks_backend |= lacks_backend;
         if fitness.standbys.is_due(now) {
             let found = self.server.count_standbys(Instant(0), needed);
             if fitness.standbys.note(now, found) {
@@ -204,7 +232,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             }
             fitness.is_backend_unfit = backend.is_unfit();
         }
-        let unfit_at: Instant = if fitness.is_backend_unfit() {
+        let unfit_at: Instant = if fitness.is_backend_unfit() || lacks_backend {
             Instant(0)
         } else {
             fitness.cut_off_at

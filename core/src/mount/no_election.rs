@@ -46,6 +46,7 @@ impl Election {
         set_cut_off(&mut self, Instant, bool);
         set_peer_signal(&mut self, Instant, crate::PeerSignal) -> bool;
         set_disk_is_clone(&mut self, bool);
+        set_cannot_serve(&mut self, bool);
         disk_begun(&mut self, Instant, &DiskRequest);
         disk_ended(&mut self, Instant, IoId, DiskOutcome<'_>);
         reading_failed(&mut self, Instant, &SuperError);

@@ -60,6 +60,10 @@ impl BackendRun {
         matches!(self.state, BackendState::Starting)
     }
 
+    pub(super) const fn is_off(&self) -> bool {
+        matches!(self.state, BackendState::Off)
+    }
+
     pub(super) const fn is_outstanding(&self) -> bool {
         self.outstanding > 0
     }
@@ -189,13 +193,14 @@ impl<M: Memory, S: Service> Server<M, S> {
             run.blocks = run.blocks.max(backend.grown_blocks());
         }
         assert!(
-            transfer.first + u64::from(transfer.count) <= run.blocks,
+            (transfer.first, transfer.count) == (Transfer::OWNER, 1)
+                || transfer.first.saturating_add(transfer.count.into()) <= run.blocks,
             "a backend stays within its blocks"
         );
         run.outstanding += 1;
         let (id, first, count) = (
             run.next_io_id(&transfer),
-            BlockNo(run.first + transfer.first),
+            Transfer::locate(BlockNo(run.first), transfer.first),
             transfer.count,
         );
         Some(match transfer.action {

@@ -105,6 +105,8 @@ pub(super) struct Run {
     pub(super) remote_seen: bool,
     /// The unmount barrier has released all clients at least once.
     pub(super) released_all: bool,
+    /// A standby has reported a backend that the cluster needs.
+    pub(super) has_backend_offer: bool,
     /// No slot below this one is free.
     pub(super) free_from: usize,
     pub(super) listen_tries: u32,
@@ -148,6 +150,7 @@ impl Run {
             farewells: Farewells::new(now),
             remote_seen: false,
             released_all: false,
+            has_backend_offer: false,
             #[cfg(feature = "store")]
             backend: super::backend::BackendRun::default(),
             timers: Timers::STOPPED,

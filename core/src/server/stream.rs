@@ -68,6 +68,21 @@ pub struct Transfer {
     pub count: u32,
 }
 
+impl Transfer {
+    /// As `first`, selects the one block that a backend has outside its area. It lies between the superblock
+    /// copies, so a label there distinguishes an erased area from a new one.
+    pub const OWNER: u64 = u64::MAX;
+
+    /// The device block for this value of `first`, if the backend's area begins at `area`.
+    pub const fn locate(area: BlockNo, first: u64) -> BlockNo {
+        const OWNER_BLOCK: BlockNo = BlockNo(28);
+        match first {
+            Self::OWNER => OWNER_BLOCK,
+            _ => BlockNo(area.0 + first),
+        }
+    }
+}
+
 /// The operation of a [`Transfer`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Action {
@@ -123,6 +138,11 @@ pub trait Backend {
     /// Whether the last start has shown that this host cannot serve the volume. The node then hands over
     /// as soon as another voter can lead, and does not count as a standby.
     fn is_unfit(&self) -> bool {
+        false
+    }
+    /// Whether the cluster needs this backend. A leader that runs none then hands over while this node is
+    /// a standby.
+    fn is_required(&self) -> bool {
         false
     }
     /// The format of the stored data, if the backend is unfit because this build cannot serve it.

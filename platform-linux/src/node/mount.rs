@@ -54,6 +54,12 @@ impl Node {
         let application: Option<ApplicationServer> =
             self.application.map(|own| own.server_for(&volume)).transpose()?;
         let label: Option<Label> = options.server_addr.and_then(|_| application_label(&volume));
+        if let (Some(label), Some(_)) = (label, &self.setup.program) {
+            return Err(Cause::Unusable.because(format_args!(
+                "the volume belongs to the application {label}, which would be down while this host leads. \
+                 Format another volume for this service"
+            )));
+        }
         let (id, rid) = (volume.state().volume, entropy::rid());
         if let (Some(program), false) = (&self.setup.program, self.carried.has_mounted) {
             program

@@ -6,6 +6,7 @@ use ostrakon_core::durable::{
 };
 use ostrakon_core::format::Geometry;
 use ostrakon_core::format::ids::BlockNo;
+use ostrakon_core::server::stream::Transfer;
 
 use super::{OfflineError, StoreHead, Volume, checksum};
 use crate::disk::{AlignedBuffer, DeviceFile, IoError};
@@ -49,9 +50,9 @@ pub(crate) fn application_label(volume: &Volume) -> Option<Label> {
         (volume.state().geometry, AlignedBuffer::blocks(1));
     let mut blocks = LABEL_BLOCKS
         .into_iter()
-        .filter(|&at| at < geometry.reserved_blocks && !geometry.has_seats());
+        .filter(|&at| (at < geometry.reserved_blocks || at == Transfer::OWNER) && !geometry.has_seats());
     let label: Label = blocks.find_map(|at| {
-        let at: BlockNo = BlockNo(geometry.reserved.0 + at);
+        let at: BlockNo = Transfer::locate(geometry.reserved, at);
         volume.device().read_at(at, buffer.bytes_mut()).ok()?;
         read_label(buffer.bytes(), at, volume.state().volume, checksum)
     })?;

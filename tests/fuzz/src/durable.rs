@@ -6,7 +6,7 @@ use ostrakon_core::durable::{
     Application, Buffer, Client, Error, Request, Server, Spec, holds_data, read_label,
 };
 use ostrakon_core::format::ids::Term;
-use ostrakon_core::server::stream::{Action, Backend, Caller, FrameBuffer, Seat, Site};
+use ostrakon_core::server::stream::{Action, Backend, Caller, FrameBuffer, Seat, Site, Transfer};
 use ostrakon_core::testing::rid;
 use ostrakon_core::{BlockNo, DiskOutcome, Instant, Rid, VolumeId};
 
@@ -14,7 +14,7 @@ const SPEC: Spec = Spec::new("log", 1, 9_000, 16);
 const NOW: Instant = Instant(0);
 const SITE: Site = Site {
     volume: VolumeId([7; 16]),
-    first: BlockNo(0),
+    first: BlockNo(33),
     blocks: SPEC.disk_blocks(1),
     term: Term(0),
     clients: 1,
@@ -63,7 +63,7 @@ fn transmit<'a>(u: &mut Unstructured<'_>, frame: &'a mut FrameBuffer, length: us
 
 /// Each leader either serves or reports a problem, and nothing panics.
 pub fn run(u: &mut Unstructured<'_>) -> Result<()> {
-    let mut disk: Vec<[u8; BLOCK_BYTES]> = vec![[0; _]; SITE.blocks as usize];
+    let mut disk: Vec<[u8; BLOCK_BYTES]> = vec![[0; _]; (SITE.first.0 + SITE.blocks) as usize];
     let (mut frame, mut block): (FrameBuffer, [u8; BLOCK_BYTES]) = ([0; _], [0; _]);
     let mut client = Client::new(SPEC);
     for term in (1..=8).map(Term) {
@@ -81,7 +81,8 @@ pub fn run(u: &mut Unstructured<'_>) -> Result<()> {
             let Some(transfer) = server.poll_disk(NOW, &mut block) else {
                 break;
             };
-            let stored: &mut [u8; BLOCK_BYTES] = &mut disk[transfer.first as usize];
+            let stored: &mut [u8; BLOCK_BYTES] =
+                &mut disk[Transfer::locate(SITE.first, transfer.first).0 as usize];
             if transfer.action == Action::Read {
                 server.handle_disk(NOW, 0, DiskOutcome::Read(stored));
             } else {
@@ -97,7 +98,7 @@ pub fn run(u: &mut Unstructured<'_>) -> Result<()> {
             let _ = client.take(transmit(u, &mut frame, length)?);
             let _ = client.take_response();
         }
-        let at: BlockNo = BlockNo(*u.choose(&[0, 1, 2, 32, 33, 34])?);
+        let at: BlockNo = Transfer::locate(SITE.first, *u.choose(&[0, 1, 2, 32, 33, 34, Transfer::OWNER])?);
         let forged: &mut [u8; BLOCK_BYTES] = &mut disk[at.0 as usize];
         damage(u, &mut forged[4..160])?;
         let crc: u32 = crc32c::crc32c(&forged[4..]);

@@ -7,6 +7,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use ostrakon_core::Geometry;
 use ostrakon_harness::bench::{Bench, Mount, free_addr};
 use ostrakon_harness::cargo::binary_under_test;
 use ostrakon_harness::cluster::PATIENCE;
@@ -17,9 +18,12 @@ use ostrakon_linux::offline::Volume;
 use rustix::process::Signal;
 
 const SPEC: Spec = Spec::new("allocator", 1, 0, 32);
+const GUIDE: &str = include_str!("../../../docs/own-service.md");
+const ALLOCATOR: &str = env!("CARGO_BIN_EXE_allocator");
+const OWNER_LABEL_AT: u64 = 28 * 4_096;
 
-fn voter_command(bench: &Bench) -> Command {
-    let mut command: Command = Command::new(env!("CARGO_BIN_EXE_allocator"));
+fn voter_command(bench: &Bench, program: &str) -> Command {
+    let mut command: Command = Command::new(program);
     let mut path: Vec<PathBuf> = vec![binary_under_test().with_file_name("")];
     path.extend(std::env::split_paths(&std::env::var_os("PATH").unwrap()));
     command
@@ -38,7 +42,7 @@ fn voter_command(bench: &Bench) -> Command {
 }
 
 fn voter(bench: &Bench) -> Mount {
-    Mount::start(voter_command(bench))
+    Mount::start(voter_command(bench, ALLOCATOR))
 }
 
 fn connect(bench: &Bench) -> Connection {
@@ -57,11 +61,45 @@ fn volume(bench: &Bench) -> Volume {
 fn guide_shows_this_program_in_at_most_100_lines() {
     let program: &str = include_str!("../src/main.rs");
     assert!(program.lines().count() <= 100);
-    assert!(include_str!("../../../docs/own-service.md").contains(program));
+    assert!(GUIDE.contains(program));
 }
 
 #[test]
 fn ids_and_locks_survive_a_kill_and_a_freeze() {
+    kill_and_freeze(ALLOCATOR);
+}
+
+mod slow {
+    use std::fs;
+
+    use ostrakon_harness::cargo::{cargo, target_folder, workspace};
+    use ostrakon_harness::processes::output;
+
+    use super::{GUIDE, PathBuf, kill_and_freeze};
+
+    fn code_block(language: &str) -> &'static str {
+        GUIDE
+            .split("```")
+            .find_map(|text| text.strip_prefix(language))
+            .unwrap()
+    }
+
+    /// The workspace could hide a missing feature, because it enables those of all its members.
+    #[test]
+    fn guide_works_as_an_outside_crate() {
+        let directory: PathBuf = target_folder().join("own-service");
+        let manifest: String = code_block("toml").replace("../ostrakon", workspace().to_str().unwrap());
+        fs::create_dir_all(directory.join("src")).unwrap();
+        fs::write(directory.join("Cargo.toml"), manifest + "[workspace]\n").unwrap();
+        fs::write(directory.join("src/main.rs"), code_block("rust")).unwrap();
+        fs::copy(workspace().join("Cargo.lock"), directory.join("Cargo.lock")).unwrap();
+        output(cargo("build --offline --jobs 1 --target-dir target").current_dir(&directory)).unwrap();
+        kill_and_freeze(directory.join("target/debug/allocator").to_str().unwrap());
+    }
+}
+
+fn kill_and_freeze(program: &str) {
+    let voter = |bench: &Bench| -> Mount { Mount::start(voter_command(bench, program)) };
     let bench: Bench = Bench::formatted("2");
     let mut voters: Vec<Mount> = Vec::from_iter((0..3).map(|_| voter(&bench)));
     let clients: [Connection; 2] = [connect(&bench), connect(&bench)];
@@ -169,7 +207,7 @@ fn state_is_never_replaced_without_an_order() {
     leader.expect_unchallenged_end();
 
     bench.expect(0, &["grow", "IMAGE", "--store", "--force"]);
-    let refusal: Output = voter_command(&bench).output().unwrap();
+    let refusal: Output = voter_command(&bench, ALLOCATOR).output().unwrap();
     assert_eq!(refusal.status.code(), Some(3), "{refusal:?}");
 }
 
@@ -177,6 +215,39 @@ fn overwrite(bench: &Bench, at: u64, bytes: &[u8]) {
     let image = std::fs::File::options().write(true).open(bench.image()).unwrap();
     image.write_all_at(bytes, at).unwrap();
     image.sync_all().unwrap();
+}
+
+#[test]
+fn erased_area_is_corrupt_and_keeps_its_owner() {
+    let bench: Bench = Bench::formatted("1");
+    let mut first: Mount = voter(&bench);
+    assert_eq!(call(&connect(&bench), "next"), "1");
+    first.expect_unchallenged_end();
+    let geometry: Geometry = volume(&bench).state().geometry;
+    overwrite(
+        &bench,
+        geometry.reserved.0 * 4_096,
+        &vec![0; geometry.reserved_blocks as usize * 4_096],
+    );
+    let run: [&str; 8] = [
+        "run",
+        "IMAGE",
+        "--server-addr",
+        &free_addr(),
+        "--fence",
+        "agent:ostrakon fence-kill",
+        "--",
+        "true",
+    ];
+    for command in [&run[..], &["grow", "IMAGE", "--store"]] {
+        let (output, errors): (String, String) = bench.expect(3, command);
+        assert!((output + &errors).contains("allocator version 1"), "{errors}");
+    }
+    let _second: Mount = voter(&bench);
+    assert_eq!(
+        connect(&bench).call(b"next"),
+        Err(CallError::Request(Error::Unavailable(Problem::Corrupt)))
+    );
 }
 
 #[test]
@@ -216,6 +287,7 @@ fn status_is_down_if_the_leader_is_unaware_of_the_application() {
     let at: u64 = volume(&bench).state().geometry.reserved.0 * 4_096;
     let area: &[u8] = &std::fs::read(bench.image()).unwrap()[at as usize..][..34 * 4_096];
     overwrite(&bench, at, &vec![0; area.len()]);
+    overwrite(&bench, OWNER_LABEL_AT, &[0; 4_096]);
     let mut plain: Mount = bench.voter(&[]);
     plain.wait("serving");
     overwrite(&bench, at, area);

@@ -30,6 +30,8 @@ pub struct DurableProfile {
     pub state_bytes: usize,
     /// Whether the adapter learns of late writes. Without that, the search must fail.
     pub waits: bool,
+    /// Only so many hosts, from the first on, have the application's server.
+    pub servers: usize,
 }
 
 impl Options {
@@ -39,6 +41,16 @@ impl Options {
             every: Span(0, dice.scattered(50_000, 1_000_000)),
             state_bytes: dice.pick(&[64, 64, 3_952, 9_000]).unwrap_or(64),
             waits: true,
+            // No leader stays if the only voters with the application remain broken or unreachable.
+            servers: if self.parted.is_empty()
+                && self.unreachable.is_none()
+                && self.weak.is_none()
+                && dice.one_in(3)
+            {
+                dice.between(1, 2) as usize
+            } else {
+                usize::MAX
+            },
         });
         self.fence.late_ppm = self.fence.late_ppm.max(800_000);
         // Only a quick failover can overtake a late write.
@@ -100,14 +112,19 @@ impl Application for Allocator {
 pub(super) struct Endpoints {
     server: Server<Allocator, Vec<u8>>,
     waits: bool,
+    pub(super) has_server: bool,
     pub(super) client: Client,
 }
 
 impl Endpoints {
     pub(super) fn new(
         DurableProfile {
-            state_bytes, waits, ..
+            state_bytes,
+            waits,
+            servers,
+            ..
         }: DurableProfile,
+        host: usize,
         clients: u32,
     ) -> Box<Self> {
         let server = Server::new(
@@ -118,6 +135,7 @@ impl Endpoints {
         Box::new(Self {
             server,
             waits,
+            has_server: host < servers,
             client: Client::new(SPEC),
         })
     }
@@ -136,6 +154,9 @@ impl Backend for Endpoints {
     }
     fn is_unfit(&self) -> bool {
         self.server.is_unfit()
+    }
+    fn is_required(&self) -> bool {
+        self.server.is_required()
     }
     fn stop(&mut self) {
         self.server.stop();
@@ -338,9 +359,41 @@ impl World {
         }
     }
 
+    fn lacks_application(&self, host: usize) -> bool {
+        self.options
+            .durable
+            .is_some_and(|profile| host >= profile.servers)
+    }
+
+    pub(super) fn leader_lacks_application(&self) -> bool {
+        self.server().is_some_and(|host| self.lacks_application(host))
+    }
+
+    pub(super) fn voters_without_application(&self) -> u64 {
+        (0..self.options.voters)
+            .filter(|&host| self.lacks_application(host))
+            .count() as u64
+    }
+
+    /// A leader without the application hands over, if a voter with it could lead.
+    pub(super) fn expect_application_leader(&mut self) {
+        if self.voters_without_application() == 0 || self.wrong.is_some() {
+            return;
+        }
+        self.run_until_holds("a leader with the application", |world| {
+            let could_serve = |host: usize| -> bool {
+                let machine: Option<&Machine> = world.hosts[host].process.as_ref().map(|process| &process.mount);
+                !world.lacks_application(host)
+                    && matches!(machine, Some(Machine::Ours(mount)) if mount.could_lead(world.hosts[host].clock.local(world.now)))
+            };
+            let must_hand_over: bool = world.leader_lacks_application() && world.store_users().any(could_serve);
+            !must_hand_over && world.is_converged() && world.is_settled()
+        });
+    }
+
     /// Every connected client gets its response, and no lock stays with a client that has departed.
     pub(super) fn expect_durable_responses(&mut self) {
-        if self.options.durable.is_none() {
+        if self.options.durable.is_none() || self.leader_lacks_application() {
             return;
         }
         let is_idle = |world: &Self| -> bool {

@@ -277,7 +277,7 @@ impl World {
                 service.durable = self
                     .options
                     .durable
-                    .map(|profile| Endpoints::new(profile, clients as u32));
+                    .map(|profile| Endpoints::new(profile, host, clients as u32));
                 let mut mount = Mount::new(now, config, seed, Slots::new(clients), service);
                 if machine.runs == 1 {
                     mount.skip_seat_wait();

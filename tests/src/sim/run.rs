@@ -453,7 +453,7 @@ impl World {
     /// except the server's.
     fn expect_calm(&mut self) {
         self.expect_rest();
-        self.expect_no_change(self.may_replace_a_leader());
+        self.expect_no_change(self.may_replace_a_leader() || self.leader_lacks_application());
     }
 
     /// Whether the voters that cannot reach the leader may replace it. A leader does not count a voter
@@ -471,13 +471,14 @@ impl World {
         }
         self.run_until(self.now + self.settling_time());
         self.run_until_holds("rest", Self::is_settled);
+        self.expect_application_leader();
         let others = self.course.served_in_chaos + self.course.served_evicted;
         let served = self.check.counts.served - others;
         self.course.served_after = served;
         // While links are cut, a voter learns whom it reaches only when it leads.
         let learners = match self.may_replace_a_leader() {
             true => self.options.voters as u64,
-            false => self.course.cut_off,
+            false => self.course.cut_off + self.voters_without_application(),
         };
         if self.wrong.is_none() && served > SERVED_AFTER_MAX + TURNS_MAX * learners {
             stall!(self, "{served} leaders served before the world became calm");

@@ -81,6 +81,7 @@ impl Service for Adder {
 
     fn backend(&mut self) -> Option<&mut dyn Backend> {
         Some(match &mut self.durable {
+            Some(durable) if !durable.has_server => return None,
             Some(durable) => &mut **durable,
             None => &mut self.store.as_mut()?.backend,
         })

@@ -260,6 +260,9 @@ impl<S: Service> Parts<'_, S> {
             Command::GREETING if !message.answer => return self.greet_again(slot, index, message.body),
             #[cfg(feature = "store")]
             Command::STREAM if !message.answer => return self.handle_stream_frame(slot, index, message.body),
+            // The connection must stay open: its voter may have the backend to which this leader hands over.
+            #[cfg(not(feature = "store"))]
+            Command::STREAM if !message.answer => return Ok(()),
             Command::PING => {
                 client.window.release(message.released);
                 if message.answer {
@@ -267,6 +270,7 @@ impl<S: Service> Parts<'_, S> {
                 } else {
                     let stays = client.is_elector() && client.farewell == RequestId(0);
                     conn.readiness = Readiness::decode(if stays { message.body } else { &[0] });
+                    self.run.has_backend_offer |= conn.readiness == Readiness::Serves;
                     self.conns.mark(self.slots, slot, |due| due.pong = true);
                 }
                 return Ok(());
@@ -327,9 +331,7 @@ impl<S: Service> Parts<'_, S> {
                 self.conns.mark(self.slots, slot, |due| due.pong = true);
                 Ok(())
             }
-            Command::PING => Ok(()),
-            #[cfg(feature = "store")]
-            Command::STREAM => Ok(()),
+            Command::PING | Command::STREAM => Ok(()),
             _ => Err(Violation),
         }
     }

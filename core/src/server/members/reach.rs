@@ -61,7 +61,7 @@ impl<M: Memory, S: Service> Server<M, S> {
     /// Counts the other voters that were active at `since` or later, by the readiness that they last
     /// reported. Those without a voter slot count too, because they take part in the next election.
     pub(crate) fn count_standbys(&mut self, since: Instant, needed: u16) -> Spares {
-        let mut counts = [0_u16; 4];
+        let mut counts = [0_u16; 5];
         // The last connection is the local one. Non-voters are always `Unfit`.
         if let Some((_, others)) = self.parts().and_then(|parts| parts.slots.split_last()) {
             for conn in others {
@@ -71,13 +71,23 @@ impl<M: Memory, S: Service> Server<M, S> {
                 }
             }
         }
-        let [_, voting, ready, unknown] = counts;
+        let [_, voting, ready, unknown, serving] = counts;
         Spares {
-            ready,
+            ready: ready.saturating_add(serving),
             voting,
             unknown,
             needed,
         }
+    }
+
+    /// Whether a standby has reported a required backend since the last call, while this server runs none.
+    pub(crate) fn take_backend_offer(&mut self) -> bool {
+        let Some(run) = &mut self.run else { return false };
+        #[cfg(feature = "store")]
+        if !run.backend.is_off() {
+            return false;
+        }
+        core::mem::take(&mut run.has_backend_offer)
     }
 
     /// Counts the connected voters, whether they wrote or not. Those without a voter slot count too,

@@ -31,6 +31,7 @@ impl ApplicationWatch {
         if let (None, Some(roster)) = (&self.required, roster) {
             self.required = roster.voters.values().find_map(|voter| voter.application.clone());
         }
+        mount.set_other_job(own.role == Role::Service);
         let leads: bool = matches!(mount.connected_to(), Some((_, None)));
         if let Some(server) = &mount.service().application {
             own.is_application_down = leads && !server.is_serving();

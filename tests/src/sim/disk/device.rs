@@ -5,6 +5,7 @@ use std::rc::{Rc, Weak};
 
 use ostrakon_core::bounds::{BLOCK_BYTES, REGION_BLOCKS, SECTOR_BYTES};
 use ostrakon_core::format::{Geometry, SUPER_COPIES};
+use ostrakon_core::server::stream::Transfer;
 
 use super::{Piece, SECTORS};
 use crate::sim::checksum::{Loan, Memory};
@@ -126,6 +127,7 @@ impl Device {
         // A store may grow up to the end of the device.
         if within(layout.reserved.0, layout.reserved_blocks)
             || block >= layout.reserved.0 && self.holds(block, 1)
+            || block == Transfer::locate(layout.reserved, Transfer::OWNER).0
         {
             return Area::Store;
         }
