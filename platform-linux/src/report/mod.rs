@@ -9,6 +9,7 @@ mod names;
 pub(crate) mod notify;
 mod printer;
 mod priority;
+mod repeats;
 mod reporter;
 mod service_gauges;
 mod voter_gauges;

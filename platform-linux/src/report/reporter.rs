@@ -4,10 +4,11 @@
 use std::net::SocketAddr;
 
 use ostrakon_core::format::ids::{Rid, VolumeId};
-use ostrakon_core::platform::event::Event;
+use ostrakon_core::platform::event::{Event, Fault};
 use ostrakon_core::platform::time::Duration;
 
 use super::names::Names;
+use super::repeats::RepeatLimiter;
 use super::{Metrics, Narrator, Notify, Printer, priority};
 use crate::clock;
 use crate::host::{Copies, HostEvent, Notice, Order, Orders};
@@ -30,6 +31,7 @@ pub(crate) struct Reporter {
     narrator: Option<Narrator>,
     /// The last replica state that was logged, to suppress near-identical lines.
     logged_replicas: Option<Copies>,
+    repeats: RepeatLimiter,
 }
 
 impl Reporter {
@@ -45,6 +47,7 @@ impl Reporter {
             stop_time: None,
             narrator: None,
             logged_replicas: None,
+            repeats: RepeatLimiter::default(),
         }
     }
 
@@ -100,6 +103,14 @@ impl Reporter {
             if std::mem::replace(&mut self.logged_replicas, coarse.clone()) == coarse {
                 return;
             }
+        }
+        // A change of state is always logged, or the last line could show an outdated one.
+        let may_repeat: bool = matches!(
+            event,
+            HostEvent::Mount(Event::Asking { .. } | Event::Fault(Fault::Disk { .. }))
+        );
+        if may_repeat && !self.json && !self.repeats.admit(clock::now(), &mut description.text) {
+            return;
         }
         let at_ms = clock::unix_ms();
         let line = if self.json {
