@@ -216,6 +216,12 @@ mod tests {
         }
     }
 
+    /// In this run, the leader resigns just after its standby has withdrawn a candidacy.
+    #[test]
+    fn withdrawn_candidate_takes_over_promptly() {
+        assert!(search::run(75).bounded_faults > 0);
+    }
+
     mod slow {
         #[test]
         fn the_page_has_the_measured_table() {
