@@ -375,7 +375,7 @@ impl World {
             .count() as u64
     }
 
-    /// A leader without the application hands over, if a voter with it could lead.
+    /// A leader without the application hands over, if a voter with it could lead and a quorum stays.
     pub(super) fn expect_application_leader(&mut self) {
         if self.voters_without_application() == 0 || self.wrong.is_some() {
             return;
@@ -386,7 +386,8 @@ impl World {
                 !world.lacks_application(host)
                     && matches!(machine, Some(Machine::Ours(mount)) if mount.could_lead(world.hosts[host].clock.local(world.now)))
             };
-            let must_hand_over: bool = world.leader_lacks_application() && world.store_users().any(could_serve);
+            let staying: usize = world.store_users().filter(|&host| world.hosts[host].voter).count();
+let must_hand_over: bool = staying >= usize::from(world.options.quorum_count) && world.leader_lacks_application() && world.store_users().any(could_serve);
             !must_hand_over && world.is_converged() && world.is_settled()
         });
     }
