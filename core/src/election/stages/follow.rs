@@ -153,12 +153,16 @@ impl Voter {
 
     /// Whether to start a pre-vote. An overtaken leader only votes until its old leadership has ended on
     /// this host (R3).
-    fn may_prevote(&self, now: Instant, timer: ElectionTimer) -> bool {
+    fn may_prevote(&self, now: Instant, mut timer: ElectionTimer) -> bool {
         let is_willing = match self.eagerness() {
             Eagerness::Invited | Eagerness::Usual => true,
             Eagerness::Reluctant => now.since(timer.since) >= RELUCTANCE,
             Eagerness::Unwilling => false,
         };
+        // On a slow disk, all timers outlast the reluctance. At half speed, this one still expires last.
+        if self.inputs.cannot_serve {
+            timer.since = now.back(Duration(now.since(timer.since).0 / 2));
+        }
         let may_stand = is_willing && self.inputs.server_off && self.may_serve(now);
         may_stand
             && (self.has_expired(now, timer) || self.may_prevote_at_once(now, timer))
