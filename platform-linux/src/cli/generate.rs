@@ -10,7 +10,7 @@ use clap_complete::Shell;
 use super::Exit;
 use super::daemon::Daemon;
 
-/// Write man pages, shell completions and systemd units to a directory.
+/// Write man pages, shell completions, systemd units and a udev rule to a directory.
 #[derive(clap::Args, Debug)]
 pub(super) struct Args {
     /// The directory, laid out like the root of a system. Made if it does not exist
@@ -33,6 +33,10 @@ fn generate(root: &Path) -> io::Result<()> {
     for (name, unit) in Daemon::ALL.map(|daemon| (daemon.unit(""), daemon.unit_text())) {
         fs::write(create_dir("usr/lib/systemd/system")?.join(name), unit)?;
     }
+    fs::write(
+        create_dir("usr/lib/udev/rules.d")?.join("61-ostrakon.rules"),
+        include_str!("../../packaging/61-ostrakon.rules"),
+    )?;
     clap_mangen::generate_to(super::command(), create_dir("usr/share/man/man1")?)?;
     for (shell, directory, name) in [
         (Shell::Bash, "usr/share/bash-completion/completions", "ostrakon"),
@@ -80,6 +84,7 @@ mod tests {
         assert!(read("usr/share/man/man1/ostrakon-kv-lease-grant.1").contains("Exit codes"));
         assert!(read("usr/share/zsh/vendor-completions/_ostrakon").starts_with("#compdef"));
         assert!(read("usr/share/fish/vendor_completions.d/ostrakon.fish").contains("server-addr"));
+        assert!(read("usr/lib/udev/rules.d/61-ostrakon.rules").contains("IMPORT{db}=\"ID_SERIAL\""));
         for (name, command) in [
             ("ostrakon@", "mount"),
             ("ostrakon-run@", "run"),

@@ -22,6 +22,7 @@ mod metadata;
 mod mirror;
 mod mount;
 mod mount_args;
+mod order_unit;
 mod panic;
 mod rekey;
 mod rescue_journal;
@@ -118,6 +119,8 @@ enum Command {
     FenceKill(fence_kill::Args),
     #[command(hide = true)]
     Generate(generate::Args),
+    #[command(hide = true)]
+    OrderUnit(order_unit::Args),
     Rekey(rekey::Args),
 }
 
@@ -207,6 +210,7 @@ fn dispatch(arguments: Vec<OsString>) -> Result<ExitCode, Exit> {
         Command::RescueJournal(args) => rescue_journal::run(&args),
         Command::Fence(args) => fence::run(&args),
         Command::Generate(args) => generate::run(&args),
+        Command::OrderUnit(args) => order_unit::run(&args),
         Command::FenceKill(args) => return Ok(fence_kill::run(&args)),
     };
     Ok(exit.into())

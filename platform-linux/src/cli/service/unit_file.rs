@@ -92,15 +92,7 @@ impl UnitFile {
 
     /// The value of an option such as `--copy`.
     pub(in crate::cli) fn value(&self, option: &str) -> Option<&str> {
-        let mut words = self
-            .arguments
-            .iter()
-            .filter_map(|word| word.to_str())
-            .take_while(|word| *word != "--");
-        let word: &str = words.find(|word| word.split('=').next() == Some(option))?;
-        word.split_once('=')
-            .map(|(_, value)| value)
-            .or_else(|| words.next())
+        option_value(&self.arguments, option)
     }
 
     pub(in crate::cli) fn has_service(&self) -> bool {
@@ -117,6 +109,13 @@ impl UnitFile {
             .ok_or_else(|| format!("{}: {ARGUMENTS} names no device", self.path.display()))?;
         Ok(Path::new(&self.arguments[index]))
     }
+}
+
+/// The value of an option in a daemon's arguments.
+pub(in crate::cli) fn option_value<'a>(arguments: &'a [OsString], option: &str) -> Option<&'a str> {
+    let mut words = arguments.iter().filter_map(|word| word.to_str()).take_while(|word| *word != "--");
+    let word: &str = words.find(|word| word.split('=').next() == Some(option))?;
+    word.split_once('=').map(|(_, value)| value).or_else(|| words.next())
 }
 
 /// Splits a variable as `ExecStart=` does. Unlike in a shell, `#` does not start a comment.

@@ -35,7 +35,7 @@ impl Configured {
             .or_else(|| self.file.as_ref()?.values(option).next())
     }
 
-    pub(super) fn replica(&self) -> Option<PathBuf> {
+    pub(in crate::cli) fn replica(&self) -> Option<PathBuf> {
         self.value("copy").map(PathBuf::from)
     }
 }
