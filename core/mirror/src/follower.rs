@@ -43,6 +43,8 @@ pub(crate) struct Follower {
     pub(crate) session: Ticket,
     opening: SessionRequest,
     stage: Stage,
+    /// The witness that the previous pairing has proven to be shared (C8).
+    inherited: Option<WitnessId>,
     /// The history to record with the pairing. An older release sends none.
     history: Option<History>,
     /// Maps the ticket of each local I/O to the leader's ticket and the reply that it expects.
@@ -51,11 +53,12 @@ pub(crate) struct Follower {
 
 impl Follower {
     /// The caller must have started to write the replica's new header.
-    pub(crate) const fn new(session: Ticket, opening: SessionRequest) -> Self {
+    pub(crate) const fn new(session: Ticket, opening: SessionRequest, inherited: Option<WitnessId>) -> Self {
         Self {
             session,
             opening,
             stage: Stage::Opening,
+            inherited,
             history: None,
             transfers: BTreeMap::new(),
         }
@@ -205,7 +208,9 @@ impl Follower {
                 // host could win a claim on its own clone of the witness.
                 let is_proven = match witness.is_shared.filter(|_| witness.id() == named) {
                     Some(is_shared) => is_shared,
-                    None => is_paired && head.witness == named,
+                    // While the witness is unreachable for either host, the last proof stands.
+                    None if is_paired => head.witness == named,
+                    None => self.inherited == named,
                 };
                 let paired = invitation.paired(io.rules().witness_of_peer(named, is_proven));
                 if !is_paired {

@@ -30,6 +30,8 @@ pub struct Settings {
     pub addr: SocketAddr,
     /// The platform completes or fails each disk request within this time.
     pub write_time_max: Duration,
+    /// The node's failure-detection time. The link's timeouts grow with it.
+    pub silence_max: Duration,
     /// How long after the peer falls silent the platform may take to detect a local network failure.
     pub cut_off_delay: Duration,
     /// In-sync replicas are compared in full once per period.
@@ -38,7 +40,26 @@ pub struct Settings {
     pub rules: Rules,
 }
 
+/// The link timeout at the default failure-detection time, and below it.
+pub(crate) const LINK_TIMEOUT_MIN: Duration = Duration::from_millis(800);
+const SILENCE_DEFAULT: Duration = Duration::from_millis(1_500);
+
+/// A dead link is detected this much earlier than a slow peer, because only it delays a claim.
+const PEER_MARGIN: Duration = Duration::from_millis(200);
+
 impl Settings {
+    /// The link is dead if nothing arrives for this long. Store requests wait meanwhile, so half of their
+    /// timeout is left for going standalone. No safety rule depends on it, and the hosts need not agree.
+    pub(crate) fn link_timeout(&self) -> Duration {
+        let scaled: u64 = self.silence_max.0.saturating_mul(LINK_TIMEOUT_MIN.0) / SILENCE_DEFAULT.0;
+        Duration(scaled.min(self.write_time_max.0 / 2)).max(LINK_TIMEOUT_MIN)
+    }
+
+    /// How long the peer may take for a request or a handshake.
+    pub fn peer_timeout(&self) -> Duration {
+        self.link_timeout() + PEER_MARGIN
+    }
+
     pub(crate) fn is_intact(&self, at: u64, block: &[u8]) -> bool {
         is_whole(block, BlockNo(at), &self.state.volume, self.codec.checksum)
     }

@@ -16,9 +16,6 @@ use crate::rules::{Head, PairId, Rule};
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
 const CONNECT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The link is dead if nothing arrives for this long.
-const SILENCE_MAX: Duration = Duration::from_millis(800);
-
 /// After this much silence, a leader asks the witness instead of the peer for the right to run standalone.
 const UNRESPONSIVE_TIME: Duration = Duration::from_millis(300);
 
@@ -87,8 +84,8 @@ impl Link {
             .is_some_and(|silence| silence < UNRESPONSIVE_TIME)
     }
 
-    pub(crate) fn is_dead(&self, now: Instant) -> bool {
-        self.silence(now).is_some_and(|silence| silence >= SILENCE_MAX)
+    pub(crate) fn is_dead(&self, now: Instant, timeout: Duration) -> bool {
+        self.silence(now).is_some_and(|silence| silence >= timeout)
     }
 
     pub(crate) fn begin(&mut self, now: Instant) {

@@ -11,12 +11,12 @@ use ostrakon_core::{Duration, Instant};
 
 use crate::blocks::other;
 use crate::history::{Peer, Relation};
-use crate::io::Io;
+use crate::io::{Io, LINK_TIMEOUT_MIN};
 use crate::legacy;
 use crate::link::Link;
 use crate::replica::Replica;
 use crate::report::{Degraded, Fallback, Obstacle, Redundancy, Report, WitnessTrouble};
-use crate::rules::{Head, Rank, Rule, Rules, Standing};
+use crate::rules::{Head, PairId, Rank, Rule, Rules, Standing, WitnessId};
 use crate::stall::ResyncFailures;
 use crate::verdict::Verdict;
 use crate::witness::Witness;
@@ -40,6 +40,8 @@ pub(crate) struct Node {
     pub(crate) is_cut_off: bool,
     /// The number of blocks that this host has repaired as the leader.
     pub(crate) healed: u64,
+    /// A pairing in which both headers named this witness. An invitation erases that from the local header.
+    pub(crate) proven_witness: Option<(PairId, WitnessId)>,
 }
 
 impl Node {
@@ -136,6 +138,15 @@ impl Node {
         })
     }
 
+    /// C8: the witness that the leader's last pairing has proven to be shared. `head` is the local header
+    /// before the session. The result is remembered in case the resync is interrupted.
+    pub(crate) fn inherit_witness(&mut self, head: &Head) -> Option<WitnessId> {
+        let leader: Head = self.peer_head()?;
+        let remembered = self.proven_witness.filter(|&(pair, _)| leader.pair == Some(pair));
+        self.proven_witness = leader.pair.zip(head.witness_shared_with(&leader)).or(remembered);
+        self.proven_witness.map(|(_, witness)| witness)
+    }
+
     pub(crate) fn peer_head(&self) -> Option<Head> {
         self.link.peer()?.head
     }
@@ -178,7 +189,9 @@ impl Node {
 
     /// Whether this host has lost its network, and still leaves the takeover to its peer: see [`YIELD_TIME`].
     pub(crate) fn yields(&self, now: Instant) -> bool {
-        self.is_cut_off && !self.link.is_up() && now.since(self.link.lost_at) < YIELD_TIME
+        // With a longer failure-detection time, the peer takes over later.
+        let delay: Duration = Duration(self.io.settings.link_timeout().0 - LINK_TIMEOUT_MIN.0);
+        self.is_cut_off && !self.link.is_up() && now.since(self.link.lost_at) < YIELD_TIME + delay
     }
 
     pub(crate) fn is_in_sync(&self) -> bool {
@@ -203,6 +216,7 @@ impl Node {
             Standing::Alone => (!self.witness.was_probed(now)).then_some(Obstacle::Unconfirmed),
             _ if self.could_consent(&head) => None,
             _ if self.witness.outclaimed == Some(head.epoch) => Some(Obstacle::Outclaimed),
+            _ if head.witness.is_none() => Some(Obstacle::NeedsPeer),
             _ if !self.could_claim(&head) => Some(Obstacle::Unconfirmed),
             _ => self.yields(now).then_some(Obstacle::CutOff),
         }

@@ -127,6 +127,8 @@ pub enum Obstacle {
     Behind,
     /// Neither the witness nor the peer can confirm that the local replica is up to date.
     Unconfirmed,
+    /// Only the peer can confirm that, because the replica header names no witness (C8).
+    NeedsPeer,
     /// The peer has claimed this epoch on the witness, and is not available to consent.
     Outclaimed,
     /// This host has just lost its network, so it lets the peer take over first.

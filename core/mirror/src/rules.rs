@@ -71,6 +71,14 @@ impl Head {
         })
     }
 
+    /// C8: the witness that this header and the leader's name for the same pairing. One of the two hosts
+    /// was the peer then, and had proof that it is shared.
+    pub fn witness_shared_with(&self, leader: &Self) -> Option<WitnessId> {
+        let is_same_pairing: bool = Lineage::of_heads(leader, self) == Lineage::SamePairing;
+        self.witness
+            .filter(|_| is_same_pairing && self.witness == leader.witness)
+    }
+
     /// The same header with another replica state.
     #[must_use]
     pub const fn with(self, standing: Standing) -> Self {
@@ -476,7 +484,7 @@ impl Rules {
     }
 
     /// C8: the witness to record in the peer's header. `is_proven` means that the peer has seen the
-    /// leader's status record there.
+    /// leader's status record there, or that the previous pairing had such proof.
     pub fn witness_of_peer(self, named: Option<WitnessId>, is_proven: bool) -> Option<WitnessId> {
         named.filter(|_| is_proven || !self.hold(Rule::ProveWitness))
     }

@@ -209,6 +209,7 @@ mod tests {
             seat: SeatNumber::One,
             addr: ([10, 0, 0, 1], 341).into(),
             write_time_max: Duration::from_secs(4),
+            silence_max: Duration::from_millis(1_500),
             cut_off_delay: Duration::ZERO,
             scrub_period: Duration::from_secs(60),
             rules: Rules::ALL,

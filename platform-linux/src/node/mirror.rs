@@ -45,6 +45,7 @@ pub(super) fn mirror_options(
             seat: options.seat?,
             addr: options.replica_addr()?,
             write_time_max: options.io_timeout,
+            silence_max: options.silence,
             cut_off_delay: if options.must_reach.is_empty() {
                 Duration::ZERO
             } else {

@@ -103,11 +103,11 @@ pub(crate) fn leaderless_advice(volume: &Volume, replica: Option<&Path>) -> Opti
         .filter(|it| is_current(it) || view.newest().is_none()))
     .map(|it| it.label.head);
     Some(match (label, own) {
-        (Label::Copy(label), _) => by_replica(label.head.standing),
+        (Label::Copy(label), _) => by_replica(label.head),
         // Promoting again would be refused, so do not offer it to the host that can lead.
-        (_, Some(head)) if head.standing == Standing::Alone => by_replica(Standing::Alone),
+        (_, Some(head)) if head.standing == Standing::Alone => by_replica(head),
         // A witness that is newer than the last pairing cannot confirm a replica.
-        (Label::Witness(id), Some(head)) if head.witness != id => by_replica(head.standing),
+        (Label::Witness(id), Some(head)) if head.witness != id => by_replica(head),
         (Label::Witness(_), _) if are_both_out_of_date(&view) => format!(
             "The witness shows no up-to-date replica, as after a restore or a disk failure. Start both voters, and \
              read their logs. If the newest data is permanently lost, stop both, and choose one replica{}",
@@ -135,12 +135,16 @@ pub fn simulated_advice(witness: &Path, replica: &Path) -> Option<String> {
     leaderless_advice(&witness::open(witness, witness::TIMEOUT).ok()?, Some(replica))
 }
 
-fn by_replica(standing: Standing) -> String {
-    match standing {
+fn by_replica(head: Head) -> String {
+    match head.standing {
         Standing::Alone => "This host has the only up-to-date replica. Start its voter".to_owned(),
+        Standing::Paired if head.witness.is_none() => format!(
+            "Start the voters of both hosts. The last resync ended without a verified witness, so only the other \
+             host can confirm that this replica is up to date. If that host is permanently lost, {PROMOTE}"
+        ),
         Standing::Paired => format!(
-            "Start any stopped voter. This host leads once the previous witness or the other host answers. A new \
-             witness does not help. If both are permanently lost, {PROMOTE}"
+            "Start any stopped voter. This host can lead when the previous witness or the other host confirms that \
+             its replica is up to date. A new witness does not help. If both are permanently lost, {PROMOTE}"
         ),
         Standing::Behind => format!(
             "Only the other host has the up-to-date replica. Start its voter. If that replica is permanently \
@@ -188,5 +192,21 @@ fn by_witness(view: &WitnessView) -> String {
             "The host that had the up-to-date replica cannot use it: see its log. If that replica is \
              permanently lost, {PROMOTE}"
         )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_witness_is_advised_only_if_the_replica_may_claim_there() {
+        for witness in [None, Some(std::num::NonZeroU64::MIN)] {
+            let advice: String = by_replica(Head {
+                witness,
+                ..Head::default().with(Standing::Paired)
+            });
+            assert_eq!(advice.contains("previous witness"), witness.is_some(), "{advice}");
+        }
     }
 }

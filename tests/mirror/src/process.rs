@@ -122,6 +122,7 @@ impl Process {
             seat,
             addr: addr(host, 341),
             write_time_max: config.write_time_max,
+            silence_max: Duration(world.link_silences[host]),
             cut_off_delay: Duration::ZERO,
             scrub_period: Duration::from_secs(9),
             rules: match world.hosts[host].runs_old_release {

@@ -180,7 +180,25 @@ impl World {
                     .is_some_and(|process| process.mount.connected_to().is_some())
             });
         }
-        outage.inspect(|&fault| self.mend(fault));
+        outage.inspect(|&fault| self.return_witness_to_survivor(fault));
+    }
+
+    /// The replicas resync without the witness, the leader dies, and only then does the witness return.
+    fn return_witness_to_survivor(&mut self, outage: Fault) {
+        self.expect("a resync without the witness", 60 * SECOND, |world| {
+            let is_in_sync = |host| {
+                world
+                    .report(host)
+                    .is_some_and(|it| it.replicas == Redundancy::Two)
+            };
+            (0..2).all(is_in_sync) && world.leader().is_some()
+        });
+        let power_cut: Option<Fault> = self.leader().map(|leader| self.cut_power(leader));
+        let pause: Time = self.dice.scattered(100 * MS, 10 * SECOND);
+        self.pass(pause);
+        self.mend(outage);
+        self.expect_service(20 * SECOND);
+        power_cut.inspect(|&fault| self.mend(fault));
     }
 
     /// The witness forgets a claim, and both hosts go standalone. Once they know, neither takes over,

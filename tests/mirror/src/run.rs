@@ -45,7 +45,7 @@ pub enum Episode {
     InterruptedResync,
     /// The disk of either in-sync replica drops a write.
     LostWrite,
-    /// Both hosts restart in turn, with or without the witness.
+    /// Both hosts restart in turn, with or without the witness. That returns only after the leader has died.
     RollingRestart,
     /// The witness is restored while a host is standalone. Then one replica is promoted.
     SplitBrain,

@@ -115,6 +115,8 @@ pub(crate) struct World {
     /// The longest usual time of a transfer, W, and the longest pause of the clients.
     pub(crate) latency: Time,
     pub(crate) write_time: Time,
+    /// The failure-detection time of each host's mirror.
+    pub(crate) link_silences: [Time; 2],
     pub(crate) work_pause: Time,
     pub(crate) buffer: Vec<u8>,
     pub(crate) ledger: Ledger,
@@ -177,6 +179,12 @@ impl World {
             has_old_copy: false,
             checks_answers: true,
             latency: dice.scattered(500, 8 * MS),
+            link_silences: match plan.seed % 24 {
+                5 => [5 * SECOND; 2],
+                13 => [5 * SECOND, 1_500 * MS],
+                21 => [1_500 * MS, 5 * SECOND],
+                _ => [1_500 * MS; 2],
+            },
             write_time: dice.pick(&[SECOND, 4 * SECOND]).unwrap_or(SECOND),
             work_pause: dice.scattered(50 * MS, 500 * MS),
             buffer: vec![0; BUFFER_BYTES],

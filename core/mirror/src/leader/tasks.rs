@@ -14,9 +14,6 @@ use crate::io::Io;
 use crate::message::{Ticket, WorkResult};
 use crate::replica::Completion;
 
-/// How long a store request waits for the peer after the local disk has completed it.
-const PEER_TIMEOUT: Duration = Duration::from_secs(1);
-
 #[derive(Debug, Default)]
 pub(super) struct Tasks(BTreeMap<Ticket, Task>);
 
@@ -71,8 +68,9 @@ impl Tasks {
     /// Whether the peer has timed out. A comparison may hit a slow block that its next write could
     /// repair, so it also gets the disk timeout, unless a store request is blocked.
     pub(super) fn is_peer_late(&self, now: Instant, io: &Io) -> bool {
+        let peer_timeout: Duration = io.settings.peer_timeout();
         let is_blocked = |task: &Task| {
-            task.request_id().is_some() && task.is_waiting() && now.since(task.since) > PEER_TIMEOUT
+            task.request_id().is_some() && task.is_waiting() && now.since(task.since) > peer_timeout
         };
         let is_urgent = self.0.values().any(is_blocked);
         self.0
@@ -80,8 +78,8 @@ impl Tasks {
             .filter(|task| task.waits_only_for_peer())
             .any(|task| {
                 let timeout = match task.request_id() {
-                    None if !is_urgent => io.settings.write_time_max + PEER_TIMEOUT,
-                    _ => PEER_TIMEOUT,
+                    None if !is_urgent => io.settings.write_time_max + peer_timeout,
+                    _ => peer_timeout,
                 };
                 now.since(task.since) > timeout
             })

@@ -86,6 +86,7 @@ impl Mirror {
                 highest_rank: Rank::default(),
                 is_cut_off: false,
                 healed: 0,
+                proven_witness: None,
             },
             role: Role::Idle,
             new_requests: Vec::new(),
@@ -317,7 +318,7 @@ impl Mirror {
     /// status goes to the peer last, and so includes this call's changes.
     fn poll(&mut self, now: Instant, ballot: Option<Ballot>) {
         self.due_at = now + TICK;
-        if self.node.link.is_dead(now) {
+        if self.node.link.is_dead(now, self.node.io.settings.link_timeout()) {
             if let Role::Leads(leader) = &mut self.role {
                 leader.lose_link(now, &mut self.node);
             }
@@ -379,6 +380,7 @@ impl Mirror {
             return self.node.io.send(Body::Reply(session, Reply::End));
         };
         self.end_role(now);
+        let inherited = head.and_then(|head| self.node.inherit_witness(&head));
         let Node {
             io, replica, link, ..
         } = &mut self.node;
@@ -387,7 +389,7 @@ impl Mirror {
             // An older release leads, so the pair is ordered by rank again (C18).
             false => replica.write_head_and_history(io, next, None, Occasion::Role),
         }
-        self.role = Role::Follows(Follower::new(session, opening));
+        self.role = Role::Follows(Follower::new(session, opening, inherited));
     }
 
     /// Passes new store requests to the leader role, or fails them. A ballot's first request starts that

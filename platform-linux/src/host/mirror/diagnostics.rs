@@ -37,7 +37,7 @@ pub(super) struct Diagnostics {
     is_witness_unverified: bool,
     has_witness_worked: bool,
     /// The previous report, and its `reportable` flags (see `update`).
-    last: Option<(Report, [bool; 5])>,
+    last: Option<(Report, [bool; 6])>,
     pub(super) is_stopping: bool,
 }
 
@@ -72,7 +72,7 @@ impl Diagnostics {
         };
         let is_slow = report.witness == Some(WitnessTrouble::Slow);
         // 0: a replica fault has lasted. 1: so has a witness fault. 2: the replication status is known.
-        // The last two are only there so that a change of them is published.
+        // The others are only there so that a change of them is published.
         let reportable = [
             lasts(
                 0,
@@ -91,6 +91,8 @@ impl Diagnostics {
             now.since(self.started_at) >= DEBOUNCE_TIME || !matches!(report.replicas, Redundancy::One(_)),
             self.is_stopping,
             copy.extension_error.is_some(),
+            // An error with a remedy, as when a share that hung returns stale.
+            witness.error.as_ref().is_some_and(|error| error.contains(". ")),
         ];
         self.is_witness_unverified |= reportable[1] && !is_slow;
         if self.last.replace((report, reportable)) == Some((report, reportable)) {
@@ -172,7 +174,9 @@ fn describe_witness(trouble: WitnessTrouble, drive: &Drive, obstacle: Option<Obs
     // A new witness counts only after both hosts have used it.
     let renewal = |advice: &'static str| -> &'static str {
         match obstacle {
-            Some(Obstacle::Unconfirmed) => "A new witness does not help without the other host",
+            Some(Obstacle::Unconfirmed | Obstacle::NeedsPeer) => {
+                "A new witness does not help without the other host"
+            }
             _ => advice,
         }
     };
@@ -199,7 +203,7 @@ fn describe_witness(trouble: WitnessTrouble, drive: &Drive, obstacle: Option<Obs
         }
         WitnessTrouble::Unnamed => {
             format!(
-                "the witness {path} is new, and counts only after both hosts have used it. {RISK}. Check it on the other host"
+                "the witness {path} counts only after both hosts have used it together. {RISK}. Check it on the other host"
             )
         }
     }
@@ -249,6 +253,11 @@ fn describe_obstacle(obstacle: Obstacle, replicas: Redundancy, peer: &str) -> St
         (Obstacle::Unconfirmed, _) => format!(
             "neither the witness nor {peer} confirms that its replica is up to date. Bring one of them back. \
              If both are permanently lost, {}",
+            Copies::PROMOTE
+        ),
+        (Obstacle::NeedsPeer, _) => format!(
+            "only {peer} can confirm that its replica is up to date, because the last resync ended without a \
+             verified witness. Bring that host back. If it is permanently lost, {}",
             Copies::PROMOTE
         ),
         (Obstacle::CutOff, _) => "it has lost its network".to_owned(),

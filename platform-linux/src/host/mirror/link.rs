@@ -11,7 +11,7 @@ use mio::net::{TcpListener, TcpStream};
 use mio::{Interest, Registry, Token};
 use ostrakon_core::VolumeKey;
 use ostrakon_core::platform::net::Closed;
-use ostrakon_core::platform::time::{Duration, Instant};
+use ostrakon_core::platform::time::Instant;
 use ostrakon_core::store::SeatNumber;
 use ostrakon_mirror::{Message, Mirror, Settings, Tunnel};
 
@@ -22,7 +22,6 @@ const BACKLOG: i32 = 16;
 
 /// Maximum number of handshakes in progress. A new connection evicts the oldest.
 const CANDIDATES_MAX: usize = 16;
-const HANDSHAKE_TIME: Duration = Duration::from_secs(1);
 
 /// The read buffer size, and the maximum reads per event loop iteration.
 const READ_BYTES: usize = 256 << 10;
@@ -178,7 +177,7 @@ impl Link {
 
     pub(super) fn take_input(&mut self, now: Instant, mirror: &mut Mirror) {
         self.candidates
-            .retain(|candidate| now.since(candidate.since) < HANDSHAKE_TIME);
+            .retain(|candidate| now.since(candidate.since) < self.settings.peer_timeout());
         let is_ready = std::mem::take(&mut self.is_ready);
         if is_ready && self.receive(now, mirror).is_err() || self.is_broken {
             self.disconnect();

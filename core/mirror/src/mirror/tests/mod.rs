@@ -4,6 +4,7 @@ mod extent;
 mod histories;
 mod history_format;
 mod lineage;
+mod outages;
 mod resync;
 mod rig;
 

@@ -181,6 +181,7 @@ impl Rig {
                 seat: SeatNumber::ALL[index],
                 addr: ([10, 0, 0, index as u8], 341).into(),
                 write_time_max: Duration::from_secs(4),
+                silence_max: Duration::from_millis(1_500),
                 cut_off_delay: Duration::ZERO,
                 scrub_period: Duration::from_secs(60),
                 rules,

@@ -71,6 +71,7 @@ impl State {
             stage: Stage::Opening,
             invitation,
             is_followed: false,
+            inherits_clone: false,
             is_deaf: false,
             orders: opening.into_iter().collect(),
             replies: heapless::Vec::new(),
@@ -188,6 +189,8 @@ impl Steps<'_> {
                             state.end_role(world, host);
                         }
                         state.flush_for(world, host, Occasion::Role);
+                        state.session(leader).inherits_clone = world.witness == Witness::Cloned
+                            && own.head.witness_shared_with(&state.hosts[leader].head).is_some();
                         (state.hosts[host].head, state.session(leader).is_followed) = (head, true);
                         state.reply(leader, Reply::IsBehind);
                     });
@@ -211,7 +214,7 @@ impl Steps<'_> {
             Order::Pair(named) => take("pairs as the peer", &|state| {
                 let witness = world
                     .rules
-                    .witness_of_peer(named, world.witness != Witness::Cloned);
+                    .witness_of_peer(named, world.witness != Witness::Cloned || session.inherits_clone);
                 state.flush_for(world, host, Occasion::Pair);
                 state.hosts[host].head = session.invitation.expect("it was invited").paired(witness);
             }),

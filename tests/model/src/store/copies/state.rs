@@ -122,6 +122,8 @@ pub(super) struct Session {
     pub(super) stage: Stage,
     pub(super) invitation: Option<Invitation>,
     pub(super) is_followed: bool,
+    /// The peer takes a cloned witness as proven by the previous pairing.
+    pub(super) inherits_clone: bool,
     /// The peer has left. Its replies still arrive.
     pub(super) is_deaf: bool,
     pub(super) orders: heapless::Vec<Order, 4>,

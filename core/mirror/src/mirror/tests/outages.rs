@@ -1,0 +1,84 @@
+//! A resync while the witness is unreachable (C8), and a silent link.
+
+use ostrakon_core::Duration;
+
+use super::*;
+use crate::Obstacle;
+
+/// Host 0 resyncs host 1 without the witness, and dies. Then the witness returns.
+fn survivor_of_resync(leader: Head, peer: Head, is_interrupted: bool) -> Rig {
+    let mut rig: Rig = Rig::new(Rules::ALL, [leader, peer]);
+    rig.hosts[1].mirror.handle_vanished(rig.now, Device::Witness);
+    rig.link();
+    rig.elect(0, 1);
+    rig.settle();
+    rig.tell_recovered(0);
+    if is_interrupted {
+        rig.hosts[1].holds =
+            |_, request| matches!(*request, DiskRequest::Read { first, .. } if first == place());
+        rig.settle();
+        assert_eq!((rig.head(1).standing, rig.head(1).witness), (Behind, None));
+        for host in &mut rig.hosts {
+            host.mirror.handle_unlinked(rig.now);
+            host.holds = |_, _| false;
+        }
+        rig.link();
+    }
+    rig.pass(Duration::from_millis(300));
+    assert_eq!(rig.standings(), [Paired; 2]);
+    (rig.hosts[0].ballot, rig.hosts[0].is_mute) = (None, true);
+    rig.hosts[1].mirror.handle_unlinked(rig.now);
+    rig.hosts[1].mirror.handle_opened(rig.now, Device::Witness);
+    rig.settle();
+    rig
+}
+
+#[test]
+fn the_survivor_leads_with_a_witness_that_the_previous_pairing_has_proven() {
+    for is_interrupted in [false, true] {
+        let mut rig: Rig = survivor_of_resync(head(Alone), head(Behind), is_interrupted);
+        let read: IoId = rig.elect(1, 2);
+        assert!(rig.succeeds(1, read), "{is_interrupted}");
+    }
+}
+
+/// A leader names the witness without proof, so one header does not suffice.
+#[test]
+fn the_survivor_needs_its_peer_unless_both_headers_of_a_pairing_named_the_witness() {
+    let unnamed = |standing: Standing| Head {
+        witness: None,
+        ..head(standing)
+    };
+    let stranger: Head = Head {
+        pair: Some(OTHER_PAIR),
+        ..head(Behind)
+    };
+    for (leader, peer) in [
+        (unnamed(Alone), head(Behind)),
+        (head(Alone), unnamed(Behind)),
+        (head(Alone), stranger),
+    ] {
+        assert_eq!(
+            survivor_of_resync(leader, peer, false).report(1).obstacle,
+            Some(Obstacle::NeedsPeer)
+        );
+    }
+}
+
+#[test]
+fn a_raised_silence_rides_out_a_longer_stall_of_the_peer() {
+    let mut rig: Rig = before_resync(Rules::ALL);
+    rig.tell_recovered(0);
+    rig.settle();
+    for (silence_ms, timeout_ms) in [(50, 800), (1_500, 800), (60_000, 2_000), (3_000, 1_600)] {
+        let settings = &mut rig.hosts[0].mirror.node.io.settings;
+        settings.silence_max = Duration::from_millis(silence_ms);
+        assert_eq!(settings.link_timeout(), Duration::from_millis(timeout_ms));
+    }
+    rig.hosts[1].is_mute = true;
+    let write: IoId = rig.write(0, 3, true);
+    rig.pass(Duration::from_millis(1_400));
+    assert_eq!(rig.standings(), [Paired; 2]);
+    rig.hosts[1].is_mute = false;
+    assert!(rig.succeeds(0, write));
+}
