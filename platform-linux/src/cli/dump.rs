@@ -53,6 +53,9 @@ pub(super) fn run(args: &Args) -> Exit {
     if let Err(error) = crate::offline::witness::probe_if_known(&args.device) {
         return Exit::Failed.because(error);
     }
+    if let Err(exit) = super::hung_devices::refuse(&args.device) {
+        return exit;
+    }
     let mut device = match DeviceFile::open(&args.device, Access::Read) {
         Ok(device) => device,
         Err(error) => return Exit::Failed.because(error),

@@ -17,6 +17,7 @@ mod generate;
 mod grow;
 mod help;
 mod host_name;
+mod hung_devices;
 mod kv;
 mod metadata;
 mod mirror;
@@ -135,7 +136,11 @@ pub fn main() -> ExitCode {
     if let Err(exit) = forbid_core_dumps() {
         return exit.into();
     }
-    dispatch(std::env::args_os().collect()).unwrap_or_else(ExitCode::from)
+    let arguments: Vec<OsString> = std::env::args_os().collect();
+    hung_devices::limit_waits(&arguments);
+    let code: ExitCode = dispatch(arguments).unwrap_or_else(ExitCode::from);
+    hung_devices::explain_blocked_exit();
+    code
 }
 
 /// Parses the command line. For `--help`, `--version` or a usage error, prints the text and returns the

@@ -113,14 +113,24 @@ mod tests {
             printf '#!/bin/sh\necho "$@" >>$0.calls\n' >sbin/systemctl; chmod +x sbin/systemctl"#;
         let directory: tempfile::TempDir = tempfile::tempdir().unwrap();
         let mut shell: std::process::Command = std::process::Command::new("sh");
-        assert!(shell.args(["-ec", HOST]).current_dir(&directory).status().unwrap().success());
+        assert!(
+            shell
+                .args(["-ec", HOST])
+                .current_dir(&directory)
+                .status()
+                .unwrap()
+                .success()
+        );
         let root: Root = Root::at(directory.path());
         let args: Args = Args {
             unit: "ostrakon@a.service".to_owned(),
             arguments: arguments.split(' ').map(OsString::from).collect(),
         };
         order(&root, &args).unwrap();
-        (root.text(&root.entries(RUNTIME_UNITS)[0]), root.text("/sbin/systemctl.calls"))
+        (
+            root.text(&root.entries(RUNTIME_UNITS)[0]),
+            root.text("/sbin/systemctl.calls"),
+        )
     }
 
     #[test]
@@ -129,11 +139,17 @@ mod tests {
         let expected: &str =
             "Before=ostrakon@a.service\nAfter=remote-fs-pre.target \\x2edata.mount mnt-my\\x2dnas.mount";
         assert!(target.ends_with(expected), "{target}");
-        assert!(calls.starts_with("start --job-mode=ignore-dependencies ostrakon-storage-"), "{calls}");
+        assert!(
+            calls.starts_with("start --job-mode=ignore-dependencies ostrakon-storage-"),
+            "{calls}"
+        );
         for daemon in daemon::Daemon::ALL {
             let text: &str = daemon.unit_text();
             assert!(text.contains("ostrakon order-unit %n -- $OSTRAKON_ARGS\n"));
-            assert_eq!(text.contains("\nAfter=network-online.target\n"), daemon != daemon::Daemon::Run);
+            assert_eq!(
+                text.contains("\nAfter=network-online.target\n"),
+                daemon != daemon::Daemon::Run
+            );
         }
     }
 

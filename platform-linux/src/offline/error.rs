@@ -11,7 +11,9 @@ use ostrakon_core::platform::disk::DiskError;
 use ostrakon_core::superblock::SuperError;
 
 use super::first_layout;
-use crate::disk::{IoError, OpenError};
+use rustix::io::Errno;
+
+use crate::disk::{IoError, OpenError, remedy};
 use crate::untrusted::shell_word;
 
 /// Why a volume cannot be used. The text says what was found, what was expected and what to do.
@@ -59,6 +61,18 @@ impl fmt::Display for OfflineError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Open(error) => write!(f, "{error}"),
+            Self::Io {
+                path,
+                error: IoError::Os(errno @ Errno::TIMEDOUT),
+                ..
+            } => {
+                write!(
+                    f,
+                    "{} does not respond{}",
+                    path.display(),
+                    remedy(&(*errno).into())
+                )
+            }
             Self::Io { path, block, error } => write!(f, "{}: block {block}: {error}", path.display()),
             Self::NotAVolume(path) if is_configuration(path) => write!(
                 f,

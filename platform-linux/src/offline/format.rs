@@ -220,7 +220,12 @@ impl fmt::Display for FormatError {
                  choose another name",
                 path.display()
             ),
-            Self::Create { path, error } => write!(f, "cannot make {}: {error}", path.display()),
+            Self::Create { path, error } => write!(
+                f,
+                "cannot make {}: {error}{}",
+                path.display(),
+                crate::disk::remedy(error)
+            ),
             Self::Holds { path, found } => write!(
                 f,
                 "{} holds: {}. Formatting would destroy it; --force does so",

@@ -9,14 +9,18 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::Duration;
 
+use ostrakon_core::format::SUPER_COPIES;
 use rustix::fs::FlockOperation;
+use rustix::io::Errno;
 
+use super::mirror::Location;
 use super::{OfflineError, Volume};
-use crate::disk::{Access, OpenError};
+use crate::disk::{Access, AlignedBuffer, DeviceFile, IoError, OpenError};
 use crate::machine::fnv1a;
 use crate::runtime::RuntimeDir;
 use crate::sys::root::Root;
 use crate::sys::{bounded, cached_path};
+use crate::untrusted::shell_word;
 
 /// How long to wait for the witness if no replica can be read instead.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
@@ -70,6 +74,25 @@ fn unresponsive(path: &Path, error: &io::Error) -> OfflineError {
     })
 }
 
+/// Why a witness cannot be opened. If its name is missing, that says how to bring it back. May block.
+pub(crate) fn explain(error: &OpenError) -> String {
+    let path: &Path = match error {
+        OpenError::Os { path, error } if error.kind() == io::ErrorKind::NotFound => path,
+        _ => return error.to_string(),
+    };
+    match Location::of(path).missing_mount() {
+        Some(mount) => format!(
+            "{0} is not mounted. Once its server is up, run `mount {0}` unless the mount is retried",
+            shell_word(&mount.directory)
+        ),
+        None if path.starts_with("/dev/disk") => format!(
+            "{error}. Check the login at its target. If `lsblk` shows the disk, run `udevadm trigger \
+             --subsystem-match=block`"
+        ),
+        None => error.to_string(),
+    }
+}
+
 /// Opens the volume at `path` for reading. If it is a witness, each later read has [`TIMEOUT`].
 pub(crate) fn open(path: &Path, limit: Duration) -> Result<Volume, OfflineError> {
     call(path, limit, |path| Volume::open_path(path, Access::Read))
@@ -81,6 +104,25 @@ pub(crate) fn open(path: &Path, limit: Duration) -> Result<Volume, OfflineError>
 pub(crate) fn probe(path: &Path) -> Result<(), OfflineError> {
     call(path, TIMEOUT, |path| drop(Volume::open_path(path, Access::Read)))
         .map_err(|error| unresponsive(path, &error))
+}
+
+/// Like [`probe`], for a device that need not be a witness.
+pub(crate) fn require_response(path: &Path) -> Result<(), OfflineError> {
+    const TIMED_OUT: IoError = IoError::Os(Errno::TIMEDOUT);
+    let read = |path: &Path| {
+        let device: DeviceFile = DeviceFile::open(path, Access::Read).ok()?;
+        device
+            .read_at(SUPER_COPIES[0], AlignedBuffer::blocks(1).bytes_mut())
+            .err()
+    };
+    match call(path, TIMEOUT, read) {
+        Err(_) | Ok(Some(TIMED_OUT)) => Err(OfflineError::Io {
+            path: path.to_owned(),
+            block: SUPER_COPIES[0].0,
+            error: TIMED_OUT,
+        }),
+        Ok(_) => Ok(()),
+    }
 }
 
 /// [`probe`], if a voter on this host has used `path` as its witness.

@@ -319,6 +319,15 @@ impl RuntimeDir {
             .and_then(|path| path.file_stem().map(|stem| stem.to_string_lossy().into_owned()))
     }
 
+    /// Whether a mount of any volume runs on this host.
+    pub(crate) fn has_live_mount(&self) -> bool {
+        entries(&self.0.join("ostrakon")).any(|volume| {
+            entries(&volume)
+                .filter(|path| path.extension().is_some_and(|end| end == "lock"))
+                .any(|path| matches!(probe_lock(&path), Found::Alive(_)))
+        })
+    }
+
     /// Like [`look`](Self::look), in all volumes. Rids are random, and so unique across volumes.
     pub fn look_everywhere(&self, rid: Rid) -> Found {
         entries(&self.0.join("ostrakon"))

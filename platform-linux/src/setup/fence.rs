@@ -6,6 +6,8 @@ use ostrakon_core::platform::time::Duration;
 use super::{Cause, Findings, Options, Topic};
 use crate::clock;
 use crate::fence::{Chain, Covered, FenceMap, Volatile};
+use crate::offline::witness;
+use crate::sys::bounded;
 
 pub(super) fn examine_agents(options: &Options, findings: &mut Findings) {
     let mut about = findings.about(Topic::FenceAgent);
@@ -52,6 +54,13 @@ pub(super) fn examine_chain(options: &Options, map: Option<&FenceMap>, findings:
 pub(super) fn examine_reservations(options: &Options, findings: &mut Findings) {
     if !options.is_scsi() {
         return;
+    }
+    // A SCSI command to a hung disk cannot be abandoned, so `check` tries a read first.
+    if bounded::device_timeout().is_some()
+        && let Err(error) = (options.data_disks().iter().chain([&options.device]))
+            .try_for_each(|disk| witness::require_response(disk))
+    {
+        return report_reservations(Err(error.to_string()), findings);
     }
     let limit = clock::std_duration(options.io_timeout);
     let volatile = Covered::find(&options.device, &options.disks()).and_then(|covered| {

@@ -11,19 +11,20 @@ use std::time::Duration;
 
 use ostrakon_core::store::SeatNumber;
 use ostrakon_mirror::blocks::other;
-use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 
 use super::dry_run::may_write;
 use super::finding::TopicFindings;
 use super::replica::{self, Expected};
 use super::{Cause, Failure, Findings, Options, Topic, disk_probe, hold_port_of};
 use crate::clock;
+use crate::disk::{Access, DeviceFile};
 use crate::host::Part;
 use crate::offline::StoreHead;
 use crate::offline::Volume;
 use crate::offline::mirror::Location;
 use crate::offline::witness::{self, open};
 use crate::placement::roster::{AdminClient, Roster};
+use crate::sys::bounded;
 
 /// A voter that can read its replica waits only this long for the witness.
 const WITNESS_TIME: Duration = Duration::from_secs(1);
@@ -42,14 +43,18 @@ impl Options {
         self.replica.is_some() || !self.is_voter() && self.runtime().replicas_of(&self.device).is_some()
     }
 
-    /// Calls `inspect` with the device's path. `None` if that is a witness, and hangs.
+    /// Calls `inspect` with the device's path. `None` if that hangs, and is a witness or has a timeout.
     pub(crate) fn inspect_device<T: Send + 'static>(
         &self,
         inspect: impl FnOnce(&Path) -> T + Send + 'static,
     ) -> Option<T> {
-        match self.has_witness() {
-            true => witness::call(&self.device, WITNESS_TIME, inspect).ok(),
-            false => Some(inspect(&self.device)),
+        match self
+            .has_witness()
+            .then_some(WITNESS_TIME)
+            .or(bounded::device_timeout())
+        {
+            Some(limit) => witness::call(&self.device, limit, inspect).ok(),
+            None => Some(inspect(&self.device)),
         }
     }
 }
@@ -175,8 +180,13 @@ fn seat_of_unlinked(mut stream: TcpStream) -> Option<SeatNumber> {
 fn examine_witness(options: &Options, volume: &Volume, seat: SeatNumber, findings: &mut Findings) {
     let (mut about, path) = (findings.about(Topic::Witness), options.device.display());
     if !volume.is_witness() {
-        return about.no_failover(
-            format!("the witness {path} cannot be read, so the store needs both hosts"),
+        let open_error = |path: &Path| Some(witness::explain(&DeviceFile::open(path, Access::Read).err()?));
+        let cause: String = match options.inspect_device(open_error) {
+            Some(error) => error.map(|why| format!(": {why}")).unwrap_or_default(),
+            None => ": it does not respond".to_owned(),
+        };
+        return about.no_failover_error(
+            format!("the witness {path} cannot be read, so the store needs both hosts{cause}"),
             "Restore access to it",
         );
     }
@@ -210,7 +220,7 @@ fn examine_witness(options: &Options, volume: &Volume, seat: SeatNumber, finding
 pub(super) fn examine_witness_medium(options: &Options, about: &mut TopicFindings<'_>) {
     let path: std::path::Display<'_> = options.device.display();
     if let Some(medium) = options
-        .inspect_device(|path| Location::of(path).volatile_medium())
+        .inspect_device(|path| Location::of(path).volatile_medium().filter(|_| path.exists()))
         .flatten()
     {
         about.risk(
@@ -283,21 +293,14 @@ fn examine_port_and_paths(
     }
 }
 
-/// The filesystem and the mount of a regular file. Linux before 5.8 gives all mounts the same id.
-fn filesystem_and_mount(path: &Path) -> Option<(u64, u64)> {
-    let filesystem: u64 = path.metadata().ok().filter(std::fs::Metadata::is_file)?.dev();
-    let mount: u64 = statx(CWD, path, AtFlags::empty(), StatxFlags::MNT_ID).map_or(0, |it| it.stx_mnt_id);
-    Some((filesystem, mount))
+/// The filesystem of a regular file.
+fn filesystem(path: &Path) -> Option<u64> {
+    Some(path.metadata().ok().filter(std::fs::Metadata::is_file)?.dev())
 }
 
 pub(super) fn examine_separation(options: &Options, replica: &Path, findings: &mut Findings) {
-    if let Some((filesystem, mount)) = filesystem_and_mount(replica)
-        && let Some((of_witness, witness_mount)) = options.inspect_device(filesystem_and_mount).flatten()
-        && filesystem == of_witness
-    {
-        // A trial on one machine uses loopback, or containers into which the witness is bind-mounted.
-        let is_trial: bool =
-            options.server_addr.is_some_and(|it| it.ip().is_loopback()) || mount != witness_mount;
+    if filesystem(replica).is_some_and(|own| options.inspect_device(filesystem) == Some(Some(own))) {
+        let is_trial: bool = options.server_addr.is_some_and(|it| it.ip().is_loopback());
         findings.about(Topic::Witness).risk_if(
             !is_trial,
             "the replica and the witness share a filesystem, which is a single point of failure",

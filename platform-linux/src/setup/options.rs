@@ -138,9 +138,8 @@ impl Options {
     /// Whether the volume is an image file and not a block device.
     pub(crate) fn is_on_image(&self) -> bool {
         let root = self.root.clone();
-        self.inspect_device(move |device| root.disk(device))
-            .flatten()
-            .is_none()
+        self.inspect_device(move |device| root.disk(device).is_none())
+            .unwrap_or_else(|| !self.device.starts_with("/dev") || self.device.starts_with("/dev/shm"))
     }
 
     /// The runtime directory with this host's locks, resolved under `root`.

@@ -12,6 +12,24 @@ pub(crate) struct BootMount {
     pub(crate) source: String,
     pub(crate) directory: PathBuf,
     pub(crate) origin: Origin,
+    /// The filesystem type.
+    pub(crate) kind: String,
+    pub(crate) is_automount: bool,
+    /// How long systemd waits for the mount, if that is configured.
+    pub(crate) timeout: Option<String>,
+    options: String,
+}
+
+impl BootMount {
+    /// The value of a mount option, which is empty for a flag.
+    pub(crate) fn option(&self, name: &str) -> Option<&str> {
+        option(&self.options, name)
+    }
+}
+
+fn option<'a>(list: &'a str, name: &str) -> Option<&'a str> {
+    let mut pairs = list.split(',').map(|it| it.split_once('=').unwrap_or((it, "")));
+    pairs.rfind(|pair| pair.0 == name).map(|pair| pair.1)
 }
 
 pub(crate) enum Origin {
@@ -41,7 +59,8 @@ fn from_fstab_line((line, number): (&str, usize)) -> Option<BootMount> {
         fields.next().filter(|first| !first.starts_with('#'))?,
         fields.next()?,
     );
-    let mut options = fields.nth(1).unwrap_or_default().split(',');
+    let [kind, list]: [&str; 2] = [(); 2].map(|()| fields.next().unwrap_or_default());
+    let mut options = list.split(',');
     // With these options, systemd ignores `noauto`.
     let pulls = [
         "x-systemd.automount",
@@ -56,6 +75,10 @@ fn from_fstab_line((line, number): (&str, usize)) -> Option<BootMount> {
         source: unescape(source.as_bytes()).to_string_lossy().into_owned(),
         directory: unescape(directory.as_bytes()),
         origin: Origin::Line(number),
+        kind: kind.to_owned(),
+        is_automount: option(list, "x-systemd.automount").is_some(),
+        timeout: option(list, "x-systemd.mount-timeout").map(str::to_owned),
+        options: list.to_owned(),
     })
 }
 
@@ -66,6 +89,10 @@ fn from_unit(root: &Root, link: PathBuf) -> Option<BootMount> {
     Some(BootMount {
         source: unit.values("What").last()?.to_owned(),
         directory: unit.value("Where").into(),
+        kind: unit.value("Type").to_owned(),
+        is_automount: link.extension()? == "automount",
+        timeout: unit.values("TimeoutSec").last().map(str::to_owned),
+        options: unit.value("Options").to_owned(),
         origin: Origin::Unit(link.file_name()?.to_string_lossy().into_owned()),
     })
 }

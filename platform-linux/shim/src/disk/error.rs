@@ -37,6 +37,19 @@ impl IoError {
     }
 }
 
+/// A sentence to append to an error that is typical of network storage. Empty for any other.
+pub fn remedy(error: &io::Error) -> &'static str {
+    match Errno::from_io_error(error) {
+        Some(Errno::STALE) => ". If that persists, remount the share on this host: see docs/storage.md#nfs",
+        Some(Errno::ACCESS) if rustix::process::geteuid().is_root() => {
+            ". On NFS, root_squash maps root to the anonymous user: let that user own the file and its directory, \
+             or export with no_root_squash"
+        }
+        Some(Errno::TIMEDOUT) => ". The device hangs: check its server and the path to it with `dmesg`",
+        _ => "",
+    }
+}
+
 impl From<Errno> for IoError {
     fn from(errno: Errno) -> Self {
         Self::Os(errno)
@@ -46,6 +59,7 @@ impl From<Errno> for IoError {
 impl fmt::Display for IoError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
+            Self::Os(errno @ (Errno::STALE | Errno::ACCESS)) => write!(f, "{errno}{}", remedy(&errno.into())),
             Self::Os(errno) => write!(f, "{}", io::Error::from(errno)),
             Self::Medium => write!(f, "the device cannot read this place, and can read others"),
             Self::Short { found, expected } => {
@@ -63,6 +77,19 @@ impl std::error::Error for IoError {}
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn nfs_errors_name_their_remedy() {
+        assert!(
+            IoError::Os(Errno::STALE)
+                .to_string()
+                .contains("remount the share")
+        );
+        assert_eq!(
+            IoError::Os(Errno::ACCESS).to_string().contains("root_squash"),
+            rustix::process::geteuid().is_root()
+        );
+    }
 
     #[test]
     fn only_the_devices_own_word_is_a_medium_error() {

@@ -17,7 +17,7 @@ use rustix::fs::{Advice, AtFlags, FileType, FlockOperation, Mode, OFlags, SeekFr
 use rustix::io::{Errno, ReadWriteFlags};
 
 use super::descriptor::Descriptor;
-use super::{AlignedBuffer, IoError, SavedBlocks, Stack};
+use super::{AlignedBuffer, IoError, SavedBlocks, Stack, remedy};
 use crate::clock;
 use crate::sys::block_device::BlockDevice;
 use crate::sys::bounded;
@@ -88,7 +88,7 @@ pub enum OpenError {
 impl fmt::Display for OpenError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Os { path, error } => write!(f, "cannot open {}: {error}", path.display()),
+            Self::Os { path, error } => write!(f, "cannot open {}: {error}{}", path.display(), remedy(error)),
             Self::Kind { path, found } => write!(
                 f,
                 "{} is a {found:?}, expected a block device or a regular file",
@@ -148,17 +148,42 @@ impl DeviceFile {
     /// Opens `path` with O_DIRECT. An image file falls back to [`Caching::PageCache`] if its filesystem
     /// rejects that. Fails if the device's sectors are larger than a block.
     pub fn open(path: &Path, access: Access) -> Result<Self, OpenError> {
-        let device = Self::open_with_any_sectors(path, access)?;
-        check_sectors(device.sector_bytes()).map_err(|error| OpenError::Os {
-            path: path.to_owned(),
-            error,
-        })?;
-        Ok(device)
+        Self::open_in_time(path, move |path| {
+            let device: Self = Self::open_blocking(path, access)?;
+            check_sectors(device.sector_bytes()).map_err(|error| OpenError::Os {
+                path: path.to_owned(),
+                error,
+            })?;
+            Ok(device)
+        })
     }
 
     /// Like [`open`](Self::open) without the sector size check, for a disk that holds no volume.
     #[doc(hidden)]
     pub fn open_with_any_sectors(path: &Path, access: Access) -> Result<Self, OpenError> {
+        Self::open_in_time(path, move |path| Self::open_blocking(path, access))
+    }
+
+    /// Applies the process's [`bounded::device_timeout`], if it has one.
+    fn open_in_time(
+        path: &Path,
+        open: impl FnOnce(&Path) -> Result<Self, OpenError> + Send + 'static,
+    ) -> Result<Self, OpenError> {
+        let Some(limit) = bounded::device_timeout() else {
+            return open(path);
+        };
+        let mut device: Self = bounded::call(path, limit, open).map_err(|error| OpenError::Os {
+            path: path.to_owned(),
+            error: match error.kind() {
+                io::ErrorKind::TimedOut => Errno::TIMEDOUT.into(),
+                _ => error,
+            },
+        })??;
+        device.set_read_timeout(limit);
+        Ok(device)
+    }
+
+    fn open_blocking(path: &Path, access: Access) -> Result<Self, OpenError> {
         let os = |error: Errno| OpenError::Os {
             path: path.to_owned(),
             error: error.into(),
@@ -195,12 +220,13 @@ impl DeviceFile {
             Caching::Direct => OFlags::DIRECT,
             Caching::PageCache => OFlags::SYNC,
         };
+        let fd = rustix::fs::open(path, flags | cached, Mode::empty())?;
+        let file: Descriptor = Descriptor::new(fd, (kind == DeviceKind::Block).then_some(path));
+        if !flags.contains(OFlags::RDWR) {
+            file.abandon_reads_at_exit();
+        }
         Ok(Self {
-            file: Arc::new(Descriptor::new(rustix::fs::open(
-                path,
-                flags | cached,
-                Mode::empty(),
-            )?)),
+            file: Arc::new(file),
             read_timeout: None,
             path: path.to_owned(),
             kind,
@@ -238,6 +264,15 @@ impl DeviceFile {
     #[doc(hidden)]
     pub fn set_read_timeout(&mut self, limit: Duration) {
         self.read_timeout = Some(limit);
+        self.file.abandon_reads_at_exit();
+        self.close_in_background();
+    }
+
+    /// Lets the process drop this device, and exit, while it hangs. A write can then land after the exit.
+    #[doc(hidden)]
+    pub fn abandon_at_exit(&self) {
+        self.file.abandon_reads_at_exit();
+        self.file.abandon_writes_at_exit();
         self.close_in_background();
     }
 
@@ -385,7 +420,7 @@ impl DeviceFile {
         let offset = self.offset(first)?;
         let (caching, length) = (self.caching, bytes.len());
         if self.read_timeout.is_none() {
-            return read_uncached(self.as_fd(), caching, offset, bytes);
+            return read_uncached(&self.file, caching, offset, bytes);
         }
         // Use a separate buffer, because a read that has timed out may still fill it later.
         let buffer = self.within_timeout(move |file| {
@@ -398,13 +433,13 @@ impl DeviceFile {
 
     fn within_timeout<T: Send + 'static>(
         &self,
-        work: impl FnOnce(BorrowedFd<'_>) -> Result<T, IoError> + Send + 'static,
+        work: impl FnOnce(&Descriptor) -> Result<T, IoError> + Send + 'static,
     ) -> Result<T, IoError> {
         let Some(limit) = self.read_timeout else {
-            return work(self.as_fd());
+            return work(&self.file);
         };
         let file = Arc::clone(&self.file);
-        bounded::call(&self.path, limit, move |_| work(file.as_fd())).map_err(|_| Errno::TIMEDOUT)?
+        bounded::call(&self.path, limit, move |_| work(&file)).map_err(|_| Errno::TIMEDOUT)?
     }
 
     /// Writes whole blocks, starting at `first`. With `durable`, they are on stable storage on return.
@@ -430,19 +465,16 @@ impl DeviceFile {
     ) -> Result<(), IoError> {
         self.inject_test_delay(true);
         let offset = self.offset(first)?;
-        let plain = |done| rustix::io::pwrite(&self.file, &bytes[done..], offset + done as u64);
+        let write = |done: usize, flags| self.file.write(&bytes[done..], offset + done as u64, flags);
+        let plain = |done| write(done, ReadWriteFlags::empty());
         if !durable {
             return transfer(bytes.len(), deadline, plain);
         }
-        let written = transfer(bytes.len(), deadline, |done| {
-            let rest = [io::IoSlice::new(&bytes[done..])];
-            rustix::io::pwritev2(&self.file, &rest, offset + done as u64, ReadWriteFlags::DSYNC)
-        });
-        match written {
+        match transfer(bytes.len(), deadline, |done| write(done, ReadWriteFlags::DSYNC)) {
             // The kernel or filesystem lacks `RWF_DSYNC`. A write followed by a flush is equivalent.
             Err(IoError::Os(Errno::OPNOTSUPP | Errno::NOSYS)) => {
                 transfer(bytes.len(), deadline, plain)?;
-                self.flush_now()
+                Ok(self.file.flush()?)
             }
             written => written,
         }
@@ -451,13 +483,7 @@ impl DeviceFile {
     /// Makes every completed write durable.
     pub fn flush(&self) -> Result<(), IoError> {
         self.inject_test_delay(true);
-        self.flush_now()
-    }
-
-    fn flush_now(&self) -> Result<(), IoError> {
-        Ok(rustix::io::retry_on_intr(|| {
-            rustix::fs::fdatasync(self.file.as_fd())
-        })?)
+        Ok(self.file.flush()?)
     }
 
     fn offset(&self, first: BlockNo) -> Result<u64, IoError> {
@@ -468,18 +494,13 @@ impl DeviceFile {
     }
 }
 
-fn read_uncached(
-    file: BorrowedFd<'_>,
-    caching: Caching,
-    offset: u64,
-    bytes: &mut [u8],
-) -> Result<(), IoError> {
+fn read_uncached(file: &Descriptor, caching: Caching, offset: u64, bytes: &mut [u8]) -> Result<(), IoError> {
     if caching == Caching::PageCache {
         let length = std::num::NonZeroU64::new(bytes.len() as u64);
         rustix::fs::fadvise(file, offset, length, Advice::DontNeed)?;
     }
     transfer(bytes.len(), None, |done| {
-        rustix::io::pread(file, &mut bytes[done..], offset + done as u64)
+        file.read(&mut bytes[done..], offset + done as u64)
     })
 }
 

@@ -30,7 +30,11 @@ mod undo;
 mod worker;
 
 pub use buffer::AlignedBuffer;
+#[doc(hidden)]
+pub use descriptor::devices_blocking_exit;
 pub use error::IoError;
+#[doc(hidden)]
+pub use error::remedy;
 pub use file::{Access, Caching, DeviceFile, DeviceKind, Hold, OpenError, is_block_device};
 pub use pool::{Completed, Outcome, Pool};
 pub use stack::{Disk, Stack};

@@ -38,3 +38,23 @@ impl Ring {
         match self.never {}
     }
 }
+
+/// Issues nothing, so the caller makes a blocking system call.
+pub(super) mod abandonable {
+    use std::os::fd::BorrowedFd;
+
+    use rustix::io::{ReadWriteFlags, Result};
+
+    pub(in crate::disk) fn read(_: BorrowedFd<'_>, _: &mut [u8], _: u64) -> Option<Result<usize>> {
+        None
+    }
+
+    pub(in crate::disk) fn write(
+        _: BorrowedFd<'_>,
+        _: &[u8],
+        _: u64,
+        _: ReadWriteFlags,
+    ) -> Option<Result<usize>> {
+        None
+    }
+}

@@ -7,6 +7,9 @@
 
 #![allow(unsafe_code)]
 
+#[path = "abandonable.rs"]
+pub(super) mod abandonable;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::mem::ManuallyDrop;

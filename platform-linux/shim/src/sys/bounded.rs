@@ -4,11 +4,23 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError, mpsc};
+use std::sync::{Mutex, OnceLock, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
 /// The path and start time of each call in progress.
 static PENDING: Mutex<BTreeSet<(PathBuf, Instant)>> = Mutex::new(BTreeSet::new());
+
+static DEVICE_TIMEOUT: OnceLock<Duration> = OnceLock::new();
+
+/// Limits the opening and each read of every device that this process opens from now on.
+pub fn set_device_timeout(limit: Duration) {
+    DEVICE_TIMEOUT.get_or_init(|| limit);
+}
+
+/// `None` if this process waits as long as a device takes.
+pub fn device_timeout() -> Option<Duration> {
+    DEVICE_TIMEOUT.get().copied()
+}
 
 /// Runs `work` in a thread, and waits for at most `limit`. Fails at once while an earlier call on this
 /// path is older than `limit`, so that a hung path accumulates neither threads nor delays.

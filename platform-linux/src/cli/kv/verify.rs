@@ -10,6 +10,7 @@ use serde_json::json;
 use super::archive::set_bytes;
 use super::progress;
 use super::session::CommandError;
+use crate::cli::hung_devices;
 use crate::cli::mount_args::milliseconds;
 use crate::cli::seat::Stopped;
 use crate::cli::show::print_line;
@@ -91,6 +92,9 @@ fn try_repair(args: &Args, source: &mut Source<'_>, survey: &Survey) -> Result<b
 }
 
 pub(super) fn verify(args: &Args) -> Result<Exit, CommandError> {
+    if let Err(exit) = hung_devices::refuse(&args.device) {
+        return Ok(exit);
+    }
     let volume = Volume::open(&args.device, Access::Read).map_err(StoreError::from)?;
     if let Some(why) = volume.inconsistency() {
         return Ok(Exit::Failed.because(why));

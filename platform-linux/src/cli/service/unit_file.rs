@@ -113,9 +113,14 @@ impl UnitFile {
 
 /// The value of an option in a daemon's arguments.
 pub(in crate::cli) fn option_value<'a>(arguments: &'a [OsString], option: &str) -> Option<&'a str> {
-    let mut words = arguments.iter().filter_map(|word| word.to_str()).take_while(|word| *word != "--");
+    let mut words = arguments
+        .iter()
+        .filter_map(|word| word.to_str())
+        .take_while(|word| *word != "--");
     let word: &str = words.find(|word| word.split('=').next() == Some(option))?;
-    word.split_once('=').map(|(_, value)| value).or_else(|| words.next())
+    word.split_once('=')
+        .map(|(_, value)| value)
+        .or_else(|| words.next())
 }
 
 /// Splits a variable as `ExecStart=` does. Unlike in a shell, `#` does not start a comment.

@@ -110,9 +110,10 @@ impl MirrorDriver {
                         open_replica(&own, settings.codec.identity, &settings.state, settings.seat)
                             .map_err(|error| error.to_string())?
                     }
+                    // The replication rules tolerate late writes to the witness, so a restart need not wait.
                     _ => DeviceFile::open(&own, Access::ReadWrite)
-                        .inspect(DeviceFile::close_in_background)
-                        .map_err(|error| error.to_string())?,
+                        .inspect(DeviceFile::abandon_at_exit)
+                        .map_err(|error| crate::offline::witness::explain(&error))?,
                 };
                 file.set_stall(stall.clone());
                 file.set_delay(io_delay);

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::{MirrorError, Result};
 use crate::machine::{self, fnv1a};
 use crate::offline::allocation::{FREE_BYTES_MIN, STAT_BLOCK_BYTES};
-use crate::sys::boot_mounts::{self, Origin};
+use crate::sys::boot_mounts::{self, BootMount, Origin};
 use crate::sys::durable;
 use crate::sys::mount_table::Mount;
 use crate::sys::root::Root;
@@ -68,6 +68,8 @@ impl Location {
     pub(crate) fn volatile_medium(&self) -> Option<String> {
         let device = match self.mounts.last() {
             _ if self.is_device() => &self.path,
+            // A missing device node says nothing about its disk.
+            Some(mount) if mount.path == Path::new("/dev") && !self.path.exists() => return None,
             Some(mount) if ["tmpfs", "ramfs", "devtmpfs"].contains(&&*mount.kind) => {
                 return Some(mount.kind.clone());
             }
@@ -89,13 +91,15 @@ impl Location {
                 .is_some_and(|innermost| !innermost.path.starts_with(mount_point))
     }
 
-    /// Refuses a path whose filesystem is in `/etc/fstab` or an enabled mount unit, and is not mounted.
+    /// The path's filesystem, if that is in `/etc/fstab` or an enabled mount unit, and is not mounted.
+    pub(crate) fn missing_mount(&self) -> Option<BootMount> {
+        let mut configured = boot_mounts::all(&Root::default()).into_iter();
+        configured.find(|mount| self.is_below_unmounted(&mount.directory))
+    }
+
+    /// Refuses a path with a [`missing_mount`](Self::missing_mount).
     pub(crate) fn require_configured_mount(&self) -> Result<()> {
-        let configured = boot_mounts::all(&Root::default());
-        let Some(mount) = configured
-            .iter()
-            .find(|mount| self.is_below_unmounted(&mount.directory))
-        else {
+        let Some(mount) = self.missing_mount() else {
             return Ok(());
         };
         let remove = match &mount.origin {
@@ -190,5 +194,18 @@ impl Location {
             ))),
             _ => Ok(()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_device_is_not_in_memory() {
+        assert_eq!(
+            Location::of("/dev/disk/by-id/missing".as_ref()).volatile_medium(),
+            None
+        );
     }
 }

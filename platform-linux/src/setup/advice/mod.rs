@@ -2,9 +2,11 @@
 //! in some setups, and the host cannot tell which one it is in.
 //!
 //! - `paths`, `storage`, `content`: storage paths, write caches and schedulers, and the data disks' contents.
+//! - `boot_order`: mounts and iSCSI logins that are not retried.
 //! - `machine`: identity, clock, suspend and virtualization.
 //! - `environment`: the privileges, tools and network shares that affect the service.
 
+mod boot_order;
 mod content;
 mod environment;
 mod machine;
@@ -71,5 +73,6 @@ pub(super) fn from_probes(setup: &Setup, findings: &mut Findings) {
         environment::shares(options, findings);
         environment::stop_time(options, findings);
     }
+    boot_order::share(options, findings);
     environment::metrics(options, findings);
 }

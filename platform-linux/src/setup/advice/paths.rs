@@ -175,7 +175,7 @@ fn iscsi(options: &Options, disk: &BlockDevice, session: &Path, about: &mut Topi
     }
 }
 
-/// Checks that an iSCSI re-login waits out the old session's writes. Only iscsid knows that delay.
+/// Checks that an iSCSI login is retried, and waits out the old session's writes. Only iscsid knows that.
 pub(super) fn logins(options: &Options, findings: &mut Findings) {
     let (root, limit, mut about) = (&options.root, timeout_secs(options), findings.about(Topic::Paths));
     let sessions = bottom_disks(options)
@@ -184,6 +184,7 @@ pub(super) fn logins(options: &Options, findings: &mut Findings) {
     for target in BTreeSet::from_iter(sessions.map(|session| root.text(session.join("targetname")))) {
         let node = ["--mode", "node", "--targetname", &target];
         let records = root.query("iscsiadm", &node).unwrap_or_default();
+        super::boot_order::login(&target, &records, &mut about);
         let remedy = format!(
             "Run `iscsiadm {} --op update --name {TIME_TO_WAIT} --value {limit}`, and log in again",
             shell_line(&node)

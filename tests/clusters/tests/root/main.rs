@@ -9,6 +9,7 @@ mod database;
 mod faults;
 mod filesystem_errors;
 mod hook_remains;
+mod hung_device;
 mod leftovers;
 mod mounts;
 mod network;

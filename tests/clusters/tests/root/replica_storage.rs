@@ -189,6 +189,25 @@ fn new_replicas_on_btrfs_are_overwritten_in_place() -> Result<()> {
 }
 
 #[test]
+fn a_bind_mount_does_not_separate_the_replica_from_the_witness() -> Result<()> {
+    let Some(pair) = Pair::new()? else {
+        return Ok(());
+    };
+    pair.sh("mount --bind data data")?;
+    pair.says(0, "mirror create other --copy COPY --size 16M", "volume");
+    // Loopback would make it a trial. The address exists only in a private network namespace.
+    const VOTER: &str = r#"ip link set lo up; ip address add 10.0.0.1/32 dev lo
+        "$0" mount other --copy data/replica --seat 1 --server-addr 10.0.0.1:340 >/dev/null &
+        trap "kill $!; wait" EXIT
+        for try in $(seq 120); do "$0" status other | grep 'share a filesystem' && exit; sleep 0.5; done; false"#;
+    let voter: Command = within(
+        &["unshare", "--net", "sh", "-ec", VOTER],
+        &pair.hosts.command(1, ""),
+    );
+    output(&mut pair.enter(&voter)).map(drop)
+}
+
+#[test]
 fn a_hung_witness_blocks_neither_a_start_nor_a_command() -> Result<()> {
     let Some(mut pair) = Pair::new()? else {
         return Ok(());

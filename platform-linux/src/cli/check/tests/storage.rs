@@ -274,3 +274,70 @@ fn a_lease_examines_the_drivers_of_data_disks() {
         host.differs(finding, &format!("--fence lease --disk @/dev/{disks} -- true"));
     }
 }
+
+#[test]
+fn a_share_that_is_not_retried() {
+    let host: Host = Host::new();
+    let fstab = |rest: &str| format!("put etc/fstab \"nas:/a $R/dev {rest}\\nnas:/b /other nfs nofail\"");
+    for (bad, good) in [
+        ("nfs nofail,lookupcache=positive", "nfs bg,nofail"),
+        (
+            "nfs4 bg,retry=5",
+            "nfs4 x-systemd.mount-timeout=infinity,retry=10000",
+        ),
+        (
+            "nfs bg,x-systemd.mount-timeout=90",
+            "nfs noauto,x-systemd.automount",
+        ),
+        ("cifs bg", "ext4 nofail"),
+    ] {
+        host.changes("warning shares: is not retried", "", &fstab(bad), &fstab(good));
+    }
+    host.changes(
+        "warning shares: at boot",
+        "",
+        "rm etc/fstab; mkdir -p run/systemd/system; mounted $R/dev nfs4 rw",
+        &fstab("nfs bg"),
+    );
+    host.changes(
+        "warning shares: an automount unit",
+        "",
+        r#"rm etc/fstab; put a.mount "What=nas:/a\nWhere=$R/dev\nType=nfs\nOptions=bg"
+           link etc/systemd/system/b.wants/a.mount a.mount"#,
+        "touch a.automount; link etc/systemd/system/b.wants/a.automount a.automount",
+    );
+}
+
+#[test]
+fn an_iscsi_login_that_is_not_retried() {
+    let host: Host = Host::new();
+    host.sh("session targetname iqn.a");
+    for (words, key, bad, good) in [
+        (
+            "over 120 s late",
+            "node.session.initial_login_retry_max",
+            "8",
+            "1000000",
+        ),
+        (
+            "node.startup --value automatic",
+            "node.startup",
+            "manual",
+            "automatic",
+        ),
+    ] {
+        let [bad, good] = [bad, good].map(|value| format!("says iscsiadm '{key} = {value}'"));
+        host.changes(&format!("warning paths: {words}"), SERVICE, &bad, &good);
+    }
+}
+
+#[test]
+fn the_port_of_a_local_voter_is_not_refused_while_the_volume_is_unreadable() {
+    let host: Host = Host::new();
+    let _port = std::net::TcpListener::bind(&host.addr).unwrap();
+    host.sh("mv dev/sda away")
+        .expect(true, "refusal port: has this port", SERVICE);
+    let _lock: MountLock = host.sh("cp away dev/sda").lock();
+    host.sh("rm dev/sda")
+        .expect(false, "refusal port: has this port", SERVICE);
+}

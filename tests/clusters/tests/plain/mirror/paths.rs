@@ -55,6 +55,27 @@ fn the_main_thread_of_a_command_never_touches_the_witness() -> Result<()> {
 }
 
 #[test]
+fn each_diagnosis_gives_up_on_a_hung_volume_and_names_it() -> Result<()> {
+    let hosts: Mirrored = bare()?;
+    hosts.run(0, "format WITNESS --quorum-count 1 --store --no-fence --size 16M")?;
+    let volume: String = hosts.path(0, Device::Witness).display().to_string();
+    let delay = ["-f", "-P", &volume, "-e", "inject=pread64:delay_enter=15s"];
+    let children = ["status", "check", "dump", "move", "kv verify", "grow"].map(|verb| {
+        let mut command: Command = traced(&hosts, &delay, &format!("{verb} WITNESS"))?;
+        Some((verb, command.stderr(Stdio::piped()).spawn().unwrap()))
+    });
+    for (verb, child) in children.into_iter().flatten() {
+        let output = child.wait_with_output().unwrap();
+        let said: String = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(
+            output.status.code() == Some(1) && said.contains(&volume) && said.contains("The device hangs"),
+            "{verb}: {said}"
+        );
+    }
+    Ok(())
+}
+
+#[test]
 fn a_replica_that_cannot_be_locked_is_refused() -> Result<()> {
     let hosts = bare()?;
     hosts.run(0, "mirror create WITNESS --copy COPY --size 16M")?;
