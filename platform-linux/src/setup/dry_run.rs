@@ -14,8 +14,12 @@ use crate::leftovers::{Leftover, OpenDevice};
 use crate::untrusted::shell_line;
 
 /// Whether a node of this volume runs on this host, and so already holds the port and the watchdog.
-pub(super) fn runs_here(options: &Options, volume: VolumeId) -> bool {
-    options.runtime().neighbour(volume, entropy::rid()).is_some()
+/// If the volume is unreadable, any local node may be that one.
+pub(super) fn runs_here(options: &Options, volume: Option<VolumeId>) -> bool {
+    match volume {
+        Some(volume) => options.runtime().neighbour(volume, entropy::rid()).is_some(),
+        None => options.runtime().has_live_mount(),
+    }
 }
 
 /// Checks the output files, the port and the watchdog, which startup acquires before it opens the volume.

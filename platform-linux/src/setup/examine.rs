@@ -70,11 +70,7 @@ impl Setup {
         let (options, opened) = (&setup.options, setup.options.open(Access::Read, || true));
         let volume = opened.as_ref().ok().and_then(Option::as_ref);
         let id = volume.map_or(ANY_VOLUME, |(volume, _)| volume.state().volume);
-        let runs_here: bool = match volume {
-            Some(_) => dry_run::runs_here(options, id),
-            // Without the volume's id, any local node may be the one that holds the port.
-            None => options.runtime().has_live_mount(),
-        };
+        let runs_here: bool = dry_run::runs_here(options, volume.map(|_| id));
         dry_run::before_volume(options, runs_here, &mut findings);
         if let Err(failure) = &opened {
             let format: String = super::recovery::format_command(options);

@@ -59,7 +59,7 @@ impl GatewaySetup {
         for note in &self.notes {
             about.warn_error(note, "Leave it out");
         }
-        let runs_here = volume.is_some_and(|volume| dry_run::runs_here(options, volume.state().volume));
+        let runs_here = dry_run::runs_here(options, volume.map(|volume| volume.state().volume));
         for (option, addr) in &self.listeners {
             let taken = format!("{option}: another program listens at {addr}");
             let end_it =

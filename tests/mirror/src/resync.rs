@@ -13,7 +13,7 @@ use crate::faults::Fault;
 use crate::process::Input;
 use crate::run::is_calm;
 use crate::volume::{self, CODEC};
-use crate::world::{Happening, MS, SECOND, World, note};
+use crate::world::{Happening, MS, SECOND, Time, World, note};
 
 /// All corrupt blocks are alike to the store.
 fn intact_or_empty(at: u64, block: Block) -> Block {

@@ -84,7 +84,13 @@ pub(super) fn connections(options: &Options, findings: &mut Findings) {
     let (disks, mut about) = (bottom_disks(options), findings.about(Topic::Paths));
     for disk in &disks {
         let (name, state) = (disk.name(), disk.text("device/state").unwrap_or_default());
-        if !["", "running", "live"].contains(&&*state) {
+        let is_down: bool = !["", "running", "live"].contains(&&*state);
+        if is_down && options.lacks_fence {
+            about.risk(
+                format!("the path {name} is {state}"),
+                "Check its target and the network",
+            );
+        } else if is_down {
             about.risk(
                 format!("the path {name} is {state}, so a stop of the service may have this host fenced"),
                 "Repair the path before you move or stop the service",
