@@ -43,8 +43,6 @@ pub(crate) struct Follower {
     pub(crate) session: Ticket,
     opening: SessionRequest,
     stage: Stage,
-    /// The witness that the previous pairing has proven to be shared (C8).
-    inherited: Option<WitnessId>,
     /// The history to record with the pairing. An older release sends none.
     history: Option<History>,
     /// Maps the ticket of each local I/O to the leader's ticket and the reply that it expects.
@@ -53,12 +51,11 @@ pub(crate) struct Follower {
 
 impl Follower {
     /// The caller must have started to write the replica's new header.
-    pub(crate) const fn new(session: Ticket, opening: SessionRequest, inherited: Option<WitnessId>) -> Self {
+    pub(crate) const fn new(session: Ticket, opening: SessionRequest) -> Self {
         Self {
             session,
             opening,
             stage: Stage::Opening,
-            inherited,
             history: None,
             transfers: BTreeMap::new(),
         }
@@ -210,7 +207,7 @@ impl Follower {
                     Some(is_shared) => is_shared,
                     // While the witness is unreachable for either host, the last proof stands.
                     None if is_paired => head.witness == named,
-                    None => self.inherited == named,
+                    None => witness.inherited.witness() == named,
                 };
                 let paired = invitation.paired(io.rules().witness_of_peer(named, is_proven));
                 if !is_paired {

@@ -41,7 +41,7 @@ pub struct Settings {
 }
 
 /// The link timeout at the default failure-detection time, and below it.
-pub(crate) const LINK_TIMEOUT_MIN: Duration = Duration::from_millis(800);
+const LINK_TIMEOUT_MIN: Duration = Duration::from_millis(800);
 const SILENCE_DEFAULT: Duration = Duration::from_millis(1_500);
 
 /// A dead link is detected this much earlier than a slow peer, because only it delays a claim.
@@ -53,6 +53,15 @@ impl Settings {
     pub(crate) fn link_timeout(&self) -> Duration {
         let scaled: u64 = self.silence_max.0.saturating_mul(LINK_TIMEOUT_MIN.0) / SILENCE_DEFAULT.0;
         Duration(scaled.min(self.write_time_max.0 / 2)).max(LINK_TIMEOUT_MIN)
+    }
+
+    pub(crate) fn link_timeout_growth(&self) -> Duration {
+        Duration(self.link_timeout().0 - LINK_TIMEOUT_MIN.0)
+    }
+
+    /// The part of `cut_off_delay` that a longer link timeout has not already covered.
+    pub(crate) fn remaining_cut_off_delay(&self) -> Duration {
+        Duration(self.cut_off_delay.0.saturating_sub(self.link_timeout_growth().0))
     }
 
     /// How long the peer may take for a request or a handshake.

@@ -11,12 +11,12 @@ use ostrakon_core::{Duration, Instant};
 
 use crate::blocks::other;
 use crate::history::{Peer, Relation};
-use crate::io::{Io, LINK_TIMEOUT_MIN};
+use crate::io::Io;
 use crate::legacy;
 use crate::link::Link;
 use crate::replica::Replica;
 use crate::report::{Degraded, Fallback, Obstacle, Redundancy, Report, WitnessTrouble};
-use crate::rules::{Head, PairId, Rank, Rule, Rules, Standing, WitnessId};
+use crate::rules::{Head, Rank, Rule, Rules, Standing};
 use crate::stall::ResyncFailures;
 use crate::verdict::Verdict;
 use crate::witness::Witness;
@@ -40,8 +40,6 @@ pub(crate) struct Node {
     pub(crate) is_cut_off: bool,
     /// The number of blocks that this host has repaired as the leader.
     pub(crate) healed: u64,
-    /// A pairing in which both headers named this witness. An invitation erases that from the local header.
-    pub(crate) proven_witness: Option<(PairId, WitnessId)>,
 }
 
 impl Node {
@@ -138,15 +136,6 @@ impl Node {
         })
     }
 
-    /// C8: the witness that the leader's last pairing has proven to be shared. `head` is the local header
-    /// before the session. The result is remembered in case the resync is interrupted.
-    pub(crate) fn inherit_witness(&mut self, head: &Head) -> Option<WitnessId> {
-        let leader: Head = self.peer_head()?;
-        let remembered = self.proven_witness.filter(|&(pair, _)| leader.pair == Some(pair));
-        self.proven_witness = leader.pair.zip(head.witness_shared_with(&leader)).or(remembered);
-        self.proven_witness.map(|(_, witness)| witness)
-    }
-
     pub(crate) fn peer_head(&self) -> Option<Head> {
         self.link.peer()?.head
     }
@@ -190,7 +179,7 @@ impl Node {
     /// Whether this host has lost its network, and still leaves the takeover to its peer: see [`YIELD_TIME`].
     pub(crate) fn yields(&self, now: Instant) -> bool {
         // With a longer failure-detection time, the peer takes over later.
-        let delay: Duration = Duration(self.io.settings.link_timeout().0 - LINK_TIMEOUT_MIN.0);
+        let delay: Duration = self.io.settings.link_timeout_growth();
         self.is_cut_off && !self.link.is_up() && now.since(self.link.lost_at) < YIELD_TIME + delay
     }
 

@@ -53,7 +53,7 @@ pub(super) fn run(args: &Args) -> Exit {
     if let Err(error) = crate::offline::witness::probe_if_known(&args.device) {
         return Exit::Failed.because(error);
     }
-    if let Err(exit) = super::hung_devices::refuse(&args.device) {
+    if let Err(exit) = super::hung_devices::refuse(&args.device, super::hung_devices::DIAGNOSIS_TIMEOUT) {
         return exit;
     }
     let mut device = match DeviceFile::open(&args.device, Access::Read) {

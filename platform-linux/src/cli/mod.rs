@@ -139,7 +139,7 @@ pub fn main() -> ExitCode {
     let arguments: Vec<OsString> = std::env::args_os().collect();
     hung_devices::limit_waits(&arguments);
     let code: ExitCode = dispatch(arguments).unwrap_or_else(ExitCode::from);
-    hung_devices::explain_blocked_exit();
+    crate::node::explain_blocked_exit();
     code
 }
 

@@ -25,7 +25,7 @@ use rustix::process::Resource;
 
 pub(crate) use application::OwnApplication;
 pub(crate) use gateway::{GatewayProcess, GatewayStartError, PAUSE_VARIABLE};
-pub(crate) use signals::{NOT_CLEAN, handle_signals, ignores_hangups};
+pub(crate) use signals::{NOT_CLEAN, explain_blocked_exit, handle_signals, ignores_hangups};
 
 use crate::clock;
 use crate::fence::Victims;

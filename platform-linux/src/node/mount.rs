@@ -61,6 +61,9 @@ impl Node {
                 .probe(id)
                 .map_err(|why| Cause::Host.because(why))?;
         }
+        if volume.mirror().is_none() {
+            RuntimeDir::default_dir().forget_mirror(&options.device);
+        }
         // The mirror locks its replica, which takes the place of both the device claim and the seat.
         let mirror = mirror_options(options, &volume, &self.carried.mirror_health);
         let claim = match volume.mirror() {

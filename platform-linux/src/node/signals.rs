@@ -5,10 +5,27 @@ use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SI
 use signal_hook::iterator::Signals;
 
 use super::GatewayProcess;
+use crate::disk::devices_blocking_exit;
 use crate::host::{Guard, Order, Orders};
+use crate::stderr_log::log_error;
 
 /// The exit code of a process whose mount did not end cleanly.
 pub(crate) const NOT_CLEAN: u8 = 5;
+
+/// A request that delays the exit for longer than this is logged.
+const EXIT_TIME: std::time::Duration = std::time::Duration::from_secs(3);
+
+/// Logs each device that keeps this process from exiting. Returns at once if there is none.
+pub(crate) fn explain_blocked_exit() {
+    for device in devices_blocking_exit(EXIT_TIME) {
+        log_error(format_args!(
+            "a request to {} hangs, and this process cannot exit until the kernel completes or fails it, even \
+             after another signal. A voter's restart waits too, so that no late write overwrites newer data. \
+             Restore the path to the device",
+            device.display()
+        ));
+    }
+}
 
 /// Starts the signal thread. The first SIGTERM or SIGINT requests a clean unmount, the second forces it,
 /// and the third exits immediately. Other signals are forwarded to the program; without one, SIGHUP and
@@ -40,7 +57,11 @@ pub(crate) fn handle_signals(
                         std::process::exit(NOT_CLEAN.into());
                     }
                     SIGTERM | SIGINT if std::mem::replace(&mut was_asked, true) => orders.give(Order::Force),
-                    SIGTERM | SIGINT => orders.give(Order::Unmount),
+                    SIGTERM | SIGINT => {
+                        orders.give(Order::Unmount);
+                        // systemd may kill a node with a hung disk before it reaches its exit.
+                        let _ = std::thread::Builder::new().spawn(explain_blocked_exit);
+                    }
                     // These never escalate, because a closing terminal may send SIGHUP twice.
                     SIGHUP | SIGQUIT if !has_program => orders.give(Order::Unmount),
                     SIGCHLD if gateway.as_ref().is_some_and(GatewayProcess::restart_if_crashed) => {}

@@ -3,7 +3,7 @@
 //! The device may be a plain volume, or a replica or the witness of a replicated one. Nodes may be
 //! writing to it, so invalid blocks are read several times.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::Duration;
 
@@ -41,7 +41,7 @@ pub struct Volume {
     view: SuperView,
     translate_super: Translation,
     mirror: Option<(Identity, Label)>,
-    replaces_witness: bool,
+    unreadable_witness: Option<PathBuf>,
 }
 
 impl Volume {
@@ -60,7 +60,7 @@ impl Volume {
                 .filter_map(|replica| witness::open(replica, witness::TIMEOUT).ok());
             match opened.find(|replica| replica.replica_label().is_some()) {
                 Some(replica) => Ok(Self {
-                    replaces_witness: true,
+                    unreadable_witness: Some(path.to_owned()),
                     ..replica
                 }),
                 None => witness::open(path, witness::TIMEOUT),
@@ -122,7 +122,7 @@ impl Volume {
             view,
             translate_super,
             mirror,
-            replaces_witness: false,
+            unreadable_witness: None,
         })
     }
 
@@ -134,7 +134,12 @@ impl Volume {
     /// Whether this is a replica opened in place of its witness. It shows the leader, but its store may
     /// be stale.
     pub(crate) const fn replaces_witness(&self) -> bool {
-        self.replaces_witness
+        self.unreadable_witness.is_some()
+    }
+
+    /// The witness in whose place this replica was opened.
+    pub(crate) fn unreadable_witness(&self) -> Option<&Path> {
+        self.unreadable_witness.as_deref()
     }
 
     /// Fails if the device is too small for its store. The superblock does not show an online growth.

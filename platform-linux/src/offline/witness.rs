@@ -107,7 +107,7 @@ pub(crate) fn probe(path: &Path) -> Result<(), OfflineError> {
 }
 
 /// Like [`probe`], for a device that need not be a witness.
-pub(crate) fn require_response(path: &Path) -> Result<(), OfflineError> {
+pub(crate) fn require_response(path: &Path, limit: Duration) -> Result<(), OfflineError> {
     const TIMED_OUT: IoError = IoError::Os(Errno::TIMEDOUT);
     let read = |path: &Path| {
         let device: DeviceFile = DeviceFile::open(path, Access::Read).ok()?;
@@ -115,7 +115,7 @@ pub(crate) fn require_response(path: &Path) -> Result<(), OfflineError> {
             .read_at(SUPER_COPIES[0], AlignedBuffer::blocks(1).bytes_mut())
             .err()
     };
-    match call(path, TIMEOUT, read) {
+    match call(path, limit, read) {
         Err(_) | Ok(Some(TIMED_OUT)) => Err(OfflineError::Io {
             path: path.to_owned(),
             block: SUPER_COPIES[0].0,

@@ -58,6 +58,14 @@ impl RuntimeDir {
         })
     }
 
+    /// Drops the records of a device that has become an ordinary volume.
+    pub(crate) fn forget_mirror(&self, device: &Path) {
+        for (kind, hash) in SeatNumber::ALL.map(|seat| name(device, seat)) {
+            // Usually there is none.
+            let _ = std::fs::remove_file(self.disk_note_path(&kind, hash));
+        }
+    }
+
     /// The replicas on this host. `None` unless one of its voters has used this path as the witness.
     pub(crate) fn replicas_of(&self, witness: &Path) -> Option<Vec<PathBuf>> {
         let noted = self.mirror_of(witness)?;
@@ -103,5 +111,7 @@ mod tests {
             [Some(both.clone()), Some(both)]
         );
         assert_eq!(runtime.mirror_of(Path::new("/nas/other")), None);
+        runtime.forget_mirror(witness);
+        assert_eq!(runtime.replicas_of(witness), None);
     }
 }

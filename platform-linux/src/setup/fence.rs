@@ -56,9 +56,9 @@ pub(super) fn examine_reservations(options: &Options, findings: &mut Findings) {
         return;
     }
     // A SCSI command to a hung disk cannot be abandoned, so `check` tries a read first.
-    if bounded::device_timeout().is_some()
+    if let Some(limit) = bounded::device_timeout()
         && let Err(error) = (options.data_disks().iter().chain([&options.device]))
-            .try_for_each(|disk| witness::require_response(disk))
+            .try_for_each(|disk| witness::require_response(disk, limit))
     {
         return report_reservations(Err(error.to_string()), findings);
     }

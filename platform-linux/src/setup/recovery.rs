@@ -103,7 +103,14 @@ pub(crate) fn leaderless_advice(volume: &Volume, replica: Option<&Path>) -> Opti
         .filter(|it| is_current(it) || view.newest().is_none()))
     .map(|it| it.label.head);
     Some(match (label, own) {
-        (Label::Copy(label), _) => by_replica(label.head),
+        (Label::Copy(label), _) => match volume.unreadable_witness() {
+            Some(path) => printable(format!(
+                "The witness {} hangs or cannot be read. {}",
+                path.display(),
+                by_replica(label.head)
+            )),
+            None => by_replica(label.head),
+        },
         // Promoting again would be refused, so do not offer it to the host that can lead.
         (_, Some(head)) if head.standing == Standing::Alone => by_replica(head),
         // A witness that is newer than the last pairing cannot confirm a replica.

@@ -6,7 +6,14 @@ use std::path::PathBuf;
 use super::mount_table::unescape;
 use super::root::{CommandOutput, Root};
 
-/// A filesystem that is mounted at boot, or automounted on first use.
+pub(crate) const NFS: [&str; 2] = ["nfs", "nfs4"];
+const OTHER_SHARES: [&str; 5] = ["cifs", "smb3", "ceph", "glusterfs", "fuse.glusterfs"];
+
+pub(crate) fn is_share(kind: &str) -> bool {
+    NFS.contains(&kind) || OTHER_SHARES.contains(&kind)
+}
+
+/// A configured filesystem.
 pub(crate) struct BootMount {
     /// A path, or a tag such as `UUID=`.
     pub(crate) source: String,
@@ -14,6 +21,8 @@ pub(crate) struct BootMount {
     pub(crate) origin: Origin,
     /// The filesystem type.
     pub(crate) kind: String,
+    /// Whether it is mounted at boot, or on first use.
+    pub(crate) is_automatic: bool,
     pub(crate) is_automount: bool,
     /// How long systemd waits for the mount, if that is configured.
     pub(crate) timeout: Option<String>,
@@ -21,6 +30,10 @@ pub(crate) struct BootMount {
 }
 
 impl BootMount {
+    pub(crate) fn is_background(&self) -> bool {
+        self.options.split(',').rfind(|it| ["bg", "fg"].contains(it)) == Some("bg")
+    }
+
     /// The value of a mount option, which is empty for a flag.
     pub(crate) fn option(&self, name: &str) -> Option<&str> {
         option(&self.options, name)
@@ -39,6 +52,14 @@ pub(crate) enum Origin {
 }
 
 pub(crate) fn all(root: &Root) -> Vec<BootMount> {
+    with_manual_shares(root)
+        .into_iter()
+        .filter(|mount| mount.is_automatic)
+        .collect()
+}
+
+/// Also lists the network filesystems with `noauto`.
+pub(crate) fn with_manual_shares(root: &Root) -> Vec<BootMount> {
     let table = root.text("/etc/fstab");
     let lines = table.lines().zip(1..).filter_map(from_fstab_line);
     let is_list = |directory: &PathBuf| {
@@ -71,7 +92,8 @@ fn from_fstab_line((line, number): (&str, usize)) -> Option<BootMount> {
         .clone()
         .any(|option| pulls.iter().any(|name| option.starts_with(name)));
     let is_auto = options.rfind(|option| ["auto", "noauto"].contains(option)) != Some("noauto");
-    (is_auto || is_pulled).then(|| BootMount {
+    (is_auto || is_pulled || is_share(kind)).then(|| BootMount {
+        is_automatic: is_auto || is_pulled,
         source: unescape(source.as_bytes()).to_string_lossy().into_owned(),
         directory: unescape(directory.as_bytes()),
         origin: Origin::Line(number),
@@ -87,6 +109,7 @@ fn from_unit(root: &Root, link: PathBuf) -> Option<BootMount> {
         .filter(|&end| end == "mount" || end == "automount")?;
     let unit = CommandOutput(root.text(link.canonicalize().ok()?.with_extension("mount")));
     Some(BootMount {
+        is_automatic: true,
         source: unit.values("What").last()?.to_owned(),
         directory: unit.value("Where").into(),
         kind: unit.value("Type").to_owned(),

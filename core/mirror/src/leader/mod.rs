@@ -252,7 +252,7 @@ impl Leader {
         if node.resync_failures.recent(now).is_none() {
             self.invitation_pause = Duration::ZERO;
         }
-        let pause: Duration = node.io.settings.cut_off_delay;
+        let pause: Duration = node.io.settings.remaining_cut_off_delay();
         self.drop_peer(now, &mut node.io, pause);
     }
 

@@ -86,7 +86,6 @@ impl Mirror {
                 highest_rank: Rank::default(),
                 is_cut_off: false,
                 healed: 0,
-                proven_witness: None,
             },
             role: Role::Idle,
             new_requests: Vec::new(),
@@ -380,7 +379,8 @@ impl Mirror {
             return self.node.io.send(Body::Reply(session, Reply::End));
         };
         self.end_role(now);
-        let inherited = head.and_then(|head| self.node.inherit_witness(&head));
+        let [own, leader]: [Head; 2] = [head, self.node.peer_head()].map(Option::unwrap_or_default);
+        self.node.witness.inherited.begin_session(&own, &next, &leader);
         let Node {
             io, replica, link, ..
         } = &mut self.node;
@@ -389,7 +389,7 @@ impl Mirror {
             // An older release leads, so the pair is ordered by rank again (C18).
             false => replica.write_head_and_history(io, next, None, Occasion::Role),
         }
-        self.role = Role::Follows(Follower::new(session, opening, inherited));
+        self.role = Role::Follows(Follower::new(session, opening));
     }
 
     /// Passes new store requests to the leader role, or fails them. A ballot's first request starts that

@@ -5,6 +5,7 @@
 //! the witness is healthy and really shared, and whether the peer has claimed the right to run standalone.
 
 mod claim;
+mod proof;
 mod publish;
 
 use ostrakon_core::store::SeatNumber;
@@ -13,6 +14,7 @@ use ostrakon_core::{BlockNo, DiskOutcome, Duration, Instant, IoId};
 pub(crate) use claim::{Claim, ClaimOutcome};
 pub(crate) use publish::Activity;
 
+use self::proof::InheritedProof;
 use self::publish::BranchLease;
 use crate::blocks::{Card, LABELS, Label, SeatHistories, WitnessView, nth_block, other, seat_history_block};
 use crate::history::{BranchId, History};
@@ -103,6 +105,7 @@ pub(crate) struct Witness {
     stamp: u64,
     /// Whether the last probe has found the card that the peer had written. `None` if it knew of none.
     pub(crate) is_shared: Option<bool>,
+    pub(crate) inherited: InheritedProof,
     /// An epoch that the peer has claimed.
     pub(crate) outclaimed: Option<u64>,
     /// The witness counts as slow until then.
@@ -128,6 +131,7 @@ impl Witness {
             written: None,
             stamp,
             is_shared: None,
+            inherited: InheritedProof::default(),
             outclaimed: None,
             slow_until: now,
             mean_latency: Duration::ZERO,
@@ -140,6 +144,7 @@ impl Witness {
             is_open,
             probed_by: self.probed_by,
             lease: self.lease,
+            inherited: core::mem::take(&mut self.inherited),
             ..Self::new(now, self.stamp)
         };
     }
@@ -251,6 +256,7 @@ impl Witness {
         self.is_shared = expected.map(|(id, stamp)| {
             id == witness && theirs.is_some_and(|card| card.stamp.wrapping_sub(stamp) < STAMPS_MAX)
         });
+        self.inherited.note_probe(self.is_shared);
         self.outclaimed.take_if(|_| self.state != Ok(witness));
         match self.input.head.filter(|head| head.standing == Standing::Paired) {
             Some(head) => {

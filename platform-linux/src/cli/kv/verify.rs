@@ -92,7 +92,7 @@ fn try_repair(args: &Args, source: &mut Source<'_>, survey: &Survey) -> Result<b
 }
 
 pub(super) fn verify(args: &Args) -> Result<Exit, CommandError> {
-    if let Err(exit) = hung_devices::refuse(&args.device) {
+    if let Err(exit) = hung_devices::refuse(&args.device, hung_devices::DIAGNOSIS_TIMEOUT) {
         return Ok(exit);
     }
     let volume = Volume::open(&args.device, Access::Read).map_err(StoreError::from)?;

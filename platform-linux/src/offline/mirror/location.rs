@@ -93,7 +93,7 @@ impl Location {
 
     /// The path's filesystem, if that is in `/etc/fstab` or an enabled mount unit, and is not mounted.
     pub(crate) fn missing_mount(&self) -> Option<BootMount> {
-        let mut configured = boot_mounts::all(&Root::default()).into_iter();
+        let mut configured = boot_mounts::with_manual_shares(&Root::default()).into_iter();
         configured.find(|mount| self.is_below_unmounted(&mount.directory))
     }
 

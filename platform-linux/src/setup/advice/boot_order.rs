@@ -6,31 +6,24 @@ use std::path::{Path, PathBuf};
 use crate::offline::mirror::Location;
 use crate::setup::finding::TopicFindings;
 use crate::setup::{Findings, Options, Topic};
-use crate::sys::boot_mounts::{self, BootMount, Origin};
+use crate::sys::boot_mounts::{self, BootMount, NFS, Origin, is_share};
 use crate::sys::root::CommandOutput;
 use crate::untrusted::shell_line;
 
 /// Retries must outlast a repair of the server.
 const RETRY_SECONDS_MIN: u64 = 24 * 3600;
 
-const NFS: [&str; 2] = ["nfs", "nfs4"];
-const OTHER_SHARES: [&str; 5] = ["cifs", "smb3", "ceph", "glusterfs", "fuse.glusterfs"];
-
 const LOGIN_RETRIES: &str = "node.session.initial_login_retry_max";
 const LOGIN_SECONDS_DEFAULT: u64 = 15;
 
-fn is_share(kind: &str) -> bool {
-    NFS.contains(&kind) || OTHER_SHARES.contains(&kind)
-}
-
 /// Both systemd and mount.nfs must keep waiting. systemd translates `bg` into that, but only in fstab.
 fn is_retried(mount: &BootMount) -> bool {
-    let is_background: bool = matches!(mount.origin, Origin::Line(_)) && mount.option("bg").is_some();
+    let is_background: bool = matches!(mount.origin, Origin::Line(_)) && mount.is_background();
     let waits: bool = (mount.timeout.as_deref()).map_or(is_background, |it| ["0", "infinity"].contains(&it));
     let retries: bool = mount.option("retry").map_or(is_background, |minutes| {
         minutes.parse().is_ok_and(|it: u64| it >= RETRY_SECONDS_MIN / 60)
     });
-    mount.is_automount || NFS.contains(&&*mount.kind) && waits && retries
+    mount.is_automount || mount.is_automatic && NFS.contains(&&*mount.kind) && waits && retries
 }
 
 /// Checks the network filesystem that holds the witness or the image file.
@@ -41,7 +34,7 @@ pub(super) fn share(options: &Options, findings: &mut Findings) {
     let is_above = |directory: &Path| {
         directory.parent().is_some() && (path.starts_with(directory) || options.device.starts_with(directory))
     };
-    let mut configured: Vec<BootMount> = boot_mounts::all(root);
+    let mut configured: Vec<BootMount> = boot_mounts::with_manual_shares(root);
     configured.retain(|mount| is_above(&mount.directory));
     for mount in configured.iter().filter(|mount| is_share(&mount.kind)) {
         let directory: std::path::Display<'_> = mount.directory.display();
@@ -55,8 +48,11 @@ pub(super) fn share(options: &Options, findings: &mut Findings) {
             continue;
         }
         let change: String = match &mount.origin {
+            Origin::Line(line) if !mount.is_automatic => {
+                format!("Remove noauto from line {line} of /etc/fstab")
+            }
             Origin::Line(line) if NFS.contains(&&*mount.kind) => format!(
-                "Give line {line} of /etc/fstab the option bg, and neither retry= nor x-systemd.mount-timeout="
+                "Give line {line} of /etc/fstab the option bg, and no fg, retry= or x-systemd.mount-timeout="
             ),
             Origin::Line(line) => format!("Give line {line} of /etc/fstab the option x-systemd.automount"),
             Origin::Unit(unit) => format!("Enable an automount unit for {unit}"),

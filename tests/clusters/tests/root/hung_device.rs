@@ -137,7 +137,7 @@ fn a_hung_shared_disk_is_named_by_status_and_by_a_voter_that_cannot_exit() -> Re
     let addr: std::net::SocketAddr = lun.hosts.cluster.free_addr()?;
     let voter: Process = lun.start(
         0,
-        &format!("mount WITNESS --seat 1 --server-addr {addr} --unmount-timeout-ms 1000"),
+        &format!("mount WITNESS --seat 1 --server-addr {addr} --unmount-timeout-ms 600000"),
     );
     lun.hosts.run(0, "kv put WITNESS town Delphi")?;
     lun.hang();

@@ -66,6 +66,20 @@ fn the_survivor_needs_its_peer_unless_both_headers_of_a_pairing_named_the_witnes
 }
 
 #[test]
+fn a_proof_is_not_inherited_after_a_probe_has_found_a_clone() {
+    let mut rig: Rig = Rig::new(Rules::ALL, [head(Alone), head(Behind)]);
+    rig.hosts[1].own_witness = Some(rig.witness.clone());
+    rig.link();
+    rig.elect(0, 1);
+    rig.settle();
+    assert_eq!(rig.report(1).witness, Some(crate::WitnessTrouble::NotShared));
+    rig.hosts[1].mirror.handle_vanished(rig.now, Device::Witness);
+    rig.tell_recovered(0);
+    rig.settle();
+    assert_eq!((rig.head(1).standing, rig.head(1).witness), (Paired, None));
+}
+
+#[test]
 fn a_raised_silence_rides_out_a_longer_stall_of_the_peer() {
     let mut rig: Rig = before_resync(Rules::ALL);
     rig.tell_recovered(0);

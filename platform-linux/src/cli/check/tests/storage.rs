@@ -289,6 +289,8 @@ fn a_share_that_is_not_retried() {
             "nfs bg,x-systemd.mount-timeout=90",
             "nfs noauto,x-systemd.automount",
         ),
+        ("nfs bg,noauto", "nfs bg"),
+        ("nfs bg,fg", "nfs fg,bg"),
         ("cifs bg", "ext4 nofail"),
     ] {
         host.changes("warning shares: is not retried", "", &fstab(bad), &fstab(good));

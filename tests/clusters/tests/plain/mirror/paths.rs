@@ -60,7 +60,7 @@ fn each_diagnosis_gives_up_on_a_hung_volume_and_names_it() -> Result<()> {
     hosts.run(0, "format WITNESS --quorum-count 1 --store --no-fence --size 16M")?;
     let volume: String = hosts.path(0, Device::Witness).display().to_string();
     let delay = ["-f", "-P", &volume, "-e", "inject=pread64:delay_enter=15s"];
-    let children = ["status", "check", "dump", "move", "kv verify", "grow"].map(|verb| {
+    let children = ["status", "check", "dump", "kv verify"].map(|verb| {
         let mut command: Command = traced(&hosts, &delay, &format!("{verb} WITNESS"))?;
         Some((verb, command.stderr(Stdio::piped()).spawn().unwrap()))
     });

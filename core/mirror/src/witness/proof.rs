@@ -1,0 +1,38 @@
+//! Carries the proof that the witness is shared from one pairing to the next (C8). It lives in memory,
+//! because an invitation erases the witness from the peer's header.
+
+use crate::rules::{Head, PairId, WitnessId};
+
+#[derive(Debug, Default)]
+pub(crate) struct InheritedProof {
+    witness: Option<WitnessId>,
+    /// The leader's pairing and its invitation. After an interrupted resync, its header has one of them.
+    pairs: [Option<PairId>; 2],
+    /// The last conclusive probe has shown that the hosts use different devices.
+    is_refuted: bool,
+}
+
+impl InheritedProof {
+    pub(crate) const fn witness(&self) -> Option<WitnessId> {
+        self.witness
+    }
+
+    /// This host begins to follow `leader`, and replaces its header `own` by `next`.
+    pub(crate) fn begin_session(&mut self, own: &Head, next: &Head, leader: &Head) {
+        let is_resumed: bool = leader.pair.is_some() && self.pairs.contains(&leader.pair);
+        // A leader that names no witness has seen the proof refuted.
+        let remembered = self
+            .witness
+            .filter(|_| is_resumed && leader.witness == self.witness);
+        self.witness = own
+            .witness_shared_with(leader)
+            .or(remembered)
+            .filter(|_| !self.is_refuted);
+        self.pairs = [leader.pair, next.pair];
+    }
+
+    pub(super) fn note_probe(&mut self, is_shared: Option<bool>) {
+        self.is_refuted = is_shared.map_or(self.is_refuted, |is_shared| !is_shared);
+        self.witness.take_if(|_| self.is_refuted);
+    }
+}
