@@ -205,7 +205,9 @@ impl Follower {
                 // host could win a claim on its own clone of the witness.
                 let is_proven = match witness.is_shared.filter(|_| witness.id() == named) {
                     Some(is_shared) => is_shared,
-                    None => is_paired && head.witness == named,
+                    // While the witness is unreachable for either host, the last proof stands.
+                    None if is_paired => head.witness == named,
+                    None => witness.inherited.witness() == named,
                 };
                 let paired = invitation.paired(io.rules().witness_of_peer(named, is_proven));
                 if !is_paired {

@@ -178,7 +178,9 @@ impl Node {
 
     /// Whether this host has lost its network, and still leaves the takeover to its peer: see [`YIELD_TIME`].
     pub(crate) fn yields(&self, now: Instant) -> bool {
-        self.is_cut_off && !self.link.is_up() && now.since(self.link.lost_at) < YIELD_TIME
+        // With a longer failure-detection time, the peer takes over later.
+        let delay: Duration = self.io.settings.link_timeout_growth();
+        self.is_cut_off && !self.link.is_up() && now.since(self.link.lost_at) < YIELD_TIME + delay
     }
 
     pub(crate) fn is_in_sync(&self) -> bool {
@@ -203,6 +205,7 @@ impl Node {
             Standing::Alone => (!self.witness.was_probed(now)).then_some(Obstacle::Unconfirmed),
             _ if self.could_consent(&head) => None,
             _ if self.witness.outclaimed == Some(head.epoch) => Some(Obstacle::Outclaimed),
+            _ if head.witness.is_none() => Some(Obstacle::NeedsPeer),
             _ if !self.could_claim(&head) => Some(Obstacle::Unconfirmed),
             _ => self.yields(now).then_some(Obstacle::CutOff),
         }

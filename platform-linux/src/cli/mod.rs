@@ -17,11 +17,13 @@ mod generate;
 mod grow;
 mod help;
 mod host_name;
+mod hung_devices;
 mod kv;
 mod metadata;
 mod mirror;
 mod mount;
 mod mount_args;
+mod order_unit;
 mod panic;
 mod rekey;
 mod rescue_journal;
@@ -118,6 +120,8 @@ enum Command {
     FenceKill(fence_kill::Args),
     #[command(hide = true)]
     Generate(generate::Args),
+    #[command(hide = true)]
+    OrderUnit(order_unit::Args),
     Rekey(rekey::Args),
 }
 
@@ -132,7 +136,11 @@ pub fn main() -> ExitCode {
     if let Err(exit) = forbid_core_dumps() {
         return exit.into();
     }
-    dispatch(std::env::args_os().collect()).unwrap_or_else(ExitCode::from)
+    let arguments: Vec<OsString> = std::env::args_os().collect();
+    hung_devices::limit_waits(&arguments);
+    let code: ExitCode = dispatch(arguments).unwrap_or_else(ExitCode::from);
+    crate::node::explain_blocked_exit();
+    code
 }
 
 /// Parses the command line. For `--help`, `--version` or a usage error, prints the text and returns the
@@ -207,6 +215,7 @@ fn dispatch(arguments: Vec<OsString>) -> Result<ExitCode, Exit> {
         Command::RescueJournal(args) => rescue_journal::run(&args),
         Command::Fence(args) => fence::run(&args),
         Command::Generate(args) => generate::run(&args),
+        Command::OrderUnit(args) => order_unit::run(&args),
         Command::FenceKill(args) => return Ok(fence_kill::run(&args)),
     };
     Ok(exit.into())

@@ -6,12 +6,43 @@ use std::path::PathBuf;
 use super::mount_table::unescape;
 use super::root::{CommandOutput, Root};
 
-/// A filesystem that is mounted at boot, or automounted on first use.
+pub(crate) const NFS: [&str; 2] = ["nfs", "nfs4"];
+const OTHER_SHARES: [&str; 5] = ["cifs", "smb3", "ceph", "glusterfs", "fuse.glusterfs"];
+
+pub(crate) fn is_share(kind: &str) -> bool {
+    NFS.contains(&kind) || OTHER_SHARES.contains(&kind)
+}
+
+/// A configured filesystem.
 pub(crate) struct BootMount {
     /// A path, or a tag such as `UUID=`.
     pub(crate) source: String,
     pub(crate) directory: PathBuf,
     pub(crate) origin: Origin,
+    /// The filesystem type.
+    pub(crate) kind: String,
+    /// Whether it is mounted at boot, or on first use.
+    pub(crate) is_automatic: bool,
+    pub(crate) is_automount: bool,
+    /// How long systemd waits for the mount, if that is configured.
+    pub(crate) timeout: Option<String>,
+    options: String,
+}
+
+impl BootMount {
+    pub(crate) fn is_background(&self) -> bool {
+        self.options.split(',').rfind(|it| ["bg", "fg"].contains(it)) == Some("bg")
+    }
+
+    /// The value of a mount option, which is empty for a flag.
+    pub(crate) fn option(&self, name: &str) -> Option<&str> {
+        option(&self.options, name)
+    }
+}
+
+fn option<'a>(list: &'a str, name: &str) -> Option<&'a str> {
+    let mut pairs = list.split(',').map(|it| it.split_once('=').unwrap_or((it, "")));
+    pairs.rfind(|pair| pair.0 == name).map(|pair| pair.1)
 }
 
 pub(crate) enum Origin {
@@ -21,6 +52,14 @@ pub(crate) enum Origin {
 }
 
 pub(crate) fn all(root: &Root) -> Vec<BootMount> {
+    with_manual_shares(root)
+        .into_iter()
+        .filter(|mount| mount.is_automatic)
+        .collect()
+}
+
+/// Also lists the network filesystems with `noauto`.
+pub(crate) fn with_manual_shares(root: &Root) -> Vec<BootMount> {
     let table = root.text("/etc/fstab");
     let lines = table.lines().zip(1..).filter_map(from_fstab_line);
     let is_list = |directory: &PathBuf| {
@@ -41,7 +80,8 @@ fn from_fstab_line((line, number): (&str, usize)) -> Option<BootMount> {
         fields.next().filter(|first| !first.starts_with('#'))?,
         fields.next()?,
     );
-    let mut options = fields.nth(1).unwrap_or_default().split(',');
+    let [kind, list]: [&str; 2] = [(); 2].map(|()| fields.next().unwrap_or_default());
+    let mut options = list.split(',');
     // With these options, systemd ignores `noauto`.
     let pulls = [
         "x-systemd.automount",
@@ -52,10 +92,15 @@ fn from_fstab_line((line, number): (&str, usize)) -> Option<BootMount> {
         .clone()
         .any(|option| pulls.iter().any(|name| option.starts_with(name)));
     let is_auto = options.rfind(|option| ["auto", "noauto"].contains(option)) != Some("noauto");
-    (is_auto || is_pulled).then(|| BootMount {
+    (is_auto || is_pulled || is_share(kind)).then(|| BootMount {
+        is_automatic: is_auto || is_pulled,
         source: unescape(source.as_bytes()).to_string_lossy().into_owned(),
         directory: unescape(directory.as_bytes()),
         origin: Origin::Line(number),
+        kind: kind.to_owned(),
+        is_automount: option(list, "x-systemd.automount").is_some(),
+        timeout: option(list, "x-systemd.mount-timeout").map(str::to_owned),
+        options: list.to_owned(),
     })
 }
 
@@ -64,8 +109,13 @@ fn from_unit(root: &Root, link: PathBuf) -> Option<BootMount> {
         .filter(|&end| end == "mount" || end == "automount")?;
     let unit = CommandOutput(root.text(link.canonicalize().ok()?.with_extension("mount")));
     Some(BootMount {
+        is_automatic: true,
         source: unit.values("What").last()?.to_owned(),
         directory: unit.value("Where").into(),
+        kind: unit.value("Type").to_owned(),
+        is_automount: link.extension()? == "automount",
+        timeout: unit.values("TimeoutSec").last().map(str::to_owned),
+        options: unit.value("Options").to_owned(),
         origin: Origin::Unit(link.file_name()?.to_string_lossy().into_owned()),
     })
 }

@@ -317,7 +317,7 @@ impl Mirror {
     /// status goes to the peer last, and so includes this call's changes.
     fn poll(&mut self, now: Instant, ballot: Option<Ballot>) {
         self.due_at = now + TICK;
-        if self.node.link.is_dead(now) {
+        if self.node.link.is_dead(now, self.node.io.settings.link_timeout()) {
             if let Role::Leads(leader) = &mut self.role {
                 leader.lose_link(now, &mut self.node);
             }
@@ -379,6 +379,8 @@ impl Mirror {
             return self.node.io.send(Body::Reply(session, Reply::End));
         };
         self.end_role(now);
+        let [own, leader]: [Head; 2] = [head, self.node.peer_head()].map(Option::unwrap_or_default);
+        self.node.witness.inherited.begin_session(&own, &next, &leader);
         let Node {
             io, replica, link, ..
         } = &mut self.node;

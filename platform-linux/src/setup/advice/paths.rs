@@ -84,7 +84,13 @@ pub(super) fn connections(options: &Options, findings: &mut Findings) {
     let (disks, mut about) = (bottom_disks(options), findings.about(Topic::Paths));
     for disk in &disks {
         let (name, state) = (disk.name(), disk.text("device/state").unwrap_or_default());
-        if !["", "running", "live"].contains(&&*state) {
+        let is_down: bool = !["", "running", "live"].contains(&&*state);
+        if is_down && options.lacks_fence {
+            about.risk(
+                format!("the path {name} is {state}"),
+                "Check its target and the network",
+            );
+        } else if is_down {
             about.risk(
                 format!("the path {name} is {state}, so a stop of the service may have this host fenced"),
                 "Repair the path before you move or stop the service",
@@ -175,7 +181,7 @@ fn iscsi(options: &Options, disk: &BlockDevice, session: &Path, about: &mut Topi
     }
 }
 
-/// Checks that an iSCSI re-login waits out the old session's writes. Only iscsid knows that delay.
+/// Checks that an iSCSI login is retried, and waits out the old session's writes. Only iscsid knows that.
 pub(super) fn logins(options: &Options, findings: &mut Findings) {
     let (root, limit, mut about) = (&options.root, timeout_secs(options), findings.about(Topic::Paths));
     let sessions = bottom_disks(options)
@@ -184,6 +190,7 @@ pub(super) fn logins(options: &Options, findings: &mut Findings) {
     for target in BTreeSet::from_iter(sessions.map(|session| root.text(session.join("targetname")))) {
         let node = ["--mode", "node", "--targetname", &target];
         let records = root.query("iscsiadm", &node).unwrap_or_default();
+        super::boot_order::login(&target, &records, &mut about);
         let remedy = format!(
             "Run `iscsiadm {} --op update --name {TIME_TO_WAIT} --value {limit}`, and log in again",
             shell_line(&node)

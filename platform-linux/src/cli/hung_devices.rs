@@ -1,0 +1,58 @@
+//! How long a command waits for a hung device.
+
+use std::ffi::OsString;
+use std::path::Path;
+use std::time::Duration;
+
+use super::Exit;
+use crate::offline::witness;
+use crate::runtime::RuntimeDir;
+use crate::sys::bounded;
+
+pub(super) const DIAGNOSIS_TIMEOUT: Duration = witness::TIMEOUT;
+
+/// A command that changes the cluster must outlast a path failover.
+pub(super) const ACTION_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Nodes and store clients have their own timeouts, and a tool that copies or repairs data must not
+/// mistake a slow block for a lost one.
+const BOUNDED_COMMANDS: &[(&str, Duration)] = &[
+    ("status", DIAGNOSIS_TIMEOUT),
+    ("check", DIAGNOSIS_TIMEOUT),
+    ("move", ACTION_TIMEOUT),
+    ("standby", ACTION_TIMEOUT),
+    ("cleanup", ACTION_TIMEOUT),
+    ("drill", ACTION_TIMEOUT),
+    ("fence", ACTION_TIMEOUT),
+];
+
+/// Call it before resolving a NAME, which may already read a device.
+pub(super) fn limit_waits(arguments: &[OsString]) {
+    if let [_, command, ..] = arguments
+        && let Some(&(_, limit)) = BOUNDED_COMMANDS.iter().find(|(name, _)| command == name)
+    {
+        bounded::set_device_timeout(limit);
+    }
+}
+
+/// Fails if the device hangs now, but puts no limit on later reads.
+pub(super) fn refuse(device: &Path, limit: Duration) -> Result<(), Exit> {
+    // A known witness has its own timeout, and falls back on a replica.
+    if RuntimeDir::default_dir().replicas_of(device).is_some() {
+        return Ok(());
+    }
+    witness::require_response(device, limit).map_err(|error| Exit::of(&error).because(error))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn each_bounded_command_exists() {
+        let command: clap::Command = crate::cli::command();
+        assert!(
+            super::BOUNDED_COMMANDS
+                .iter()
+                .all(|(name, _)| command.find_subcommand(name).is_some())
+        );
+    }
+}
