@@ -56,7 +56,7 @@ fn run(job: Job) -> Result<(), String> {
     let runtime = runtime.map_err(|error| format!("the system grants no event queue: {error}"))?;
     let done = match job {
         Job::Serve(settings, target) => runtime.block_on(serve::run(settings, target)),
-        Job::Examine(settings) => tls::Acceptor::new(&settings).map(drop),
+        Job::Examine(settings) => tls::examine(&settings),
         Job::Copy(source, url) => runtime.block_on(copy::run(&source, &url)),
         Job::Load { checks_hash } => copy::load(checks_hash).map_err(|error| error.to_string()),
     };

@@ -17,7 +17,7 @@ use crate::api::{Caller, Gateway, Origin, auth, cluster};
 use crate::compaction;
 use crate::http::{Port, ServedApis, Server};
 use crate::store::Link;
-use crate::tls::Acceptor;
+use crate::tls::{Acceptor, keep_reporting};
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -55,6 +55,7 @@ pub(crate) async fn run(mut settings: Settings, target: Target) -> Result<(), St
         () = auth::publish_token_uses(&itself) => {}
         () = gateway.store.link.supervise(gateway.settings.no_leader_timeout) => {}
         () = compaction::run(&gateway.store, &itself.account, gateway.settings.retention()) => {}
+        () = keep_reporting(&gateway.settings, target.voter, tls) => {}
         () = stop.wait() => {}
     }
     server.stop().await;

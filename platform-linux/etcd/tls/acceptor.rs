@@ -4,14 +4,14 @@
 use std::fmt::Display;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use ostrakon_linux::cli::front::{Settings, TlsVersion, log, warn};
+use ostrakon_linux::cli::front::{Certificates, Settings, TlsVersion, fingerprint, log, warn};
 use ostrakon_linux::untrusted::printable;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::crypto::CryptoProvider;
-use tokio_rustls::rustls::pki_types::ServerName;
+use tokio_rustls::rustls::pki_types::{ServerName, UnixTime};
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use tokio_rustls::rustls::version::{TLS12, TLS13};
@@ -19,6 +19,7 @@ use tokio_rustls::rustls::{self, ConfigBuilder, ServerConfig, SupportedCipherSui
 use tokio_rustls::server::TlsStream;
 
 use super::clients::{Verifier, common_name};
+use super::validity::TlsContent;
 use super::{HTTP2, TlsFile, ciphers, explain};
 use crate::log::RateLimitedLog;
 
@@ -131,28 +132,35 @@ impl TlsOptions {
         files.chain(&self.crl_file).map(stamp).collect()
     }
 
-    fn verifier(&self) -> Result<Arc<dyn ClientCertVerifier>, String> {
+    fn verifier(&self, content: &mut TlsContent) -> Result<Arc<dyn ClientCertVerifier>, String> {
         let Some(path) = &self.ca_file else {
             return Ok(WebPkiClientVerifier::no_client_auth());
         };
         let file = TlsFile("--trusted-ca-file", path);
+        content.trusted = file.certificates()?;
         let mut verifier =
-            Verifier::trusting(file.certificates()?).map_err(|error| file.error(explain(&error)))?;
+            Verifier::trusting(content.trusted.clone()).map_err(|error| file.error(explain(&error)))?;
         if let Some(path) = &self.crl_file {
             verifier.revoked = TlsFile("--client-crl-file", path).revoked()?;
+            content.revoked = (!verifier.revoked.is_empty()).then(|| fingerprint(&verifier.revoked));
         }
         (verifier.hostnames, verifier.common_names) = (self.hostnames.clone(), self.common_names.clone());
         Ok(Arc::new(verifier))
     }
 
-    fn read(&self) -> Result<TlsAcceptor, String> {
+    fn read(&self) -> Result<Loaded, String> {
+        let (stamps, mut content): (FileStamps, TlsContent) = (self.stamps(), TlsContent::default());
         let (cert, key) = (
             TlsFile("--cert-file", &self.cert),
             TlsFile("--key-file", &self.key),
         );
-        let builder = self.builder.clone().with_client_cert_verifier(self.verifier()?);
+        let builder = self
+            .builder
+            .clone()
+            .with_client_cert_verifier(self.verifier(&mut content)?);
+        content.chain = cert.certificates()?;
         let mut config = builder
-            .with_single_cert(cert.certificates()?, key.key()?)
+            .with_single_cert(content.chain.clone(), key.key()?)
             .map_err(|error| {
                 format!(
                     "{} (with --key-file {})",
@@ -161,14 +169,28 @@ impl TlsOptions {
                 )
             })?;
         config.alpn_protocols = vec![HTTP2.to_vec(), HTTP1.to_vec()];
-        Ok(Arc::new(config).into())
+        Ok(Loaded {
+            stamps,
+            acceptor: Arc::new(config).into(),
+            content,
+            reload_error: None,
+        })
     }
+}
+
+/// The last valid configuration.
+struct Loaded {
+    stamps: FileStamps,
+    acceptor: TlsAcceptor,
+    content: TlsContent,
+    /// Why the files, as they are now, cannot be used.
+    reload_error: Option<String>,
 }
 
 /// Reads its files again when they change, so that a renewed certificate needs no restart.
 pub(crate) struct Acceptor {
     options: TlsOptions,
-    loaded: Mutex<(FileStamps, TlsAcceptor)>,
+    loaded: Mutex<Loaded>,
 }
 
 impl Acceptor {
@@ -178,23 +200,41 @@ impl Acceptor {
             return Ok(None);
         };
         let options = TlsOptions::new(settings, cert, key)?;
-        let loaded = Mutex::new((options.stamps(), options.read()?));
+        let loaded = Mutex::new(options.read()?);
         Ok(Some(Arc::new(Self { options, loaded })))
     }
 
-    fn current(&self) -> TlsAcceptor {
-        let (stamps, acceptor) = &mut *self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
-        let now = self.options.stamps();
-        if std::mem::replace(stamps, now.clone()) != now {
+    fn current(&self) -> MutexGuard<'_, Loaded> {
+        let now: FileStamps = self.options.stamps();
+        let mut loaded: MutexGuard<'_, Loaded> = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
+        if loaded.stamps != now {
             match self.options.read() {
                 Ok(renewed) => {
-                    *acceptor = renewed;
+                    *loaded = renewed;
                     log("the certificates were read again");
                 }
-                Err(why) => warn(format_args!("the earlier certificates stay in use: {why}")),
+                Err(why) => {
+                    warn(format_args!("the earlier certificates stay in use: {why}"));
+                    (loaded.stamps, loaded.reload_error) = (now, Some(why));
+                }
             }
         }
-        acceptor.clone()
+        loaded
+    }
+
+    /// Reloads changed files, and checks the certificates in use. Blocks if a filesystem hangs.
+    pub(super) fn inspect(&self) -> Certificates {
+        let (content, error): (TlsContent, Option<String>) = {
+            let loaded: MutexGuard<'_, Loaded> = self.current();
+            (loaded.content.clone(), loaded.reload_error.clone())
+        };
+        let mut found: Certificates = content.inspect(UnixTime::now().as_secs() as i64);
+        if let Some(why) = error {
+            found.risk = Some(format!(
+                "the etcd gateway could not restart with its current files: {why}"
+            ));
+        }
+        found
     }
 
     /// Performs the handshake. Also returns the client certificate's common name.
@@ -203,7 +243,8 @@ impl Acceptor {
         socket: S,
         peer: impl Display,
     ) -> Option<(TlsStream<S>, Option<String>)> {
-        let error = match self.current().accept(socket).await {
+        let acceptor: TlsAcceptor = self.current().acceptor.clone();
+        let error = match acceptor.accept(socket).await {
             Ok(stream) => {
                 let presented = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
                 let name = presented.and_then(common_name);

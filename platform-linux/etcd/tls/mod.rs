@@ -3,10 +3,13 @@
 //! - `files`: loads certificates and keys.
 //! - `clients`: verifies client certificates.
 //! - `acceptor`: the server's configuration and handshake.
+//! - `validity`, `report`: whether clients would accept the certificates, and the report on that.
 
 mod acceptor;
 mod clients;
 mod files;
+mod report;
+mod validity;
 
 use std::sync::Arc;
 
@@ -14,6 +17,7 @@ pub(crate) use acceptor::Acceptor;
 use files::TlsFile;
 use ostrakon_linux::cli::front::Source;
 use ostrakon_linux::untrusted::printable;
+pub(crate) use report::{examine, keep_reporting};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::{self, CertificateError, ClientConfig};

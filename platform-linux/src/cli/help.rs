@@ -27,7 +27,14 @@ const COMMAND_GROUPS: [(&str, &[&str]); 6] = [
     ),
     (
         "Recovery",
-        &["fence", "fence-kill", "dump", "clear-log", "rescue-journal"],
+        &[
+            "fence",
+            "fence-kill",
+            "dump",
+            "clear-log",
+            "trust-disk",
+            "rescue-journal",
+        ],
     ),
 ];
 

@@ -34,6 +34,7 @@ mod size;
 mod status;
 mod target;
 mod time;
+mod trust_disk;
 mod upgrade;
 
 use std::ffi::OsString;
@@ -111,6 +112,7 @@ enum Command {
     Dump(dump::Args),
     SetQuorumCount(set_quorum_count::Args),
     ClearLog(clear_log::Args),
+    TrustDisk(trust_disk::Args),
     Upgrade(upgrade::Args),
     Grow(grow::Args),
     RescueJournal(rescue_journal::Args),
@@ -201,6 +203,7 @@ fn dispatch(arguments: Vec<OsString>) -> Result<ExitCode, Exit> {
         Command::Dump(args) => dump::run(&args),
         Command::SetQuorumCount(args) => set_quorum_count::run(&args),
         Command::ClearLog(args) => clear_log::run(&args),
+        Command::TrustDisk(args) => trust_disk::run(&args)?,
         Command::Upgrade(args) => upgrade::run(&args),
         Command::Grow(args) => grow::run(&args)?,
         Command::Rekey(args) => rekey::run(&args)?,

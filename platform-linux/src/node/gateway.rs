@@ -1,6 +1,7 @@
 //! Supervises the etcd gateway, a child process of `ostrakon etcd`.
 //!
 //! The gateway's stdin is a socket, on which it sends one byte when it is ready and then one per second.
+//! Its reports on client access share that socket.
 //! It is killed if these heartbeats stop. It exits at EOF, and so never outlives this process. Exit code
 //! 0 means that it was stopped on purpose, and this process then stops too. After any other exit it is
 //! restarted.
@@ -109,10 +110,14 @@ enum Heartbeat {
 }
 
 /// Counts timeouts instead of elapsed time, so that a paused host misses only one heartbeat.
-fn await_heartbeat(mut socket: impl Read, intervals: u32) -> Heartbeat {
+fn await_heartbeat(mut socket: impl Read, intervals: u32, health: &GatewayHealth) -> Heartbeat {
+    let mut bytes: [u8; 1024] = [0; 1024];
     for _ in 0..intervals {
-        match socket.read(&mut [0; 64]).map_err(|error| error.kind()) {
-            Ok(1..) => return Heartbeat::Received,
+        match socket.read(&mut bytes).map_err(|error| error.kind()) {
+            Ok(count @ 1..) => {
+                health.receive(&bytes[..count]);
+                return Heartbeat::Received;
+            }
             Err(io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {}
             Ok(0) | Err(_) => return Heartbeat::Closed,
         }
@@ -124,14 +129,18 @@ fn await_heartbeat(mut socket: impl Read, intervals: u32) -> Heartbeat {
 fn misses_heartbeats(mut socket: impl Read, is_ready: bool, health: &GatewayHealth) -> bool {
     let mut last: Heartbeat = match is_ready {
         true => Heartbeat::Received,
-        false => await_heartbeat(&mut socket, START_INTERVALS_MAX),
+        false => await_heartbeat(&mut socket, START_INTERVALS_MAX, health),
     };
     while last == Heartbeat::Received {
         health.set(None);
-        last = await_heartbeat(&mut socket, HEARTBEATS_MISSED_REPORTED);
+        last = await_heartbeat(&mut socket, HEARTBEATS_MISSED_REPORTED, health);
         if last == Heartbeat::Missed {
             health.set(Some(GatewayFault::Frozen));
-            last = await_heartbeat(&mut socket, HEARTBEATS_MISSED_MAX - HEARTBEATS_MISSED_REPORTED);
+            last = await_heartbeat(
+                &mut socket,
+                HEARTBEATS_MISSED_MAX - HEARTBEATS_MISSED_REPORTED,
+                health,
+            );
         }
     }
     last == Heartbeat::Missed
@@ -142,7 +151,8 @@ impl GatewayProcess {
     pub(crate) fn start(mut command: Command) -> Result<Self, GatewayStartError> {
         let mut running =
             Running::start(command.env(PAUSE_VARIABLE, "0")).map_err(GatewayStartError::CannotStart)?;
-        let first: Heartbeat = await_heartbeat(&running.socket, START_INTERVALS_MAX);
+        let health: GatewayHealth = GatewayHealth::default();
+        let first: Heartbeat = await_heartbeat(&running.socket, START_INTERVALS_MAX, &health);
         if first == Heartbeat::Missed {
             // Do not wait for its end: it may hang in the kernel.
             let _ = running.process.kill();
@@ -153,7 +163,6 @@ impl GatewayProcess {
             let ended = running.process.wait();
             return Err(ended.map_or_else(GatewayStartError::CannotStart, GatewayStartError::Ended));
         }
-        let health: GatewayHealth = GatewayHealth::default();
         running
             .watch(true, health.clone())
             .map_err(GatewayStartError::CannotStart)?;

@@ -25,7 +25,7 @@ use crate::host::{
 };
 use crate::offline::Volume;
 use crate::offline::reserved::application_label;
-use crate::placement::roster::{Voter, rival};
+use crate::placement::roster::Voter;
 use crate::placement::{
     ApplicationServer, Board, Grower, HealthMonitor, Member, Network, NodeService, StateDir, VoterExtension,
     WriteTimes,
@@ -119,6 +119,7 @@ impl Node {
         let (id, geometry) = (volume.state().volume, volume.state().geometry);
         let lock = RuntimeDir::default_dir().lock(id, rid);
         let lock = lock.map_err(failed("cannot take the lock of this mount"))?;
+        lock.note_device(&self.setup.options.device);
         let mut config = self.setup.options.config(rid);
         if let Some(voter) = &mut config.voter {
             voter.linger = self.linger;
@@ -203,8 +204,8 @@ impl Node {
             health.gateway = self.gateway_health.clone();
             if options.replica.is_some() {
                 health.watch_mirror(Arc::clone(&self.carried.mirror_health));
-            } else if rival(&options.device, Some(addr)).is_some() {
-                health.distrust_disk();
+            } else {
+                health.cloned_disk.probe(&options.device);
             }
         }
         if let (Some(service), Some(health), None) =

@@ -19,13 +19,14 @@
 //! - `clients`: resets clients' TCP connections after a failover.
 //! - `network`: monitors a host's links, address and routes.
 //! - `local_monitor`: monitors a host's mount table and standby flag.
-//! - [`StateDir`]: state that survives a reboot.
+//! - [`StateDir`]: state that survives a reboot, such as the `clone_record`.
 
 mod background;
 mod board;
 mod bulletin;
 mod chunks;
 mod clients;
+mod clone_record;
 mod exchange;
 mod health;
 mod local_monitor;
@@ -44,7 +45,8 @@ mod write_times;
 
 pub use board::Board;
 pub use bulletin::{Activity, Bulletin, Directives, HostReport, Message, MountId, Obstacle, Saving, Version};
-pub(crate) use health::{GatewayFault, GatewayHealth, Grower, HealthMonitor, VoterExtension};
+pub(crate) use clone_record::CloneRecord;
+pub(crate) use health::{GatewayFault, GatewayHealth, GatewayReport, Grower, HealthMonitor, VoterExtension};
 pub use member::{Member, Policy};
 pub(crate) use network::{Network, NetworkNeeds};
 pub(crate) use node_service::{ApplicationServer, NodeService};

@@ -19,6 +19,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a slow leader may take to admit a switchover, or to complete its reply to any command.
 pub(super) const SLOW_LEADER_TIME: Duration = Duration::from_secs(10);
 
+/// How long a command for a service waits for a leader without it to hand over.
+const HANDOVER_TIME: Duration = Duration::from_secs(5);
+
 /// The next step of a command, after a bulletin.
 #[derive(Debug)]
 pub enum Progress<T> {
@@ -236,6 +239,13 @@ impl Poller {
                 Progress::Wait => {}
                 Progress::Done(done) => (*result, self.until) = (Some(done), now),
             }
+        }
+        let role: Option<Role> = self
+            .reply
+            .as_ref()
+            .and_then(|it| Some(it.roster.as_ref()?.leading()?.role));
+        if self.subject == Subject::Service && self.timeout.is_some() && role == Some(Role::Server) {
+            self.until = self.until.min(now + HANDOVER_TIME);
         }
         let deadline = self.deadline(now, is_complete);
         // Once a command is in progress, such a leader may be a brief stage of its switchover.

@@ -8,10 +8,11 @@ use std::{fs, io};
 use ostrakon_core::format::ids::VolumeId;
 use ostrakon_core::platform::time::Duration;
 
-use super::Directives;
+use super::{CloneRecord, Directives};
 use crate::sys::inspect;
 
 const COPIED_DISK: &str = "copied-disk";
+const TRUSTED_DISK: &str = "trusted-disk";
 
 /// The state directory of one service on one host.
 #[derive(Clone, Debug)]
@@ -72,14 +73,42 @@ impl StateDir {
         )
     }
 
-    pub(super) fn has_cloned_disk(&self) -> bool {
-        inspect::metadata(self.0.join(COPIED_DISK)).is_ok()
+    /// The directories of all of this host's nodes of a volume.
+    pub(crate) fn all(volume: VolumeId) -> impl Iterator<Item = Self> {
+        inspect::entries(&crate::machine::state_dir().join("ostrakon"))
+            .filter(move |dir| inspect::name(dir).starts_with(&format!("{volume}.")))
+            .map(Self)
     }
 
-    pub(super) fn set_cloned_disk(&self, is_clone: bool) -> io::Result<()> {
-        match is_clone {
-            true => self.write(COPIED_DISK, b""),
-            false => self.remove(COPIED_DISK),
+    pub(crate) fn clone_record(&self) -> Option<CloneRecord> {
+        inspect::metadata(self.0.join(COPIED_DISK)).ok()?;
+        let text: Vec<u8> = inspect::read(self.0.join(COPIED_DISK)).unwrap_or_default();
+        Some(serde_json::from_slice(&text).unwrap_or(CloneRecord::Unexplained))
+    }
+
+    pub(crate) fn set_clone_record(&self, record: Option<CloneRecord>) -> io::Result<()> {
+        self.set(COPIED_DISK, record)
+    }
+
+    /// Whether the operator has vouched for the disk with this superblock. That ends with the next election,
+    /// so a later clone of this machine does not inherit it.
+    pub(super) fn is_trusted(volume: VolumeId, seq: u64) -> bool {
+        inspect::read_to_string(Self::of(volume, "host").0.join(TRUSTED_DISK))
+            .is_ok_and(|text| text.parse() == Ok(seq))
+    }
+
+    pub(crate) fn set_trusted(volume: VolumeId, seq: Option<u64>) -> io::Result<()> {
+        Self::of(volume, "host").set(TRUSTED_DISK, seq)
+    }
+
+    fn set(&self, name: &str, value: Option<impl serde::Serialize>) -> io::Result<()> {
+        let is_removal: bool = value.is_none();
+        match value.map_or_else(
+            || self.remove(name),
+            |it| self.write(name, &serde_json::to_vec(&it)?),
+        ) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound && is_removal => Ok(()),
+            result => result,
         }
     }
 

@@ -1,9 +1,15 @@
 //! *Notes*: small files named `<rid>.<kind>` next to a node's lock file. If the node is killed, they tell
 //! the next node on this host which leftovers to check before it may treat the dead one as fenced.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
+
+use ostrakon_core::format::ids::VolumeId;
+
+use super::{MountLock, RuntimeDir, check_trusted};
+use crate::sys::inspect::{self, entries};
 
 /// A fact about a node that matters if it is killed.
 #[derive(Clone, Copy, Debug)]
@@ -20,17 +26,20 @@ pub(crate) enum Note {
     Mounted,
     /// The note lists the devices that --on-deposed has unmounted, until they are free.
     Unmounted,
+    /// The note has the path of the node's device, by which other volumes' voters identify its leader.
+    Device,
 }
 
 impl Note {
     /// The notes that are removed with the lock file. [`Self::Agent`] stays, to explain to the next node
     /// why the resource is running.
-    pub(super) const OF_LOCK: [Self; 5] = [
+    pub(super) const OF_LOCK: [Self; 6] = [
         Self::HasService,
         Self::Writes,
         Self::Addresses,
         Self::Mounted,
         Self::Unmounted,
+        Self::Device,
     ];
 
     pub(crate) const fn extension(self) -> &'static str {
@@ -41,7 +50,28 @@ impl Note {
             Self::Addresses => "addresses",
             Self::Mounted => "mounted",
             Self::Unmounted => "unmounted",
+            Self::Device => "device",
         }
+    }
+}
+
+impl MountLock {
+    pub(crate) fn note_device(&self, device: &Path) {
+        let note: PathBuf = self.path.with_extension(Note::Device.extension());
+        // Without the note, other voters are only more careful.
+        let _ = std::path::absolute(device).and_then(|path| write_note(&note, &path.to_string_lossy()));
+    }
+}
+
+impl RuntimeDir {
+    /// The devices of this host's nodes, except those of the volume `own`.
+    pub(crate) fn other_devices(&self, own: VolumeId) -> BTreeSet<PathBuf> {
+        entries(&self.0.join("ostrakon"))
+            .filter(|dir| *dir != self.volume_dir(own) && check_trusted(dir).is_ok())
+            .flat_map(|dir| entries(&dir))
+            .filter(|note| note.extension().is_some_and(|it| it == Note::Device.extension()))
+            .filter_map(|note| inspect::read_to_string(note).ok().map(PathBuf::from))
+            .collect()
     }
 }
 

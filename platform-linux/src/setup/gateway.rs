@@ -4,21 +4,51 @@
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};
 
+use super::finding::TopicFindings;
 use super::{Cause, Findings, Options, Topic, dry_run};
 use crate::disk::Access;
 use crate::offline::StoreHead;
 use crate::offline::store::limit::Limit;
+use crate::placement::GatewayReport;
+use crate::placement::roster::{AdminClient, Role, Roster, Voter};
 
 /// The facts about the gateway that `cli` has collected.
 pub(crate) struct GatewaySetup {
     /// Each listen address, with its option.
     pub(crate) listeners: Vec<(&'static str, SocketAddr)>,
     /// Whether the gateway program is installed, and can load its certificates.
-    pub(crate) files: Result<(), String>,
+    pub(crate) files: Result<GatewayReport, String>,
     /// The options that set a limit, with their values.
     pub(crate) limits: Vec<(&'static str, Limit, usize)>,
     /// Warnings about options that have no effect.
     pub(crate) notes: Vec<String>,
+}
+
+/// Compares this host's files with the running gateways of the other hosts.
+fn access_gap(report: &GatewayReport, options: &Options) -> Option<String> {
+    let may_lead: bool = !options.lacks_fence || options.seat.is_some();
+    let own: Voter = Voter {
+        access: Some(report.access.clone()),
+        ..Voter::new(
+            String::new(),
+            options.server_addr.filter(|_| may_lead)?,
+            Role::Server,
+        )
+    };
+    let roster: Roster = AdminClient::of(&options.device).query().ok()??.roster?;
+    Some(roster.access_gap(&own)?.to_string())
+}
+
+fn examine_access(report: &GatewayReport, gap: Option<String>, about: &mut TopicFindings<'_>) {
+    match report.fault.as_ref().or(gap.as_ref()) {
+        Some(why) => about.no_failover_error(why, "Correct that file"),
+        None => {
+            about.good("the gateway is installed, and the files that its options name have valid content")
+        }
+    }
+    for why in report.risk.iter().chain(&report.warnings) {
+        about.warn_error(why, "Correct that file");
+    }
 }
 
 impl GatewaySetup {
@@ -43,8 +73,16 @@ impl GatewaySetup {
             );
         } else {
             match &self.files {
-                Ok(()) => about
-                    .good("the gateway is installed, and the files that its options name have valid content"),
+                Ok(report) => {
+                    let has_leader: bool = volume
+                        .as_ref()
+                        .is_some_and(|it| it.view().live_server().is_some());
+                    examine_access(
+                        report,
+                        has_leader.then(|| access_gap(report, options)).flatten(),
+                        &mut about,
+                    );
+                }
                 Err(why) => about.refuse_error(Cause::Host, why, "Correct that file, or its option"),
             }
         }

@@ -7,8 +7,8 @@ use std::time::Duration;
 use super::{Cause, Findings, Options, Topic};
 use crate::host::Part;
 use crate::offline::Volume;
-use crate::placement::LeaderReply;
 use crate::placement::roster::{AdminClient, NoReplyReason, Roster, rival, sends_challenge};
+use crate::placement::{CloneRecord, LeaderReply, StateDir};
 use crate::sys::address::HostAddress;
 use crate::sys::echo::Echo;
 use crate::sys::netlink::Link;
@@ -83,11 +83,15 @@ pub(super) fn examine(options: &Options, findings: &mut Findings) {
 pub(super) fn examine_shared_disk(options: &Options, volume: &Volume, findings: &mut Findings) {
     let (mut about, device) = (findings.about(Topic::SharedDisk), options.device.display());
     if let Some(addr) = rival(&options.device, options.server_addr) {
-        let why = format!(
-            "{device} does not know the leader at {addr}: {}",
-            Part::COPIED_DISK
-        );
+        let why: String = format!("{device}: {}", CloneRecord::Unidentified(addr));
         return about.refuse_error(Cause::Unusable, why, "");
+    }
+    let state: Option<StateDir> =
+        (options.server_addr).map(|own| StateDir::of(volume.state().volume, &own.to_string()));
+    if let Some(record) = state.and_then(|it| it.clone_record())
+        && !volume.state().server_addr.is_some_and(sends_challenge)
+    {
+        return about.no_failover_error(record, "");
     }
     let named = volume.view().live_server().and(volume.state().server_addr);
     let Some(addr) = named.filter(|&addr| Some(addr) != options.server_addr) else {
@@ -132,7 +136,9 @@ pub(super) fn examine_shared_disk(options: &Options, volume: &Volume, findings: 
 pub(super) fn examine_own_report(roster: &Roster, own: Option<SocketAddr>, findings: &mut Findings) {
     for voter in roster.voters.values().filter(|voter| Some(voter.addr) == own) {
         for (part, topic) in [(Part::Port, Topic::Port), (Part::Gateway, Topic::Front)] {
-            if let Some(why) = voter.impaired.get(&part) {
+            // `gateway` checks the files itself.
+            let is_checked: bool = part == Part::Gateway && voter.has_invalid_certificate();
+            if let Some(why) = voter.impaired.get(&part).filter(|_| !is_checked) {
                 findings
                     .about(topic)
                     .no_failover_error(why, "See the voter's log");

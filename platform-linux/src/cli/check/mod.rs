@@ -85,7 +85,7 @@ fn gateway_options(subject: &Subject, needs: &mut Vec<NeededFile>) -> Result<(Op
             .listeners()
             .filter_map(|(option, url)| Some((option, url.addr()?)))
             .collect(),
-        files: etcd::check_gateway_files(&subject.arguments, &subject.variables),
+        files: etcd::check_gateway_files(&parsed, &subject.arguments, &subject.variables),
         limits: settings.chosen_limits(),
         notes: parsed.notes,
     };

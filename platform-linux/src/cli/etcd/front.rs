@@ -13,6 +13,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use clap::FromArgMatches;
 use ostrakon_core::store::{Layout, SeatNumber};
 
+pub use super::access::{Certificates, fingerprint, report_line};
 pub use super::args::{REQUEST_BYTES_MAX, Settings, Source, TlsVersion};
 pub use super::auto_compaction::Retention;
 pub use super::copied::Copied;
@@ -22,7 +23,7 @@ pub use crate::cli::kv::users::Users;
 pub use crate::cli::kv::window::Window;
 use crate::cli::{self, Cli, Command, Exit, kv};
 pub use crate::offline::store::limit::Limit;
-pub use crate::placement::roster::hand_over;
+pub use crate::placement::roster::{Fingerprint, Issuer, hand_over};
 use crate::stderr_log::{self, Priority};
 use crate::{clock, disk, machine, node, text_file};
 
@@ -137,6 +138,12 @@ fn log_as(priority: Priority, text: impl Display) {
         priority,
         format_args!("{} etcd: {text}", humantime::format_rfc3339_millis(now)),
     );
+}
+
+/// Formats seconds since 1970 as in RFC 3339.
+pub fn format_date(seconds: i64) -> String {
+    let seconds: u64 = u64::try_from(seconds).unwrap_or(0).min(LAST_MS / 1000);
+    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(seconds)).to_string()
 }
 
 /// Like [`log`], at warning priority.

@@ -3,9 +3,11 @@
 //! - `args`, `url`: the options.
 //! - `sources`, `config_file`, `ignored`: compatibility with etcd's flags, variables and configuration file.
 //! - `compared`: the options that should agree on all hosts.
+//! - `access`: the gateway's report on which clients it admits.
 //! - `front`: the interface that the gateway program uses.
 //! - `copied`: the records that the gateway program sends to `kv import`.
 
+mod access;
 mod args;
 mod auto_compaction;
 mod compared;
@@ -30,6 +32,7 @@ use super::service::file::ServiceFile;
 use super::{Exit, mount};
 use crate::disk::Access;
 use crate::node::{self, GatewayProcess, GatewayStartError};
+use crate::placement::GatewayReport;
 use crate::setup::{Failure, Options, Setup};
 use crate::sys::child::describe;
 
@@ -113,9 +116,10 @@ pub(super) fn first_paragraph(error: &clap::Error) -> String {
 
 /// Runs the gateway just to validate its certificates. It opens no port and no device.
 pub(super) fn check_gateway_files(
+    parsed: &Parsed,
     words: &[OsString],
     variables: &[(OsString, OsString)],
-) -> Result<(), String> {
+) -> Result<GatewayReport, String> {
     let mut command = installed_gateway()?;
     command
         .env_clear()
@@ -129,7 +133,17 @@ pub(super) fn check_gateway_files(
         .map_err(|error| cannot_start(&error))?;
     let stderr = String::from_utf8_lossy(&output.stderr);
     match stderr.lines().last() {
-        _ if output.status.success() => Ok(()),
+        _ if output.status.success() => {
+            let found: Option<access::Certificates> =
+                serde_json::from_slice(&output.stdout).map_err(|_| {
+                    format!("{GATEWAY_PROGRAM} is from another release. Install both programs together")
+                })?;
+            Ok(access::report(
+                &parsed.settings,
+                parsed.options.server_addr,
+                found.as_ref(),
+            ))
+        }
         Some(line) => Err(line.split_once("etcd: ").map_or(line, |(_, why)| why).to_owned()),
         None => Err(format!("{GATEWAY_PROGRAM}: {}", describe(output.status))),
     }

@@ -1,6 +1,27 @@
 //! The state of the etcd gateway, which its supervisor shares with the voter's health monitor.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use serde::{Deserialize, Serialize};
+
+use crate::placement::roster::ClientAccess;
+
+/// The gateway's heartbeat, which may arrive in the middle of a report.
+const HEARTBEAT: u8 = 1;
+const REPORT_BYTES_MAX: usize = 64 << 10;
+
+/// Which clients a gateway admits. It sends this as a line of JSON after each change.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct GatewayReport {
+    pub(crate) access: ClientAccess,
+    /// Why no client can connect with TLS.
+    pub(crate) fault: Option<String>,
+    /// A finding that only degrades the verdict.
+    pub(crate) risk: Option<String>,
+    /// Advice for `ostrakon check`.
+    pub(crate) warnings: Vec<String>,
+}
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum GatewayFault {
@@ -11,16 +32,45 @@ pub(crate) enum GatewayFault {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct GatewayHealth(Arc<Mutex<Option<GatewayFault>>>);
+pub(crate) struct GatewayHealth(Arc<Mutex<Shared>>);
+
+#[derive(Debug, Default)]
+struct Shared {
+    fault: Option<GatewayFault>,
+    report: Option<Arc<GatewayReport>>,
+    incomplete_line: Vec<u8>,
+}
 
 impl GatewayHealth {
+    fn shared(&self) -> MutexGuard<'_, Shared> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub(crate) fn set(&self, fault: Option<GatewayFault>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = fault;
+        self.shared().fault = fault;
+    }
+
+    /// Handles bytes from the gateway's socket.
+    pub(crate) fn receive(&self, bytes: &[u8]) {
+        for &byte in bytes.iter().filter(|&&byte| byte != HEARTBEAT) {
+            if byte == b'\n' {
+                let line: Vec<u8> = std::mem::take(&mut self.shared().incomplete_line);
+                if let Ok(report) = serde_json::from_slice(&line) {
+                    self.shared().report = Some(Arc::new(report));
+                }
+            } else if self.shared().incomplete_line.len() < REPORT_BYTES_MAX {
+                self.shared().incomplete_line.push(byte);
+            }
+        }
+    }
+
+    pub(super) fn report(&self) -> Option<Arc<GatewayReport>> {
+        self.shared().report.clone()
     }
 
     /// The cause and the remedy, if the gateway has failed.
     pub(crate) fn fault(&self) -> Option<&'static str> {
-        Some(match (*self.0.lock().unwrap_or_else(PoisonError::into_inner))? {
+        Some(match self.shared().fault? {
             GatewayFault::Down => {
                 "the etcd gateway is down, so its host serves no clients. Its voter keeps restarting it: \
                  `journalctl -u 'ostrakon*'` there names the cause"

@@ -21,6 +21,7 @@ mod cloned_disk;
 mod gateway;
 mod growth;
 mod handback;
+mod handover;
 mod ports;
 mod space;
 
@@ -35,20 +36,21 @@ use ostrakon_core::platform::event::{Event, Fault};
 use ostrakon_core::platform::time::{Duration, Instant, earliest};
 use ostrakon_core::server::stream::Backend;
 
-pub(crate) use self::gateway::{GatewayFault, GatewayHealth};
+pub(crate) use self::gateway::{GatewayFault, GatewayHealth, GatewayReport};
 pub(crate) use self::growth::Grower;
 
 use self::application::ApplicationWatch;
 use self::cloned_disk::ClonedDisk;
 use self::handback::Handback;
+use self::handover::{HandoverTimer, Successor};
 use self::ports::{PortProbes, ProbeListener};
 use self::space::{HistoryDrops, SpaceMonitor};
 use super::exchange::Exchange;
 use super::network::{Network, NetworkState, lost_link};
-use super::roster::{COMMANDS, Role, Roster, Voter};
+use super::roster::{COMMANDS, Message, Role, Roster, Voter};
 use super::self_check::{SelfCheck, truncate_reason};
 use super::successors::SuccessorWatch;
-use super::{Member, MountId, NodeService, SelfCheckFn, ServiceSnapshot, StateDir, VoterMount};
+use super::{Board, CloneRecord, Member, MountId, NodeService, SelfCheckFn, ServiceSnapshot, VoterMount};
 use crate::host::{Fill, HostEvent, MirrorHealthChannel, Notice, Orders, Part, Steer, Steering};
 
 const NO_STORE_MEMORY: &str = "the system refuses the memory for the store. Raise the limits of memory and of \
@@ -73,7 +75,7 @@ pub(crate) struct HealthMonitor {
     space: SpaceMonitor,
     grower: Grower,
     history_drops: HistoryDrops,
-    cloned_disk: ClonedDisk,
+    pub(crate) cloned_disk: ClonedDisk,
     /// `None` on a volume with one disk.
     mirror: Option<Arc<MirrorHealthChannel>>,
     pub(crate) gateway: GatewayHealth,
@@ -82,6 +84,11 @@ pub(crate) struct HealthMonitor {
     /// Which voter cannot reach this host, and the remedy.
     port_fault: Option<String>,
     handback: Handback,
+    handover: HandoverTimer,
+    /// A leader's request to itself, until the exchange is free.
+    switchover: Option<Message>,
+    /// The risks that the self-check has found.
+    setup_risks: Vec<String>,
     orders: Orders,
     self_check: SelfCheck,
     /// Why the last test write failed.
@@ -122,13 +129,16 @@ impl HealthMonitor {
             space: SpaceMonitor::default(),
             grower,
             history_drops: HistoryDrops::default(),
-            cloned_disk: ClonedDisk::load(StateDir::of(volume, &own.addr.to_string()), orders.clone()),
+            cloned_disk: ClonedDisk::load(volume, own.addr, orders),
             mirror: None,
             gateway: GatewayHealth::default(),
             listener: ProbeListener::default(),
             probes: PortProbes::default(),
             port_fault: None,
             handback: Handback::Idle,
+            handover: HandoverTimer::default(),
+            switchover: None,
+            setup_risks: Vec::new(),
             orders: orders.clone(),
             exchange: Exchange::of(COMMANDS, POLL_INTERVAL),
             posted: None,
@@ -150,11 +160,6 @@ impl HealthMonitor {
         self.mirror = Some(channel);
     }
 
-    /// Marks the disk as a clone, because a leader was found that it does not show.
-    pub(crate) const fn distrust_disk(&mut self) {
-        self.cloned_disk.distrust();
-    }
-
     /// Records that this voter will not lead before this time.
     pub(crate) const fn wait_until(&mut self, at: Instant) {
         self.ready_at = at;
@@ -168,8 +173,9 @@ impl HealthMonitor {
             }
             HostEvent::Mount(Event::Connected { .. }) => {
                 self.exchange.on_new_leader();
-                (self.posted, self.roster) = (None, None);
+                (self.posted, self.roster, self.switchover) = (None, None, None);
             }
+            HostEvent::Mount(Event::Fault(Fault::Unproven(addr))) => self.cloned_disk.unproven = Some(*addr),
             // A fenced predecessor has its own reason not to connect.
             HostEvent::Notice(Notice::Fence(_)) | HostEvent::Mount(Event::StoppedServing { .. }) => {
                 self.handback = Handback::Idle;
@@ -227,16 +233,24 @@ impl HealthMonitor {
         };
         let application_fault: Option<String> =
             self.application.poll(mount, &mut self.own, self.roster.as_ref());
-        let is_clone = self.cloned_disk.poll(mount);
+        let clone_record: Option<CloneRecord> = self.cloned_disk.poll(now, mount);
+        let gateway: Option<Arc<GatewayReport>> = self.gateway.report();
+        if self.own.access.as_ref() != gateway.as_ref().map(|it| &it.access) {
+            self.own.access = gateway.as_ref().map(|it| it.access.clone());
+        }
+        let gateway_fault: Option<&str> = self
+            .gateway
+            .fault()
+            .or_else(|| gateway.as_ref()?.fault.as_deref());
         let more = [
             (
                 Part::Disk,
                 mount.disk_trouble().map(describe_disk_trouble).or(write_fault),
             ),
-            (Part::SharedDisk, is_clone.then(|| Part::COPIED_DISK.to_owned())),
+            (Part::SharedDisk, clone_record.map(|it| it.to_string())),
             (Part::Room, self.space.warning()),
             (Part::Store, store_fault.map(str::to_owned).or(application_fault)),
-            (Part::Gateway, self.gateway.fault().map(str::to_owned)),
+            (Part::Gateway, gateway_fault.map(str::to_owned)),
             (Part::Port, self.port_fault.clone()),
         ];
         found.extend(more.into_iter().filter_map(|(part, why)| Some((part, why?))));
@@ -326,7 +340,18 @@ impl HealthMonitor {
 
     /// Updates the findings that put data at risk, and returns an event if they have changed.
     fn poll_risks(&mut self, now: Instant, may_read_disks: bool) -> Option<Notice> {
-        let found: Vec<String> = self.self_check.poll_risks(now, may_read_disks)?;
+        match self.self_check.poll_risks(now, may_read_disks) {
+            Some(found) => self.setup_risks = found,
+            None if self.has_response => {}
+            None => return None,
+        }
+        let mut found: Vec<String> = self.setup_risks.clone();
+        found.extend(self.gateway.report().and_then(|it| it.risk.clone()));
+        found.extend(
+            self.roster
+                .as_ref()
+                .and_then(|it| Some(it.access_gap(&self.own)?.to_string())),
+        );
         let before: Vec<String> = std::mem::replace(
             &mut self.own.risks,
             found.iter().take(RISKS_MAX).cloned().collect(),
@@ -385,6 +410,20 @@ impl HealthMonitor {
         Some(Notice::HandOver(target))
     }
 
+    /// Without a service: gives up a leadership that another voter would use better.
+    fn hand_over_if_unfit(&mut self, now: Instant, mount: &mut VoterMount, leads: bool) -> Option<Notice> {
+        let quorum: usize = mount.super_view()?.state.quorum_count.into();
+        let board: &Board = mount.service().board();
+        let successor: Option<Successor> = (self.roster.as_ref().filter(|_| leads))
+            .and_then(|it| Successor::find(quorum, it, board.bulletin()));
+        if let Successor::Voter(id) = self.handover.poll(now, successor)? {
+            self.switchover = Some(Message::HandOver(id));
+            return None;
+        }
+        mount.resign(now);
+        Some(Notice::HandOver("a host with the service".to_owned()))
+    }
+
     /// Caches what the roster says about the other voters, for use once they are unreachable.
     fn compare_with_others(&mut self, network: &NetworkState) {
         self.is_route_ignored &= network.lost.contains_key(&Part::Route);
@@ -415,7 +454,8 @@ impl HealthMonitor {
                     .keys()
                     .all(|&part| part == Part::Route && self.is_route_ignored);
         }
-        self.has_network(network) && !self.own.cannot_lead && member.is_none_or(Member::may_run)
+        let has_service: bool = self.roster.as_ref().is_some_and(Roster::has_service);
+        self.has_network(network) && !self.own.cannot_lead && member.map_or(!has_service, Member::may_run)
     }
 
     const fn has_network(&self, network: &NetworkState) -> bool {
@@ -463,6 +503,9 @@ impl HealthMonitor {
             Some(member) => member.reporter.copy_health(&self.own, is_standby),
             None => notices.extend(self.apply_switchover(now, mount)),
         }
+        if member.is_none() && self.has_response {
+            notices.extend(self.hand_over_if_unfit(now, mount, leads));
+        }
         let has_service = member.is_some()
             || self
                 .roster
@@ -485,9 +528,10 @@ impl HealthMonitor {
                 .post(&self.posted.insert(self.own.clone()).to_message());
         }
         if self.exchange.is_free()
-            && let Some(request) =
+            && let Some(request) = self.switchover.take().or_else(|| {
                 self.application
                     .request_leadership(now, mount, &self.own, self.roster.as_ref())
+            })
         {
             self.exchange.post(&request);
         }

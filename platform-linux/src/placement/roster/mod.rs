@@ -3,10 +3,12 @@
 //!
 //! - `server`: the leader's side.
 //! - `admin`, `switchover`: an operator command's connection to the leader, and a planned leader change.
+//! - `access`: compares which clients the etcd gateways admit.
 //! - `growth`: the commands and responses of an online growth.
 //! - `port`: the ports of a standby that its peers test.
 //! - `rival`: detects a running leader that this host's disk does not show.
 
+mod access;
 mod admin;
 mod growth;
 mod port;
@@ -19,10 +21,12 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) use access::{AccessGap, ClientAccess, NameKind, TlsAccess, name_covers};
+pub use access::{Fingerprint, Issuer};
 pub(crate) use admin::{ARRIVAL_TIME, AdminClient, NoReplyReason};
 pub(crate) use growth::{GrowthCommand, GrowthGoal, GrowthResponse, GrowthStep};
 pub(crate) use port::Port;
-pub(crate) use rival::{rival, sends_challenge};
+pub(crate) use rival::{rival, sends_challenge, serves_other_volume};
 pub(super) use server::{COMMANDS, RosterServer};
 pub use switchover::hand_over;
 pub(crate) use switchover::{HANDBACK_TIME, MoveError, Switchover};
@@ -113,6 +117,9 @@ pub(crate) struct Voter {
     /// This voter leads a volume with such an application, and does not serve it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_application_down: bool,
+    /// Which clients this voter's etcd gateway admits. Relayed since 0.8.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) access: Option<ClientAccess>,
 }
 
 /// A message to the leader.
@@ -160,7 +167,15 @@ impl Voter {
             client_ports: BTreeMap::new(),
             application: None,
             is_application_down: false,
+            access: None,
         }
+    }
+
+    /// Whether the gateway process works, and its fault is in a TLS file. Such a message begins with the option.
+    pub(crate) fn has_invalid_certificate(&self) -> bool {
+        self.impaired
+            .get(&Part::Gateway)
+            .is_some_and(|why| why.starts_with("--"))
     }
 
     /// The report as a message. The longest texts are shortened until it fits, because the leader rejects
@@ -185,6 +200,13 @@ impl Voter {
                 .max_by_key(|text| text.len());
             match longest.filter(|text| !text.is_empty()) {
                 Some(text) => *text = text.chars().take(text.chars().count() * 3 / 4).collect(),
+                None if voter.access.is_some() => {
+                    return Self {
+                        access: None,
+                        ..self.clone()
+                    }
+                    .to_message();
+                }
                 None => return message,
             }
         }
@@ -213,6 +235,24 @@ impl Roster {
                 from: &peer.node,
             })
         })
+    }
+
+    /// Why this voter's gateway would reject clients that another host admits. Only hosts that may lead count.
+    pub(crate) fn access_gap<'a>(&'a self, voter: &'a Voter) -> Option<AccessGap<'a>> {
+        let own: &ClientAccess = voter.access.as_ref().filter(|_| voter.role != Role::OnlyVotes)?;
+        self.voters
+            .values()
+            .filter(|peer| {
+                peer.addr != voter.addr
+                    && peer.role != Role::OnlyVotes
+                    && !peer.impaired.contains_key(&Part::Gateway)
+            })
+            .find_map(|peer| {
+                Some(AccessGap {
+                    cause: own.gap(peer.access.as_ref()?)?,
+                    peer: &peer.node,
+                })
+            })
     }
 
     pub(crate) fn has_service(&self) -> bool {

@@ -10,16 +10,21 @@ use std::path::Path;
 use std::time::Duration;
 
 use ostrakon_core::format::hello::CHALLENGE_BYTES;
-use ostrakon_core::format::ids::Mark;
+use ostrakon_core::format::ids::{Mark, VolumeId};
 use ostrakon_core::platform::time;
 
 use super::{AdminClient, NoReplyReason};
 use crate::disk::Access;
 use crate::offline::seats::{SeatOwner, Seats};
-use crate::offline::{Region, Volume};
+use crate::offline::{Region, Volume, witness};
+use crate::placement::StateDir;
+use crate::runtime::RuntimeDir;
 
 const CONNECT_TIME: Duration = Duration::from_millis(300);
 const CHALLENGE_TIME: Duration = Duration::from_millis(700);
+
+/// Another volume's device may hang.
+const OPEN_TIME: Duration = Duration::from_secs(2);
 
 /// Within this time, a leader that shares our disk updates the superblock, or stops.
 const SUPERBLOCK_UPDATE_TIME: Duration = Duration::from_millis(1_500);
@@ -47,6 +52,17 @@ fn possible_leaders(volume: &Volume) -> Vec<SocketAddr> {
     holders.collect()
 }
 
+/// Whether the leader at `addr` proves that it has the key of another volume. A leader reveals nothing to
+/// strangers, so only a volume with a node on this host can be recognized.
+pub(crate) fn serves_other_volume(own: VolumeId, addr: SocketAddr) -> bool {
+    RuntimeDir::default_dir().other_devices(own).iter().any(|device| {
+        witness::open(device, OPEN_TIME).is_ok_and(|other| {
+other.state().volume != own && other.state().server_addr == Some(addr)
+&& matches!(AdminClient::of(device).query(), Ok(Some(reply)) if Some(reply.server) == other.state().server)
+})
+    })
+}
+
 /// The rival's address, if there is one. This is no proof, since anyone could send a challenge: seeing a
 /// later write of that leader refutes it. Blocks for up to a few seconds.
 pub(crate) fn rival(device: &Path, own: Option<SocketAddr>) -> Option<SocketAddr> {
@@ -55,9 +71,13 @@ pub(crate) fn rival(device: &Path, own: Option<SocketAddr>) -> Option<SocketAddr
         volume.state().seq,
         volume.view().live_server().and(volume.state().server_addr),
     );
+    let id: VolumeId = volume.state().volume;
+    if StateDir::is_trusted(id, seq) {
+        return None;
+    }
     let addr = possible_leaders(&volume)
         .into_iter()
-        .find(|&addr| Some(addr) != own && sends_challenge(addr))?;
+        .find(|&addr| Some(addr) != own && sends_challenge(addr) && !serves_other_volume(id, addr))?;
     if Some(addr) == named {
         let client = AdminClient::of(device);
         let seen = client.await_roster(time::Duration::ZERO, |_| true).ok()?;

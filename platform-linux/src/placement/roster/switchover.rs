@@ -1,5 +1,5 @@
 //! The operator's side of a planned switchover, as in `ostrakon move`. It asks the leader to hand over,
-//! and polls until the target leads and its service, if any, is ready.
+//! and polls until the target leads and its service and store, if any, are ready.
 
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
@@ -115,6 +115,9 @@ impl AdminClient<'_> {
         if let Some(port) = port {
             require_reachable(&target_name, port)?;
         }
+        let serves_store =
+            |view: &ClusterView<'_>| -> Option<bool> { Some(view.leader()?.voter?.store.is_some()) };
+        let has_store: bool = serves_store(&view) == Some(true);
         let mut is_alone: bool = false;
         // `requested` holds the leader at the time of the request, the target, and that time.
         let (mut requested, mut elected) = (None::<(Option<MountId>, MountId, Instant)>, None::<Instant>);
@@ -132,7 +135,12 @@ impl AdminClient<'_> {
                 Some((_, to, begun)) if leader == Some(to) => {
                     let elected = *elected.get_or_insert(now);
                     is_alone = port.is_some() && view.hosts.len() == 1;
-                    match view.service_works() || !view.has_service() {
+                    let is_opening: bool = has_store && serves_store(view) == Some(false)
+                        || view
+                            .leader()
+                            .and_then(|it| it.voter)
+                            .is_some_and(|it| it.is_application_down);
+                    match !is_opening && (view.service_works() || !view.has_service()) {
                         true => Progress::Done(Ok(Some(Switchover {
                             begun,
                             elected,

@@ -52,16 +52,35 @@ impl<'a> ClusterView<'a> {
         (is_alone && self.standbys().next().is_some()).then_some(host)
     }
 
-    /// What the verdict cannot cover, because a host is older than 0.7.0.
+    /// What the verdict cannot cover, because a host runs an older release, or has a self-signed certificate.
     pub(crate) fn unchecked(&self) -> Option<&'static str> {
         let is_older = |host: HostView<'_>| -> bool { host.voter.is_none_or(|it| it.release.is_none()) };
         if is_older(self.leader()?) {
             Some("ports, the leader's gateway, and risky or differing settings, until the leader is upgraded")
+        } else if self.followers().any(is_older) {
+            Some("the gateways and settings of hosts before 0.7.0")
         } else {
-            self.followers()
-                .any(is_older)
-                .then_some("the gateways and settings of hosts before 0.7.0")
+            self.unchecked_tls()
         }
+    }
+
+    fn unchecked_tls(&self) -> Option<&'static str> {
+        self.hosts
+            .iter()
+            .filter_map(|host| host.voter)
+            .find_map(|voter| match &voter.access {
+                None => voter
+                    .gateway
+                    .as_ref()?
+                    .get("client-tls")
+                    .map(|_| "whether all gateways admit the same TLS clients, until all hosts run 0.8.0"),
+                Some(access) => access
+                    .tls
+                    .as_ref()?
+                    .issuers
+                    .is_empty()
+                    .then_some("whether clients trust each self-signed certificate"),
+            })
     }
 
     /// A host's release. Hosts before 0.7.0 neither report nor relay it, so it is then inferred from the

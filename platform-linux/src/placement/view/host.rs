@@ -5,7 +5,7 @@ use std::fmt;
 use std::net::SocketAddr;
 
 use crate::host::{Copies, Part};
-use crate::placement::roster::{Role, Voter};
+use crate::placement::roster::{AccessGap, Role, Voter};
 use crate::placement::{HostReport, MountId, Obstacle, Profile};
 
 /// Everything that one host has reported to the leader.
@@ -37,6 +37,8 @@ pub(crate) enum Blocker<'a> {
     },
     /// The fence or the witness is broken. In a switchover, the leader's consent replaces both.
     NeedsConsent(&'a str),
+    /// Its gateway differs from another host's. That may be a stage of a CA rotation, so a switchover works.
+    RejectsClients(AccessGap<'a>),
     /// Its self-check is still running.
     Checking,
     Maintenance,
@@ -61,7 +63,7 @@ impl<'a> HostView<'a> {
         Some(self.voter?.addr)
     }
 
-    pub(super) fn is_called(self, name: &str) -> bool {
+    pub(crate) fn is_called(self, name: &str) -> bool {
         let matches = |addr: SocketAddr| name.parse() == Ok(addr) || name.parse() == Ok(addr.ip());
         self.node() == name || self.addr().is_some_and(matches)
     }
@@ -132,7 +134,7 @@ impl Blocker<'_> {
     /// Whether this also prevents a planned switchover.
     pub(crate) const fn blocks_move(&self) -> bool {
         match *self {
-            Self::NeedsConsent(_) | Self::Checking | Self::Degraded(_) => false,
+            Self::NeedsConsent(_) | Self::RejectsClients(_) | Self::Checking | Self::Degraded(_) => false,
             Self::NoQuorum { blocks_move, .. } => blocks_move,
             _ => true,
         }
@@ -160,6 +162,7 @@ impl fmt::Display for Blocker<'_> {
                 "the service is in maintenance. To end that, run `ostrakon maintenance SERVICE --off`",
             ),
             Self::ManualMount(node) => write!(f, "{node} has mounted the data by hand: unmount it there"),
+            Self::RejectsClients(gap) => gap.fmt(f),
             Self::Degraded(replicas) => replicas.fmt(f),
             Self::NoQuorum { votes, quorum, .. } => write!(
                 f,

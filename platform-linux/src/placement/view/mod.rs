@@ -91,7 +91,13 @@ impl<'a> ClusterView<'a> {
 
     /// Whether the voters have etcd gateways, and all have failed. An older release may have one that works.
     pub(crate) fn has_lost_all_gateways(&self) -> bool {
-        let has_failed = |host: &HostView<'_>| -> bool { host.faults().any(|it| it.0 == Part::Gateway) };
+        let has_failed = |host: &HostView<'_>| -> bool {
+            let serves_plain_url: Option<bool> = host
+                .voter
+                .filter(|it| it.has_invalid_certificate())
+                .and_then(|it| Some(it.access.as_ref()?.tls.as_ref()?.has_plain_url));
+            host.faults().any(|it| it.0 == Part::Gateway) && serves_plain_url != Some(true)
+        };
         self.hosts.iter().any(has_failed)
             && self
                 .hosts
@@ -155,6 +161,7 @@ impl<'a> ClusterView<'a> {
             .or(too_old)
             .or_else(|| self.roster.filter(|_| !host.leads)?.blocked_port(host.voter?))
             .or_else(|| host.blocker())
+            .or_else(|| self.roster?.access_gap(host.voter?).map(Blocker::RejectsClients))
     }
 
     /// What keeps every follower from taking over.

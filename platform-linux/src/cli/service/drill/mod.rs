@@ -1,7 +1,9 @@
 //! `ostrakon drill`: tests and times a switchover to each standby and back, on a live cluster.
-//! `fence` implements `--fence`. Without a service, `trial_key` checks that a write survives each move.
+//! `fence` implements `--fence`. `trial_key` checks that a write survives each move, and `observe` that the
+//! new leader keeps serving.
 
 mod fence;
+mod observe;
 mod trial_key;
 
 use std::collections::BTreeSet;
@@ -10,12 +12,13 @@ use std::time::Instant;
 
 use ostrakon_core::platform::time::Duration;
 
+use self::observe::{OBSERVE_TIME, require_client_access};
 use self::trial_key::TrialKey;
 use super::cluster::Cluster;
 use super::replicas::await_in_sync;
 use crate::cli::{Exit, show};
-use crate::placement::ClusterView;
 use crate::placement::roster::{ARRIVAL_TIME, Switchover};
+use crate::placement::{Activity, ClusterView};
 use crate::untrusted::printable;
 
 /// How long a host may need to report to a new leader.
@@ -24,10 +27,11 @@ const RETURN_TIME: Duration = Duration::from_secs(10);
 /// Test and time a switchover of a service or the leadership.
 ///
 /// The service moves to each eligible host and back, and each move interrupts it. The exit code is 0
-/// only if it worked on every host that is connected to the leader or listed in preferred-nodes.
+/// only if it stayed up for 5 s on every host that is connected to the leader or listed in preferred-nodes.
+/// Only its health check can show that it also serves clients.
 ///
-/// Without a service, as for `ostrakon etcd`, each host leads in turn. Each leader writes a key under
-/// /ostrakon/drill/, which is read back through the next leader and deleted at the end.
+/// Without a service, as for `ostrakon etcd`, each host leads in turn. With a store, each leader writes a key
+/// under /ostrakon/drill/, which is read back through the next leader and deleted at the end.
 ///
 /// With --fence, the drill tests the fence agent instead: it moves the service off HOST, powers HOST
 /// off, and verifies that the right host went silent. If plugs are swapped, another machine loses
@@ -77,7 +81,7 @@ pub(in crate::cli) fn run(args: &Args) -> Result<(), Exit> {
         }
         (Some(target), Some(snapshot)) => target.fence(&drill, snapshot, &health.view()),
         (Some(_), None) => Err(Exit::Usage.because("--fence needs a service, and this cluster runs none")),
-        (None, _) => drill.move_to_each_standby(health.has_store && !drill.cluster.has_service),
+        (None, _) => drill.move_to_each_standby(health.has_store),
     }
 }
 
@@ -104,17 +108,20 @@ impl Drill {
         view.move_target(None)
             .and(view.move_target(Some(&home)))
             .map_err(refused)?;
+        require_client_access(&view).map_err(refused)?;
         let key = tests_store
             .then(|| TrialKey::open(&cluster.device, self.timeout))
             .transpose()?;
         let mut names = BTreeSet::from_iter(view.standbys().map(|host| view.name_of(host)));
         names.extend(cluster.file.values("preferred-nodes").map(str::to_owned));
         let mut failed = Vec::<&str>::new();
+        let mut is_checked: bool = true;
         for name in names.iter().filter(|name| **name != home).chain([&home]) {
             let moved = view
                 .move_target(Some(name))
                 .and_then(|_| self.move_to(name, key.as_ref()));
             cluster.fail_if_interrupted()?;
+            is_checked &= moved == Ok(Some(Activity::Healthy));
             if let Err(why) = moved {
                 print_progress(format!("move to {name}: failed: {why}"));
                 failed.push(name);
@@ -129,6 +136,11 @@ impl Drill {
         }
         let tested = Vec::from_iter(names.into_iter().filter(|name| *name != home)).join(", ");
         print_progress(match cluster.has_service {
+            true if !is_checked => format!(
+                "The service has stayed up for {} s on {tested}, and is back on {home}. It has no [check], so \
+                 whether it serves clients was not tested",
+                OBSERVE_TIME.as_millis_ceil() / 1000
+            ),
             true => format!("The service has worked on {tested}, and is back on {home}"),
             false => format!("Leadership has moved to {tested}, and {home} leads again"),
         });
@@ -143,17 +155,18 @@ impl Drill {
         }
     }
 
-    /// Moves to one host, and prints the times.
-    fn move_to(&self, name: &str, key: Option<&TrialKey>) -> Result<(), String> {
+    /// Moves to one host, and prints the times. Returns the state of the service there.
+    fn move_to(&self, name: &str, key: Option<&TrialKey>) -> Result<Option<Activity>, String> {
         let (client, value) = (
             self.cluster.client().with_long_timeout(),
             key.map(TrialKey::write).transpose()?,
         );
-        let times = match (
-            client.switch_over(Some(name), RETURN_TIME, self.timeout)?,
-            key.zip(value),
-        ) {
-            (None, _) => {
+        let moved: Option<Switchover> = client.switch_over(Some(name), RETURN_TIME, self.timeout)?;
+        if let Some((key, value)) = key.zip(value) {
+            key.read_back(&value)?;
+        }
+        let mut times: String = match moved {
+            None => {
                 let works = |view: &ClusterView<'_>| view.service_works() || !view.has_service();
                 let reply = client
                     .await_view(self.timeout, works)?
@@ -161,27 +174,25 @@ impl Drill {
                 reply.ok_or("the service was not ready there within --wait-ms")?;
                 "it already leads".to_owned()
             }
-            (Some(moved), Some((key, value))) => {
-                key.read_back(&value)?;
-                seconds(moved.begun, Instant::now()) + ", and the key of the last leader was read back there"
-            }
-            (
-                Some(Switchover {
-                    begun,
-                    elected,
-                    ready,
-                }),
-                None,
-            ) if self.cluster.has_service => {
+            Some(Switchover {
+                begun,
+                elected,
+                ready,
+            }) if self.cluster.has_service => {
                 let (stop, start) = (seconds(begun, elected), seconds(elected, ready));
                 format!(
                     "{} (stop and election {stop}, start {start})",
                     seconds(begun, ready)
                 )
             }
-            (Some(moved), None) => seconds(moved.begun, moved.ready),
+            Some(moved) => seconds(moved.begun, key.map_or(moved.ready, |_| Instant::now())),
         };
+        if let (Some(key), Some(_)) = (key, moved) {
+            key.write()?;
+            times += ", and the key of the last leader was read back there";
+        }
+        let activity: Option<Activity> = self.observe(name)?;
         print_progress(format!("move to {name}: {times}{}", self.await_replicas()?));
-        Ok(())
+        Ok(activity)
     }
 }

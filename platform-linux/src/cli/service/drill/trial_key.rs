@@ -1,4 +1,4 @@
-//! The canary key of a drill without a service. It is written before each switchover, and read back from
+//! The canary key of a drill. It is written before each switchover, and read back from
 //! the new leader. A missing write shows that the hosts do not share one disk.
 
 use std::path::Path;

@@ -21,8 +21,10 @@ use crate::cli::status::corruption;
 use crate::offline::reserved::application_label;
 use crate::offline::seats::{SeatOwner, Seats};
 use crate::offline::{Region, StoreHead, Table, Volume};
-use crate::placement::roster::{ARRIVAL_TIME, AdminClient, NoReplyReason, sends_challenge};
-use crate::placement::{ClusterView, HostView, LeaderReply, MountId, Subject};
+use crate::placement::roster::{
+    ARRIVAL_TIME, AdminClient, NoReplyReason, sends_challenge, serves_other_volume,
+};
+use crate::placement::{CloneRecord, ClusterView, HostView, LeaderReply, MountId, Subject};
 use crate::setup::recovery::{leaderless_advice, live_standalone_leader, split_brain_advice};
 
 enum LeaderStatus {
@@ -135,14 +137,16 @@ impl<'a> Health<'a> {
         let is_in_sync = |reply: &LeaderReply| reply.view().replicas().is_some_and(|it| it.count == 2);
         Ok(Self {
             device_advice: match &leader {
-                LeaderStatus::None | LeaderStatus::Unresponsive(_) => leaderless_advice(&volume, None),
+                LeaderStatus::None | LeaderStatus::Unresponsive(_) => CloneRecord::find(&volume)
+                    .map(|it| it.to_string())
+                    .or_else(|| leaderless_advice(&volume, None)),
                 LeaderStatus::Answers(_, reply) if is_in_sync(reply) => corruption::advice(&volume),
                 _ => split_brain_advice(&volume).or_else(|| corruption::advice(&volume)),
             },
             other_leaders: absent
                 .iter()
                 .copied()
-                .filter(|&addr| sends_challenge(addr))
+                .filter(|&addr| sends_challenge(addr) && !serves_other_volume(volume.state().volume, addr))
                 .collect(),
             has_application: application_label(&volume).is_some(),
             subject: client.subject,

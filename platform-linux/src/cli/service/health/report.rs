@@ -5,6 +5,8 @@ use std::fmt;
 
 use super::{Health, LeaderStatus};
 use crate::cli::advice::complete_for;
+use crate::cli::front::format_date;
+use crate::clock;
 use crate::host::{Copies, CopyStanding, Part};
 use crate::placement::{Activity, Blocker, ClusterView, HostView, Obstacle};
 use crate::untrusted::{printable, shell_word};
@@ -33,6 +35,9 @@ impl fmt::Display for Verdict {
 
 const HEADINGS: [&str; 5] = ["HOST", "ADDRESS", "ROLE", "REPLICA", "STATE"];
 const NO_VALUE: &str = "-";
+
+/// After a failure, a service without a check must stay up this long to count as recovered.
+const RECOVERED_MS: u64 = 10_000;
 
 impl Health<'_> {
     pub(in crate::cli) fn verdict(&self) -> Verdict {
@@ -63,7 +68,7 @@ impl Health<'_> {
         sections.join("\n\n")
     }
 
-    /// Each host's release, and the store's format.
+    /// Each host's release and certificate expiry, and the store's format.
     fn versions(&self) -> String {
         let view: ClusterView<'_> = self.view();
         let releases: Vec<String> = (view.hosts.iter())
@@ -77,6 +82,19 @@ impl Health<'_> {
             .collect();
         let mut text: String = printable(format!("Releases: {}", releases.join(", ")));
         text.extend(self.store_format.map(|format| format!("; store format {format}")));
+        let expiries: Vec<String> = (view.hosts.iter())
+            .filter_map(|&host| {
+                let expires: i64 = host.voter?.access.as_ref()?.tls.as_ref()?.expires;
+                Some(printable(format!(
+                    "{} {}",
+                    view.name_of(host),
+                    format_date(expires)
+                )))
+            })
+            .collect();
+        text.extend(
+            (!expiries.is_empty()).then(|| format!("\nCertificates valid until: {}", expiries.join(", "))),
+        );
         text.extend(view.unchecked().map(|what| format!("\nNot checked: {what}")));
         text
     }
@@ -221,7 +239,10 @@ impl Health<'_> {
         );
         for risk in host.risks() {
             // A standby may report the same finding, cut short, as its blocker.
-            if !lines.iter().any(|line| risk.starts_with(line)) {
+            if !lines
+                .iter()
+                .any(|line| risk.starts_with(line) || line.starts_with(risk))
+            {
                 lines.push(risk.clone());
             }
         }
@@ -254,6 +275,16 @@ impl Health<'_> {
             (
                 matches!(report.activity, Activity::Failing(_)),
                 "the service fails its check. See its log",
+            ),
+            (
+                report.failures > 0
+                    && report.activity == Activity::Running
+                    && clock::unix_ms().abs_diff(report.since_ms) < RECOVERED_MS,
+                "the service has just restarted after a failure, and no check shows that it works. See its log",
+            ),
+            (
+                report.failures > 0 && !host.leads && report.obstacle.is_none(),
+                "the service has failed there, and may do so after a failover. Repair the cause, and run `ostrakon cleanup NAME`",
             ),
         ];
         lines.extend(warnings.into_iter().filter(|it| it.0).map(|it| it.1.to_owned()));

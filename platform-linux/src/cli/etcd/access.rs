@@ -1,0 +1,272 @@
+//! Joins the gateway's options and the content of its certificates into its report to the voter.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+
+use serde::{Deserialize, Serialize};
+
+use super::front::{Settings, TlsVersion, Url};
+use crate::machine;
+use crate::placement::GatewayReport;
+use crate::placement::roster::{ClientAccess, Fingerprint, Issuer, NameKind, TlsAccess, name_covers};
+
+/// These bound the size of a voter's report.
+const NAME_BYTES_MAX: usize = 240;
+const CLIENT_CAS_MAX: usize = 8;
+
+/// What the gateway program, which alone parses X.509, has found in its TLS files.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Certificates {
+    /// The server's DNS names in lower case, and its IP addresses.
+    pub names: Vec<String>,
+    /// The issuers in the server's chain, the root last. Empty if it is self-signed.
+    pub issuers: Vec<Issuer>,
+    /// Whether `--trusted-ca-file` has one of them.
+    pub trusts_issuer: bool,
+    /// The valid certificates in that file.
+    pub client_cas: BTreeSet<Fingerprint>,
+    /// The revoked serial numbers, if there are any.
+    pub revoked: Option<Fingerprint>,
+    /// When the first certificate expires, in seconds since 1970.
+    pub expires: i64,
+    /// Why no client can connect with TLS.
+    pub fault: Option<String>,
+    /// Why that may soon be so.
+    pub risk: Option<String>,
+    /// An early warning, which does not degrade the verdict.
+    pub warning: Option<String>,
+}
+
+/// The same for any order of the items, and in every build.
+pub fn fingerprint(items: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Fingerprint {
+    let hashes: BTreeSet<u64> = items.into_iter().map(|it| machine::fnv1a(it.as_ref())).collect();
+    (hashes.into_iter()).fold(0, |sum, hash| {
+        sum.wrapping_add((hash ^ (hash >> 32)) as Fingerprint)
+    })
+}
+
+/// The line that a gateway sends to its voter, whose address is `voter`.
+pub fn report_line(settings: &Settings, voter: Option<SocketAddr>, found: Option<&Certificates>) -> String {
+    // The first newline ends whatever a killed predecessor has left.
+    format!("\n{}\n", serde_json::json!(report(settings, voter, found)))
+}
+
+fn client_urls(settings: &Settings) -> impl Iterator<Item = &Url> {
+    (settings.listen_client_urls.iter()).chain(&settings.listen_client_http_urls)
+}
+
+pub(super) fn report(
+    settings: &Settings,
+    voter: Option<SocketAddr>,
+    found: Option<&Certificates>,
+) -> GatewayReport {
+    let mut report: GatewayReport = GatewayReport {
+        access: ClientAccess {
+            schemes: (client_urls(settings).filter(|url| !url.is_local()))
+                .map(|url| if url.scheme.has_tls() { "https" } else { "http" }.to_owned())
+                .collect(),
+            tls: None,
+        },
+        fault: found.and_then(|it| it.fault.clone()),
+        risk: found.and_then(|it| it.risk.clone()),
+        warnings: found.and_then(|it| it.warning.clone()).into_iter().collect(),
+    };
+    let Some(found) = found.filter(|_| client_urls(settings).any(|url| url.scheme.has_tls())) else {
+        // At most the metrics are affected.
+        report.risk = report.fault.take().or(report.risk);
+        return report;
+    };
+    let tls: TlsAccess = tls_access(settings, &own_names(settings, voter, &found.names), found);
+    let not_valid = |name: &String| -> String {
+        format!(
+            "--cert-file: the certificate is not valid for {name}, so clients that use this name reject it. Reissue it with that subjectAltName"
+        )
+    };
+    if let Some(Some(name)) = tls.uncovered.get(&NameKind::Advertised) {
+        report.risk.get_or_insert(not_valid(name));
+    } else if tls.uncovered.values().all(Option::is_some) {
+        // Clients may use a DNS alias or a floating IP.
+        report
+            .warnings
+            .extend(tls.uncovered.values().flatten().next().map(not_valid));
+    }
+    report.access.tls = Some(tls);
+    report
+}
+
+/// The names by which TLS clients may address this host.
+fn own_names(
+    settings: &Settings,
+    voter: Option<SocketAddr>,
+    certified: &[String],
+) -> Vec<(NameKind, String)> {
+    let is_https = |url: &&Url| -> bool { url.scheme.has_tls() && url.path().is_none() };
+    let mut names: Vec<(NameKind, String)> = (settings.advertise_client_urls.iter().filter(is_https))
+        .filter(|url| !url.addr().is_some_and(|it| it.ip().is_unspecified()))
+        .map(|url| (NameKind::Advertised, url.host.clone()))
+        .collect();
+    for addr in client_urls(settings).filter(is_https).filter_map(Url::addr) {
+        let ip: IpAddr = addr.ip();
+        if ip.is_unspecified() {
+            names.extend(voter.map(|it| (NameKind::Address, it.ip().to_string())));
+            names.push((NameKind::Loopback, "127.0.0.1".to_owned()));
+        } else {
+            let kind: NameKind = if ip.is_loopback() {
+                NameKind::Loopback
+            } else {
+                NameKind::Address
+            };
+            names.push((kind, ip.to_string()));
+        }
+        if ip.is_unspecified() || ip.is_loopback() {
+            names.push((NameKind::Localhost, "localhost".to_owned()));
+        }
+    }
+    // The host may not know its domain, so any counts.
+    let host: String = machine::name().to_lowercase();
+    let short: &str = host.split('.').next().unwrap_or_default();
+    let mut qualified: Vec<String> = (certified.iter().map(|name| name.replacen('*', short, 1)))
+        .filter(|name| name.split('.').next() == Some(short))
+        .collect();
+    qualified.extend(qualified.is_empty().then_some(host));
+    names.extend(qualified.into_iter().map(|name| (NameKind::HostName, name)));
+    names
+}
+
+fn tls_access(settings: &Settings, own: &[(NameKind, String)], found: &Certificates) -> TlsAccess {
+    let mut uncovered: BTreeMap<NameKind, Option<String>> = BTreeMap::new();
+    for (kind, host) in own {
+        let missing: &mut Option<String> = uncovered.entry(*kind).or_default();
+        if !found.names.iter().any(|name| name_covers(name, host)) {
+            *missing = Some(host.clone());
+        }
+    }
+    let is_own = |name: &str| -> bool {
+        ["localhost", "127.0.0.1", "::1"].contains(&name)
+            || own.iter().any(|(_, host)| name_covers(name, host))
+    };
+    let name_bytes: usize = found
+        .names
+        .iter()
+        .map(|name| name.len() + r#""":false,"#.len())
+        .sum();
+    TlsAccess {
+        expires: found.expires,
+        has_plain_url: client_urls(settings).any(|url| !url.scheme.has_tls()),
+        uncovered,
+        names: (found.names.iter().filter(|_| name_bytes <= NAME_BYTES_MAX))
+            .map(|name| (name.clone(), is_own(name)))
+            .collect(),
+        issuers: found.issuers.clone(),
+        trusts_issuer: found.trusts_issuer,
+        client_cas: match found.client_cas.len() {
+            0..=CLIENT_CAS_MAX => found.client_cas.clone(),
+            _ => [fingerprint(found.client_cas.iter().map(|it| it.to_le_bytes()))].into(),
+        },
+        restrictions: restrictions(settings, found),
+    }
+}
+
+fn restrictions(settings: &Settings, found: &Certificates) -> BTreeMap<String, Fingerprint> {
+    let list = |items: &[String]| -> Option<Fingerprint> {
+        (!items.is_empty()).then(|| fingerprint(items.iter().map(|it| it.trim())))
+    };
+    let ignores_users: bool = !found.client_cas.is_empty() && !settings.has_certificate_users();
+    [
+        ("client-cert-auth", ignores_users.then_some(0)),
+        ("client-crl-file", found.revoked),
+        ("client-cert-allowed-cn", list(&settings.client_cert_allowed_cn)),
+        (
+            "client-cert-allowed-hostname",
+            list(&settings.client_cert_allowed_hostname),
+        ),
+        ("cipher-suites", list(&settings.cipher_suites)),
+        (
+            "tls-min-version",
+            (settings.tls_min_version > TlsVersion::V12).then_some(0),
+        ),
+        (
+            "tls-max-version",
+            (settings.tls_max_version < TlsVersion::V13).then_some(0),
+        ),
+    ]
+    .into_iter()
+    .filter_map(|(option, value)| Some((option.to_owned(), value?)))
+    .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ffi::OsString;
+
+    use super::*;
+    use crate::placement::roster::{Role, Roster, Voter};
+
+    const TLS: &str = "--listen-client-urls=https://0.0.0.0:2379 --cert-file=c --key-file=k";
+
+    fn voter(number: u8, options: &str, change: fn(&mut Certificates)) -> Voter {
+        let addr: SocketAddr = ([10, 0, 0, number], 340).into();
+        let words: Vec<OsString> = format!("DEVICE {options}")
+            .split(' ')
+            .map(OsString::from)
+            .collect();
+        let mut found: Certificates = Certificates {
+            names: vec![addr.ip().to_string(), "etcd.example".to_owned()],
+            issuers: vec![Issuer(number.into(), None), Issuer(7, Some(7))],
+            client_cas: [1].into(),
+            ..Certificates::default()
+        };
+        change(&mut found);
+        let settings: Settings = super::super::parse(&words, &[]).unwrap().settings;
+        Voter {
+            access: Some(report(&settings, Some(addr), Some(&found)).access),
+            ..Voter::new(format!("h{number}"), addr, Role::Server)
+        }
+    }
+
+    fn gap(options: &str, change: fn(&mut Certificates)) -> String {
+        let mut roster: Roster = Roster::default();
+        roster.voters.insert(0, voter(1, TLS, |_| {}));
+        (roster
+            .access_gap(&voter(2, options, change))
+            .map(|it| it.to_string()))
+        .unwrap_or_default()
+    }
+
+    #[test]
+    fn reports_each_way_to_reject_the_leaders_clients() {
+        for (found, expected) in [
+            (
+                gap(TLS, |it| it.names[0] = "10.0.0.1".into()),
+                "not valid for 10.0.0.2",
+            ),
+            (gap(TLS, |it| it.names.truncate(1)), "not valid for etcd.example"),
+            (gap(TLS, |it| it.issuers[1].1 = Some(8)), "another CA"),
+            (gap(TLS, |it| it.issuers.truncate(1)), "intermediate"),
+            (gap(TLS, |it| it.issuers.clear()), "another CA"),
+            (gap(TLS, |it| it.client_cas = [2].into()), "trusted-ca-file"),
+            (gap(TLS, |it| it.revoked = Some(1)), "client-crl-file"),
+            (
+                gap(&format!("{TLS} --tls-min-version=TLS1.3"), |_| {}),
+                "tls-min-version",
+            ),
+            (gap(&TLS.replace("0.0.0.0", "127.0.0.1"), |_| {}), "no https URL"),
+            (
+                gap("--listen-client-urls=http://0.0.0.0:1 --allow-plain-http", |_| {}),
+                "no https URL",
+            ),
+        ] {
+            assert!(found.contains(expected), "{expected}: {found}");
+        }
+    }
+
+    #[test]
+    fn accepts_harmless_differences() {
+        assert_eq!(gap(TLS, |_| {}), "");
+        assert_eq!(gap(TLS, |it| it.names[1] = "*.example".into()), "");
+        assert_eq!(gap(TLS, |it| it.names[1] = "alias.example".into()), "");
+        assert_eq!(gap(TLS, |it| it.issuers[1].1 = None), "");
+        assert_eq!(gap(TLS, |it| it.client_cas = [1, 2].into()), "");
+    }
+}

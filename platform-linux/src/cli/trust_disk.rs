@@ -1,0 +1,56 @@
+//! `ostrakon trust-disk`: clears this host's record that its disk may be a clone.
+
+use std::path::PathBuf;
+
+use super::Exit;
+use super::show::print_line;
+use crate::disk::Access;
+use crate::host::Part;
+use crate::offline::Volume;
+use crate::placement::roster::AdminClient;
+use crate::placement::{CloneRecord, LeaderReply, StateDir};
+
+/// Let this host lead although its disk looked like a clone.
+///
+/// A voter does not lead after it has found a leader that its disk does not show. Run this on its host, as
+/// its user, if that leader serves another volume. The voter needs no restart.
+///
+/// If the disk really is a clone, all writes since it was cloned are lost, and a leader that still runs on
+/// the original disk causes split brain.
+#[derive(clap::Args, Debug)]
+pub(super) struct Args {
+    /// Block device or image file
+    device: PathBuf,
+    /// Also trust a proven clone, because the original disk is permanently lost
+    #[arg(long)]
+    accept_loss: bool,
+}
+
+pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
+    let device: std::path::Display<'_> = args.device.display();
+    let volume: Volume =
+        Volume::open(&args.device, Access::Read).map_err(|error| Exit::of(&error).because(error))?;
+    let reply: Option<LeaderReply> =
+        (AdminClient::of(&args.device).query()).map_err(|why| Exit::Failed.because(why))?;
+    if reply.is_some_and(|it| it.shares_disk == Some(false)) {
+        return Err(Exit::Refused.because(format_args!(
+            "{device}: this volume's leader is running, and {}",
+            Part::COPIED_DISK
+        )));
+    }
+    match CloneRecord::find(&volume) {
+        None => Ok(print_line(&format!(
+            "{device}: nothing to do, because this user has no clone record on this host"
+        ))),
+        Some(CloneRecord::Proven) if !args.accept_loss => Err(Exit::Refused.because(format_args!(
+            "{device} is a clone: it lacks writes of this volume's leader. Attach the original disk. If that is \
+             permanently lost, add --accept-loss to give up all writes since it was cloned"
+        ))),
+        Some(_) => {
+            StateDir::set_trusted(volume.state().volume, Some(volume.state().seq))
+                .and_then(|()| StateDir::all(volume.state().volume).try_for_each(|it| it.set_clone_record(None)))
+                .map_err(|error| Exit::Failed.because(error))?;
+            Ok(print_line(&format!("{device}: the clone record is cleared, so this host may lead")))
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! Why a voter treats its disk as a clone, and what the operator can do about it.
+
+use std::fmt;
+use std::net::SocketAddr;
+
+use serde::{Deserialize, Serialize};
+
+use super::StateDir;
+use super::roster::rival;
+use crate::host::Part;
+use crate::offline::Volume;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum CloneRecord {
+    /// A release before 0.8.0 recorded no cause.
+    Unexplained,
+    /// The disk does not show the leader at this address, which may serve another volume.
+    Unidentified(SocketAddr),
+    /// The disk lacks a write of this volume's leader.
+    Proven,
+}
+
+impl CloneRecord {
+    /// The gravest record of this host's voters, or else what a starting voter would record. Blocks for up
+    /// to a few seconds.
+    pub(crate) fn find(volume: &Volume) -> Option<Self> {
+        if volume.mirror().is_some() {
+            return None;
+        }
+        (StateDir::all(volume.state().volume)
+            .filter_map(|it| it.clone_record())
+            .max())
+        .or_else(|| rival(volume.device().path(), None).map(Self::Unidentified))
+    }
+
+    pub(super) const fn leader(self) -> Option<SocketAddr> {
+        match self {
+            Self::Unidentified(addr) => Some(addr),
+            Self::Unexplained | Self::Proven => None,
+        }
+    }
+}
+
+impl fmt::Display for CloneRecord {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let place: String = match self {
+            Self::Proven => return f.write_str(Part::COPIED_DISK),
+            Self::Unidentified(addr) => format!(" at {addr}"),
+            Self::Unexplained => String::new(),
+        };
+        write!(
+            f,
+            "this host does not lead, because it found a leader{place} that its disk does not show: either the \
+             disk is an outdated clone, or that leader serves another volume. If it is a clone, attach the \
+             leader's disk: see docs/faults.md#a-copied-disk. If it is the real disk, run `ostrakon trust-disk \
+             NAME` on this host"
+        )
+    }
+}

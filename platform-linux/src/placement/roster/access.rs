@@ -1,0 +1,164 @@
+//! Which clients an etcd gateway admits, and whether it would reject those of another host.
+//!
+//! No host knows which names its clients use, or which CAs they trust. So the gateways are compared.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// A short hash. It detects configuration mistakes, and authenticates nothing.
+pub type Fingerprint = u32;
+
+/// A CA as a certificate names it: its subject, and its key identifier if there is one.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Issuer(pub Fingerprint, pub Option<Fingerprint>);
+
+impl Issuer {
+    fn matches(self, other: Self) -> bool {
+        self.0 == other.0 && self.1.zip(other.1).is_none_or(|(own, theirs)| own == theirs)
+    }
+}
+
+/// A way in which a client may address a gateway.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum NameKind {
+    Advertised,
+    Address,
+    HostName,
+    Loopback,
+    Localhost,
+    #[serde(other)]
+    Other,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct ClientAccess {
+    /// The schemes of the URLs that other machines can reach.
+    pub(crate) schemes: BTreeSet<String>,
+    /// `None` if no client URL has TLS.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) tls: Option<TlsAccess>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct TlsAccess {
+    /// When the first certificate expires, in seconds since 1970.
+    pub(crate) expires: i64,
+    /// Whether some clients can do without the certificate.
+    pub(crate) has_plain_url: bool,
+    /// For each kind of name that this host has, one that its certificate lacks, or `None` if it has all.
+    pub(crate) uncovered: BTreeMap<NameKind, Option<String>>,
+    /// The certificate's names, and whether each is known to be this host's. Empty if there are too many.
+    pub(crate) names: BTreeMap<String, bool>,
+    /// The issuers in the server's chain, the root last. Empty if it is self-signed.
+    pub(crate) issuers: Vec<Issuer>,
+    /// Whether `--trusted-ca-file` has one of them.
+    pub(crate) trusts_issuer: bool,
+    /// Empty if clients need no certificate.
+    pub(crate) client_cas: BTreeSet<Fingerprint>,
+    /// The other options that exclude clients.
+    pub(crate) restrictions: BTreeMap<String, Fingerprint>,
+}
+
+/// Why some clients of the host `peer` could not use this gateway.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct AccessGap<'a> {
+    pub(super) peer: &'a str,
+    pub(super) cause: GapCause<'a>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum GapCause<'a> {
+    Scheme(&'a str),
+    Name(&'a str),
+    Issuer,
+    ClientCa,
+    Restriction(&'a str),
+}
+
+/// Whether a subjectAltName, which may have a wildcard, is valid for `host`. Both are in lower case.
+pub(crate) fn name_covers(name: &str, host: &str) -> bool {
+    name == host
+        || (name.strip_prefix("*.").zip(host.split_once('.'))).is_some_and(|(own, (_, domain))| own == domain)
+}
+
+impl ClientAccess {
+    pub(super) fn gap<'a>(&'a self, peer: &'a Self) -> Option<GapCause<'a>> {
+        match (
+            peer.schemes.difference(&self.schemes).next(),
+            &self.tls,
+            &peer.tls,
+        ) {
+            (Some(scheme), ..) => Some(GapCause::Scheme(scheme)),
+            (None, None, Some(_)) => Some(GapCause::Scheme("https")),
+            (None, Some(own), Some(theirs)) => own.gap(theirs),
+            (None, _, None) => None,
+        }
+    }
+}
+
+impl TlsAccess {
+    fn gap<'a>(&'a self, peer: &'a Self) -> Option<GapCause<'a>> {
+        let has_same_root: bool = match peer.issuers.last() {
+            // Clients usually get the same CA bundle as the servers.
+            _ if self.trusts_issuer && peer.trusts_issuer => true,
+            Some(&root) => self.issuers.iter().any(|it| it.matches(root)),
+            None => true,
+        };
+        let admits_clients: bool = self.client_cas.is_empty()
+            || !peer.client_cas.is_empty() && peer.client_cas.is_subset(&self.client_cas);
+        let restriction: Option<&String> = (self.restrictions.keys())
+            .find(|&option| peer.restrictions.get(option) != self.restrictions.get(option));
+        (self.missing_name(peer).map(GapCause::Name))
+            .or((!has_same_root).then_some(GapCause::Issuer))
+            .or((!admits_clients).then_some(GapCause::ClientCa))
+            .or(restriction.map(|option| GapCause::Restriction(option)))
+    }
+
+    fn missing_name<'a>(&'a self, peer: &'a Self) -> Option<&'a str> {
+        let own: Option<&str> = (self.uncovered.iter())
+            .filter(|(kind, _)| peer.uncovered.get(kind) == Some(&None))
+            .find_map(|(_, name)| name.as_deref());
+        // If each has a name that the other lacks, those are taken for aliases of the hosts.
+        own.or_else(|| peer.extra_name(self).filter(|_| self.extra_name(peer).is_none()))
+    }
+
+    /// A name that `other` lacks, and that may be shared, such as a load balancer's.
+    fn extra_name(&self, other: &Self) -> Option<&str> {
+        (self.names.iter())
+            .filter(|&(_, &is_own)| !is_own && !other.names.is_empty())
+            .map(|(name, _)| name.as_str())
+            .find(|name| !other.names.keys().any(|it| name_covers(it, name)))
+    }
+}
+
+impl fmt::Display for AccessGap<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "clients of {} may be unable to use this etcd gateway, because ",
+            self.peer
+        )?;
+        match self.cause {
+            GapCause::Scheme(scheme) => write!(
+                f,
+                "it has no {scheme} URL for them. Give all hosts the same kinds of listen-client-urls"
+            ),
+            GapCause::Name(name) => write!(
+                f,
+                "its certificate is not valid for {name}. Reissue it with that subjectAltName"
+            ),
+            GapCause::Issuer => f.write_str(
+                "its certificate chain leads to another CA. Use one CA, and include any intermediate in cert-file",
+            ),
+            GapCause::ClientCa => f.write_str(
+                "it requires client certificates that they may not have. Use the same trusted-ca-file on all hosts",
+            ),
+            GapCause::Restriction(option) => write!(f, "its {option} differs. Use the same on all hosts"),
+        }
+    }
+}
