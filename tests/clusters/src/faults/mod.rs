@@ -36,7 +36,7 @@ const RETURN_TIME: Duration = Duration::from_secs(30);
 /// Ends a wait that would never succeed. The promised times are judged afterwards.
 const WAIT_TIME: Duration = Duration::from_secs(180);
 
-/// Takes one part of one host away at a time, and checks the promises of docs/faults.md. Needs root and nft.
+/// Takes one part of one host away at a time, and checks the promises of docs/faults.md. Needs root, nft and openssl.
 #[derive(Parser, Debug)]
 pub struct Options {
     /// Only the rows whose names have each of these words, such as `etcd leader link`
@@ -116,9 +116,7 @@ fn play(pair: &Pair, row: Row) -> Result<Times> {
         thread::sleep(Duration::from_secs(8));
     }
     let marks: [usize; 2] = pair.log_marks();
-    if matches!(row.fault, Fault::RoomShort | Fault::RoomGone) {
-        pair.fill(row.fault == Fault::RoomGone)?;
-    }
+    pair.prepare_fault()?;
     let (begun, is_over): (Instant, AtomicBool) = (Instant::now(), AtomicBool::new(false));
     let (struck, judged) = thread::scope(|scope| {
         let strike = scope.spawn(|| row.strike(pair, &|| is_over.load(Ordering::Relaxed)));
@@ -147,7 +145,11 @@ fn play(pair: &Pair, row: Row) -> Result<Times> {
 /// The last two promises, while the fault lasts.
 fn act_on_status(pair: &Pair, row: Row) -> Result<()> {
     let host: usize = row.server().unwrap_or(pair::STANDBY);
+    if row.hands_over() {
+        within(WAIT_TIME, "a handover", || pair.leads(pair::STANDBY))?;
+    }
     match pair.healthy_leader(host) {
+        Ok(_) if row.has_remedy() => ensure(false, || "the verdict is healthy".to_owned()),
         // The fault may return between the verdict and the kill, and leave the other replica out of date.
         Ok(_) if row.program == Program::Replicas && row.rhythm().is_some() => Ok(()),
         Ok(leader) => pair.fail_over(leader),

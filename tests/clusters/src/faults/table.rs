@@ -78,6 +78,22 @@ pub enum Fault {
     WitnessLost,
     PutOnStandby,
     Maintenance,
+    /// The quorum is 2, and the third voter runs no service.
+    SwitchRestartWithThirdVoter,
+    LinkHangsWithThirdVoter,
+    ProcessGoneWithThirdVoter,
+    /// The program exits soon after its start, and has no health check.
+    ServiceExits,
+    /// Another volume's leader answers at the dead leader's address.
+    OtherVolumeAtAddress,
+    CertificateExpired,
+    CertificateOfOtherHost,
+    CertificateOfOtherCa,
+    CertificateOfOtherKey,
+    /// The host trusts another client CA.
+    CertificateOfClientsRejected,
+    /// The witness is on the replicas' filesystem, behind a bind mount of its own.
+    WitnessBesideReplica,
 }
 
 /// One row.
@@ -171,11 +187,30 @@ impl Row {
             (Victim::Standby, Maintenance),
             (Victim::Leader, SecondNetworkFlaps),
             (Victim::Both, SecondNetworkFlaps),
+            (Victim::Both, SwitchRestartWithThirdVoter),
+            (Victim::Leader, LinkHangsWithThirdVoter),
+            (Victim::Leader, ProcessGoneWithThirdVoter),
+            (Victim::Standby, ServiceExits),
             (Victim::Standby, DiskGoneOfThreeHosts),
             (Victim::Standby, DiskWritesHangOfThreeHosts),
         ];
         let program = Program::Run;
         rows.extend(of_service.map(|(victim, fault)| Self {
+            program,
+            victim,
+            fault,
+        }));
+        let of_store: [(Program, Victim, Fault); 8] = [
+            (Program::Etcd, Victim::Leader, OtherVolumeAtAddress),
+            (Program::Etcd, Victim::Leader, CertificateExpired),
+            (Program::Etcd, Victim::Standby, CertificateExpired),
+            (Program::Etcd, Victim::Standby, CertificateOfOtherHost),
+            (Program::Etcd, Victim::Standby, CertificateOfOtherCa),
+            (Program::Etcd, Victim::Standby, CertificateOfOtherKey),
+            (Program::Etcd, Victim::Standby, CertificateOfClientsRejected),
+            (Program::Replicas, Victim::Leader, WitnessBesideReplica),
+        ];
+        rows.extend(of_store.map(|(program, victim, fault)| Self {
             program,
             victim,
             fault,
@@ -187,8 +222,38 @@ impl Row {
     pub(super) const fn voters(self) -> usize {
         match self.fault {
             Fault::DiskGoneOfThreeHosts | Fault::DiskWritesHangOfThreeHosts => 3,
+            _ if self.has_plain_voter() => 3,
             _ => 2,
         }
+    }
+
+    pub(super) const fn has_plain_voter(self) -> bool {
+        use Fault::*;
+        matches!(
+            self.fault,
+            SwitchRestartWithThirdVoter | LinkHangsWithThirdVoter | ProcessGoneWithThirdVoter
+        )
+    }
+
+    pub(super) const fn has_tls(self) -> bool {
+        self.rejects_clients() || matches!(self.fault, Fault::CertificateOfOtherKey)
+    }
+
+    /// Whether `drill`, and `check` on the victim, must fail.
+    pub(super) const fn rejects_clients(self) -> bool {
+        use Fault::*;
+        matches!(
+            self.fault,
+            CertificateExpired | CertificateOfOtherHost | CertificateOfOtherCa | CertificateOfClientsRejected
+        )
+    }
+
+    /// Whether the leader must hand over, although the standby's gateway serves without that.
+    pub(super) const fn hands_over(self) -> bool {
+        matches!(
+            (self.victim, self.fault),
+            (Victim::Leader, Fault::GatewayGone | Fault::CertificateExpired)
+        )
     }
 
     /// Whether `move` and `drill` are run, and must refuse.
@@ -208,11 +273,11 @@ impl Row {
         use Fault::*;
         matches!(
             self.fault,
-            RoomShort | RoomGone | WitnessLost | PutOnStandby | Maintenance
+            RoomShort | RoomGone | WitnessLost | PutOnStandby | Maintenance | ServiceExits
         )
     }
 
-    const fn victims(self) -> &'static [usize] {
+    pub(super) const fn victims(self) -> &'static [usize] {
         match self.victim {
             Victim::Leader => &[LEADER],
             Victim::Standby => &[STANDBY],
@@ -224,6 +289,7 @@ impl Row {
     pub(super) fn server(self) -> Option<usize> {
         use Fault::*;
         match (self.victim, self.fault) {
+            (_, SwitchRestartWithThirdVoter) => None,
             // Each host first yields to the other, and then either may claim the witness.
             (Victim::Both, _) if self.program == Program::Replicas => None,
             (Victim::Standby | Victim::Both, _) | (_, RoomShort | RoomGone | HookGone) => Some(LEADER),
@@ -239,7 +305,16 @@ impl Row {
         use Fault::*;
         let has_fence = self.program == Program::Run;
         Duration::from_secs(match self.fault {
-            PortDroppedBeforeMove => 15,
+            PortDroppedBeforeMove | SwitchRestartWithThirdVoter | LinkHangsWithThirdVoter => 15,
+            ProcessGoneWithThirdVoter => 10,
+            ServiceExits
+            | OtherVolumeAtAddress
+            | WitnessBesideReplica
+            | CertificateExpired
+            | CertificateOfOtherHost
+            | CertificateOfOtherCa
+            | CertificateOfOtherKey
+            | CertificateOfClientsRejected => 2,
             _ if self.victim == Victim::Both && self.program == Program::Replicas => 10,
             // Writes pause until the leader gives up on the other replica.
             _ if self.victim != Victim::Leader && self.program == Program::Replicas => 7,
@@ -285,6 +360,16 @@ impl Row {
             ClientPortDropped => return Some(Sign::Degraded(victim, "port", ":2379. Open that")),
             GatewayGone | GatewayHangs if victim == STANDBY => "gateway",
             GatewayGone | GatewayHangs => return Some(Sign::Degraded(victim, "gateway", "the etcd gateway")),
+            SwitchRestartWithThirdVoter | ServiceExits => return None,
+            LinkHangsWithThirdVoter | ProcessGoneWithThirdVoter | OtherVolumeAtAddress => {
+                return Some(Sign::NoSuccessor);
+            }
+            CertificateExpired => return Some(Sign::Degraded(victim, "gateway", "expired at")),
+            CertificateOfOtherHost => return Some(Sign::Degraded(victim, "setup", "is not valid for")),
+            CertificateOfOtherCa => return Some(Sign::Degraded(victim, "setup", "another CA")),
+            CertificateOfOtherKey => return Some(Sign::Degraded(victim, "setup", "does not belong")),
+            CertificateOfClientsRejected => return Some(Sign::Degraded(victim, "setup", "trusted-ca-file")),
+            WitnessBesideReplica => return Some(Sign::Degraded(victim, "setup", "share a filesystem")),
             UndoBlocked => return Some(Sign::Degraded(victim, "setup", "the undo file")),
             HookGone => return Some(Sign::Degraded(victim, "setup", "is no program")),
             WitnessHangs | WitnessLost => return Some(Sign::Degraded(victim, "witness", "witness impaired")),
@@ -323,14 +408,22 @@ impl Row {
                 .set_link(host, !on)
                 .and_then(|()| pair.set_link(GATEWAY, !on)),
             SecondNetworkFlaps => pair.set_second_link(host, !on),
-            LinkHangs => pair.set_forwarding(host, !on),
+            LinkHangs | LinkHangsWithThirdVoter => pair.set_forwarding(host, !on),
             LinkSlow => pair.set_narrow(host, on),
             AddressGone | AddressFlaps => pair.set_address(host, !on),
             DiskGone | DiskFlaps | DiskGoneOfThreeHosts => pair.set_disk(host, !on),
             DiskHangs | WitnessHangs => pair.set_stall(host, on.then_some("")),
             DiskSlow => pair.set_stall(host, on.then_some("slow")),
             DiskWritesHang | DiskWritesHangOfThreeHosts => pair.set_stall(host, on.then_some("writes")),
-            ProcessGone => pair.set_power(host, !on),
+            ProcessGone | ProcessGoneWithThirdVoter | OtherVolumeAtAddress => pair.set_power(host, !on),
+            // These were over before the clock started.
+            SwitchRestartWithThirdVoter | ServiceExits => Ok(()),
+            CertificateExpired
+            | CertificateOfOtherHost
+            | CertificateOfOtherCa
+            | CertificateOfOtherKey
+            | CertificateOfClientsRejected => pair.set_certificate(host, on.then_some(self.fault)),
+            WitnessBesideReplica => pair.link_witness(on),
             ProcessHangs | ProcessSlow | ProcessFlaps => {
                 pair.signal(host, if on { Signal::STOP } else { Signal::CONT })
             }

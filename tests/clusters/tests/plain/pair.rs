@@ -274,6 +274,25 @@ fn a_drill_visits_each_host_and_fences_only_with_consent() {
 }
 
 #[test]
+fn drill_fails_if_the_service_exits_after_its_start() {
+    let pair: Pair = Pair::new(["", ""]);
+    pair.write("b/s.toml", &pair.read("b/s.toml").replace("'300'", "'1'"));
+    let [mut a, _b]: [Mount; 2] = pair.start();
+    await_successors(&mut a);
+    pair.expect("a", &["drill"], 1, "the drill has failed on b");
+}
+
+#[test]
+fn leader_without_the_service_hands_over() {
+    let pair: Pair = Pair::new(["", ""]);
+    let mut plain: Mount = pair.0.voter(&[]);
+    plain.wait("serving");
+    let mut a: Mount = Mount::start(pair.command("a", "run"));
+    plain.wait("handing_over");
+    a.wait("program_started");
+}
+
+#[test]
 fn a_drill_finds_a_plug_that_is_not_the_hosts() {
     let pair = Pair::new(["", ""]);
     let [mut a, _b] = pair.start();

@@ -51,6 +51,12 @@ impl Seats {
         Mount::start(command)
     }
 
+    fn trust_disk(&self, device: &str) -> Option<i32> {
+        let mut command: Command = self.0.command(&["trust-disk", device]);
+        command.env("OSTRAKON_STATE_DIR", self.path("state"));
+        command.output().unwrap().status.code()
+    }
+
     fn leader(&self) -> Mount {
         let mut leader = self.start(1, "IMAGE");
         leader.wait("store_ready");
@@ -212,6 +218,7 @@ fn a_voter_with_a_copied_disk_does_not_lead_even_after_its_restart() {
     let mut clone = seats.start(2, &copy);
     clone.wait("waiting");
     assert!(clone.so_far().iter().all(|event| event["event"] != "elected"));
+    assert_eq!(seats.trust_disk(&copy), Some(3), "a proven clone");
     drop(clone);
     let (_leader, mut mended) = (seats.leader(), seats.start(2, "IMAGE"));
     assert_eq!(mended.wait("restored")["part"], "shared_disk");
@@ -233,6 +240,49 @@ fn a_copy_from_an_earlier_term_does_not_lead_either() {
             Some(3)
         );
         assert_eq!(seats.start(2, &copy).wait("impaired")["part"], "shared_disk");
+    }
+}
+
+#[test]
+fn other_volume_at_the_leaders_address_blocks_until_identified_or_cleared() {
+    for is_on_this_host in [true, false] {
+        let seats: Seats = Seats::new();
+        let (mut leader, image): (Mount, String) = (seats.leader(), seats.path("other"));
+        leader.signal(Signal::KILL);
+        leader.end();
+        seats.0.expect(
+            0,
+            &[
+                "format",
+                &image,
+                "--size=8M",
+                "--quorum-count=1",
+                "--store",
+                "--no-fence",
+            ],
+        );
+        let start_other = |is_known: bool| -> Mount {
+            let mut command: Command = seats.command("mount", 1, &image);
+            command
+                .arg("--json")
+                .envs((!is_known).then(|| ("OSTRAKON_RUNTIME_DIR", seats.path("elsewhere"))));
+            let mut other: Mount = Mount::start(command);
+            other.wait("store_ready");
+            other
+        };
+        let mut other: Mount = start_other(false);
+        let mut voter: Mount = seats.start(2, "IMAGE");
+        assert_eq!(voter.wait("impaired")["part"], "shared_disk");
+        seats.says(0, &["status", "IMAGE"], "run `ostrakon trust-disk /");
+        assert!(voter.so_far().iter().all(|event| event["event"] != "elected"));
+        let _restarted: Option<Mount> = if is_on_this_host {
+            other.expect_unchallenged_end();
+            Some(start_other(true))
+        } else {
+            assert_eq!(seats.trust_disk("IMAGE"), Some(0));
+            None
+        };
+        voter.wait("store_ready");
     }
 }
 

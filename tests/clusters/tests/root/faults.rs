@@ -28,6 +28,10 @@ fn a_half_dead_host_hands_over_or_says_so_and_comes_back() {
         Ok(_) => rows.push((Program::Run, Victim::Standby, Fault::PortRejected)),
         Err(why) => skipped::note("blocked ports", &format!("no nftables: {why}")),
     }
+    match ostrakon_harness::processes::is_there("openssl") {
+        true => rows.push((Program::Etcd, Victim::Standby, Fault::CertificateExpired)),
+        false => skipped::note("etcd with TLS", "openssl is missing"),
+    }
     std::thread::scope(|scope| {
         for (program, victim, fault) in rows {
             scope.spawn(move || {

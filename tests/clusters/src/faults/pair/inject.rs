@@ -13,7 +13,7 @@ use ostrakon_harness::failure::{During, Result};
 use ostrakon_harness::{lan, processes};
 use rustix::process::{Pid, Signal};
 
-use super::{CLIENT_PORT, FRONT, Fault, IMAGE_SECTORS, LEADER, Pair, WAIT_TIME, within};
+use super::{CLIENT_PORT, FRONT, Fault, IMAGE_SECTORS, LEADER, Pair, WAIT_TIME, WITNESS_BYTES, within};
 
 impl Pair {
     pub(in crate::faults) fn set_link(&self, host: usize, up: bool) -> Result<()> {
@@ -145,14 +145,28 @@ impl Pair {
         .during("the undo file")
     }
 
+    /// Points the witness's path at its loop device, or at the file behind that.
+    pub(in crate::faults) fn link_witness(&self, to_file: bool) -> Result<()> {
+        let device: Option<&str> = self
+            .witness
+            .as_ref()
+            .filter(|_| !to_file)
+            .map(|it| it.path.as_str());
+        processes::run(
+            "ln",
+            &["-sf", device.unwrap_or("witness.img"), &self.site.devices[LEADER]],
+        )
+        .map(drop)
+    }
+
     pub(in crate::faults) fn erase_witness(&self) -> Result<()> {
         let mut witness: File = File::options()
             .write(true)
             .open(&self.site.devices[LEADER])
             .during("the witness")?;
-        let bytes: u64 = witness.metadata().during("the witness")?.len();
         witness
-            .write_all(&vec![0; bytes as usize])
+            .write_all(&vec![0; WITNESS_BYTES])
+            .and_then(|()| witness.sync_all())
             .during("erasing the witness")
     }
 }

@@ -1,6 +1,8 @@
 //! Two hosts and a gateway in network namespaces, a service manager, and the operator's eyes.
 
+mod certificates;
 mod inject;
+mod prepare;
 mod verdict;
 
 use std::fs::{self, File};
@@ -32,6 +34,7 @@ pub(super) const STANDBY: usize = 1;
 pub(super) const GATEWAY: usize = 2;
 
 const IMAGE_SECTORS: &str = "16384";
+const WITNESS_BYTES: usize = 8 << 20;
 const CLIENT_PORT: u16 = 2379;
 const FRONT: &str = "127.0.0.1:2379";
 
@@ -43,6 +46,8 @@ while pids=$(ip netns pids "$host") || exit 1; [ "$pids" ]; do
     sleep 0.01
 done
 "#;
+
+const SERVICE: &str = r#"[ -e "$0.broken" ] && sleep 1.5 && exit 1; while echo >>"$0"; do sleep 0.25; done"#;
 
 /// A host serves for good if it answers for this long.
 const STEADY_TIME: Duration = Duration::from_secs(6);
@@ -68,6 +73,7 @@ pub(super) struct Pair {
     site: Arc<Site>,
     manager: Option<JoinHandle<()>>,
     loops: Vec<LoopDevice>,
+    witness: Option<LoopDevice>,
     /// The keys whose puts were confirmed.
     confirmed: Mutex<Vec<String>>,
     taken_port: Mutex<Option<TcpListener>>,
@@ -143,6 +149,18 @@ impl Site {
                 command.arg("--io-stall-file").arg(self.file("stall", host))
             }
             Fault::SecondNetworkFlaps => command.arg("--address=10.78.0.100/24@eth1"),
+            Fault::SwitchRestartWithThirdVoter if verb != "mount" => {
+                command.arg("--address=10.78.0.100/24@eth0")
+            }
+            _ if self.row.has_tls() => command
+                .arg(format!(
+                    "--listen-client-urls=https://{}:2380",
+                    self.lan.addr(host).ip()
+                ))
+                .args(
+                    [("cert", "cert"), ("key", "key"), ("trusted-ca", "ca")]
+                        .map(|(option, name)| format!("--{option}-file={}", self.file(name, host).display())),
+                ),
             _ => &mut command,
         };
         match self.row.program {
@@ -151,34 +169,33 @@ impl Site {
                 format!("--listen-client-urls=http://0.0.0.0:{CLIENT_PORT}"),
                 "--allow-plain-http".to_owned(),
             ]),
-            Program::Run => command
+            Program::Run => command.args([
+                format!("--fence=script:{}", self.folder.join("switch").display()),
+                format!("--fence-param={}", self.lan.namespace(host)),
+            ]),
+        };
+        if self.row.program == Program::Run && verb != "mount" {
+            command
                 .args([
-                    format!("--node=h{host}"),
-                    format!("--fence=script:{}", self.folder.join("switch").display()),
-                    format!("--fence-param={}", self.lan.namespace(host)),
-                ])
-                .args([
-                    "--disk",
-                    "none",
+                    &format!("--node=h{host}"),
+                    "--disk=none",
                     "--",
                     "sh",
                     "-c",
-                    r#"while echo >>"$0"; do sleep 0.25; done"#,
+                    SERVICE,
                 ])
-                .arg(self.file("work", host)),
-        };
+                .arg(self.file("work", host));
+        }
         command
     }
 
     fn start(&self, host: usize) -> std::io::Result<Child> {
-        let mut command: Command = self.voter(
-            host,
-            if self.row.program == Program::Run {
-                "run"
-            } else {
-                "etcd"
-            },
-        );
+        let verb: &str = match self.row.program {
+            Program::Run if host == GATEWAY && self.row.has_plain_voter() => "mount",
+            Program::Run => "run",
+            Program::Etcd | Program::Replicas => "etcd",
+        };
+        let mut command: Command = self.voter(host, verb);
         let log = File::options()
             .create(true)
             .append(true)
@@ -260,6 +277,12 @@ impl Pair {
             })?;
             loops.push(disk);
         }
+        let mut witness: Option<LoopDevice> = None;
+        if is_replicated {
+            let file: PathBuf = folder.join("shared/witness.img");
+            fs::write(&file, vec![0; WITNESS_BYTES]).during("making the witness")?;
+            witness = Some(LoopDevice::attach(&file, &["--direct-io=on"])?);
+        }
         let site = Arc::new(Site {
             lan: Lan::new(3)?,
             binary: binary.to_owned(),
@@ -275,6 +298,7 @@ impl Pair {
             site,
             manager: Some(thread::spawn(move || managed.manage())),
             loops,
+            witness,
             confirmed: Mutex::default(),
             taken_port: Mutex::default(),
             keeps_logs: AtomicBool::new(false),
@@ -283,7 +307,11 @@ impl Pair {
             pair.ip(host, "link add eth1 up type veth peer name port1")?;
             pair.set_second_link(host, true)?;
         }
+        if row.has_tls() {
+            pair.create_certificates()?;
+        }
         if is_replicated {
+            pair.link_witness(false)?;
             let mut words: Vec<&str> = vec!["--copy", &pair.site.replicas[LEADER]];
             words.extend(pair.loops.is_empty().then_some("--size=8M"));
             pair.order("mirror create", &words)?;
@@ -338,7 +366,7 @@ impl Pair {
     }
 
     /// Fills the store beyond the warning, or until it refuses a put.
-    pub(super) fn fill(&self, wholly: bool) -> Result<()> {
+    fn fill(&self, wholly: bool) -> Result<()> {
         let value = "x".repeat(120_000);
         for number in 0..100 {
             let is_enough = !wholly && self.usage("used_bytes")? * 100 >= self.usage("used_bytes_max")? * 81;
@@ -492,9 +520,10 @@ impl Pair {
 
     /// Whether a host leads, each other one could take over, and nothing is impaired.
     pub(super) fn is_whole(&self) -> Result<()> {
+        let successors: u8 = self.site.row.voters() as u8 - 1 - u8::from(self.site.row.has_plain_voter());
         for host in [LEADER, STANDBY] {
             let is_well = !self.has_gauge(host, "ostrakon_impaired{", 1)
-                && self.has_gauge(host, "_successors{", self.site.row.voters() as u8 - 1);
+                && self.has_gauge(host, "_successors{", successors);
             ensure(is_well, || {
                 format!("host {host} is impaired, or knows of no successor")
             })?;

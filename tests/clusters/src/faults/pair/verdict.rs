@@ -16,7 +16,7 @@ const DIAGNOSTICS: [&str; 3] = ["status", "check", "dump"];
 
 /// The arguments of each `ostrakon` command in `text` that changes something. One in a sentence that
 /// begins with "If" is about a permanent loss, and counts only if `is_lost`.
-fn remedies(text: &str, is_lost: bool) -> Vec<String> {
+pub(super) fn remedies(text: &str, is_lost: bool) -> Vec<String> {
     text.lines()
         .flat_map(|line| line.trim_start_matches([' ', '-', '>']).split(". "))
         .filter(|sentence| is_lost || !sentence.starts_with("If "))
@@ -26,7 +26,7 @@ fn remedies(text: &str, is_lost: bool) -> Vec<String> {
         .collect()
 }
 
-fn printed(output: &Output) -> String {
+pub(super) fn printed(output: &Output) -> String {
     String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
 }
 
@@ -65,7 +65,13 @@ impl Pair {
         self.set_power(leader, true)
     }
 
-    fn accepts(&self, host: usize) -> bool {
+    pub(in crate::faults) fn leads(&self, host: usize) -> Result<()> {
+        ensure(self.has_gauge(host, "ostrakon_leads{", 1), || {
+            format!("host {host} does not lead")
+        })
+    }
+
+    pub(super) fn accepts(&self, host: usize) -> bool {
         self.on_host(super::GATEWAY, || {
             std::net::TcpStream::connect_timeout(&self.site.lan.addr(host), super::REQUEST_TIME)
                 .during("connecting")
@@ -91,6 +97,14 @@ impl Pair {
 
     /// Runs the first advised command as printed. The cluster must become healthy, and all advice must end.
     pub(in crate::faults) fn follow_advice(&self, host: usize) -> Result<()> {
+        if self.site.row.rejects_clients() {
+            let check: Output =
+                (self.site.voter(self.site.row.victims()[0], "check").output()).during("check")?;
+            ensure(printed(&check).contains("failover would not work"), || {
+                printed(&check)
+            })?;
+            ensure(self.drill().is_err(), || "the drill has passed".to_owned())?;
+        }
         let advice: Vec<String> = self.advice(host, self.site.row.blocks_move())?;
         let Some(line) = advice.first() else {
             return ensure(!self.site.row.has_remedy(), || "no command is advised".to_owned());
