@@ -21,7 +21,7 @@ use crate::placement::{CloneRecord, LeaderReply, StateDir};
 pub(super) struct Args {
     /// Block device or image file
     device: PathBuf,
-    /// Also trust a proven clone, because the original disk is permanently lost
+    /// Also trust a proven clone whose original is lost, or clear a record from before 0.8.0
     #[arg(long)]
     accept_loss: bool,
 }
@@ -46,6 +46,9 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
             "{device} is a clone: it lacks writes of this volume's leader. Attach the original disk. If that is \
              permanently lost, add --accept-loss to give up all writes since it was cloned"
         ))),
+Some(CloneRecord::Unexplained) if !args.accept_loss => Err(Exit::Refused.because(format_args!(
+"{device} may be a proven clone: its record names no cause. Add --accept-loss if you are sure that it is \
+             the original disk, or that the original is permanently lost"))),
         Some(_) => {
             StateDir::set_trusted(volume.state().volume, Some(volume.state().seq))
                 .and_then(|()| StateDir::all(volume.state().volume).try_for_each(|it| it.set_clone_record(None)))

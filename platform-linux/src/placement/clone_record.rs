@@ -13,10 +13,10 @@ use crate::offline::Volume;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum CloneRecord {
-    /// A release before 0.8.0 recorded no cause.
-    Unexplained,
     /// The disk does not show the leader at this address, which may serve another volume.
     Unidentified(SocketAddr),
+    /// Either of the others: a release before 0.8.0 recorded no cause, or core has not decided yet.
+    Unexplained,
     /// The disk lacks a write of this volume's leader.
     Proven,
 }
@@ -44,17 +44,17 @@ impl CloneRecord {
 
 impl fmt::Display for CloneRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let place: String = match self {
+        let (place, flag): (String, &str) = match self {
             Self::Proven => return f.write_str(Part::COPIED_DISK),
-            Self::Unidentified(addr) => format!(" at {addr}"),
-            Self::Unexplained => String::new(),
+            Self::Unidentified(addr) => (format!(" at {addr}"), ""),
+            Self::Unexplained => (String::new(), " --accept-loss"),
         };
         write!(
             f,
             "this host does not lead, because it found a leader{place} that its disk does not show: either the \
-             disk is an outdated clone, or that leader serves another volume. If it is a clone, attach the \
-             leader's disk: see docs/faults.md#a-copied-disk. If it is the real disk, run `ostrakon trust-disk \
-             NAME` on this host"
+             disk is an outdated clone, or that leader serves another volume. Compare the volume IDs as in \
+             docs/faults.md#a-copied-disk, because trusting a clone causes split brain. If they are equal, attach \
+             the leader's disk. If they differ, run `ostrakon trust-disk NAME{flag}` on this host"
         )
     }
 }

@@ -13,11 +13,17 @@ use ostrakon_core::platform::time::{Duration, Instant};
 
 use crate::host::Orders;
 use crate::placement::background::Background;
-use crate::placement::roster::{rival, serves_other_volume};
+use crate::placement::roster::{rival, search_rival, serves_other_volume};
 use crate::placement::{CloneRecord, StateDir, VoterMount};
 use crate::stderr_log::log_error;
 
 const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Copy, Debug)]
+enum Evidence {
+    Cleared,
+    Rival(SocketAddr),
+}
 
 #[derive(Debug)]
 pub(crate) struct ClonedDisk {
@@ -31,8 +37,11 @@ pub(crate) struct ClonedDisk {
     saving: Background<()>,
     /// Where a leader has failed to authenticate. Core then withholds its candidacy, even without a record.
     pub(super) unproven: Option<SocketAddr>,
-    /// The record that was checked, and whether the doubt has ended.
-    recheck: Background<(Option<CloneRecord>, bool)>,
+    /// The record that was checked, and the result.
+    recheck: Background<(Option<CloneRecord>, Option<Evidence>)>,
+    /// The superblock under which core was told to trust the disk. Core then looks for no clone, so this
+    /// monitor does until the superblock changes.
+    trusted_seq: Option<u64>,
     recheck_at: Instant,
 }
 
@@ -47,6 +56,7 @@ impl ClonedDisk {
             saved,
             saving: Background::new(orders.clone()),
             unproven: None,
+            trusted_seq: None,
             recheck: Background::new(orders.clone()),
             recheck_at: Instant(0),
         }
@@ -66,7 +76,8 @@ impl ClonedDisk {
             Some(true) => (self.record, self.unproven) = (None, None),
             Some(false) => self.record = self.record.or(Some(CloneRecord::Proven)),
             None if self.record.is_some() => mount.distrust_disk(),
-            None => {}
+            // A new mount has not been told to trust the disk.
+            None => self.trusted_seq = None,
         }
         self.saving.take();
         if self.saved != self.record && !self.saving.is_busy() {
@@ -86,30 +97,56 @@ impl ClonedDisk {
         self.record
     }
 
+    fn distrust(&mut self, mount: &mut VoterMount, record: CloneRecord) {
+        (self.record, self.trusted_seq) = (Some(record), None);
+        mount.distrust_disk();
+    }
+
     fn poll_recheck(&mut self, now: Instant, mount: &mut VoterMount) -> Option<()> {
-        let is_cleared: bool = self.recheck.take() == Some((self.record, true));
-        if mount.connected_to().is_some() {
-            // Core tests the disk against this leader's writes, which outranks all other evidence.
-            self.unproven = None;
-            if now >= self.recheck_at + RECHECK_INTERVAL {
-                self.record = self.record.map(|_| CloneRecord::Proven);
+        let seq: u64 = mount.super_view()?.state.seq;
+        let is_provisional: bool = self.trusted_seq == Some(seq);
+        let evidence: Option<Evidence> = self
+            .recheck
+            .take()
+            .filter(|it| it.0 == self.record)
+            .and_then(|it| it.1);
+        match (mount.connected_to(), evidence) {
+            // This is the volume's own leader, so only its write on this disk, which core searches, ends the doubt.
+            (Some((_, Some(_))), _)
+                if is_provisional || self.record.and_then(CloneRecord::leader).is_some() =>
+            {
+                if is_provisional || mount.shares_disk() != Some(true) {
+                    self.distrust(mount, CloneRecord::Unexplained);
+                }
             }
-        } else if is_cleared {
-            mount.trust_disk();
-        } else if now >= self.recheck_at && (self.record.is_some() || self.unproven.is_some()) {
-            self.recheck_at = now + RECHECK_INTERVAL;
-            let (volume, own, record) = (self.volume, self.own, self.record);
-            let (device, seq): (PathBuf, u64) = (self.device.clone()?, mount.super_view()?.state.seq);
-            let suspect: Option<SocketAddr> = record.map_or(self.unproven, CloneRecord::leader);
-            self.recheck.begin(move || {
-                let is_refuted = |addr: SocketAddr| -> bool {
-                    serves_other_volume(volume, addr) && rival(&device, Some(own)).is_none()
-                };
-                (
-                    record,
-                    StateDir::is_trusted(volume, seq) || suspect.is_some_and(is_refuted),
-                )
-            });
+            (Some(_), _) => self.unproven = None,
+            (None, Some(Evidence::Cleared)) => {
+                self.trusted_seq = Some(seq);
+                mount.trust_disk();
+            }
+            (None, Some(Evidence::Rival(addr))) if is_provisional => {
+                self.distrust(mount, CloneRecord::Unidentified(addr))
+            }
+            _ if now >= self.recheck_at
+                && (is_provisional || self.record.is_some() || self.unproven.is_some()) =>
+            {
+                self.recheck_at = now + RECHECK_INTERVAL;
+                let (volume, own, record, device) =
+                    (self.volume, self.own, self.record, self.device.clone()?);
+                let suspect: Option<SocketAddr> = record.map_or(self.unproven, CloneRecord::leader);
+                self.recheck.begin(move || {
+                    if is_provisional {
+                        return (record, rival(&device, Some(own)).map(Evidence::Rival));
+                    }
+                    let is_refuted = |addr: SocketAddr| -> bool {
+                        serves_other_volume(volume, addr) && search_rival(&device, Some(own)) == Some(None)
+                    };
+                    let is_cleared: bool =
+                        StateDir::is_trusted(volume, seq) || suspect.is_some_and(is_refuted);
+                    (record, is_cleared.then_some(Evidence::Cleared))
+                });
+            }
+            _ => {}
         }
         Some(())
     }

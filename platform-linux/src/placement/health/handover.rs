@@ -15,6 +15,9 @@ const REPAIR_TIME: Duration = Duration::from_secs(15);
 const PAUSE_MIN: Duration = Duration::from_secs(4);
 const PAUSE_MAX: Duration = Duration::from_secs(64);
 
+/// The pause after the third attempt. A fault that has followed the leadership this often is on all hosts.
+const PAUSE_FUTILE: Duration = Duration::from_secs(16);
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Successor {
     /// The hosts with the service choose among themselves, as in a failover.
@@ -47,21 +50,26 @@ impl Successor {
 /// A host that may not run the service now counts too: `cleanup`, `standby` and `maintenance` need a
 /// leader with the service.
 fn service_host_can_lead(view: &ClusterView<'_>, bulletin: &Bulletin) -> bool {
-    let is_cut_off = |id: MountId| -> bool {
-        (view.hosts.iter().filter(|host| host.id == id))
-            .any(|host| !host.can_vote() || host.faults().any(|(part, _)| part == Part::Port))
+    let is_unfit = |id: MountId| -> bool {
+        (view.hosts.iter().filter(|host| host.id == id)).any(|host| {
+            !host.can_vote()
+                || host
+                    .faults()
+                    .any(|(part, _)| matches!(part, Part::Port | Part::Store))
+        })
     };
     // A new leader would start the service before it learns of maintenance or of a manual mount.
     bulletin.mounted_by_hand().is_none()
         && (bulletin.hosts.values()).all(|host| host.directives == bulletin.directives)
         && (bulletin.hosts.iter())
-            .any(|(&id, host)| !matches!(host.obstacle, Some(Obstacle::NoLink(_))) && !is_cut_off(id))
+            .any(|(&id, host)| !matches!(host.obstacle, Some(Obstacle::NoLink(_))) && !is_unfit(id))
 }
 
 /// Delays and spaces the attempts. It outlives a term.
 #[derive(Debug, Default)]
 pub(super) struct HandoverTimer {
     wanted_since: Option<Instant>,
+    last_wanted_at: Instant,
     /// The time of the last attempt, and the pause after it.
     last: Option<(Instant, Duration)>,
 }
@@ -70,9 +78,12 @@ impl HandoverTimer {
     /// Returns `successor` when an attempt is due.
     pub(super) fn poll(&mut self, now: Instant, successor: Option<Successor>) -> Option<Successor> {
         self.wanted_since = successor.map(|_| self.wanted_since.unwrap_or(now));
-        self.last.take_if(|(at, _)| now.since(*at) >= PAUSE_MAX.times(2));
+        self.last
+            .take_if(|_| now.since(self.last_wanted_at) >= PAUSE_MAX.times(2));
+        self.last_wanted_at = successor.map(|_| now)?;
         let delay: Duration = match successor? {
             Successor::ServiceHost => ARRIVAL_TIME,
+            Successor::Voter(_) if self.last.is_some_and(|(_, pause)| pause >= PAUSE_FUTILE) => return None,
             Successor::Voter(_) => REPAIR_TIME,
         };
         if now.since(self.wanted_since?) < delay || self.last.is_some_and(|(at, pause)| now < at + pause) {
@@ -111,7 +122,7 @@ mod tests {
             change(bulletin.hosts.entry(1).or_default());
             Successor::find(1, &roster(Role::Service, [None, fault]), &bulletin).is_some()
         };
-        assert!(hands_over(None, |_| {}));
+        assert!(hands_over(None, |_| {}) && !hands_over(Some(Part::Store), |_| {}));
         assert!(hands_over(None, |it| it.obstacle = Some(Obstacle::Failures)));
         assert!(!hands_over(None, |it| it.mounted_by_hand = true));
         assert!(!hands_over(None, |it| it.directives.maintenance = true));
@@ -130,6 +141,18 @@ mod tests {
             let roster: Roster = roster(Role::Server, faults);
             assert_eq!(Successor::find(1, &roster, &Bulletin::default()), expected);
         }
+    }
+
+    #[test]
+    fn gives_up_on_a_fault_that_follows_the_leader() {
+        let mut timer: HandoverTimer = HandoverTimer::default();
+        let attempt = |second: u64| -> Option<Successor> {
+            timer.poll(
+                Instant(0) + Duration::from_secs(second),
+                Some(Successor::Voter(1)),
+            )
+        };
+        assert_eq!((0..1000).filter_map(attempt).count(), 3);
     }
 
     #[test]

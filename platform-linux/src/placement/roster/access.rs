@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
@@ -124,15 +125,24 @@ impl TlsAccess {
             .filter(|(kind, _)| peer.uncovered.get(kind) == Some(&None))
             .find_map(|(_, name)| name.as_deref());
         // If each has a name that the other lacks, those are taken for aliases of the hosts.
-        own.or_else(|| peer.extra_name(self).filter(|_| self.extra_name(peer).is_none()))
+        let is_ip = |name: &str| -> bool { name.parse::<IpAddr>().is_ok() };
+        own.or_else(|| {
+            peer.extra_names(self)
+                .find(|name| self.extra_names(peer).all(|it| is_ip(it) != is_ip(name)))
+        })
     }
 
-    /// A name that `other` lacks, and that may be shared, such as a load balancer's.
-    fn extra_name(&self, other: &Self) -> Option<&str> {
+    /// Whether clients may depend on a name of which it is unknown which host it stands for.
+    pub(crate) fn has_unattributed_name(&self, peer: &Self) -> bool {
+        self.uncovered.values().all(Option::is_some) || self.extra_names(peer).next().is_some()
+    }
+
+    /// The names that `other` lacks, and that may be shared, such as a load balancer's.
+    fn extra_names<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a str> {
         (self.names.iter())
             .filter(|&(_, &is_own)| !is_own && !other.names.is_empty())
             .map(|(name, _)| name.as_str())
-            .find(|name| !other.names.keys().any(|it| name_covers(it, name)))
+            .filter(|name| !other.names.keys().any(|it| name_covers(it, name)))
     }
 }
 
@@ -148,7 +158,9 @@ impl fmt::Display for AccessGap<'_> {
                 f,
                 "it has no {scheme} URL for them. Give all hosts the same kinds of listen-client-urls"
             ),
-            GapCause::Name(name) => write!(
+GapCause::Name(name) if !name.contains(['.', ':']) && name != "localhost" => write!(f, "its certificate is not valid for {name}. Reissue it with that subjectAltName, in the domain that \
+                 clients use"),
+GapCause::Name(name) => write!(
                 f,
                 "its certificate is not valid for {name}. Reissue it with that subjectAltName"
             ),

@@ -55,17 +55,22 @@ fn possible_leaders(volume: &Volume) -> Vec<SocketAddr> {
 /// Whether the leader at `addr` proves that it has the key of another volume. A leader reveals nothing to
 /// strangers, so only a volume with a node on this host can be recognized.
 pub(crate) fn serves_other_volume(own: VolumeId, addr: SocketAddr) -> bool {
-    RuntimeDir::default_dir().other_devices(own).iter().any(|device| {
-        witness::open(device, OPEN_TIME).is_ok_and(|other| {
-other.state().volume != own && other.state().server_addr == Some(addr)
-&& matches!(AdminClient::of(device).query(), Ok(Some(reply)) if Some(reply.server) == other.state().server)
-})
-    })
+    let leads = |device: &Path| -> Option<bool> {
+        let other: Volume = witness::open(device, OPEN_TIME).ok()?;
+        let is_named: bool = other.state().volume != own && other.state().server_addr == Some(addr);
+        Some(is_named && AdminClient::of(device).query().ok()??.server == other.state().server?)
+    };
+    (RuntimeDir::default_dir().other_devices(own).iter()).any(|device| leads(device) == Some(true))
 }
 
 /// The rival's address, if there is one. This is no proof, since anyone could send a challenge: seeing a
 /// later write of that leader refutes it. Blocks for up to a few seconds.
 pub(crate) fn rival(device: &Path, own: Option<SocketAddr>) -> Option<SocketAddr> {
+    search_rival(device, own).flatten()
+}
+
+/// Like [`rival`], but the outer `None` means that the search has failed.
+pub(crate) fn search_rival(device: &Path, own: Option<SocketAddr>) -> Option<Option<SocketAddr>> {
     let mut volume = Volume::open(device, Access::Read).ok()?;
     let (seq, named) = (
         volume.state().seq,
@@ -73,20 +78,23 @@ pub(crate) fn rival(device: &Path, own: Option<SocketAddr>) -> Option<SocketAddr
     );
     let id: VolumeId = volume.state().volume;
     if StateDir::is_trusted(id, seq) {
-        return None;
+        return Some(None);
     }
-    let addr = possible_leaders(&volume)
+    let Some(addr) = possible_leaders(&volume)
         .into_iter()
-        .find(|&addr| Some(addr) != own && sends_challenge(addr) && !serves_other_volume(id, addr))?;
+        .find(|&addr| Some(addr) != own && sends_challenge(addr) && !serves_other_volume(id, addr))
+    else {
+        return Some(None);
+    };
     if Some(addr) == named {
         let client = AdminClient::of(device);
         let seen = client.await_roster(time::Duration::ZERO, |_| true).ok()?;
         if seen.is_some() || client.no_reply.get() != NoReplyReason::Unproven {
-            return None;
+            return Some(None);
         }
     } else {
         std::thread::sleep(SUPERBLOCK_UPDATE_TIME);
     }
     volume.reread().ok()?;
-    (volume.state().seq == seq && sends_challenge(addr)).then_some(addr)
+    Some((volume.state().seq == seq && sends_challenge(addr)).then_some(addr))
 }

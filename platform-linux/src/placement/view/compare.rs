@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ClusterView, HostView};
-use crate::placement::roster::{Settings, Voter};
+use crate::placement::roster::{Settings, TlsAccess, Voter};
 
 /// For each key, the name and the value of each host.
 pub(crate) type Disagreements<'a> = BTreeMap<&'a str, BTreeSet<(String, &'a str)>>;
@@ -52,7 +52,7 @@ impl<'a> ClusterView<'a> {
         (is_alone && self.standbys().next().is_some()).then_some(host)
     }
 
-    /// What the verdict cannot cover, because a host runs an older release, or has a self-signed certificate.
+    /// What the verdict cannot cover, because a host runs an older release, or only clients can judge its certificate.
     pub(crate) fn unchecked(&self) -> Option<&'static str> {
         let is_older = |host: HostView<'_>| -> bool { host.voter.is_none_or(|it| it.release.is_none()) };
         if is_older(self.leader()?) {
@@ -65,6 +65,19 @@ impl<'a> ClusterView<'a> {
     }
 
     fn unchecked_tls(&self) -> Option<&'static str> {
+        let all: Vec<&TlsAccess> = self
+            .hosts
+            .iter()
+            .filter_map(|host| host.voter?.access.as_ref()?.tls.as_ref())
+            .collect();
+        if all
+            .iter()
+            .any(|own| all.iter().any(|peer| own.has_unattributed_name(peer)))
+        {
+            return Some(
+                "whether each certificate has the names that clients use. List those in advertise-client-urls",
+            );
+        }
         self.hosts
             .iter()
             .filter_map(|host| host.voter)

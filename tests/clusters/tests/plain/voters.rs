@@ -57,6 +57,21 @@ impl Seats {
         command.output().unwrap().status.code()
     }
 
+    /// Serves another volume at the first address. Unless it `is_known`, it runs as if on another host.
+    fn other_volume(&self, is_known: bool) -> Mount {
+        let image: String = self.path(&format!("other-{is_known}"));
+        let format: &str = "format --force --size=8M --quorum-count=1 --store --no-fence";
+        self.0
+            .expect(0, &Vec::from_iter(format.split(' ').chain([&*image])));
+        let mut command: Command = self.command("mount", 1, &image);
+        command
+            .arg("--json")
+            .envs((!is_known).then(|| ("OSTRAKON_RUNTIME_DIR", self.path("elsewhere"))));
+        let mut other: Mount = Mount::start(command);
+        other.wait("store_ready");
+        other
+    }
+
     fn leader(&self) -> Mount {
         let mut leader = self.start(1, "IMAGE");
         leader.wait("store_ready");
@@ -247,42 +262,39 @@ fn a_copy_from_an_earlier_term_does_not_lead_either() {
 fn other_volume_at_the_leaders_address_blocks_until_identified_or_cleared() {
     for is_on_this_host in [true, false] {
         let seats: Seats = Seats::new();
-        let (mut leader, image): (Mount, String) = (seats.leader(), seats.path("other"));
+        let mut leader: Mount = seats.leader();
         leader.signal(Signal::KILL);
         leader.end();
-        seats.0.expect(
-            0,
-            &[
-                "format",
-                &image,
-                "--size=8M",
-                "--quorum-count=1",
-                "--store",
-                "--no-fence",
-            ],
-        );
-        let start_other = |is_known: bool| -> Mount {
-            let mut command: Command = seats.command("mount", 1, &image);
-            command
-                .arg("--json")
-                .envs((!is_known).then(|| ("OSTRAKON_RUNTIME_DIR", seats.path("elsewhere"))));
-            let mut other: Mount = Mount::start(command);
-            other.wait("store_ready");
-            other
-        };
-        let mut other: Mount = start_other(false);
+        let mut other: Mount = seats.other_volume(false);
         let mut voter: Mount = seats.start(2, "IMAGE");
         assert_eq!(voter.wait("impaired")["part"], "shared_disk");
         seats.says(0, &["status", "IMAGE"], "run `ostrakon trust-disk /");
         assert!(voter.so_far().iter().all(|event| event["event"] != "elected"));
         let _restarted: Option<Mount> = if is_on_this_host {
             other.expect_unchallenged_end();
-            Some(start_other(true))
+            Some(seats.other_volume(true))
         } else {
             assert_eq!(seats.trust_disk("IMAGE"), Some(0));
             None
         };
         voter.wait("store_ready");
+    }
+}
+
+#[test]
+fn unidentified_leader_blocks_again_after_a_record_was_cleared() {
+    let seats: Seats = Seats::new();
+    seats.leader().expect_unchallenged_end();
+    // The voter must not win in between.
+    seats
+        .0
+        .expect(0, &["set-quorum-count", "IMAGE", "2", "--voters-are-stopped"]);
+    let (mut other, mut voter): (Mount, Mount) = (seats.other_volume(false), seats.start(2, "IMAGE"));
+    voter.wait("impaired");
+    for (is_known, event) in [(true, "restored"), (false, "impaired")] {
+        other.expect_unchallenged_end();
+        other = seats.other_volume(is_known);
+        assert_eq!(voter.wait(event)["part"], "shared_disk");
     }
 }
 

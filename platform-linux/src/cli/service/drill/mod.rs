@@ -112,6 +112,8 @@ impl Drill {
         let key = tests_store
             .then(|| TrialKey::open(&cluster.device, self.timeout))
             .transpose()?;
+        // A full store is no fault of the first target.
+        key.as_ref().map(TrialKey::write).transpose().map_err(refused)?;
         let mut names = BTreeSet::from_iter(view.standbys().map(|host| view.name_of(host)));
         names.extend(cluster.file.values("preferred-nodes").map(str::to_owned));
         let mut failed = Vec::<&str>::new();

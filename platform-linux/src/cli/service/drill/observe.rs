@@ -29,9 +29,12 @@ pub(super) fn require_client_access(view: &ClusterView<'_>) -> Result<(), String
 fn find_failure(view: &ClusterView<'_>, name: &str, started_ms: &mut Option<u64>) -> Option<String> {
     let leader: HostView<'_> = view.leader()?;
     if !leader.is_called(name) {
+        let failure: Option<&str> = (view.hosts.iter().find(|host| host.is_called(name)))
+            .and_then(|host| host.report?.last_failure.as_deref());
         return Some(format!(
-            "it has lost the leadership to {}. See its log",
-            view.name_of(leader)
+            "it has lost the leadership to {}: {}",
+            view.name_of(leader),
+            failure.unwrap_or("`status` or its log has the cause")
         ));
     } else if let Some((_, why)) = leader
         .faults()

@@ -199,7 +199,8 @@ impl Health<'_> {
             ));
         }
         let is_clone = self.reply().is_some_and(|reply| reply.shares_disk == Some(false));
-        advice.extend(is_clone.then(|| Part::COPIED_DISK.to_owned()));
+        let is_reported: bool = advice.iter().any(|line| line.ends_with(Part::COPIED_DISK));
+        advice.extend((is_clone && !is_reported).then(|| Part::COPIED_DISK.to_owned()));
         advice
             .iter()
             .map(printable)
@@ -253,7 +254,7 @@ impl Health<'_> {
             .filter(|it| it.report.is_some() && it.node() == report.node);
         let differs = report
             .file_hash
-            .zip(self.file.hash)
+            .zip(self.file.hash.filter(|_| self.file.has_service() == Some(true)))
             .is_some_and(|(theirs, ours)| theirs != ours);
         let warnings = [
             (
