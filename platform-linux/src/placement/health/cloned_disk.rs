@@ -1,60 +1,153 @@
-//! Persists core's finding that this host's disk is a clone of the shared disk, across remounts and
+//! Persists the finding that this host's disk may be a clone of the shared disk, across remounts and
 //! restarts. Otherwise a voter that starts while the leader is down would serve stale data from the
 //! clone. The health monitor polls this.
+//!
+//! The record ends with a leader's write on this disk, with proof that the unidentified leader serves
+//! another volume, or with `ostrakon trust-disk`.
 
-use ostrakon_core::mount::Mount;
-use ostrakon_core::server::service::Service;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
 
-use crate::host::{HeapMemory, Orders};
-use crate::placement::StateDir;
+use ostrakon_core::format::ids::VolumeId;
+use ostrakon_core::platform::time::{Duration, Instant};
+
+use crate::host::Orders;
 use crate::placement::background::Background;
+use crate::placement::roster::{rival, search_rival, serves_other_volume};
+use crate::placement::{CloneRecord, StateDir, VoterMount};
 use crate::stderr_log::log_error;
 
+const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Copy, Debug)]
+enum Evidence {
+    Cleared,
+    Rival(SocketAddr),
+}
+
 #[derive(Debug)]
-pub(super) struct ClonedDisk {
-    state: StateDir,
-    is_clone: bool,
+pub(crate) struct ClonedDisk {
+    volume: VolumeId,
+    own: SocketAddr,
+    /// `None` in replicated mode, which has its own proof.
+    device: Option<PathBuf>,
+    record: Option<CloneRecord>,
     /// The value that was last saved.
-    saved: bool,
+    saved: Option<CloneRecord>,
     saving: Background<()>,
+    /// Where a leader has failed to authenticate. Core then withholds its candidacy, even without a record.
+    pub(super) unproven: Option<SocketAddr>,
+    /// The record that was checked, and the result.
+    recheck: Background<(Option<CloneRecord>, Option<Evidence>)>,
+    /// The superblock under which core was told to trust the disk. Core then looks for no clone, so this
+    /// monitor does until the superblock changes.
+    trusted_seq: Option<u64>,
+    recheck_at: Instant,
 }
 
 impl ClonedDisk {
-    pub(super) fn load(state: StateDir, orders: Orders) -> Self {
-        let saved = state.has_cloned_disk();
+    pub(super) fn load(volume: VolumeId, own: SocketAddr, orders: &Orders) -> Self {
+        let saved: Option<CloneRecord> = StateDir::of(volume, &own.to_string()).clone_record();
         Self {
-            state,
-            is_clone: saved,
+            volume,
+            own,
+            device: None,
+            record: saved,
             saved,
-            saving: Background::new(orders),
+            saving: Background::new(orders.clone()),
+            unproven: None,
+            trusted_seq: None,
+            recheck: Background::new(orders.clone()),
+            recheck_at: Instant(0),
         }
     }
 
-    /// Treats the disk as a clone until it shows a write of another leader.
-    pub(super) const fn distrust(&mut self) {
-        self.is_clone = true;
+    /// Searches for a leader that the disk does not show. Blocks for up to a few seconds.
+    pub(crate) fn probe(&mut self, device: &Path) {
+        self.device = Some(device.to_owned());
+        self.record = (self.record).or_else(|| rival(device, Some(self.own)).map(CloneRecord::Unidentified));
     }
 
-    /// Returns whether the disk is a clone. A new mount learns this in its first loop iteration, long
-    /// before it could become a candidate.
-    pub(super) fn poll<S: Service>(&mut self, mount: &mut Mount<HeapMemory, S>) -> bool {
+    /// A new mount learns of the record in its first loop iteration, long before it could become a
+    /// candidate.
+    pub(super) fn poll(&mut self, now: Instant, mount: &mut VoterMount) -> Option<CloneRecord> {
+        self.poll_recheck(now, mount);
         match mount.shares_disk() {
-            Some(shares) => self.is_clone = !shares,
-            None if self.is_clone => mount.distrust_disk(),
-            None => {}
+            Some(true) => (self.record, self.unproven) = (None, None),
+            Some(false) => self.record = self.record.or(Some(CloneRecord::Proven)),
+            None if self.record.is_some() => mount.distrust_disk(),
+            // A new mount has not been told to trust the disk.
+            None => self.trusted_seq = None,
         }
         self.saving.take();
-        if self.saved != self.is_clone && !self.saving.is_busy() {
-            let (state, is_clone) = (self.state.clone(), self.is_clone);
-            self.saved = is_clone;
+        if self.saved != self.record && !self.saving.is_busy() {
+            let (volume, own, record) = (self.volume, self.own, self.record);
+            self.saved = record;
             self.saving.begin(move || {
-                if let Err(error) = state.set_cloned_disk(is_clone) {
+                let saved: std::io::Result<()> = StateDir::of(volume, &own.to_string())
+                    .set_clone_record(record)
+                    .and_then(|()| record.map_or(Ok(()), |_| StateDir::set_trusted(volume, None)));
+                if let Err(error) = saved {
                     log_error(format_args!(
                         "this host cannot note whether its disk is a copy: {error}"
                     ));
                 }
             });
         }
-        self.is_clone
+        self.record
+    }
+
+    fn distrust(&mut self, mount: &mut VoterMount, record: CloneRecord) {
+        (self.record, self.trusted_seq) = (Some(record), None);
+        mount.distrust_disk();
+    }
+
+    fn poll_recheck(&mut self, now: Instant, mount: &mut VoterMount) -> Option<()> {
+        let seq: u64 = mount.super_view()?.state.seq;
+        let is_provisional: bool = self.trusted_seq == Some(seq);
+        let evidence: Option<Evidence> = self
+            .recheck
+            .take()
+            .filter(|it| it.0 == self.record)
+            .and_then(|it| it.1);
+        match (mount.connected_to(), evidence) {
+            // This is the volume's own leader, so only its write on this disk, which core searches, ends the doubt.
+            (Some((_, Some(_))), _)
+                if is_provisional || self.record.and_then(CloneRecord::leader).is_some() =>
+            {
+                if is_provisional || mount.shares_disk() != Some(true) {
+                    self.distrust(mount, CloneRecord::Unexplained);
+                }
+            }
+            (Some(_), _) => self.unproven = None,
+            (None, Some(Evidence::Cleared)) => {
+                self.trusted_seq = Some(seq);
+                mount.trust_disk();
+            }
+            (None, Some(Evidence::Rival(addr))) if is_provisional => {
+                self.distrust(mount, CloneRecord::Unidentified(addr))
+            }
+            _ if now >= self.recheck_at
+                && (is_provisional || self.record.is_some() || self.unproven.is_some()) =>
+            {
+                self.recheck_at = now + RECHECK_INTERVAL;
+                let (volume, own, record, device) =
+                    (self.volume, self.own, self.record, self.device.clone()?);
+                let suspect: Option<SocketAddr> = record.map_or(self.unproven, CloneRecord::leader);
+                self.recheck.begin(move || {
+                    if is_provisional {
+                        return (record, rival(&device, Some(own)).map(Evidence::Rival));
+                    }
+                    let is_refuted = |addr: SocketAddr| -> bool {
+                        serves_other_volume(volume, addr) && search_rival(&device, Some(own)) == Some(None)
+                    };
+                    let is_cleared: bool =
+                        StateDir::is_trusted(volume, seq) || suspect.is_some_and(is_refuted);
+                    (record, is_cleared.then_some(Evidence::Cleared))
+                });
+            }
+            _ => {}
+        }
+        Some(())
     }
 }

@@ -10,16 +10,21 @@ use std::path::Path;
 use std::time::Duration;
 
 use ostrakon_core::format::hello::CHALLENGE_BYTES;
-use ostrakon_core::format::ids::Mark;
+use ostrakon_core::format::ids::{Mark, VolumeId};
 use ostrakon_core::platform::time;
 
 use super::{AdminClient, NoReplyReason};
 use crate::disk::Access;
 use crate::offline::seats::{SeatOwner, Seats};
-use crate::offline::{Region, Volume};
+use crate::offline::{Region, Volume, witness};
+use crate::placement::StateDir;
+use crate::runtime::RuntimeDir;
 
 const CONNECT_TIME: Duration = Duration::from_millis(300);
 const CHALLENGE_TIME: Duration = Duration::from_millis(700);
+
+/// Another volume's device may hang.
+const OPEN_TIME: Duration = Duration::from_secs(2);
 
 /// Within this time, a leader that shares our disk updates the superblock, or stops.
 const SUPERBLOCK_UPDATE_TIME: Duration = Duration::from_millis(1_500);
@@ -47,26 +52,49 @@ fn possible_leaders(volume: &Volume) -> Vec<SocketAddr> {
     holders.collect()
 }
 
+/// Whether the leader at `addr` proves that it has the key of another volume. A leader reveals nothing to
+/// strangers, so only a volume with a node on this host can be recognized.
+pub(crate) fn serves_other_volume(own: VolumeId, addr: SocketAddr) -> bool {
+    let leads = |device: &Path| -> Option<bool> {
+        let other: Volume = witness::open(device, OPEN_TIME).ok()?;
+        let is_named: bool = other.state().volume != own && other.state().server_addr == Some(addr);
+        Some(is_named && AdminClient::of(device).query().ok()??.server == other.state().server?)
+    };
+    (RuntimeDir::default_dir().other_devices(own).iter()).any(|device| leads(device) == Some(true))
+}
+
 /// The rival's address, if there is one. This is no proof, since anyone could send a challenge: seeing a
 /// later write of that leader refutes it. Blocks for up to a few seconds.
 pub(crate) fn rival(device: &Path, own: Option<SocketAddr>) -> Option<SocketAddr> {
+    search_rival(device, own).flatten()
+}
+
+/// Like [`rival`], but the outer `None` means that the search has failed.
+pub(crate) fn search_rival(device: &Path, own: Option<SocketAddr>) -> Option<Option<SocketAddr>> {
     let mut volume = Volume::open(device, Access::Read).ok()?;
     let (seq, named) = (
         volume.state().seq,
         volume.view().live_server().and(volume.state().server_addr),
     );
-    let addr = possible_leaders(&volume)
+    let id: VolumeId = volume.state().volume;
+    if StateDir::is_trusted(id, seq) {
+        return Some(None);
+    }
+    let Some(addr) = possible_leaders(&volume)
         .into_iter()
-        .find(|&addr| Some(addr) != own && sends_challenge(addr))?;
+        .find(|&addr| Some(addr) != own && sends_challenge(addr) && !serves_other_volume(id, addr))
+    else {
+        return Some(None);
+    };
     if Some(addr) == named {
         let client = AdminClient::of(device);
         let seen = client.await_roster(time::Duration::ZERO, |_| true).ok()?;
         if seen.is_some() || client.no_reply.get() != NoReplyReason::Unproven {
-            return None;
+            return Some(None);
         }
     } else {
         std::thread::sleep(SUPERBLOCK_UPDATE_TIME);
     }
     volume.reread().ok()?;
-    (volume.state().seq == seq && sends_challenge(addr)).then_some(addr)
+    Some((volume.state().seq == seq && sends_challenge(addr)).then_some(addr))
 }
