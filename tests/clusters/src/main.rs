@@ -1,5 +1,6 @@
 //! The commands of `cargo xtask` that run real clusters.
 
+mod console;
 mod demo;
 mod demo_client;
 mod demo_copies;

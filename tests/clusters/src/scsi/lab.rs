@@ -8,10 +8,11 @@ use ostrakon_harness::cluster::reaper::Reaper;
 use ostrakon_harness::cluster::sandbox::Sandbox;
 use ostrakon_harness::failure::{During, Result, ensure};
 
-use super::guest::{Guest, Line, World};
+use super::guest::{Guest, World};
 use super::image::{self, Kernel};
 use super::records;
 use super::target::{DISK_BYTES, Target};
+use crate::console::Line;
 
 pub(super) struct Lab {
     pub(super) guests: [Guest; 2],

@@ -2,7 +2,7 @@
 
 use ostrakon_harness::failure::{Result, ensure};
 
-use super::guest::Line;
+use crate::console::Line;
 
 const RECORD_BYTES: usize = 512;
 

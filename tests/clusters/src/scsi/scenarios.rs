@@ -4,9 +4,10 @@ use std::time::{Duration, Instant};
 
 use ostrakon_harness::failure::{Result, ensure};
 
-use super::guest::{Guest, OFF};
+use super::guest::Guest;
 use super::lab::Lab;
 use super::{data_disks, failed_write, refused_commit, under_way, watchdog, witness};
+use crate::console::OFF;
 
 /// A name, and the function that plays it.
 pub(super) type Scenario = (&'static str, fn(&mut Lab) -> Result<()>);

@@ -11,12 +11,13 @@ use ostrakon_clusters::dice::Dice;
 use ostrakon_harness::failure::{During, Failure, Result, ensure};
 use ostrakon_harness::processes::output;
 
-use super::super::guest::{Guest, OFF, World};
+use super::super::guest::{Guest, World};
 use super::super::image::{Kernel, tool};
 use super::super::lab;
 use super::Counts;
 use super::plan::{Fault, Setup, pick, time};
 use super::proxy::Proxy;
+use crate::console::OFF;
 
 /// XFS needs 300 MiB. The mark lies behind the filesystem.
 const FILESYSTEM_MIB: u64 = 304;
