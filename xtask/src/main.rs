@@ -46,6 +46,7 @@ Try on other platforms:
   cross     the Linux programs on Arm and with musl, and the C library on more processors
   firmware  a RISC-V board beside Linux mounts, and a pair without a network, under QEMU
   scsi      fences, leases and watchdogs, with two guests on one iSCSI target
+  guests    the Debian package and the manual's setups, on guests with systemd, NFS and iSCSI
 
 Ship:
   package   a Debian package
@@ -81,7 +82,7 @@ fn run(words: &[&str]) -> Result<()> {
 fn program(name: &str, arguments: &[&str]) -> Result<Command> {
     let wants_help = arguments.contains(&"--help") || arguments.contains(&"-h");
     let mut command = match name {
-        "demo" | "run-qemu" | "firmware" | "scsi" | "torture" | "faults" => {
+        "demo" | "run-qemu" | "firmware" | "scsi" | "guests" | "torture" | "faults" => {
             let mut command = Command::new(build("ostrakon-clusters", false)?);
             command.arg(name);
             command

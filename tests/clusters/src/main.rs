@@ -5,6 +5,7 @@ mod demo;
 mod demo_client;
 mod demo_copies;
 mod demo_etcd;
+mod guests;
 mod monitor;
 mod run_qemu;
 mod scsi;
@@ -32,6 +33,7 @@ enum Command {
         #[arg(long)]
         check: bool,
     },
+    Guests(guests::Options),
     Scsi(scsi::Options),
     Torture(torture::Options),
 }
@@ -46,6 +48,7 @@ fn main() -> ExitCode {
             .and_then(|binary| faults::run(&binary, &options)),
         Command::RunQemu(options) => run_qemu::run(options),
         Command::Firmware { check } => run_qemu::firmware(check),
+        Command::Guests(options) => guests::run(&options),
         Command::Scsi(options) => scsi::run(options),
         Command::Torture(options) => build("ostrakon", !options.debug)
             .and_then(|binary| torture::run(&binary, &target_folder(), options)),

@@ -43,6 +43,8 @@ enum Check {
     Debian,
     /// cmake --install of the C library for s390x, and the example under QEMU
     Cross,
+    /// cargo xtask guests: the Debian package on real systemd, NFS and iSCSI. Needs root
+    Guests,
 }
 
 fn main() -> ExitCode {
@@ -65,6 +67,7 @@ fn run(check: Check) -> Result<()> {
         Check::Crates => installs::check(installs::from_crates),
         Check::Debian => installs::check(installs::from_debian),
         Check::Cross => succeed(&mut cargo("test -p ostrakon-c --test package cross_built")),
+        Check::Guests => succeed(&mut cargo("xtask guests")),
     }?;
     println!("{check:?}: ok");
     Ok(())

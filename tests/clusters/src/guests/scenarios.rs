@@ -1,0 +1,255 @@
+//! The outages, and what must hold during and after each.
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use ostrakon_harness::failure::{Result, ensure};
+
+use super::cluster::{Cluster, FAILOVER_LIMIT, RECOVERY_LIMIT};
+use super::lab::{Lab, Outcome, within};
+use super::machine::Node;
+use super::manual::{Manual, replace};
+use super::setups::{self, LUNS};
+
+const UNIT: &str = "ostrakon-etcd@etcd";
+const STATUS: &str = "ostrakon status etcd";
+const CHECK: &str = "ostrakon check etcd";
+
+/// Outlasts the default timeouts: 90 s for a mount, and 120 s for an iSCSI login or a blocked session.
+const LONG_OUTAGE: Duration = Duration::from_secs(150);
+/// Outlasts `io-timeout`, so that the voters have noticed the outage.
+const DETECTION_TIME: Duration = Duration::from_secs(15);
+
+/// The longest come first, so that parallel jobs end together.
+#[derive(Clone, Copy, PartialEq, clap::ValueEnum)]
+pub(super) enum Scenario {
+    /// After a site power cut, the NAS with the witness boots late
+    LateNas,
+    /// The same for an iSCSI target with the witness
+    LateWitness,
+    /// The same for an iSCSI target with the shared disk
+    LateDisk,
+    /// The iSCSI witness hangs: commands and a restart stay quick, and it is picked up again
+    HungWitness,
+    /// The shared disk hangs: status and check name it quickly, and the store returns with it
+    HungDisk,
+    /// The replicas resync without the witness, the leader dies, and the witness returns
+    ReturnedWitness,
+    /// A program under ostrakon-run@ survives a drill, a power cut of each host, and a shutdown
+    Service,
+    /// Each host of a replicated store loses power while it leads
+    PowerCut,
+    /// The leader stops its voter before it unmounts the witness, and boots without an ordering cycle
+    Shutdown,
+    /// Commands explain a squashed root, a mount that is not retried, and a stale share
+    NfsAdvice,
+}
+
+impl Scenario {
+    pub(super) fn run(self, lab: Lab<'_>, manual: &Manual) -> Result<()> {
+        match self {
+            Self::LateNas => late_witness(&mut setups::nfs_witness(lab, manual)?),
+            Self::LateWitness => late_witness(&mut setups::iscsi_witness(lab, manual)?),
+            Self::LateDisk => late_disk(&mut setups::shared_disk(lab, manual)?),
+            Self::HungWitness => hung_witness(&mut setups::iscsi_witness(lab, manual)?),
+            Self::HungDisk => hung_disk(&mut setups::shared_disk(lab, manual)?),
+            Self::ReturnedWitness => returned_witness(&mut setups::nfs_witness(lab, manual)?),
+            Self::Service => service(&mut setups::service(lab, manual)?),
+            Self::PowerCut => cut_each_host(&mut setups::nfs_witness(lab, manual)?),
+            Self::Shutdown => shutdown(&mut setups::nfs_witness(lab, manual)?),
+            Self::NfsAdvice => nfs_advice(lab, manual),
+        }
+    }
+}
+
+fn late_witness(cluster: &mut Cluster<'_>) -> Result<()> {
+    let booted_at: Instant = boot_without_storage(cluster)?;
+    cluster.wait_until_serving("a boot without the witness")?;
+    boot_storage_late(cluster, booted_at)
+}
+
+fn late_disk(cluster: &mut Cluster<'_>) -> Result<()> {
+    let booted_at: Instant = boot_without_storage(cluster)?;
+    boot_storage_late(cluster, booted_at)
+}
+
+fn boot_without_storage(cluster: &mut Cluster<'_>) -> Result<Instant> {
+    cluster.lab.cut_power(&Node::ALL)?;
+    cluster.lab.boot(&Node::HOSTS)?;
+    Ok(Instant::now())
+}
+
+fn boot_storage_late(cluster: &mut Cluster<'_>, hosts_booted_at: Instant) -> Result<()> {
+    sleep(LONG_OUTAGE.saturating_sub(hosts_booted_at.elapsed()));
+    cluster.lab.boot(&[Node::Nas])?;
+    cluster.wait_until_healthy("the storage's boot")?;
+    // Storage that appeared after the voter must also outlive it.
+    cluster.shut_down_leader().map(drop)
+}
+
+fn hung_witness(cluster: &mut Cluster<'_>) -> Result<()> {
+    let leader: Node = cluster.leader()?;
+    Node::Nas.disconnect()?;
+    let lost_at: Instant = Instant::now();
+    sleep(DETECTION_TIME);
+    for (host, command) in [
+        (leader, "ostrakon kv put etcd town Delphi"),
+        (leader.peer(), &format!("systemctl restart {UNIT}")),
+    ] {
+        let begun: Instant = Instant::now();
+        cluster.lab.must(host, command)?;
+        cluster.check_duration(&format!("`{command}`"), begun.elapsed())?;
+    }
+    diagnose_hung_lun(cluster, leader)?;
+    cluster.wait_until_serving("the restart")?;
+    sleep(LONG_OUTAGE.saturating_sub(lost_at.elapsed()));
+    Node::Nas.connect()?;
+    cluster.wait_until_healthy("the witness's return")?;
+    // Only a failover proves that the witness is in use.
+    let leader: Node = cluster.leader()?;
+    cluster.lab.cut_power(&[leader])?;
+    cluster.wait_until_serving("the leader's power cut")
+}
+
+fn hung_disk(cluster: &mut Cluster<'_>) -> Result<()> {
+    let leader: Node = cluster.leader()?;
+    Node::Nas.disconnect()?;
+    let lost_at: Instant = Instant::now();
+    diagnose_hung_lun(cluster, leader)?;
+    sleep(LONG_OUTAGE.saturating_sub(lost_at.elapsed()));
+    Node::Nas.connect()?;
+    cluster.wait_until_healthy("the disk's return")
+}
+
+fn diagnose_hung_lun(cluster: &mut Cluster<'_>, host: Node) -> Result<()> {
+    for command in [&format!("{STATUS} --require-successor"), CHECK] {
+        let Outcome { code, text, took } = cluster.lab.run(host, command)?;
+        cluster.check_duration(&format!("`{command}`"), took)?;
+        let blames_own_voter: bool = text
+            .lines()
+            .any(|line| line.starts_with("refusal") && line.contains(":340"));
+        ensure(code != 0 && text.contains(LUNS[0]) && !blames_own_voter, || {
+            format!("expected `{command}` to fail and blame the hung LUN, found exit code {code}:\n{text}")
+        })?;
+    }
+    Ok(())
+}
+
+fn returned_witness(cluster: &mut Cluster<'_>) -> Result<()> {
+    let standby: Node = cluster.leader()?.peer();
+    Node::Nas.disconnect()?;
+    sleep(DETECTION_TIME);
+    cluster.lab.must(standby, &format!("systemctl restart {UNIT}"))?;
+    cluster.wait_until_serving("the standby's restart")?;
+    within(RECOVERY_LIMIT, "the resync", || {
+        expect_output(&mut cluster.lab, standby, STATUS, "replicas in sync")
+    })?;
+    let leader: Node = cluster.leader()?;
+    cluster.lab.cut_power(&[leader])?;
+    Node::Nas.connect()?;
+    // This blocks until the NFS client has reconnected.
+    cluster.lab.must(leader.peer(), "touch /mnt/nas/reconnected")?;
+    if cluster
+        .wait_for_writes(FAILOVER_LIMIT, "the witness's return")
+        .is_ok()
+    {
+        cluster.wait_until_serving("the survivor's election")?;
+    } else {
+        let Outcome { code, text, .. } = cluster.lab.run(leader.peer(), STATUS)?;
+        ensure(code != 0 && !text.contains("previous witness"), || {
+            format!("the survivor does not lead, and its advice is wrong:\n{text}")
+        })?;
+        cluster
+            .lab
+            .report("the survivor waits for the other host, and status says so");
+    }
+    cluster.lab.boot(&[leader])?;
+    cluster.wait_until_healthy("the old leader's boot")
+}
+
+fn cut_each_host(cluster: &mut Cluster<'_>) -> Result<()> {
+    // There is no failback, so the second victim leads too.
+    let first: Node = cluster.leader()?;
+    for host in [first, first.peer()] {
+        cluster.lab.cut_power(&[host])?;
+        cluster.wait_until_serving(&format!("the power cut of {host}"))?;
+        cluster.lab.boot(&[host])?;
+        cluster.wait_until_healthy(&format!("the boot of {host}"))?;
+    }
+    Ok(())
+}
+
+fn service(cluster: &mut Cluster<'_>) -> Result<()> {
+    cluster.lab.must(Node::A, "ostrakon drill app")?;
+    cluster.wait_until_healthy("the drill")?;
+    cut_each_host(cluster)?;
+    cluster.shut_down_leader().map(drop)
+}
+
+fn shutdown(cluster: &mut Cluster<'_>) -> Result<()> {
+    // Stands for a share that the cluster itself serves: after the voter, and before remote-fs.target.
+    let own_share: String = format!("none /mnt/own tmpfs _netdev,x-systemd.after={UNIT}.service 0 0");
+    for host in Node::HOSTS {
+        cluster.lab.append(host, "/etc/fstab", &own_share)?;
+    }
+    let host: Node = cluster.shut_down_leader()?;
+    cluster.lab.boot(&[host])?;
+    cluster.wait_until_healthy("the boot")?;
+    cluster.check_journal_lacks(host, "ordering cycle")?;
+    cluster.lab.must(host, "mountpoint /mnt/own")?;
+
+    // A quick voter can beat an unordered unmount. Delay its stop, as a running resync does.
+    let leader: Node = cluster.leader()?;
+    let drop_ins: String = format!("/run/systemd/system/{UNIT}.service.d");
+    cluster.lab.must(leader, &format!("mkdir -p {drop_ins}"))?;
+    cluster.lab.append(
+        leader,
+        &format!("{drop_ins}/delay.conf"),
+        "[Service]\nExecStop=sleep 5",
+    )?;
+    cluster.lab.must(leader, "systemctl daemon-reload")?;
+    cluster.shut_down_leader().map(drop)
+}
+
+fn nfs_advice(mut lab: Lab<'_>, manual: &Manual) -> Result<()> {
+    let witness: &str = manual.replicated.device;
+    setups::share_by_nfs(&mut lab, manual)?;
+    lab.must(Node::Nas, "mkdir /srv/nas/root-only")?;
+    let create: String = setups::create_script(&manual.replicated, "/mnt/nas/root-only/witness");
+    expect_output(&mut lab, Node::A, &create, "root_squash")?;
+
+    let mut cluster: Cluster<'_> = setups::start_store(lab, &manual.replicated, witness)?;
+    let lab: &mut Lab<'_> = &mut cluster.lab;
+    let findings: String = lab.must(Node::A, CHECK)?;
+    ensure(!findings.contains("bg"), || {
+        format!("check objects to the manual's mount:\n{findings}")
+    })?;
+    lab.must(Node::A, "mv /etc/fstab /etc/fstab.saved")?;
+    lab.append(Node::A, "/etc/fstab", &replace(&manual.fstab, "bg,", "")?)?;
+    expect_output(lab, Node::A, CHECK, "bg")?;
+    lab.must(Node::A, "mv /etc/fstab.saved /etc/fstab")?;
+
+    // A new directory has a new file handle, as after a rebuild of the NAS.
+    lab.must(
+        Node::Nas,
+        &format!(
+            "exportfs -ua; rm -r /srv/nas; {}; exportfs -a",
+            manual.create_share
+        ),
+    )?;
+    within(FAILOVER_LIMIT, "advice on the stale share", || {
+        expect_output(lab, Node::A, CHECK, "umount")
+    })?;
+    for host in Node::HOSTS {
+        lab.must(host, "umount -l /mnt/nas; mount /mnt/nas")?;
+    }
+    lab.must(Node::A, "ostrakon mirror witness etcd")?;
+    cluster.wait_until_healthy("the remount")
+}
+
+fn expect_output(lab: &mut Lab<'_>, host: Node, command: &str, words: &str) -> Result<()> {
+    let text: String = lab.run(host, command)?.text;
+    ensure(text.contains(words), || {
+        format!("expected `{words}` from `{command}`, found:\n{text}")
+    })
+}

@@ -1,0 +1,146 @@
+//! Sets the guests up as the manual says. docs/internals/guests.md lists the differences.
+
+use ostrakon_harness::failure::Result;
+
+use super::clients::Endpoint;
+use super::cluster::{Cluster, FAILOVER_LIMIT};
+use super::lab::{Lab, within};
+use super::machine::Node;
+use super::manual::{Manual, Service, Tutorial, replace};
+
+/// tgt derives these names from the numbers of the target and the LUN.
+pub(super) const LUNS: [&str; 2] = [
+    "/dev/disk/by-id/scsi-360000000000000000e00000000010001",
+    "/dev/disk/by-id/scsi-360000000000000000e00000000010002",
+];
+
+/// A guest can stall for longer than the default allows.
+const SILENCE: &str = "silence = \"5s\"";
+/// The manual's example for iSCSI.
+const IO_TIMEOUT: &str = "io-timeout = \"10s\"";
+
+/// Two replicas, with the witness on NFS.
+pub(super) fn nfs_witness<'a>(mut lab: Lab<'a>, manual: &Manual) -> Result<Cluster<'a>> {
+    share_by_nfs(&mut lab, manual)?;
+    start_store(lab, &manual.replicated, manual.replicated.device)
+}
+
+/// Two replicas, with the witness on an iSCSI LUN.
+pub(super) fn iscsi_witness<'a>(mut lab: Lab<'a>, manual: &Manual) -> Result<Cluster<'a>> {
+    share_by_iscsi(&mut lab, manual, &["64M"])?;
+    start_store(lab, &manual.replicated, LUNS[0])
+}
+
+/// The store on an iSCSI LUN.
+pub(super) fn shared_disk<'a>(mut lab: Lab<'a>, manual: &Manual) -> Result<Cluster<'a>> {
+    share_by_iscsi(&mut lab, manual, &["64M"])?;
+    start_store(lab, &manual.shared_disk, LUNS[0])
+}
+
+/// A program with XFS and a floating IP, fenced by persistent reservations.
+pub(super) fn service<'a>(mut lab: Lab<'a>, manual: &Manual) -> Result<Cluster<'a>> {
+    for host in Node::HOSTS {
+        lab.append(host, "/etc/udev/rules.d/90-tgt.rules", &manual.service.udev_rule)?;
+    }
+    share_by_iscsi(&mut lab, manual, &["8M", "320M"])?;
+    let (service, [votes, data]): (&Service, [&str; 2]) = (&manual.service, LUNS);
+    let with_luns = |text: &str| {
+        text.replace("/dev/disk/by-id/VOTES", votes)
+            .replace("/dev/disk/by-id/DATA", data)
+    };
+    for host in Node::HOSTS {
+        lab.must(host, "useradd app; mkdir /srv/app")?;
+        lab.append(
+            host,
+            "/etc/ostrakon/app.toml",
+            &format!("{SILENCE}\n{}", with_luns(&service.configuration)),
+        )?;
+        lab.append(
+            host,
+            "/etc/ostrakon/app.host.toml",
+            &with_address(&service.host_configuration, host)?,
+        )?;
+    }
+    lab.must(Node::A, &with_luns(&service.format))?;
+    lab.must(
+        Node::A,
+        &format!("mkfs.xfs -q {data}; mount {data} /srv/app; chown app /srv/app; umount /srv/app"),
+    )?;
+    for host in Node::HOSTS {
+        lab.must(host, &service.start)?;
+    }
+    Cluster::attach(lab, "app", &[Endpoint::App])
+}
+
+pub(super) fn share_by_nfs(lab: &mut Lab<'_>, manual: &Manual) -> Result<()> {
+    lab.append(Node::Nas, "/etc/exports", &manual.exports)?;
+    lab.must(
+        Node::Nas,
+        &format!("{}; systemctl enable --now nfs-server", manual.create_share),
+    )?;
+    for host in Node::HOSTS {
+        lab.append(host, "/etc/fstab", &manual.fstab)?;
+        lab.must(host, "systemctl daemon-reload; systemctl start /mnt/nas")?;
+    }
+    Ok(())
+}
+
+fn share_by_iscsi(lab: &mut Lab<'_>, manual: &Manual, sizes: &[&str]) -> Result<()> {
+    let mut target: String = format!(
+        "<target iqn.2026-01.ostrakon:disks>\nwrite-cache off\n{}\n",
+        manual.target
+    );
+    for (number, size) in sizes.iter().enumerate() {
+        lab.must(Node::Nas, &format!("truncate --size {size} /srv/lun{number}"))?;
+        target += &format!("backing-store /srv/lun{number}\n");
+    }
+    lab.append(Node::Nas, "/etc/tgt/conf.d/disks.conf", &(target + "</target>"))?;
+    lab.must(Node::Nas, "systemctl enable --now tgt")?;
+    for host in Node::HOSTS {
+        lab.must(host, &manual.initiator)?;
+        lab.must(
+            host,
+            &format!(
+                "iscsiadm -m discovery -t sendtargets -p {} --login",
+                Node::Nas.ip()
+            ),
+        )?;
+        for lun in &LUNS[..sizes.len()] {
+            within(FAILOVER_LIMIT, "the LUN", || {
+                lab.must(host, &format!("test -b {lun}"))
+            })?;
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn start_store<'a>(mut lab: Lab<'a>, tutorial: &Tutorial, device: &str) -> Result<Cluster<'a>> {
+    lab.must(Node::A, &create_script(tutorial, device))?;
+    for host in Node::HOSTS {
+        lab.must(host, &start_script(tutorial, device, host)?)?;
+    }
+    Cluster::attach(lab, "etcd", &Node::HOSTS.map(Endpoint::Gateway))
+}
+
+pub(super) fn create_script(tutorial: &Tutorial, device: &str) -> String {
+    tutorial
+        .create
+        .replace(tutorial.device, device)
+        .replace("--size 2G", "--size 64M")
+}
+
+pub(super) fn start_script(tutorial: &Tutorial, device: &str, host: Node) -> Result<String> {
+    let script: String = with_address(&tutorial.start, host)?.replace(tutorial.device, device);
+    let script: String = replace(&script, "seat = 1", &format!("seat = {}", host as u8))?;
+    let script: String = replace(
+        &script,
+        "\ndevice =",
+        &format!("\n{SILENCE}\n{IO_TIMEOUT}\ndevice ="),
+    )?;
+    // The first election takes longer with these timeouts.
+    Ok(format!("export ETCDCTL_COMMAND_TIMEOUT=60s\n{script}"))
+}
+
+fn with_address(text: &str, host: Node) -> Result<String> {
+    replace(text, "10.0.0.1:", &format!("{}:", host.ip()))
+}
