@@ -70,7 +70,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// Waits until each endpoint that has power acknowledges a new write.
-    pub(super) fn wait_for_writes(&mut self, limit: Duration, event: &str) -> Result<()> {
+    fn wait_for_writes(&mut self, limit: Duration, event: &str) -> Result<()> {
         let begun: Instant = Instant::now();
         within(limit, &format!("acknowledged writes after {event}"), || {
             let is_served: bool = self.live_writers().all(|writer| {

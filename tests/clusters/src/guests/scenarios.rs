@@ -125,12 +125,17 @@ fn diagnose_hung_lun(cluster: &mut Cluster<'_>, host: Node) -> Result<()> {
     for command in [&format!("{STATUS} --require-successor"), CHECK] {
         let Outcome { code, text, took } = cluster.lab.run(host, command)?;
         cluster.check_duration(&format!("`{command}`"), took)?;
-        let blames_own_voter: bool = text
+        let blames_another_cause: bool = text
             .lines()
-            .any(|line| line.starts_with("refusal") && line.contains(":340"));
-        ensure(code != 0 && text.contains(LUNS[0]) && !blames_own_voter, || {
-            format!("expected `{command}` to fail and blame the hung LUN, found exit code {code}:\n{text}")
-        })?;
+            .any(|line| line.starts_with("refusal") && !line.contains(LUNS[0]));
+        ensure(
+            code != 0 && text.contains(LUNS[0]) && !blames_another_cause,
+            || {
+                format!(
+                    "expected `{command}` to fail and blame only the hung LUN, found exit code {code}:\n{text}"
+                )
+            },
+        )?;
     }
     Ok(())
 }
@@ -149,20 +154,7 @@ fn returned_witness(cluster: &mut Cluster<'_>) -> Result<()> {
     Node::Nas.connect()?;
     // This blocks until the NFS client has reconnected.
     cluster.lab.must(leader.peer(), "touch /mnt/nas/reconnected")?;
-    if cluster
-        .wait_for_writes(FAILOVER_LIMIT, "the witness's return")
-        .is_ok()
-    {
-        cluster.wait_until_serving("the survivor's election")?;
-    } else {
-        let Outcome { code, text, .. } = cluster.lab.run(leader.peer(), STATUS)?;
-        ensure(code != 0 && !text.contains("previous witness"), || {
-            format!("the survivor does not lead, and its advice is wrong:\n{text}")
-        })?;
-        cluster
-            .lab
-            .report("the survivor waits for the other host, and status says so");
-    }
+    cluster.wait_until_serving("the witness's return")?;
     cluster.lab.boot(&[leader])?;
     cluster.wait_until_healthy("the old leader's boot")
 }
@@ -221,12 +213,12 @@ fn nfs_advice(mut lab: Lab<'_>, manual: &Manual) -> Result<()> {
     let mut cluster: Cluster<'_> = setups::start_store(lab, &manual.replicated, witness)?;
     let lab: &mut Lab<'_> = &mut cluster.lab;
     let findings: String = lab.must(Node::A, CHECK)?;
-    ensure(!findings.contains("bg"), || {
+    ensure(!findings.contains("is not retried"), || {
         format!("check objects to the manual's mount:\n{findings}")
     })?;
     lab.must(Node::A, "mv /etc/fstab /etc/fstab.saved")?;
     lab.append(Node::A, "/etc/fstab", &replace(&manual.fstab, "bg,", "")?)?;
-    expect_output(lab, Node::A, CHECK, "bg")?;
+    expect_output(lab, Node::A, CHECK, "is not retried")?;
     lab.must(Node::A, "mv /etc/fstab.saved /etc/fstab")?;
 
     // A new directory has a new file handle, as after a rebuild of the NAS.
@@ -238,7 +230,7 @@ fn nfs_advice(mut lab: Lab<'_>, manual: &Manual) -> Result<()> {
         ),
     )?;
     within(FAILOVER_LIMIT, "advice on the stale share", || {
-        expect_output(lab, Node::A, CHECK, "umount")
+        expect_output(lab, Node::A, CHECK, "remount")
     })?;
     for host in Node::HOSTS {
         lab.must(host, "umount -l /mnt/nas; mount /mnt/nas")?;
