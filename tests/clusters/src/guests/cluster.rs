@@ -14,8 +14,10 @@ pub(super) const RECOVERY_LIMIT: Duration = Duration::from_secs(240);
 /// Longest wait for a failover or a start. It is below systemd's 90 s and open-iscsi's 120 s, so that
 /// waiting for one of those timeouts fails.
 pub(super) const FAILOVER_LIMIT: Duration = Duration::from_secs(75);
-/// The same for a command, a restart or a shutdown.
-pub(super) const COMMAND_LIMIT: Duration = Duration::from_secs(45);
+/// The same for a restart or a shutdown, most of which is systemd's work on a slow guest.
+pub(super) const STOP_LIMIT: Duration = Duration::from_secs(45);
+/// Longest time for a command while a device hangs.
+pub(super) const COMMAND_LIMIT: Duration = Duration::from_secs(15);
 
 pub(super) struct Cluster<'a> {
     pub(super) lab: Lab<'a>,
@@ -108,20 +110,47 @@ impl<'a> Cluster<'a> {
         Ok(())
     }
 
-    /// Shuts the leader down, which must be quick and clean, and returns it.
+    /// Cuts the leader's power, and returns its successor. Unlike a clean stop, this needs the witness.
+    pub(super) fn fail_over(&mut self) -> Result<Node> {
+        let leader: Node = self.leader()?;
+        self.lab.cut_power(&[leader])?;
+        self.wait_until_serving("the leader's power cut")?;
+        Ok(leader.peer())
+    }
+
+    /// Shuts the leader down, waits for its successor, and returns the host that is off.
     pub(super) fn shut_down_leader(&mut self) -> Result<Node> {
         let leader: Node = self.leader()?;
-        let took: Duration = self.lab.shut_down(leader)?;
-        self.check_duration("the leader's shutdown", took)?;
-        self.check_journal_lacks(leader, "Failed unmounting")?;
+        self.shut_down(leader)?;
         self.wait_until_serving("the shutdown")?;
         Ok(leader)
     }
 
-    pub(super) fn check_duration(&self, what: &str, took: Duration) -> Result<()> {
+    /// The shutdown must be quick, and stop the unit before its storage.
+    pub(super) fn shut_down(&mut self, host: Node) -> Result<()> {
+        let earlier_lines: usize = self.lab.journal(host)?.lines().count();
+        let took: Duration = self.lab.shut_down(host)?;
+        self.check_duration(&format!("the shutdown of {host}"), took, STOP_LIMIT)?;
+        let journal: String = self.lab.journal(host)?;
+        let position = |words: &str| {
+            journal
+                .lines()
+                .skip(earlier_lines)
+                .position(|line| line.contains(words))
+        };
+        let unit: Option<usize> = position("Stopped ostrakon-");
+        let storage: Option<usize> =
+            position("Unmounting mnt-nas").or_else(|| position("Stopping open-iscsi"));
+        ensure(unit.is_some() && unit < storage, || {
+            format!("expected {host} to stop the unit, and then release its storage")
+        })?;
+        self.check_journal_lacks(host, "Failed unmounting")
+    }
+
+    pub(super) fn check_duration(&self, what: &str, took: Duration, limit: Duration) -> Result<()> {
         let observation: String = format!("{what} took {took:.1?}");
-        ensure(took <= COMMAND_LIMIT, || {
-            format!("{observation}, expected at most {COMMAND_LIMIT:?}")
+        ensure(took <= limit, || {
+            format!("{observation}, expected at most {limit:?}")
         })?;
         self.lab.report(observation);
         Ok(())

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use ostrakon_harness::failure::{Result, ensure};
 
-use super::cluster::{Cluster, FAILOVER_LIMIT, RECOVERY_LIMIT};
+use super::cluster::{COMMAND_LIMIT, Cluster, FAILOVER_LIMIT, RECOVERY_LIMIT, STOP_LIMIT};
 use super::lab::{Lab, Outcome, within};
 use super::machine::Node;
 use super::manual::{Manual, replace};
@@ -31,7 +31,7 @@ pub(super) enum Scenario {
     LateDisk,
     /// The iSCSI witness hangs: commands and a restart stay quick, and it is picked up again
     HungWitness,
-    /// The shared disk hangs: status and check name it quickly, and the store returns with it
+    /// The shared disk hangs: status and check name it quickly, a restart logs why it waits, and the store returns
     HungDisk,
     /// The replicas resync without the witness, the leader dies, and the witness returns
     ReturnedWitness,
@@ -83,8 +83,9 @@ fn boot_storage_late(cluster: &mut Cluster<'_>, hosts_booted_at: Instant) -> Res
     sleep(LONG_OUTAGE.saturating_sub(hosts_booted_at.elapsed()));
     cluster.lab.boot(&[Node::Nas])?;
     cluster.wait_until_healthy("the storage's boot")?;
+    let survivor: Node = cluster.fail_over()?;
     // Storage that appeared after the voter must also outlive it.
-    cluster.shut_down_leader().map(drop)
+    cluster.shut_down(survivor)
 }
 
 fn hung_witness(cluster: &mut Cluster<'_>) -> Result<()> {
@@ -92,39 +93,56 @@ fn hung_witness(cluster: &mut Cluster<'_>) -> Result<()> {
     Node::Nas.disconnect()?;
     let lost_at: Instant = Instant::now();
     sleep(DETECTION_TIME);
-    for (host, command) in [
-        (leader, "ostrakon kv put etcd town Delphi"),
-        (leader.peer(), &format!("systemctl restart {UNIT}")),
+    for (host, command, limit) in [
+        (leader, "ostrakon kv put etcd town Delphi", COMMAND_LIMIT),
+        (leader.peer(), &format!("systemctl restart {UNIT}"), STOP_LIMIT),
     ] {
         let begun: Instant = Instant::now();
         cluster.lab.must(host, command)?;
-        cluster.check_duration(&format!("`{command}`"), begun.elapsed())?;
+        cluster.check_duration(&format!("`{command}`"), begun.elapsed(), limit)?;
     }
     diagnose_hung_lun(cluster, leader)?;
     cluster.wait_until_serving("the restart")?;
     sleep(LONG_OUTAGE.saturating_sub(lost_at.elapsed()));
     Node::Nas.connect()?;
     cluster.wait_until_healthy("the witness's return")?;
-    // Only a failover proves that the witness is in use.
-    let leader: Node = cluster.leader()?;
-    cluster.lab.cut_power(&[leader])?;
-    cluster.wait_until_serving("the leader's power cut")
+    cluster.fail_over().map(drop)
 }
 
 fn hung_disk(cluster: &mut Cluster<'_>) -> Result<()> {
     let leader: Node = cluster.leader()?;
     Node::Nas.disconnect()?;
     let lost_at: Instant = Instant::now();
-    diagnose_hung_lun(cluster, leader)?;
+    restart_with_hung_write(&mut cluster.lab, leader)?;
+    diagnose_hung_lun(cluster, leader.peer())?;
     sleep(LONG_OUTAGE.saturating_sub(lost_at.elapsed()));
     Node::Nas.connect()?;
     cluster.wait_until_healthy("the disk's return")
 }
 
+/// The old voter's write could still land, so the restart must wait for it, and log why.
+fn restart_with_hung_write(lab: &mut Lab<'_>, leader: Node) -> Result<()> {
+    sleep(DETECTION_TIME);
+    lab.must(leader, &format!("systemctl --no-block restart {UNIT}"))?;
+    within(FAILOVER_LIMIT, "the reason for the slow restart", || {
+        ensure(lab.journal(leader)?.contains("cannot exit until"), || {
+            format!("{leader} has logged none")
+        })
+    })?;
+    expect_output(
+        lab,
+        leader,
+        &format!("sleep 5; systemctl is-active {UNIT}"),
+        "deactivating",
+    )?;
+    lab.report("the leader's restart waits for its hung write, and the log says so");
+    Ok(())
+}
+
 fn diagnose_hung_lun(cluster: &mut Cluster<'_>, host: Node) -> Result<()> {
     for command in [&format!("{STATUS} --require-successor"), CHECK] {
         let Outcome { code, text, took } = cluster.lab.run(host, command)?;
-        cluster.check_duration(&format!("`{command}`"), took)?;
+        cluster.check_duration(&format!("`{command}`"), took, COMMAND_LIMIT)?;
         let blames_another_cause: bool = text
             .lines()
             .any(|line| line.starts_with("refusal") && !line.contains(LUNS[0]));
