@@ -1,9 +1,11 @@
 //! The commands of `cargo xtask` that run real clusters.
 
+mod console;
 mod demo;
 mod demo_client;
 mod demo_copies;
 mod demo_etcd;
+mod guests;
 mod monitor;
 mod run_qemu;
 mod scsi;
@@ -31,6 +33,7 @@ enum Command {
         #[arg(long)]
         check: bool,
     },
+    Guests(guests::Options),
     Scsi(scsi::Options),
     Torture(torture::Options),
 }
@@ -45,6 +48,7 @@ fn main() -> ExitCode {
             .and_then(|binary| faults::run(&binary, &options)),
         Command::RunQemu(options) => run_qemu::run(options),
         Command::Firmware { check } => run_qemu::firmware(check),
+        Command::Guests(options) => guests::run(&options),
         Command::Scsi(options) => scsi::run(options),
         Command::Torture(options) => build("ostrakon", !options.debug)
             .and_then(|binary| torture::run(&binary, &target_folder(), options)),
