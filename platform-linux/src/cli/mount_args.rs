@@ -102,7 +102,7 @@ pub(super) struct Args {
     copy_addr: Option<SocketAddr>,
     /// Maximum size of the store's page cache while this node leads, from 4M to 8G.
     ///
-    /// The default is a 32nd of the store or of the host's memory, whichever is less, and at least 30M.
+    /// The default is a 32nd of the host's or container's memory, and at least 30M.
     /// Beyond 30M, the cache grows only when reads miss it.
     #[arg(long, value_name = "SIZE", requires = "server_addr", value_parser = parse_store_cache)]
     store_cache: Option<u64>,

@@ -16,7 +16,9 @@ use super::{HeapMemory, HostEvent, Notice, Steer, Steering};
 
 /// Large enough for the dirty pages of two checkpoints.
 const AUTOMATIC_CACHE_BYTES_MIN: u64 = 30 << 20;
-/// An automatic cache gets 1/32 of the store or of the host's memory, whichever is smaller.
+/// As for `--store-cache`: a new leader initializes the cache index in its event loop.
+const AUTOMATIC_CACHE_BYTES_MAX: u64 = 8 << 30;
+/// An automatic cache may grow to 1/32 of the host's memory.
 const AUTOMATIC_CACHE_SHARE: u64 = 32;
 
 const LOG_BYTES: usize = 1 << 20;
@@ -63,12 +65,12 @@ impl Default for CacheSize {
 
 impl CacheSize {
     fn pages(self, store_bytes: u64) -> usize {
-        let bytes = match self {
-            Self::Bytes(bytes) => bytes.min(store_bytes.max(AUTOMATIC_CACHE_BYTES_MIN)),
-            Self::Automatic { memory_bytes } => {
-                (store_bytes.min(memory_bytes) / AUTOMATIC_CACHE_SHARE).max(AUTOMATIC_CACHE_BYTES_MIN)
-            }
+        let limit: u64 = match self {
+            Self::Bytes(bytes) => bytes,
+            Self::Automatic { memory_bytes } => (memory_bytes / AUTOMATIC_CACHE_SHARE)
+                .clamp(AUTOMATIC_CACHE_BYTES_MIN, AUTOMATIC_CACHE_BYTES_MAX),
         };
+        let bytes: u64 = limit.min(store_bytes.max(AUTOMATIC_CACHE_BYTES_MIN));
         // A 32-bit host lacks the address space for more.
         bytes.min(usize::MAX as u64 / 4) as usize / BLOCK_BYTES
     }
@@ -90,15 +92,9 @@ pub struct StoreHeap {
     seats: Vec<SeatSlot>,
 }
 
-impl StoreMemory for StoreHeap {
-    fn prepare_for(&mut self, layout: &Layout, needs: &Needs) {
-        self.store_bytes = layout.blocks() * BLOCK_BYTES as u64;
-        self.long_key_bytes = usize::from(layout.is_large()) * CALLS * LONG_KEY_CALL_BYTES;
-        self.prepare(needs);
-    }
-
-    fn prepare(&mut self, needs: &Needs) {
-        let pages = self.cache_size.pages(self.store_bytes);
+impl StoreHeap {
+    fn allocate(&mut self, cache_size: CacheSize, needs: &Needs) {
+        let pages: usize = cache_size.pages(self.store_bytes);
         self.requests_bytes =
             REQUESTS_BYTES_MIN.max(needs.request_bytes + REQUESTS_SPARE_BYTES) + self.long_key_bytes;
         let length = pages * BLOCK_BYTES + LOG_BYTES + self.requests_bytes + needs.map_bytes;
@@ -117,6 +113,22 @@ impl StoreMemory for StoreHeap {
                 seats,
                 ..*self
             };
+        }
+    }
+}
+
+impl StoreMemory for StoreHeap {
+    fn prepare_for(&mut self, layout: &Layout, needs: &Needs) {
+        self.store_bytes = layout.blocks() * BLOCK_BYTES as u64;
+        self.long_key_bytes = usize::from(layout.is_large()) * CALLS * LONG_KEY_CALL_BYTES;
+        self.prepare(needs);
+    }
+
+    fn prepare(&mut self, needs: &Needs) {
+        self.allocate(self.cache_size, needs);
+        // Under an address space limit or strict overcommit, a small cache is better than no leader.
+        if self.bytes.is_none() && matches!(self.cache_size, CacheSize::Automatic { .. }) {
+            self.allocate(CacheSize::default(), needs);
         }
     }
 
@@ -193,8 +205,10 @@ mod tests {
             memory_bytes: gib << 30,
         };
         for (cache_size, store_mib, cache_mib) in [
-            (automatic(64), 64, 30),
-            (automatic(64), 4_096, 128),
+            (automatic(64), 8, 30),
+            (automatic(0), 4_096, 30),
+            (automatic(64), 64, 64),
+            (automatic(24), 1_024, 768),
             (automatic(2), 4_096, 64),
             (CacheSize::Bytes(4 << 20), 4_096, 4),
             (CacheSize::Bytes(1 << 30), 64, 64),
