@@ -1,20 +1,27 @@
 //! Message encoding, as protobuf for gRPC or as JSON, and backpressure for streamed responses. It lets
 //! the handlers in `api` ignore which transport a client uses.
 
+use std::future::poll_fn;
 use std::ops::Deref;
+use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::Poll;
+use std::time::{Duration, Instant};
 
 use bytes::{BufMut, Bytes};
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use memmap2::{Advice, MmapMut};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::task::unconstrained;
 
 use crate::error::{Error, Result};
 use crate::limits::{Account, Claim, Resource};
 use crate::proto::json::{Field, Message};
 
-/// A stream blocks while this many bytes are unsent. A larger message is queued by itself.
+/// A stream blocks while this many bytes are unsent. A larger message is queued by itself. Watch events
+/// have a separate window of this size, so that they never block the responses to requests.
 const UNSENT_BYTES_MAX: usize = 256 * 1024;
 
 /// The bookkeeping overhead that is charged per message.
@@ -118,11 +125,33 @@ pub(crate) fn with_guard(bytes: Encoded, held: impl Send + 'static) -> Bytes {
     Bytes::from_owner(Holding(bytes, held))
 }
 
+/// The unsent watch events of one stream.
+#[derive(Default)]
+struct EventWindow {
+    bytes: AtomicUsize,
+    reopened: Notify,
+}
+
+/// One response's part of an `EventWindow`.
+struct UnsentEvents {
+    window: Arc<EventWindow>,
+    bytes: usize,
+}
+
+impl Drop for UnsentEvents {
+    fn drop(&mut self) {
+        if self.window.bytes.fetch_sub(self.bytes, Ordering::Relaxed) >= UNSENT_BYTES_MAX {
+            self.window.reopened.notify_one();
+        }
+    }
+}
+
 /// The bounded response queue of one streaming RPC.
 pub(crate) struct Outbox {
     wire: Wire,
     account: Arc<Account>,
     window: Arc<Semaphore>,
+    events: Arc<EventWindow>,
     queue: mpsc::UnboundedSender<Result<Bytes>>,
 }
 
@@ -137,6 +166,7 @@ impl Outbox {
             wire,
             account,
             window,
+            events: Arc::default(),
             queue,
         }
     }
@@ -149,11 +179,40 @@ impl Outbox {
         self.enqueue(response, claim, permit)
     }
 
-    /// Like `send`, but does not wait for memory. The events already hold a claim, and waiting for more
-    /// while holding it could deadlock.
-    pub(crate) async fn send_events(&self, response: impl Message) -> Result<()> {
-        let permit = self.acquire_window(response.encoded_len() + OVERHEAD_BYTES).await;
-        self.enqueue(response, self.account.open(Resource::EventBytes), permit)
+    /// Like `send`. Returns how long it has waited.
+    pub(crate) async fn send_timed(&self, response: impl Message) -> Result<Duration> {
+        let (mut send, mut blocked_at) = (pin!(unconstrained(self.send(response))), None::<Instant>);
+        poll_fn(|context| {
+            let sent: Poll<Result<()>> = send.as_mut().poll(context);
+            blocked_at = blocked_at.or_else(|| sent.is_pending().then(Instant::now));
+            sent
+        })
+        .await?;
+        Ok(blocked_at.map_or(Duration::ZERO, |at| at.elapsed()))
+    }
+
+    /// Whether another batch of events may be queued.
+    pub(crate) fn accepts_events(&self) -> bool {
+        self.events.bytes.load(Ordering::Relaxed) < UNSENT_BYTES_MAX
+    }
+
+    /// Waits until `accepts_events`.
+    pub(crate) async fn event_window(&self) {
+        while !self.accepts_events() {
+            self.events.reopened.notified().await;
+        }
+    }
+
+    /// Never waits: the caller checks `accepts_events` before it reads a batch. The events already hold a
+    /// claim, and waiting for more memory while holding it could deadlock.
+    pub(crate) fn send_events(&self, response: impl Message) -> Result<()> {
+        let (window, bytes) = (Arc::clone(&self.events), response.encoded_len() + OVERHEAD_BYTES);
+        window.bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.enqueue(
+            response,
+            self.account.open(Resource::EventBytes),
+            UnsentEvents { window, bytes },
+        )
     }
 
     async fn acquire_window(&self, cost: usize) -> Option<OwnedSemaphorePermit> {
@@ -161,12 +220,7 @@ impl Outbox {
         Arc::clone(&self.window).acquire_many_owned(permits).await.ok()
     }
 
-    fn enqueue(
-        &self,
-        response: impl Message,
-        mut claim: Claim,
-        permit: Option<OwnedSemaphorePermit>,
-    ) -> Result<()> {
+    fn enqueue(&self, response: impl Message, mut claim: Claim, permit: impl Send + 'static) -> Result<()> {
         let bytes = match self.wire {
             Wire::Grpc => self.wire.encode(&response),
             Wire::Json => {

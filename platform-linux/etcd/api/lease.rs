@@ -1,44 +1,27 @@
 //! etcd's `Lease` service, mapped to the store's leases.
 //!
-//! Renewing or revoking a lease requires write permission on all its keys. Keep-alives have reserved
-//! request slots (`Lanes::Urgent`), so that they do not queue behind other requests.
+//! Renewing or revoking a lease requires write permission on all its keys. `keep_alive` has the renewals.
 
-use std::collections::{HashMap, HashSet};
 use std::sync::atomic::Ordering;
-use std::time::Instant;
 
 use bytes::Bytes;
 use futures_util::future::try_join_all;
-use futures_util::stream::TryReadyChunksError;
-use futures_util::{StreamExt, TryStreamExt, stream};
 use ostrakon_linux::entropy;
-use ostrakon_linux::kv::{self, Control, Extension, Lease, LeaseId};
+use ostrakon_linux::kv::{Control, Extension, Lease, LeaseId};
 
 use super::Caller;
 use super::access::{self, AuthContext};
 use crate::auth::Right;
-use crate::error::{AuthError, Error, Result};
-use crate::limits::{Claim, Resource};
-use crate::log::RateLimitedLog;
+use crate::error::{Error, Result};
+use crate::limits::Resource;
 use crate::proto::{
     Done, Empty, GrantRequest, LeaseName, LeaseResponse, LeasesResponse, TimeToLiveRequest,
     TimeToLiveResponse,
 };
 use crate::store::{Lanes, Reply, lease_id};
-use crate::wire::{Inbound, Outbox};
 
-const TTL_MIN_SECONDS: i64 = 1;
+pub(super) const TTL_MIN_SECONDS: i64 = 1;
 const TTL_MAX_SECONDS: i64 = 9_000_000_000;
-
-/// How many keep-alives of one stream are sent concurrently, so that they can share a log write.
-const RENEWALS_AT_ONCE: usize = 64;
-
-/// How many waiting keep-alives of one stream are read together. Those of the same lease share a renewal,
-/// because etcd's Go client repeats them twice a second during a failover.
-const BACKLOG_MAX: usize = 65_536;
-
-/// A backlog is renewed and answered in parts of this many keep-alives.
-const RESPONSES_AT_ONCE: usize = 1024;
 
 /// How many leases have their permissions checked concurrently when listing.
 const CHECKS_AT_ONCE: usize = 16;
@@ -54,7 +37,7 @@ fn seconds(time_ms: u64) -> i64 {
 }
 
 /// A lease granted outside the gateway may be shorter than a second, but a TTL of 0 would mean expired.
-fn granted_seconds(lease: &Lease) -> i64 {
+pub(super) fn granted_seconds(lease: &Lease) -> i64 {
     seconds(lease.time_ms).max(TTL_MIN_SECONDS)
 }
 
@@ -121,135 +104,17 @@ pub(super) async fn demand_keys(
     }
 }
 
-/// Revokes or renews a lease, which needs write permission on all its keys.
-async fn as_writer(caller: &Caller, lanes: Lanes, id: i64, control: fn(LeaseId) -> Control) -> Result<Reply> {
-    let id = lease_id::in_store(id);
-    access::permitted(caller, move |context| async move {
-        demand_keys(&context, lanes, id, Right::Write).await?;
+pub(crate) async fn revoke(caller: &Caller, request: LeaseName) -> Result<Done> {
+    let id: LeaseId = lease_id::in_store(request.id);
+    let reply: Reply = access::permitted(caller, move |context| async move {
+        demand_keys(&context, Lanes::Ordinary, id, Right::Write).await?;
         caller
             .store()
-            .control(context.caller.requester(), lanes, control(id))
+            .control(context.caller.requester(), Lanes::Ordinary, Control::Revoke(id))
             .await
     })
-    .await
-}
-
-pub(crate) async fn revoke(caller: &Caller, request: LeaseName) -> Result<Done> {
-    Ok(caller.done(
-        as_writer(caller, Lanes::Ordinary, request.id, Control::Revoke)
-            .await?
-            .revision,
-    ))
-}
-
-pub(crate) async fn keep_alive(caller: &Caller, requests: Inbound, outbox: &Outbox) -> Result<()> {
-    let ids = requests.map(|request| Ok(request?.decode::<LeaseName>()?.id));
-    let mut backlogs = ids.try_ready_chunks(BACKLOG_MAX);
-    while let Some(backlog) = backlogs.next().await {
-        match backlog {
-            Ok(ids) => renew_all(caller, &ids, outbox).await?,
-            Err(TryReadyChunksError(ids, error)) => {
-                return renew_all(caller, &ids, outbox).await.and(Err(error));
-            }
-        }
-    }
-    Ok(())
-}
-
-/// Renews each lease once, and responds to each keep-alive in order. All of them have arrived already, so
-/// one renewal serves them all.
-async fn renew_all(caller: &Caller, ids: &[i64], outbox: &Outbox) -> Result<()> {
-    let mut memory: Claim = caller.account.open(Resource::StreamBytes);
-    memory.overdraw(size_of_val(ids));
-    let mut renewals: HashMap<i64, Renewal> = HashMap::new();
-    for part in ids.chunks(RESPONSES_AT_ONCE) {
-        let due: HashSet<i64> = part
-            .iter()
-            .copied()
-            .filter(|id| renewals.get(id).is_none_or(Renewal::is_outdated))
-            .collect();
-        // Complete these renewals first, so that a slow reader holds no request slot.
-        let mut renewing = stream::iter(due)
-            .map(|id| renew(caller, id))
-            .buffer_unordered(RENEWALS_AT_ONCE);
-        while let Some(renewal) = renewing.try_next().await? {
-            renewals.insert(renewal.id, renewal);
-        }
-        for id in part {
-            outbox.send(renewals[id].response(caller)).await?;
-        }
-    }
-    Ok(())
-}
-
-struct Renewal {
-    id: i64,
-    revision: u64,
-    /// 0 if the lease does not exist.
-    ttl: i64,
-    renewed_at: Instant,
-}
-
-impl Renewal {
-    fn seconds_left(&self) -> i64 {
-        self.ttl - self.renewed_at.elapsed().as_secs() as i64
-    }
-
-    /// Whether the lease may have expired since, while the client did not read.
-    fn is_outdated(&self) -> bool {
-        self.ttl > 0 && self.seconds_left() <= 0
-    }
-
-    /// Clients count the TTL from the response, so a late one reports only what is left.
-    fn response(&self, caller: &Caller) -> LeaseResponse {
-        LeaseResponse {
-            header: caller.header(self.revision),
-            id: self.id,
-            ttl: self.seconds_left().max(self.ttl.min(TTL_MIN_SECONDS)),
-        }
-    }
-}
-
-async fn renew(caller: &Caller, id: i64) -> Result<Renewal> {
-    let (revision, ttl) = match as_writer(caller, Lanes::Urgent, id, Control::KeepAlive).await {
-        Ok(reply) => (
-            reply.revision,
-            granted_seconds(reply.leases.first().ok_or(kv::Error::BadAnswer)?),
-        ),
-        Err(Error::LeaseNotFound) => (caller.store().known_revision(), 0),
-        Err(Error::Auth(cause)) => {
-            log_refused_keep_alive(caller, id, cause);
-            return Err(cause.into());
-        }
-        Err(error) => return Err(error),
-    };
-    Ok(Renewal {
-        id,
-        revision,
-        ttl,
-        renewed_at: Instant::now(),
-    })
-}
-
-/// The client's own log may show only that it has lost its lease.
-fn log_refused_keep_alive(caller: &Caller, id: i64, cause: AuthError) {
-    static REFUSED: RateLimitedLog = RateLimitedLog::new();
-    const LOG_IN: &str = "The client must log in again. Patroni up to 4.1.0 does not, and demotes its primary: use 4.1.6 or later";
-    let (why, remedy) = match cause {
-        AuthError::InvalidToken => (
-            "its auth token has expired, or was revoked by a password change or a rekey",
-            LOG_IN,
-        ),
-        AuthError::UserEmpty => ("authentication is enabled, and it has no auth token", LOG_IN),
-        _ => (
-            "permission denied",
-            "Grant its user write permission on each key of the lease",
-        ),
-    };
-    REFUSED.log(format_args!(
-        "refused a keep-alive for lease {id:x} from {}: {why}. {remedy}",
-        caller.origin
-    ));
+    .await?;
+    Ok(caller.done(reply.revision))
 }
 
 /// The store's revision, and the lease if it exists.

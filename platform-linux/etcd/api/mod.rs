@@ -6,10 +6,12 @@ pub(crate) mod auth;
 pub(crate) mod cluster;
 pub(crate) mod election;
 pub(crate) mod health;
+pub(crate) mod keep_alive;
 pub(crate) mod kv;
 pub(crate) mod lease;
 pub(crate) mod lock;
 pub(crate) mod maintenance;
+mod pipeline;
 mod queue;
 mod registry;
 pub(crate) mod snapshot;
@@ -20,6 +22,7 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::time::Duration;
 
 use access::Credentials;
 use ostrakon_linux::cli::front::{Settings, Target};
@@ -34,6 +37,9 @@ use crate::watch::{Feed, Subscription};
 /// The etcd version that the gateway reports. Clients select features by it.
 pub(crate) const VERSION: &str = "3.5.33";
 pub(crate) const CLUSTER_VERSION: &str = "3.5.0";
+
+/// At shutdown, how long the gateway waits for a client's bytes that may be on their way.
+pub(crate) const GRACE_TIME: Duration = Duration::from_millis(500);
 
 /// The state that all connections share.
 pub(crate) struct Gateway {
@@ -116,6 +122,16 @@ impl Gateway {
 
     pub(crate) fn begin_stop(&self) {
         self.is_stopping.send_replace(true);
+    }
+
+    pub(crate) fn is_stopping(&self) -> bool {
+        *self.is_stopping.borrow()
+    }
+
+    /// Resolves once it has waited for `GRACE_TIME` during a shutdown.
+    pub(crate) async fn grace_ended(&self) {
+        self.stopping().await;
+        tokio::time::sleep(GRACE_TIME).await;
     }
 
     /// Resolves once shutdown has begun.

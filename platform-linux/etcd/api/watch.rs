@@ -3,24 +3,26 @@
 //! Events come from a `Subscription`. They are delivered in rounds up to the *horizon*, the newest
 //! revision that the gateway has completely received. Clients resume from the revision in a progress
 //! notification, so one is sent only when its watches are exactly at the horizon.
+//!
+//! A round pauses while the client is slow. Requests are handled meanwhile, so they never wait for events.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::StreamExt;
 use ostrakon_linux::kv::Usage;
 use prost::Message;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::Caller;
 use super::access::{self, AuthContext};
+use super::pipeline::{Pipeline, Requests, STALL_TIME};
 use crate::auth::Right;
 use crate::error::{AuthError, Error, Result};
-use crate::proto::{Filter, WatchCreate, WatchRequest, WatchResponse};
+use crate::proto::{Event, Filter, WatchCreate, WatchRequest, WatchResponse};
 use crate::store::{NO_END, Span};
-use crate::watch::{BatchSize, Pacer, Selection, Subscription, WatchId};
-use crate::wire::{Inbound, Incoming, Outbox};
+use crate::watch::{Announcement, BatchSize, Pacer, Selection, Subscription, WatchId};
+use crate::wire::{Inbound, Outbox};
 
 /// The watch id in a rejection, and in a progress notification for the whole stream.
 const NO_ID: WatchId = -1;
@@ -37,6 +39,9 @@ const KEY_LIMIT_INTERVAL: Duration = Duration::from_secs(1);
 /// Only a fragment with a single event may exceed this.
 const FRAGMENT_BYTES_MAX: usize = 1 << 20;
 
+/// A lagging watch gets several revisions per response, up to this size.
+const MERGED_BYTES_MAX: usize = 1 << 20;
+
 /// How many pipelined requests are read together. The watches that they create share one store request.
 const REQUESTS_AT_ONCE: usize = 512;
 
@@ -46,6 +51,14 @@ struct Baseline {
     revision: u64,
     /// The compaction revision.
     oldest: u64,
+}
+
+/// One batch for each watch that is behind. All stop at the same horizon, because a client that resumes
+/// from a progress notification would otherwise get later events twice.
+struct Round {
+    horizon: u64,
+    unserved: std::vec::IntoIter<WatchId>,
+    has_paused: bool,
 }
 
 struct Watch {
@@ -69,6 +82,16 @@ struct Stream<'a> {
     next_id: WatchId,
     /// The client has requested a progress notification, which waits until all watches have caught up.
     owes_progress: bool,
+    /// The round that waits for the client to read.
+    paused: Option<Round>,
+    /// The current round or the previous one has paused.
+    is_lagging: bool,
+    /// A revision that the next round must reach.
+    next_horizon: Option<u64>,
+    /// Shared by the creations in the current batch of requests. An error refuses them.
+    baseline: Option<Result<Baseline, AuthError>>,
+    /// How long responses have waited since `baseline` was read.
+    stalled: Duration,
     /// The key length limit, if a watch's range bound was truncated to it.
     shortened_to: Option<usize>,
     pacer: Pacer,
@@ -86,18 +109,24 @@ pub(crate) async fn watch(caller: &Caller, requests: Inbound, outbox: &Outbox) -
         watches: BTreeMap::new(),
         next_id: 0,
         owes_progress: false,
+        paused: None,
+        is_lagging: false,
+        next_horizon: None,
+        baseline: None,
+        stalled: Duration::ZERO,
         shortened_to: None,
         pacer: Pacer::default(),
     };
-    let (mut requests, mut has_requests) = (requests.ready_chunks(REQUESTS_AT_ONCE), true);
+    let (mut requests, mut has_requests) = (Pipeline::new(requests, &caller.account), true);
     loop {
         tokio::select! {
-            batch = requests.next(), if has_requests => match batch {
-                Some(batch) => stream.handle_requests(batch).await?,
+            batch = requests.next(REQUESTS_AT_ONCE), if has_requests => match batch? {
+                // Boxed, so that an idle stream stays small.
+                Some(batch) => Box::pin(stream.handle_requests(batch)).await?,
                 None => has_requests = false,
             },
-            () = stream.subscription.wait_for_events() => {}
-            _ = ticks.tick() => stream.notify_idle_watches().await?,
+            () = stream.wait_for_delivery() => {}
+            _ = ticks.tick(), if stream.paused.is_none() => stream.notify_idle_watches().await?,
             () = async { tokio::time::sleep(KEY_LIMIT_INTERVAL).await }, if stream.shortened_to.is_some() => {}
         }
         stream.deliver().await?;
@@ -113,12 +142,29 @@ impl Stream<'_> {
         }
     }
 
-    async fn handle_requests(&mut self, requests: Vec<Result<Incoming>>) -> Result<()> {
-        let mut baseline: Option<Result<Baseline, AuthError>> = None;
-        for request in requests {
-            self.handle_request(request?.decode()?, &mut baseline).await?;
-            self.deliver().await?;
+    /// The revision for a refusal or a cancellation. A later creation must not report an older one.
+    fn current_revision(&self) -> u64 {
+        match &self.baseline {
+            Some(Ok(baseline)) => baseline.revision,
+            _ => self.caller.store().known_revision(),
         }
+    }
+
+    async fn respond(&mut self, response: WatchResponse) -> Result<()> {
+        self.stalled += self.outbox.send_timed(response).await?;
+        self.baseline.take_if(|_| self.stalled >= STALL_TIME);
+        Ok(())
+    }
+
+    async fn handle_requests(&mut self, requests: Requests<WatchRequest>) -> Result<()> {
+        let Requests {
+            messages,
+            memory: _memory,
+        } = requests;
+        for request in messages {
+            self.handle_request(request).await?;
+        }
+        self.baseline = None;
         Ok(())
     }
 
@@ -139,46 +185,42 @@ impl Stream<'_> {
         }
     }
 
-    async fn handle_request(
-        &mut self,
-        request: WatchRequest,
-        baseline: &mut Option<Result<Baseline, AuthError>>,
-    ) -> Result<()> {
+    async fn handle_request(&mut self, request: WatchRequest) -> Result<()> {
         if let Some(create) = request.create_request {
-            let baseline: &Result<Baseline, AuthError> = match baseline {
-                Some(known) => known,
-                unknown => unknown.insert(self.read_baseline().await?),
-            };
-            self.create(create, baseline).await?;
+            self.create(create).await?;
         } else if let Some(cancel) = request.cancel_request {
             self.cancel(cancel.watch_id, 0).await?;
         } else if request.progress_request.is_some() && !self.watches.is_empty() {
             // The notification must cover every write acknowledged so far, through any gateway.
             let (revision, _) = self.caller.store().usage(&self.caller.account).await?;
-            self.subscription.reach(revision).await;
-            self.owes_progress = true;
+            (self.next_horizon, self.owes_progress, self.baseline) = (Some(revision), true, None);
+            self.deliver().await?;
         }
         Ok(())
     }
 
-    async fn refuse(&self, cancel_reason: String) -> Result<()> {
-        let response = self.response(NO_ID, self.caller.store().known_revision());
-        self.outbox
-            .send(WatchResponse {
-                created: true,
-                canceled: true,
-                cancel_reason,
-                ..response
-            })
-            .await
+    async fn refuse(&mut self, cancel_reason: String) -> Result<()> {
+        let response = self.response(NO_ID, self.current_revision());
+        self.respond(WatchResponse {
+            created: true,
+            canceled: true,
+            cancel_reason,
+            ..response
+        })
+        .await
     }
 
     /// As in etcd, permission is checked only when the watch is created.
-    async fn create(
-        &mut self,
-        mut request: WatchCreate,
-        baseline: &Result<Baseline, AuthError>,
-    ) -> Result<()> {
+    async fn create(&mut self, mut request: WatchCreate) -> Result<()> {
+        let baseline: &Result<Baseline, AuthError> = match &self.baseline {
+            Some(shared) => shared,
+            None => {
+                let _announcement: Option<Announcement> =
+                    (request.start_revision > 0).then(|| self.subscription.announce());
+                self.stalled = Duration::ZERO;
+                self.baseline.insert(self.read_baseline().await?)
+            }
+        };
         if request.key.is_empty() {
             request.key = Bytes::from_static(&[0]);
         }
@@ -205,18 +247,17 @@ impl Stream<'_> {
             Ok(added) => added,
             Err(reason) => return self.refuse(reason).await,
         };
-        self.outbox
-            .send(WatchResponse {
-                created: true,
-                ..self.response(id, revision)
-            })
-            .await?;
+        self.respond(WatchResponse {
+            created: true,
+            ..self.response(id, revision)
+        })
+        .await?;
         // Check compaction here, because the event cache may still hold compacted revisions.
         if from < oldest {
             return self.cancel(id, oldest).await;
         } else if from <= revision || self.owes_progress {
             // A pending progress notification must not report a revision from before this watch was created.
-            self.subscription.reach(revision).await;
+            self.next_horizon = Some(revision);
         }
         Ok(())
     }
@@ -281,14 +322,17 @@ impl Stream<'_> {
             return Ok(());
         }
         self.subscription.remove(id);
-        let response = self.response(id, self.caller.store().known_revision());
-        self.outbox
-            .send(WatchResponse {
-                canceled: true,
-                compact_revision: oldest as i64,
-                ..response
-            })
-            .await
+        if self.watches.is_empty() {
+            // The feed may have stopped, and would then reach no horizon.
+            (self.paused, self.next_horizon, self.owes_progress) = (None, None, false);
+        }
+        let response = self.response(id, self.current_revision());
+        self.respond(WatchResponse {
+            canceled: true,
+            compact_revision: oldest as i64,
+            ..response
+        })
+        .await
     }
 
     /// Fails if an upgrade has raised the key length limit, because a truncated bound would then miss
@@ -304,18 +348,49 @@ impl Stream<'_> {
         Ok(self.subscription.horizon())
     }
 
-    /// Sends one batch to each lagging watch. All stop at the same horizon, because a client that resumes
-    /// from a progress notification would otherwise get later events twice.
-    async fn deliver(&mut self) -> Result<()> {
+    /// Resolves when `deliver` can make progress.
+    async fn wait_for_delivery(&self) {
+        if self.paused.is_some() {
+            self.outbox.event_window().await;
+        } else if self.next_horizon.is_none() {
+            self.subscription.wait_for_events().await;
+        }
+    }
+
+    async fn begin_round(&mut self) -> Result<Round> {
+        if let Some(revision) = self.next_horizon.take() {
+            self.subscription.reach(revision).await;
+        }
         let horizon: u64 = self.horizon().await?;
-        for id in self.subscription.behind(horizon) {
+        Ok(Round {
+            horizon,
+            unserved: self.subscription.behind(horizon).into_iter(),
+            has_paused: false,
+        })
+    }
+
+    /// Continues the paused round, or begins one.
+    async fn deliver(&mut self) -> Result<()> {
+        let mut round: Round = match self.paused.take() {
+            Some(round) => round,
+            None => self.begin_round().await?,
+        };
+        let horizon: u64 = round.horizon;
+        while self.outbox.accepts_events()
+            && let Some(id) = round.unserved.next()
+        {
             match self.deliver_batch(id, horizon).await {
                 Err(Error::Compacted(oldest)) => self.cancel(id, oldest).await?,
                 delivered => delivered?,
             }
         }
-        self.owes_progress &= !self.watches.is_empty();
-        if self.owes_progress && self.subscription.is_caught_up(horizon) {
+        if round.unserved.len() > 0 && !self.watches.is_empty() {
+            (round.has_paused, self.is_lagging) = (true, true);
+            self.paused = Some(round);
+            return Ok(());
+        }
+        self.is_lagging = round.has_paused;
+        if self.owes_progress && self.next_horizon.is_none() && self.subscription.is_caught_up(horizon) {
             self.owes_progress = false;
             // Skip it if a watch starts in the future: the client would rewind that watch to this revision.
             if self.watches.values().all(|watch| watch.from <= horizon + 1) {
@@ -326,10 +401,10 @@ impl Stream<'_> {
     }
 
     async fn deliver_batch(&mut self, id: WatchId, horizon: u64) -> Result<()> {
-        let watch = self
-            .watches
-            .get_mut(&id)
-            .expect("only a watch that exists is behind");
+        // It may have been cancelled while the round was paused.
+        let Some(watch) = self.watches.get_mut(&id) else {
+            return Ok(());
+        };
         let (is_backlog, fragments) = (watch.backlog_through.is_some(), watch.fragments);
         let size = if is_backlog { BACKLOG } else { BatchSize::DEFAULT };
         let Some(mut batch) = self.subscription.read(id, horizon, size)? else {
@@ -348,30 +423,17 @@ impl Stream<'_> {
             event.prev_kv = None;
         }
         watch.is_quiet &= batch.events.is_empty();
-        let mut events = batch.events.into_iter().peekable();
-        while let Some(first) = events.peek() {
-            let revision = if is_backlog {
-                batch.through
+        let merges: bool = self.is_lagging || batch.through < horizon;
+        let mut events: std::vec::IntoIter<Event> = batch.events.into_iter();
+        while let rest @ [_, ..] = events.as_slice() {
+            let (count, revision): (usize, u64) = if is_backlog {
+                (rest.len(), batch.through)
             } else {
-                first.revision()
+                let count: usize = whole_revisions(rest, if merges { MERGED_BYTES_MAX } else { 0 });
+                (count, rest[count - 1].revision())
             };
-            let (mut response, mut bytes) = (self.response(id, revision), 0);
-            while let Some(event) = events.next_if(|event| event.revision() <= revision) {
-                let length = event.encoded_len();
-                if fragments && bytes > 0 && bytes + length > FRAGMENT_BYTES_MAX {
-                    let full = std::mem::replace(&mut response, self.response(id, revision));
-                    self.outbox
-                        .send_events(WatchResponse {
-                            fragment: true,
-                            ..full
-                        })
-                        .await?;
-                    bytes = 0;
-                }
-                bytes += length;
-                response.events.push(event);
-            }
-            self.outbox.send_events(response).await?;
+            let empty: WatchResponse = self.response(id, revision);
+            send_events(self.outbox, &empty, events.by_ref().take(count), fragments).await?;
         }
         Ok(())
     }
@@ -388,4 +450,38 @@ impl Stream<'_> {
         }
         Ok(())
     }
+}
+
+/// The number of events in the first revision, and in as many further ones as fit into `bytes_max` with it.
+fn whole_revisions(events: &[Event], bytes_max: usize) -> usize {
+    let (mut count, mut bytes): (usize, usize) = (0, 0);
+    for revision in events.chunk_by(|one, next| one.revision() == next.revision()) {
+        bytes += revision.iter().map(Event::bytes).sum::<usize>();
+        if count > 0 && bytes > bytes_max {
+            break;
+        }
+        count += revision.len();
+    }
+    count
+}
+
+/// Queues the events as one response, or as its fragments.
+async fn send_events(
+    outbox: &Outbox,
+    empty: &WatchResponse,
+    events: impl Iterator<Item = Event>,
+    fragments: bool,
+) -> Result<()> {
+    let (mut response, mut bytes): (WatchResponse, usize) = (empty.clone(), 0);
+    for event in events {
+        let length: usize = event.encoded_len();
+        if fragments && bytes > 0 && bytes + length > FRAGMENT_BYTES_MAX {
+            (response.fragment, bytes) = (true, 0);
+            outbox.send_events(std::mem::replace(&mut response, empty.clone()))?;
+            tokio::task::yield_now().await;
+        }
+        bytes += length;
+        response.events.push(event);
+    }
+    outbox.send_events(response)
 }

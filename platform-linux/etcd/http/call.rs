@@ -160,7 +160,6 @@ impl Call {
                 biased;
                 ended = handler(&self.caller, requests.boxed(), &outbox) => ended,
                 () = self.caller.store().link.leaderless(), if self.timeout.needs_leader => Err(Error::NoLeader),
-                () = self.caller.gateway.stopping() => Err(Error::Stopped),
                 error = self.timed_out(), if self.timeout.deadline.is_some() => Err(error),
             };
             self.recorder.end(ended.as_ref().err());

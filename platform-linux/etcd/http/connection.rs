@@ -12,6 +12,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use hyper::body::Incoming;
+use hyper::header::{CONNECTION, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -22,7 +23,7 @@ use super::corked::Corked;
 use super::port::PortConfig;
 use super::stall::stalled;
 use super::{HEADER_BYTES_MAX, Server, http2};
-use crate::api::{Caller, Origin};
+use crate::api::{Caller, GRACE_TIME, Gateway, Origin};
 use crate::limits::Direction;
 use crate::log::RateLimitedLog;
 
@@ -123,35 +124,47 @@ async fn run(
     let handle = |request: Request| -> BoxFuture<'static, Response> {
         Arc::clone(server).handle(caller.clone(), config.apis, config.tls.is_some(), request)
     };
-    let stopping = || server.gateway.stopping();
+    let gateway: &Gateway = &server.gateway;
     let is_http2: bool = tokio::select! {
         matches = cork.starts_with(http2::PREFACE) => matches?,
-        () = stopping() => return Ok(()),
+        () = gateway.grace_ended() => return Ok(()),
     };
     let connection: BoxFuture<'_, Result<(), Failure>> = if is_http2 {
         let asked_streams: Option<u32> = server.gateway.settings.max_concurrent_streams;
         let streams_max: u32 = asked_streams.filter(|&streams| streams > 0).unwrap_or(u32::MAX);
         Box::pin(
-            http2::serve(cork.clone(), streams_max, handle, stopping())
+            http2::serve(cork.clone(), streams_max, handle, gateway.stopping())
                 .map(|end| end.map_err(Failure::Http2)),
         )
     } else {
-        Box::pin(serve_http1(cork.clone(), handle, stopping()).map(|end| end.map_err(Failure::Http1)))
+        Box::pin(serve_http1(cork.clone(), handle, gateway).map(|end| end.map_err(Failure::Http1)))
     };
     tokio::select! {
         biased;
-        ended = cork.drive(connection) => ended,
-        () = stalled(&caller.account, Direction::ToClient) => Err(Failure::DoesNotRead),
+        ended = cork.drive(connection) => ended?,
+        () = stalled(&caller.account, Direction::ToClient) => return Err(Failure::DoesNotRead),
     }
+    if gateway.is_stopping() {
+        cork.linger(GRACE_TIME).await;
+    }
+    Ok(())
 }
 
+/// HTTP/1 can announce a shutdown only in a response. So an idle connection waits briefly for a request.
 async fn serve_http1(
     stream: Corked,
     handle: impl Fn(Request) -> BoxFuture<'static, Response>,
-    stopping: impl Future<Output = ()>,
+    gateway: &Gateway,
 ) -> hyper::Result<()> {
     let service = service_fn(move |request: hyper::Request<Incoming>| {
-        handle(request.map(RequestBody::Http1)).map(Ok::<Response, Infallible>)
+        handle(request.map(RequestBody::Http1)).map(|mut response: Response| {
+            if gateway.is_stopping() {
+                response
+                    .headers_mut()
+                    .insert(CONNECTION, HeaderValue::from_static("close"));
+            }
+            Ok::<Response, Infallible>(response)
+        })
     });
     let mut builder: http1::Builder = http1::Builder::new();
     builder
@@ -162,7 +175,7 @@ async fn serve_http1(
     tokio::select! {
         biased;
         ended = connection.as_mut() => return ended,
-        () = stopping => connection.as_mut().graceful_shutdown(),
+        () = gateway.grace_ended() => connection.as_mut().graceful_shutdown(),
     }
     connection.await
 }

@@ -43,7 +43,7 @@ use routes::Unrouted;
 /// The limit on the headers of a request.
 const HEADER_BYTES_MAX: usize = 64 << 10;
 
-/// How long requests in flight may take to finish at shutdown.
+/// How long connections and their requests may take to finish at shutdown.
 const DRAIN_TIME: Duration = Duration::from_secs(3);
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -71,9 +71,14 @@ impl Server {
         })
     }
 
-    /// Graceful shutdown: closes the listeners, ends streams and lock waits, and drains requests in flight.
+    fn open_connections(&self) -> usize {
+        CONNECTIONS_MAX - self.connections.available_permits()
+    }
+
+    /// Graceful shutdown: closes the listeners, ends watches and lock waits, and waits for each connection
+    /// to close. Until then, a request may still be on its way.
     pub(crate) async fn stop(&self) {
-        match CONNECTIONS_MAX - self.connections.available_permits() {
+        match self.open_connections() {
             0 => {}
             open => log(format_args!(
                 "closing all client connections ({open}), because the gateway is stopping"
@@ -81,15 +86,22 @@ impl Server {
         }
         self.gateway.begin_stop();
         let drained = async {
-            // The last pause lets the connections send their last bytes.
-            let mut is_busy = true;
-            while is_busy {
-                let ledger = &self.gateway.ledger;
-                is_busy = ledger.used(Resource::Requests) + ledger.used(Resource::ResponseBytes) > 0;
+            loop {
+                // The first pause lets the listeners empty their accept queues.
                 tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
+                // The cleanup after a lock wait is a request that outlives its connection.
+                if self.open_connections() + self.gateway.ledger.used(Resource::Requests) == 0 {
+                    break;
+                }
             }
         };
-        let _ = tokio::time::timeout(DRAIN_TIME, drained).await;
+        if tokio::time::timeout(DRAIN_TIME, drained).await.is_err() {
+            log(format_args!(
+                "the shutdown limit of {DRAIN_TIME:?} has passed: dropping the remaining connections ({}) and requests ({})",
+                self.open_connections(),
+                self.gateway.ledger.used(Resource::Requests)
+            ));
+        }
     }
 
     /// Not an `async fn`, so that a gRPC call gets its own small future, which is moved several times

@@ -128,11 +128,15 @@ impl Port {
 
     /// Accepts connections until the server stops.
     pub(crate) async fn serve(self, server: Arc<Server>) {
-        loop {
+        // Closing the listener would reset the connections in its queue, so those are still accepted.
+        let mut late_accepts: u32 = 0;
+        while late_accepts < BACKLOG {
             let accepted = tokio::select! {
+                biased;
                 accepted = self.listener.accept() => accepted,
                 () = server.gateway.stopping() => return,
             };
+            late_accepts += u32::from(server.gateway.is_stopping());
             match (accepted, Arc::clone(&server.connections).try_acquire_owned()) {
                 (Ok((socket, origin)), Ok(permit)) => {
                     let served = connection::serve(Arc::clone(&server), socket, origin, self.config.clone());

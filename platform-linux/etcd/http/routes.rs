@@ -4,9 +4,10 @@
 use futures_util::future::BoxFuture;
 
 use crate::api::{
-    Caller, access, auth, cluster, election, health, kv, lease, lock, maintenance, snapshot, watch,
+    Caller, access, auth, cluster, election, health, keep_alive, kv, lease, lock, maintenance, snapshot,
+    watch,
 };
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::wire::{Encoded, Inbound, Incoming, Outbox, Wire};
 
 pub(super) type Unary = for<'a> fn(&'a Caller, Incoming, Wire) -> BoxFuture<'a, Result<Encoded>>;
@@ -60,7 +61,19 @@ macro_rules! unary {
     };
 }
 
+/// A shutdown ends an `endless:` stream at once, and lets the others finish.
 macro_rules! streaming {
+    (endless: $call:path) => {
+        Handler::Streaming(|caller, requests, outbox| {
+            Box::pin(async move {
+                tokio::select! {
+                    biased;
+                    () = caller.gateway.stopping() => Err(Error::Stopped),
+                    ended = $call(caller, requests, outbox) => ended,
+                }
+            })
+        })
+    };
     (root: $call:path) => {
         Handler::Streaming(|caller, requests, outbox| {
             Box::pin(async move {
@@ -87,10 +100,10 @@ pub(super) const ROUTES: &[Route] = routes! {
     "/etcdserverpb.KV/Txn" "/kv/txn" => unary!(kv::txn),
     "/etcdserverpb.KV/DeleteRange" "/kv/deleterange" => unary!(kv::delete),
     "/etcdserverpb.KV/Compact" "/kv/compaction" => unary!(root: kv::compact),
-    "/etcdserverpb.Watch/Watch" "/watch" => streaming!(watch::watch),
+    "/etcdserverpb.Watch/Watch" "/watch" => streaming!(endless: watch::watch),
     "/etcdserverpb.Lease/LeaseGrant" "/lease/grant" => unary!(lease::grant),
     "/etcdserverpb.Lease/LeaseRevoke" "/lease/revoke" "/kv/lease/revoke" => unary!(lease::revoke),
-    "/etcdserverpb.Lease/LeaseKeepAlive" "/lease/keepalive" => streaming!(lease::keep_alive),
+    "/etcdserverpb.Lease/LeaseKeepAlive" "/lease/keepalive" => streaming!(keep_alive::serve),
     "/etcdserverpb.Lease/LeaseTimeToLive" "/lease/timetolive" "/kv/lease/timetolive"
         => unary!(lease::time_to_live),
     "/etcdserverpb.Lease/LeaseLeases" "/lease/leases" "/kv/lease/leases" => unary!(lease::leases),
@@ -99,7 +112,7 @@ pub(super) const ROUTES: &[Route] = routes! {
     "/v3electionpb.Election/Campaign" "/election/campaign" => unary!(election::campaign),
     "/v3electionpb.Election/Proclaim" "/election/proclaim" => unary!(election::proclaim),
     "/v3electionpb.Election/Leader" "/election/leader" => unary!(election::leader),
-    "/v3electionpb.Election/Observe" "/election/observe" => streaming!(election::observe),
+    "/v3electionpb.Election/Observe" "/election/observe" => streaming!(endless: election::observe),
     "/v3electionpb.Election/Resign" "/election/resign" => unary!(election::resign),
     "/etcdserverpb.Cluster/MemberList" "/cluster/member/list" => unary!(cluster::list),
     "/etcdserverpb.Cluster/MemberRemove" "/cluster/member/remove" => unary!(cluster::remove),
@@ -128,7 +141,7 @@ pub(super) const ROUTES: &[Route] = routes! {
     "/etcdserverpb.Auth/RoleGrantPermission" "/auth/role/grant" => unary!(auth::grant_permission),
     "/etcdserverpb.Auth/RoleRevokePermission" "/auth/role/revoke" => unary!(auth::revoke_permission),
     "/grpc.health.v1.Health/Check" => unary!(health::check),
-    "/grpc.health.v1.Health/Watch" => streaming!(health::watch),
+    "/grpc.health.v1.Health/Watch" => streaming!(endless: health::watch),
 };
 
 /// Unsupported RPCs: the gRPC and JSON path prefixes, and what to do instead.

@@ -25,6 +25,16 @@ impl BatchSize {
         revisions: 1_000,
         bytes: 1 << 20,
     };
+
+    const SHARE_BYTES_MIN: usize = 16 << 10;
+
+    /// One watch's share, so that a round over many lagging watches does not keep the others waiting.
+    pub(super) fn shared_by(self, watches: usize) -> Self {
+        Self {
+            bytes: (self.bytes / watches).max(Self::SHARE_BYTES_MIN),
+            ..self
+        }
+    }
 }
 
 /// The shared budget for one stream's background reads. Together they get the size of one batch, so that

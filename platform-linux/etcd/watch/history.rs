@@ -24,8 +24,11 @@ use crate::limits::Account;
 use crate::store::{Lanes, Store};
 
 /// Clients resume their watches one by one, so gathering checks for new arrivals at this interval. If
-/// there are none, and no scan is running, the scan starts.
+/// there are none, no watch is being created, and no scan is running, the scan starts.
 const QUIET_TIME: Duration = Duration::from_millis(2);
+
+/// After several arrivals another one is likely, so each adds a quiet interval, up to this many.
+const QUIET_INTERVALS_MAX: usize = 3;
 
 /// The longest wait for further watches. Each running scan adds as much, up to `BUSY_SCANS`.
 const GATHER_TIME: Duration = Duration::from_millis(100);
@@ -34,6 +37,11 @@ const BUSY_SCANS: u32 = 8;
 /// How often a scan checks whether its watches still exist.
 const CANCEL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// Stands for a resuming watch whose creation is waiting for the leader.
+pub(crate) struct Announcement {
+    _counted: Arc<()>,
+}
+
 pub(super) struct History {
     store: Arc<Store>,
     account: Arc<Account>,
@@ -41,6 +49,8 @@ pub(super) struct History {
     /// A waiting watch is in the middle of catching up, and would fall further behind with each long wait.
     is_urgent: AtomicBool,
     running: AtomicU32,
+    /// Each further reference is an `Announcement`.
+    announced: Arc<()>,
 }
 
 impl fmt::Debug for History {
@@ -57,7 +67,14 @@ impl History {
             waiting: Mutex::default(),
             is_urgent: AtomicBool::new(false),
             running: AtomicU32::new(0),
+            announced: Arc::default(),
         })
+    }
+
+    pub(super) fn announce(&self) -> Announcement {
+        Announcement {
+            _counted: Arc::clone(&self.announced),
+        }
     }
 
     fn waiting(&self) -> MutexGuard<'_, Vec<Member>> {
@@ -90,11 +107,13 @@ impl History {
     }
 
     async fn gather(self: Arc<Self>) {
-        let began = Instant::now();
+        let (began, mut quiet_intervals): (Instant, usize) = (Instant::now(), 0);
         loop {
             let before = self.waiting().len();
             sleep(QUIET_TIME).await;
-            let more_arrive = self.waiting().len() > before;
+            let is_quiet: bool = self.waiting().len() == before && Arc::strong_count(&self.announced) == 1;
+            quiet_intervals = if is_quiet { quiet_intervals + 1 } else { 0 };
+            let more_arrive: bool = quiet_intervals < before.min(QUIET_INTERVALS_MAX);
             let running = self.running.load(Ordering::Relaxed).min(BUSY_SCANS);
             let hurries = running < BUSY_SCANS && self.is_urgent.load(Ordering::Relaxed);
             if hurries || began.elapsed() >= GATHER_TIME * (running + u32::from(more_arrive)) {

@@ -19,6 +19,7 @@ mod subscription;
 
 pub(crate) use batch::BatchSize;
 pub(crate) use feed::Feed;
+pub(crate) use history::Announcement;
 pub(crate) use pacing::Pacer;
 pub(crate) use selection::Selection;
 pub(crate) use subscription::Subscription;

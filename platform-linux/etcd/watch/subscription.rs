@@ -11,6 +11,7 @@ use tokio::sync::oneshot;
 use super::WatchId;
 use super::batch::{Backlog, Batch, BatchSize};
 use super::feed::{Feed, Inbox, Interest, Registration};
+use super::history::Announcement;
 use super::matches::Matches;
 use super::reader::Reader;
 use super::selection::Selection;
@@ -43,6 +44,11 @@ impl Subscription {
             backlog: Backlog::default(),
             watches: HashMap::new(),
         }
+    }
+
+    /// Announces a watch that may need the history, so that the next scan waits for it.
+    pub(crate) fn announce(&self) -> Announcement {
+        self.feed.history.announce()
     }
 
     /// Adds a watch with an unused id. `revision` is one that the store has reached.
@@ -138,9 +144,12 @@ impl Subscription {
         }
     }
 
-    /// The next events of a watch that is behind `horizon`. `None` while it waits for the history or for
-    /// memory. Try again when `wait_for_events` returns.
+    /// A watch's next events up to `horizon`. `None` if it has none, or while it waits for the history or
+    /// for memory. Try again when `wait_for_events` returns.
     pub(crate) fn read(&mut self, id: WatchId, horizon: u64, size: BatchSize) -> Result<Option<Batch>> {
+        let Some(from) = self.inbox.due().get(&id).copied().filter(|&from| from <= horizon) else {
+            return Ok(None);
+        };
         let watch = self
             .watches
             .get_mut(&id)
@@ -150,10 +159,10 @@ impl Subscription {
             self.inbox.due().remove(&id);
             return Ok(None);
         }
-        let from = self.inbox.due()[&id];
+        let share: BatchSize = size.shared_by(self.inbox.due().len());
         let batch = match watch.pending.take() {
             Some(mut batch) => Some(batch.try_recv().unwrap_or(Err(Error::Stopped))?),
-            None => watch.reader.try_read(from, horizon, size)?,
+            None => watch.reader.try_read(from, horizon, share)?,
         };
         if let Some(batch) = batch {
             let Reader {

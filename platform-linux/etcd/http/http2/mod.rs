@@ -16,9 +16,9 @@ use futures_util::future::BoxFuture;
 use h2::server::{Builder, Connection, SendResponse};
 use h2::{RecvStream, SendStream};
 use http_body_util::BodyExt;
-use hyper::HeaderMap;
 use hyper::body::{Body, Frame};
 use hyper::header::CONTENT_LENGTH;
+use hyper::{HeaderMap, Method};
 pub(super) use inbound::BufferedBody;
 use tonic::Status;
 
@@ -62,7 +62,8 @@ pub(super) fn transport_error(error: h2::Error) -> Error {
     Error::Transport(Status::from_error(error.into()))
 }
 
-/// Serves requests until the connection ends. Once `stopping` resolves, it accepts no new ones.
+/// Serves requests until the connection ends. Once `stopping` resolves, it sends GOAWAY and a ping, and
+/// accepts only the requests that precede the ping's acknowledgement (RFC 9113, section 6.8).
 pub(super) async fn serve(
     stream: Corked,
     streams_max: u32,
@@ -78,7 +79,8 @@ pub(super) async fn serve(
             accepted = connection.accept() => {
                 let Some(accepted) = accepted else { return Ok(()) };
                 let (request, reply): (hyper::Request<RecvStream>, SendResponse<Bytes>) = accepted?;
-                tokio::spawn(respond(handle(request.map(RequestBody::Http2)), reply));
+                let is_head: bool = request.method() == Method::HEAD;
+                tokio::spawn(respond(handle(request.map(RequestBody::Http2)), reply, is_head));
             }
             () = &mut stopping, if !is_stopping => {
                 is_stopping = true;
@@ -95,6 +97,7 @@ pub(super) async fn serve(
 async fn respond(
     handler: BoxFuture<'static, Response>,
     mut reply: SendResponse<Bytes>,
+    is_head: bool,
 ) -> Result<(), h2::Error> {
     let (mut head, mut body) = tokio::select! {
         biased;
@@ -105,6 +108,7 @@ async fn respond(
     if let Some(length) = body.size_hint().exact().filter(|_| !has_ended) {
         head.headers.insert(CONTENT_LENGTH, length.into());
     }
+    has_ended |= is_head;
     let mut stream: SendStream<Bytes> =
         reply.send_response(hyper::Response::from_parts(head, ()), has_ended)?;
     while !has_ended {
