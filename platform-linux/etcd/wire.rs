@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use bytes::{BufMut, Bytes};
+use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use memmap2::{Advice, MmapMut};
@@ -29,6 +29,9 @@ const OVERHEAD_BYTES: usize = 256;
 
 /// Messages from this size use huge pages, because page faults would cost more than the encoding.
 const HUGE_BYTES_MIN: usize = 4 << 20;
+
+/// The address space that a large message reserves at least while it grows.
+const HUGE_GROWTH_BYTES: usize = 64 << 20;
 
 /// gRPC's message prefix: a compression flag, and a 32-bit length.
 pub(crate) const GRPC_PREFIX_BYTES: usize = 5;
@@ -65,7 +68,8 @@ pub(crate) async fn single_request<M: Message>(mut requests: Inbound) -> Result<
 /// The bytes of a response.
 pub(crate) enum Encoded {
     Heap(Vec<u8>),
-    HugePages(MmapMut),
+    /// The mapping, and its used length. The rest is untouched, and takes no memory.
+    HugePages(MmapMut, usize),
 }
 
 impl Deref for Encoded {
@@ -74,15 +78,71 @@ impl Deref for Encoded {
     fn deref(&self) -> &[u8] {
         match self {
             Self::Heap(bytes) => bytes,
-            Self::HugePages(bytes) => bytes,
+            Self::HugePages(bytes, length) => &bytes[..*length],
         }
     }
 }
 
-fn write_grpc(message: &impl Message, length: usize, mut buffer: impl BufMut) {
-    buffer.put_u8(0);
-    buffer.put_u32(length as u32);
-    message.encode(&mut buffer).expect("the length was measured");
+/// Encodes one gRPC message from parts. In protobuf, concatenated messages merge their fields.
+pub(crate) struct GrpcWriter(Encoded);
+
+impl GrpcWriter {
+    pub(crate) fn new() -> Self {
+        Self::starting_with(&[0; GRPC_PREFIX_BYTES], 0)
+    }
+
+    fn starting_with(start: &[u8], spare_bytes: usize) -> Self {
+        let capacity: usize = start.len() + spare_bytes;
+        if capacity >= HUGE_BYTES_MIN
+            && let Ok(mut bytes) = MmapMut::map_anon(capacity)
+        {
+            // Small pages work too.
+            let _ = bytes.advise(Advice::HugePage);
+            bytes[..start.len()].copy_from_slice(start);
+            return Self(Encoded::HugePages(bytes, start.len()));
+        }
+        let mut bytes: Vec<u8> = Vec::with_capacity(capacity.min(HUGE_BYTES_MIN));
+        bytes.extend_from_slice(start);
+        Self(Encoded::Heap(bytes))
+    }
+
+    pub(crate) fn append(&mut self, part: &impl Message) {
+        let end: usize = self.0.len() + part.encoded_len();
+        let must_move: bool = match &self.0 {
+            // A longer one is on the heap because its mapping has failed.
+            Encoded::Heap(bytes) => bytes.len() < HUGE_BYTES_MIN && end >= HUGE_BYTES_MIN,
+            Encoded::HugePages(bytes, _) => end > bytes.len(),
+        };
+        if must_move {
+            *self = Self::starting_with(&self.0, end.max(HUGE_GROWTH_BYTES));
+        }
+        self.write(part);
+    }
+
+    fn write(&mut self, part: &impl Message) {
+        match &mut self.0 {
+            Encoded::Heap(bytes) => part.encode(bytes),
+            Encoded::HugePages(bytes, length) => {
+                let (capacity, mut spare): (usize, &mut [u8]) = (bytes.len(), &mut bytes[*length..]);
+                part.encode(&mut spare).map(|()| *length = capacity - spare.len())
+            }
+        }
+        .expect("the length was measured");
+    }
+
+    pub(crate) fn finish(mut self) -> Encoded {
+        let length: u32 = (self.0.len() - GRPC_PREFIX_BYTES) as u32;
+        let bytes: &mut [u8] = match &mut self.0 {
+            Encoded::Heap(bytes) => {
+                // The quota is charged by length, so keep no spare capacity.
+                bytes.shrink_to_fit();
+                bytes
+            }
+            Encoded::HugePages(bytes, _) => bytes,
+        };
+        bytes[1..GRPC_PREFIX_BYTES].copy_from_slice(&length.to_be_bytes());
+        self.0
+    }
 }
 
 impl Wire {
@@ -90,18 +150,10 @@ impl Wire {
     pub(crate) fn encode(self, message: &impl Message) -> Encoded {
         match self {
             Self::Grpc => {
-                let length = message.encoded_len();
-                if length >= HUGE_BYTES_MIN
-                    && let Ok(mut bytes) = MmapMut::map_anon(GRPC_PREFIX_BYTES + length)
-                {
-                    // Small pages work too.
-                    let _ = bytes.advise(Advice::HugePage);
-                    write_grpc(message, length, &mut bytes[..]);
-                    return Encoded::HugePages(bytes);
-                }
-                let mut bytes = Vec::with_capacity(GRPC_PREFIX_BYTES + length);
-                write_grpc(message, length, &mut bytes);
-                Encoded::Heap(bytes)
+                let mut writer: GrpcWriter =
+                    GrpcWriter::starting_with(&[0; GRPC_PREFIX_BYTES], message.encoded_len());
+                writer.write(message);
+                writer.finish()
             }
             Self::Json => {
                 let mut text = String::new();
@@ -231,5 +283,34 @@ impl Outbox {
         self.queue
             .send(Ok(with_guard(bytes, (claim.into_unsent(), permit))))
             .map_err(|_| Error::Stopped)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message as _;
+
+    use super::*;
+    use crate::proto::{KeyValue, RangeResponse};
+
+    #[test]
+    fn message_in_parts_equals_the_whole_across_each_growth() {
+        let response = |count: usize| RangeResponse {
+            kvs: vec![
+                KeyValue {
+                    value: vec![7; 3 << 20].into(),
+                    ..KeyValue::default()
+                };
+                count
+            ],
+            ..RangeResponse::default()
+        };
+        for count in [0, 1, 2, 24] {
+            let mut writer: GrpcWriter = GrpcWriter::new();
+            (0..count).for_each(|_| writer.append(&response(1)));
+            let whole: Vec<u8> = response(count).encode_to_vec();
+            let expected: Vec<u8> = [&[0][..], &(whole.len() as u32).to_be_bytes(), &whole].concat();
+            assert!(*writer.finish() == expected && *Wire::Grpc.encode(&response(count)) == expected);
+        }
     }
 }

@@ -44,7 +44,11 @@ impl Route {
 }
 
 /// With `root:`, only root may make the call. Otherwise any permission check is up to the handler.
+/// With `encoded:`, the handler does its own decoding and encoding.
 macro_rules! unary {
+    (encoded: $call:path) => {
+        Handler::Unary(|caller, request, wire| Box::pin($call(caller, request, wire)))
+    };
     (root: $call:path) => {
         Handler::Unary(|caller, request, wire| {
             Box::pin(async move {
@@ -94,7 +98,7 @@ macro_rules! routes {
 }
 
 pub(super) const ROUTES: &[Route] = routes! {
-    "/etcdserverpb.KV/Range" "/kv/range" => unary!(kv::range),
+    "/etcdserverpb.KV/Range" "/kv/range" => unary!(encoded: kv::encoded_range),
     "/etcdserverpb.KV/RangeStream" => streaming!(kv::range_stream),
     "/etcdserverpb.KV/Put" "/kv/put" => unary!(kv::put),
     "/etcdserverpb.KV/Txn" "/kv/txn" => unary!(kv::txn),

@@ -140,7 +140,7 @@ impl Store {
             mut results,
             ..
         } = match self
-            .collect_while(requester.account, in_flight, |_| false, is_small)
+            .collect_while(requester.account, in_flight, |_| false, is_small, &mut None)
             .await?
         {
             Some(reply) => reply,

@@ -33,7 +33,7 @@ use ostrakon_linux::kv::{
     StoreStatus, Usage,
 };
 pub(crate) use private::{MetadataStamp, PrivateValues, Slot};
-pub(crate) use reply::{OpResult, Reply};
+pub(crate) use reply::{EntrySink, OpResult, Reply};
 pub(crate) use span::{NO_END, Span, above_prefix};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
@@ -250,11 +250,22 @@ impl Store {
         Ok(self.in_flight(answer, lanes))
     }
 
-    pub(crate) async fn txn(
+    pub(crate) fn txn(
         &self,
         requester: Requester<'_>,
         compares: &[kv::Compare<'_>],
         lists: [&[Op<'_>]; 2],
+    ) -> impl Future<Output = Result<Reply>> {
+        self.txn_into(requester, compares, lists, None)
+    }
+
+    /// A `sink` gets the entries instead of the reply.
+    pub(crate) async fn txn_into(
+        &self,
+        requester: Requester<'_>,
+        compares: &[kv::Compare<'_>],
+        lists: [&[Op<'_>]; 2],
+        mut sink: Option<&mut dyn EntrySink>,
     ) -> Result<Reply> {
         let [then, otherwise] = lists;
         let request = Request::Txn {
@@ -279,13 +290,14 @@ impl Store {
             // A write must not be sent twice.
             let may_grow = |collected: usize| -> bool { proposal.is_some() || turn.allows(collected) };
             if let Some(reply) = self
-                .collect_while(account, in_flight, changes, may_grow)
+                .collect_while(account, in_flight, changes, may_grow, &mut sink)
                 .await
                 .transpose()
             {
                 break reply;
             }
             drop(copy);
+            sink.iter_mut().for_each(|sink| sink.discard());
             turn.wait().await;
         };
         if let Some(mut proposal) = proposal {

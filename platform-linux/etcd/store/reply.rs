@@ -32,6 +32,14 @@ pub(crate) struct OpResult {
     pub(crate) more: bool,
 }
 
+/// Takes a response's entries as they arrive. They are still charged to the `Reply`.
+pub(crate) trait EntrySink: Send {
+    fn begin(&mut self, revision: u64);
+    fn add(&mut self, entry: Entry);
+    /// The read was cancelled, and will begin again in its turn.
+    fn discard(&mut self);
+}
+
 enum Step {
     Part(Result<Part, kv::Error>),
     End,
@@ -61,7 +69,7 @@ impl Store {
     /// Reads the response to a request other than a write transaction.
     pub(super) async fn collect(&self, account: &Arc<Account>, in_flight: InFlight<'_>) -> Result<Reply> {
         let reply: Option<Reply> = self
-            .collect_while(account, in_flight, |_| false, |_| true)
+            .collect_while(account, in_flight, |_| false, |_| true, &mut None)
             .await?;
         Ok(reply.ok_or(kv::Error::BadAnswer)?)
     }
@@ -74,6 +82,7 @@ impl Store {
         mut in_flight: InFlight<'_>,
         changes: impl Fn(bool) -> bool,
         mut may_grow: impl FnMut(usize) -> bool,
+        sink: &mut Option<&mut dyn EntrySink>,
     ) -> Result<Option<Reply>> {
         let mut reply = Reply {
             revision: 0,
@@ -94,7 +103,9 @@ impl Store {
             if matches!(part, Ok(Part::Outcome { succeeded, .. }) if changes(succeeded)) {
                 in_flight.stopwatch.stop(&self.link, &self.meters.changes);
             }
-            let taken = part.map_err(Error::from).and_then(|part| reply.add_part(part));
+            let taken = part
+                .map_err(Error::from)
+                .and_then(|part| reply.add_part(part, sink));
             match taken {
                 // The write was applied, but clients take these errors to mean that it was not.
                 Err(Error::TooManyRequests | Error::Compacted(_) | Error::Outdated)
@@ -111,13 +122,19 @@ impl Store {
 }
 
 impl Reply {
-    fn add_part(&mut self, part: Part) -> Result<()> {
+    fn add_part(&mut self, part: Part, sink: &mut Option<&mut dyn EntrySink>) -> Result<()> {
         match part {
-            Part::Outcome { revision, succeeded } => (self.revision, self.succeeded) = (revision, succeeded),
+            Part::Outcome { revision, succeeded } => {
+                (self.revision, self.succeeded) = (revision, succeeded);
+                sink.iter_mut().for_each(|sink| sink.begin(revision));
+            }
             Part::Entry(_, entry) => {
                 self.claim
                     .grow(size_of::<Entry>() + entry.key.len() + entry.value.len())?;
-                self.pending_entries.push(entry);
+                match sink {
+                    Some(sink) => sink.add(entry),
+                    None => self.pending_entries.push(entry),
+                }
             }
             Part::Done { count, more } => self.results.push(OpResult {
                 entries: std::mem::take(&mut self.pending_entries),

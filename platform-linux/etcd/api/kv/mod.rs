@@ -1,4 +1,4 @@
-//! etcd's `KV` service. Ranges, puts and deletions run as transactions, except for a plain `get`.
+//! etcd's `KV` service. Ranges, puts and deletions run as transactions, except for a plain `get` or `list`.
 //!
 //! A transaction is validated (`request`), authorized (`permissions`), and sent to the store (`flat`).
 //! One that nests, or keeps a key's value or lease, is first resolved with extra reads (`guarded`).
@@ -8,6 +8,7 @@ mod condition;
 mod flat;
 mod get;
 mod guarded;
+mod list;
 mod overlap;
 mod permissions;
 mod read;
@@ -28,10 +29,20 @@ use crate::proto::{
     RequestOp, ResponseOp, TxnRequest, TxnResponse,
 };
 use crate::store::{Lanes, lease_id};
+use crate::wire::{Encoded, Incoming, Wire};
 use flat::Plan;
 use permissions::TxnPermissions;
 use request::Txn;
 pub(crate) use stream::range_stream;
+
+/// Like `range`, but may encode the response while it arrives.
+pub(crate) async fn encoded_range(caller: &Caller, request: Incoming, wire: Wire) -> Result<Encoded> {
+    let request: RangeRequest = request.decode()?;
+    if wire == Wire::Grpc && list::is_list(&request) {
+        return Box::pin(list::list(caller, &request)).await;
+    }
+    Ok(wire.encode(&range(caller, request).await?))
+}
 
 pub(crate) async fn range(caller: &Caller, request: RangeRequest) -> Result<RangeResponse> {
     if get::is_get(&request) {
