@@ -20,7 +20,7 @@ use crate::peers::{Etcd, EtcdOptions, etcd_version};
 use crate::report::{CHART, number, percentiles};
 use figure::{Column, Figure, rows};
 use go::{Client, Load, Times};
-use loads::{IMPORTED, LARGE_READS, PUTS, READ, SLOW_DISK, SMALL_REQUESTS};
+use loads::{IMPORTED, LARGE_READS, PUTS, RANGE, READ, SLOW_DISK, SMALL_REQUESTS};
 use system::{Setup, System};
 
 const DISK_DELAY: Duration = Duration::from_millis(1);
@@ -132,6 +132,7 @@ fn measure(
         }
     }
     drop(system);
+    measure_beyond_cache(bench, client, setup, results)?;
     results.slow_disk =
         Meter::at_leader(bench, client, &System::start(bench, setup, DISK_DELAY)?)?.rates(&SLOW_DISK)?;
     // Each member of etcd restores by itself, so three take as long as one.
@@ -143,6 +144,17 @@ fn measure(
             .large
             .push(Figure::latency("import of a snapshot with 500,000 keys", &[time]));
     }
+    Ok(())
+}
+
+/// etcd has no such limit: it reads through the kernel's page cache.
+fn measure_beyond_cache(bench: &Bench, client: &Client, setup: Setup, results: &mut Results) -> Result<()> {
+    const NAME: &str = "a range of 40 MB, with a 30 MiB store cache";
+    let system: System = System::start_with(bench, setup, Duration::ZERO, &["--store-cache=30M"])?;
+    let mut meter: Meter<'_> = Meter::at_leader(bench, client, &system)?;
+    client.fill(system.addr(meter.host), RANGE.keys)?;
+    results.large.push(Figure::latency(NAME, &meter.run(RANGE)?.each));
+    results.memory.push(meter.peak(&format!("only {NAME}")));
     Ok(())
 }
 

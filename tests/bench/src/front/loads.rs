@@ -26,6 +26,7 @@ const WRITTEN: Keys = keys("/written/", 100_000, 256);
 const CHANGED: Keys = keys("/changed/", 1_000, 300);
 
 pub(super) const PUTS: Load = load(Kind::Put, 64, 8, WRITTEN);
+pub(super) const RANGE: Load = load(Kind::Range, 1, 1, LONG);
 
 pub(super) const SLOW_DISK: [(&str, Load); 4] = [
     ("puts, 1 client", load(Kind::Put, 1, 1, WRITTEN)),
@@ -63,7 +64,7 @@ pub(super) const LARGE_READS: [(&str, Load); 6] = [
         "20 pages of 500 keys, out of 200,000",
         load(Kind::List, 1, 1, keys("/listed/", 200_000, 150)),
     ),
-    ("a range of 40 MB", load(Kind::Range, 1, 1, LONG)),
+    ("a range of 40 MB", RANGE),
     (
         "a non-root put on a lease with 10,000 keys",
         load(Kind::Leased, 1, 1, keys("/leased/", 10_000, 100)),

@@ -49,7 +49,18 @@ pub(super) enum System {
 
 impl System {
     pub(super) fn start(bench: &Bench, setup: Setup, disk_delay: Duration) -> Result<Self> {
+        Self::start_with(bench, setup, disk_delay, &[])
+    }
+
+    /// Only ostrakon gets the `options`.
+    pub(super) fn start_with(
+        bench: &Bench,
+        setup: Setup,
+        disk_delay: Duration,
+        options: &[&str],
+    ) -> Result<Self> {
         let delay: String = format!("--io-delay-ms={}", disk_delay.as_millis());
+        let options: Vec<&str> = [options, &[&delay]].concat();
         let etcd = |members: u16| {
             Etcd::start_with(
                 bench,
@@ -60,8 +71,8 @@ impl System {
             )
         };
         match setup {
-            Setup::OneDisk => Self::one_disk(bench, &[&delay]),
-            Setup::Replicas => Self::replicas(bench, delay).map(Self::Copies),
+            Setup::OneDisk => Self::one_disk(bench, &options),
+            Setup::Replicas => Self::replicas(bench, options.join(" ")).map(Self::Copies),
             Setup::OneMember => etcd(1).map(Self::Etcd),
             Setup::ThreeMembers => etcd(3).map(Self::Etcd),
         }
