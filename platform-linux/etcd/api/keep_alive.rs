@@ -33,13 +33,16 @@ const BACKLOG_MAX: usize = 65_536;
 /// A backlog is renewed and answered in parts of this many keep-alives.
 const RESPONSES_AT_ONCE: usize = 512;
 
+/// A part that takes this long has probably waited for a failover.
+const LEADER_STALL_TIME: Duration = Duration::from_millis(500);
+
 /// How many store requests one stream sends concurrently, so that they can share a log write.
 const REQUESTS_AT_ONCE: usize = 64;
 
 /// Each store request needs a few KiB while it waits. So all streams share these, beyond their first.
 static FURTHER_REQUESTS: Semaphore = Semaphore::const_new(4 * REQUESTS_AT_ONCE);
 
-/// At shutdown, the stream ends once it has responded and is idle. So a single keep-alive still succeeds.
+/// At shutdown, the stream ends after the requests that have arrived. So a single keep-alive still succeeds.
 pub(crate) async fn serve(caller: &Caller, requests: Inbound, outbox: &Outbox) -> Result<()> {
     let mut requests: Pipeline = Pipeline::new(requests, &caller.account);
     let mut has_responded: bool = false;
@@ -51,23 +54,31 @@ pub(crate) async fn serve(caller: &Caller, requests: Inbound, outbox: &Outbox) -
             () = caller.gateway.grace_ended() => return Err(Error::Stopped),
         };
         let Some(backlog) = backlog else { return Ok(()) };
+        let is_last: bool = caller.gateway.is_stopping();
         let mut rest: &[LeaseName] = &backlog.messages;
         while !rest.is_empty() {
             // Boxed, so that an idle stream stays small.
             Box::pin(respond(caller, &mut rest, outbox)).await?;
         }
         has_responded = true;
+        if is_last {
+            return match requests.next::<LeaseName>(1).now_or_never() {
+                Some(Ok(None)) => Ok(()),
+                _ => Err(Error::Stopped),
+            };
+        }
     }
 }
 
 /// Responds to keep-alives, and removes them from `rest`. Returns early if its renewals can no longer be
-/// shared, because the client has stalled or memory is short.
+/// shared, because the client or the leader has stalled, or memory is short.
 async fn respond(caller: &Caller, rest: &mut &[LeaseName], outbox: &Outbox) -> Result<()> {
     let mut renewals: HashMap<i64, Renewal> = HashMap::new();
     let mut memory: Claim = caller.account.open(Resource::StreamBytes);
-    let (mut revision, mut stalled): (u64, Duration) = (0, Duration::ZERO);
+    let (mut revision, mut stalled): (Option<u64>, Duration) = (None, Duration::ZERO);
     while let Some(first) = rest.first() {
         let part: &[LeaseName] = &rest[..rest.len().min(RESPONSES_AT_ONCE)];
+        let began: Instant = Instant::now();
         let due: Vec<i64> = take_due(part, &mut renewals);
         // Complete these renewals first, so that a slow reader holds no request slot.
         if due.first() == Some(&first.id) {
@@ -78,7 +89,9 @@ async fn respond(caller: &Caller, rest: &mut &[LeaseName], outbox: &Outbox) -> R
             let Some(renewal) = renewals.get(&lease.id) else {
                 break;
             };
-            revision = revision.max(renewal.revision);
+            // A shared renewal must not report a later revision, at which its lease may be gone.
+            revision = revision.or((renewal.ttl > 0).then_some(renewal.revision));
+            let revision: u64 = revision.unwrap_or(renewal.revision);
             stalled += outbox.send_timed(renewal.response(caller, revision)).await?;
             *rest = &rest[1..];
             if stalled >= STALL_TIME {
@@ -86,7 +99,8 @@ async fn respond(caller: &Caller, rest: &mut &[LeaseName], outbox: &Outbox) -> R
             }
         }
         let bytes: usize = renewals.capacity() * size_of::<(i64, Renewal)>();
-        if memory.grow(bytes.saturating_sub(memory.amount())).is_err() {
+        if began.elapsed() >= LEADER_STALL_TIME || memory.grow(bytes.saturating_sub(memory.amount())).is_err()
+        {
             break;
         }
     }

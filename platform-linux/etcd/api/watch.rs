@@ -4,7 +4,7 @@
 //! revision that the gateway has completely received. Clients resume from the revision in a progress
 //! notification, so one is sent only when its watches are exactly at the horizon.
 //!
-//! A round pauses while the client is slow. Requests are handled meanwhile, so they never wait for events.
+//! A round pauses while the client is slow. Requests are handled meanwhile, so they do not wait for its end.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -80,8 +80,9 @@ struct Stream<'a> {
     subscription: Subscription,
     watches: BTreeMap<WatchId, Watch>,
     next_id: WatchId,
-    /// The client has requested a progress notification, which waits until all watches have caught up.
-    owes_progress: bool,
+    /// The revisions that the oldest and the newest open progress request must cover. A notification waits
+    /// until all watches have caught up. Later requests do not postpone it.
+    owed_progress: Option<(u64, u64)>,
     /// The round that waits for the client to read.
     paused: Option<Round>,
     /// The current round or the previous one has paused.
@@ -108,7 +109,7 @@ pub(crate) async fn watch(caller: &Caller, requests: Inbound, outbox: &Outbox) -
         subscription: caller.subscribe(),
         watches: BTreeMap::new(),
         next_id: 0,
-        owes_progress: false,
+        owed_progress: None,
         paused: None,
         is_lagging: false,
         next_horizon: None,
@@ -193,7 +194,8 @@ impl Stream<'_> {
         } else if request.progress_request.is_some() && !self.watches.is_empty() {
             // The notification must cover every write acknowledged so far, through any gateway.
             let (revision, _) = self.caller.store().usage(&self.caller.account).await?;
-            (self.next_horizon, self.owes_progress, self.baseline) = (Some(revision), true, None);
+            self.owed_progress.get_or_insert((revision, revision)).1 = revision;
+            (self.next_horizon, self.baseline) = (Some(revision), None);
             self.deliver().await?;
         }
         Ok(())
@@ -255,8 +257,9 @@ impl Stream<'_> {
         // Check compaction here, because the event cache may still hold compacted revisions.
         if from < oldest {
             return self.cancel(id, oldest).await;
-        } else if from <= revision || self.owes_progress {
+        } else if from <= revision || self.owed_progress.is_some() {
             // A pending progress notification must not report a revision from before this watch was created.
+            self.owed_progress = self.owed_progress.and(Some((revision, revision)));
             self.next_horizon = Some(revision);
         }
         Ok(())
@@ -324,7 +327,7 @@ impl Stream<'_> {
         self.subscription.remove(id);
         if self.watches.is_empty() {
             // The feed may have stopped, and would then reach no horizon.
-            (self.paused, self.next_horizon, self.owes_progress) = (None, None, false);
+            (self.paused, self.next_horizon, self.owed_progress) = (None, None, None);
         }
         let response = self.response(id, self.current_revision());
         self.respond(WatchResponse {
@@ -390,8 +393,11 @@ impl Stream<'_> {
             return Ok(());
         }
         self.is_lagging = round.has_paused;
-        if self.owes_progress && self.next_horizon.is_none() && self.subscription.is_caught_up(horizon) {
-            self.owes_progress = false;
+        if let Some((oldest, newest)) = self.owed_progress
+            && oldest <= horizon
+            && self.subscription.is_caught_up(horizon)
+        {
+            self.owed_progress = (newest > horizon).then_some((newest, newest));
             // Skip it if a watch starts in the future: the client would rewind that watch to this revision.
             if self.watches.values().all(|watch| watch.from <= horizon + 1) {
                 self.outbox.send(self.response(NO_ID, horizon)).await?;
@@ -465,7 +471,8 @@ fn whole_revisions(events: &[Event], bytes_max: usize) -> usize {
     count
 }
 
-/// Queues the events as one response, or as its fragments.
+/// Queues the events as one response, or as its fragments. Requests wait for the last fragment, because
+/// etcd's Go client discards the earlier ones if another response comes between them.
 async fn send_events(
     outbox: &Outbox,
     empty: &WatchResponse,
@@ -478,7 +485,7 @@ async fn send_events(
         if fragments && bytes > 0 && bytes + length > FRAGMENT_BYTES_MAX {
             (response.fragment, bytes) = (true, 0);
             outbox.send_events(std::mem::replace(&mut response, empty.clone()))?;
-            tokio::task::yield_now().await;
+            outbox.event_window().await;
         }
         bytes += length;
         response.events.push(event);
