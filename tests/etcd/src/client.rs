@@ -68,13 +68,22 @@ impl Client {
 
     /// Like [`connect`](Self::connect), but a call fails once the server has been silent for `timeout`.
     pub fn with_timeout(addr: SocketAddr, timeout: Duration) -> Result<Self, Error> {
+        Self::new(addr, timeout, STREAM_WINDOW_BYTES)
+    }
+
+    /// Like [`connect`](Self::connect), but a stream stalls once this many of its bytes are unread.
+    pub fn with_window(addr: SocketAddr, window_bytes: u32) -> Result<Self, Error> {
+        Self::new(addr, PATIENCE, window_bytes)
+    }
+
+    fn new(addr: SocketAddr, timeout: Duration, window_bytes: u32) -> Result<Self, Error> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = Rc::new(runtime.map_err(broken)?);
         let sender = wait(&runtime, timeout, async {
             let socket = tokio::net::TcpStream::connect(addr).await.map_err(broken)?;
             socket.set_nodelay(true).map_err(broken)?;
             let handshake = h2::client::Builder::new()
-                .initial_window_size(STREAM_WINDOW_BYTES)
+                .initial_window_size(window_bytes)
                 .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
                 .handshake(socket);
             let (sender, connection) = handshake.await.map_err(broken)?;
@@ -96,6 +105,16 @@ impl Client {
     pub fn needing_leader(self) -> Self {
         let needs_leader = true;
         Self { needs_leader, ..self }
+    }
+
+    /// Lets the connection send what is queued, without waiting for the server.
+    pub fn flush(&self) {
+        const TURNS: usize = 1_000;
+        self.runtime.block_on(async {
+            for _ in 0..TURNS {
+                tokio::task::yield_now().await;
+            }
+        });
     }
 
     /// Sends a request, and waits for its answer.
@@ -203,8 +222,20 @@ pub struct Stream {
 impl Stream {
     /// Queues a message as its own frame, without waiting for the server.
     pub fn send(&mut self, message: &impl Message, is_last: bool) -> Result<(), Error> {
+        self.send_repeated(message, 1, is_last)
+    }
+
+    /// Queues copies of a message in as few frames as possible, so that they arrive together.
+    pub fn send_repeated(
+        &mut self,
+        message: &impl Message,
+        count: usize,
+        is_last: bool,
+    ) -> Result<(), Error> {
         let length = u32::try_from(message.encoded_len()).map_err(broken)?;
-        let frame = [&[0][..], &length.to_be_bytes(), &message.encode_to_vec()].concat();
+        let frame = [&[0][..], &length.to_be_bytes(), &message.encode_to_vec()]
+            .concat()
+            .repeat(count);
         self.requests.send_data(frame.into(), is_last).map_err(broken)
     }
 

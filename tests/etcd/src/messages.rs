@@ -336,6 +336,14 @@ pub struct Watch {
     pub filters: Vec<i32>,
     #[prost(bool, tag = "6")]
     pub prev_kv: bool,
+    #[prost(int64, tag = "7")]
+    pub watch_id: i64,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub struct Cancel {
+    #[prost(int64, tag = "1")]
+    pub watch_id: i64,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -345,13 +353,15 @@ pub struct Progress {}
 pub enum WatchOp {
     #[prost(message, tag = "1")]
     Create(Watch),
+    #[prost(message, tag = "2")]
+    Cancel(Cancel),
     #[prost(message, tag = "3")]
     Progress(Progress),
 }
 
 #[derive(Clone, PartialEq, Message)]
 pub struct WatchRequest {
-    #[prost(oneof = "WatchOp", tags = "1, 3")]
+    #[prost(oneof = "WatchOp", tags = "1, 2, 3")]
     pub op: Option<WatchOp>,
 }
 

@@ -7,6 +7,8 @@
 mod answer;
 mod duplicates;
 mod random;
+mod stop;
+mod streams;
 mod users;
 
 use std::collections::BTreeMap;
@@ -63,8 +65,14 @@ pub fn run(binary: &Path, seeds: std::ops::Range<u64>, mix: Mix) -> Result<Tally
     let mut servers = Servers::start(binary, mix)?;
     for seed in seeds {
         let etcd = Client::connect(servers.etcd)?;
-        let (front, random) = (Client::connect(servers.fronts.addr(0))?, Random::new(seed, mix));
+        let (front, mut random) = (Client::connect(servers.fronts.addr(0))?, Random::new(seed, mix));
         let played = match mix {
+            Mix::Streams => {
+                // An idle connection would delay the stop.
+                drop(front);
+                streams::play([servers.etcd, servers.fronts.addr(0)], &mut random, &mut tally)
+                    .and_then(|()| stop::play(&mut servers, &mut random, &mut tally))
+            }
             Mix::Users => {
                 let clients = [etcd, front, Client::connect(servers.fronts.addr(1))?];
                 users::play(clients, random, &mut tally)

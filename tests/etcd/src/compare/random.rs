@@ -57,6 +57,8 @@ pub enum Mix {
     Users,
     /// Every kind, with keys of up to 4 KiB and transactions of up to 1,024 operations
     Large,
+    /// Batches of watch requests and keep-alives, slow readers, and clean stops
+    Streams,
 }
 
 #[derive(Clone, Debug)]
@@ -386,7 +388,7 @@ impl Random {
                 vec![this.pick(&[Filter::NoPut, Filter::NoDelete]).into()]
             }),
             prev_kv: self.rng.bool(),
-            progress_notify: false,
+            ..Watch::default()
         }
     }
 }

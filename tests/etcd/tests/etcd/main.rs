@@ -69,9 +69,20 @@ fn clients_are_linearizable_through_killed_and_frozen_leaders() -> Result<()> {
     Ok(())
 }
 
-/// These voters have a short I/O timeout.
+/// These voters have a short I/O timeout, and a clean stop has a time limit.
 mod timed {
     use super::*;
+
+    #[test]
+    fn batches_slow_readers_and_clean_stops_match_etcd() -> Result<()> {
+        if let Some(tally) = compare_with_etcd(Mix::Streams)? {
+            assert!(
+                tally.events > 200 && tally.refusals.contains_key("mvcc: watcher range is empty"),
+                "{tally:?}"
+            );
+        }
+        Ok(())
+    }
 
     #[test]
     fn clients_are_linearizable_without_a_fence_when_frozen_leaders_wake() -> Result<()> {

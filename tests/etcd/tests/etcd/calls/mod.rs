@@ -17,6 +17,7 @@ mod metrics;
 mod options;
 mod reads;
 mod store_limits;
+mod streams;
 mod tls;
 mod users;
 mod watches;

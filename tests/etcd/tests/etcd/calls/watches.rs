@@ -198,10 +198,15 @@ mod slow {
             client.put("other", "").await;
         }
         for (watch, value_length) in [(&mut plain, None), (&mut with_values, Some(533_336))] {
-            let (_, _, line) = (watch.next().await, watch.next().await, watch.next().await);
-            let events = line["result"]["events"]
-                .as_array()
-                .unwrap_or_else(|| panic!("{line}"));
+            // The deletion may share a response with a put.
+            let mut events: Vec<Value> = Vec::new();
+            while events.is_empty() {
+                let line: Value = watch.next().await;
+                let all: &Vec<Value> = line["result"]["events"]
+                    .as_array()
+                    .unwrap_or_else(|| panic!("{line}"));
+                events.extend(all.iter().filter(|event| event["type"] == "DELETE").cloned());
+            }
             assert_eq!(
                 (
                     events.len(),
