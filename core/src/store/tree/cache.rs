@@ -189,7 +189,8 @@ impl<'a> Cache<'a> {
 
     /// `None` in a small cache.
     pub(in crate::store) fn hints(&mut self) -> Option<Hints<'_>> {
-        Hints::of(self.pages.get_mut(self.frames.len()..)?)
+        let used_frames: usize = self.state.untouched as usize;
+        Hints::of(self.pages.get_mut(self.frames.len()..)?, used_frames)
     }
 
     pub(super) fn page(&self, frame: u32) -> &Page {

@@ -8,6 +8,8 @@ use crate::store::limits::{Block, SERVES_LARGE};
 const CACHE_PAGES_MIN: usize = 256;
 /// One in this many pages holds hints.
 const SHARE: usize = 32;
+/// The table starts with this many pages, if it has them.
+const INITIAL_PAGES: usize = 512;
 
 const TAG_BYTES: usize = 6;
 const HINT_BYTES: usize = 10;
@@ -28,8 +30,11 @@ pub(super) const fn tree_pages(cache_pages: usize) -> usize {
 }
 
 impl<'a> Hints<'a> {
-    pub(super) fn of(pages: &'a mut [Block]) -> Option<Self> {
-        let entries = pages.as_flattened_mut().as_chunks_mut().0;
+    /// Hashing touches all of the table's memory, so it doubles as the cache fills. That loses its hints.
+    pub(super) fn of(pages: &'a mut [Block], used_frames: usize) -> Option<Self> {
+        let wanted: usize = (used_frames / SHARE).max(INITIAL_PAGES).next_power_of_two();
+        let length: usize = wanted.min(pages.len());
+        let entries = pages[..length].as_flattened_mut().as_chunks_mut().0;
         (SERVES_LARGE && !entries.is_empty()).then_some(Self(entries.as_chunks_mut().0))
     }
 
