@@ -1,20 +1,27 @@
 //! Message encoding, as protobuf for gRPC or as JSON, and backpressure for streamed responses. It lets
 //! the handlers in `api` ignore which transport a client uses.
 
+use std::future::poll_fn;
 use std::ops::Deref;
+use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::Poll;
+use std::time::{Duration, Instant};
 
-use bytes::{BufMut, Bytes};
+use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use memmap2::{Advice, MmapMut};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::task::unconstrained;
 
 use crate::error::{Error, Result};
 use crate::limits::{Account, Claim, Resource};
 use crate::proto::json::{Field, Message};
 
-/// A stream blocks while this many bytes are unsent. A larger message is queued by itself.
+/// A stream blocks while this many bytes are unsent. A larger message is queued by itself. Watch events
+/// have a separate window of this size, so that they never block the responses to requests.
 const UNSENT_BYTES_MAX: usize = 256 * 1024;
 
 /// The bookkeeping overhead that is charged per message.
@@ -22,6 +29,9 @@ const OVERHEAD_BYTES: usize = 256;
 
 /// Messages from this size use huge pages, because page faults would cost more than the encoding.
 const HUGE_BYTES_MIN: usize = 4 << 20;
+
+/// The address space that a large message reserves at least while it grows.
+const HUGE_GROWTH_BYTES: usize = 64 << 20;
 
 /// gRPC's message prefix: a compression flag, and a 32-bit length.
 pub(crate) const GRPC_PREFIX_BYTES: usize = 5;
@@ -58,7 +68,8 @@ pub(crate) async fn single_request<M: Message>(mut requests: Inbound) -> Result<
 /// The bytes of a response.
 pub(crate) enum Encoded {
     Heap(Vec<u8>),
-    HugePages(MmapMut),
+    /// The mapping, and its used length. The rest is untouched, and takes no memory.
+    HugePages(MmapMut, usize),
 }
 
 impl Deref for Encoded {
@@ -67,15 +78,71 @@ impl Deref for Encoded {
     fn deref(&self) -> &[u8] {
         match self {
             Self::Heap(bytes) => bytes,
-            Self::HugePages(bytes) => bytes,
+            Self::HugePages(bytes, length) => &bytes[..*length],
         }
     }
 }
 
-fn write_grpc(message: &impl Message, length: usize, mut buffer: impl BufMut) {
-    buffer.put_u8(0);
-    buffer.put_u32(length as u32);
-    message.encode(&mut buffer).expect("the length was measured");
+/// Encodes one gRPC message from parts. In protobuf, concatenated messages merge their fields.
+pub(crate) struct GrpcWriter(Encoded);
+
+impl GrpcWriter {
+    pub(crate) fn new() -> Self {
+        Self::starting_with(&[0; GRPC_PREFIX_BYTES], 0)
+    }
+
+    fn starting_with(start: &[u8], spare_bytes: usize) -> Self {
+        let capacity: usize = start.len() + spare_bytes;
+        if capacity >= HUGE_BYTES_MIN
+            && let Ok(mut bytes) = MmapMut::map_anon(capacity)
+        {
+            // Small pages work too.
+            let _ = bytes.advise(Advice::HugePage);
+            bytes[..start.len()].copy_from_slice(start);
+            return Self(Encoded::HugePages(bytes, start.len()));
+        }
+        let mut bytes: Vec<u8> = Vec::with_capacity(capacity.min(HUGE_BYTES_MIN));
+        bytes.extend_from_slice(start);
+        Self(Encoded::Heap(bytes))
+    }
+
+    pub(crate) fn append(&mut self, part: &impl Message) {
+        let end: usize = self.0.len() + part.encoded_len();
+        let must_move: bool = match &self.0 {
+            // A longer one is on the heap because its mapping has failed.
+            Encoded::Heap(bytes) => bytes.len() < HUGE_BYTES_MIN && end >= HUGE_BYTES_MIN,
+            Encoded::HugePages(bytes, _) => end > bytes.len(),
+        };
+        if must_move {
+            *self = Self::starting_with(&self.0, end.max(HUGE_GROWTH_BYTES));
+        }
+        self.write(part);
+    }
+
+    fn write(&mut self, part: &impl Message) {
+        match &mut self.0 {
+            Encoded::Heap(bytes) => part.encode(bytes),
+            Encoded::HugePages(bytes, length) => {
+                let (capacity, mut spare): (usize, &mut [u8]) = (bytes.len(), &mut bytes[*length..]);
+                part.encode(&mut spare).map(|()| *length = capacity - spare.len())
+            }
+        }
+        .expect("the length was measured");
+    }
+
+    pub(crate) fn finish(mut self) -> Encoded {
+        let length: u32 = (self.0.len() - GRPC_PREFIX_BYTES) as u32;
+        let bytes: &mut [u8] = match &mut self.0 {
+            Encoded::Heap(bytes) => {
+                // The quota is charged by length, so keep no spare capacity.
+                bytes.shrink_to_fit();
+                bytes
+            }
+            Encoded::HugePages(bytes, _) => bytes,
+        };
+        bytes[1..GRPC_PREFIX_BYTES].copy_from_slice(&length.to_be_bytes());
+        self.0
+    }
 }
 
 impl Wire {
@@ -83,18 +150,10 @@ impl Wire {
     pub(crate) fn encode(self, message: &impl Message) -> Encoded {
         match self {
             Self::Grpc => {
-                let length = message.encoded_len();
-                if length >= HUGE_BYTES_MIN
-                    && let Ok(mut bytes) = MmapMut::map_anon(GRPC_PREFIX_BYTES + length)
-                {
-                    // Small pages work too.
-                    let _ = bytes.advise(Advice::HugePage);
-                    write_grpc(message, length, &mut bytes[..]);
-                    return Encoded::HugePages(bytes);
-                }
-                let mut bytes = Vec::with_capacity(GRPC_PREFIX_BYTES + length);
-                write_grpc(message, length, &mut bytes);
-                Encoded::Heap(bytes)
+                let mut writer: GrpcWriter =
+                    GrpcWriter::starting_with(&[0; GRPC_PREFIX_BYTES], message.encoded_len());
+                writer.write(message);
+                writer.finish()
             }
             Self::Json => {
                 let mut text = String::new();
@@ -118,11 +177,33 @@ pub(crate) fn with_guard(bytes: Encoded, held: impl Send + 'static) -> Bytes {
     Bytes::from_owner(Holding(bytes, held))
 }
 
+/// The unsent watch events of one stream.
+#[derive(Default)]
+struct EventWindow {
+    bytes: AtomicUsize,
+    reopened: Notify,
+}
+
+/// One response's part of an `EventWindow`.
+struct UnsentEvents {
+    window: Arc<EventWindow>,
+    bytes: usize,
+}
+
+impl Drop for UnsentEvents {
+    fn drop(&mut self) {
+        if self.window.bytes.fetch_sub(self.bytes, Ordering::Relaxed) >= UNSENT_BYTES_MAX {
+            self.window.reopened.notify_one();
+        }
+    }
+}
+
 /// The bounded response queue of one streaming RPC.
 pub(crate) struct Outbox {
     wire: Wire,
     account: Arc<Account>,
     window: Arc<Semaphore>,
+    events: Arc<EventWindow>,
     queue: mpsc::UnboundedSender<Result<Bytes>>,
 }
 
@@ -137,6 +218,7 @@ impl Outbox {
             wire,
             account,
             window,
+            events: Arc::default(),
             queue,
         }
     }
@@ -149,11 +231,40 @@ impl Outbox {
         self.enqueue(response, claim, permit)
     }
 
-    /// Like `send`, but does not wait for memory. The events already hold a claim, and waiting for more
-    /// while holding it could deadlock.
-    pub(crate) async fn send_events(&self, response: impl Message) -> Result<()> {
-        let permit = self.acquire_window(response.encoded_len() + OVERHEAD_BYTES).await;
-        self.enqueue(response, self.account.open(Resource::EventBytes), permit)
+    /// Like `send`. Returns how long it has waited.
+    pub(crate) async fn send_timed(&self, response: impl Message) -> Result<Duration> {
+        let (mut send, mut blocked_at) = (pin!(unconstrained(self.send(response))), None::<Instant>);
+        poll_fn(|context| {
+            let sent: Poll<Result<()>> = send.as_mut().poll(context);
+            blocked_at = blocked_at.or_else(|| sent.is_pending().then(Instant::now));
+            sent
+        })
+        .await?;
+        Ok(blocked_at.map_or(Duration::ZERO, |at| at.elapsed()))
+    }
+
+    /// Whether another batch of events may be queued.
+    pub(crate) fn accepts_events(&self) -> bool {
+        self.events.bytes.load(Ordering::Relaxed) < UNSENT_BYTES_MAX
+    }
+
+    /// Waits until `accepts_events`.
+    pub(crate) async fn event_window(&self) {
+        while !self.accepts_events() {
+            self.events.reopened.notified().await;
+        }
+    }
+
+    /// Never waits: the caller checks `accepts_events` before it reads a batch. The events already hold a
+    /// claim, and waiting for more memory while holding it could deadlock.
+    pub(crate) fn send_events(&self, response: impl Message) -> Result<()> {
+        let (window, bytes) = (Arc::clone(&self.events), response.encoded_len() + OVERHEAD_BYTES);
+        window.bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.enqueue(
+            response,
+            self.account.open(Resource::EventBytes),
+            UnsentEvents { window, bytes },
+        )
     }
 
     async fn acquire_window(&self, cost: usize) -> Option<OwnedSemaphorePermit> {
@@ -161,12 +272,7 @@ impl Outbox {
         Arc::clone(&self.window).acquire_many_owned(permits).await.ok()
     }
 
-    fn enqueue(
-        &self,
-        response: impl Message,
-        mut claim: Claim,
-        permit: Option<OwnedSemaphorePermit>,
-    ) -> Result<()> {
+    fn enqueue(&self, response: impl Message, mut claim: Claim, permit: impl Send + 'static) -> Result<()> {
         let bytes = match self.wire {
             Wire::Grpc => self.wire.encode(&response),
             Wire::Json => {
@@ -177,5 +283,34 @@ impl Outbox {
         self.queue
             .send(Ok(with_guard(bytes, (claim.into_unsent(), permit))))
             .map_err(|_| Error::Stopped)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message as _;
+
+    use super::*;
+    use crate::proto::{KeyValue, RangeResponse};
+
+    #[test]
+    fn message_in_parts_equals_the_whole_across_each_growth() {
+        let response = |count: usize| RangeResponse {
+            kvs: vec![
+                KeyValue {
+                    value: vec![7; 3 << 20].into(),
+                    ..KeyValue::default()
+                };
+                count
+            ],
+            ..RangeResponse::default()
+        };
+        for count in [0, 1, 2, 24] {
+            let mut writer: GrpcWriter = GrpcWriter::new();
+            (0..count).for_each(|_| writer.append(&response(1)));
+            let whole: Vec<u8> = response(count).encode_to_vec();
+            let expected: Vec<u8> = [&[0][..], &(whole.len() as u32).to_be_bytes(), &whole].concat();
+            assert!(*writer.finish() == expected && *Wire::Grpc.encode(&response(count)) == expected);
+        }
     }
 }
