@@ -12,5 +12,4 @@ pub mod sim;
 /// The porting guide's examples are compiled with the other documentation tests.
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/firmware/porting.md")]
-#[doc = include_str!("../../docs/firmware/electors.md")]
 struct PortingGuide;

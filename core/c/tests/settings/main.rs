@@ -94,7 +94,11 @@ fn each_call_works_and_a_setting_survives_a_failover_over_tcp() {
 
 /// Runs `tasks.c`, with the C blocks of the guide to tasks, on the library in `folder`.
 fn run_tasks(folder: &Path) {
-    let code: String = include_str!("../../../../docs/firmware/tasks.md")
+    let guides: &str = concat!(
+        include_str!("../../../../docs/firmware/tasks.md"),
+        include_str!("../../../../docs/firmware/fitting-in.md")
+    );
+    let code: String = guides
         .split("```")
         .filter_map(|block| block.strip_prefix("c\n"))
         .collect();
