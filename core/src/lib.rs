@@ -1,7 +1,17 @@
 //! Leader election and failover for hosts that share a block device, with fencing against split brain.
 //!
-//! The simplest use is an [`Elector`], which needs the shared disk, a clock and a way to fence, but no
-//! network. Every host runs this:
+//! This is ostrakon's portable core. There are three ways to run it:
+//!
+//! | where | crate | start with |
+//! |---|---|---|
+//! | On bare metal, under QEMU | `ostrakon-qemu`, in the repository | `cargo xtask run-qemu` |
+//! | In your firmware | `ostrakon-kit`, or `ostrakon-c` from C | Implement its `Driver`, `Clock` and `Board`. Then run a `Kit`, or a `kv::Node` for the key-value store |
+//! | On Linux | `ostrakon-linux` | The `ostrakon` command, or `kv::Connection`. For only the disk, network and clock, use `ostrakon-linux-shim` |
+//!
+//! # Porting
+//!
+//! Use this crate directly if none of these platforms fits. The simplest port runs an [`Elector`], which
+//! needs the shared disk, a clock and a way to fence, but no network. Every host runs this:
 //!
 //! ```
 //! use ostrakon_core::{Config, Elector, ElectorPlatform, FenceParam, Rid};
@@ -17,7 +27,6 @@
 //!
 //! | you want | use |
 //! |---|---|
-//! | ready-made firmware adapters, instead of implementing a platform | the `ostrakon-kit` crate |
 //! | to open the disk at boot, and format it if it is blank | [`volume`] |
 //! | an election through the disk alone | [`Elector`] and [`ElectorPlatform`] |
 //! | a node that also connects to the leader over a network | [`Mount`] and [`Platform`] |
@@ -42,81 +51,98 @@
 //!
 //! # A complete platform, and a failover
 //!
-//! Two hosts share a disk in memory. The first is elected and then loses power. The second fences it, and
-//! only then leads. To stay short, this port has no network, and the quorum is one.
+//! Two boards share a disk in memory. The first formats it, is elected and then loses power. The second
+//! finds the volume, fences the first, and only then leads. `random` stands for your hardware RNG.
 //!
 //! ```
-//! use ostrakon_core::bounds::{BLOCK_BYTES, MESSAGE_BYTES_MAX};
-//! use ostrakon_core::platform::checksum;
+//! use ostrakon_core::bounds::BLOCK_BYTES;
+//! use ostrakon_core::volume::{Opener, Slot, Step, VolumePlan};
 //! use ostrakon_core::*;
+//! # // A counter keeps this test deterministic.
+//! # fn random<const N: usize>() -> [u8; N] {
+//! #     use std::sync::atomic::{AtomicU8, Ordering};
+//! #     static NEXT: AtomicU8 = AtomicU8::new(1);
+//! #     [NEXT.fetch_add(1, Ordering::Relaxed); N]
+//! # }
 //!
-//! let mut disk = vec![[0; BLOCK_BYTES]; 1024];
-//! let geometry = Geometry::plan(1024, 8).unwrap(); // 1,024 blocks, and up to 8 clients.
-//! // A real port formats with `volume::Opener`, and uses random bytes for the ID, key, rids and seeds.
-//! let state = SuperBlock::of_new_volume(VolumeId([1; 16]), VolumeKey([2; 32]), 1, geometry);
-//! NewVolume { state }.lay_out(checksum::portable, &mut [0; BLOCK_BYTES], |at, block| {
-//!     disk[at.0 as usize].copy_from_slice(block);
-//!     Ok::<(), ()>(())
-//! }).unwrap();
-//!
-//! let (first, fenced) = run_until_leader(1, &mut disk);
+//! let mut disk = vec![[0; BLOCK_BYTES]; 256];
+//! let (first, fenced) = boot_and_lead(Slot::First, &mut disk);
 //! assert_eq!(fenced, None);
-//! let (second, fenced) = run_until_leader(2, &mut disk);
+//! let (second, fenced) = boot_and_lead(Slot::Second, &mut disk);
 //! assert_eq!(fenced, Some(first));
 //! assert!(second.term > first.term);
 //!
-//! /// Runs a host until it leads, and cuts its power. Returns its ballot, and whom it fenced.
-//! fn run_until_leader(number: u8, disk: &mut [[u8; BLOCK_BYTES]]) -> (Ballot, Option<Ballot>) {
-//!     let addr = ([10, 0, 0, number], 4790).into();
-//!     let config = Config {
-//!         voter: Some(VoterConfig::fencing(addr, FenceParam::default())),
-//!         transfer_blocks: 1,
-//!         ..Config::client(Rid::new(number.into()).unwrap())
-//!     };
-//!     let (now, block, message) = (Instant(0), [0; BLOCK_BYTES], [0; MESSAGE_BYTES_MAX]);
-//!     let mut host = Host { now, disk, block, message, request: None, fenced: None };
-//!     // The leader's tables: 8 clients, as formatted, and 24 connections (16 extra for handshakes).
-//!     let memory = FixedMemory::<8, 24>::default();
-//!     let mut mount = Mount::new(now, config, [number; SEED_BYTES], memory, NoService);
+//! /// Runs a board until it leads, and cuts its power. Returns its ballot, and whom it fenced.
+//! fn boot_and_lead(slot: Slot, disk: &mut [[u8; BLOCK_BYTES]]) -> (Ballot, Option<Ballot>) {
+//!     let plan = VolumePlan::new(disk.len() as u64, 0).unwrap(); // Electors have no clients.
+//!     let mut board = Board { now: Instant(0), disk, buffer: [0; BLOCK_BYTES], request: None, fenced: None };
+//!     let mut fence_param = FenceParam::default();
+//!     fence_param.0[0] = if slot == Slot::First { b'A' } else { b'B' };
+//!     let rid = Rid::new(u64::from_le_bytes(random())).unwrap();
+//!     let config = Config { transfer_blocks: 1, ..Config::elector(rid, fence_param) };
+//!
+//!     // Every boot opens the volume. Only a blank disk is formatted.
+//!     let mut opener = Opener::new(plan, slot, &config, VolumeId(random()), VolumeKey(random()));
 //!     loop {
-//!         mount.turn(&mut host);
-//!         if let Leadership::Lead { ballot, .. } = mount.leadership(host.now) {
-//!             return (ballot, host.fenced);
+//!         match opener.poll(board.now, &mut board.buffer) {
+//!             Step::Disk(request) => opener.handle_disk(board.now, request.id(), board.execute(request)),
+//!             Step::Fence(request) => {
+//!                 let outcome = board.fence(&request).unwrap();
+//!                 opener.handle_fence(board.now, request.victim.ballot, outcome);
+//!             }
+//!             Step::Wait(_) => board.now += Duration::from_millis(1),
+//!             Step::Done(Ok(_)) => break,
+//!             failure => panic!("cannot open the volume: {failure:?}"),
 //!         }
-//!         let deadline = mount.next_deadline();
-//!         host.wait(&mut mount, deadline);
-//! #       assert!(host.now < Instant(60_000_000), "no leader after a minute");
+//! #       assert!(board.now < Instant(60_000_000), "no volume after a minute");
+//!     }
+//!
+//!     let mut elector = Elector::new(board.now, config, u64::from_le_bytes(random()));
+//!     loop {
+//!         elector.turn(&mut board);
+//!         if let Leadership::Lead { ballot, .. } = elector.leadership(board.now) {
+//!             return (ballot, board.fenced);
+//!         }
+//!         let deadline = elector.next_deadline();
+//!         board.wait(&mut elector, deadline);
+//! #       assert!(board.now < Instant(60_000_000), "no leader after a minute");
 //!     }
 //! }
 //!
-//! struct Host<'a> {
+//! struct Board<'a> {
 //!     now: Instant,
 //!     disk: &'a mut [[u8; BLOCK_BYTES]],
-//!     block: [u8; BLOCK_BYTES],
-//!     message: [u8; MESSAGE_BYTES_MAX],
+//!     buffer: [u8; BLOCK_BYTES],
 //!     request: Option<DiskRequest>,
 //!     fenced: Option<Ballot>,
 //! }
 //!
-//! impl Platform for Host<'_> {
-//!     // A real port sleeps here until the deadline, or until there is disk or network input.
-//!     fn wait<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>, _: Option<Instant>) {
-//!         self.now += Duration::from_millis(1);
-//!         let Some(request) = self.request.take() else { return };
-//!         let outcome = match request {
-//!             DiskRequest::Read { first, .. } => DiskOutcome::Read(&self.disk[first.0 as usize]),
-//!             DiskRequest::Write { first, .. } => {
-//!                 self.disk[first.0 as usize] = self.block;
-//!                 DiskOutcome::Done
+//! impl Board<'_> {
+//!     fn execute(&mut self, request: DiskRequest) -> DiskOutcome<'_> {
+//!         match request {
+//!             DiskRequest::Read { first, .. } => {
+//!                 self.buffer = self.disk[first.0 as usize];
+//!                 return DiskOutcome::Read(&self.buffer);
 //!             }
-//!             DiskRequest::Flush { .. } => DiskOutcome::Done,
-//!         };
-//!         mount.handle_disk(self.now, request.id(), outcome);
+//!             DiskRequest::Write { first, .. } => self.disk[first.0 as usize] = self.buffer,
+//!             DiskRequest::Flush { .. } => {}
+//!         }
+//!         DiskOutcome::Done
+//!     }
+//! }
+//!
+//! impl ElectorPlatform for Board<'_> {
+//!     // A real port sleeps here until the deadline, or until a request completes.
+//!     fn wait(&mut self, elector: &mut Elector, _: Option<Instant>) {
+//!         self.now += Duration::from_millis(1);
+//!         if let Some(request) = self.request.take() {
+//!             elector.handle_disk(self.now, request.id(), self.execute(request));
+//!         }
 //!     }
 //!     // A real port powers the victim off, and reports success only when that is certain.
 //!     fn fence(&mut self, request: &FenceRequest) -> Option<FenceOutcome> {
 //!         self.fenced = Some(request.victim.ballot);
-//!         Some(FenceOutcome::Drained)
+//!         Some(FenceOutcome::Done)
 //!     }
 //!     // A real port starts and stops its service here.
 //!     fn follow(&mut self, _: Leadership) -> Option<Remains> { Some(Remains::Nothing) }
@@ -124,13 +150,8 @@
 //!     fn tell(&mut self, event: Event) { println!("{event:?}") }
 //!     fn disk(&mut self, request: DiskRequest) { self.request = Some(request) }
 //!     fn disk_buffer(&mut self) -> Option<&mut [u8]> {
-//!         self.request.is_none().then_some(&mut self.block[..])
+//!         self.request.is_none().then_some(&mut self.buffer[..])
 //!     }
-//!     fn net(&mut self, request: NetRequest) -> Result<(), Closed> {
-//!         if let NetRequest::Connect(..) = request { Err(Closed) } else { Ok(()) }
-//!     }
-//!     fn message_buffer(&mut self) -> &mut [u8] { &mut self.message }
-//!     fn send(&mut self, _: ConnId, _: usize) -> Result<(), Closed> { Err(Closed) }
 //! }
 //! ```
 //!
