@@ -59,7 +59,7 @@ fn a_pair_keeps_its_leader_at_the_cost_that_the_guide_states() {
     });
 }
 
-/// `docs/firmware/electors.md` has this table.
+/// `docs/firmware/kit.md#elector-limits-and-timing` has the timeout and the disk requests behind these bounds.
 #[test]
 fn a_successor_takes_over_within_the_time_that_the_guide_states() {
     for (blocks, ms) in [(64, 1_000), (8, 1_200), (1, 3_000)] {

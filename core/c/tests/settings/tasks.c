@@ -1,4 +1,5 @@
-/* The code of docs/firmware/tasks.md, and its misuse: first in a superloop, and then with real threads
+/* The code of docs/firmware/tasks.md and docs/firmware/fitting-in.md,
+ * and its misuse: first in a superloop, and then with real threads
  * on small stacks. One controller runs in virtual time. */
 
 #define _GNU_SOURCE
